@@ -22,6 +22,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     tonic_prost_build::configure()
         .bytes(".afdg")
+        .btree_map(".afdg.internal.v1.Origin")
+        // Many messages have no origin.
+        .boxed(".afdg.internal.v1.Forwarded.origin")
         .extern_path(".google.rpc", "::tonic_types::pb")
         .build_transport(true)
         .compile_fds(descriptors)?;

@@ -18,7 +18,7 @@ pub struct Call<R> {
     response: PhantomData<fn() -> R>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Target {
     pub(crate) agent: AgentRef,
     pub(crate) method: String,

@@ -11,7 +11,7 @@ use crate::{
     store::Store,
 };
 use afdg_types::{
-    AgentError, AgentRef, GridError, MessageId, Reason,
+    AgentError, AgentRef, GridError, MessageId, Origin, Reason,
     limits::{
         MESSAGE_BYTES_MAX, SCHEDULE_REQUEST_BYTES_MAX, SEND_DELAY_MS_MAX, TURN_CALLS_MAX,
         TURN_CALLS_PARALLEL_MAX, TURN_SCHEDULE_CHANGES_MAX,
@@ -52,6 +52,7 @@ pub struct Context {
     method: String,
     message_id: MessageId,
     parent: MessageId,
+    origin: Origin,
     now_ms: u64,
     random: u64,
     read_only: bool,
@@ -76,6 +77,7 @@ impl Context {
             method: turn.method.clone(),
             message_id: turn.message_id,
             parent: turn.parent,
+            origin: turn.origin.clone(),
             now_ms: turn.now_ms,
             random: turn.seed,
             read_only: turn.read_only,
@@ -102,6 +104,23 @@ impl Context {
     /// Returns the id of the message that this turn handles. A message that is delivered again keeps its id.
     pub fn message_id(&self) -> MessageId {
         self.message_id
+    }
+
+    /// Returns the verified identity of the client whose request has caused this turn, such as `cert:alice`,
+    /// `token:report` or `jwt:SUBJECT`. Returns `None` if the client is anonymous.
+    ///
+    /// Calls, sends and schedules pass the identity on. So the client may have called another agent, and its
+    /// certificate or token may have expired since.
+    pub fn caller(&self) -> Option<&str> {
+        self.origin.caller()
+    }
+
+    /// Returns the value of the client's gRPC metadata `afdg-meta-NAME`. `name` is case-insensitive.
+    ///
+    /// Metadata is passed on like [`Context::caller`]. The client chooses the values, and nothing verifies them.
+    pub fn metadata(&self, name: &str) -> Option<&str> {
+        let mut entries = self.origin.metadata().iter();
+        entries.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
     }
 
     /// Returns the time of the turn. It is constant during the turn, and the same if the turn runs again, so

@@ -6,8 +6,8 @@
 
 use crate::{context::Context, row::Row};
 use afdg_types::{
-    AgentError, AgentRef, Backoff, CallError, GridError, MessageId, Missed, Reason, TypeLimit, TypeLimits,
-    When, limits,
+    AgentError, AgentRef, Backoff, CallError, GridError, MessageId, Missed, Origin, Reason, TypeLimit,
+    TypeLimits, When, limits,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -123,6 +123,7 @@ pub struct Turn {
     /// The method is declared read-only, so the turn must not write.
     pub read_only: bool,
     pub bounds: TurnBounds,
+    pub origin: Origin,
 }
 
 /// Limits on the size of one turn.

@@ -32,7 +32,7 @@ use crate::{
     read_set::{ReadSet, entity_of},
     row::Row,
 };
-use afdg_types::{AgentRef, GridError, MessageId, Reason, Rows, limits::CALL_CHAIN_AGENTS_MAX};
+use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, Rows, limits::CALL_CHAIN_AGENTS_MAX};
 use async_trait::async_trait;
 use bytes::Bytes;
 use prost::Message;
@@ -61,12 +61,14 @@ struct State {
     now_ms: u64,
     seed: u64,
     messages: u64,
+    /// The origin of the test's calls.
+    origin: Origin,
     agents: BTreeMap<AgentRef, Arc<AgentRows>>,
     /// Views of the turns that are running or waiting.
     seen: BTreeMap<AgentRef, Arc<Mutex<Seen>>>,
     last_turn_bytes: usize,
     /// Sends that have not been delivered, by due time and order of sending.
-    sends: BTreeMap<(u64, u64), (MessageId, Target)>,
+    sends: BTreeMap<(u64, u64), (MessageId, Target, Origin)>,
     sent: u64,
     schedules: Schedules,
     failed_sends: Vec<FailedSend>,
@@ -92,6 +94,7 @@ impl TestGrid {
             now_ms: NOW_MS_DEFAULT,
             seed: 0,
             messages: 0,
+            origin: Origin::EMPTY,
             agents: BTreeMap::new(),
             seen: BTreeMap::new(),
             last_turn_bytes: 0,
@@ -118,6 +121,14 @@ impl TestGrid {
         self.state().seed = seed;
     }
 
+    /// Sets the [identity](crate::Context::caller) and the [metadata](crate::Context::metadata) of later calls:
+    /// `grid.set_caller(Some("cert:alice"), &[("language", "ja")])`. Fails if they exceed the grid's limits.
+    pub fn set_caller(&self, caller: Option<&str>, metadata: &[(&str, &str)]) -> Result<(), GridError> {
+        let metadata = metadata.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
+        self.state().origin = Origin::new(caller.map(Into::into), metadata.collect())?;
+        Ok(())
+    }
+
     /// Calls an agent as a client would. Before returning, delivers sends until none is due.
     pub async fn call<R: Message + Default>(&self, call: Call<R>) -> Result<R, CallError> {
         let target = call.target()?;
@@ -127,7 +138,8 @@ impl TestGrid {
             state.messages += 1;
             MessageId::from_router(state.now_ms, state.messages.into())
         };
-        let answer = self.run(message_id, target, Vec::new()).await;
+        let origin = self.state().origin.clone();
+        let answer = self.run(message_id, target, origin, Vec::new()).await;
         self.deliver().await;
         Call::response(answer?)
     }
@@ -155,15 +167,15 @@ impl TestGrid {
     }
 
     async fn deliver(&self) {
-        while let Some((message_id, target)) = self.next_due() {
+        while let Some((message_id, target, origin)) = self.next_due() {
             let (agent, method) = (target.agent.clone(), target.method.clone());
-            if let Err(error) = self.run(message_id, target, Vec::new()).await {
+            if let Err(error) = self.run(message_id, target, origin, Vec::new()).await {
                 self.state().failed_sends.push(FailedSend { agent, method, error });
             }
         }
     }
 
-    fn next_due(&self) -> Option<(MessageId, Target)> {
+    fn next_due(&self) -> Option<(MessageId, Target, Origin)> {
         let mut state = self.state();
         loop {
             let first = state.sends.first_key_value().map(|((due_ms, _), _)| *due_ms);
@@ -208,6 +220,7 @@ impl TestGrid {
         &self,
         message_id: MessageId,
         target: Target,
+        origin: Origin,
         mut chain: Vec<AgentRef>,
     ) -> Result<Bytes, CallError> {
         let Target { agent, method, request } = target;
@@ -230,8 +243,16 @@ impl TestGrid {
             seed,
             read_only,
             bounds: TurnBounds::default(),
+            origin: origin.clone(),
         };
-        let caller = Caller { grid: self.clone(), message_id, chain, is_inner, one_call: Default::default() };
+        let caller = Caller {
+            grid: self.clone(),
+            message_id,
+            origin: origin.clone(),
+            chain,
+            is_inner,
+            one_call: Default::default(),
+        };
         let seen = Arc::new(Mutex::new(Seen { rows, reads: ReadSet::default() }));
         let view = Arc::new(TestView { seen: Arc::clone(&seen), caller: Some(caller) });
         if !is_inner {
@@ -255,7 +276,7 @@ impl TestGrid {
             );
             return Err(CallError::grid(Reason::ReentrantConflict, text));
         }
-        let changed = state.schedules.change(&agent, output.schedules, now_ms);
+        let changed = state.schedules.change(&agent, output.schedules, &origin, now_ms);
         changed.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
         let rows = state.agents.entry(agent).or_default();
         let bytes = apply(Arc::make_mut(rows), output.writes);
@@ -267,7 +288,7 @@ impl TestGrid {
             state.sent += 1;
             let place = (now_ms.saturating_add(delay_ms), state.sent);
             let target = Target { agent, method, request };
-            state.sends.insert(place, (MessageId::of_send(message_id, ordinal), target));
+            state.sends.insert(place, (MessageId::of_send(message_id, ordinal), target, origin.clone()));
         }
         Ok(response)
     }
@@ -291,9 +312,9 @@ impl TestGrid {
 
 impl State {
     fn fire_schedule(&mut self) {
-        for (due_ms, id, target) in self.schedules.fire_first(self.now_ms) {
+        for (due_ms, id, target, origin) in self.schedules.fire_first(self.now_ms) {
             self.sent += 1;
-            self.sends.insert((due_ms, self.sent), (id, target));
+            self.sends.insert((due_ms, self.sent), (id, target, origin));
         }
     }
 }
@@ -367,6 +388,7 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
 /// A turn in its role as the caller of other agents.
 struct Caller {
     grid: TestGrid,
+    origin: Origin,
     message_id: MessageId,
     /// The call chain, from the first caller to this turn's agent.
     chain: Vec<AgentRef>,
@@ -430,7 +452,7 @@ impl TurnView for TestView {
         let _one_call = caller.one_call.lock().await;
         let message_id = MessageId::derived(caller.message_id, ordinal);
         let target = Target { agent, method: method.to_owned(), request };
-        Ok(caller.grid.run(message_id, target, caller.chain.clone()).await?)
+        Ok(caller.grid.run(message_id, target, caller.origin.clone(), caller.chain.clone()).await?)
     }
 }
 

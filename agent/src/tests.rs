@@ -10,7 +10,7 @@ use crate::{
     host::{RowWrite, Turn, TurnBounds, TurnView},
     testing::{AgentRows, apply, view_of},
 };
-use afdg_types::{AgentRef, MessageId};
+use afdg_types::{AgentRef, MessageId, Origin};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -51,5 +51,6 @@ fn turn(method: &str, read_only: bool) -> Turn {
         seed: 42,
         read_only,
         bounds: TurnBounds::default(),
+        origin: Origin::EMPTY,
     }
 }

@@ -2,7 +2,7 @@
 
 use afdg_catalog_machine::{CatalogState, NodeState};
 use afdg_replication::ReplicaHost;
-use afdg_runtime::{Measure, Net, put_certificate, put_gauge, put_gauges};
+use afdg_runtime::{Measure, World, put_gauge, put_gauges, put_security};
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -11,12 +11,12 @@ use tokio::sync::watch;
 pub(crate) fn measure(
     host: ReplicaHost,
     state: watch::Receiver<Arc<CatalogState>>,
-    net: Arc<dyn Net>,
+    world: World,
     leads: impl Fn() -> bool + Send + Sync + 'static,
 ) -> Measure {
     Arc::new(move || {
         let mut registry = Registry::default();
-        put_certificate(&mut registry, &*net);
+        put_security(&mut registry, &world);
         host.disk_space().put(&mut registry);
         host.put_metrics(&mut registry);
         let help = "1 if this server leads the catalog and a majority has confirmed it recently, otherwise 0";

@@ -26,7 +26,7 @@ use afdg_replication::{
     StartError,
 };
 use afdg_runtime::{
-    Audience, ClusterClock, FolderLock, Http2Limits, Listener, Measure, Net, OnEnd, Tasks, World, serve,
+    Audience, ClusterClock, FolderLock, Http2Limits, Listener, Measure, OnEnd, Tasks, World, serve,
 };
 use afdg_types::{Role, limits::FRAME_BYTES_MAX};
 use futures::future::BoxFuture;
@@ -64,7 +64,7 @@ pub struct Running {
     replica: Replica<SharedMachine>,
     host: ReplicaHost,
     state: watch::Receiver<Arc<CatalogState>>,
-    net: Arc<dyn Net>,
+    world: World,
     drain_limit: Duration,
     _folder: Arc<dyn FolderLock>,
 }
@@ -115,8 +115,7 @@ impl CatalogServer {
             let Assembly { config, tasks, replica, state, world, .. } = server;
             tracing::info!(id = config.id, address = %local_address, "the catalog server runs");
             let drain_limit = Duration::from_millis(config.drain_ms_max);
-            let net = world.net;
-            Ok(Running { local_address, tasks, replica, host, state, net, drain_limit, _folder: folder })
+            Ok(Running { local_address, tasks, replica, host, state, world, drain_limit, _folder: folder })
         })
     }
 
@@ -272,8 +271,13 @@ impl Assembly {
         let router = Http2Limits::PEERS
             .server()
             .add_service(host.peer_endpoint())
-            .add_service(PeersOnly::new(nodes, Role::Catalog, token.clone()))
-            .add_service(PeersOnly::new(cluster, Role::Catalog, token.clone()));
+            .add_service(PeersOnly::new(nodes, Role::Catalog, token.clone(), self.world.refusals.of_peers()))
+            .add_service(PeersOnly::new(
+                cluster,
+                Role::Catalog,
+                token.clone(),
+                self.world.refusals.of_peers(),
+            ));
         let tasks = self.tasks.clone();
         self.tasks.spawn_until_done("serve", OnEnd::StopServer, async move {
             if let Err(why) = serve(router, listener, draining).await {
@@ -331,7 +335,7 @@ impl Running {
     pub fn measure(&self) -> Measure {
         let replica = self.replica.clone();
         let leads = move || replica.leads_for_sure();
-        metrics::measure(self.host.clone(), self.state.clone(), Arc::clone(&self.net), leads)
+        metrics::measure(self.host.clone(), self.state.clone(), self.world.clone(), leads)
     }
 
     /// Transfers leadership and stops the server. Returns `true` if all tasks ended in time. The server stays

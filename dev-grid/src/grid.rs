@@ -97,7 +97,7 @@ impl DevGrid {
     pub fn start(options: DevGridOptions) -> BoxFuture<'static, Result<Self, DevGridError>> {
         // Boxed, so that programs which start a server don't compile its code again.
         Box::pin(async move {
-            let world = World::real();
+            let world = World { tracer: options.tracer.clone(), ..World::real() };
             let folder = match &options.data {
                 Some(path) => Folder::Given(path.clone()),
                 None => {
@@ -122,7 +122,7 @@ impl DevGrid {
                 health_listen: None,
                 catalog_addresses: layout.catalogs.clone(),
                 peer_token: token.clone(),
-                tokens: Default::default(),
+                tokens: options.tokens.clone(),
             };
             let own_world = world_of(&world, &options, "extension-1");
             let extension = ExtensionServer::start(config, own_world).await;

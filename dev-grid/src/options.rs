@@ -2,8 +2,10 @@
 
 use crate::readiness::Probe;
 use afdg_agent::host::AgentHost;
+use afdg_extension::TokenFiles;
 use afdg_proto::peer_auth::PeerToken;
 use afdg_replication::{CheckpointPolicy, Timing};
+use afdg_runtime::Tracer;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 #[derive(Clone)]
@@ -27,6 +29,10 @@ pub struct DevGridOptions {
     /// How far the wall clocks of some servers are ahead, by server name, such as `catalog-1`, `node-1` or
     /// `extension-1`.
     pub clocks_ahead_ms: BTreeMap<String, i64>,
+    /// Records the spans of all servers.
+    pub tracer: Tracer,
+    /// The tokens by which clients can identify themselves.
+    pub tokens: TokenFiles,
 }
 
 impl DevGridOptions {
@@ -42,6 +48,8 @@ impl DevGridOptions {
             agents,
             probe,
             clocks_ahead_ms: BTreeMap::new(),
+            tracer: Tracer::default(),
+            tokens: TokenFiles::default(),
         }
     }
 }

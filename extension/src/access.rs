@@ -13,6 +13,7 @@ use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use moka::sync::Cache;
 use std::{
     fmt,
+    net::SocketAddr,
     sync::{Arc, LazyLock, Mutex, PoisonError},
     time::Duration,
 };
@@ -27,7 +28,7 @@ const VERIFIED: [&str; 3] = ["cert:", "token:", "jwt:"];
 /// Time for which a request waits for the rules after the start.
 const RULES_TIME_MAX: Duration = Duration::from_secs(5);
 
-static NOBODY: LazyLock<Who> = LazyLock::new(|| Who { name: ANONYMOUS.into(), token: None });
+static NOBODY: LazyLock<Who> = LazyLock::new(|| Who { name: ANONYMOUS.into(), token: None, address: None });
 
 /// A client. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -36,6 +37,7 @@ pub(crate) struct Who {
     name: Arc<str>,
     /// The token that has proved it.
     token: Option<HeaderValue>,
+    address: Option<SocketAddr>,
 }
 
 impl Who {
@@ -43,15 +45,24 @@ impl Who {
     pub(crate) fn of_connection(remote: &Remote) -> Self {
         match &remote.identity {
             // Escaped, because the name may contain line breaks.
-            Identity::Client(name) => {
-                Self { name: format!("cert:{}", name.escape_debug()).into(), token: None }
+            Identity::Client(name) => Self {
+                name: format!("cert:{}", name.escape_debug()).into(),
+                token: None,
+                address: remote.address,
+            },
+            Identity::Unverified | Identity::Anonymous | Identity::Server(_) => {
+                Self { address: remote.address, ..Self::nobody() }
             }
-            Identity::Unverified | Identity::Anonymous | Identity::Server(_) => NOBODY.clone(),
         }
     }
 
     pub(crate) fn nobody() -> Self {
         NOBODY.clone()
+    }
+
+    /// Returns the verified identity, or `None` for an anonymous client.
+    pub(crate) fn identity(&self) -> Option<Arc<str>> {
+        (*self.name != *ANONYMOUS).then(|| Arc::clone(&self.name))
     }
 
     /// Returns `true` if a rule for `pattern` applies to this caller.
@@ -139,7 +150,11 @@ impl Access {
     pub(crate) fn identify(&self, of_connection: &Who, headers: &HeaderMap) -> Result<Who, GridError> {
         match headers.get(AUTHORIZATION).filter(|_| !self.tokens.are_off()) {
             None => Ok(of_connection.clone()),
-            Some(token) => Ok(Who { name: self.verify(of_connection, token)?, token: Some(token.clone()) }),
+            Some(token) => Ok(Who {
+                name: self.verify(of_connection, token)?,
+                token: Some(token.clone()),
+                address: of_connection.address,
+            }),
         }
     }
 
@@ -266,7 +281,7 @@ impl Access {
 
     fn log_refusal(&self, who: &Who, what: &str) {
         if self.refusals.may_log() {
-            tracing::warn!(%who, what, "a request was refused");
+            tracing::warn!(%who, address = who.address.map(tracing::field::display), what, "a request was refused");
         }
     }
 }

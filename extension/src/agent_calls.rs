@@ -75,7 +75,7 @@ impl AgentCall {
         };
         let idempotency_key = headers::idempotency_key(&headers).map_err(refused)?;
         let call = Call { agent, method, request, idempotency_key, deadline, purpose };
-        let (response, id) = self.caller.call(call).await?;
+        let (response, id) = self.caller.with_origin(&headers).map_err(refused)?.call(call).await?;
         let mut response = Response::new(response);
         if let Ok(value) = id.to_string().parse() {
             response.metadata_mut().insert(headers::MESSAGE_ID, value);

@@ -24,8 +24,8 @@ use afdg_proto::{
 use afdg_region_client::RegionClient;
 use afdg_router::{OutgoingMessage, Router};
 use afdg_types::{
-    AgentRef, CallError, DELETE_METHOD, GridError, MessageId, MessageIdError, Purpose, Reason, RegionId,
-    Slot,
+    AgentRef, CallError, DELETE_METHOD, GridError, MessageId, MessageIdError, Origin, Purpose, Reason,
+    RegionId, Slot,
     limits::{CANCEL_MESSAGES_MAX, INSPECT_ITEMS_MAX, LIST_AGENTS_MAX},
 };
 use bytes::Bytes;
@@ -255,6 +255,7 @@ impl AgentsAdmin {
                 chain: Vec::new(),
                 reentries: Vec::new(),
                 purpose: Purpose::Call,
+                origin: Origin::EMPTY,
             };
             let failed = self.router.call(message).await.err();
             failed.map(|error| NotDeleted { agent: agent.to_string(), error: error.to_string() })

@@ -9,9 +9,10 @@ use afdg_proto::{
     status::{of_call_error, of_grid_error},
 };
 use afdg_router::{Found, OutgoingMessage, Router, unknown_method};
+use afdg_runtime::{Span, Tracer};
 use afdg_types::{
-    AgentRef, CallError, Control, GridError, MessageId, MessageIdKind, Purpose, Reason, RegionId,
-    access::Target,
+    AgentRef, CallError, ClientTrace, Control, GridError, MessageId, MessageIdKind, Origin, Purpose, Reason,
+    RegionId, access::Target,
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
@@ -28,6 +29,10 @@ pub(crate) struct Caller {
     pub(crate) router: Router,
     pub(crate) access: Arc<Access>,
     pub(crate) who: Who,
+    tracer: Tracer,
+    /// The client's identity and metadata, without a trace.
+    origin: Origin,
+    trace: ClientTrace,
 }
 
 /// A message whose parts have been validated.
@@ -41,10 +46,52 @@ pub(crate) struct Call<'a> {
 }
 
 impl Caller {
+    /// Returns a caller for an anonymous client.
+    pub(crate) fn new(router: Router, access: Arc<Access>, tracer: Tracer) -> Self {
+        Self {
+            router,
+            access,
+            tracer,
+            who: Who::nobody(),
+            origin: Origin::EMPTY,
+            trace: ClientTrace::NotSampled,
+        }
+    }
+
     /// Returns a caller for the client that the gateway has identified.
     pub(crate) fn of(&self, extensions: &http::Extensions) -> Self {
         let who = extensions.get::<Who>().cloned().unwrap_or_else(Who::nobody);
         Self { who, ..self.clone() }
+    }
+
+    /// Returns a caller whose messages carry the client's identity, and the metadata and trace in `headers`.
+    pub(crate) fn with_origin(self, headers: &http::HeaderMap) -> Result<Self, GridError> {
+        let origin = Origin::new(self.who.identity(), headers::for_handlers(headers)?)?;
+        Ok(Self { origin, trace: headers::client_trace(headers), ..self })
+    }
+
+    /// Gives each message a trace of its own, with a link to the client's span. For streams, which can last for days.
+    pub(crate) fn with_separate_traces(mut self) -> Self {
+        if let ClientTrace::Sampled(context) = &mut self.trace {
+            context.is_link = true;
+        }
+        self
+    }
+
+    /// Starts the span of a message. Returns it with the message's origin. Fails if the cluster can't store its metadata yet.
+    pub(crate) fn start_span(&self, agent_type: &str, method: &str) -> Result<(Span, Origin), GridError> {
+        let span = self.tracer.start_request(self.trace, agent_type, method);
+        let origin = self.origin.with_trace(span.context());
+        let span = span.with("afdg.caller", || self.who.to_string());
+        if origin.is_empty() || self.router.routes().format_version >= Origin::FORMAT_VERSION {
+            return Ok((span, origin));
+        }
+        // Some replicas may be unable to read an origin.
+        if origin.metadata().is_empty() {
+            return Ok((span, Origin::EMPTY));
+        }
+        let text = "metadata can't be passed to handlers while the cluster starts or has servers of an earlier version";
+        Err(GridError::new(Reason::NotReady, text))
     }
 
     /// Returns the response and the id under which the call took effect.
@@ -56,6 +103,8 @@ impl Caller {
             None => self.router.new_message_id(),
         };
         let agent = call.agent.clone();
+        let (span, origin) = self.start_span(agent.agent_type(), call.method).map_err(denied)?;
+        let span = span.with_agent(&agent).with_message_id(id);
         let message = OutgoingMessage {
             agent: call.agent,
             method: call.method.to_owned(),
@@ -65,9 +114,11 @@ impl Caller {
             chain: Vec::new(),
             reentries: Vec::new(),
             purpose: call.purpose,
+            origin,
         };
         let began = Instant::now();
         let result = self.router.call(message).await;
+        span.end(&result);
         self.access.metrics.called(agent.agent_type(), began.elapsed(), result.as_ref().err());
         match result {
             Ok(response) => Ok((response, id)),

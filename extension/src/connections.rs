@@ -4,7 +4,7 @@
 //! number of connections, a time limit for the HTTP/2 preface, and a drain that always ends.
 
 use crate::{
-    config::{CONNECTIONS_MAX, GREETING_TIME_MAX},
+    config::{CONNECTIONS_MAX, DRAIN_TIME_MAX, GREETING_TIME_MAX},
     gateway::Gateway,
     gathered_writes::GatheredWrites,
 };
@@ -64,8 +64,9 @@ impl Connections {
                     tracing::debug!(CONNECTIONS_MAX, "a connection was closed: there are as many as allowed");
                 }
                 Some(Ok(connection)) => {
-                    let gateway = gateway.clone().of_connection(connection.remote());
-                    let task = serve_one(connection, gateway, draining.clone(), self.cut.clone());
+                    let closing = draining.child_token();
+                    let gateway = gateway.clone().of_connection(connection.remote(), &closing);
+                    let task = serve_one(connection, gateway, closing, self.cut.clone());
                     self.tracker.spawn(task);
                 }
             }
@@ -95,7 +96,13 @@ fn builder() -> Builder<TokioExecutor> {
     builder
 }
 
-async fn serve_one(connection: BoxIo, gateway: Gateway, draining: CancellationToken, cut: CancellationToken) {
+async fn serve_one(
+    mut connection: BoxIo,
+    gateway: Gateway,
+    closing: CancellationToken,
+    cut: CancellationToken,
+) {
+    let (remote, mut invalidated) = (connection.remote().clone(), connection.take_invalidated());
     let received = Arc::new(AtomicUsize::new(0));
     let io = Counted { io: connection, received: Arc::clone(&received) };
     let io = TokioIo::new(GatheredWrites::new(io));
@@ -112,9 +119,17 @@ async fn serve_one(connection: BoxIo, gateway: Gateway, draining: CancellationTo
                 return;
             }
             () = cut.cancelled() => return,
-            () = draining.cancelled(), if !stopping => {
+            () = closing.cancelled(), if !stopping => {
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
+            }
+            () = &mut invalidated, if !stopping => {
+                tracing::info!(%remote, "closing a connection whose certificate is no longer valid");
+                // Calls in flight may finish, so that a client with a new certificate loses none.
+                closing.cancel();
+                connection.as_mut().graceful_shutdown();
+                cut.run_until_cancelled(tokio::time::timeout(DRAIN_TIME_MAX, connection)).await;
+                return;
             }
             () = &mut greeting, if !greeted => {
                 greeted = true;

@@ -42,6 +42,7 @@ use std::{
     sync::Arc,
     task::{Context, Poll},
 };
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, body::Body};
 use tonic_reflection::pb::{
     v1::server_reflection_server::ServerReflectionServer as ReflectionV1,
@@ -77,7 +78,12 @@ pub(crate) struct Gateway {
     receiving: Budget,
     /// The client, as far as its connection proves who it is.
     who: Who,
+    closing: Closing,
 }
+
+/// Part of a request for a stream. Cancelled when the request's connection is about to be closed.
+#[derive(Clone, Default)]
+pub(crate) struct Closing(pub(crate) Arc<CancellationToken>);
 
 /// All services except health.
 struct MainServices {
@@ -119,23 +125,27 @@ impl Gateway {
             reflection_v1: built_in!(ReflectionV1::new(reflection.clone()), REFLECTION_BYTES_MAX),
             reflection_v1alpha: built_in!(ReflectionV1Alpha::new(reflection), REFLECTION_BYTES_MAX),
         };
-        Self { health, main: Arc::new(main), receiving, who: Who::nobody() }
+        Self { health, main: Arc::new(main), receiving, who: Who::nobody(), closing: Closing::default() }
     }
 
     /// Returns the services for one connection.
-    pub(crate) fn of_connection(mut self, remote: &Remote) -> Self {
+    pub(crate) fn of_connection(mut self, remote: &Remote, closing: &CancellationToken) -> Self {
         self.who = Who::of_connection(remote);
+        self.closing = Closing(Arc::new(closing.clone()));
         self
     }
 
     /// Wraps the request's body in an [`Intake`], which limits memory and time while the body is received.
-    fn intake<B>(&self, request: http::Request<B>) -> http::Request<Body>
+    fn intake<B>(&self, mut request: http::Request<B>) -> http::Request<Body>
     where
         B: http_body::Body + Send + Unpin + 'static,
         B::Data: Buf,
         B::Error: Into<tonic::codegen::StdError>,
     {
         let is_stream = is_stream(request.uri().path());
+        if is_stream {
+            request.extensions_mut().insert(self.closing.clone());
+        }
         let share = self.receiving.share();
         request.map(|body| {
             Body::new(if is_stream {

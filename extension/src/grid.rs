@@ -4,6 +4,7 @@ use crate::{
     budget::Budget,
     caller::{Caller, deadline_of},
     config::{CALL_MANY_PARALLEL_DEFAULT, CALL_MANY_PARALLEL_MAX, PIPE_UNREAD_BYTES_MAX},
+    gateway::Closing,
     headers,
     pipe::{self, PipeStream},
     region_questions::bounded,
@@ -39,6 +40,11 @@ impl Grid {
         Self { caller, tasks, pipe_unread: Budget::new(PIPE_UNREAD_BYTES_MAX), scatters: Scatters::new() }
     }
 
+    fn caller_of<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
+        let caller = self.caller.of(request.extensions());
+        caller.with_origin(request.metadata().as_ref()).map_err(|error| of_grid_error(&error))
+    }
+
     /// Makes one call of a `CallMany`. If the deadline for all calls has passed, the call is not sent.
     async fn call_before(
         caller: &Caller,
@@ -60,7 +66,7 @@ impl Grid {
 impl grid_server::Grid for Grid {
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
         let deadline = transport_deadline(request.metadata())?;
-        let caller = self.caller.of(request.extensions());
+        let caller = self.caller_of(&request)?;
         let response = caller.grid_call(request.into_inner(), deadline).await?;
         Ok(Response::new(response))
     }
@@ -70,7 +76,7 @@ impl grid_server::Grid for Grid {
         request: Request<CallManyRequest>,
     ) -> Result<Response<CallManyResponse>, Status> {
         let transport = transport_deadline(request.metadata())?;
-        let caller = self.caller.of(request.extensions());
+        let caller = self.caller_of(&request)?;
         let CallManyRequest { calls, parallel_max, timeout_ms } = request.into_inner();
         if calls.len() > CALL_MANY_CALLS_MAX {
             let message =
@@ -98,14 +104,14 @@ impl grid_server::Grid for Grid {
 
     async fn send(&self, request: Request<SendRequest>) -> Result<Response<SendResponse>, Status> {
         let deadline = transport_deadline(request.metadata())?;
-        let caller = self.caller.of(request.extensions());
+        let caller = self.caller_of(&request)?;
         let id = caller.grid_send(request.into_inner(), deadline).await?;
         Ok(Response::new(SendResponse { message_id: id.to_string() }))
     }
 
     async fn attach(&self, request: Request<AttachRequest>) -> Result<Response<AttachResponse>, Status> {
         let deadline = transport_deadline(request.metadata())?;
-        let caller = self.caller.of(request.extensions());
+        let caller = self.caller_of(&request)?;
         caller.grid_attach(request.into_inner(), deadline).await.map(Response::new)
     }
 
@@ -116,7 +122,7 @@ impl grid_server::Grid for Grid {
         request: Request<ScatterRequest>,
     ) -> Result<Response<Self::ScatterStream>, Status> {
         let deadline = transport_deadline(request.metadata())?;
-        let caller = self.caller.of(request.extensions());
+        let caller = self.caller_of(&request)?;
         let started = self.scatters.start(&caller, &self.tasks, request.into_inner(), deadline).await;
         started.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }
@@ -125,8 +131,10 @@ impl grid_server::Grid for Grid {
 
     async fn pipe(&self, request: Request<Streaming<PipeRequest>>) -> Result<Response<PipeStream>, Status> {
         let deadline = transport_deadline(request.metadata())?;
-        let caller = self.caller.of(request.extensions());
-        let results = pipe::start(&self.tasks, caller, request.into_inner(), deadline, &self.pipe_unread);
+        let caller = self.caller_of(&request)?.with_separate_traces();
+        let closing = request.extensions().get::<Closing>().cloned().unwrap_or_default();
+        let results =
+            pipe::start(&self.tasks, caller, request.into_inner(), deadline, &self.pipe_unread, closing);
         Ok(Response::new(results))
     }
 }

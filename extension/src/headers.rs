@@ -1,14 +1,14 @@
 //! Parses and validates the metadata of a request.
 
 use afdg_types::{
-    GridError, Purpose, Reason, Sending,
+    ClientTrace, GridError, Purpose, Reason, Sending,
     limits::{
         CALL_TIMEOUT_MS_DEFAULT, CALL_TIMEOUT_MS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEND_DELAY_MS_MAX,
         STALENESS_MS_MAX,
     },
 };
 use http::HeaderMap;
-use std::{borrow::Cow, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 const KEY: &str = "afdg-key";
@@ -20,6 +20,9 @@ const TIMEOUT: &str = "grpc-timeout";
 /// All request metadata that AFDG defines. `grpc-timeout` and others belong to the transport.
 const KNOWN: [&str; 5] = [KEY, IDEMPOTENCY_KEY, MODE, DELAY, MAX_STALENESS];
 const PREFIX: &str = "afdg-";
+/// Prefix of the metadata that handlers can read.
+const FOR_HANDLERS: &str = "afdg-meta-";
+const TRACE_PARENT: &str = "traceparent";
 /// Response metadata: the id under which the message took effect.
 pub(crate) const MESSAGE_ID: &str = "afdg-message-id";
 
@@ -72,12 +75,35 @@ fn written_timeout(headers: &HeaderMap) -> Result<Option<Duration>, GridError> {
 /// Refuses unknown metadata with AFDG's prefix. If a misspelt idempotency key were ignored, for example, a
 /// repeated message would take effect twice.
 fn check_names(headers: &HeaderMap) -> Result<(), GridError> {
-    let is_unknown =
-        |name: &&http::HeaderName| name.as_str().starts_with(PREFIX) && !KNOWN.contains(&name.as_str());
+    let is_unknown = |name: &&http::HeaderName| {
+        name.as_str().starts_with(PREFIX)
+            && !KNOWN.contains(&name.as_str())
+            && !name.as_str().starts_with(FOR_HANDLERS)
+    };
     headers.keys().find(is_unknown).map_or(Ok(()), |name| {
-        let text = format!("the metadata '{name}' is not known; there are: {}", KNOWN.join(", "));
+        let text = format!(
+            "the metadata '{name}' is not known; there are: {}, {FOR_HANDLERS}NAME",
+            KNOWN.join(", ")
+        );
         Err(GridError::new(Reason::RequestMalformed, text).with("field", name.as_str()))
     })
+}
+
+/// Returns the metadata for handlers, without its prefix. Other metadata may contain secrets, and is never passed on.
+pub(crate) fn for_handlers(headers: &HeaderMap) -> Result<BTreeMap<String, String>, GridError> {
+    let mut metadata = BTreeMap::new();
+    for header in headers.keys() {
+        if let Some(name) = header.as_str().strip_prefix(FOR_HANDLERS) {
+            metadata
+                .insert(name.to_owned(), single(headers, header.as_str())?.unwrap_or_default().to_owned());
+        }
+    }
+    Ok(metadata)
+}
+
+/// Returns the client's decision about tracing. Ignores a header that is invalid or repeated.
+pub(crate) fn client_trace(headers: &HeaderMap) -> ClientTrace {
+    single(headers, TRACE_PARENT).ok().flatten().map(ClientTrace::parse).unwrap_or_default()
 }
 
 /// Returns whether the message is a call or a send, and the due time of a send.

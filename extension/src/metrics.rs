@@ -1,7 +1,7 @@
 //! The metrics of an extension for Prometheus.
 
 use afdg_router::Router;
-use afdg_runtime::{Measure, Net, durations, put_certificate, put_gauge};
+use afdg_runtime::{Measure, World, durations, put_gauge, put_security};
 use afdg_types::{CallError, Reason};
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -12,9 +12,6 @@ use std::{
     sync::{Arc, PoisonError, RwLock},
     time::Duration,
 };
-
-/// The label `reason` of errors that agents' handlers return.
-const AGENT: &str = "AGENT";
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -30,11 +27,16 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn new() -> Self {
+        let refusals = Family::<Labels, Counter>::default();
+        // Prometheus misses the first increase of a counter that it has not seen at 0.
+        for reason in [Reason::NotAuthenticated, Reason::AccessDenied, Reason::Overloaded] {
+            refusals.get_or_create(&vec![("reason", reason.as_str().to_owned())]).inc_by(0);
+        }
         Self {
             durations: Family::new_with_constructor(durations),
             by_type: Arc::default(),
             errors: Family::default(),
-            refusals: Family::default(),
+            refusals,
         }
     }
 
@@ -49,11 +51,7 @@ impl Metrics {
         });
         histogram.observe(took.as_secs_f64());
         if let Some(error) = error {
-            let reason = match error {
-                CallError::Agent(_) => AGENT,
-                CallError::Grid(error) => error.reason.as_str(),
-            };
-            let labels = vec![("type", agent_type.to_owned()), ("reason", reason.to_owned())];
+            let labels = vec![("type", agent_type.to_owned()), ("reason", error.label().to_owned())];
             self.errors.get_or_create(&labels).inc();
         }
     }
@@ -66,12 +64,12 @@ impl Metrics {
     pub(crate) fn measure(
         self,
         router: Router,
-        net: Arc<dyn Net>,
+        world: World,
         connections: impl Fn() -> usize + Send + Sync + 'static,
     ) -> Measure {
         Arc::new(move || {
             let mut registry = Registry::default();
-            put_certificate(&mut registry, &*net);
+            put_security(&mut registry, &world);
             let help = "Time from the receipt of a message to an agent until its response";
             registry.register("afdg_extension_message_seconds", help, self.durations.clone());
             let help = "Messages to agents that ended with an error. The reason AGENT stands for all errors of handlers";

@@ -12,6 +12,7 @@
 use crate::{
     budget::{Budget, Share},
     caller::Caller,
+    gateway::Closing,
     grid::result_of,
 };
 use afdg_proto::{
@@ -31,7 +32,6 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::Instant,
 };
-use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
 const UNREAD_RETRY_AFTER_MS: u64 = 1_000;
@@ -79,10 +79,11 @@ pub(crate) fn start(
     requests: Streaming<PipeRequest>,
     deadline: Option<Instant>,
     unread: &Budget,
+    closing: Closing,
 ) -> PipeStream {
     // One more than there can be calls, for the status that ends the stream.
     let (sender, results) = mpsc::channel(PIPE_IN_FLIGHT_CALLS_MAX + 1);
-    let pipe = Pipe { caller, deadline, results: sender, unread: unread.clone(), draining: tasks.draining() };
+    let pipe = Pipe { caller, deadline, results: sender, unread: unread.clone(), closing };
     tasks.spawn_until_done("pipe", OnEnd::Finish, pipe.run(requests));
     PipeStream { results }
 }
@@ -92,7 +93,7 @@ struct Pipe {
     deadline: Option<Instant>,
     results: mpsc::Sender<Queued>,
     unread: Budget,
-    draining: CancellationToken,
+    closing: Closing,
 }
 
 impl Pipe {
@@ -130,7 +131,7 @@ impl Pipe {
                     }
                 }
                 () = self.results.closed() => return,
-                () = self.draining.cancelled(), if end.is_none() => end = Some(Err(draining())),
+                () = self.closing.0.cancelled(), if end.is_none() => end = Some(Err(draining())),
                 () = tokio::time::sleep_until(reads_from), if end.is_none() && is_far(reads_from) => {}
                 taken = Arc::clone(&permits).acquire_owned(), if end.is_none() && permit.is_none() => {
                     permit = taken.ok();
@@ -188,7 +189,8 @@ impl Pipe {
 }
 
 fn draining() -> Status {
-    let what = "this server is stopping; all calls that it took are answered, send further ones elsewhere";
+    let what = "this server is stopping, or your certificate is no longer valid; all calls that it took are answered, \
+                send further ones on a new stream";
     of_grid_error(&GridError::new(Reason::Draining, what))
 }
 

@@ -1,7 +1,7 @@
 //! The lifecycle of an extension: start, serve, drain.
 
 use crate::{
-    access::{Access, Who},
+    access::Access,
     budget::Budget,
     caller::Caller,
     cluster_admin::ClusterAdmin,
@@ -18,7 +18,7 @@ use afdg_catalog_client::{CatalogClient, InvalidAddresses};
 use afdg_region_client::RegionClients;
 use afdg_router::Router;
 use afdg_runtime::{
-    Audience, ClusterClock, Http2Limits, Listener, Net, OnEnd, Tasks, World, close_silent, probe_routes,
+    Audience, ClusterClock, Http2Limits, Listener, OnEnd, Tasks, World, close_silent, probe_routes,
 };
 use futures::future::BoxFuture;
 use std::{fmt, io, net::SocketAddr, sync::Arc, time::Duration};
@@ -105,7 +105,7 @@ impl ExtensionServer {
                 catalog,
                 clock,
                 tokens,
-                world.net,
+                world,
             );
             tracing::info!(name = config.name, address = %local_address, "the extension serves");
             Ok(running)
@@ -191,12 +191,12 @@ impl Running {
         catalog: CatalogClient,
         clock: Arc<ClusterClock>,
         tokens: (Tokens, PageTokens),
-        net: Arc<dyn Net>,
+        world: World,
     ) {
         let receiving = Budget::new(RECEIVING_BYTES_MAX);
         let metrics = Metrics::new();
         let access = Arc::new(Access::new(self.router.clone(), tokens.0, tokens.1, metrics.clone()));
-        let caller = Caller { router: self.router.clone(), access, who: Who::nobody() };
+        let caller = Caller::new(self.router.clone(), access, world.tracer.clone());
         let grid = Grid::new(caller.clone(), self.serving.clone());
         let cluster = ClusterAdmin { catalog, router: self.router.clone(), clock, caller: caller.clone() };
         let gateway = Gateway::new(caller, grid, cluster, self.health.service(), receiving);
@@ -204,7 +204,7 @@ impl Running {
         self.serving.spawn_until_done("accept", OnEnd::StopServer, task);
         if let Some(listener) = health_listener {
             let connections = self.connections.clone();
-            let measure = metrics.measure(self.router.clone(), net, move || connections.count());
+            let measure = metrics.measure(self.router.clone(), world, move || connections.count());
             // Prometheus uses HTTP/1.1.
             let mut server = Http2Limits::PEERS.server().accept_http1(true);
             let router = server.add_routes(probe_routes(self.health.server(), measure));

@@ -225,6 +225,18 @@ async fn a_stock_call_reaches_its_agent_unchanged() {
 }
 
 #[tokio::test]
+async fn origins_are_forwarded_only_once_all_replicas_can_read_them() {
+    let grid = grid().await;
+    let request = || with(deposit("alice"), &[("afdg-meta-language", "ja"), ("cookie", "secret")]);
+    assert_eq!(grid.refused(DEPOSIT, request()).await.1, Reason::NotReady);
+    grid.table.send_modify(|table| (table.epoch, table.format_version) = (2, 4));
+    let accepted = async { while grid.unary(DEPOSIT, request()).await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(20), accepted).await.unwrap();
+    let origin = grid.node.received()[0].origin.clone().unwrap();
+    assert_eq!(origin.metadata, [("language".to_owned(), "ja".to_owned())].into());
+}
+
+#[tokio::test]
 async fn a_refusal_comes_with_its_reason_and_metadata() {
     let grid = grid().await;
     let refusal = AgentError::refused("BALANCE_SHORT", "short by 3").with("cents", 3);

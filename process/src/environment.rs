@@ -23,6 +23,8 @@ pub const CLIENT_TLS: &str = "AFDG_CLIENT_TLS";
 pub const TOKENS: &str = "AFDG_TOKENS";
 /// `true` allows connections from other machines without TLS. If [`TLS`] is set too, only those of clients.
 pub const PLAINTEXT: &str = "AFDG_PLAINTEXT";
+/// URL of the collector of traces.
+pub const TRACES_ENDPOINT: &str = "AFDG_TRACES_ENDPOINT";
 /// A catalog server's id.
 pub const CATALOG_ID: &str = "AFDG_CATALOG_ID";
 /// The pod's index in its StatefulSet, from 0. Used if [`CATALOG_ID`] is not set: the catalog server's id is
@@ -47,7 +49,7 @@ pub const FAIL_POINTS: &str = "AFDG_FAIL_POINTS";
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";
 /// The variables above, and those that commands read (`cli/src/environment.rs`).
-const KNOWN: [&str; 23] = [
+const KNOWN: [&str; 24] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
@@ -59,6 +61,7 @@ const KNOWN: [&str; 23] = [
     CLIENT_TLS,
     TOKENS,
     PLAINTEXT,
+    TRACES_ENDPOINT,
     CATALOG_ID,
     POD_INDEX,
     CATALOG,

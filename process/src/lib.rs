@@ -18,6 +18,7 @@ mod process_settings;
 mod protection;
 mod settings;
 mod timing;
+mod traces;
 
 pub use end::End;
 pub use error::{ProcessError, SettingsError};
@@ -26,3 +27,4 @@ pub use process_settings::{ProcessFile, ProcessSettings};
 pub use protection::{Protection, ProtectionFile};
 pub use settings::{Settings, Shown, Value, read_file};
 pub use timing::TimingFile;
+pub use traces::{Collector, TraceExport, TraceSettings, TracesFile};

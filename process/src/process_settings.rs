@@ -1,6 +1,9 @@
-//! Settings of the process around a server: logging, health checks and TLS.
+//! Settings of the process around a server: logging, health checks, TLS and traces.
 
-use crate::{Protection, ProtectionFile, Settings, SettingsError, environment, error::settings_error};
+use crate::{
+    Protection, ProtectionFile, Settings, SettingsError, TraceSettings, TracesFile, environment,
+    error::settings_error,
+};
 use afdg_runtime::process;
 use afdg_types::Role;
 
@@ -17,9 +20,10 @@ pub struct ProcessFile {
     pub log_format: Option<String>,
     pub health_listen: Option<String>,
     pub protection: ProtectionFile,
+    pub traces: TracesFile,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct ProcessSettings {
     /// Log filter, such as `info,afdg_router=debug`.
     pub log: String,
@@ -27,6 +31,7 @@ pub struct ProcessSettings {
     /// `host:port` for health checks without TLS. `None` disables this port.
     pub health_listen: Option<String>,
     pub protection: Protection,
+    pub traces: TraceSettings,
 }
 
 impl ProcessSettings {
@@ -47,7 +52,7 @@ impl ProcessSettings {
         let variable = Some(environment::HEALTH_LISTEN);
         let health_listen = settings.optional("health_listen", file.health_listen, variable, None)?;
         let protection = Protection::resolve(file.protection, role, listen, settings)?;
-        Ok(Self { log, json_logs, health_listen, protection })
+        Ok(Self { log, json_logs, health_listen, protection, traces: file.traces.resolve(role, settings)? })
     }
 
     /// Starts logging to standard error. Warns of unknown environment variables.

@@ -67,7 +67,7 @@ impl Protection {
         let world = World::real();
         match self {
             Self::Tls(folders) => {
-                let net = TlsNet::open(Arc::clone(&world.net), folders.clone(), role);
+                let net = TlsNet::open(&world, folders.clone(), role);
                 if folders.clients == Clients::Plaintext {
                     tracing::warn!("CLIENTS' CONNECTIONS ARE NOT ENCRYPTED, because 'plaintext' is set");
                 }

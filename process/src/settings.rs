@@ -29,7 +29,7 @@ macro_rules! plain_value {
     )*};
 }
 
-plain_value!(String, bool, u8, u16, u32, u64);
+plain_value!(String, bool, u8, u16, u32, u64, f64);
 
 impl Value for PathBuf {
     fn parse(text: &str) -> Result<Self, String> {

@@ -27,6 +27,7 @@ pub mod pb {
 pub mod canonical;
 pub mod key_field;
 pub mod limits;
+pub mod origin;
 pub mod peer_auth;
 pub mod purpose;
 pub mod rules;

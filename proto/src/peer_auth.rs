@@ -12,6 +12,7 @@ use crate::status::of_grid_error;
 use afdg_types::{GridError, Identity, Reason, Remote, Role};
 use std::{
     convert::Infallible,
+    sync::Arc,
     task::{Context, Poll},
 };
 use tonic::{
@@ -125,17 +126,26 @@ fn callers(own: Role, path: &str) -> &'static [Role] {
 /// A service that only the cluster's servers may call.
 ///
 /// They need the peer token. With TLS, they also need a certificate with a role that may call the method.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct PeersOnly<S> {
     service: S,
     own: Role,
     token: PeerToken,
+    on_refusal: Arc<OnRefusal>,
 }
 
+type OnRefusal = dyn Fn(&Remote, &str) + Send + Sync;
+
 impl<S> PeersOnly<S> {
-    /// Protects a service of a server with the role `own`.
-    pub fn new(service: S, own: Role, token: PeerToken) -> Self {
-        Self { service, own, token }
+    /// Protects a service of a server with the role `own`. Calls `on_refusal` with the sender of each refused request
+    /// and the problem.
+    pub fn new(
+        service: S,
+        own: Role,
+        token: PeerToken,
+        on_refusal: impl Fn(&Remote, &str) + Send + Sync + 'static,
+    ) -> Self {
+        Self { service, own, token, on_refusal: Arc::new(on_refusal) }
     }
 
     fn check<B>(&self, request: &http::Request<B>) -> Result<(), GridError> {
@@ -153,6 +163,7 @@ impl<S> PeersOnly<S> {
             Some(given) if !self.token.accepts(given.as_bytes()) => "the peer token is wrong",
             Some(_) => return Ok(()),
         };
+        (self.on_refusal)(remote.unwrap_or(&Remote::default()), problem);
         Err(GridError::new(
             Reason::NotAPeer,
             format!(
@@ -206,7 +217,7 @@ mod tests {
             let with_token = ShowToken(shown.clone()).call(Request::new(())).unwrap();
             request.headers_mut().extend(with_token.metadata().clone().into_headers());
         }
-        PeersOnly::new((), own, token.clone()).check(&request).is_ok()
+        PeersOnly::new((), own, token.clone(), |_, _| {}).check(&request).is_ok()
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use crate::{
     RegionNodeConfig,
     cache::RowCache,
+    hops::Hops,
     metrics::Measured,
     regions::Regions,
     server::{self, RegionNodeError, listen_error},
@@ -43,7 +44,7 @@ pub async fn start(
     world: &World,
     tasks: &Tasks,
     regions: &Regions,
-    (disk_space, cache): (&DiskSpace, &Arc<RowCache>),
+    (disk_space, cache, hops): (&DiskSpace, &Arc<RowCache>, &Arc<Hops>),
 ) -> Result<Health<impl HealthCheck>, RegionNodeError> {
     let (reporter, service) = tonic_health::server::health_reporter();
     begin(&reporter).await;
@@ -59,7 +60,8 @@ pub async fn start(
                 replica_host: Arc::clone(&replica_host),
                 cache: Arc::clone(cache),
                 disk_space: disk_space.clone(),
-                net: Arc::clone(&world.net),
+                world: world.clone(),
+                hops: Arc::clone(hops),
             };
             let routes = probe_routes(service.clone(), measured.measure());
             // Prometheus uses HTTP/1.1.

@@ -26,7 +26,7 @@ use afdg_region_machine::{
         schedules,
     },
 };
-use afdg_types::{AgentRef, GridError, MessageId, Reason, RegionId, Rows, limits, prefix_end};
+use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows, limits, prefix_end};
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -141,6 +141,8 @@ async fn entities(
             past: CallsMade::default(),
             is_inner: false,
             fail_points: node_context.fail_points,
+            origin: Origin::EMPTY,
+            tracer: Default::default(),
         };
         let (router, program) = (Arc::clone(&node_context.router), Arc::clone(&node_context.program));
         let view = Arc::new(View::of_read(rows.clone(), Calls::new(caller, router, program, None)));

@@ -10,6 +10,7 @@ mod disk_space;
 mod executor;
 pub mod fail_points;
 mod health;
+mod hops;
 mod inspect;
 mod messages;
 mod metrics;

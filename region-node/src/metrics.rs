@@ -1,12 +1,13 @@
 //! The node's metrics for Prometheus, at `/metrics` on the health port.
 //!
-//! This file defines the names of the node's own metrics. Each name contains its unit. Agents' keys are never used as
+//! This file and `hops.rs` define the names of the node's own metrics.
+//! Each name contains its unit. Agents' keys are never used as
 //! labels, because the number of time series must not grow with the number of agents.
 
-use crate::{cache::RowCache, regions::Regions};
+use crate::{cache::RowCache, hops::Hops, regions::Regions};
 use afdg_region_leader::Measures;
 use afdg_replication::{DiskSpace, Follower, ReplicaHost};
-use afdg_runtime::{Measure, Net, put_certificate, put_gauge, put_gauges};
+use afdg_runtime::{Measure, World, put_gauge, put_gauges, put_security};
 use afdg_types::RegionId;
 use prometheus_client::{
     metrics::{counter::Counter, family::Family},
@@ -67,8 +68,9 @@ pub struct Measured {
     /// Set once the node's data is open.
     pub replica_host: Arc<OnceLock<ReplicaHost>>,
     pub cache: Arc<RowCache>,
+    pub hops: Arc<Hops>,
     pub disk_space: DiskSpace,
-    pub net: Arc<dyn Net>,
+    pub world: World,
 }
 
 impl Measured {
@@ -81,8 +83,9 @@ impl Measured {
 
     async fn registry(&self) -> Registry {
         let mut registry = Registry::default();
-        put_certificate(&mut registry, &*self.net);
+        put_security(&mut registry, &self.world);
         self.disk_space.put(&mut registry);
+        self.hops.put(&mut registry);
         put_gauge(&mut registry, "afdg_cache_bytes", "Memory of cached rows", self.cache.bytes());
         if let Some(replica_host) = self.replica_host.get() {
             replica_host.put_metrics(&mut registry);

@@ -123,6 +123,7 @@ mod tests {
             accepted: false,
             sends: Vec::new(),
             schedules: Vec::new(),
+            origin: Default::default(),
         };
         Command { term: 1, sequence: number, ops: vec![Op::CommitTurn(turn)] }.encode().unwrap()
     }

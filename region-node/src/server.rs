@@ -193,7 +193,8 @@ async fn start(
     tasks.spawn("watch-disk-space", OnEnd::Finish, watched);
     let regions = Regions::default();
     let cache = Arc::new(RowCache::new(config.cache_bytes));
-    let health = health::start(&config, &world, tasks, &regions, (&disk_space, &cache)).await?;
+    let hops = Arc::default();
+    let health = health::start(&config, &world, tasks, &regions, (&disk_space, &cache, &hops)).await?;
     let host_config = host_config(&config, registered.node, node_file.incarnation(), disk_space.clone());
     let replica_host = ReplicaHost::open(&world, tasks, host_config).await?;
     health.opened(&replica_host);
@@ -220,6 +221,7 @@ async fn start(
         routes,
         cache,
         load: NodeLoad::default(),
+        hops,
         fail_points: config.fail_points,
         handler_threads: HandlerThreads::new(
             Arc::clone(&world.serving),
@@ -255,7 +257,8 @@ async fn start(
     })
     .max_decoding_message_size(FRAME_BYTES_MAX)
     .max_encoding_message_size(FRAME_BYTES_MAX);
-    let endpoint = PeersOnly::new(endpoint, Role::RegionNode, config.peer_token.clone());
+    let endpoint =
+        PeersOnly::new(endpoint, Role::RegionNode, config.peer_token.clone(), world.refusals.of_peers());
     let router = Http2Limits::PEERS
         .server()
         .add_service(endpoint)

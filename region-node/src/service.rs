@@ -11,6 +11,7 @@ use crate::{
     schedules,
 };
 use afdg_proto::{
+    origin,
     pb::internal::{
         CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
         FindMessageRequest, FindMessageResponse, ForwardFrame, Forwarded, InspectAgentRequest,
@@ -25,6 +26,7 @@ use afdg_proto::{
 };
 use afdg_region_leader::{Arrival, Attach, Caller, Input, Signal, check_method};
 use afdg_region_machine::table::replies;
+use afdg_runtime::Hop;
 use afdg_types::{AgentRef, Control, GridError, MessageId, Purpose, Reason, RegionId, RequestDigest, limits};
 use futures::{Stream, StreamExt};
 use std::{pin::Pin, sync::Arc, time::Duration};
@@ -93,7 +95,12 @@ impl RegionNode for RegionService {
         request: Request<Streaming<ForwardFrame>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
         let (outcomes, waiting) = mpsc::unbounded_channel();
-        tokio::spawn(receive(self.regions.clone(), request.into_inner(), outcomes));
+        tokio::spawn(receive(
+            self.regions.clone(),
+            self.node_context.clone(),
+            request.into_inner(),
+            outcomes,
+        ));
         Ok(Response::new(Box::pin(frames(waiting))))
     }
 
@@ -257,6 +264,7 @@ type Asked = futures::stream::BoxStream<'static, ()>;
 /// Reads messages until the connection ends, and passes each to its region.
 async fn receive(
     regions: Regions,
+    here: NodeContext,
     mut frames: Streaming<ForwardFrame>,
     outcomes: mpsc::UnboundedSender<Outgoing>,
 ) {
@@ -271,7 +279,7 @@ async fn receive(
                 handle = regions.get(RegionId(message.region)).map(|found| (message.region, found));
             }
             match &handle {
-                Some((_, handle)) => admit(handle, message, reply_to),
+                Some((_, handle)) => admit(&here, handle, message, reply_to),
                 None => reply_to.refuse(not_here(message.region)),
             }
         }
@@ -279,7 +287,7 @@ async fn receive(
 }
 
 /// Validates a message and passes it to the region's owner. Refuses an invalid message.
-fn admit(handle: &RegionHandle, message: Forwarded, reply_to: ReplyTo) {
+fn admit(here: &NodeContext, handle: &RegionHandle, message: Forwarded, reply_to: ReplyTo) {
     let agent = match AgentRef::new(&message.r#type, &message.key) {
         Ok(agent) => agent,
         Err(error) => {
@@ -291,24 +299,13 @@ fn admit(handle: &RegionHandle, message: Forwarded, reply_to: ReplyTo) {
         Ok(id) => id,
         Err(error) => return reply_to.refuse(GridError::malformed("message_id", error)),
     };
-    let chain: Result<Vec<AgentRef>, _> = message.chain.iter().map(|agent| agent.parse()).collect();
-    let chain = match chain {
-        Ok(chain) if chain.len() <= limits::CALL_CHAIN_AGENTS_MAX => chain,
-        Ok(chain) => {
-            let text = format!("{} agents wait for one another", chain.len());
-            return reply_to.refuse(GridError::malformed("chain", text));
-        }
-        Err(error) => return reply_to.refuse(GridError::malformed("chain", error)),
+    let (chain, reentries) = match parse_chain(&message) {
+        Ok(chain) => chain,
+        Err(error) => return reply_to.refuse(error),
     };
-    let reentries: Result<Vec<MessageId>, _> =
-        message.reentries.iter().map(|id| MessageId::from_bytes(id)).collect();
-    let reentries = match reentries {
-        Ok(reentries) if reentries.len() <= chain.len() => reentries,
-        Ok(reentries) => {
-            let text = format!("{} calls of {} agents that wait", reentries.len(), chain.len());
-            return reply_to.refuse(GridError::malformed("reentries", text));
-        }
-        Err(error) => return reply_to.refuse(GridError::malformed("reentries", error)),
+    let origin = match origin::from_wire(message.origin.map(|origin| *origin)) {
+        Ok(origin) => origin,
+        Err(error) => return reply_to.refuse(error),
     };
     if message.request.len() > limits::MESSAGE_BYTES_MAX {
         let text = format!(
@@ -346,6 +343,8 @@ fn admit(handle: &RegionHandle, message: Forwarded, reply_to: ReplyTo) {
     // Computed here, on the connection's task, because hashing a large request takes long.
     let request = message.request_digest.map_or_else(|| RequestDigest::of(&message.request), RequestDigest);
     let digest = replies::digest_of(&agent, &message.method, request);
+    let span = here.world.tracer.start(Hop::Region, &origin, &agent, &message.method);
+    let span = span.with_message_id(message_id).with("afdg.region", || message.region as i64);
     handle.send(Input::Message(Arrival {
         agent,
         method: message.method,
@@ -356,9 +355,25 @@ fn admit(handle: &RegionHandle, message: Forwarded, reply_to: ReplyTo) {
         reentries,
         send,
         max_staleness,
-        caller: caller(reply_to),
+        origin: origin.with_trace(span.context()),
+        caller: caller(reply_to.observed(&here.hops, now, span)),
         arrived: handle.elapsed_at(now),
     }));
+}
+
+/// Returns a message's call chain, and those of its calls that allow re-entrant messages.
+fn parse_chain(message: &Forwarded) -> Result<(Vec<AgentRef>, Vec<MessageId>), GridError> {
+    let (agents, calls) = (message.chain.len(), message.reentries.len());
+    if agents > limits::CALL_CHAIN_AGENTS_MAX {
+        return Err(GridError::malformed("chain", format!("{agents} agents wait for one another")));
+    }
+    if calls > agents {
+        return Err(GridError::malformed("reentries", format!("{calls} calls of {agents} agents that wait")));
+    }
+    let chain: Result<Vec<AgentRef>, _> = message.chain.iter().map(|agent| agent.parse()).collect();
+    let chain = chain.map_err(|error| GridError::malformed("chain", error))?;
+    let reentries: Result<_, _> = message.reentries.iter().map(|id| MessageId::from_bytes(id)).collect();
+    Ok((chain, reentries.map_err(|error| GridError::malformed("reentries", error))?))
 }
 
 /// Groups waiting outcomes into frames. A message's permit is released when its outcome is added to a frame.

@@ -18,7 +18,7 @@ use crate::{
     wal::{RecoveredGroup, Wal, WalError, WalOptions},
 };
 use afdg_proto::{pb::internal::PeerKind, peer_auth::PeerToken};
-use afdg_runtime::{Blocking, OnEnd, Tasks, World, blocking, put_gauge, put_gauges};
+use afdg_runtime::{Blocking, OnEnd, Refusals, Tasks, World, blocking, put_gauge, put_gauges};
 use afdg_types::Role;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -138,6 +138,7 @@ struct Shared {
     links: Links,
     problems: Problems,
     service: PeerService,
+    refusals: Refusals,
     copies: CopiesOut,
     tasks: Tasks,
     recovered: Mutex<BTreeMap<u64, RecoveredGroup>>,
@@ -156,6 +157,8 @@ struct ScheduledGroup {
     replica: Arc<dyn Scheduled>,
     /// Index of the last checkpoint. After the next checkpoint, the log is purged up to this index.
     last_checkpoint: Option<u64>,
+    /// When the last checkpoint was made, or else when the group was opened.
+    checkpointed_at: Instant,
     /// Since when the group has been idle, and the memory that it used then.
     idle_since: (Instant, usize),
 }
@@ -241,6 +244,7 @@ impl ReplicaHost {
                 ),
                 addresses,
                 problems: Problems::default(),
+                refusals: world.refusals.clone(),
                 service: PeerService::new(config.disk_space.clone(), copies.clone()),
                 copies,
                 tasks: tasks.clone(),
@@ -275,6 +279,7 @@ impl ReplicaHost {
     pub fn peer_endpoint(&self) -> PeerEndpoint {
         let config = &self.shared.config;
         self.shared.service.endpoint(
+            &self.shared.refusals,
             config.server_id,
             &config.data_name,
             config.role,
@@ -337,6 +342,11 @@ impl ReplicaHost {
         put_gauges(registry, "afdg_replica_memory_bytes", help, "of", of);
         let help = "Size of the write-ahead log";
         put_gauge(registry, "afdg_log_bytes", help, self.wal_bytes());
+        let groups = lock(&self.shared.groups);
+        let changed = groups.values().filter(|group| group.replica.dirty_bytes() > 0);
+        let age = changed.map(|group| group.checkpointed_at.elapsed()).max().unwrap_or_default();
+        let help = "Longest time since the last checkpoint of a replica with changed rows in memory";
+        put_gauge(registry, "afdg_checkpoint_age_seconds", help, age.as_secs());
     }
 
     /// Returns `true` if `dirty_bytes` of one group, or the log, are so far above the checkpoint thresholds
@@ -500,7 +510,12 @@ impl ReplicaHost {
         self.shared.service.add(group, handler);
         lock(&self.shared.groups).insert(
             group,
-            ScheduledGroup { replica, last_checkpoint: None, idle_since: (Instant::now(), 0) },
+            ScheduledGroup {
+                replica,
+                last_checkpoint: None,
+                checkpointed_at: Instant::now(),
+                idle_since: (Instant::now(), 0),
+            },
         );
     }
 
@@ -594,6 +609,7 @@ impl ReplicaHost {
             Ok(made) => {
                 if let Some(scheduled) = lock(&self.shared.groups).get_mut(&group) {
                     scheduled.last_checkpoint = made.or(scheduled.last_checkpoint);
+                    scheduled.checkpointed_at = Instant::now();
                     // Otherwise, a group whose log can't be purged yet would be checkpointed at every look.
                     scheduled.idle_since.0 = Instant::now();
                 }

@@ -19,10 +19,12 @@ mod net;
 mod order;
 mod probes;
 pub mod process;
+mod refusals;
 mod sealed;
 mod serve;
 mod serving;
 mod tasks;
+mod tracer;
 
 pub use blocking::{Blocking, TokioBlocking, blocking};
 pub use clock::{Clock, SystemClock};
@@ -36,11 +38,13 @@ pub use http2::Http2Limits;
 pub use log_limiter::LogLimiter;
 pub use net::{Audience, BoxIo, Incoming, Io, Listener, Net, TcpNet, channel_to};
 pub use order::in_order;
-pub use probes::{Measure, close_silent, durations, probe_routes, put_certificate, put_gauge, put_gauges};
+pub use probes::{Measure, close_silent, durations, probe_routes, put_gauge, put_gauges, put_security};
+pub use refusals::Refusals;
 pub use sealed::{SealError, seal, unseal};
 pub use serve::serve;
 pub use serving::{LentThread, ServingThreads};
 pub use tasks::{OnEnd, Tasks};
+pub use tracer::{Hop, Span, Tracer};
 
 use std::sync::Arc;
 
@@ -54,6 +58,8 @@ pub struct World {
     pub threads: Arc<dyn Blocking>,
     /// Shared by all servers of the process.
     pub serving: Arc<ServingThreads>,
+    pub tracer: Tracer,
+    pub refusals: Refusals,
 }
 
 impl World {
@@ -66,6 +72,8 @@ impl World {
             disk: Arc::new(RealDisk),
             threads: Arc::new(TokioBlocking),
             serving: Arc::new(ServingThreads::here()),
+            tracer: Tracer::default(),
+            refusals: Refusals::default(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use afdg_types::{Remote, Role};
 use async_trait::async_trait;
-use futures::Stream;
+use futures::{Stream, future::BoxFuture};
 use std::{
     io,
     net::SocketAddr,
@@ -21,11 +21,22 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 pub struct BoxIo {
     io: Box<dyn Io>,
     remote: Remote,
+    invalidated: Option<BoxFuture<'static, ()>>,
 }
 
 impl BoxIo {
     pub fn new(io: impl Io, remote: Remote) -> Self {
-        Self { io: Box::new(io), remote }
+        Self { io: Box::new(io), remote, invalidated: None }
+    }
+
+    /// Limits the validity of the other end's identity to the time until `invalidated` resolves.
+    pub fn valid_until(self, invalidated: BoxFuture<'static, ()>) -> Self {
+        Self { invalidated: Some(invalidated), ..self }
+    }
+
+    /// Takes a future that resolves when the other end's certificate has expired, was revoked or is no longer trusted.
+    pub fn take_invalidated(&mut self) -> BoxFuture<'static, ()> {
+        self.invalidated.take().unwrap_or_else(|| Box::pin(std::future::pending()))
     }
 
     /// Returns what is known about the other end.

@@ -3,7 +3,7 @@
 //! A server measures itself anew for each request, into a new registry. Counters and histograms live longer, in the parts of
 //! the server that update them.
 
-use crate::{BoxIo, Listener, Net};
+use crate::{BoxIo, Listener, World};
 use async_trait::async_trait;
 use axum::{http::header::CONTENT_TYPE, response::AppendHeaders, routing::get};
 use futures::future::BoxFuture;
@@ -57,9 +57,10 @@ pub fn put_gauges<L: ToString>(
     registry.register(name, help, family);
 }
 
-/// Adds the end of the validity of the server's certificate, if there is one.
-pub fn put_certificate(registry: &mut Registry, net: &dyn Net) {
-    if let Some(expires_at_s) = net.certificate_expires_at_s() {
+/// Adds the server's refusals, and the end of the validity of its certificate if there is one.
+pub fn put_security(registry: &mut Registry, world: &World) {
+    world.refusals.put(registry);
+    if let Some(expires_at_s) = world.net.certificate_expires_at_s() {
         let help = "End of the validity of the server's TLS certificate, as Unix time";
         let at = u64::try_from(expires_at_s).unwrap_or(0);
         put_gauge(registry, "afdg_certificate_expiry_timestamp_seconds", help, at);

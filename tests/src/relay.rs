@@ -32,6 +32,7 @@ const READ_MAX: u64 = 10_000;
 struct Mark {
     mark: String,
     message_id: String,
+    origin: String,
 }
 
 struct Relay;
@@ -43,7 +44,9 @@ async fn keep(ctx: &mut Context, request: KeepRequest) -> Result<Kept, AgentErro
     if request.takes_ms > 0 {
         tokio::time::sleep(Duration::from_millis(request.takes_ms)).await;
     }
-    let mark = Mark { mark: request.mark, message_id: ctx.message_id().to_string() };
+    let origin =
+        format!("{}/{}", ctx.caller().unwrap_or_default(), ctx.metadata("Label").unwrap_or_default());
+    let mark = Mark { mark: request.mark, message_id: ctx.message_id().to_string(), origin };
     ctx.entity(MARKS).push(&mark).await?;
     let mut called = Vec::new();
     for errand in request.errands {
@@ -84,8 +87,9 @@ async fn run(ctx: &mut Context, errand: Errand) -> Result<Option<u64>, AgentErro
 
 async fn read(ctx: &mut Context) -> Result<Marks, AgentError> {
     let kept: Vec<Mark> = ctx.entity(MARKS).range(0..READ_MAX).await?;
+    let origins = kept.iter().map(|mark| mark.origin.clone()).collect();
     let (marks, message_ids) = kept.into_iter().map(|mark| (mark.mark, mark.message_id)).unzip();
-    Ok(Marks { marks, message_ids })
+    Ok(Marks { marks, message_ids, origins })
 }
 
 #[async_trait]
@@ -137,15 +141,21 @@ mod tests {
             ring,
         ];
         let request = KeepRequest { mark: "own".to_owned(), errands, ..KeepRequest::default() };
+        grid.set_caller(Some("cert:ann"), &[("label", "one")]).unwrap();
         let kept = grid.call(RelayCalls::keep("a", request)).await.unwrap();
         assert_eq!(kept, Kept { marks: 1, called: vec![1] });
         assert_eq!(marks(&grid, "b").await, ["called", "sent"]);
+        grid.set_caller(None, &[]).unwrap();
         for to_ms in [200, 400, 600, 800, 1_000] {
             grid.set_now_ms(NOW_MS_DEFAULT + to_ms);
             grid.deliver_due().await;
         }
         assert_eq!(marks(&grid, "a").await, ["own", "ring", "ring", "ring"]);
         assert_eq!(marks(&grid, "b").await, ["called", "sent", "late"]);
+        for (key, count) in [("a", 4), ("b", 3)] {
+            let read = grid.call(RelayCalls::read(key, ReadRequest::default())).await.unwrap();
+            assert_eq!(read.origins, vec!["cert:ann/one"; count]);
+        }
         let guest = grid.call(GuestCalls::read("g", ReadRequest::default())).await.unwrap();
         assert_eq!((guest.marks, guest.message_ids.len()), (vec!["sent".to_owned()], 1));
     }

@@ -12,6 +12,8 @@ use std::{
 pub const ANONYMOUS: &str = "anonymous";
 /// Maximum number of rules.
 pub const RULES_MAX: usize = 1_000;
+/// Maximum total size of the texts of all rules. Every server receives them with each routing table.
+pub const RULES_BYTES_MAX: usize = 256 * 1024;
 /// Maximum length of an identity, and of each text in a rule.
 pub const RULE_TEXT_BYTES_MAX: usize = 1_024;
 /// Maximum number of methods in a rule.
@@ -169,6 +171,18 @@ impl AccessRules {
         self.rules.iter().map(|(number, rule)| (*number, rule))
     }
 
+    /// Fails if the rules would exceed [`RULES_BYTES_MAX`] together with `rule`. Separate from [`AccessRules::add`], whose
+    /// result for a replicated command must be the same in all versions.
+    pub fn check_room_for(&self, rule: &AccessRule) -> Result<(), InvalidRule> {
+        let bytes: usize = self.rules.values().chain([rule]).map(|rule| rule.to_string().len()).sum();
+        if bytes > RULES_BYTES_MAX {
+            return invalid(format!(
+                "the rules would have {bytes} bytes, more than {RULES_BYTES_MAX}: remove some, or combine them with '*'"
+            ));
+        }
+        Ok(())
+    }
+
     /// Adds a rule and returns its number. Fails if the rule is invalid or if there are [`RULES_MAX`] rules.
     pub fn add(&mut self, rule: AccessRule) -> Result<u64, InvalidRule> {
         rule.check()?;
@@ -281,6 +295,14 @@ mod tests {
     fn call(agents: &str, methods: &[&str], per_second_max: Option<u32>) -> Permission {
         let methods = methods.iter().map(|method| (*method).to_owned()).collect();
         Permission::Call { agents: agents.to_owned(), methods, per_second_max }
+    }
+
+    #[test]
+    fn the_total_size_of_the_rules_is_limited() {
+        let rule = AccessRule { who: "x".repeat(1_000), allows: Permission::Observe };
+        let rules = |count| (1..=count).map(|number| (number, rule.clone())).collect::<AccessRules>();
+        assert_eq!(rules(250).check_room_for(&rule), Ok(()));
+        assert!(rules(260).check_room_for(&rule).is_err());
     }
 
     #[test]

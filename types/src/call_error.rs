@@ -12,6 +12,24 @@ pub enum CallError {
     Grid(GridError),
 }
 
+impl CallError {
+    /// Returns the machine-readable reason, such as `OVERLOADED`.
+    pub fn reason(&self) -> &str {
+        match self {
+            Self::Agent(error) => &error.reason,
+            Self::Grid(error) => error.reason.as_str(),
+        }
+    }
+
+    /// Returns the reason as a label of metrics. All errors of handlers are `AGENT`, since their number is unbounded.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::Agent(_) => "AGENT",
+            Self::Grid(error) => error.reason.as_str(),
+        }
+    }
+}
+
 impl From<AgentError> for CallError {
     fn from(error: AgentError) -> Self {
         Self::Agent(error)

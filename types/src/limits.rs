@@ -8,6 +8,12 @@ pub const AGENT_KEY_BYTES_MAX: usize = 512;
 pub const METHOD_BYTES_MAX: usize = 255;
 /// Longest idempotency key that a caller may choose.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
+/// Longest identity of a caller, with its prefix.
+pub const IDENTITY_BYTES_MAX: usize = 1_024;
+/// Maximum number of metadata entries that a request passes to handlers.
+pub const METADATA_ENTRIES_MAX: usize = 16;
+/// Maximum total size of the names and values of these entries.
+pub const METADATA_BYTES_MAX: usize = 1_024;
 /// Largest gRPC message sent to clients: 4 MiB less the five bytes of its frame. By default, client libraries
 /// reject larger messages, and the client would lose the outcome of a call that has taken effect.
 pub const GRPC_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024 - 5;
@@ -127,7 +133,7 @@ pub const LIST_AGENTS_MAX: u32 = 1_000;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 3;
+pub const FORMAT_VERSION: u32 = 4;
 
 /// Maximum number of messages that one request cancels.
 pub const CANCEL_MESSAGES_MAX: usize = 1_000;

@@ -6,7 +6,7 @@ use crate::{
     host::{TurnFailure, TurnSchedule},
     schedule::ScheduleError,
 };
-use afdg_types::{AgentRef, MessageId, Missed, When, limits::AGENT_SCHEDULES_MAX};
+use afdg_types::{AgentRef, MessageId, Missed, Origin, When, limits::AGENT_SCHEDULES_MAX};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -21,6 +21,7 @@ struct Standing {
     when: When,
     missed: Missed,
     target: Target,
+    origin: Origin,
     due_ms: u64,
 }
 
@@ -30,6 +31,7 @@ impl Schedules {
         &mut self,
         agent: &AgentRef,
         changes: Vec<TurnSchedule>,
+        origin: &Origin,
         now_ms: u64,
     ) -> Result<(), TurnFailure> {
         let mut standing = self.standing.clone();
@@ -49,7 +51,10 @@ impl Schedules {
                     self.generations += 1;
                     let target = Target { agent: to, method, request };
                     let generation = self.generations;
-                    standing.insert(key, Standing { generation, when, missed, target, due_ms });
+                    let identical =
+                        earlier.filter(|earlier| earlier.missed == missed && earlier.target == target);
+                    let origin = identical.map_or(origin, |earlier| &earlier.origin).clone();
+                    standing.insert(key, Standing { generation, when, missed, target, origin, due_ms });
                 }
             }
         }
@@ -68,9 +73,9 @@ impl Schedules {
     }
 
     /// Fires the schedule that is due first. Returns one message for each due time that fires.
-    pub(super) fn fire_first(&mut self, now_ms: u64) -> Vec<(u64, MessageId, Target)> {
+    pub(super) fn fire_first(&mut self, now_ms: u64) -> Vec<(u64, MessageId, Target, Origin)> {
         let first = self.standing.iter().min_by_key(|(_, standing)| standing.due_ms);
-        let Some((key, Standing { generation, when, missed, target, due_ms })) =
+        let Some((key, Standing { generation, when, missed, target, origin, due_ms })) =
             first.map(|(key, standing)| (key.clone(), standing.clone()))
         else {
             return Vec::new();
@@ -86,7 +91,7 @@ impl Schedules {
         }
         let (agent, name) = key;
         let id = |due_ms| MessageId::of_firing(&agent, &name, generation, due_ms);
-        firings.into_iter().map(|due_ms| (due_ms, id(due_ms), target.clone())).collect()
+        firings.into_iter().map(|due_ms| (due_ms, id(due_ms), target.clone(), origin.clone())).collect()
     }
 
     pub(super) fn of(&self, agent: &AgentRef) -> Vec<(String, u64)> {

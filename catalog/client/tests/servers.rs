@@ -117,7 +117,7 @@ fn token() -> PeerToken {
 async fn serve(part: Part) -> (String, tokio::task::AbortHandle) {
     let listener = World::real().net.bind("127.0.0.1:0", Audience::Servers).await.unwrap();
     let address = listener.local_address().unwrap().to_string();
-    let service = PeersOnly::new(CatalogServer::new(part), Role::Catalog, token());
+    let service = PeersOnly::new(CatalogServer::new(part), Role::Catalog, token(), |_, _| {});
     let server = Http2Limits::PEERS.server().add_service(service);
     let task = tokio::spawn(server.serve_with_incoming(Incoming::new(listener)));
     (address, task.abort_handle())

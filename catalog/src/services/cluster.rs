@@ -278,6 +278,9 @@ impl Core {
             let text = format!("'{identity}' may not change the access rules");
             return Err(GridError::new(Reason::AccessDenied, text));
         }
+        if let RuleChange::Add(rule) = &change {
+            self.state().rules.check_room_for(rule).map_err(|error| GridError::malformed("rule", error))?;
+        }
         let at_ms = self.world.clock.now_ms();
         self.propose(&Command::ChangeRules(ChangeRules { actor, reason, identity, change, at_ms })).await?;
         Ok(ChangeRulesResponse { rules: rules_to_wire(&self.state().rules) })

@@ -8,7 +8,7 @@ use crate::{
     output::{Output, Table},
 };
 use afdg_dev_grid::{DevGrid, DevGridOptions, Size};
-use afdg_process::ProcessError;
+use afdg_process::{Collector, ProcessError, TraceExport, TraceSettings};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_runtime::process;
 use anyhow::Context;
@@ -59,6 +59,9 @@ pub struct DevArgs {
     /// Filter for the log on standard error, such as 'info,afdg_router=debug'
     #[arg(long, env = environment::LOG, default_value = "warn,openraft=off", value_name = "FILTER")]
     log: String,
+    /// Send traces of all messages to this collector (OTLP over gRPC), such as http://127.0.0.1:4317
+    #[arg(long, value_name = "URL")]
+    traces: Option<Collector>,
     /// The secret shared by the grid's servers, for tests that act as a server [default: random]
     #[arg(long, env = environment::PEER_TOKEN, hide = true, hide_env_values = true, value_parser = PeerToken::new)]
     peer_token: Option<PeerToken>,
@@ -92,7 +95,10 @@ pub async fn run(args: DevArgs, output: &mut Output) -> anyhow::Result<u8> {
     if let Err(why) = process::init_tracing(&args.log, false) {
         return usage(why);
     }
+    let traces = TraceSettings { collector: args.traces.clone(), sample_ratio: 1.0 };
+    let traces = TraceExport::start(&traces, "dev", "dev").map_err(ProcessError::from)?;
     let options = DevGridOptions {
+        tracer: traces.tracer(),
         listen: args.listen.clone(),
         size: Size { catalogs: args.catalogs, nodes: args.nodes, regions: args.regions },
         data: args.data.clone(),
@@ -124,6 +130,7 @@ pub async fn run(args: DevArgs, output: &mut Output) -> anyhow::Result<u8> {
         let _ = std::fs::remove_file(file);
     }
     grid.stop().await;
+    traces.finish().await;
     ended.map(stopped)
 }
 

@@ -55,6 +55,7 @@ pub fn resolve(
         log_format: file.log_format,
         health_listen: file.health_listen,
         protection,
+        ..ProcessFile::default()
     };
     let process = ProcessSettings::resolve(process, Role::Catalog, &listen, settings)?;
     let id = id(file.id, settings)?;

@@ -2,7 +2,8 @@
 
 use afdg_extension::{DRAIN_DELAY_DEFAULT, ExtensionConfig, JwtSettings, TokenFiles};
 use afdg_process::{
-    ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, environment, peer_token,
+    ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TracesFile, environment,
+    peer_token,
 };
 use afdg_types::Role;
 use serde::Deserialize;
@@ -26,6 +27,7 @@ pub struct File {
     tokens: Option<PathBuf>,
     jwt: JwtFile,
     drain_delay_ms: Option<u64>,
+    traces: TracesFile,
     log: Option<String>,
     log_format: Option<String>,
 }
@@ -67,6 +69,7 @@ pub fn resolve(
         log_format: file.log_format,
         health_listen: file.health_listen,
         protection,
+        traces: file.traces,
     };
     let process = ProcessSettings::resolve(process, Role::Extension, &listen, settings)?;
     let default = DRAIN_DELAY_DEFAULT.as_millis() as u64;

@@ -3,7 +3,8 @@
 use super::{Configuration, agents, health::Health};
 use afdg_catalog::{CatalogConfig, CatalogServer, HostError};
 use afdg_extension::{ExtensionConfig, ExtensionServer};
-use afdg_process::{End, ProcessError, ProcessSettings, SettingsError};
+use afdg_process::{End, ProcessError, ProcessSettings, SettingsError, TraceExport};
+use afdg_runtime::World;
 use afdg_types::Role;
 
 pub(super) async fn serve(
@@ -37,9 +38,12 @@ async fn catalog(config: CatalogConfig, process: &ProcessSettings) -> Result<(),
 
 async fn extension(config: ExtensionConfig, process: &ProcessSettings) -> Result<(), ProcessError> {
     let (end, world) = (End::listen()?, process.protection.world(Role::Extension)?);
+    let traces = TraceExport::start(&process.traces, Role::Extension.name(), &config.name)?;
+    let world = World { tracer: traces.tracer(), ..world };
     let server = ExtensionServer::start(config, world).await.map_err(ProcessError::server)?;
     let end = end.wait(server.failed()).await;
     drained(server.drain().await);
+    traces.finish().await;
     end
 }
 

@@ -280,9 +280,8 @@ fn write_secret(file: &Path, text: &str, is_first: bool) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use afdg_runtime::{Audience, Net, TcpNet};
+    use afdg_runtime::{Audience, Net, World};
     use afdg_tls::{Clients, Folders, TlsNet};
-    use std::sync::Arc;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
@@ -302,7 +301,7 @@ mod tests {
             write(&folder.join(CA), &both).unwrap();
             write(&folder.join(REVOKED), &read(&old.join(REVOKED)).unwrap()).unwrap();
             let folders = Folders { servers: folder, clients: Clients::SameCertificates };
-            TlsNet::open(Arc::new(TcpNet), folders, role).unwrap()
+            TlsNet::open(&World::real(), folders, role).unwrap()
         };
         let node = open(old.join("region-node"), Role::RegionNode);
         let catalog = open(new.join("catalog"), Role::Catalog);

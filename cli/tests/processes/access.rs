@@ -20,7 +20,10 @@ use afdg_proto::{
 use afdg_tests::processes::Processes;
 use afdg_types::{AgentRef, CallError, MessageId, Reason};
 use anyhow::{Result, ensure};
-use std::{path::Path, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Status, transport::Channel};
 
@@ -166,8 +169,11 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
     keep_to_its_keys(&acme).await?;
     check_tokens(&anonymous).await?;
 
+    let rotation = tokio::spawn(rotate_token(anonymous.clone(), certificates.join("tokens")));
+
     // All certificates of a client are revoked, also replaced ones.
     let folder = certificates.display().to_string();
+    let mut pipe = acme.grid().pipe(futures::stream::pending()).await?.into_inner();
     let lost = connect_options(&extension, &of("acme"), "localhost")?;
     grid.run_to_end(&["tls", "client", &folder, "acme"], LIMIT).await?;
     let (status, told) = grid.run_to_end(&["tls", "revoke", &folder, "acme"], LIMIT).await?;
@@ -180,6 +186,13 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
         sleep(Duration::from_millis(200)).await;
     }
 
+    while acme.call(OWN, "Get").await.is_ok() {
+        ensure!(Instant::now() < give_up, "a connection outlives its revoked certificate");
+        sleep(Duration::from_millis(200)).await;
+    }
+    refused("an open stream", pipe.message().await, Reason::Draining)?;
+    rotation.await??;
+
     // Changes are recorded under the verified identity, whatever actor the caller gives.
     let (done, told) =
         run(&mut grid, &admin, &["rule", "remove", "4", why[0], why[1], "--actor", "someone"]).await?;
@@ -191,6 +204,10 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
     ensure!(grid.log("extension-1").contains("a request was refused"), "refusals are not logged");
     // There are metrics of errors only after an error.
     run(&mut grid, &admin, &["call", "bank.v1.Account/poor", "Withdraw", r#"{"cents":5}"#]).await?;
+    let probe = &started.probes["extension-1"];
+    for (reason, at_least) in [("ACCESS_DENIED", 32), ("NOT_AUTHENTICATED", 4), ("TLS_HANDSHAKE", 1)] {
+        metrics::check_refusals(probe, reason, at_least).await?;
+    }
     metrics::check(started.probes.values()).await?;
     grid.finish()
 }
@@ -285,4 +302,23 @@ async fn check_tokens(anonymous: &Client) -> Result<()> {
         refused("a wrong token", with(token).call(OWN, "Get").await, Reason::NotAuthenticated)?;
     }
     Ok(())
+}
+
+/// Removes the token `first` and adds `next`, while a client calls with `second`.
+async fn rotate_token(anonymous: Client, file: PathBuf) -> Result<()> {
+    let with = |token: &str| Client { token: Some(token.to_owned()), ..anonymous.clone() };
+    let new = file.with_extension("new");
+    std::fs::write(
+        &new,
+        ["second", "next"].map(|token| afdg_extension::token_line("report", token)).join("\n"),
+    )?;
+    std::fs::rename(new, file)?;
+    let give_up = Instant::now() + LIMIT;
+    while with("first").call(OTHER, "Get").await.is_ok() {
+        ensure!(Instant::now() < give_up, "a removed token is still accepted");
+        with("second").call(OTHER, "Get").await?;
+        // Stays below the quota.
+        sleep(Duration::from_millis(5)).await;
+    }
+    Ok(with("next").call(OTHER, "Get").await?)
 }

@@ -31,6 +31,14 @@ pub async fn check(addresses: impl Iterator<Item = &String>) -> Result<()> {
     Ok(())
 }
 
+/// Checks that the server with the health port `address` has counted refusals for this reason.
+pub async fn check_refusals(address: &str, reason: &str, at_least: u64) -> Result<()> {
+    let (page, series) = (page(address).await?, format!("_refusals_total{{reason=\"{reason}\"}} "));
+    let (_, count) = page.lines().find_map(|line| line.split_once(&series)).context(series)?;
+    ensure!(count.parse::<u64>()? >= at_least, "only {count} refusals with {reason} were counted");
+    Ok(())
+}
+
 /// Returns the body of the page, without the comments of metrics that have no values.
 async fn page(address: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;

@@ -1,7 +1,7 @@
 //! A grid whose connections use TLS: strangers and servers in the wrong role are refused, and all certificates are
 //! replaced while calls go on.
 
-use crate::AFDG;
+use crate::{AFDG, metrics};
 use afdg_dev_grid::{PortClaims, free_addresses};
 use afdg_proto::{
     pb::{
@@ -132,6 +132,11 @@ async fn certificates_decide_who_may_connect_and_change_without_a_failed_call() 
     let extension = grid.endpoint()?.replace("http://", "");
     let admin = certificates.join("clients/admin");
     refuse_strangers(&grid, &certificates, &extension).await?;
+    for (server, requests) in [("catalog-1", 4), ("node-1", 2)] {
+        metrics::check_refusals(&started.probes[server], "NOT_A_PEER", requests).await?;
+        metrics::check_refusals(&started.probes[server], "TLS_HANDSHAKE", 1).await?;
+        grid.until_printed(server, "a request was refused").await?;
+    }
 
     let channel = connect(&extension, &admin, "localhost").await?;
     let load = Load::start(channel, extension.clone(), admin.clone());

@@ -1,7 +1,7 @@
 //! Outgoing messages.
 
-use afdg_proto::{pb::internal::Forwarded, purpose};
-use afdg_types::{AgentRef, Control, Epoch, MessageId, Purpose, RegionId};
+use afdg_proto::{origin, pb::internal::Forwarded, purpose};
+use afdg_types::{AgentRef, Control, Epoch, MessageId, Origin, Purpose, RegionId};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -21,6 +21,7 @@ pub struct OutgoingMessage {
     /// The calls in the chain whose agents accept re-entrant messages while they wait, outermost first.
     pub reentries: Vec<MessageId>,
     pub purpose: Purpose,
+    pub origin: Origin,
 }
 
 impl OutgoingMessage {
@@ -35,6 +36,7 @@ impl OutgoingMessage {
             chain: Vec::new(),
             reentries: Vec::new(),
             purpose: Purpose::Control(control),
+            origin: Origin::EMPTY,
         }
     }
 
@@ -55,6 +57,7 @@ impl OutgoingMessage {
             purpose: purpose::to_wire(&self.purpose),
             caller,
             request_digest: None,
+            origin: origin::to_wire(&self.origin).map(Box::new),
         }
     }
 }

@@ -13,7 +13,7 @@ use afdg_proto::{
 use afdg_region_client::{RegionClients, testing::FakeNode};
 use afdg_router::{OutgoingMessage, Router};
 use afdg_runtime::{Tasks, World};
-use afdg_types::{AgentError, CallError, GridError, PER_SECOND, Purpose, Reason};
+use afdg_types::{AgentError, CallError, GridError, Origin, PER_SECOND, Purpose, Reason};
 use std::{
     sync::{
         Arc,
@@ -105,6 +105,7 @@ fn message(router: &Router, ms: u64) -> OutgoingMessage {
         deadline: Some(Instant::now() + Duration::from_millis(ms)),
         chain: Vec::new(),
         reentries: Vec::new(),
+        origin: Origin::EMPTY,
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{
 };
 use afdg_proto::{
     pb::v1::{ScatterRequest, ScatterResponse},
-    status::of_grid_error,
+    status::{of_grid_error, to_call_error},
 };
 use afdg_runtime::{OnEnd, Tasks};
 use afdg_types::{CallError, GridError, Reason, access::Target};
@@ -106,7 +106,9 @@ impl Scatters {
         let permit = self.enter()?;
         let agents = format!("{}/{}", request.r#type, request.key_prefix);
         caller.access.check_call(&caller.who, Target::Prefix(&agents), &request.method)?;
-        let plan = Plan::new(&caller.router, request, transport_deadline).await?;
+        let mut plan = Plan::new(&caller.router, request, transport_deadline).await?;
+        let (span, origin) = caller.start_span(&plan.start.r#type, &plan.start.method)?;
+        plan.start.origin = afdg_proto::origin::to_wire(&origin);
         // One page is queued while the next one is prepared.
         let (sender, pages) = mpsc::channel(1);
         let drive = Drive::new(caller.router.clone(), plan, self.unread.clone(), tasks.draining());
@@ -114,7 +116,9 @@ impl Scatters {
         let end = Arc::clone(&ended);
         tasks.spawn_until_done("scatter", OnEnd::Finish, async move {
             let _permit = permit;
-            let _ = end.set(drive.run(&sender).await);
+            let result = drive.run(&sender).await;
+            span.end(&result.as_ref().map_err(to_call_error));
+            let _ = end.set(result);
             // Dropping the sender ends the stream, so the result must be set before.
             drop(sender);
         });

@@ -83,6 +83,7 @@ impl Plan {
             parallel_max: in_region as u32,
             after: String::new(),
             send: request.send,
+            origin: None,
         };
         Ok(Self { start, progress, deadline, regions_max, read_only: method.read_only })
     }

@@ -217,6 +217,7 @@ fn bytes_of(message: &Forwarded) -> usize {
         + message.r#type.len()
         + message.key.len()
         + message.method.len()
+        + message.origin.as_ref().map_or(0, prost::Message::encoded_len)
         + message.chain.iter().map(|agent| agent.len() + 4).sum::<usize>()
         + message.reentries.iter().map(|id| id.len() + 4).sum::<usize>()
 }

@@ -9,7 +9,7 @@ use afdg_region_machine::{
     op::{ForgetIds, Next, RowChange, ScheduleChange},
     table::{fence::Fence, replies::TurnReply, schedules::Schedule},
 };
-use afdg_types::{AgentRef, FairQueue, MessageId, limits};
+use afdg_types::{AgentRef, FairQueue, MessageId, Origin, limits};
 use std::{collections::VecDeque, time::Duration};
 
 /// Estimated size of an operation without the parts that can be large.
@@ -199,9 +199,10 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
                 RowChange::Delete { key } => key.len(),
                 RowChange::DropPrefix { prefix, .. } => prefix.len(),
             });
-            let sends = op.sends.iter().map(|send| 64 + send.method.len() + send.request.len());
+            let origin = op.origin.bytes();
+            let sends = op.sends.iter().map(|send| 64 + send.method.len() + send.request.len() + origin);
             let schedules = op.schedules.iter().map(|change| match change {
-                ScheduleChange::Set(new) => limits::SCHEDULE_CRON_BYTES_MAX + new.request.len(),
+                ScheduleChange::Set(new) => limits::SCHEDULE_CRON_BYTES_MAX + new.request.len() + origin,
                 ScheduleChange::Cancel { .. } => 0,
             });
             rows.chain(sends).chain(schedules).sum::<usize>() + op.reply.bytes()
@@ -218,7 +219,9 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         }
         // The operation is small, but writes the schedule's request once per message.
         Op::FireSchedule(op) => match then {
-            Then::ScheduleFired { schedule, .. } => op.firings.len() * (128 + schedule.request.len()),
+            Then::ScheduleFired { schedule, .. } => {
+                op.firings.len() * (128 + schedule.request.len() + schedule.origin.bytes())
+            }
             _ => 0,
         },
         Op::SettleDeadLetter(_)
@@ -227,5 +230,5 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         | Op::ForgetIds(_)
         | Op::CollectGarbage(_) => 0,
     };
-    OP_BYTES + large
+    OP_BYTES + large + op.origin().map_or(0, Origin::bytes)
 }

@@ -14,7 +14,8 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, Probe, Sending, SlotRange, TypeLimits,
+    AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, Origin, Probe, Sending, SlotRange,
+    TraceContext, TypeLimits,
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -156,6 +157,7 @@ pub struct Arrival<R> {
     pub send: Option<Sending>,
     /// The caller accepts data of this age, so any replica can respond. Such calls don't reach the leader.
     pub max_staleness: Option<Duration>,
+    pub origin: Origin,
     pub caller: Caller<R>,
     /// Monotonic time at which the message reached this node.
     pub arrived: Duration,
@@ -194,6 +196,8 @@ pub struct TurnEnd {
     pub needs_space: bool,
     /// For an inner turn: an entity that it would change and that the outer turn has read.
     pub conflict: Option<String>,
+    /// The turn's span, if the turn is traced.
+    pub trace: Option<TraceContext>,
 }
 
 /// The calls of all runs of a turn.

@@ -5,7 +5,7 @@ use afdg_region_machine::table::{
     inbox::{AcceptedSend, PastRun},
     recorded_turns::RecordedTurn,
 };
-use afdg_types::{AgentRef, MessageId};
+use afdg_types::{AgentRef, MessageId, Origin};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ pub(crate) struct Message {
     pub reentries: Vec<MessageId>,
     /// Present if nobody waits for the turn.
     pub send: Option<SendState>,
+    pub origin: Origin,
 }
 
 /// The earlier attempts of a send.
@@ -51,6 +52,7 @@ impl Message {
             chain: arrival.chain.clone(),
             reentries: arrival.reentries.clone(),
             send: None,
+            origin: arrival.origin.clone(),
         }
     }
 
@@ -64,12 +66,13 @@ impl Message {
             deadline: None,
             chain: Vec::new(),
             reentries: Vec::new(),
+            origin: send.origin,
         }
     }
 
     pub fn of_recorded(turn: RecordedTurn, send: Option<SendState>) -> Self {
-        let RecordedTurn { message_id: id, method, request, digest, chain, reentries, .. } = turn;
-        Self { id, method, request, digest, deadline: None, chain, reentries, send }
+        let RecordedTurn { message_id: id, method, request, digest, chain, reentries, origin, .. } = turn;
+        Self { id, method, request, digest, deadline: None, chain, reentries, send, origin }
     }
 
     /// Returns the agent that has sent the message, if it is an agent's send.

@@ -1,12 +1,18 @@
 //! The content of a region's log entries.
 
 use crate::op::Op;
-use afdg_types::encoding::{self, DecodeError, EncodeError};
+use afdg_types::{
+    Origin,
+    encoding::{self, DecodeError, EncodeError},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Format version. A new layout needs a new version. Servers must be able to read all old versions.
 const VERSION: u8 = 1;
+/// Version 1, followed by the origins of all operations that can have one. Used only if one of them is not empty, which
+/// requires [`Origin::FORMAT_VERSION`].
+const VERSION_WITH_ORIGINS: u8 = 2;
 
 /// The content of one entry of a region's log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -20,10 +26,26 @@ pub struct Command {
 
 impl Command {
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
-        encoding::encode(VERSION, self)
+        let origins = self.ops.iter().filter_map(Op::origin);
+        if origins.clone().all(Origin::is_empty) {
+            return encoding::encode(VERSION, self);
+        }
+        encoding::encode(VERSION_WITH_ORIGINS, &(self, origins.collect::<Vec<_>>()))
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        encoding::decode(VERSION, "an entry of the region's log", bytes)
+        let what = "an entry of the region's log";
+        if bytes.first() == Some(&VERSION) {
+            return encoding::decode(VERSION, what, bytes);
+        }
+        let (mut command, origins): (Self, Vec<Origin>) =
+            encoding::decode(VERSION_WITH_ORIGINS, what, bytes)?;
+        if origins.len() != command.ops.iter().filter_map(Op::origin).count() {
+            return Err(DecodeError::malformed(what, "its origins don't match its operations"));
+        }
+        for (field, origin) in command.ops.iter_mut().filter_map(Op::origin_mut).zip(origins) {
+            *field = origin;
+        }
+        Ok(command)
     }
 }

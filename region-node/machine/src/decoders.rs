@@ -14,7 +14,7 @@ use crate::{
     },
     validate,
 };
-use afdg_types::{AgentRef, MessageId, Missed, Reason, Timing, When};
+use afdg_types::{AgentRef, MessageId, Missed, Origin, Reason, Timing, When};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -57,6 +57,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         accepted: false,
         sends: Vec::new(),
         schedules: Vec::new(),
+        origin: Origin::EMPTY,
     };
     let schedule = NewSchedule {
         name: "rent".to_owned(),
@@ -92,6 +93,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         seed: 8,
         reentries: vec![turn.message_id],
         stuck: None,
+        origin: Origin::EMPTY,
     };
     let record = RecordTurn { agent: turn.agent.clone(), turn: recorded };
     let stuck = Stuck {
@@ -111,7 +113,10 @@ pub fn commands() -> Vec<Vec<u8>> {
         Op::CollectGarbage(CollectGarbage {}),
     ];
     let command = Command { term: 1, sequence: 1, ops };
-    command.encode().into_iter().map(|bytes| bytes.to_vec()).collect()
+    let mut with_origins = command.clone();
+    let origin = Origin::new(Some("cert:ann".into()), [("a".into(), "b".into())].into()).unwrap_or_default();
+    with_origins.ops.iter_mut().filter_map(Op::origin_mut).for_each(|field| *field = origin.clone());
+    [command, with_origins].iter().flat_map(Command::encode).map(|bytes| bytes.to_vec()).collect()
 }
 
 pub fn entity_key(data: &[u8]) {

@@ -13,8 +13,9 @@ use afdg_region_machine::{
     table::replies::{self, TurnReply},
 };
 use afdg_router::{Found, OutgoingMessage, Router, Whereabouts};
+use afdg_runtime::{Hop, Tracer};
 use afdg_types::{
-    AgentRef, Backoff, CallError, Cancel, Control, GridError, MessageId, Purpose, Reason, Retry,
+    AgentRef, Backoff, CallError, Cancel, Control, GridError, MessageId, Origin, Purpose, Reason, Retry,
     planted::{Bug, planted},
 };
 use bytes::Bytes;
@@ -66,9 +67,14 @@ pub struct Caller {
     /// The turn has entered while another turn of its agent waits. It can't make calls.
     pub is_inner: bool,
     pub fail_points: FailPoints,
+    /// The origin of the calls, with the turn's span.
+    pub origin: Origin,
+    pub tracer: Tracer,
 }
 
 struct Inner {
+    origin: Origin,
+    tracer: Tracer,
     message_id: MessageId,
     is_recorded: bool,
     turn_ms: u64,
@@ -127,7 +133,7 @@ enum NotSent {
 impl Calls {
     pub fn new(caller: Caller, router: Arc<Router>, program: Arc<Program>, turn: Option<TurnHandle>) -> Self {
         let Caller { agent, message_id, parent, mut chain, reentries, is_inner, fail_points, .. } = caller;
-        let Caller { is_recorded, turn_ms, past, .. } = caller;
+        let Caller { is_recorded, turn_ms, past, origin, tracer, .. } = caller;
         let is_reentrant = program.is_reentrant(agent.agent_type());
         chain.push(agent);
         let runs = Runs {
@@ -141,6 +147,8 @@ impl Calls {
             cycles: String::new(),
         };
         let inner = Inner {
+            origin,
+            tracer,
             message_id,
             is_recorded,
             turn_ms,
@@ -294,6 +302,7 @@ impl Calls {
         }
         let _waits = inner.turn.as_ref().map(|turn| turn.start_call(ordinal, id, agent.clone(), method));
         let cancel = inner.cancel_from(until_ms, agent.clone(), id);
+        let span = inner.tracer.start(Hop::Call, &inner.origin, &agent, method).with_message_id(id);
         let message = OutgoingMessage {
             agent,
             method: method.to_owned(),
@@ -303,12 +312,14 @@ impl Calls {
             chain: inner.chain.clone(),
             reentries: inner.reentries_with(id),
             purpose: Purpose::Call,
+            origin: inner.origin.with_trace(span.context()),
         };
         inner.reach(Moment::Before);
         let result = tokio::select! {
             result = inner.router.call(message) => result,
             never = cancel => match never {},
         };
+        span.end(&result);
         inner.reach(Moment::After);
         inner.record_cycle(&result);
         let result = result.map_err(|error| inner.explain(ordinal, error));
@@ -528,6 +539,8 @@ mod tests {
             past: CallsMade::default(),
             is_inner,
             fail_points: FailPoints::default(),
+            origin: Origin::EMPTY,
+            tracer: Default::default(),
         }
     }
 

@@ -16,7 +16,7 @@ use afdg_replication::{
 };
 use afdg_router::Router;
 use afdg_runtime::{Tasks, World};
-use afdg_types::{AgentRef, MessageId, RegionId};
+use afdg_types::{AgentRef, MessageId, Origin, RegionId};
 use std::sync::Arc;
 
 /// A router that knows no route.
@@ -50,6 +50,8 @@ pub fn calls_of(agent: &AgentRef) -> Calls {
         past: CallsMade::default(),
         is_inner: false,
         fail_points: FailPoints::default(),
+        origin: Origin::EMPTY,
+        tracer: Default::default(),
     };
     Calls::new(caller, router(), Arc::default(), None)
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::executor::testing::{agent, view};
 use afdg_agent::host::{TurnBounds, TurnView, TypeDescription};
-use afdg_types::{MessageId, limits::TURN_MS_MAX};
+use afdg_types::{MessageId, Origin, limits::TURN_MS_MAX};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
@@ -64,6 +64,7 @@ fn turn(method: impl ToString) -> Turn {
         seed: 1,
         read_only: false,
         bounds: TurnBounds::default(),
+        origin: Origin::EMPTY,
     }
 }
 

@@ -3,8 +3,8 @@
 use super::{command_line::config_file, resolve};
 use crate::{RegionNodeConfig, RegionNodeServer};
 use afdg_agent::host::AgentHost;
-use afdg_process::{End, ProcessError, ProcessSettings, Settings, read_file};
-use afdg_runtime::process;
+use afdg_process::{End, ProcessError, ProcessSettings, Settings, TraceExport, read_file};
+use afdg_runtime::{World, process};
 use afdg_types::Role;
 use std::{io::Write, process::ExitCode, sync::Arc};
 
@@ -38,9 +38,12 @@ pub async fn serve(
     agents: Arc<dyn AgentHost>,
 ) -> Result<(), ProcessError> {
     let (end, world) = (End::listen()?, process.protection.world(Role::RegionNode)?);
+    let traces = TraceExport::start(&process.traces, Role::RegionNode.name(), &config.name)?;
+    let world = World { tracer: traces.tracer(), ..world };
     let node = RegionNodeServer::start(config, world, agents).await.map_err(ProcessError::server)?;
     let end = end.wait(node.failed()).await;
     // Transfers leadership, but does not change the regions' membership: the node may come back.
     node.drain().await;
+    traces.finish().await;
     end
 }

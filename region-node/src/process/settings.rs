@@ -5,8 +5,8 @@ use crate::{
     fail_points::{self, FailPoints},
 };
 use afdg_process::{
-    ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TimingFile, environment,
-    peer_token,
+    ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TimingFile, TracesFile,
+    environment, peer_token,
 };
 use afdg_replication::CheckpointPolicy;
 use afdg_types::{Role, check_advertised, limits::NODE_NAME_BYTES_MAX};
@@ -34,6 +34,7 @@ pub struct File {
     accept_older_data: Option<bool>,
     timing: TimingFile,
     checkpoints: CheckpointsFile,
+    traces: TracesFile,
     log: Option<String>,
     log_format: Option<String>,
 }
@@ -58,6 +59,7 @@ pub fn resolve(
         log_format: file.log_format,
         health_listen: file.health_listen,
         protection,
+        traces: file.traces,
     };
     let process = ProcessSettings::resolve(process, Role::RegionNode, &listen, settings)?;
     let config = RegionNodeConfig {

@@ -164,6 +164,7 @@ mod tests {
                 max_staleness: None,
                 caller: self.caller(number),
                 arrived: Duration::ZERO,
+                origin: Default::default(),
             }));
         }
     }

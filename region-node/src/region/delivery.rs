@@ -4,8 +4,9 @@ use crate::fail_points::{FailPoints, Moment, Step};
 use afdg_region_leader::{Delivery, FailedDelivery, LaneKey, maybe_accepted};
 use afdg_region_machine::table::outbox;
 use afdg_router::{OutgoingMessage, Router};
-use afdg_runtime::in_order;
+use afdg_runtime::{Hop, Tracer, in_order};
 use afdg_types::{MessageId, Purpose, Rows, RowsError, Sending, limits};
+use futures::FutureExt;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,6 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn deliver(
     rows: &(dyn Rows + Send + Sync),
     router: &Router,
+    tracer: &Tracer,
     fail_points: FailPoints,
     lane: &LaneKey,
     numbers: Vec<u64>,
@@ -31,7 +33,7 @@ pub async fn deliver(
     let (mut previous, mut too_old): (Option<MessageId>, _) = (None, None);
     for number in numbers {
         // A message that is not in the outbox any more was accepted.
-        let Some(send) = outbox::get(rows, &lane.sender, number)? else {
+        let Some((send, origin)) = outbox::get_with_origin(rows, &lane.sender, number)? else {
             delivery.accepted.push(number);
             continue;
         };
@@ -41,9 +43,11 @@ pub async fn deliver(
             too_old = Some(FailedDelivery { number, sent_ms, ready_ms, error });
             break;
         }
-        bytes += send.request.len();
+        bytes += send.request.len() + origin.bytes();
         let sending = Sending { sender: Some(lane.sender.clone()), due_ms: send.due_ms, after: previous };
         previous = Some(send.message_id);
+        let span =
+            tracer.start(Hop::Send, &origin, &lane.receiver, &send.method).with_message_id(send.message_id);
         let message = OutgoingMessage {
             agent: lane.receiver.clone(),
             method: send.method,
@@ -53,8 +57,9 @@ pub async fn deliver(
             chain: Vec::new(),
             reentries: Vec::new(),
             purpose: Purpose::Send(sending),
+            origin: origin.with_trace(span.context()),
         };
-        messages.push((number, (sent_ms, ready_ms), router.call(message)));
+        messages.push((number, (sent_ms, ready_ms), router.call(message).inspect(|result| span.end(result))));
         if bytes >= limits::FRAME_BYTES_TARGET {
             break;
         }

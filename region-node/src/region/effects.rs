@@ -168,9 +168,11 @@ impl EffectRunner {
                 let (rows, router) = (Arc::clone(self.replica.rows()), Arc::clone(&self.here.router));
                 let (events, leadership, fail_points) =
                     (self.events.clone(), self.leadership, self.here.fail_points);
+                let tracer = self.here.world.tracer.clone();
                 self.here.tasks.spawn("deliver", OnEnd::PanicStopsServer, async move {
                     let delivery =
-                        deliver(rows.as_ref(), &router, fail_points, &lane, numbers, oldest_ms).await;
+                        deliver(rows.as_ref(), &router, &tracer, fail_points, &lane, numbers, oldest_ms)
+                            .await;
                     let event = match delivery {
                         Ok(delivery) => {
                             Event::Input { leadership, input: Input::Delivered { lane, delivery } }
@@ -275,7 +277,10 @@ impl EffectRunner {
             self.operations.push_back(command.ops);
         }
         let (replica, term) = (self.replica.clone(), self.term);
-        self.entries.push_back(Box::pin(in_order(async move { replica.write_in_term(term, encoded).await })));
+        let (hops, proposed) = (Arc::clone(&self.here.hops), Instant::now());
+        self.entries.push_back(Box::pin(in_order(async move {
+            replica.write_in_term(term, encoded).await.inspect(|_| hops.record_commit(proposed.elapsed()))
+        })));
         After::Nothing
     }
 
@@ -343,7 +348,7 @@ impl EffectRunner {
             TurnProgress::Ended { result, waited, ended } => {
                 let task = self.turns.remove(&turn)?;
                 let rows = is_disk_full.then(|| self.replica.rows().as_ref() as &dyn Rows);
-                let end = task.end(turn, result, (waited, self.here.elapsed_at(ended)), rows);
+                let end = task.end(&self.here, turn, result, (waited, self.here.elapsed_at(ended)), rows);
                 Input::TurnEnded { agent, turn, end }
             }
         })
@@ -359,7 +364,7 @@ impl EffectRunner {
             let agent = task.agent.clone();
             tracing::warn!(%agent, ?result, "a handler computes without waiting and keeps a thread");
             let now = self.here.now().elapsed();
-            let end: TurnEnd = task.end(turn, result, (Duration::ZERO, now), None);
+            let end: TurnEnd = task.end(&self.here, turn, result, (Duration::ZERO, now), None);
             Some(Input::TurnEnded { agent, turn, end })
         });
         let mut inputs: Vec<_> = turns.collect();

@@ -1,6 +1,6 @@
 //! What a region needs from its node.
 
-use crate::{cache::RowCache, executor::threads::HandlerThreads, fail_points::FailPoints};
+use crate::{cache::RowCache, executor::threads::HandlerThreads, fail_points::FailPoints, hops::Hops};
 use afdg_agent::host::AgentHost;
 use afdg_catalog_client::Routes;
 use afdg_region_leader::{NodeLoad, Now, Program};
@@ -24,6 +24,7 @@ pub struct NodeContext {
     pub routes: watch::Receiver<Arc<Routes>>,
     pub cache: Arc<RowCache>,
     pub load: NodeLoad,
+    pub hops: Arc<Hops>,
     pub handler_threads: HandlerThreads,
     pub fail_points: FailPoints,
     pub tasks: Tasks,

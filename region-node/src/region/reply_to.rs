@@ -1,12 +1,18 @@
 //! Where the reply to a message goes.
 
+use crate::hops::Hops;
 use afdg_proto::{
     pb::internal::{Outcome, outcome},
     status,
 };
+use afdg_runtime::Span;
 use afdg_types::{CallError, GridError, NodeId};
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use std::sync::Arc;
+use tokio::{
+    sync::{OwnedSemaphorePermit, mpsc},
+    time::Instant,
+};
 
 /// An outcome on its way to the connection from which its message came. Holds one of the connection's permits until it is
 /// written.
@@ -23,6 +29,15 @@ pub struct ReplyTo {
     // Bounded by the connection's permits.
     outcomes: mpsc::UnboundedSender<Outgoing>,
     permit: OwnedSemaphorePermit,
+    observed: Option<Observed>,
+}
+
+/// The metrics and the span that a reply completes.
+#[derive(Debug)]
+struct Observed {
+    hops: Arc<Hops>,
+    arrived: Instant,
+    span: Span,
 }
 
 impl ReplyTo {
@@ -31,11 +46,20 @@ impl ReplyTo {
         outcomes: mpsc::UnboundedSender<Outgoing>,
         permit: OwnedSemaphorePermit,
     ) -> Self {
-        Self { request_id, outcomes, permit }
+        Self { request_id, outcomes, permit, observed: None }
+    }
+
+    /// Lets the reply end `span`, and record the time since `arrived` in `hops`.
+    pub fn observed(self, hops: &Arc<Hops>, arrived: Instant, span: Span) -> Self {
+        Self { observed: Some(Observed { hops: Arc::clone(hops), arrived, span }), ..self }
     }
 
     /// Sends the reply. An error of the grid also names the region's leader, if it is another node.
     pub fn reply(self, result: Result<Bytes, CallError>, leader: Option<NodeId>) {
+        if let Some(Observed { hops, arrived, span }) = self.observed {
+            hops.record_message(arrived.elapsed(), result.as_ref().err());
+            span.end(&result);
+        }
         let result = match result {
             Ok(response) => outcome::Result::Response(response),
             Err(error) => status::to_wire(error, leader.map_or(0, |leader| leader.0)),

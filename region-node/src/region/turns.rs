@@ -12,13 +12,14 @@ use crate::{
         view::{AgentRows, View},
     },
 };
-use afdg_agent::host::{AgentHost, Turn};
+use afdg_agent::host::{AgentHost, Turn, TurnSchedule};
 use afdg_region_leader::{
     Arrival, Overlay, Role, RunFailure, RunningHandler, RunningHandlers, StartRead, StartTurn, TurnEnd,
     TurnNumber,
 };
 use afdg_region_machine::CallsMade;
-use afdg_types::{AgentRef, CallError, GridError, MessageId, Reason, Rows};
+use afdg_runtime::{Hop, Span};
+use afdg_types::{AgentRef, CallError, GridError, MessageId, Origin, Reason, Rows};
 use bytes::Bytes;
 use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
@@ -42,6 +43,7 @@ pub struct RunningTask {
     /// When an operator has stopped the handler.
     stopped: Option<Instant>,
     task: AbortHandle,
+    span: Span,
     /// Set while the turn waits until it is recorded.
     recorded: Option<oneshot::Sender<()>>,
     /// What the turn has read, if messages of its call chain may enter its agent.
@@ -103,6 +105,7 @@ impl RunningTask {
         } = start;
         let agent = turn.agent.clone();
         let is_inner = matches!(role, Role::Inner { .. });
+        let span = start_span(here, &turn);
         let caller = Caller {
             agent: agent.clone(),
             message_id: turn.message_id,
@@ -114,6 +117,8 @@ impl RunningTask {
             past: past_calls,
             is_inner,
             fail_points: here.fail_points,
+            origin: turn.origin.with_trace(span.context()),
+            tracer: here.world.tracer.clone(),
         };
         let calls =
             Calls::new(caller, Arc::clone(&here.router), Arc::clone(&here.program), Some(handle.clone()));
@@ -134,6 +139,7 @@ impl RunningTask {
             started: Instant::now(),
             limit_ms: turn_ms_max,
             stopped: None,
+            span,
             task: tokio::spawn(run).abort_handle(),
             recorded: None,
             reentry,
@@ -167,7 +173,8 @@ impl RunningTask {
 
     /// Returns the result of the turn for the leader. `rows` are given if the disk is nearly full.
     pub fn end(
-        &self,
+        mut self,
+        here: &NodeContext,
         number: TurnNumber,
         result: executor::RunResult,
         (waited, ended): (Duration, Duration),
@@ -178,7 +185,10 @@ impl RunningTask {
             rows.zip(output).is_some_and(|(rows, output)| needs_space(rows, &self.agent, output));
         let outer = self.outer.as_ref().zip(output);
         let conflict = outer.and_then(|(outer, output)| outer.enter(number, &output.writes).err());
-        TurnEnd { result, waited, ended, calls: self.calls.summary(), needs_space, conflict }
+        here.hops.record_turn(ended.saturating_sub(here.elapsed_at(self.started)));
+        let trace = self.span.context();
+        end_span(here, std::mem::take(&mut self.span), &result);
+        TurnEnd { result, waited, ended, calls: self.calls.summary(), needs_space, conflict, trace }
     }
 
     /// Returns the result of a handler that still occupies a thread although it was stopped, or has exceeded its time limit
@@ -276,6 +286,7 @@ impl RunningRead {
         for _ in 0..READ_ATTEMPTS {
             // Another attempt may make other calls, so its calls get new ids.
             let parent = MessageId::from_router(turn.now_ms, here.world.entropy.random_u128());
+            let span = start_span(here, &turn);
             let caller = Caller {
                 agent: turn.agent.clone(),
                 message_id: turn.message_id,
@@ -287,6 +298,8 @@ impl RunningRead {
                 past: CallsMade::default(),
                 is_inner: false,
                 fail_points: here.fail_points,
+                origin: turn.origin.with_trace(span.context()),
+                tracer: here.world.tracer.clone(),
             };
             self.lock().1 = Instant::now();
             let calls = Calls::new(caller, Arc::clone(&here.router), Arc::clone(&here.program), None);
@@ -306,6 +319,7 @@ impl RunningRead {
                 || true,
             );
             let result = run.await;
+            end_span(here, span, &result);
             let result = match view.is_consistent() {
                 Ok(true) => result,
                 Ok(false) => continue,
@@ -342,6 +356,30 @@ impl RunningRead {
         message.caller.reply_to.reply(response_of(Err(RunFailure::TimedOut { limit_ms })), None);
         true
     }
+}
+
+fn start_span(here: &NodeContext, turn: &Turn) -> Span {
+    here.world
+        .tracer
+        .start(Hop::Turn, &turn.origin, &turn.agent, &turn.method)
+        .with_message_id(turn.message_id)
+}
+
+/// Ends a turn's span, and adds a span for each schedule that the turn sets.
+fn end_span(here: &NodeContext, span: Span, result: &executor::RunResult) {
+    let Some(context) = span.context() else { return };
+    let output = match result {
+        Ok(output) => output,
+        Err(failure) => return span.end(&response_of(Err(failure.clone()))),
+    };
+    let origin = Origin::EMPTY.with_trace(Some(context));
+    for schedule in &output.schedules {
+        if let TurnSchedule::Set { name, agent, method, .. } = schedule {
+            let set = here.world.tracer.start(Hop::Schedule, &origin, agent, method);
+            set.with("afdg.schedule", || name.clone()).end_with(None);
+        }
+    }
+    span.end_with(output.reply.as_ref().err().map(|refusal| refusal.reason.as_str()));
 }
 
 fn response_of(result: executor::RunResult) -> Result<Bytes, CallError> {

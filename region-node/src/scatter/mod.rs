@@ -90,6 +90,7 @@ pub fn pages(
         idempotency_key: start.idempotency_key,
         deadline: Instant::now() + timeout,
         send: start.send.then(Sending::default),
+        origin: afdg_proto::origin::from_wire(start.origin)?,
     };
     let selection = Selection { agent_type: start.r#type, key_prefix: start.key_prefix };
     let parallel = (start.parallel_max as usize).clamp(1, limits::SCATTER_REGION_PARALLEL_MAX);

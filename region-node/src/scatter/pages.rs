@@ -12,7 +12,7 @@ use afdg_proto::{
 use afdg_region_leader::{Arrival, Caller, Input};
 use afdg_region_machine::table::replies;
 use afdg_types::{
-    AgentRef, Backoff, GridError, MessageId, Reason, Retry, Sending,
+    AgentRef, Backoff, GridError, MessageId, Origin, Reason, Retry, Sending,
     limits::{SCATTER_PAGE_BYTES_TARGET, SCATTER_PAGE_OUTCOMES_MAX, SCATTER_WINDOW_AGENTS_MAX},
 };
 use bytes::Bytes;
@@ -51,6 +51,7 @@ pub struct Calls {
     pub deadline: Instant,
     /// Present if the agents are sent a message instead of called.
     pub send: Option<Sending>,
+    pub origin: Origin,
 }
 
 /// The progress of a scatter in one region.
@@ -297,6 +298,7 @@ impl Pages {
         let router = &self.node_context.router;
         let digest = router.request_digest(called.agent.agent_type(), &calls.method, &request);
         let reply_to = ReplyTo::new(number, self.outcome_sender.clone(), permit);
+        let reply_to = reply_to.observed(&self.node_context.hops, Instant::now(), Default::default());
         let deadline = Some(self.handle.elapsed_at(calls.deadline));
         self.handle.send(Input::Message(Arrival {
             agent: called.agent.clone(),
@@ -308,6 +310,7 @@ impl Pages {
             reentries: Vec::new(),
             send: calls.send.clone(),
             max_staleness: None,
+            origin: calls.origin.clone(),
             caller: Caller { reply_to, deadline, number: 0 },
             arrived: self.handle.elapsed_at(Instant::now()),
         }));

@@ -11,7 +11,7 @@ use afdg_proto::{
     peer_auth::{PeerToken, PeersOnly},
     status::of_grid_error,
 };
-use afdg_runtime::in_order;
+use afdg_runtime::{Refusals, in_order};
 use afdg_types::{GridError, Reason, Role, limits::FRAME_BYTES_MAX};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -103,11 +103,18 @@ impl PeerService {
     }
 
     /// Returns the gRPC service of the server with the id `own`.
-    pub fn endpoint(&self, own: u64, data: &str, role: Role, token: PeerToken) -> PeerEndpoint {
+    pub fn endpoint(
+        &self,
+        refusals: &Refusals,
+        own: u64,
+        data: &str,
+        role: Role,
+        token: PeerToken,
+    ) -> PeerEndpoint {
         let server = PeerServer::new(Receiver { groups: self.clone(), own, data: data.into() })
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(FRAME_BYTES_MAX);
-        PeersOnly::new(server, role, token)
+        PeersOnly::new(server, role, token, refusals.of_peers())
     }
 }
 

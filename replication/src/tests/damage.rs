@@ -534,8 +534,13 @@ async fn a_log_that_contradicts_the_fetched_rows_is_cut() {
     let addresses =
         BTreeMap::from([(1, listener.local_address().unwrap().to_string()), (2, "127.0.0.1:0".to_owned())]);
     let token = PeerToken::new("secret").unwrap();
-    let router =
-        Http2Limits::PEERS.server().add_service(peers.endpoint(1, "test 1", Role::RegionNode, token));
+    let router = Http2Limits::PEERS.server().add_service(peers.endpoint(
+        &Default::default(),
+        1,
+        "test 1",
+        Role::RegionNode,
+        token,
+    ));
     let tasks = Tasks::new();
     let draining = tasks.draining();
     tokio::spawn(async move { serve(router, listener, draining).await.unwrap() });

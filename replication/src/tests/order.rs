@@ -57,6 +57,7 @@ async fn serve(
     let address = listener.local_address().unwrap().to_string();
     let stop = CancellationToken::new();
     let server = Http2Limits::PEERS.server().add_service(service.endpoint(
+        &Default::default(),
         SERVER,
         "test",
         Role::RegionNode,

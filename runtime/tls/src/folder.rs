@@ -6,8 +6,8 @@ use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     client::{Resumption, WebPkiServerVerifier},
     crypto::{CryptoProvider, aws_lc_rs},
-    pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem::PemObject},
-    server::{NoServerSessionStorage, WebPkiClientVerifier},
+    pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime, pem::PemObject},
+    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
 use std::{
     io,
@@ -126,6 +126,8 @@ pub(crate) struct ServerTls {
 
 /// The configuration of connections that clients open.
 pub(crate) struct ClientTls {
+    /// `None` if clients can't present certificates.
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
     pub(crate) accept: Arc<ServerConfig>,
     pub(crate) certificate: Certificate,
 }
@@ -190,14 +192,20 @@ impl ClientTls {
                 Some(verifier.build().map_err(|error| files.error(CA, error))?)
             }
         };
-        Ok(Self { accept: accepting(files, chain, clients)?, certificate })
+        Ok(Self { accept: accepting(files, chain, clients.clone())?, verifier: clients, certificate })
+    }
+
+    /// Returns `true` if a client's certificate chain is valid now.
+    pub(crate) fn accepts(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let (Some(verifier), [own, intermediates @ ..]) = (&self.verifier, chain) else { return false };
+        verifier.verify_client_cert(own, intermediates, UnixTime::now()).is_ok()
     }
 }
 
 fn accepting(
     files: &Files,
     chain: Vec<CertificateDer<'static>>,
-    clients: Option<Arc<dyn rustls::server::danger::ClientCertVerifier>>,
+    clients: Option<Arc<dyn ClientCertVerifier>>,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let clients = clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
     let mut config = ServerConfig::builder_with_provider(provider())

@@ -21,7 +21,8 @@
 //! | `ca.crt` | the certificate authorities that sign the certificates of servers and clients |
 //! | `crl.pem` | optional: revoked certificates |
 //!
-//! The files are read again every [`afdg_runtime::RELOAD_EVERY`]. Changes apply to new connections.
+//! The files are read again every [`afdg_runtime::RELOAD_EVERY`]. Changes apply to new connections. The certificates of
+//! connected clients are verified again: see [`afdg_runtime::BoxIo::take_invalidated`].
 
 mod certificate;
 mod folder;

@@ -1,10 +1,10 @@
 //! Accepts TLS connections.
 
 use crate::{certificate::Certificate, net::Certificates};
-use afdg_runtime::{Audience, BoxIo, Listener, LogLimiter};
+use afdg_runtime::{Audience, BoxIo, Listener, Refusals};
 use afdg_types::{Identity, Remote};
 use async_trait::async_trait;
-use rustls::server::Acceptor;
+use rustls::{pki_types::CertificateDer, server::Acceptor};
 use std::{collections::VecDeque, io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
@@ -18,6 +18,8 @@ use tokio_rustls::LazyConfigAcceptor;
 const HANDSHAKES_MAX: usize = 1_024;
 /// Timeout of a handshake.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+/// Interval at which the certificate of a connected client is verified again, to notice its expiry.
+const VERIFY_EVERY: Duration = Duration::from_secs(60);
 
 /// A port whose connections use TLS.
 pub(crate) struct TlsListener {
@@ -28,7 +30,7 @@ pub(crate) struct TlsListener {
     handshakes: JoinSet<Option<BoxIo>>,
     /// The same handshakes, oldest first. May contain finished ones.
     order: VecDeque<AbortHandle>,
-    refusals: Arc<LogLimiter>,
+    refusals: Refusals,
 }
 
 impl TlsListener {
@@ -36,6 +38,7 @@ impl TlsListener {
         listener: Box<dyn Listener>,
         audience: Audience,
         certificates: watch::Receiver<Arc<Certificates>>,
+        refusals: Refusals,
     ) -> Self {
         Self {
             listener,
@@ -43,7 +46,7 @@ impl TlsListener {
             certificates,
             handshakes: JoinSet::new(),
             order: VecDeque::new(),
-            refusals: Arc::default(),
+            refusals,
         }
     }
 
@@ -54,8 +57,9 @@ impl TlsListener {
         if self.order.len() >= HANDSHAKES_MAX {
             self.order.pop_front().iter().for_each(AbortHandle::abort);
         }
-        let certificates = Arc::clone(&self.certificates.borrow());
-        let handshake = shake_hands(connection, self.audience, certificates, Arc::clone(&self.refusals));
+
+        let handshake =
+            shake_hands(connection, self.audience, self.certificates.clone(), self.refusals.clone());
         self.order.push_back(self.handshakes.spawn(handshake));
     }
 }
@@ -78,51 +82,57 @@ impl Listener for TlsListener {
     }
 }
 
-/// Returns `None` if the handshake fails. Logs the reason.
+/// Returns `None` if the handshake fails. Records the reason.
 async fn shake_hands(
     connection: BoxIo,
     audience: Audience,
-    certificates: Arc<Certificates>,
-    refusals: Arc<LogLimiter>,
+    mut watched: watch::Receiver<Arc<Certificates>>,
+    refusals: Refusals,
 ) -> Option<BoxIo> {
     let address = connection.remote().address;
+    let certificates = Arc::clone(&watched.borrow_and_update());
     let handshake = async {
         let started = LazyConfigAcceptor::new(Acceptor::default(), connection).await?;
-        let config = certificates.accepting(audience, started.client_hello().server_name());
-        started.into_stream(config).await
+        let name = started.client_hello().server_name().map(str::to_owned);
+        let stream = started.into_stream(certificates.accepting(audience, name.as_deref())).await?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+        let Some(first) = chain.first() else {
+            return Ok(BoxIo::new(stream, Remote { address, identity: Identity::Anonymous }));
+        };
+        let certificate = Certificate::parse(first).map_err(io::Error::other)?;
+        let identity = certificates.identify(audience, &certificate);
+        let connection = BoxIo::new(stream, Remote { address, identity });
+        io::Result::Ok(match audience {
+            Audience::Clients => connection.valid_until(Box::pin(until_invalid(chain, name, watched))),
+            Audience::Servers | Audience::Probes => connection,
+        })
     };
-    let result = match timeout(HANDSHAKE_TIME_MAX, handshake).await {
-        Ok(result) => result,
-        Err(_) => Err(io::ErrorKind::TimedOut.into()),
-    };
-    match result {
-        Ok(stream) => {
-            let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-            let identity = match shown.map(|first| Certificate::parse(first)) {
-                None => Identity::Anonymous,
-                Some(Ok(certificate)) => certificates.identify(audience, &certificate),
-                Some(Err(error)) => {
-                    tracing::warn!(
-                        ?address,
-                        error,
-                        "a connection was refused: its certificate can't be read"
-                    );
-                    return None;
-                }
-            };
-            Some(BoxIo::new(stream, Remote { address, identity }))
-        }
-        // Port scanners and load balancers close connections without a handshake.
-        Err(error)
-            if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) =>
-        {
-            None
-        }
+    match timeout(HANDSHAKE_TIME_MAX, handshake).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(connection) => Some(connection),
         Err(error) => {
-            if refusals.may_log() {
-                tracing::warn!(?address, %error, "a connection was refused: the TLS handshake failed");
+            // Port scanners and load balancers close connections without a handshake.
+            if !matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
+                refusals.record_handshake(address, error);
             }
             None
+        }
+    }
+}
+
+/// Waits until a client with this certificate chain could no longer connect to `name`.
+async fn until_invalid(
+    chain: Vec<CertificateDer<'static>>,
+    name: Option<String>,
+    mut certificates: watch::Receiver<Arc<Certificates>>,
+) {
+    loop {
+        tokio::select! {
+            Ok(()) = certificates.changed() => {}
+            () = tokio::time::sleep(VERIFY_EVERY) => {}
+        }
+        let current = Arc::clone(&certificates.borrow_and_update());
+        if !current.for_clients(name.as_deref()).accepts(&chain) {
+            return;
         }
     }
 }

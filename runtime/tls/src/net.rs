@@ -5,7 +5,7 @@ use crate::{
     folder::{ClientTls, Files, ServerTls, TlsError},
     listener::TlsListener,
 };
-use afdg_runtime::{Audience, BoxIo, FromFiles, Listener, Net};
+use afdg_runtime::{Audience, BoxIo, FromFiles, Listener, Net, Refusals, World};
 use afdg_types::{Identity, Remote, Role};
 use async_trait::async_trait;
 use rustls::{ServerConfig, pki_types::ServerName};
@@ -48,6 +48,7 @@ pub struct TlsNet {
     net: Arc<dyn Net>,
     certificates: FromFiles<Certificates>,
     clients_use_tls: bool,
+    refusals: Refusals,
     _warning: AbortOnDropHandle<()>,
 }
 
@@ -61,19 +62,22 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// Returns the configuration for a connection to `name`, if the client has said to which name it connects. Clients see
-    /// the servers' certificate only if it is the only one for this name.
+    /// Returns the configuration for a connection to `name`, if the client has said to which name it connects.
     pub(crate) fn accepting(&self, audience: Audience, name: Option<&str>) -> Arc<ServerConfig> {
-        let config = match (audience, &self.other_clients) {
-            (Audience::Servers, _) => &self.servers.accept,
-            (_, Some(other)) => {
-                let is_for_own =
-                    |name: &str| self.clients.certificate.covers(name) && !other.certificate.covers(name);
-                if name.is_some_and(is_for_own) { &self.clients.accept } else { &other.accept }
-            }
-            (_, None) => &self.clients.accept,
-        };
-        Arc::clone(config)
+        Arc::clone(if audience == Audience::Servers {
+            &self.servers.accept
+        } else {
+            &self.for_clients(name).accept
+        })
+    }
+
+    /// Returns the certificates for a client's connection to `name`. Clients see the servers' certificate only if it is the
+    /// only one for this name.
+    pub(crate) fn for_clients(&self, name: Option<&str>) -> &ClientTls {
+        let Some(other) = &self.other_clients else { return &self.clients };
+        let is_for_own =
+            |name: &str| self.clients.certificate.covers(name) && !other.certificate.covers(name);
+        if name.is_some_and(is_for_own) { &self.clients } else { other }
     }
 
     pub(crate) fn identify(&self, audience: Audience, certificate: &Certificate) -> Identity {
@@ -112,12 +116,13 @@ fn parse((servers, clients): &Content, role: Role) -> Result<Certificates, TlsEr
 impl TlsNet {
     /// Reads the certificates of a server with the given role, and keeps them up to date. Must be called within a
     /// tokio runtime.
-    pub fn open(net: Arc<dyn Net>, folders: Folders, role: Role) -> Result<Self, TlsError> {
+    pub fn open(world: &World, folders: Folders, role: Role) -> Result<Self, TlsError> {
         let clients_use_tls = folders.clients != Clients::Plaintext;
         let certificates =
             FromFiles::open("TLS certificates", move || read(&folders), move |content| parse(content, role))?;
         let warning = AbortOnDropHandle::new(tokio::spawn(warn_of_expiry(certificates.watch())));
-        Ok(Self { net, certificates, clients_use_tls, _warning: warning })
+        let (net, refusals) = (Arc::clone(&world.net), world.refusals.clone());
+        Ok(Self { net, refusals, certificates, clients_use_tls, _warning: warning })
     }
 }
 
@@ -128,9 +133,12 @@ impl Net for TlsNet {
         match audience {
             Audience::Probes => Ok(listener),
             Audience::Clients if !self.clients_use_tls => Ok(listener),
-            Audience::Servers | Audience::Clients => {
-                Ok(Box::new(TlsListener::new(listener, audience, self.certificates.watch())))
-            }
+            Audience::Servers | Audience::Clients => Ok(Box::new(TlsListener::new(
+                listener,
+                audience,
+                self.certificates.watch(),
+                self.refusals.clone(),
+            ))),
         }
     }
 

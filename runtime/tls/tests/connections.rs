@@ -1,7 +1,7 @@
 //! Connections between servers and clients with good, wrong, expired and revoked certificates.
 #![expect(clippy::unwrap_used, reason = "functions beside the tests use it too")]
 
-use afdg_runtime::{Audience, BoxIo, Net, RELOAD_EVERY, TcpNet};
+use afdg_runtime::{Audience, BoxIo, Net, RELOAD_EVERY, TcpNet, World};
 use afdg_tls::{CA, CERTIFICATE, Clients, Folders, KEY, REVOKED, TlsNet};
 use afdg_types::{Identity, Role};
 use rcgen::{
@@ -73,7 +73,7 @@ impl Authority {
 }
 
 fn open(folders: Folders, role: Role) -> TlsNet {
-    TlsNet::open(Arc::new(TcpNet), folders, role).unwrap()
+    TlsNet::open(&World::real(), folders, role).unwrap()
 }
 
 /// Connects `from` to a port of `to`. Returns who is at the other end from the view of the server, or `None` if the
@@ -237,7 +237,7 @@ async fn clients_see_the_certificate_for_the_name_to_which_they_connect() {
 async fn unusable_files_are_named() {
     let authority = Authority::new();
     let folders = authority.server(Role::Catalog);
-    let error = |role| match TlsNet::open(Arc::new(TcpNet), folders.clone(), role) {
+    let error = |role| match TlsNet::open(&World::real(), folders.clone(), role) {
         Ok(_) => panic!("accepted"),
         Err(error) => error.to_string(),
     };

@@ -177,6 +177,8 @@ impl Host {
             net: self.network.on(self.id, self.clock.clone()),
             disk: self.disk.for_process(),
             threads: Arc::new(SimThreads(self.disk.clone())),
+            tracer: Default::default(),
+            refusals: Default::default(),
         };
         let substitutes = Substitutes {
             store: Some(Arc::new(self.store.clone())),

@@ -7,6 +7,7 @@ mod cancel;
 mod equal_requests;
 mod gate;
 mod long_lists;
+mod origins;
 mod other_ways;
 mod recorded_turns;
 mod reentrant;

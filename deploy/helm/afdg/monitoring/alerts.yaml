@@ -78,7 +78,8 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of all messages fail."
       - alert: AfdgRefusedCallers
-        expr: sum by (job, reason) (rate(afdg_extension_refusals_total[5m])) > 1
+        expr: >-
+          sum by (job, reason) (rate(afdg_extension_refusals_total[5m]) or rate(afdg_server_refusals_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -68,6 +68,7 @@ impl RunningTurn {
             seed: self.seed,
             reentries: message.reentries.clone(),
             stuck: None,
+            origin: message.origin.clone(),
         };
         RecordTurn { agent: agent.clone(), turn }
     }

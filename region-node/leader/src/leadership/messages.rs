@@ -196,7 +196,7 @@ impl<R> Leadership<R> {
             self.refuse(arrival.caller.reply_to, error);
             return false;
         }
-        let Arrival { agent, method, message_id, request, digest, caller, .. } = arrival;
+        let Arrival { agent, method, message_id, request, digest, caller, origin, .. } = arrival;
         let is_deferred = !is_delayed && sending.sender.is_none();
         let acceptance = if is_deferred { Acceptance::Deferred } else { Acceptance::Queued };
         self.inbox.add(agent.agent_type(), request.len());
@@ -219,6 +219,7 @@ impl<R> Leadership<R> {
             refusals: 0,
             last_failure: None,
             run: None,
+            origin: if sending.due_ms == 0 { origin } else { origin.for_timer() },
         };
         if is_delayed {
             self.propose_send(agent, send);

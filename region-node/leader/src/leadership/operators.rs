@@ -18,7 +18,7 @@ use afdg_region_machine::{
         replies::TurnReply,
     },
 };
-use afdg_types::{AgentRef, GridError, MessageId, Reason};
+use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason};
 
 impl<R> Leadership<R> {
     pub(super) fn operator(&mut self, ticket: Ticket, command: OperatorCommand) {
@@ -136,6 +136,7 @@ impl<R> Leadership<R> {
             accepted: false,
             sends: Vec::new(),
             schedules: Vec::new(),
+            origin: Origin::EMPTY,
         };
         self.commit(commit, 0, bytes);
     }

@@ -246,6 +246,7 @@ pub fn turn_of_read<R>(call: &Arrival<R>, now: Now, seed: u64, limits: &TypeLimi
         now_ms: now.wall_ms(),
         seed,
         read_only: true,
+        origin: call.origin.clone(),
         bounds: bounds_of(limits),
     }
 }

@@ -27,7 +27,8 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    AgentRef, CHANGED_OTHERS, GridError, MessageId, MessageIdKind, Reason, TypeLimit, TypeLimits, limits,
+    AgentRef, CHANGED_OTHERS, GridError, MessageId, MessageIdKind, Origin, Reason, TypeLimit, TypeLimits,
+    limits,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -164,6 +165,7 @@ impl<R> Leadership<R> {
             now_ms,
             seed,
             read_only: false,
+            origin: message.origin.clone(),
             bounds: bounds_of(&limits),
         };
         self.effects.push(Effect::StartTurn(StartTurn {
@@ -258,7 +260,7 @@ impl<R> Leadership<R> {
 
     /// Takes over the effects of a turn, so that they are committed and the agent's next turn can build on them.
     fn finish(&mut self, agent: &AgentRef, turn: RunningTurn, end: TurnEnd) {
-        let TurnEnd { result, calls, needs_space, conflict, .. } = end;
+        let TurnEnd { result, calls, needs_space, conflict, trace, .. } = end;
         let calls = calls.as_deref();
         // Turns that have called other agents are finished even if the disk is nearly full.
         if needs_space
@@ -309,6 +311,8 @@ impl<R> Leadership<R> {
         self.unblock(agent, turn.message.sender(), turn.message.id);
         let accepted = self.replace_acceptance(&turn);
         self.agents.write(agent, turn.number, &output.writes);
+        let has_messages = !output.sends.is_empty() || !schedules.is_empty();
+        let origin = if has_messages { turn.message.origin.with_trace(trace) } else { Origin::EMPTY };
         let parent = turn.message.parent();
         let now_ms = self.now.wall_ms();
         let sends =
@@ -325,6 +329,7 @@ impl<R> Leadership<R> {
             accepted,
             sends,
             schedules,
+            origin,
         };
         let cancelled: Vec<_> =
             commit.schedules.iter().map(name_and_state).filter(|(_, is_set)| !is_set).collect();
@@ -372,6 +377,7 @@ impl<R> Leadership<R> {
             accepted: message.send.is_some(),
             sends: Vec::new(),
             schedules: Vec::new(),
+            origin: Origin::EMPTY,
         };
         self.commit(commit, 0, message.bytes());
     }

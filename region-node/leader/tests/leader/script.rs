@@ -53,8 +53,8 @@ use afdg_region_machine::{
     table::{fence::Fence, replies, schedules},
 };
 use afdg_types::{
-    AgentError, AgentRef, CallError, Cancel, GridError, MessageId, Missed, NodeId, Reason, RegionId, Sending,
-    Timing, TypeLimit, TypeLimits, When,
+    AgentError, AgentRef, CallError, Cancel, GridError, MessageId, Missed, NodeId, Origin, Reason, RegionId,
+    Sending, Timing, TypeLimit, TypeLimits, When,
 };
 use bytes::Bytes;
 use std::{
@@ -313,6 +313,7 @@ impl Region {
             max_staleness: None,
             caller: self.caller(client, None),
             arrived: self.now().elapsed(),
+            origin: Origin::EMPTY,
         }
     }
 
@@ -438,6 +439,7 @@ impl Region {
             calls,
             needs_space: self.is_disk_full,
             conflict: None,
+            trace: None,
         };
         self.handle(Input::TurnEnded { agent: agent(key), turn: number, end });
     }

@@ -9,7 +9,7 @@ use crate::table::{
     replies::{self, Reply, TurnReply},
 };
 use afdg_types::{
-    AgentRef, MessageId, RowsError, RowsMut, Slot,
+    AgentRef, MessageId, Origin, RowsError, RowsMut, Slot,
     planted::{Bug, planted},
 };
 use bytes::Bytes;
@@ -34,6 +34,9 @@ pub struct CommitTurn {
     pub sends: Vec<OutgoingSend>,
     /// Changes of the agent's schedules, in the order in which the turn made them.
     pub schedules: Vec<ScheduleChange>,
+    /// The origin of all sends and schedules. Encoded by [`crate::Command`].
+    #[serde(skip)]
+    pub origin: Origin,
 }
 
 /// One change of an agent's rows. Keys are relative to the agent.
@@ -92,7 +95,7 @@ impl CommitTurn {
         leave_inbox(rows);
         let first_send = self.put_sends(numbers, rows)?;
         for change in &self.schedules {
-            change.apply(&self.agent, numbers, rows)?;
+            change.apply(&self.agent, &self.origin, numbers, rows)?;
         }
         Ok(OpOutcome::Committed { first_send })
     }
@@ -123,7 +126,7 @@ impl CommitTurn {
         }
         let first = numbers.assign(self.sends.len() as u64, rows);
         for (number, send) in (first..).zip(&self.sends) {
-            outbox::put(rows, &self.agent, number, send)?;
+            outbox::put(rows, &self.agent, number, send, &self.origin)?;
         }
         Ok(Some(first))
     }

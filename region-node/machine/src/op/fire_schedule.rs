@@ -6,7 +6,7 @@ use crate::table::{
     numbers::Numbers,
     outbox::{self, OutgoingSend},
     replies,
-    schedules::{self, LastMessage, Progress},
+    schedules::{self, LastMessage, Progress, Schedule},
 };
 use afdg_types::{
     AgentRef, MessageId, RowsError, RowsMut,
@@ -76,7 +76,7 @@ impl FireSchedule {
                     sent_ms: self.now_ms,
                     due_ms: 0,
                 };
-                outbox::put(rows, agent, number, &outgoing)?;
+                outbox::put(rows, agent, number, &outgoing, &send.origin)?;
             }
             placed.push(Placed { number, due_ms });
             last = Some(LastMessage { id, sent_ms: self.now_ms });
@@ -84,6 +84,11 @@ impl FireSchedule {
         let fired = progress.fired.saturating_add(placed.len() as u64);
         match self.next_due_ms {
             Some(due_ms) => {
+                if schedule.origin.trace().is_some() && !placed.is_empty() {
+                    // Otherwise, one sampled request would cause traces for as long as the schedule exists.
+                    let origin = schedule.origin.with_trace(None);
+                    schedules::put(rows, agent, name, &Schedule { origin, ..schedule })?;
+                }
                 let generation = progress.generation;
                 schedules::put_progress(rows, agent, name, Progress { generation, due_ms, fired, last })?;
             }

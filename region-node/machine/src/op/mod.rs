@@ -38,7 +38,7 @@ pub use settle_dead_letter::{LetterVerdict, SettleDeadLetter};
 pub use settle_sends::{GivenUp, SettleSends};
 
 use crate::table::{inbox::AcceptedSend, replies::TurnReply};
-use afdg_types::{AgentRef, MessageId};
+use afdg_types::{AgentRef, MessageId, Origin};
 use serde::{Deserialize, Serialize};
 
 /// One operation. Variants are stored by position: add new ones at the end.
@@ -59,6 +59,27 @@ pub enum Op {
     KeepId(KeepId),
     ForgetIds(ForgetIds),
     CollectGarbage(CollectGarbage),
+}
+
+impl Op {
+    /// Returns the origin of the messages that the operation brings into the region, if it can bring any.
+    pub fn origin(&self) -> Option<&Origin> {
+        match self {
+            Self::CommitTurn(op) => Some(&op.origin),
+            Self::RecordTurn(op) => Some(&op.turn.origin),
+            Self::AcceptSend(op) => Some(&op.send.origin),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn origin_mut(&mut self) -> Option<&mut Origin> {
+        match self {
+            Self::CommitTurn(op) => Some(&mut op.origin),
+            Self::RecordTurn(op) => Some(&mut op.turn.origin),
+            Self::AcceptSend(op) => Some(&mut op.send.origin),
+            _ => None,
+        }
+    }
 }
 
 /// The result of one operation. An entry's outcomes have the order of its operations.

@@ -4,7 +4,7 @@ use crate::table::{
     numbers::Numbers,
     schedules::{self, Progress, Schedule},
 };
-use afdg_types::{AgentRef, Missed, RowsError, RowsMut, When};
+use afdg_types::{AgentRef, Missed, Origin, RowsError, RowsMut, When};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -32,11 +32,12 @@ impl ScheduleChange {
     pub(super) fn apply(
         &self,
         agent: &AgentRef,
+        origin: &Origin,
         numbers: &mut Numbers,
         rows: &mut dyn RowsMut,
     ) -> Result<(), RowsError> {
         match self {
-            Self::Set(new) => new.set(agent, numbers, rows)?,
+            Self::Set(new) => new.set(agent, origin, numbers, rows)?,
             Self::Cancel { name } => schedules::delete(rows, agent, name),
         }
         Ok(())
@@ -47,7 +48,13 @@ impl NewSchedule {
     /// Sets the schedule, and replaces an earlier one of the same name. If both have the same `when`, the new
     /// schedule takes over the progress of the earlier one, so that a handler may set it again in every turn.
     /// An identical schedule is not changed at all.
-    fn set(&self, agent: &AgentRef, numbers: &mut Numbers, rows: &mut dyn RowsMut) -> Result<(), RowsError> {
+    fn set(
+        &self,
+        agent: &AgentRef,
+        origin: &Origin,
+        numbers: &mut Numbers,
+        rows: &mut dyn RowsMut,
+    ) -> Result<(), RowsError> {
         let earlier = schedules::get(rows, agent, &self.name)?;
         let progress = schedules::progress(rows, agent, &self.name)?;
         let last = progress.and_then(|progress| progress.last);
@@ -65,14 +72,15 @@ impl NewSchedule {
             method: self.method.clone(),
             request: self.request.clone(),
             set_ms: self.set_ms,
+            origin: origin.for_timer(),
         };
         schedules::put(rows, agent, &self.name, &schedule)?;
         schedules::put_progress(rows, agent, &self.name, Progress { generation, due_ms, fired, last })
     }
 
-    /// Returns `true` if `earlier` differs at most in its generation and in the time at which it was set.
+    /// Returns `true` if `earlier` differs at most in its generation, its origin and the time at which it was set.
     fn is_same_as(&self, earlier: &Schedule) -> bool {
-        let Schedule { generation: _, when, missed, to, method, request, set_ms: _ } = earlier;
+        let Schedule { generation: _, when, missed, to, method, request, set_ms: _, origin: _ } = earlier;
         (&self.when, &self.missed, &self.to, &self.method, &self.request)
             == (when, missed, to, method, request)
     }

@@ -41,6 +41,8 @@ impl SettleDeadLetter {
             return Ok(OpOutcome::Done { more: false });
         }
         let mut send = letter.send;
+        // The original trace has ended long ago.
+        send.origin = send.origin.for_timer();
         let message_id = send.message_id;
         if letter.side == Side::Receiver {
             // The sender may have repeated the message after its id was forgotten.
@@ -60,7 +62,7 @@ impl SettleDeadLetter {
                 Ok(OpOutcome::AcceptedAgain { send: Box::new(send) })
             }
             Side::Sender => {
-                let AcceptedSend { message_id, method, request, due_ms, .. } = send;
+                let AcceptedSend { message_id, method, request, due_ms, origin, .. } = send;
                 let bytes = request.len();
                 let outgoing = OutgoingSend {
                     to: letter.to.clone(),
@@ -70,7 +72,7 @@ impl SettleDeadLetter {
                     sent_ms: self.now_ms,
                     due_ms,
                 };
-                outbox::put(rows, &self.agent, number, &outgoing)?;
+                outbox::put(rows, &self.agent, number, &outgoing, &origin)?;
                 Ok(OpOutcome::SentAgain { to: letter.to, number, bytes })
             }
         }

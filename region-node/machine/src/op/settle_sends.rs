@@ -39,7 +39,7 @@ impl SettleSends {
             outbox::delete(rows, &self.sender, *number);
         }
         if let Some(GivenUp { number, attempts, failure }) = &self.given_up
-            && let Some(send) = outbox::get(rows, &self.sender, *number)?
+            && let Some((send, origin)) = outbox::get_with_origin(rows, &self.sender, *number)?
         {
             outbox::delete(rows, &self.sender, *number);
             let letter = DeadLetter {
@@ -57,6 +57,7 @@ impl SettleSends {
                     refusals: 0,
                     last_failure: Some(failure.clone()),
                     run: None,
+                    origin,
                 },
                 to: send.to,
                 died_ms: self.now_ms,

@@ -3,7 +3,9 @@
 //!
 //! Dead letters are kept until an operator retries or drops them.
 
-use super::{DEAD_LETTERS, decode_value, encode_value, inbox::AcceptedSend, put_numbered, take_numbered};
+use super::{
+    DEAD_LETTERS, decode_with_origin, encode_with_origin, inbox::AcceptedSend, put_numbered, take_numbered,
+};
 use afdg_types::{AgentRef, Rows, RowsError, RowsMut};
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +30,13 @@ pub enum Side {
 
 pub fn get(rows: &dyn Rows, agent: &AgentRef, number: u64) -> Result<Option<DeadLetter>, RowsError> {
     let value = rows.get(&put_numbered(DEAD_LETTERS, agent, number))?;
-    value.map(|value| decode_value("dead letter", &value)).transpose()
+    value.map(|value| decode(&value)).transpose()
+}
+
+fn decode(value: &[u8]) -> Result<DeadLetter, RowsError> {
+    let (mut letter, origin): (DeadLetter, _) = decode_with_origin("dead letter", value)?;
+    letter.send.origin = origin;
+    Ok(letter)
 }
 
 pub(crate) fn put(
@@ -37,7 +45,7 @@ pub(crate) fn put(
     number: u64,
     letter: &DeadLetter,
 ) -> Result<(), RowsError> {
-    rows.put(put_numbered(DEAD_LETTERS, agent, number), encode_value(letter)?);
+    rows.put(put_numbered(DEAD_LETTERS, agent, number), encode_with_origin(letter, &letter.send.origin)?);
     Ok(())
 }
 
@@ -74,7 +82,7 @@ pub fn page(rows: &dyn Rows, from: Option<&[u8]>, limit: usize) -> Result<Page, 
     let next = (found.len() > limit).then(|| found.pop()).flatten().map(|(key, _)| key.to_vec());
     let letters = found.into_iter().map(|(key, value)| {
         let (agent, number) = take_numbered("dead letter", &key)?;
-        Ok((agent, number, decode_value("dead letter", &value)?))
+        Ok((agent, number, decode(&value)?))
     });
     Ok(Page { letters: letters.collect::<Result<_, RowsError>>()?, next })
 }

@@ -3,9 +3,12 @@
 //!
 //! A second table finds a send by its message id. Key: `0x22`, the message id. Value: [`Place`].
 
-use super::{ACCEPTED, INBOX, decode_value, encode_value, put_numbered, replies::TurnReply, take_numbered};
+use super::{
+    ACCEPTED, INBOX, decode_value, decode_with_origin, encode_value, encode_with_origin, put_numbered,
+    replies::TurnReply, take_numbered,
+};
 use crate::CallsMade;
-use afdg_types::{AgentRef, MessageId, Rows, RowsError, RowsMut};
+use afdg_types::{AgentRef, MessageId, Origin, Rows, RowsError, RowsMut};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +38,9 @@ pub struct AcceptedSend {
     pub last_failure: Option<TurnReply>,
     /// What the next attempt has to repeat. `None` if there are no calls to repeat.
     pub run: Option<Box<PastRun>>,
+    /// Encoded separately, so that the layout of the other fields is the same with and without it.
+    #[serde(skip)]
+    pub origin: Origin,
 }
 
 /// The last attempt that called other agents. The next attempt gets the same time and random seed, and does
@@ -84,7 +90,7 @@ pub fn place(rows: &dyn Rows, id: MessageId) -> Result<Option<Place>, RowsError>
 pub fn get(rows: &dyn Rows, place: &Place) -> Result<AcceptedSend, RowsError> {
     let value = rows.get(&place.key())?;
     let value = value.ok_or_else(|| RowsError(format!("an accepted send is not there: {place:?}")))?;
-    decode_value("accepted send", &value)
+    decode(&value)
 }
 
 /// Returns the send with this id and its receiver, if it is in the inbox.
@@ -92,13 +98,19 @@ pub fn get(rows: &dyn Rows, place: &Place) -> Result<AcceptedSend, RowsError> {
 /// Works on rows that change meanwhile: an entry may remove the send between the two reads.
 pub fn find(rows: &dyn Rows, id: MessageId) -> Result<Option<(AgentRef, AcceptedSend)>, RowsError> {
     let Some(place) = place(rows, id)? else { return Ok(None) };
-    let send = rows.get(&place.key())?.map(|value| decode_value("accepted send", &value)).transpose()?;
+    let send = rows.get(&place.key())?.map(|value| decode(&value)).transpose()?;
     Ok(send.map(|send| (place.agent, send)))
+}
+
+fn decode(value: &[u8]) -> Result<AcceptedSend, RowsError> {
+    let (mut send, origin): (AcceptedSend, _) = decode_with_origin("accepted send", value)?;
+    send.origin = origin;
+    Ok(send)
 }
 
 pub(crate) fn put(rows: &mut dyn RowsMut, place: &Place, send: &AcceptedSend) -> Result<(), RowsError> {
     rows.put(Bytes::copy_from_slice(&id_key(send.message_id)), encode_value(place)?);
-    rows.put(place.key(), encode_value(send)?);
+    rows.put(place.key(), encode_with_origin(send, &send.origin)?);
     Ok(())
 }
 
@@ -111,7 +123,7 @@ pub(crate) fn delete(rows: &mut dyn RowsMut, place: &Place, id: MessageId) {
 pub fn of_agent(rows: &dyn Rows, agent: &AgentRef, limit: usize) -> Result<Vec<AcceptedSend>, RowsError> {
     let (from, to) = (put_numbered(INBOX, agent, 0), put_numbered(INBOX, agent, u64::MAX));
     let found = rows.scan(&from, Some(&to), limit)?;
-    found.iter().map(|(_, value)| decode_value("accepted send", value)).collect()
+    found.iter().map(|(_, value)| decode(value)).collect()
 }
 
 /// Returns all sends in the inbox, for a new leader. They are grouped by receiver and ordered by number.
@@ -120,7 +132,7 @@ pub fn all(rows: &dyn Rows) -> Result<Vec<(AgentRef, AcceptedSend)>, RowsError> 
         .into_iter()
         .map(|(key, value)| {
             let (agent, _) = take_numbered("inbox", &key)?;
-            Ok((agent, decode_value("accepted send", &value)?))
+            Ok((agent, decode(&value)?))
         })
         .collect()
 }
@@ -134,7 +146,7 @@ pub(crate) fn unmatched(rows: &dyn Rows) -> Result<Option<String>, RowsError> {
     }
     for (key, value) in sends {
         let (agent, number) = take_numbered("inbox", &key)?;
-        let send: AcceptedSend = decode_value("accepted send", &value)?;
+        let send: AcceptedSend = decode(&value)?;
         let stands = place(rows, send.message_id)?;
         if stands != Some(Place { agent, number }) {
             return Ok(Some(format!("send {} at {number} beside {stands:?}", send.message_id)));

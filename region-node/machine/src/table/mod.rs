@@ -18,7 +18,7 @@ pub mod refusals;
 pub mod replies;
 pub mod schedules;
 
-use afdg_types::{AgentRef, RowsError, Slot, encoding};
+use afdg_types::{AgentRef, Origin, RowsError, Slot, encoding};
 use bytes::{BufMut, Bytes};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -41,6 +41,8 @@ const REFUSALS: u8 = 0x50;
 
 /// First byte of every value that [`encode_value`] writes.
 const VALUE_VERSION: u8 = 1;
+/// First byte of a value that is followed by an [`Origin`].
+const VALUE_VERSION_WITH_ORIGIN: u8 = 2;
 
 /// Appends the key prefix of an agent: `table, slot (u16 BE), type length (u8), type, key length (u16 BE),
 /// key`. No agent's prefix is the beginning of another agent's prefix.
@@ -89,5 +91,22 @@ fn encode_value<T: Serialize>(value: &T) -> Result<Bytes, RowsError> {
 
 fn decode_value<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, RowsError> {
     let value = encoding::decode(VALUE_VERSION, format_args!("a stored {what}"), bytes);
+    value.map_err(|error| RowsError(error.to_string()))
+}
+
+/// Encodes a stored message. With an empty origin, the bytes are those of [`encode_value`].
+fn encode_with_origin<T: Serialize>(value: &T, origin: &Origin) -> Result<Bytes, RowsError> {
+    if origin.is_empty() {
+        return encode_value(value);
+    }
+    encoding::encode(VALUE_VERSION_WITH_ORIGIN, &(value, origin))
+        .map_err(|error| RowsError(error.to_string()))
+}
+
+fn decode_with_origin<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<(T, Origin), RowsError> {
+    if bytes.first() == Some(&VALUE_VERSION) {
+        return Ok((decode_value(what, bytes)?, Origin::EMPTY));
+    }
+    let value = encoding::decode(VALUE_VERSION_WITH_ORIGIN, format_args!("a stored {what}"), bytes);
     value.map_err(|error| RowsError(error.to_string()))
 }

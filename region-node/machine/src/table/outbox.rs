@@ -1,10 +1,10 @@
 //! The outbox: sends of committed turns that the receivers' regions have not accepted yet. Key: `0x23`, the
-//! sender, a number (u64 BE) that the region has assigned. Value: [`OutgoingSend`].
+//! sender, a number (u64 BE) that the region has assigned. Value: [`OutgoingSend`] and its [`Origin`].
 //!
 //! A row is deleted once the receiver's region has accepted the send, or the send has become a dead letter.
 
-use super::{OUTBOX, decode_value, encode_value, put_numbered, take_numbered};
-use afdg_types::{AgentRef, MessageId, Rows, RowsError, RowsMut};
+use super::{OUTBOX, decode_with_origin, encode_with_origin, put_numbered, take_numbered};
+use afdg_types::{AgentRef, MessageId, Origin, Rows, RowsError, RowsMut};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +21,16 @@ pub struct OutgoingSend {
 }
 
 pub fn get(rows: &dyn Rows, sender: &AgentRef, number: u64) -> Result<Option<OutgoingSend>, RowsError> {
+    Ok(get_with_origin(rows, sender, number)?.map(|(send, _)| send))
+}
+
+pub fn get_with_origin(
+    rows: &dyn Rows,
+    sender: &AgentRef,
+    number: u64,
+) -> Result<Option<(OutgoingSend, Origin)>, RowsError> {
     let value = rows.get(&put_numbered(OUTBOX, sender, number))?;
-    value.map(|value| decode_value("outgoing send", &value)).transpose()
+    value.map(|value| decode_with_origin("outgoing send", &value)).transpose()
 }
 
 pub(crate) fn put(
@@ -30,8 +38,9 @@ pub(crate) fn put(
     sender: &AgentRef,
     number: u64,
     send: &OutgoingSend,
+    origin: &Origin,
 ) -> Result<(), RowsError> {
-    rows.put(put_numbered(OUTBOX, sender, number), encode_value(send)?);
+    rows.put(put_numbered(OUTBOX, sender, number), encode_with_origin(send, origin)?);
     Ok(())
 }
 
@@ -62,7 +71,7 @@ pub fn all(rows: &dyn Rows) -> Result<Vec<StoredSend>, RowsError> {
         from = [last.as_ref(), &[0]].concat();
         for (key, value) in found {
             let (sender, number) = take_numbered("outbox", &key)?;
-            let send: OutgoingSend = decode_value("outgoing send", &value)?;
+            let (send, _): (OutgoingSend, _) = decode_with_origin("outgoing send", &value)?;
             stored.push(StoredSend { sender, to: send.to, number, bytes: send.request.len() });
         }
     }

@@ -5,9 +5,11 @@
 //! that agent. With the same time and seed, the turn makes the same calls with the same ids. An agent runs
 //! one turn at a time, so it has at most one row. A stuck turn keeps its row, which then contains the reason.
 
-use super::{RECORDED_TURNS, decode_value, encode_value, put_agent, take_agent};
+use super::{RECORDED_TURNS, decode_with_origin, encode_with_origin, put_agent, take_agent};
 use crate::CallsMade;
-use afdg_types::{AgentRef, MessageId, Reason, Rows, RowsError, RowsMut, limits::STUCK_ERROR_BYTES_MAX};
+use afdg_types::{
+    AgentRef, MessageId, Origin, Reason, Rows, RowsError, RowsMut, limits::STUCK_ERROR_BYTES_MAX,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +31,9 @@ pub struct RecordedTurn {
     pub reentries: Vec<MessageId>,
     /// Present if the turn is stuck.
     pub stuck: Option<Box<Stuck>>,
+    /// Encoded separately, so that the layout of the other fields is the same with and without it.
+    #[serde(skip)]
+    pub origin: Origin,
 }
 
 /// The reason why a turn is stuck, and the calls that it has made.
@@ -64,11 +69,17 @@ fn key(agent: &AgentRef) -> Vec<u8> {
 }
 
 pub fn get(rows: &dyn Rows, agent: &AgentRef) -> Result<Option<RecordedTurn>, RowsError> {
-    rows.get(&key(agent))?.map(|value| decode_value("recorded turn", &value)).transpose()
+    rows.get(&key(agent))?.map(|value| decode(&value)).transpose()
+}
+
+fn decode(value: &[u8]) -> Result<RecordedTurn, RowsError> {
+    let (mut turn, origin): (RecordedTurn, _) = decode_with_origin("recorded turn", value)?;
+    turn.origin = origin;
+    Ok(turn)
 }
 
 pub(crate) fn put(rows: &mut dyn RowsMut, agent: &AgentRef, turn: &RecordedTurn) -> Result<(), RowsError> {
-    rows.put(key(agent).into(), encode_value(turn)?);
+    rows.put(key(agent).into(), encode_with_origin(turn, &turn.origin)?);
     Ok(())
 }
 
@@ -85,7 +96,7 @@ fn read((key, value): (Bytes, Bytes)) -> Result<(AgentRef, RecordedTurn), RowsEr
     let agent = take_agent(&key).map(|(agent, _)| agent);
     let agent =
         agent.ok_or_else(|| RowsError(format!("the key of a recorded turn can't be read: {key:?}")))?;
-    Ok((agent, decode_value("recorded turn", &value)?))
+    Ok((agent, decode(&value)?))
 }
 
 /// One page of the region's stuck turns, in the order of their keys.

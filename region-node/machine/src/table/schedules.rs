@@ -5,10 +5,10 @@
 //! no other rows.
 
 use super::{
-    SCHEDULE_PROGRESS, SCHEDULES, decode_value, encode_value, inbox::AcceptedSend, put_agent, replies,
-    take_agent,
+    SCHEDULE_PROGRESS, SCHEDULES, decode_value, decode_with_origin, encode_value, encode_with_origin,
+    inbox::AcceptedSend, put_agent, replies, take_agent,
 };
-use afdg_types::{AgentRef, MessageId, Missed, Rows, RowsError, RowsMut, When};
+use afdg_types::{AgentRef, MessageId, Missed, Origin, Rows, RowsError, RowsMut, When};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,9 @@ pub struct Schedule {
     pub request: Bytes,
     /// When it was set, milliseconds since the Unix epoch.
     pub set_ms: u64,
+    /// Encoded separately, so that the layout of the other fields is the same with and without it.
+    #[serde(skip)]
+    pub origin: Origin,
 }
 
 impl Schedule {
@@ -42,6 +45,7 @@ impl Schedule {
             refusals: 0,
             last_failure: None,
             run: None,
+            origin: self.origin.clone(),
         }
     }
 }
@@ -81,12 +85,18 @@ fn parse(key: &[u8]) -> Result<(AgentRef, String), RowsError> {
 
 pub fn get(rows: &dyn Rows, agent: &AgentRef, name: &str) -> Result<Option<Schedule>, RowsError> {
     let value = rows.get(&key(SCHEDULES, agent, name))?;
-    value.map(|value| decode_value("schedule", &value)).transpose()
+    value.map(|value| decode(&value)).transpose()
 }
 
 pub fn progress(rows: &dyn Rows, agent: &AgentRef, name: &str) -> Result<Option<Progress>, RowsError> {
     let value = rows.get(&key(SCHEDULE_PROGRESS, agent, name))?;
     value.map(|value| decode_value("schedule's progress", &value)).transpose()
+}
+
+fn decode(value: &[u8]) -> Result<Schedule, RowsError> {
+    let (mut schedule, origin): (Schedule, _) = decode_with_origin("schedule", value)?;
+    schedule.origin = origin;
+    Ok(schedule)
 }
 
 pub(crate) fn put(
@@ -95,7 +105,7 @@ pub(crate) fn put(
     name: &str,
     schedule: &Schedule,
 ) -> Result<(), RowsError> {
-    rows.put(key(SCHEDULES, agent, name), encode_value(schedule)?);
+    rows.put(key(SCHEDULES, agent, name), encode_with_origin(schedule, &schedule.origin)?);
     Ok(())
 }
 
@@ -157,7 +167,7 @@ pub fn page(rows: &dyn Rows, from: Option<&[u8]>, limit: usize) -> Result<Page, 
     let mut schedules = Vec::with_capacity(found.len());
     for (key, value) in found {
         let (agent, name) = parse(&key)?;
-        let schedule = decode_value("schedule", &value)?;
+        let schedule = decode(&value)?;
         if let Some(progress) = progress(rows, &agent, &name)? {
             schedules.push(StoredSchedule { agent, name, schedule, progress });
         }

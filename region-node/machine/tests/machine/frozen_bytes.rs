@@ -13,7 +13,7 @@ use afdg_region_machine::{
     },
     validate,
 };
-use afdg_types::{AgentError, AgentRef, Code, MessageId, Reason, Slot};
+use afdg_types::{AgentError, AgentRef, Code, MessageId, Origin, Reason, Slot, TraceContext};
 use bytes::Bytes;
 
 const FENCE_VALUE: &str = "010301";
@@ -36,6 +36,7 @@ const COMMIT_TURN_FAILED: &str = "0103ac0201001562616e6b2e76312e4163636f756e742f
 const RECORD_TURN: &str = "0103ac0201011562616e6b2e76312e4163636f756e742f616c696365018bcfe5680070018203040506070809074465706f7369740372657105011362616e6b2e76312e4163636f756e742f626f6280d095ffbc31ffffffffffffffffff0101a53817a38c298a5d935dc454a3c69ce900";
 const MARK_STUCK: &str = "0103ac0201021562616e6b2e76312e4163636f756e742f616c696365018bcfe5680070018203040506070809060b69742070616e69636b656480d095ffbc310495a9046586488ab1be7cf2b7f560eb161362616e6b2e76312e4163636f756e742f626f62074465706f736974050000abca386f58be8a6fb5240ed69a0a69361362616e6b2e76312e4163636f756e742f626f62074465706f736974050101000472657370003246c38fd8328b2dabe9433f058326b11362616e6b2e76312e4163636f756e742f626f62074465706f7369740501000164dcb2b111b38920a5b1d42546c5c8171362616e6b2e76312e4163636f756e742f626f62074465706f73697405020101080d42414c414e43455f53484f52540a746f6f206c6974746c65010563656e7473033235300000";
 const STUCK_TURN_VALUE: &str = "01018bcfe5680070018203040506070809074465706f7369740372657105011362616e6b2e76312e4163636f756e742f626f6280d095ffbc31ffffffffffffffffff0101a53817a38c298a5d935dc454a3c69ce901060b69742070616e69636b656480d095ffbc310495a9046586488ab1be7cf2b7f560eb161362616e6b2e76312e4163636f756e742f626f62074465706f736974050000abca386f58be8a6fb5240ed69a0a69361362616e6b2e76312e4163636f756e742f626f62074465706f736974050101000472657370003246c38fd8328b2dabe9433f058326b11362616e6b2e76312e4163636f756e742f626f62074465706f7369740501000164dcb2b111b38920a5b1d42546c5c8171362616e6b2e76312e4163636f756e742f626f62074465706f73697405020101080d42414c414e43455f53484f52540a746f6f206c6974746c65010563656e7473033235300000";
+const ORIGIN: &str = "010108636572743a616e6e010161016201ababababababababababababababababcdcdcdcdcdcdcdcd0701";
 const KEEP_ID: &str = "0103ac020109a53817a38c298a5d935dc454a3c69ce984e9cfaa06";
 const FORGET_IDS: &str = "0103ac02010a80e2cfaa06ac02";
 const COLLECT_GARBAGE: &str = "0103ac02010b";
@@ -75,6 +76,7 @@ pub fn turn(reply: TurnReply, changes: Vec<RowChange>) -> CommitTurn {
         accepted: false,
         sends: Vec::new(),
         schedules: Vec::new(),
+        origin: Origin::EMPTY,
     }
 }
 
@@ -89,6 +91,7 @@ fn recorded() -> RecordedTurn {
         seed: u64::MAX,
         reentries: vec![lasting_id()],
         stuck: None,
+        origin: Origin::EMPTY,
     }
 }
 
@@ -124,6 +127,27 @@ fn command_with_commit_turn() {
     op_is(Op::CommitTurn(turn(response(), changes)), COMMIT_TURN_RESPONSE);
     op_is(Op::CommitTurn(turn(refused(), vec![])), COMMIT_TURN_REFUSED);
     op_is(Op::CommitTurn(turn(failed(), vec![])), COMMIT_TURN_FAILED);
+}
+
+pub fn origin() -> Origin {
+    let trace = TraceContext { trace_id: [0xab; 16], span_id: [0xcd; 8], depth: 7, is_link: true };
+    Origin::new(Some("cert:ann".into()), [("a".into(), "b".into())].into()).unwrap().with_trace(Some(trace))
+}
+
+/// Returns version 2 of a value: the same bytes, followed by [`origin`].
+pub fn with_origin(version_1: &str) -> String {
+    format!("02{}{ORIGIN}", &version_1[2..])
+}
+
+#[test]
+fn recorded_turn_with_origin() {
+    let turn = RecordedTurn { origin: origin(), ..recorded() };
+    op_is(record(turn.clone()), &with_origin(&format!("{RECORD_TURN}01")));
+    assert!(Command::decode(&unhex(&with_origin(&format!("{KEEP_ID}01")))).is_err(), "one origin too many");
+    let mut region = Region::default();
+    region.apply_ops(3, 1, vec![Op::CollectGarbage(CollectGarbage {}), record(turn.clone())]);
+    is_row(&region.rows, 0x20, RECORDED_TURN_KEY, &with_origin(RECORDED_TURN_VALUE));
+    assert_eq!(recorded_turns::all(&region.rows), Ok(vec![(alice(), turn)]));
 }
 
 #[test]

@@ -1,14 +1,14 @@
 //! Encodings of schedules that logs and disks already contain. Add new literals, but never edit existing
 //! ones.
 
-use crate::frozen_bytes::{alice, is_row, op_is, response, turn, unhex};
+use crate::frozen_bytes::{alice, is_row, op_is, origin, response, turn, unhex, with_origin};
 use crate::region::{Region, Table};
 use afdg_region_machine::{
     Op,
     op::{CancelSchedule, CommitTurn, FireSchedule, NewSchedule, ScheduleChange},
     table::schedules::{self, LastMessage, Progress, Schedule, StoredSchedule},
 };
-use afdg_types::{AgentRef, MessageId, Missed, Timing, When};
+use afdg_types::{AgentRef, MessageId, Missed, Origin, Timing, When};
 use bytes::Bytes;
 
 const COMMIT_TURN_WITH_SCHEDULE: &str = "0103ac0201001562616e6b2e76312e4163636f756e742f616c696365018bcfe5680070018203040506070809909eb8e8c0e1828589909cb0d080c181820284e9cfaa060000047265737001000001000472656e74010f302039202a202a204d4f4e2d4652490d4575726f70652f4265726c696e0180d095ffbc3100011362616e6b2e76312e4163636f756e742f626f62074465706f73697403726571e0a499ffbc3180d095ffbc31";
@@ -106,9 +106,27 @@ fn what_was_stored_is_read() {
         method: "Deposit".to_owned(),
         request: Bytes::from_static(b"req"),
         set_ms: 1_700_000_000_000,
+        origin: Origin::EMPTY,
     };
     let standing = StoredSchedule { agent: alice(), name: "rent".to_owned(), schedule, progress };
     assert_eq!(schedules::page(&rows, None, 10).unwrap().schedules, [standing]);
     assert_eq!(schedules::count_of_agent(&rows, &alice(), 10), Ok(1));
     assert_eq!(schedules::count_of_agent(&rows, &bob(), 10), Ok(0));
+}
+
+#[test]
+fn a_schedule_keeps_its_origin_but_is_traced_only_once() {
+    let mut region = Region::default();
+    let schedules = vec![new("rent", cron(), Missed::Once)];
+    region.apply_ops(
+        3,
+        1,
+        vec![Op::CommitTurn(CommitTurn { schedules, origin: origin(), ..turn(response(), vec![]) })],
+    );
+    is_row(&region.rows, 0x25, SCHEDULE_KEY, &with_origin(SCHEDULE_VALUE));
+    region.apply_ops(3, 2, vec![fire(vec![1_700_000_060_000], Some(1_700_000_120_000))]);
+    assert_eq!(
+        schedules::get(&region.rows, &alice(), "rent").unwrap().unwrap().origin,
+        origin().with_trace(None)
+    );
 }

@@ -1,6 +1,8 @@
 //! Encodings of sends that logs and disks already contain. Add new literals, but never edit existing ones.
 
-use crate::frozen_bytes::{alice, failed, is_row, lasting_id, op_is, refused, response, turn, unhex};
+use crate::frozen_bytes::{
+    alice, failed, is_row, lasting_id, op_is, origin, refused, response, turn, unhex, with_origin,
+};
 use crate::region::{Region, Table};
 use afdg_region_machine::{
     CallsMade, Op,
@@ -12,7 +14,7 @@ use afdg_region_machine::{
         replies,
     },
 };
-use afdg_types::AgentRef;
+use afdg_types::{AgentRef, Origin};
 use bytes::Bytes;
 
 const ACCEPT_SEND: &str = "0103ac0201031562616e6b2e76312e4163636f756e742f616c696365a53817a38c298a5d935dc454a3c69ce9074465706f7369740372657105011362616e6b2e76312e4163636f756e742f626f6280d095ffbc3180d095ffbc31f4d395ffbc3102010101080d42414c414e43455f53484f52540a746f6f206c6974746c65010563656e74730332353000";
@@ -51,6 +53,7 @@ fn accepted() -> AcceptedSend {
         refusals: 1,
         last_failure: Some(refused()),
         run: None,
+        origin: Origin::EMPTY,
     }
 }
 
@@ -151,4 +154,33 @@ fn what_was_stored_is_read() {
     assert_eq!(dead_letters::get(&rows, &alice(), 1), Ok(Some(letter)));
     assert_eq!(dead_letters::page(&rows, None, 10).unwrap().letters.len(), 1);
     assert_eq!(replies::get(&rows, lasting_id()), Ok(None));
+}
+
+#[test]
+fn origins_stay_with_sends_and_their_dead_letters() {
+    let retry = || {
+        Op::SettleDeadLetter(SettleDeadLetter {
+            agent: alice(),
+            number: 1,
+            verdict: LetterVerdict::TryAgain,
+            now_ms: 5,
+        })
+    };
+    let mut receiver = Region::default();
+    let send = AcceptedSend { origin: origin(), ..accepted() };
+    receiver.apply_ops(3, 1, vec![Op::AcceptSend(AcceptSend { agent: alice(), send })]);
+    is_row(&receiver.rows, 0x21, INBOX_KEY, &with_origin(INBOX_VALUE));
+    receiver.apply_ops(3, 2, vec![fail(Next::GiveUp { expires_at_s: 1_700_000_900 }, None)]);
+    is_row(&receiver.rows, 0x24, LETTER_KEY, &with_origin(LETTER_VALUE));
+    receiver.apply_ops(3, 3, vec![retry()]);
+    assert_eq!(inbox::all(&receiver.rows).unwrap()[0].1.origin, origin());
+
+    let mut sender = Region::default();
+    let commit = CommitTurn { origin: origin(), sends: vec![outgoing()], ..turn(response(), vec![]) };
+    sender.apply_ops(3, 1, vec![Op::CommitTurn(commit)]);
+    is_row(&sender.rows, 0x23, OUTBOX_KEY, &with_origin(OUTBOX_VALUE));
+    let given_up = Some(GivenUp { number: 0, attempts: 16, failure: failed() });
+    let give_up = SettleSends { sender: alice(), accepted: vec![], given_up, now_ms: 4 };
+    sender.apply_ops(3, 2, vec![Op::SettleSends(give_up), retry()]);
+    assert_eq!(outbox::get_with_origin(&sender.rows, &alice(), 2).unwrap().unwrap().1, origin());
 }

@@ -13,7 +13,7 @@ use afdg_region_machine::{
         replies::{self, TurnReply},
     },
 };
-use afdg_types::{AgentRef, Reason};
+use afdg_types::{AgentRef, Origin, Reason};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -123,6 +123,7 @@ fn recorded_turn(number: u64, seed: u64) -> RecordedTurn {
         seed,
         reentries: Vec::new(),
         stuck: None,
+        origin: Origin::EMPTY,
     }
 }
 

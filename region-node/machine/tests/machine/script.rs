@@ -49,7 +49,7 @@ use afdg_region_machine::{
         replies::{self, TurnReply},
     },
 };
-use afdg_types::{AgentError, AgentRef, MessageId, MessageIdKind, Reason};
+use afdg_types::{AgentError, AgentRef, MessageId, MessageIdKind, Origin, Reason};
 use bytes::Bytes;
 
 pub fn check(script: &str) {
@@ -132,6 +132,7 @@ fn parse_op(text: &str) -> Op {
                 seed,
                 reentries: Vec::new(),
                 stuck: None,
+                origin: Origin::EMPTY,
             };
             Op::RecordTurn(RecordTurn { agent, turn })
         }
@@ -191,6 +192,7 @@ pub fn accepted(agent_key: &str, number: &str, rest: &[&str]) -> AcceptedSend {
         refusals: 0,
         last_failure: None,
         run: None,
+        origin: Origin::EMPTY,
     };
     for part in rest {
         match part.split_once(':').unwrap() {
@@ -317,6 +319,7 @@ pub fn commit(agent: AgentRef, number: u64) -> CommitTurn {
         accepted: false,
         sends: Vec::new(),
         schedules: Vec::new(),
+        origin: Origin::EMPTY,
     }
 }
 

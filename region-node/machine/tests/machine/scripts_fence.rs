@@ -222,7 +222,7 @@ fn bytes_that_are_no_entry_are_an_error_and_change_nothing() {
     let known = Command { term: 1, sequence: 1, ops: vec![Op::CommitTurn(commit(agent("alice"), 1))] };
     let encoded = known.encode().unwrap();
     let mut newer = encoded.to_vec();
-    newer[0] = 2;
+    newer[0] = 99;
     let mut longer = encoded.to_vec();
     longer.push(0);
     let mut unknown_op = Command { term: 1, sequence: 1, ops: vec![] }.encode().unwrap().to_vec();
@@ -236,7 +236,7 @@ fn bytes_that_are_no_entry_are_an_error_and_change_nothing() {
         (encoded.slice(..encoded.len() - 1), false),
     ] {
         let Err(ApplyError::Entry(error)) = region.apply_bytes(1, &bytes) else { panic!("{bytes:?}") };
-        assert_eq!(matches!(error, DecodeError::Version { version: 2, .. }), newer, "{bytes:?}: {error}");
+        assert_eq!(matches!(error, DecodeError::Version { version: 99, .. }), newer, "{bytes:?}: {error}");
         assert!(region.rows.is_empty(), "{bytes:?} changed rows");
     }
     assert_eq!(region.apply(1, &known), Outcome::Applied(vec![OpOutcome::Committed { first_send: None }]));

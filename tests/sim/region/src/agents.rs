@@ -307,7 +307,7 @@ impl Turn {
                 cycles: self.cycles,
             })
         });
-        TurnEnd { result, waited: Duration::ZERO, ended, calls, needs_space, conflict: None }
+        TurnEnd { result, waited: Duration::ZERO, ended, calls, needs_space, conflict: None, trace: None }
     }
 
     /// Returns `true` if the turn has made calls, so that a failure has consequences.

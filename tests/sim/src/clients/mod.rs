@@ -493,6 +493,10 @@ impl Client {
 fn limited<T>(message: T, timeout_ms: u64) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(Duration::from_millis(timeout_ms + 500));
+    // With metadata, stored messages have an origin, as they do in grids that identify their callers.
+    request
+        .metadata_mut()
+        .insert("afdg-meta-client", tonic::metadata::MetadataValue::from_static("simulated"));
     request
 }
 

@@ -103,6 +103,7 @@ impl World {
             reentries: Vec::new(),
             send: message.send,
             max_staleness: None,
+            origin: Default::default(),
             caller: Caller { reply_to: message.to, deadline: message.deadline, number: 0 },
             arrived: self.elapsed,
         }));

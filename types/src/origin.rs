@@ -1,0 +1,97 @@
+//! The client request that has caused a message.
+
+use crate::{
+    GridError, TraceContext,
+    limits::{IDENTITY_BYTES_MAX, METADATA_BYTES_MAX, METADATA_ENTRIES_MAX},
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The identity, metadata and trace of the client request that has caused a message. Cheap to clone.
+///
+/// The calls, sends and schedules of a turn inherit the origin of the turn's message. An origin is stored wherever its
+/// message is stored, so a turn that runs again sees the same one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin(Option<Arc<Parts>>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Parts {
+    caller: Option<Arc<str>>,
+    metadata: BTreeMap<String, String>,
+    trace: Option<TraceContext>,
+}
+
+impl Origin {
+    /// The origin of an anonymous request without metadata that is not traced. Needs no memory and is not stored.
+    pub const EMPTY: Self = Self(None);
+    /// The [format version](crate::limits::FORMAT_VERSION) from which on messages may have other origins than
+    /// [`Origin::EMPTY`].
+    pub const FORMAT_VERSION: u32 = 4;
+
+    /// Creates an origin without a trace. Fails if the identity or the metadata exceed their limits.
+    pub fn new(caller: Option<Arc<str>>, metadata: BTreeMap<String, String>) -> Result<Self, GridError> {
+        if let Some(bytes) = caller.as_deref().map(str::len).filter(|bytes| *bytes > IDENTITY_BYTES_MAX) {
+            let text =
+                format!("the caller's identity has {bytes} bytes; at most {IDENTITY_BYTES_MAX} are allowed");
+            return Err(GridError::malformed("caller", text));
+        }
+        let (entries, bytes) = (metadata.len(), bytes_of(&metadata));
+        if entries > METADATA_ENTRIES_MAX || bytes > METADATA_BYTES_MAX {
+            let text = format!(
+                "the metadata for handlers has {entries} entries and {bytes} bytes; at most {METADATA_ENTRIES_MAX} \
+                 entries and {METADATA_BYTES_MAX} bytes are allowed"
+            );
+            return Err(GridError::malformed("metadata", text));
+        }
+        Ok(Self::of(Parts { caller, metadata, trace: None }))
+    }
+
+    fn of(parts: Parts) -> Self {
+        Self((parts != Parts::default()).then(|| Arc::new(parts)))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Returns the client's verified identity, such as `cert:alice`, or `None` if the client is anonymous.
+    pub fn caller(&self) -> Option<&str> {
+        self.0.as_ref()?.caller.as_deref()
+    }
+
+    /// Returns the client's metadata for handlers, by name.
+    pub fn metadata(&self) -> &BTreeMap<String, String> {
+        static NONE: BTreeMap<String, String> = BTreeMap::new();
+        self.0.as_ref().map_or(&NONE, |parts| &parts.metadata)
+    }
+
+    pub fn trace(&self) -> Option<TraceContext> {
+        self.0.as_ref()?.trace
+    }
+
+    /// Returns the same origin at another position in a trace, or outside of any trace.
+    pub fn with_trace(&self, trace: Option<TraceContext>) -> Self {
+        if trace == self.trace() {
+            return self.clone();
+        }
+        Self::of(Parts { trace, ..self.0.as_deref().cloned().unwrap_or_default() })
+    }
+
+    /// Returns the origin of a message that is due later. The message gets a trace of its own, with a link to this one.
+    pub fn for_timer(&self) -> Self {
+        self.with_trace(self.trace().map(|trace| TraceContext { is_link: true, ..trace }))
+    }
+
+    /// Returns an upper bound of the encoded size, on the wire and on disk.
+    pub fn bytes(&self) -> usize {
+        const FIXED_BYTES: usize = 48;
+        const ENTRY_BYTES: usize = 10;
+        let Some(parts) = &self.0 else { return 0 };
+        let metadata = parts.metadata.len() * ENTRY_BYTES + bytes_of(&parts.metadata);
+        FIXED_BYTES + self.caller().map_or(0, str::len) + metadata
+    }
+}
+
+fn bytes_of(metadata: &BTreeMap<String, String>) -> usize {
+    metadata.iter().map(|(name, value)| name.len() + value.len()).sum()
+}
