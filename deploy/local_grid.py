@@ -1,0 +1,137 @@
+"""A grid of separate processes on this machine, for the checks of metrics and traces."""
+
+import argparse
+import contextlib
+import json
+import pathlib
+import socket
+import subprocess
+import tempfile
+import time
+
+SERVERS = ["catalog", "node-1", "node-2", "node-3", "extension"]
+# Time limit for everything that a check waits for.
+SECONDS_MAX = 90
+
+
+def argument_parser(description):
+    parser = argparse.ArgumentParser(
+        description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--afdg", required=True, type=lambda path: pathlib.Path(path).resolve())
+    return parser
+
+
+def free_addresses(count):
+    """Returns addresses that were free just now."""
+    with contextlib.ExitStack() as stack:
+        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
+
+
+class LocalGrid:
+    """The servers of a grid. They run within a `with` block. `traces` are the extension's settings."""
+
+    def __init__(self, afdg, tls=True, traces=None):
+        self.temporary = tempfile.TemporaryDirectory()
+        self.folder, self.afdg = pathlib.Path(self.temporary.name), afdg
+        self.tls, self.traces = tls, traces
+        self.admin = self.folder / "certificates/clients/admin"
+        self.spare_address, *addresses = free_addresses(2 * len(SERVERS) + 1)
+        self.listen = dict(zip(SERVERS, addresses, strict=False))
+        self.health = dict(zip(SERVERS, addresses[len(SERVERS) :], strict=True))
+        subprocess.run([afdg, "tls", "init", self.folder / "certificates"], check=True, capture_output=True)
+        self.commands = {server: self.configure(server) for server in SERVERS}
+        self.running = {}
+
+    def __enter__(self):
+        with contextlib.ExitStack() as on_failure:
+            on_failure.push(self)
+            self.start(*self.commands)
+            wait_until("the grid is healthy", lambda: self.run("status") and self.call())
+            on_failure.pop_all()
+        return self
+
+    def __exit__(self, error, *_):
+        self.kill(*self.running)
+        for log in self.folder.glob("*.log") if error else []:
+            print(f"the end of {log.name}:", *log.read_text().splitlines()[-10:], sep="\n")
+        self.temporary.cleanup()
+
+    def configure(self, server):
+        role = "region-node" if server.startswith("node") else server
+        settings = {
+            "listen": self.listen[server],
+            "health_listen": self.health[server],
+            "peer_token": "a-token-for-tests",
+        }
+        if self.tls:
+            settings["tls"] = f"certificates/{role}"
+        if self.traces and role != "catalog":
+            settings["traces"] = self.traces if role == "extension" else {"endpoint": self.traces["endpoint"]}
+        if role != "extension":
+            settings["data"] = server
+        if role == "catalog":
+            settings["id"] = 1
+            settings["peers"] = {"1": self.listen["catalog"]}
+            settings["bootstrap"] = {"regions": 3, "replicas": 3, "nodes": 3}
+        else:
+            settings["name"] = server
+            settings["catalog"] = [self.listen["catalog"]]
+        if role == "extension":
+            settings["drain_delay_ms"] = 0
+            settings["tokens"] = "tokens"
+            (self.folder / "tokens").write_text(f"someone {64 * '0'}\n")
+        file = self.folder / f"{server}.toml"
+        file.write_text("".join(f"{key} = {toml(value)}\n" for key, value in settings.items()))
+        return [self.afdg, "server", role, "--config", file]
+
+    def start(self, *names):
+        for name in names:
+            log = (self.folder / f"{name}.log").open("a")
+            self.running[name] = subprocess.Popen(
+                self.commands[name], cwd=self.folder, stdout=log, stderr=log, stdin=subprocess.DEVNULL
+            )
+
+    def kill(self, *names):
+        for name in names:
+            process = self.running.pop(name)
+            process.kill()
+            process.wait()
+
+    def log(self, name):
+        return (self.folder / f"{name}.log").read_text()
+
+    def execute(self, *arguments):
+        """Runs `afdg ARGUMENTS` as the administrator."""
+        identity = ["--tls", self.admin] if self.tls else []
+        command = [self.afdg, *arguments, "--endpoint", self.listen["extension"], *identity]
+        return subprocess.run(command, capture_output=True, text=True, timeout=SECONDS_MAX)
+
+    def run(self, *arguments):
+        """Runs `afdg ARGUMENTS`, and returns whether it succeeded."""
+        return self.execute(*arguments).returncode == 0
+
+    def output(self, *arguments):
+        """Runs `afdg ARGUMENTS`, which must succeed, and returns its output."""
+        done = self.execute(*arguments)
+        assert done.returncode == 0, f"{arguments}: {done.stderr}"
+        return done.stdout
+
+    def call(self):
+        return self.run("call", "counter.v1.Counter/one", "Add", '{"delta":1}', "--timeout", "2s")
+
+
+def toml(value):
+    if isinstance(value, dict):
+        entries = ", ".join(f"{key} = {toml(one)}" for key, one in value.items())
+        return f"{{ {entries} }}"
+    return json.dumps(value)
+
+
+def wait_until(what, condition):
+    give_up = time.monotonic() + SECONDS_MAX
+    while not condition():
+        if time.monotonic() > give_up:
+            raise TimeoutError(f"not within {SECONDS_MAX} s: {what}")
+        time.sleep(0.5)
