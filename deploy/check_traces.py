@@ -6,25 +6,14 @@ Prints the trace of two orders: one is paid, and the other one expires.
 
 import os
 
-import grpc
 from collector import Collector
-from local_grid import LocalGrid, argument_parser, wait_until
+from local_grid import LocalGrid, argument_parser, field, wait_until
 
 CLIENT_SPAN = bytes.fromhex("cd" * 8)
 PRODUCTS = [b"pen", b"ink", b"pad"]
 # Encoded fields of order.v1.PlaceRequest and order.v1.OrderLine.
 PAY_AT_ONCE, PAY_WITHIN_100_MS, ONE_UNIT = b"\x28\x01", b"\x30\x64", b"\x10\x01"
 SECRET = "not-for-the-collector"
-
-
-def field(number, value):
-    """Encodes a protobuf field with up to 127 bytes."""
-    return bytes([number << 3 | 2, len(value)]) + value
-
-
-def connect(grid):
-    files = [(grid.admin / name).read_bytes() for name in ["ca.crt", "tls.key", "tls.crt"]]
-    return grpc.secure_channel(grid.listen["extension"], grpc.ssl_channel_credentials(*files))
 
 
 def call(channel, path, request, trace, flags="01"):
@@ -101,7 +90,7 @@ def main():
     with (
         Collector() as collector,
         LocalGrid(afdg, traces={"endpoint": collector.endpoint, "sample_ratio": 0}) as grid,
-        connect(grid) as channel,
+        grid.connect() as channel,
     ):
         check_orders(grid, channel, collector)
         check_shutdown(grid, channel, collector)

@@ -1,4 +1,4 @@
-"""A grid of separate processes on this machine, for the checks of metrics and traces."""
+"""A grid of separate processes on this machine, for the checks of metrics, traces and upgrades."""
 
 import argparse
 import contextlib
@@ -8,6 +8,8 @@ import socket
 import subprocess
 import tempfile
 import time
+
+import grpc
 
 SERVERS = ["catalog", "node-1", "node-2", "node-3", "extension"]
 # Time limit for everything that a check waits for.
@@ -32,16 +34,16 @@ def free_addresses(count):
 class LocalGrid:
     """The servers of a grid. They run within a `with` block. `traces` are the extension's settings."""
 
-    def __init__(self, afdg, tls=True, traces=None):
+    def __init__(self, afdg, tls=True, traces=None, servers=SERVERS):
         self.temporary = tempfile.TemporaryDirectory()
         self.folder, self.afdg = pathlib.Path(self.temporary.name), afdg
         self.tls, self.traces = tls, traces
         self.admin = self.folder / "certificates/clients/admin"
-        self.spare_address, *addresses = free_addresses(2 * len(SERVERS) + 1)
-        self.listen = dict(zip(SERVERS, addresses, strict=False))
-        self.health = dict(zip(SERVERS, addresses[len(SERVERS) :], strict=True))
+        self.spare_address, *addresses = free_addresses(2 * len(servers) + 1)
+        self.listen = dict(zip(servers, addresses, strict=False))
+        self.health = dict(zip(servers, addresses[len(servers) :], strict=True))
         subprocess.run([afdg, "tls", "init", self.folder / "certificates"], check=True, capture_output=True)
-        self.commands = {server: self.configure(server) for server in SERVERS}
+        self.commands = {server: self.configure(server) for server in servers}
         self.running = {}
 
     def __enter__(self):
@@ -59,7 +61,8 @@ class LocalGrid:
         self.temporary.cleanup()
 
     def configure(self, server):
-        role = "region-node" if server.startswith("node") else server
+        role = "region-node" if server.startswith("node") else server.partition("-")[0]
+        catalog = [address for name, address in self.listen.items() if name.startswith("catalog")]
         settings = {
             "listen": self.listen[server],
             "health_listen": self.health[server],
@@ -72,12 +75,12 @@ class LocalGrid:
         if role != "extension":
             settings["data"] = server
         if role == "catalog":
-            settings["id"] = 1
-            settings["peers"] = {"1": self.listen["catalog"]}
+            settings["id"] = catalog.index(self.listen[server]) + 1
+            settings["peers"] = dict(enumerate(catalog, 1))
             settings["bootstrap"] = {"regions": 3, "replicas": 3, "nodes": 3}
         else:
             settings["name"] = server
-            settings["catalog"] = [self.listen["catalog"]]
+            settings["catalog"] = catalog
         if role == "extension":
             settings["drain_delay_ms"] = 0
             settings["tokens"] = "tokens"
@@ -98,6 +101,13 @@ class LocalGrid:
             process = self.running.pop(name)
             process.kill()
             process.wait()
+
+    def connect(self):
+        """Returns a channel to the extensions, with the administrator's certificate."""
+        files = [(self.admin / name).read_bytes() for name in ["ca.crt", "tls.key", "tls.crt"]]
+        addresses = ",".join(address for name, address in self.listen.items() if name.startswith("extension"))
+        options = [("grpc.default_authority", "localhost"), ("grpc.ssl_target_name_override", "localhost")]
+        return grpc.secure_channel(f"ipv4:{addresses}", grpc.ssl_channel_credentials(*files), options)
 
     def log(self, name):
         return (self.folder / f"{name}.log").read_text()
@@ -120,6 +130,11 @@ class LocalGrid:
 
     def call(self):
         return self.run("call", "counter.v1.Counter/one", "Add", '{"delta":1}', "--timeout", "2s")
+
+
+def field(number, value):
+    """Encodes a protobuf field with up to 127 bytes."""
+    return bytes([number << 3 | 2, len(value)]) + value
 
 
 def toml(value):

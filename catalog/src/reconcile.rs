@@ -17,8 +17,9 @@ use crate::{
     time::TimeKeeper,
 };
 use afdg_catalog_machine::{
-    CatalogState, Command, ForgetNode, FormCluster, Node, NodeState, NoteProgress, Outcome, PlaceRegions,
-    PreferLeaders, PutServer, RaiseFormat, RegionPhase, RegionReady, Reply, SetNodeState,
+    CatalogState, Command, FIRST_FORMAT_VERSION, ForgetNode, FormCluster, Node, NodeState, NoteProgress,
+    Outcome, PlaceRegions, PreferLeaders, PutServer, RaiseFormat, RegionPhase, RegionReady, Reply,
+    SetNodeState,
 };
 use afdg_runtime::World;
 use afdg_types::{ClusterId, limits::FORMAT_VERSION};
@@ -224,9 +225,15 @@ fn next_address(state: &CatalogState, view: &View, own: &(u64, String), at_ms: u
     Some(Command::PutServer(PutServer { server, address: address.clone(), at_ms }))
 }
 
-/// Returns a command that raises the version of the replicated formats, if all servers can read a newer one. `own` is the
-/// newest version that this server can read. A server that was removed may still announce itself, but does not count.
+/// Returns a command that raises the format version of a new cluster to the newest one that all servers can read. Later,
+/// only an operator raises it, because that makes a rollback impossible.
+///
+/// `own` is the newest version that this server can read. A server that was removed may still announce itself, but does
+/// not count.
 fn next_format(state: &CatalogState, view: &View, own: u32, at_ms: u64) -> Option<Command> {
+    if state.format_version() > FIRST_FORMAT_VERSION {
+        return None;
+    }
     let others = state.servers.keys().filter_map(|server| view.servers.get(server));
     let versions: Vec<u32> = others.map(|seen| seen.format_version).collect();
     let version = state.nodes_format_version()?.min(versions.iter().copied().min().unwrap_or(own)).min(own);
@@ -379,6 +386,7 @@ mod tests {
                     | Command::RecoverRegion(_)
                     | Command::EndRecovery(_)
                     | Command::RemoveServer(_)
+                    | Command::UpgradeCluster(_)
                     | Command::ChangeRules(_)
                     | Command::PreferLeaders(_) => "record".to_owned(),
                     Command::StartMove(start) => {
@@ -547,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_version_is_raised_once_all_servers_can_read_it() {
+    fn the_format_version_of_a_new_cluster_is_raised_once_all_servers_can_read_it() {
         let mut catalog = Catalog::new();
         catalog.go(0);
         catalog.register("a");
@@ -564,6 +572,9 @@ mod tests {
         let announced = AnnounceRequest { server: 2, format_version: 2, ..Default::default() };
         soft.announced(1, announced, 0, None, catalog.start);
         assert_eq!(next_format(&newer, &soft.view().unwrap(), 9, 1), raised(2));
+        newer.cluster.as_mut().unwrap().format_version = 2;
+        newer.servers.clear();
+        assert_eq!(next_format(&newer, &catalog.view, 9, 1), None, "the cluster is not new");
     }
 
     #[test]

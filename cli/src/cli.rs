@@ -44,7 +44,7 @@ enum Command {
     Attach(call::attach::AttachArgs),
     /// Show the grid's health and problems
     Status(admin::status::StatusArgs),
-    /// Show or change cluster settings
+    /// Show or change cluster settings, or finish an upgrade
     Cluster(admin::cluster::ClusterArgs),
     /// Show or remove catalog servers
     Catalog(admin::catalog::CatalogArgs),

@@ -90,7 +90,7 @@ impl Caller {
         if origin.metadata().is_empty() {
             return Ok((span, Origin::EMPTY));
         }
-        let text = "metadata can't be passed to handlers while the cluster starts or has servers of an earlier version";
+        let text = "metadata can't be passed to handlers yet: the cluster is starting, or needs 'afdg cluster upgrade'";
         Err(GridError::new(Reason::NotReady, text))
     }
 

@@ -12,7 +12,8 @@ use afdg_proto::{
         ListTypesResponse, Method, MoveReplicaRequest, MoveReplicaResponse, RecoverRegionRequest,
         RecoverRegionResponse, RemoveCatalogServerRequest, RemoveCatalogServerResponse, RemoveTypeRequest,
         RemoveTypeResponse, SetSettingsRequest, SetSettingsResponse, SetTypeLimitsRequest,
-        SetTypeLimitsResponse, TransferLeaderRequest, TransferLeaderResponse, cluster_server::Cluster,
+        SetTypeLimitsResponse, TransferLeaderRequest, TransferLeaderResponse, UpgradeClusterRequest,
+        UpgradeClusterResponse, cluster_server::Cluster,
     },
     status::of_grid_error,
 };
@@ -201,6 +202,7 @@ pass_on! {
     set_type_limits(SetTypeLimitsRequest) -> SetTypeLimitsResponse = catalog.set_type_limits;
     remove_type(RemoveTypeRequest) -> RemoveTypeResponse = catalog.remove_type;
     set_settings(SetSettingsRequest) -> SetSettingsResponse = catalog.set_settings;
+    upgrade_cluster(UpgradeClusterRequest) -> UpgradeClusterResponse = catalog.upgrade_cluster;
     }
 }
 

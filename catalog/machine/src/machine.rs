@@ -72,6 +72,7 @@ impl CatalogState {
             Command::EndRecovery(command) => command.apply(&mut next),
             Command::RemoveServer(command) => command.apply(&mut next, index),
             Command::ChangeRules(command) => command.apply(&mut next, index),
+            Command::UpgradeCluster(command) => command.apply(&mut next, index),
         }?;
         let new_types = next.types != self.types || next.limits != self.limits;
         let new_places = next.nodes != self.nodes

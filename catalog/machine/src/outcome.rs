@@ -93,7 +93,7 @@ pub enum Refusal {
         "the node's program reads the cluster's formats up to version {given}, and the cluster uses version {needed}: start the node with a newer program"
     )]
     ProgramTooOld { given: u32, needed: u32 },
-    #[error("the cluster's format version is {version}; not all servers can read the next one")]
+    #[error("the cluster's format version is {version}: update all servers, then run 'afdg cluster upgrade'")]
     FormatNotReady { version: u32 },
     #[error("node {node} hosts the agent type '{name}'; a type can be removed once no node has it")]
     TypeInUse { name: String, node: NodeId },

@@ -454,7 +454,8 @@ fn the_format_version_is_what_all_nodes_can_read() {
     let raise = |version| Command::RaiseFormat(RaiseFormat { version, at_ms: 3 });
     s.run(with("a", 3));
     s.run(with("b", 1));
-    let refused = "REFUSED the cluster's format version is 1; not all servers can read the next one";
+    let refused =
+        "REFUSED the cluster's format version is 1: update all servers, then run 'afdg cluster upgrade'";
     assert_eq!(s.run(raise(2)), refused);
     // A dead node does not hold the others up.
     s.run(set(2, NodeState::Live, NodeState::Suspect));

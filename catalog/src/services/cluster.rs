@@ -18,14 +18,17 @@ use afdg_proto::{
         ListTypesResponse, MoveReplicaRequest, MoveReplicaResponse, RecoverRegionRequest,
         RecoverRegionResponse, RemoveCatalogServerRequest, RemoveCatalogServerResponse, RemoveTypeRequest,
         RemoveTypeResponse, SetSettingsRequest, SetSettingsResponse, SetTypeLimitsRequest,
-        SetTypeLimitsResponse, TransferLeaderRequest, TransferLeaderResponse, change_rules_request,
-        cluster_server::Cluster,
+        SetTypeLimitsResponse, TransferLeaderRequest, TransferLeaderResponse, UpgradeClusterRequest,
+        UpgradeClusterResponse, change_rules_request, cluster_server::Cluster,
     },
     pb::internal::FollowerReport,
     rules::{rule_from_wire, rules_to_wire},
     status::of_grid_error,
 };
-use afdg_types::{ClusterSettings, GridError, NodeId, Reason, RegionId, TypeLimit, TypeLimits, UnknownLimit};
+use afdg_types::{
+    ClusterSettings, GridError, NodeId, Reason, RegionId, TypeLimit, TypeLimits, UnknownLimit,
+    limits::FORMAT_VERSION,
+};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     str::FromStr,
@@ -105,6 +108,8 @@ impl ClusterService {
             nodes_short_of_disk: count(disks.clone().filter(|disk| disk.is_short).count()),
             disk_free_bytes_min: disks.map(|disk| disk.free_bytes).min().unwrap_or_default(),
             troubles: self.core.problems(cluster),
+            format_version: state.format_version(),
+            format_version_available: FORMAT_VERSION,
         }
     }
 
@@ -434,6 +439,14 @@ impl Cluster for ClusterService {
         request: Request<ChangeRulesRequest>,
     ) -> Result<Response<ChangeRulesResponse>, Status> {
         let result = self.core.change_rules(request.into_inner()).await;
+        result.map(Response::new).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn upgrade_cluster(
+        &self,
+        request: Request<UpgradeClusterRequest>,
+    ) -> Result<Response<UpgradeClusterResponse>, Status> {
+        let result = self.core.upgrade(&self.view().await?, request.into_inner()).await;
         result.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 

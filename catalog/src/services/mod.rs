@@ -6,6 +6,7 @@ mod nodes;
 mod problems;
 mod record;
 mod transfer;
+mod upgrade;
 
 pub(crate) use cluster::ClusterService;
 pub(crate) use nodes::NodesService;

@@ -14,7 +14,7 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
-use afdg_types::{CallError, ClusterId, NodeId};
+use afdg_types::{CallError, ClusterId, NodeId, limits::FORMAT_VERSION};
 use futures::StreamExt;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +25,7 @@ const BOOTSTRAP: Bootstrap = Bootstrap { regions: 2, replicas: 3, nodes: 1 };
 
 struct Fixture {
     log: Arc<MemoryLog>,
+    soft: Arc<Soft>,
     nodes: NodesService,
     cluster: ClusterService,
     draining: CancellationToken,
@@ -53,7 +54,7 @@ fn fixture() -> Fixture {
     tokio::spawn(publish(log.state.clone(), hints, published));
     let draining = CancellationToken::new();
     let nodes = NodesService::new(Arc::clone(&core), receiver, draining.clone());
-    Fixture { log, nodes, cluster: ClusterService::new(core), draining }
+    Fixture { log, soft: Arc::clone(&core.soft), nodes, cluster: ClusterService::new(core), draining }
 }
 
 impl Fixture {
@@ -70,11 +71,20 @@ impl Fixture {
 
     /// Registers a node, and marks it as live.
     async fn register(&self, name: &str, incarnation: &str) -> Result<u64, GridError> {
+        self.register_with(name, incarnation, 1).await
+    }
+
+    async fn register_with(
+        &self,
+        name: &str,
+        incarnation: &str,
+        format_version: u32,
+    ) -> Result<u64, GridError> {
         let request = internal::RegisterNodeRequest {
             name: name.to_owned(),
             incarnation: incarnation.to_owned(),
             address: format!("{name}:1"),
-            format_version: 1,
+            format_version,
             ..Default::default()
         };
         let response = self.nodes.register_node(Request::new(request)).await;
@@ -254,4 +264,35 @@ async fn watchers_are_counted() {
     assert_eq!(refused.err().map(grid_error).unwrap().reason, Reason::Overloaded);
     streams.pop();
     drop(f.watch().await);
+}
+
+#[tokio::test]
+async fn nodes_can_be_rolled_back_until_an_operator_upgrades_the_cluster() {
+    let f = fixture();
+    f.form();
+    let upgrade = async |dry_run| {
+        let request = admin::UpgradeClusterRequest { dry_run, actor: "ann".into(), reason: "why".into() };
+        let response = f.cluster.upgrade_cluster(Request::new(request)).await.map_err(grid_error);
+        response.map(|response| response.into_inner().format_version_before)
+    };
+    let announce = |server, format_version| {
+        let announced = internal::AnnounceRequest { server, format_version, ..Default::default() };
+        f.soft.announced(f.log.lead.borrow().term, announced, 0, None, tokio::time::Instant::now());
+    };
+    f.register_with("a", "ia", FORMAT_VERSION).await.unwrap();
+    f.register_with("a", "ia", 1).await.unwrap();
+    announce(2, 1);
+    let error = upgrade(false).await.unwrap_err().message;
+    assert!(error.ends_with("catalog server 2 has 1, catalog server 3 does not respond, a has 1"), "{error}");
+
+    f.register_with("a", "ia", FORMAT_VERSION).await.unwrap();
+    announce(2, FORMAT_VERSION);
+    announce(3, FORMAT_VERSION);
+    assert_eq!(
+        [upgrade(true).await, upgrade(false).await, upgrade(false).await],
+        [Ok(1), Ok(1), Ok(FORMAT_VERSION)]
+    );
+    assert_eq!(f.register_with("a", "ia", 1).await.unwrap_err().reason, Reason::WrongCluster);
+    let audit = f.cluster.list_audit(Request::new(admin::ListAuditRequest { limit: 9 })).await.unwrap();
+    assert_eq!(audit.into_inner().records.iter().filter(|record| record.actor == "ann").count(), 1);
 }

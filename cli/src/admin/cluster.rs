@@ -1,18 +1,19 @@
-//! `afdg cluster`: cluster settings.
+//! `afdg cluster`: cluster settings and the format version.
 
 use super::{
     response_of, response_of_read,
     settings::{Change, changed, print_settings, sorted_changes},
 };
 use crate::{
-    arguments::{ActorArgs, EndpointArgs, OutputArgs},
+    arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client},
     output::Output,
 };
-use afdg_proto::pb::admin::{ListSettingsRequest, SetSettingsRequest};
+use afdg_proto::pb::admin::{ListSettingsRequest, SetSettingsRequest, UpgradeClusterRequest};
 use afdg_runtime::process;
 use afdg_types::ClusterSetting;
 use clap::{Args, Subcommand};
+use serde_json::json;
 
 #[derive(Args, Debug)]
 pub struct ClusterArgs {
@@ -35,6 +36,27 @@ enum ClusterCommand {
                             afdg cluster set ids_kept_s=default --because 'callers retry for one day'"
     )]
     Set(SetArgs),
+    /// Turn on the features of a new version of AFDG, once all servers run it
+    #[command(after_help = "This raises the cluster's format version. Afterwards, servers can't be rolled
+back to an earlier version of AFDG.
+
+Examples:
+  afdg cluster upgrade --because 'stable for a week' --dry-run
+  afdg cluster upgrade --because 'stable for a week'")]
+    Upgrade(UpgradeArgs),
+}
+
+#[derive(Args, Debug)]
+struct UpgradeArgs {
+    /// Only check that all servers are ready
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    actor: ActorArgs,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 #[derive(Args, Debug)]
@@ -60,6 +82,7 @@ pub async fn run(args: ClusterArgs, output: &mut Output) -> anyhow::Result<u8> {
             let listed = client.cluster().list_settings(ListSettingsRequest {}).await;
             (response_of_read(listed, &client, "list the cluster settings")?.settings, format)
         }
+        ClusterCommand::Upgrade(args) => return upgrade(args, output).await,
         ClusterCommand::Set(args) => {
             let (actor, reason) = args.actor.checked()?;
             let (set, reset) = sorted_changes(args.settings)?;
@@ -70,5 +93,25 @@ pub async fn run(args: ClusterArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
     };
     print_settings(&settings, LEGEND, format.output, output)?;
+    Ok(process::EXIT_OK)
+}
+
+async fn upgrade(args: UpgradeArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let ((actor, reason), dry_run) = (args.actor.checked()?, args.dry_run);
+    let client = Client::connect(&args.endpoint).await?;
+    let done = client.cluster().upgrade_cluster(UpgradeClusterRequest { dry_run, actor, reason }).await;
+    let done =
+        response_of(done.map_err(|status| CallFailure::of_change(&status)), &client, "upgrade the cluster")?;
+    let (before, after) = (done.format_version_before, done.format_version_after);
+    match args.output.output {
+        Format::Json => output.json(&json!({"before": before, "after": after, "dry_run": dry_run}))?,
+        Format::Table if before == after => {
+            output.line(format_args!("The format version is {after} already."))?
+        }
+        Format::Table => {
+            let verb = if dry_run { "Would raise" } else { "Raised" };
+            output.line(format_args!("{verb} the format version from {before} to {after}."))?;
+        }
+    }
     Ok(process::EXIT_OK)
 }

@@ -148,6 +148,10 @@ fn print(
     let mut fields = Table::fields();
     fields.field("cluster", &status.cluster_id);
     fields.field("health", if wrong.is_empty() { "no problems" } else { "impaired" });
+    let (used, available) = (status.format_version, status.format_version_available);
+    if used < available {
+        fields.field("format version", format!("{used}; 'afdg cluster upgrade' raises it to {available}"));
+    }
     for what in wrong {
         fields.field("", what);
     }
@@ -183,6 +187,8 @@ fn as_json(status: &GetStatusResponse, wrong: &[String], waiting: Waiting) -> se
     let catalog: Vec<_> = status.catalog.iter().map(catalog::as_json).collect();
     json!({
         "cluster_id": status.cluster_id,
+        "format_version": status.format_version,
+        "format_version_available": status.format_version_available,
         "healthy": wrong.is_empty(),
         "troubles": wrong,
         "routing_epoch": status.routing_epoch,

@@ -8,7 +8,7 @@ use afdg_types::ClusterId;
 use serde::{Deserialize, Serialize};
 
 /// The catalog raises it as soon as it knows what the servers can read.
-const FIRST_FORMAT_VERSION: u32 = 1;
+pub const FIRST_FORMAT_VERSION: u32 = 1;
 const CLUSTER_ID_BYTES: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

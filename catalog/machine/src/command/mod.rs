@@ -21,13 +21,14 @@ mod set_cluster_settings;
 mod set_node_state;
 mod set_type_limits;
 mod start_move;
+mod upgrade_cluster;
 
 pub use change_rules::{ChangeRules, RuleChange};
 pub use drain_node::DrainNode;
 pub use end_move::EndMove;
 pub use end_recovery::EndRecovery;
 pub use forget_node::ForgetNode;
-pub use form_cluster::FormCluster;
+pub use form_cluster::{FIRST_FORMAT_VERSION, FormCluster};
 pub use note_progress::NoteProgress;
 pub use place_regions::PlaceRegions;
 pub use prefer_leaders::PreferLeaders;
@@ -43,6 +44,7 @@ pub use set_cluster_settings::SetClusterSettings;
 pub use set_node_state::SetNodeState;
 pub use set_type_limits::SetTypeLimits;
 pub use start_move::{RequestedBy, StartMove};
+pub use upgrade_cluster::UpgradeCluster;
 
 use afdg_types::encoding::{self, DecodeError, EncodeError};
 use bytes::Bytes;
@@ -78,6 +80,7 @@ pub enum Command {
     EndRecovery(EndRecovery),
     RemoveServer(RemoveServer),
     ChangeRules(ChangeRules),
+    UpgradeCluster(UpgradeCluster),
 }
 
 impl Command {
@@ -105,6 +108,8 @@ impl Command {
             | Command::EndRecovery(_)
             | Command::RemoveServer(_) => 2,
             Command::ChangeRules(_) => 3,
+            // Proposed only after all catalog servers have announced version 4 or later.
+            Command::UpgradeCluster(_) => 1,
         }
     }
 
