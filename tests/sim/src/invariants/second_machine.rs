@@ -1,11 +1,12 @@
 //! A second state machine per group applies the same entries as the replicas.
 //!
 //! Every replica must have the same outcomes. It must have the same rows at every sixteenth entry and after
-//! every restore. The rows must be valid after each entry.
+//! every restore. The rows must be valid after each entry. A region must not apply an entry that was
+//! proposed in another term.
 
 use crate::events::Events;
 use afdg_catalog_machine::CatalogMachine;
-use afdg_region_machine::{RegionMachine, validate};
+use afdg_region_machine::{Command, Outcome, RegionMachine, validate};
 use afdg_replication::{Position, RowStore};
 use afdg_types::Rows;
 use bytes::Bytes;
@@ -32,10 +33,19 @@ impl Machine {
     }
 
     /// Applies a command and returns the outcome as text.
-    fn apply(&mut self, at: Position, command: &Bytes, rows: &mut RowMap) -> String {
+    fn apply(&mut self, at: Position, command: &Bytes, rows: &mut RowMap, events: &Events) -> String {
         match self {
             Self::Catalog(machine) => format!("{:?}", machine.apply(at.index, command, rows)),
-            Self::Region(machine) => format!("{:?}", machine.apply(at.term, command, rows)),
+            Self::Region(machine) => {
+                let outcome = machine.apply(at.term, command, rows);
+                // Checked here, because clients notice only the few such entries that overwrite newer data.
+                let is_late = Command::decode(command).is_ok_and(|command| command.term != at.term);
+                if is_late && matches!(outcome, Ok(Outcome::Applied(_))) {
+                    events
+                        .violation("fencing", format_args!("an entry of another term was applied at {at:?}"));
+                }
+                format!("{outcome:?}")
+            }
         }
     }
 }
@@ -94,7 +104,7 @@ impl SecondMachine {
         self.reached = Some(at.index);
         self.entries.push((at, command.cloned()));
         if let Some(command) = command {
-            let outcome = self.machine.apply(at, command, &mut self.rows);
+            let outcome = self.machine.apply(at, command, &mut self.rows, events);
             self.outcomes.insert(at.index, xxh3_64(outcome.as_bytes()));
             if self.group > 0
                 && let Err(violation) = validate(&self.rows)
@@ -120,7 +130,7 @@ impl SecondMachine {
         let mut then = BTreeMap::new();
         for (index, command) in self.entries.iter().take_while(|(entry, _)| entry.index <= at.index) {
             if let Some(command) = command {
-                machine.apply(*index, command, &mut then);
+                machine.apply(*index, command, &mut then, events);
             }
         }
         if digest(rows) != digest(&then) {
