@@ -195,7 +195,7 @@ mod tests {
         let first = tracer.start_request(ClientTrace::Undecided, "a.B", "Do").context();
         let chain = std::iter::successors(first, |cause| {
             tracer
-                .start(Hop::Turn, &Origin::EMPTY.with_trace(Some(*cause)).for_timer(), &agent, "Do")
+                .start(Hop::Turn, &Origin::EMPTY.with_trace(Some(*cause)).with_linked_trace(), &agent, "Do")
                 .context()
         });
         let traces: std::collections::BTreeSet<_> = chain.take(1_000).map(|span| span.trace_id).collect();

@@ -24,8 +24,7 @@ struct Parts {
 impl Origin {
     /// The origin of an anonymous request without metadata that is not traced. Needs no memory and is not stored.
     pub const EMPTY: Self = Self(None);
-    /// The [format version](crate::limits::FORMAT_VERSION) from which on messages may have other origins than
-    /// [`Origin::EMPTY`].
+    /// The first [format version](crate::limits::FORMAT_VERSION) that can store a non-empty origin.
     pub const FORMAT_VERSION: u32 = 4;
 
     /// Creates an origin without a trace. Fails if the identity or the metadata exceed their limits.
@@ -77,8 +76,8 @@ impl Origin {
         Self::of(Parts { trace, ..self.0.as_deref().cloned().unwrap_or_default() })
     }
 
-    /// Returns the origin of a message that is due later. The message gets a trace of its own, with a link to this one.
-    pub fn for_timer(&self) -> Self {
+    /// Returns the same origin for a message that begins a new trace, with a link to the current span.
+    pub fn with_linked_trace(&self) -> Self {
         self.with_trace(self.trace().map(|trace| TraceContext { is_link: true, ..trace }))
     }
 

@@ -14,7 +14,7 @@ pub struct TraceContext {
     pub is_link: bool,
 }
 
-/// What a client has decided about tracing its request.
+/// The sampling decision in a request's `traceparent` header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientTrace {
     /// The request has no valid `traceparent`.

@@ -7,7 +7,7 @@ use crate::{
 use afdg_types::ClusterId;
 use serde::{Deserialize, Serialize};
 
-/// The catalog raises it as soon as it knows what the servers can read.
+/// Format version of a new cluster. The catalog raises it as soon as it knows what the servers can read.
 pub const FIRST_FORMAT_VERSION: u32 = 1;
 const CLUSTER_ID_BYTES: usize = 32;
 

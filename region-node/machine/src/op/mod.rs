@@ -62,13 +62,21 @@ pub enum Op {
 }
 
 impl Op {
-    /// Returns the origin of the messages that the operation brings into the region, if it can bring any.
+    /// Returns the operation's origin field, if it has one. [`crate::Command`] encodes exactly these origins.
     pub fn origin(&self) -> Option<&Origin> {
         match self {
             Self::CommitTurn(op) => Some(&op.origin),
             Self::RecordTurn(op) => Some(&op.turn.origin),
             Self::AcceptSend(op) => Some(&op.send.origin),
-            _ => None,
+            Self::MarkStuck(_)
+            | Self::FailAttempt(_)
+            | Self::SettleSends(_)
+            | Self::SettleDeadLetter(_)
+            | Self::FireSchedule(_)
+            | Self::CancelSchedule(_)
+            | Self::KeepId(_)
+            | Self::ForgetIds(_)
+            | Self::CollectGarbage(_) => None,
         }
     }
 
@@ -77,7 +85,15 @@ impl Op {
             Self::CommitTurn(op) => Some(&mut op.origin),
             Self::RecordTurn(op) => Some(&mut op.turn.origin),
             Self::AcceptSend(op) => Some(&mut op.send.origin),
-            _ => None,
+            Self::MarkStuck(_)
+            | Self::FailAttempt(_)
+            | Self::SettleSends(_)
+            | Self::SettleDeadLetter(_)
+            | Self::FireSchedule(_)
+            | Self::CancelSchedule(_)
+            | Self::KeepId(_)
+            | Self::ForgetIds(_)
+            | Self::CollectGarbage(_) => None,
         }
     }
 }

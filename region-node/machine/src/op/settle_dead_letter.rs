@@ -42,7 +42,7 @@ impl SettleDeadLetter {
         }
         let mut send = letter.send;
         // The original trace has ended long ago.
-        send.origin = send.origin.for_timer();
+        send.origin = send.origin.with_linked_trace();
         let message_id = send.message_id;
         if letter.side == Side::Receiver {
             // The sender may have repeated the message after its id was forgotten.

@@ -2,7 +2,7 @@
 //!
 //! A second table contains the progress of each schedule. Key: `0x26`, the agent, the name. Value:
 //! [`Progress`]. A firing rewrites only this small row, however large the request is, and a new leader reads
-//! no other rows.
+//! no other rows. Only the first firing of a traced schedule also rewrites the schedule, to remove its trace.
 
 use super::{
     SCHEDULE_PROGRESS, SCHEDULES, decode_value, decode_with_origin, encode_value, encode_with_origin,
