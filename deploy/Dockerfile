@@ -26,7 +26,7 @@ RUN cargo build --release --locked -p afdg-cli
 
 FROM ${RUNTIME_IMAGE}
 COPY --from=build /source/target/release/afdg /usr/local/bin/afdg
-# For collectors of traces that have a certificate of a public authority.
+# For S3 stores and collectors of traces that have a certificate of a public authority.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # The user below can write to this folder, so the image also runs without a mounted volume.
 RUN install --directory --owner=65532 --group=65532 --mode=0750 /var/lib/afdg

@@ -8,6 +8,8 @@ import concurrent.futures
 import json
 import pathlib
 import random
+import re
+import shlex
 import subprocess
 import tempfile
 import threading
@@ -19,7 +21,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 UPGRADE = ["cluster", "upgrade", "--because=test"]
 CLIENTS = 4
 # Time for which each mixture of programs serves the clients, in seconds.
-MIXTURE_SECONDS = 1
+MIXTURE_SECONDS = 0.3
 # Encoded integer fields with the value 1.
 SECOND_IS_1, THIRD_IS_1 = b"\x10\x01", b"\x18\x01"
 
@@ -37,6 +39,17 @@ def binary_of(earlier):
             ["cargo", "build", "--release", "--locked", "--target-dir", target], cwd=source, check=True
         )
     return target / "release/afdg"
+
+
+def imitate_earlier(afdg, folder):
+    """Returns a script that runs `afdg` as a program of the previous format version."""
+    version = int(re.search(r" FORMAT_VERSION: u32 = (\d+)", (ROOT / "types/src/limits.rs").read_text())[1])
+    script = pathlib.Path(folder) / "earlier"
+    script.write_text(
+        f'#!/bin/sh\nAFDG_TEST_FORMAT_VERSION={version - 1} exec {shlex.quote(str(afdg))} "$@"\n'
+    )
+    script.chmod(0o755)
+    return script
 
 
 def run_client(channel, key, stop):
@@ -75,6 +88,7 @@ def change_versions(grid, earlier, current):
     for binary in [current, earlier, current]:
         roll(grid, binary)
     assert "afdg cluster upgrade" in grid.output("status"), "the earlier program needs a lower format version"
+    grid.output("backup", "create", grid.folder / "backups")
     print(grid.output(*UPGRADE), end="")
     # The servers now read logs and rows with both format versions.
     roll(grid, current)
@@ -82,17 +96,24 @@ def change_versions(grid, earlier, current):
 
 def main():
     parser = argument_parser(__doc__)
-    parser.add_argument("--earlier", required=True, type=binary_of, help="a commit, or the path of a binary")
+    parser.add_argument(
+        "--earlier", type=binary_of, help="a commit, or a binary; by default, --afdg imitates one"
+    )
     arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory() as folder:
+        check(arguments.earlier or imitate_earlier(arguments.afdg, folder), arguments.afdg)
+
+
+def check(earlier, current):
     with (
-        LocalGrid(arguments.earlier, servers=[*SERVERS, "catalog-2", "catalog-3", "extension-2"]) as grid,
+        LocalGrid(earlier, servers=[*SERVERS, "catalog-2", "catalog-3", "extension-2"]) as grid,
         grid.connect() as channel,
         concurrent.futures.ThreadPoolExecutor(CLIENTS) as threads,
     ):
-        grid.afdg, stop = arguments.afdg, threading.Event()
+        grid.afdg, stop = current, threading.Event()
         clients = [threads.submit(run_client, channel, b"%d" % number, stop) for number in range(CLIENTS)]
         try:
-            change_versions(grid, arguments.earlier, arguments.afdg)
+            change_versions(grid, earlier, current)
         finally:
             stop.set()
         rounds = sum(client.result() for client in clients)
@@ -101,12 +122,13 @@ def main():
             return int(json.loads(grid.output("call", agent, method))[name])
 
         assert read("bank.v1.Account/total", "GetBalance", "cents") == rounds
-        # The last sends are due by then. Waiting for the right total could miss a repeated one.
-        time.sleep(4)
+        # Waiting for the right total could miss a repeated send.
+        describe = ["agent", "describe", "counter.v1.Counter/total", "-ojson"]
+        wait_until("no send waits", lambda: json.loads(grid.output(*describe))["sends"] == 0)
         assert read("counter.v1.Counter/total", "Get", "value") == rounds
         print(f"{3 * rounds} messages, no failure")
 
-        restart(grid, "node-1", arguments.earlier)
+        restart(grid, "node-1", earlier)
         assert grid.running["node-1"].wait(timeout=60) != 0
         print("the earlier program is refused:", grid.log("node-1").splitlines()[-1])
 

@@ -1,4 +1,4 @@
-"""A grid of separate processes on this machine, for the checks of metrics, traces and upgrades."""
+"""A grid of separate processes on this machine, for the checks of metrics, traces, upgrades and backups."""
 
 import argparse
 import contextlib
@@ -34,10 +34,10 @@ def free_addresses(count):
 class LocalGrid:
     """The servers of a grid. They run within a `with` block. `traces` are the extension's settings."""
 
-    def __init__(self, afdg, tls=True, traces=None, servers=SERVERS):
+    def __init__(self, afdg, tls=True, traces=None, servers=SERVERS, regions=3):
         self.temporary = tempfile.TemporaryDirectory()
         self.folder, self.afdg = pathlib.Path(self.temporary.name), afdg
-        self.tls, self.traces = tls, traces
+        self.tls, self.traces, self.regions = tls, traces, regions
         self.admin = self.folder / "certificates/clients/admin"
         self.spare_address, *addresses = free_addresses(2 * len(servers) + 1)
         self.listen = dict(zip(servers, addresses, strict=False))
@@ -50,7 +50,10 @@ class LocalGrid:
         with contextlib.ExitStack() as on_failure:
             on_failure.push(self)
             self.start(*self.commands)
-            wait_until("the grid is healthy", lambda: self.run("status") and self.call())
+            wait_until(
+                "the grid is healthy",
+                lambda: self.run("status") and self.run("call", "counter.v1.Counter/one", "Get"),
+            )
             on_failure.pop_all()
         return self
 
@@ -77,7 +80,7 @@ class LocalGrid:
         if role == "catalog":
             settings["id"] = catalog.index(self.listen[server]) + 1
             settings["peers"] = dict(enumerate(catalog, 1))
-            settings["bootstrap"] = {"regions": 3, "replicas": 3, "nodes": 3}
+            settings["bootstrap"] = {"regions": self.regions, "replicas": 3, "nodes": 3}
         else:
             settings["name"] = server
             settings["catalog"] = catalog

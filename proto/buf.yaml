@@ -24,3 +24,6 @@ lint:
       - afdg/internal/v1
     RPC_REQUEST_RESPONSE_UNIQUE:
       - afdg/internal/v1/peer.proto
+      # Extensions forward `ReadSnapshot` unchanged.
+      - afdg/internal/v1/region.proto
+      - afdg/admin/v1/backups.proto

@@ -7,6 +7,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "afdg/options.proto",
         "afdg/v1/grid.proto",
         "afdg/admin/v1/admin.proto",
+        "afdg/admin/v1/backups.proto",
         "afdg/internal/v1/region.proto",
         "afdg/internal/v1/peer.proto",
         "afdg/internal/v1/catalog.proto",
@@ -23,6 +24,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".afdg")
         .btree_map(".afdg.internal.v1.Origin")
+        .btree_map(".afdg.admin.v1.Snapshot")
         // Many messages have no origin.
         .boxed(".afdg.internal.v1.Forwarded.origin")
         .extern_path(".google.rpc", "::tonic_types::pb")

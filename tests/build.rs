@@ -8,6 +8,7 @@ fn main() -> Result<(), afdg_agent_build::Error> {
             "proto/visit/v1/visit.proto",
             "proto/shelf/v1/shelf.proto",
             "proto/names/v1/names.proto",
+            "proto/club/v1/club.proto",
         ],
         &["proto"],
     )

@@ -29,6 +29,12 @@ impl<R: Message + Default> Call<R> {
     /// Creates a message to the agent `agent_type/key`.
     pub fn new(agent_type: &str, key: &str, method: &str, request: &impl Message) -> Self {
         let target = AgentRef::new(agent_type, key).map_err(key_error).and_then(|agent| {
+            if method.starts_with('$') {
+                return Err(CallError::grid(
+                    Reason::UnknownMethod,
+                    format!("only operators can call {method}"),
+                ));
+            }
             let bytes = request.encoded_len();
             if bytes > MESSAGE_BYTES_MAX {
                 return Err(CallError::grid(

@@ -327,13 +327,21 @@ impl Context {
         schedule: Schedule,
         call: Call<R>,
     ) -> Result<(), ScheduleError> {
-        let name = name.into();
+        self.set_schedule(name.into(), schedule, call.target()?)
+    }
+
+    pub(crate) fn set_schedule(
+        &mut self,
+        name: String,
+        schedule: Schedule,
+        target: Target,
+    ) -> Result<(), ScheduleError> {
         check_name(&name)?;
         let Schedule { when, missed } = schedule;
         if DueTimes::new(&when)?.first(self.now_ms).is_none() {
             return Err(ScheduleError::NeverDue);
         }
-        let Target { agent, method, request } = call.target()?;
+        let Target { agent, method, request } = target;
         if request.len() > SCHEDULE_REQUEST_BYTES_MAX {
             return Err(ScheduleError::RequestTooLarge { bytes: request.len() });
         }

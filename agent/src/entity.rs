@@ -79,6 +79,14 @@ impl<'a> Entity<'a> {
         self.checked(done)
     }
 
+    /// Appends an item that is encoded already.
+    pub(crate) async fn push_encoded(&mut self, item: Bytes) -> Result<(), AgentError> {
+        let entity = self.key()?;
+        self.check_size(&item)?;
+        let done = list::push(&mut self.context.store, entity, item).await;
+        self.checked(done)
+    }
+
     /// Replaces the item at `index`. Fails with `INDEX_OUT_OF_RANGE` (OUT_OF_RANGE) if there is none.
     pub async fn set<T: Serialize + ?Sized>(&mut self, index: u64, item: &T) -> Result<(), AgentError> {
         let (entity, item) = self.writing(item)?;
@@ -140,13 +148,19 @@ impl<'a> Entity<'a> {
             let message = format!("an item of entity '{entity}' can't be stored: {error}");
             self.context.fail_unless_handled(TurnFailure::ItemUnwritable(message))
         })?;
+        self.check_size(&bytes)?;
+        Ok((entity, bytes.into()))
+    }
+
+    fn check_size(&mut self, bytes: &[u8]) -> Result<(), AgentError> {
         if bytes.len() > ITEM_BYTES_MAX {
+            let entity = self.key;
             return Err(self.context.fail(TurnFailure::TooLarge(format!(
                 "an item of entity '{entity}' has {} bytes; at most {ITEM_BYTES_MAX}",
                 bytes.len()
             ))));
         }
-        Ok((entity, bytes.into()))
+        Ok(())
     }
 
     fn decode<T: DeserializeOwned>(&mut self, index: u64, item: &[u8]) -> Result<T, AgentError> {

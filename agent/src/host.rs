@@ -4,6 +4,7 @@
 //! returns the turn's effects. Messages and items are plain bytes, so a host can also run WebAssembly
 //! components or processes in other languages.
 
+pub use crate::import::import_agent;
 use crate::{context::Context, row::Row};
 use afdg_types::{
     AgentError, AgentRef, Backoff, CallError, GridError, MessageId, Missed, Origin, Reason, TypeLimit,
@@ -16,11 +17,32 @@ use std::{sync::Arc, time::Duration};
 /// Runs turns of the agent types that it provides.
 #[async_trait]
 pub trait AgentHost: Send + Sync + 'static {
-    /// Returns the agent types that this host runs.
+    /// Returns the agent types that this host runs, with one description for each version.
     fn types(&self) -> Vec<TypeDescription>;
 
     /// Runs one turn to its end. The caller must catch panics of the handler.
     async fn run(&self, turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure>;
+
+    /// Decodes a stored item as the newest version of the agent type would.
+    fn check_item(&self, _agent_type: &str, _entity: &str, _item: &[u8]) -> ItemCheck {
+        ItemCheck::Unchecked
+    }
+}
+
+/// Whether an agent type can read a stored item.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ItemCheck {
+    /// The agent type declares no entities.
+    Unchecked,
+    /// The agent type declares entities, but not this one.
+    Undeclared,
+    /// `ignored` are the stored fields that the code does not read.
+    Readable {
+        ignored: Vec<String>,
+    },
+    Unreadable {
+        error: String,
+    },
 }
 
 /// Runs a turn of [`DELETE_METHOD`].
@@ -40,6 +62,10 @@ pub struct TypeDescription {
     pub methods: Vec<MethodDescription>,
     pub send_retry: SendRetry,
     pub reentrancy: Reentrancy,
+    /// See [`AgentType::with_version`](crate::AgentType::with_version).
+    pub version: u32,
+    /// See [`AgentType::with_eager_rollout`](crate::AgentType::with_eager_rollout).
+    pub is_eager: bool,
 }
 
 /// Which messages may run while another turn of their agent waits for the response to a call.
@@ -124,6 +150,8 @@ pub struct Turn {
     pub read_only: bool,
     pub bounds: TurnBounds,
     pub origin: Origin,
+    /// The version of the agent type that runs the turn. `None` means the newest one.
+    pub version: Option<u32>,
 }
 
 /// Limits on the size of one turn.

@@ -36,6 +36,7 @@ pub mod due_times;
 mod entity;
 mod error;
 pub mod host;
+mod import;
 pub mod inspect;
 mod json;
 mod list;

@@ -2,18 +2,20 @@
 
 use crate::{
     context::Context,
-    host::{AgentHost, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
+    host::{AgentHost, ItemCheck, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
 };
-use afdg_types::AgentError;
+use afdg_types::{AgentError, access::fits, limits::TYPE_VERSIONS_MAX};
 use async_trait::async_trait;
 use bytes::Bytes;
 use prost::Message;
+use serde::de::DeserializeOwned;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// Runs the agent types that were registered with [`NativeHost::with`].
 #[derive(Default)]
 pub struct NativeHost {
-    types: BTreeMap<String, AgentType>,
+    /// By name and version.
+    types: BTreeMap<String, BTreeMap<u32, AgentType>>,
 }
 
 impl NativeHost {
@@ -25,17 +27,24 @@ impl NativeHost {
     ///
     /// # Panics
     ///
-    /// Panics if a type with the same name was added before.
+    /// Panics if the same version of the type was added before, or if the type has more than 16 versions.
     pub fn with(mut self, agent_type: AgentType) -> Self {
-        let name = agent_type.description.name.clone();
-        let before = self.types.insert(name, agent_type);
-        assert!(before.is_none(), "agent type {} is registered twice", before_name(before.as_ref()));
+        let (name, version) = (agent_type.description.name.clone(), agent_type.description.version);
+        let versions = self.types.entry(name.clone()).or_default();
+        let before = versions.insert(version, agent_type);
+        assert!(before.is_none(), "agent type {name} is registered twice with version {version}");
+        assert!(
+            versions.len() <= TYPE_VERSIONS_MAX,
+            "agent type {name} has more than {TYPE_VERSIONS_MAX} versions"
+        );
         self
     }
-}
 
-fn before_name(agent_type: Option<&AgentType>) -> &str {
-    agent_type.map_or("", |agent_type| &agent_type.description.name)
+    /// Returns a version of an agent type. `None` selects the newest one.
+    fn find(&self, name: &str, version: Option<u32>) -> Option<&AgentType> {
+        let versions = self.types.get(name)?;
+        version.map_or_else(|| versions.values().next_back(), |version| versions.get(&version))
+    }
 }
 
 impl fmt::Debug for NativeHost {
@@ -47,12 +56,17 @@ impl fmt::Debug for NativeHost {
 #[async_trait]
 impl AgentHost for NativeHost {
     fn types(&self) -> Vec<TypeDescription> {
-        self.types.values().map(|agent_type| agent_type.description.clone()).collect()
+        self.types
+            .values()
+            .flat_map(BTreeMap::values)
+            .map(|agent_type| agent_type.description.clone())
+            .collect()
     }
 
     async fn run(&self, mut turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
         let name = turn.agent.agent_type();
-        let agent_type = self.types.get(name).ok_or_else(|| TurnFailure::UnknownType(name.to_owned()))?;
+        let agent_type =
+            self.find(name, turn.version).ok_or_else(|| TurnFailure::UnknownType(name.to_owned()))?;
         let methods = &agent_type.description.methods;
         let method = methods.iter().find(|method| method.name == turn.method);
         let method = method.ok_or_else(|| TurnFailure::UnknownMethod(turn.method.clone()))?;
@@ -61,18 +75,64 @@ impl AgentHost for NativeHost {
         let reply = agent_type.handlers.handle(&mut context, &turn.method, turn.request).await?;
         context.finish(reply)
     }
+
+    fn check_item(&self, agent_type: &str, entity: &str, item: &[u8]) -> ItemCheck {
+        let Some(found) = self.find(agent_type, None).filter(|found| !found.entities.is_empty()) else {
+            return ItemCheck::Unchecked;
+        };
+        let declared = found.entities.iter().find(|declared| fits(&declared.pattern, entity));
+        declared.map_or(ItemCheck::Undeclared, |declared| (declared.check)(item))
+    }
 }
 
 /// An agent type: its description and its handlers.
 pub struct AgentType {
     description: TypeDescription,
     handlers: Box<dyn Handlers>,
+    entities: Vec<DeclaredEntity>,
+}
+
+struct DeclaredEntity {
+    pattern: String,
+    check: fn(&[u8]) -> ItemCheck,
+}
+
+fn check_item<T: DeserializeOwned>(item: &[u8]) -> ItemCheck {
+    let (mut input, mut ignored) = (rmp_serde::Deserializer::from_read_ref(item), Vec::new());
+    match serde_ignored::deserialize::<_, _, T>(&mut input, |field| ignored.push(field.to_string())) {
+        Ok(_) => ItemCheck::Readable { ignored },
+        Err(error) => ItemCheck::Unreadable { error: error.to_string() },
+    }
 }
 
 impl AgentType {
     /// Creates an agent type. Called by generated code.
     pub fn new(description: TypeDescription, handlers: impl Handlers) -> Self {
-        Self { description, handlers: Box::new(handlers) }
+        Self { description, handlers: Box::new(handlers), entities: Vec::new() }
+    }
+
+    /// Sets the version of the type's code. The default is 1.
+    ///
+    /// Raise it when handlers make other calls or store other data. A region uses a new version once all of its replicas
+    /// host it. A host may have several versions of a type, so that turns in progress end with the code that began them.
+    pub fn with_version(mut self, version: u32) -> Self {
+        self.description.version = version;
+        self
+    }
+
+    /// Lets a region use this version as soon as one of its replicas hosts it. For urgent fixes.
+    pub fn with_eager_rollout(mut self) -> Self {
+        self.description.is_eager = true;
+        self
+    }
+
+    /// Declares that handlers read the items of an entity as `T`, so that `afdg type check` can try that on stored data.
+    ///
+    /// A final `*` in `key` stands for any text. The first matching declaration counts. Once a type declares an entity,
+    /// the check reports each stored entity without a declaration. Declarations have no effect on turns.
+    pub fn with_entity<T: DeserializeOwned>(mut self, key: &str) -> Self {
+        self.entities.push(DeclaredEntity { pattern: key.to_owned(), check: check_item::<T> });
+        self
     }
 
     pub fn description(&self) -> &TypeDescription {

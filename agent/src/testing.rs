@@ -90,6 +90,9 @@ impl TestGrid {
 
     /// Creates a grid that runs agents on any [`AgentHost`].
     pub fn with_host(host: impl AgentHost) -> Self {
+        let mut types = host.types();
+        // Only the newest version of each type runs, so a search by name has to find that one.
+        types.sort_by_key(|description| std::cmp::Reverse(description.version));
         let state = State {
             now_ms: NOW_MS_DEFAULT,
             seed: 0,
@@ -104,7 +107,7 @@ impl TestGrid {
             failed_sends: Vec::new(),
         };
         Self {
-            types: host.types().into(),
+            types: types.into(),
             host: Arc::new(host),
             state: Arc::new(Mutex::new(state)),
             one_message: Arc::default(),
@@ -243,6 +246,7 @@ impl TestGrid {
             seed,
             read_only,
             bounds: TurnBounds::default(),
+            version: None,
             origin: origin.clone(),
         };
         let caller = Caller {

@@ -52,5 +52,6 @@ fn turn(method: &str, read_only: bool) -> Turn {
         read_only,
         bounds: TurnBounds::default(),
         origin: Origin::EMPTY,
+        version: None,
     }
 }

@@ -12,7 +12,7 @@ use afdg_proto::{
 };
 use afdg_replication::{Addresses, DiskSpace};
 use afdg_runtime::{ClusterClock, Net, channel_to};
-use afdg_types::{Role, limits::FORMAT_VERSION};
+use afdg_types::Role;
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
@@ -43,6 +43,8 @@ pub(crate) struct Announcer {
     pub(crate) disk_space: DiskSpace,
     pub(crate) net: Arc<dyn Net>,
     pub(crate) token: PeerToken,
+    /// The newest format version that this server can read.
+    pub(crate) format_version: u32,
 }
 
 type Stub = CatalogClient<InterceptedService<Channel, ShowToken>>;
@@ -107,7 +109,7 @@ impl Announcer {
             applied_index: self.log.applied_index(),
             wall_ms: self.clock.wall_ms(),
             disk: Some(disk_report(&self.disk_space)),
-            format_version: FORMAT_VERSION,
+            format_version: self.format_version,
             running_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         };
         match timeout(ANSWER_LIMIT, stub.announce(request)).await {

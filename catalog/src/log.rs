@@ -76,7 +76,7 @@ pub(crate) mod testing {
 
     impl MemoryLog {
         pub(crate) fn new() -> Arc<Self> {
-            let (machine, state) = SharedMachine::new();
+            let (machine, state) = SharedMachine::new(afdg_types::limits::FORMAT_VERSION);
             let lead = Lead { term: 1, leader: Some(1), is_mine: true };
             let inner = Mutex::new((machine, BTreeMap::new(), 0));
             Arc::new(Self { inner, lead: watch::Sender::new(lead), state })

@@ -22,7 +22,7 @@ use afdg_catalog_machine::{
     SetNodeState,
 };
 use afdg_runtime::World;
-use afdg_types::{ClusterId, limits::FORMAT_VERSION};
+use afdg_types::ClusterId;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
@@ -57,6 +57,8 @@ pub(crate) struct Reconciler {
     pub(crate) time: TimeKeeper,
     /// Ids of the configured catalog servers.
     pub(crate) first_servers: BTreeSet<u64>,
+    /// The newest format version that this server can read.
+    pub(crate) format_version: u32,
 }
 
 impl Reconciler {
@@ -116,7 +118,7 @@ impl Reconciler {
             let at_ms = self.world.clock.now_ms();
             let next = next_command(&state, &view, now, self.patience, self.bootstrap, cluster, at_ms);
             let next = next.or_else(|| next_address(&state, &view, &self.own, at_ms));
-            let next = next.or_else(|| next_format(&state, &view, FORMAT_VERSION, at_ms));
+            let next = next.or_else(|| next_format(&state, &view, self.format_version, at_ms));
             let next = next.or_else(|| next_progress(&state, &view, self.time.now_ms()));
             let Some(command) = next else { return };
             if !self.propose(&command).await {
@@ -294,6 +296,7 @@ mod tests {
     use afdg_catalog_machine::{DrainNode, RegisterNode};
     use afdg_proto::pb::internal::AnnounceRequest;
     use afdg_runtime::ClusterClock;
+    use afdg_types::limits::FORMAT_VERSION;
     use afdg_types::{NodeId, RegionId, Term};
     const PATIENCE: Patience =
         Patience { lease: Duration::from_millis(2_000), dead_after: Duration::from_millis(60_000) };
@@ -387,6 +390,7 @@ mod tests {
                     | Command::EndRecovery(_)
                     | Command::RemoveServer(_)
                     | Command::UpgradeCluster(_)
+                    | Command::SetNodeVersions(_)
                     | Command::ChangeRules(_)
                     | Command::PreferLeaders(_) => "record".to_owned(),
                     Command::StartMove(start) => {
@@ -648,6 +652,7 @@ mod tests {
             own: (1, "c:1".to_owned()),
             first_servers: [1].into(),
             time: TimeKeeper::new(ClusterClock::new(World::real().clock), 1),
+            format_version: afdg_types::limits::FORMAT_VERSION,
         };
         let cluster = ClusterId("0123456789abcdef0123456789abcdef".to_owned());
         reconciler.go(&cluster).await;

@@ -143,7 +143,7 @@ impl CatalogServer {
             substitutes: config.substitutes.clone(),
         };
         let host = ReplicaHost::open(world, tasks, host_config).await?;
-        let (machine, state) = SharedMachine::new();
+        let (machine, state) = SharedMachine::new(config.substitutes.format_version);
         let mut peers: BTreeSet<u64> = config.servers.keys().copied().collect();
         peers.remove(&config.id);
         if !peers.is_empty() && host.lacks_rows(GROUP)? {
@@ -189,6 +189,7 @@ impl Assembly {
             disk_space: host.disk_space().clone(),
             peer_token: config.peer_token.clone(),
             lease: Duration::from_millis(config.lease_ms),
+            format_version: config.substitutes.format_version,
         });
         let (published, receiver) = watch::channel(Arc::new(Published::default()));
         tasks.spawn(
@@ -207,6 +208,7 @@ impl Assembly {
             time: TimeKeeper::new(Arc::clone(clock), servers.len()),
             first_servers: servers.clone(),
             bootstrap: config.bootstrap,
+            format_version: config.substitutes.format_version,
             patience: Patience {
                 lease: Duration::from_millis(config.lease_ms),
                 dead_after: Duration::from_millis(config.dead_after_ms),
@@ -223,6 +225,7 @@ impl Assembly {
         let announcer = Announcer {
             id: config.id,
             address: own_address,
+            format_version: config.substitutes.format_version,
             addresses: addresses.clone(),
             state: state.clone(),
             log: Arc::clone(&log),

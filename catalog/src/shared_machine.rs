@@ -15,8 +15,8 @@ pub(crate) struct SharedMachine {
 impl SharedMachine {
     /// Returns the machine and a receiver for its state. The receiver shows the effects of a command before
     /// the proposer gets the outcome.
-    pub(crate) fn new() -> (Self, watch::Receiver<Arc<CatalogState>>) {
-        let machine = CatalogMachine::new();
+    pub(crate) fn new(format_version: u32) -> (Self, watch::Receiver<Arc<CatalogState>>) {
+        let machine = CatalogMachine::with_format_version(format_version);
         let (state, receiver) = watch::channel(Arc::clone(machine.state()));
         (Self { machine, state }, receiver)
     }

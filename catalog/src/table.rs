@@ -4,9 +4,11 @@ use crate::hints::{HintTable, Hints};
 use afdg_catalog_machine::{AgentType, CatalogState, NodeState, RegionPhase};
 use afdg_proto::{
     pb::internal::{
-        CatalogAddress, RouteNode, RouteRegion, RoutingTable, SlotSpan, TypeDescriptor, TypeMethod,
+        CatalogAddress, NodeProgram, RouteNode, RouteRegion, RoutingTable, SlotSpan, TypeDescriptor,
+        TypeMethod,
     },
     rules::rules_to_wire,
+    versions::versions_to_wire,
 };
 use afdg_types::Epoch;
 use std::sync::Arc;
@@ -18,6 +20,7 @@ pub(crate) struct Published {
     /// The routing table without agent types.
     pub(crate) table: RoutingTable,
     pub(crate) types: Arc<Vec<TypeDescriptor>>,
+    pub(crate) programs: Arc<Vec<NodeProgram>>,
     pub(crate) types_epoch: Epoch,
 }
 
@@ -28,7 +31,12 @@ impl Published {
         if sent_types == Some(self.types_epoch) {
             return self.table.clone();
         }
-        RoutingTable { types: self.types.to_vec(), types_included: true, ..self.table.clone() }
+        RoutingTable {
+            types: self.types.to_vec(),
+            programs: self.programs.to_vec(),
+            types_included: true,
+            ..self.table.clone()
+        }
     }
 
     /// Returns the routing table for `state` and `hints`. Reuses the agent types of `self` if they are
@@ -40,7 +48,8 @@ impl Published {
         } else {
             Arc::new(state.types.values().map(|agent_type| describe(agent_type, state)).collect())
         };
-        Published { table: table(state, hints), types, types_epoch: state.types_epoch }
+        let programs = if same_types { Arc::clone(&self.programs) } else { Arc::new(programs(state)) };
+        Published { table: table(state, hints), types, programs, types_epoch: state.types_epoch }
     }
 }
 
@@ -101,6 +110,7 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
         nodes: nodes.collect(),
         regions: regions.collect(),
         types: Vec::new(),
+        programs: Vec::new(),
         types_included: false,
         ready: state.is_ready(),
         settings: state.settings.iter().map(|(setting, value)| (setting.name().to_owned(), *value)).collect(),
@@ -110,6 +120,19 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
             .map(|(server, address)| CatalogAddress { server: *server, address: address.clone() })
             .collect(),
     }
+}
+
+/// Groups the nodes by their versions. Most nodes have the same ones.
+fn programs(state: &CatalogState) -> Vec<NodeProgram> {
+    let mut programs: Vec<NodeProgram> = Vec::new();
+    for (node, versions) in &state.versions {
+        let versions = versions_to_wire(versions);
+        match programs.iter_mut().find(|program| program.versions == versions) {
+            Some(program) => program.nodes.push(node.0),
+            None => programs.push(NodeProgram { nodes: vec![node.0], versions }),
+        }
+    }
+    programs
 }
 
 fn describe(agent_type: &AgentType, state: &CatalogState) -> TypeDescriptor {

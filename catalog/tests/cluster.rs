@@ -197,6 +197,7 @@ fn registration(name: &str) -> Registration {
         zone: format!("zone-{name}"),
         types: vec![agent_type],
         known_as: None,
+        format_version: afdg_types::limits::FORMAT_VERSION,
     }
 }
 
@@ -215,7 +216,16 @@ fn report(node: NodeId, routes: &Routes) -> NodeReport {
     let disk = Default::default();
     let replicas = replicas.collect();
     let (log_records, accept_older_data) = (1, false);
-    NodeReport { node, replicas, wal_bytes: 9, clock_ahead_ms: 0, disk, log_records, accept_older_data }
+    NodeReport {
+        node,
+        replicas,
+        wal_bytes: 9,
+        clock_ahead_ms: 0,
+        disk,
+        log_records,
+        accept_older_data,
+        versions: Default::default(),
+    }
 }
 
 /// Sends heartbeats for a node until the returned handle is aborted.

@@ -52,9 +52,9 @@ enum Command {
     Node(admin::node::NodeArgs),
     /// Show regions, move their replicas or transfer their leadership
     Region(admin::region::RegionArgs),
-    /// Show agent types or change their limits
+    /// Show agent types, change their limits or check a new program
     Type(admin::agent_type::TypeArgs),
-    /// Show agents, their data and their activity
+    /// Show, export, import or delete agents
     Agent(admin::agent::AgentArgs),
     /// Show, retry or drop dead letters, which are failed sends
     DeadLetter(admin::dead_letter::DeadLetterArgs),
@@ -66,6 +66,10 @@ enum Command {
     Rule(admin::rule::RuleArgs),
     /// Show the audit log: who changed what, and why
     Audit(admin::audit::AuditArgs),
+    /// Create, list, verify or prune backups
+    Backup(admin::backup::BackupArgs),
+    /// Restore a backup into a new cluster
+    Restore(admin::restore::RestoreArgs),
     /// Record purchases with thousands of agents and check every total
     Demo(demo::DemoArgs),
     /// Measure calls per second, latency and CPU time
@@ -162,6 +166,8 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Agent(args) => admin::agent::run(args, output).await,
         Command::Rule(args) => admin::rule::run(args, output).await,
         Command::Audit(args) => admin::audit::run(args, output).await,
+        Command::Backup(args) => admin::backup::run(args, output).await,
+        Command::Restore(args) => admin::restore::run(args, output).await,
         Command::Demo(args) => demo::run(args, output).await,
         Command::Token(args) => token::run(&args, output),
         Command::Tls(args) => tls::run(args, output),

@@ -12,3 +12,7 @@ pub const ACTOR: &str = "AFDG_ACTOR";
 pub const USER: &str = "USER";
 /// The user name if [`USER`] is not set, as in some containers and cron jobs.
 pub const LOGNAME: &str = "LOGNAME";
+/// The location of backups.
+pub const BACKUPS: &str = "AFDG_BACKUPS";
+/// A file with the key of encrypted backups.
+pub const BACKUP_KEY_FILE: &str = "AFDG_BACKUP_KEY_FILE";

@@ -31,8 +31,19 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     if error.chain().any(|cause| cause.downcast_ref().is_some_and(CallFailure::is_malformed)) {
         return process::EXIT_USAGE;
     }
+    if error.chain().any(|cause| cause.downcast_ref().is_some_and(is_invalid_for_backups)) {
+        return process::EXIT_USAGE;
+    }
     let mut of_processes = error.chain().filter_map(|cause| cause.downcast_ref::<ProcessError>());
     of_processes.next().map_or(process::EXIT_FAILED, ProcessError::exit_code)
+}
+
+fn is_invalid_for_backups(error: &afdg_backup::Error) -> bool {
+    match error {
+        afdg_backup::Error::Invalid(_) => true,
+        afdg_backup::Error::Grid(error) => CallFailure::of_call_error(error.clone()).is_malformed(),
+        _ => false,
+    }
 }
 
 /// Writes the error of a command to standard error, in the command's output format.

@@ -8,7 +8,9 @@ use afdg_agent::host::AgentHost;
 use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer};
 use afdg_extension::{ExtensionConfig, ExtensionServer};
 use afdg_proto::peer_auth::PeerToken;
-use afdg_region_node::{CACHE_BYTES_DEFAULT, RegionNodeConfig, RegionNodeServer, RunningRegionNode};
+use afdg_region_node::{
+    CACHE_BYTES_DEFAULT, RegionNodeConfig, RegionNodeError, RegionNodeServer, RunningRegionNode,
+};
 use afdg_runtime::{Clock, Disk, FolderLock, World};
 use futures::future::{BoxFuture, join_all, select_all, try_join_all};
 use std::{
@@ -158,7 +160,10 @@ impl DevGrid {
         // One by one, so that the nodes of a new grid get their ids in order.
         for name in self.node_names() {
             let config = self.node_config(&name)?;
-            let started = self.start_one_node(config, self.options.agents.clone()).await?;
+            let started = self
+                .start_one_node(config, self.options.agents.clone())
+                .await
+                .map_err(failed(format!("region node {name}")))?;
             self.nodes.insert(name, started);
         }
         Ok(())
@@ -277,7 +282,11 @@ impl DevGrid {
                     self.nodes.insert(name.to_owned(), node);
                     return Ok(());
                 }
-                Err(error) if Instant::now() > give_up => return Err(error),
+                Err(error)
+                    if Instant::now() > give_up || matches!(error, RegionNodeError::Incompatible(_)) =>
+                {
+                    return Err(failed(format!("region node {name}"))(error));
+                }
                 Err(error) => tracing::debug!(%error, "the node can't be started again yet"),
             }
             tokio::time::sleep(Duration::from_millis(START_AGAIN_PAUSE_MS)).await;
@@ -350,10 +359,9 @@ impl DevGrid {
         &self,
         config: RegionNodeConfig,
         agents: Arc<dyn AgentHost>,
-    ) -> Result<RunningRegionNode, DevGridError> {
-        let what = format!("region node {}", config.name);
+    ) -> Result<RunningRegionNode, RegionNodeError> {
         let world = world_of(&self.world, &self.options, &config.name);
-        RegionNodeServer::start(config, world, agents).await.map_err(failed(what))
+        RegionNodeServer::start(config, world, agents).await
     }
 
     async fn start_one_catalog(&self, config: CatalogConfig) -> Result<afdg_catalog::Running, DevGridError> {
@@ -404,6 +412,7 @@ impl DevGrid {
             cache_bytes: CACHE_BYTES_DEFAULT,
             disk_reserve_bytes: self.options.disk_reserve_bytes,
             accept_older_data: false,
+            accept_incompatible_types: false,
             timing: self.options.timing,
             checkpoints: self.options.checkpoints,
             substitutes: Default::default(),

@@ -4,7 +4,7 @@ use crate::{
     access::signed,
     blocked_agents,
     caller::Caller,
-    cluster_admin::time_for,
+    cluster_admin::{time_for, with_versions},
     key_field,
     region_questions::{ask_leader, bounded, listing},
 };
@@ -13,9 +13,9 @@ use afdg_proto::{
     pb::{
         admin::{
             CancelMessagesRequest, CancelMessagesResponse, DeleteAgentsRequest, DeleteAgentsResponse,
-            FailingSend, InspectAgentRequest, InspectAgentResponse, InspectedEntity, ListAgentsRequest,
-            ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, NotDeleted,
-            agents_server::Agents,
+            FailingSend, InspectAgentRequest, InspectAgentResponse, InspectTypeRequest, InspectTypeResponse,
+            InspectedEntity, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
+            ListBlockedAgentsResponse, NotDeleted, agents_server::Agents,
         },
         internal::{self, RecordActionRequest, record_action_request::Action},
     },
@@ -36,8 +36,10 @@ use tonic::{Request, Response, Status};
 const PAGE_SIZE_DEFAULT: u32 = 100;
 const ITEMS_DEFAULT: u32 = 100;
 
-/// Agents that are deleted at the same time by one request.
-const DELETED_AT_ONCE: usize = 64;
+/// Agents that one request deletes or imports at the same time.
+const CALLS_AT_ONCE: usize = 64;
+const SAMPLED_AGENTS_DEFAULT: u32 = 1_000;
+const SAMPLED_AGENTS_MAX: u32 = 10_000;
 
 pub(crate) struct AgentsAdmin {
     pub(crate) catalog: CatalogClient,
@@ -68,6 +70,15 @@ impl Agents for AgentsAdmin {
             request.agent.parse().map_err(|error| of_grid_error(&key_field::refusal(&error)))?;
         caller.access.check_read(&caller.who, agent.as_str()).map_err(|error| of_grid_error(&error))?;
         let response = self.inspect(agent, request.items_max, until).await;
+        response.map(Response::new).map_err(|error| of_call_error(&error, ""))
+    }
+
+    async fn inspect_type(
+        &self,
+        request: Request<InspectTypeRequest>,
+    ) -> Result<Response<InspectTypeResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        let response = self.sample(request.into_inner(), until).await;
         response.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }
 
@@ -170,6 +181,20 @@ impl AgentsAdmin {
         })
     }
 
+    async fn sample(
+        &self,
+        request: InspectTypeRequest,
+        until: Instant,
+    ) -> Result<InspectTypeResponse, CallError> {
+        let agents = bounded("agents", request.agents, SAMPLED_AGENTS_DEFAULT, SAMPLED_AGENTS_MAX)?;
+        let known = self.router.agent_type(&request.r#type, until).await?;
+        let items = self.router.sample_items(&known.name, agents, until).await?;
+        Ok(InspectTypeResponse {
+            r#type: Some(with_versions(known.as_ref().into(), &self.router.routes())),
+            items,
+        })
+    }
+
     async fn cancel(
         &self,
         request: CancelMessagesRequest,
@@ -245,26 +270,37 @@ impl AgentsAdmin {
             filter,
         };
         self.catalog.record_action(record, until.saturating_duration_since(Instant::now())).await?;
-        let delete = agents.into_iter().map(|agent| async move {
-            let message = OutgoingMessage {
-                agent: agent.clone(),
-                method: DELETE_METHOD.to_owned(),
-                request: Bytes::new(),
-                id: self.router.new_message_id(),
-                deadline: Some(until),
-                chain: Vec::new(),
-                reentries: Vec::new(),
-                purpose: Purpose::Call,
-                origin: Origin::EMPTY,
-            };
-            let failed = self.router.call(message).await.err();
-            failed.map(|error| NotDeleted { agent: agent.to_string(), error: error.to_string() })
-        });
-        let done: Vec<_> = futures::stream::iter(delete).buffered(DELETED_AT_ONCE).collect().await;
-        let count = done.len();
-        let failures: Vec<_> = done.into_iter().flatten().collect();
+        let count = agents.len();
+        let requests = agents.into_iter().map(|agent| (agent, Bytes::new())).collect();
+        let failures = call_each(&self.router, DELETE_METHOD, requests, until).await;
+        let failures: Vec<_> =
+            failures.into_iter().map(|(agent, error)| NotDeleted { agent, error }).collect();
         Ok(DeleteAgentsResponse { deleted: (count - failures.len()) as u32, failures })
     }
+}
+
+/// Calls a built-in method of each agent. Returns the agents whose calls have failed, with the errors.
+pub(crate) async fn call_each(
+    router: &Router,
+    method: &'static str,
+    requests: Vec<(AgentRef, Bytes)>,
+    until: Instant,
+) -> Vec<(String, String)> {
+    let calls = requests.into_iter().map(|(agent, request)| async move {
+        let message = OutgoingMessage {
+            agent: agent.clone(),
+            method: method.to_owned(),
+            request,
+            id: router.new_message_id(),
+            deadline: Some(until),
+            chain: Vec::new(),
+            reentries: Vec::new(),
+            purpose: Purpose::Call,
+            origin: Origin::EMPTY,
+        };
+        router.call(message).await.err().map(|error| (agent.to_string(), error.to_string()))
+    });
+    futures::stream::iter(calls).buffered(CALLS_AT_ONCE).filter_map(std::future::ready).collect().await
 }
 
 fn failing(send: internal::FailingSend) -> FailingSend {

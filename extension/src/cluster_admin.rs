@@ -1,15 +1,14 @@
 //! `afdg.admin.v1.Cluster`: forwards requests to the catalog. Agent types are also available from the routes.
 
 use crate::{access::signed, caller::Caller, config::ADMIN_TIME_DEFAULT, headers, room::Room};
-use afdg_catalog_client::{CatalogClient, TypeInfo};
+use afdg_catalog_client::{CatalogClient, Routes};
 use afdg_proto::{
-    limits::type_limits,
     pb::admin::{
         AgentType, ChangeRulesRequest, ChangeRulesResponse, DrainNodesRequest, DrainNodesResponse,
         ForgetNodeRequest, ForgetNodeResponse, GetStatusRequest, GetStatusResponse, ListAuditRequest,
         ListAuditResponse, ListNodesRequest, ListNodesResponse, ListRegionsRequest, ListRegionsResponse,
         ListRulesRequest, ListRulesResponse, ListSettingsRequest, ListSettingsResponse, ListTypesRequest,
-        ListTypesResponse, Method, MoveReplicaRequest, MoveReplicaResponse, RecoverRegionRequest,
+        ListTypesResponse, MoveReplicaRequest, MoveReplicaResponse, RecoverRegionRequest,
         RecoverRegionResponse, RemoveCatalogServerRequest, RemoveCatalogServerResponse, RemoveTypeRequest,
         RemoveTypeResponse, SetSettingsRequest, SetSettingsResponse, SetTypeLimitsRequest,
         SetTypeLimitsResponse, TransferLeaderRequest, TransferLeaderResponse, UpgradeClusterRequest,
@@ -77,11 +76,12 @@ impl ClusterAdmin {
                 if !routes.ready {
                     return Err(error);
                 }
-                routes.types.values().map(|known| describe(known)).collect()
+                routes.types.values().map(|known| known.as_ref().into()).collect()
             }
         };
         let known = types.into_iter().filter(|found| caller.access.may_know(&caller.who, &found.name));
-        Ok(page_of(known.collect(), &last))
+        let routes = self.router.routes();
+        Ok(page_of(known.map(|known| with_versions(known, &routes)).collect(), &last))
     }
 
     /// Lists the access rules. A caller that may not observe the cluster sees only the rules for itself.
@@ -120,21 +120,9 @@ fn page_of(mut types: Vec<AgentType>, last: &str) -> ListTypesResponse {
     ListTypesResponse { types, next_page_token: next.unwrap_or_default() }
 }
 
-/// Describes a type from the routes, which do not contain its version.
-fn describe(known: &TypeInfo) -> AgentType {
-    let methods = known.methods.iter().map(|(name, method)| Method {
-        name: name.clone(),
-        read_only: method.read_only,
-        request: method.request.clone(),
-        response: method.response.clone(),
-    });
-    AgentType {
-        name: known.name.clone(),
-        methods: methods.collect(),
-        version: String::new(),
-        descriptors: known.descriptors.clone(),
-        limits: type_limits(&known.limits),
-    }
+/// Adds the versions that nodes host to the description of a type.
+pub(crate) fn with_versions(agent_type: AgentType, routes: &Routes) -> AgentType {
+    AgentType { versions: routes.versions_of(&agent_type.name), ..agent_type }
 }
 
 /// Implements the service. A request that changes something gets the verified identity of the caller as its actor.

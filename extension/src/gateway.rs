@@ -5,6 +5,7 @@ use crate::{
     access::{Access, Who},
     agent_calls,
     agents_admin::AgentsAdmin,
+    backups_admin::BackupsAdmin,
     budget::Budget,
     caller::Caller,
     cluster_admin::ClusterAdmin,
@@ -20,7 +21,7 @@ use crate::{
 use afdg_proto::{
     pb::{
         admin::{
-            agents_server::AgentsServer, cluster_server::ClusterServer,
+            agents_server::AgentsServer, backups_server::BackupsServer, cluster_server::ClusterServer,
             dead_letters_server::DeadLettersServer, schedules_server::SchedulesServer,
         },
         v1::grid_server::GridServer,
@@ -29,7 +30,7 @@ use afdg_proto::{
 };
 use afdg_types::{
     GridError, Reason, Remote,
-    limits::{GRPC_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX},
+    limits::{FRAME_BYTES_MAX, GRPC_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX},
 };
 use bytes::{Buf, Bytes};
 use futures::{
@@ -95,6 +96,7 @@ struct MainServices {
     agents: AgentsServer<AgentsAdmin>,
     dead_letters: DeadLettersServer<DeadLettersAdmin>,
     schedules: SchedulesServer<SchedulesAdmin>,
+    backups: BackupsServer<BackupsAdmin>,
     reflection_v1: ReflectionV1<Reflection>,
     reflection_v1alpha: ReflectionV1Alpha<Reflection>,
 }
@@ -114,6 +116,7 @@ impl Gateway {
         let schedules = SchedulesAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let agents =
             AgentsAdmin { catalog: cluster.catalog.clone(), router: router.clone(), caller: caller.clone() };
+        let backups = BackupsAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let main = MainServices {
             access,
             caller,
@@ -122,6 +125,9 @@ impl Gateway {
             agents: built_in!(AgentsServer::new(agents), ENVELOPED_BYTES_MAX),
             dead_letters: built_in!(DeadLettersServer::new(letters), ENVELOPED_BYTES_MAX),
             schedules: built_in!(SchedulesServer::new(schedules), ENVELOPED_BYTES_MAX),
+            // A row can be larger than the largest request, which it contains.
+            backups: built_in!(BackupsServer::new(backups), FRAME_BYTES_MAX)
+                .max_encoding_message_size(FRAME_BYTES_MAX),
             reflection_v1: built_in!(ReflectionV1::new(reflection.clone()), REFLECTION_BYTES_MAX),
             reflection_v1alpha: built_in!(ReflectionV1Alpha::new(reflection), REFLECTION_BYTES_MAX),
         };
@@ -198,6 +204,7 @@ impl MainServices {
             "afdg.admin.v1.Agents" => self.agents.clone().call(request),
             "afdg.admin.v1.DeadLetters" => self.dead_letters.clone().call(request),
             "afdg.admin.v1.Schedules" => self.schedules.clone().call(request),
+            "afdg.admin.v1.Backups" => self.backups.clone().call(request),
             "grpc.reflection.v1.ServerReflection" => self.reflection_v1.clone().call(request),
             "grpc.reflection.v1alpha.ServerReflection" => self.reflection_v1alpha.clone().call(request),
             _ => {

@@ -17,6 +17,7 @@ mod access;
 mod agent_calls;
 mod agent_codec;
 mod agents_admin;
+mod backups_admin;
 mod blocked_agents;
 mod budget;
 mod caller;

@@ -125,6 +125,7 @@ fn table(node: &str) -> RoutingTable {
         }],
         types_included: true,
         catalog: Vec::new(),
+        programs: Vec::new(),
     }
 }
 

@@ -42,14 +42,18 @@ pub const ZONE: &str = "AFDG_ZONE";
 pub const ZONE_FILE: &str = "AFDG_ZONE_FILE";
 /// `true` lets a region node start on a data folder that the catalog knows to be an old copy.
 pub const ACCEPT_OLDER_DATA: &str = "AFDG_ACCEPT_OLDER_DATA";
+/// Lets a region node start although a new version of an agent type is incompatible with the grid.
+pub const ACCEPT_INCOMPATIBLE_TYPES: &str = "AFDG_ACCEPT_INCOMPATIBLE_TYPES";
 /// Points at which a region node aborts, for tests: `POINT` or `POINT:AGENT`, separated by commas. Rejected
 /// by builds without debug assertions.
 pub const FAIL_POINTS: &str = "AFDG_FAIL_POINTS";
+/// Lets a catalog server or region node imitate a program of the previous format version, for tests of upgrades.
+pub const TEST_FORMAT_VERSION: &str = "AFDG_TEST_FORMAT_VERSION";
 
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";
 /// The variables above, and those that commands read (`cli/src/environment.rs`).
-const KNOWN: [&str; 24] = [
+const KNOWN: [&str; 28] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
@@ -71,6 +75,10 @@ const KNOWN: [&str; 24] = [
     ZONE_FILE,
     ACCEPT_OLDER_DATA,
     FAIL_POINTS,
+    ACCEPT_INCOMPATIBLE_TYPES,
+    TEST_FORMAT_VERSION,
+    "AFDG_BACKUPS",
+    "AFDG_BACKUP_KEY_FILE",
     "AFDG_ENDPOINT",
     "AFDG_TOKEN",
     "AFDG_ACTOR",

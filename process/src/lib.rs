@@ -17,6 +17,7 @@ mod peer_token;
 mod process_settings;
 mod protection;
 mod settings;
+mod substitutes;
 mod timing;
 mod traces;
 
@@ -26,5 +27,6 @@ pub use peer_token::peer_token;
 pub use process_settings::{ProcessFile, ProcessSettings};
 pub use protection::{Protection, ProtectionFile};
 pub use settings::{Settings, Shown, Value, read_file};
+pub use substitutes::substitutes;
 pub use timing::TimingFile;
 pub use traces::{Collector, TraceExport, TraceSettings, TracesFile};

@@ -32,6 +32,7 @@ pub mod peer_auth;
 pub mod purpose;
 pub mod rules;
 pub mod status;
+pub mod versions;
 
 /// Serialized descriptors of the package `afdg.v1`, for server reflection.
 pub const PUBLIC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.bin"));

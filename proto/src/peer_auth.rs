@@ -118,6 +118,9 @@ fn callers(own: Role, path: &str) -> &'static [Role] {
             Role::Extension => &[],
         },
         ("afdg.internal.v1.RegionNode", "TransferLeader") => &[Role::Catalog, Role::Extension],
+        ("afdg.internal.v1.RegionNode", "ChangeSnapshot" | "ReadSnapshot" | "RestoreRegion") => {
+            &[Role::Extension]
+        }
         ("afdg.internal.v1.RegionNode", _) => &[Role::RegionNode, Role::Extension],
         _ => &[],
     }

@@ -32,6 +32,8 @@ pub struct RegionNodeConfig {
     /// Start even if the catalog knows of a longer log, which means that the data folder is an old copy. For
     /// operators without a newer copy. Acknowledged writes may be lost.
     pub accept_older_data: bool,
+    /// Start even if a new version of an agent type would break callers or can't read stored data.
+    pub accept_incompatible_types: bool,
     pub timing: Timing,
     pub checkpoints: CheckpointPolicy,
     pub substitutes: Substitutes,

@@ -143,6 +143,7 @@ async fn entities(
             fail_points: node_context.fail_points,
             origin: Origin::EMPTY,
             tracer: Default::default(),
+            lacks_version: false,
         };
         let (router, program) = (Arc::clone(&node_context.router), Arc::clone(&node_context.program));
         let view = Arc::new(View::of_read(rows.clone(), Calls::new(caller, router, program, None)));

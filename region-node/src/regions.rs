@@ -2,6 +2,7 @@
 //! and transfers leadership as the catalog demands.
 
 use crate::{
+    handover,
     region::{self, NodeContext, RegionHandle},
     replica::{CachedRegionMachine, NoObserver},
 };
@@ -48,6 +49,7 @@ pub struct Regions {
     joining: Arc<Mutex<BTreeSet<RegionId>>>,
     /// The routes are known, and all replicas were started or are being fetched that the node had before its start.
     are_known: Arc<AtomicBool>,
+    is_stopping: Arc<AtomicBool>,
     /// `None` until the catalog has answered a heartbeat.
     orders: Arc<Mutex<Option<Orders>>>,
 }
@@ -93,6 +95,11 @@ impl Regions {
                 .iter()
                 .filter(|(region, _)| counts(region))
                 .all(|(_, handle)| handle.replica.is_of_use())
+    }
+
+    /// Returns `true` once the node has begun to give up its leaderships.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
     }
 
     pub fn note_orders(&self, orders: Orders) {
@@ -266,9 +273,13 @@ async fn recover(regions: &Regions, node_context: &NodeContext, route: &RouteReg
     }
     tracing::warn!(region = %route.id, "this node's replica continues without the others, which are lost");
     regions.remove(route.id);
-    let machine = CachedRegionMachine::new(route.id, Arc::clone(&node_context.cache));
+    let machine =
+        CachedRegionMachine::new(route.id, Arc::clone(&node_context.cache), node_context.format_version);
+    let is_restoring = machine.is_restoring();
     match handle.replica.continue_alone(machine, Box::new(NoObserver)).await {
-        Ok(replica) => regions.insert(route.id, region::start(route.id, replica, node_context.clone())),
+        Ok(replica) => {
+            regions.insert(route.id, region::start(route.id, replica, is_restoring, node_context.clone()))
+        }
         Err(error) => node_context.tasks.fail(error.to_string()),
     }
 }
@@ -321,9 +332,13 @@ async fn start_replica(
     node_context: &NodeContext,
     region: RegionId,
 ) {
-    let machine = CachedRegionMachine::new(region, Arc::clone(&node_context.cache));
+    let machine =
+        CachedRegionMachine::new(region, Arc::clone(&node_context.cache), node_context.format_version);
+    let is_restoring = machine.is_restoring();
     match afdg_replication::Replica::start(replica_host, region.0, machine, Box::new(NoObserver)).await {
-        Ok(replica) => regions.insert(region, region::start(region, replica, node_context.clone())),
+        Ok(replica) => {
+            regions.insert(region, region::start(region, replica, is_restoring, node_context.clone()))
+        }
         Err(error) => {
             tracing::error!(%region, %error, "a replica can't start");
             node_context.tasks.fail(error.to_string());
@@ -476,6 +491,9 @@ async fn hand_back_lead(
     let since = *in_step_since.entry(route.id).or_insert_with(Instant::now);
     if since.elapsed() >= IN_STEP_BEFORE_TRANSFER {
         in_step_since.remove(&route.id);
+        if handover::is_worse(node_context, route.id, &handle.replica, *preferred).await {
+            return;
+        }
         if let Err(error) = handle.replica.transfer_leader(preferred.0).await {
             tracing::debug!(region = %route.id, %error, "the lead could not be handed back");
         }
@@ -484,8 +502,14 @@ async fn hand_back_lead(
 
 /// Transfers leadership of all regions to other replicas before the node stops. Returns at `until` at the
 /// latest, or when this node leads no region that has a follower in step.
-pub async fn give_up_leads(regions: &Regions, until: Instant) {
+pub async fn give_up_leads(regions: &Regions, node_context: &NodeContext, until: Instant) {
     const LOOK_AGAIN: Duration = Duration::from_millis(50);
+    regions.is_stopping.store(true, Ordering::Relaxed);
+    let finished = regions
+        .all()
+        .into_iter()
+        .map(|(region, handle)| handover::before_stopping(node_context, region, handle));
+    let _holds = futures::future::join_all(finished).await;
     for (_, handle) in regions.all() {
         handle.drain();
     }
@@ -496,9 +520,9 @@ pub async fn give_up_leads(regions: &Regions, until: Instant) {
                 continue;
             }
             // No follower can take over, for example because this is the region's only replica.
-            let Some(to) = handle.replica.followers_in_step().first().copied() else { continue };
+            let Some(to) = handover::best_follower(node_context, region, &handle.replica) else { continue };
             leads += 1;
-            if let Err(error) = handle.replica.transfer_leader(to).await {
+            if let Err(error) = handle.replica.transfer_leader(to.0).await {
                 tracing::debug!(%region, %error, "a lead could not be handed over");
             }
         }

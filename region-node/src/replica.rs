@@ -5,7 +5,10 @@ use afdg_region_machine::{Outcome, RegionMachine};
 use afdg_replication::{Machine, Observer, Position};
 use afdg_types::{ApplyError, RegionId, Rows, RowsError, RowsMut};
 use bytes::Bytes;
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 /// A replica of a region.
 pub type RegionReplica = afdg_replication::Replica<CachedRegionMachine>;
@@ -15,11 +18,31 @@ pub struct CachedRegionMachine {
     machine: RegionMachine,
     cache: Arc<RowCache>,
     change: Option<Change>,
+    is_restoring: IsRestoring,
+}
+
+/// Whether a backup is being restored into a replica's rows. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct IsRestoring(Arc<AtomicBool>);
+
+impl IsRestoring {
+    pub fn get(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
 }
 
 impl CachedRegionMachine {
-    pub fn new(region: RegionId, cache: Arc<RowCache>) -> Self {
-        Self { region, machine: RegionMachine::default(), cache, change: None }
+    pub fn new(region: RegionId, cache: Arc<RowCache>, format_version: u32) -> Self {
+        let machine = RegionMachine::with_format_version(format_version);
+        Self { region, machine, cache, change: None, is_restoring: IsRestoring::default() }
+    }
+
+    pub fn is_restoring(&self) -> IsRestoring {
+        self.is_restoring.clone()
+    }
+
+    fn publish(&self) {
+        self.is_restoring.0.store(self.machine.is_restoring(), Ordering::Release);
     }
 }
 
@@ -28,7 +51,9 @@ impl Machine for CachedRegionMachine {
 
     fn restore(&mut self, rows: &dyn Rows) -> Result<(), RowsError> {
         self.cache.forget(self.region);
-        self.machine.restore(rows)
+        self.machine.restore(rows)?;
+        self.publish();
+        Ok(())
     }
 
     fn apply(&mut self, at: Position, command: Bytes, rows: &mut dyn RowsMut) -> Result<Outcome, ApplyError> {
@@ -40,6 +65,7 @@ impl Machine for CachedRegionMachine {
 
     fn visible(&mut self) {
         self.change = None;
+        self.publish();
     }
 }
 
@@ -143,7 +169,8 @@ mod tests {
     #[test]
     fn changed_rows_leave_the_cache_before_they_are_visible_and_may_come_back_after() {
         let cache = Arc::new(RowCache::new(1 << 20));
-        let mut machine = CachedRegionMachine::new(REGION, Arc::clone(&cache));
+        let mut machine =
+            CachedRegionMachine::new(REGION, Arc::clone(&cache), afdg_types::limits::FORMAT_VERSION);
         let mut rows = BTreeMap::new();
         machine.restore(&rows).unwrap();
         let unchanged = ["put", "deleted"].map(|text| is_cached(&cache, text));
@@ -183,7 +210,8 @@ mod tests {
     #[test]
     fn rows_replaced_by_a_snapshot_are_forgotten() {
         let cache = Arc::new(RowCache::new(1 << 20));
-        let mut machine = CachedRegionMachine::new(REGION, Arc::clone(&cache));
+        let mut machine =
+            CachedRegionMachine::new(REGION, Arc::clone(&cache), afdg_types::limits::FORMAT_VERSION);
         assert!(is_cached(&cache, "a"));
         machine.restore(&BTreeMap::new()).unwrap();
         assert_eq!(cache.get(REGION, &entities::key(&alice(), b"a")), None);

@@ -5,18 +5,19 @@ use crate::{
     config::{AdvertisedError, RegionNodeConfig},
     disk_space,
     executor::threads::HandlerThreads,
-    health,
+    handover, health, hosted,
     node_file::NodeFile,
     region::NodeContext,
     regions::{self, CatalogHeard, Orders, Regions},
     replica::RegionReplica,
     scatter::Scatters,
     service::RegionService,
+    snapshots::Snapshots,
+    type_check,
 };
-use afdg_agent::host::{AgentHost, TypeDescription};
+use afdg_agent::host::AgentHost;
 use afdg_catalog_client::{
-    CatalogClient, FollowerReport, Heartbeat, InvalidAddresses, MethodInfo, NodeReport, Registration,
-    ReplicaReport, TypeInfo,
+    CatalogClient, FollowerReport, Heartbeat, InvalidAddresses, NodeReport, Registration, ReplicaReport,
 };
 use afdg_proto::{
     pb::internal::region_node_server::RegionNodeServer as RegionNodeEndpoint, peer_auth::PeersOnly,
@@ -26,7 +27,7 @@ use afdg_region_leader::{NodeLoad, Program};
 use afdg_replication::{DiskSpace, Follower, HostConfig, Identity, IdentityError, ReplicaHost, StartError};
 use afdg_router::Router;
 use afdg_runtime::{Audience, ClusterClock, FolderLock, Http2Limits, Listener, OnEnd, Tasks, World};
-use afdg_types::{GridError, NodeId, RegionId, Role, Term, TypeLimits, limits::FRAME_BYTES_MAX};
+use afdg_types::{GridError, NodeId, ProgramVersions, RegionId, Role, Term, limits::FRAME_BYTES_MAX};
 use futures::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -66,6 +67,8 @@ pub enum RegionNodeError {
     Replication(#[from] StartError),
     #[error(transparent)]
     OldData(#[from] OldData),
+    #[error(transparent)]
+    Incompatible(#[from] type_check::Incompatible),
 }
 
 /// The node's data folder is an old copy.
@@ -85,6 +88,7 @@ pub struct RunningRegionNode {
     pub node: NodeId,
     pub local_address: SocketAddr,
     pub health_address: Option<SocketAddr>,
+    node_context: NodeContext,
     regions: Regions,
     replica_host: ReplicaHost,
     tasks: Tasks,
@@ -108,7 +112,7 @@ impl RunningRegionNode {
     pub fn drain(self) -> BoxFuture<'static, ()> {
         // Boxed, so that programs which start a server don't compile its code again.
         Box::pin(async move {
-            regions::give_up_leads(&self.regions, Instant::now() + TRANSFER_LIMIT).await;
+            regions::give_up_leads(&self.regions, &self.node_context, Instant::now() + TRANSFER_LIMIT).await;
             self.stop().await;
         })
     }
@@ -175,13 +179,17 @@ async fn start(
 
     let catalog =
         CatalogClient::new(Arc::clone(&world.net), config.catalog.clone(), config.peer_token.clone())?;
+    // Before the registration, which replaces the grid's descriptors.
+    type_check::at_startup(&config, &world, tasks, &catalog, host.as_ref()).await?;
     let types = host.types();
+    let versions = Arc::new(hosted::versions(&types));
     let registration = Registration {
         name: config.name.clone(),
         incarnation: node_file.incarnation().to_owned(),
         address,
         zone: config.zone.clone(),
-        types: types.iter().map(type_info).collect(),
+        types: hosted::newest(&types).into_values().map(hosted::type_info).collect(),
+        format_version: config.substitutes.format_version,
         known_as: node_file.known_as(),
     };
     let (registered, is_registered) = register(&catalog, registration.clone(), node_file.known_as()).await?;
@@ -205,7 +213,8 @@ async fn start(
         );
     }
     if is_registered {
-        check_data(&catalog, registered.node, &replica_host, &disk_space, accept_older_data).await?;
+        check_data(&catalog, registered.node, &replica_host, &disk_space, &versions, accept_older_data)
+            .await?;
     }
     let routes = catalog.watch_routes(tasks, &config.name, &clock);
     let following = regions::follow_addresses(routes.clone(), replica_host.addresses().clone());
@@ -218,15 +227,14 @@ async fn start(
         host,
         started: Instant::now(),
         program: Arc::new(Program::new(&types)),
+        versions: Arc::clone(&versions),
+        format_version: config.substitutes.format_version,
         routes,
         cache,
         load: NodeLoad::default(),
         hops,
         fail_points: config.fail_points,
-        handler_threads: HandlerThreads::new(
-            Arc::clone(&world.serving),
-            types.iter().map(|known| known.name.as_str()),
-        ),
+        handler_threads: HandlerThreads::new(Arc::clone(&world.serving), versions.keys().map(String::as_str)),
         tasks: tasks.clone(),
         disk_space: disk_space.clone(),
     };
@@ -246,13 +254,18 @@ async fn start(
             registered.node,
             (heard, clock, disk_space.clone()),
             accept_older_data,
-            (registration, is_registered),
+            (registration, versions, is_registered),
         ),
     );
 
+    let following = handover::follow_versions(regions.clone(), node_context.clone());
+    tasks.spawn("follow versions", OnEnd::StopServer, following);
+    let snapshots = Snapshots::default();
+    tasks.spawn("expire snapshots", OnEnd::StopServer, snapshots.clone().expire());
     let endpoint = RegionNodeEndpoint::new(RegionService {
         regions: regions.clone(),
-        node_context,
+        node_context: node_context.clone(),
+        snapshots,
         scatters: Scatters::default(),
     })
     .max_decoding_message_size(FRAME_BYTES_MAX)
@@ -273,6 +286,7 @@ async fn start(
         node: registered.node,
         local_address,
         health_address: health.address,
+        node_context,
         regions,
         replica_host,
         tasks: tasks.clone(),
@@ -310,6 +324,7 @@ async fn check_data(
     node: NodeId,
     replica_host: &ReplicaHost,
     disk_space: &DiskSpace,
+    versions: &Arc<ProgramVersions>,
     accept_older_data: bool,
 ) -> Result<(), OldData> {
     let report = NodeReport {
@@ -317,6 +332,7 @@ async fn check_data(
         replicas: replica_reports(&Regions::default(), replica_host),
         wal_bytes: replica_host.wal_bytes(),
         clock_ahead_ms: 0,
+        versions: Arc::clone(versions),
         disk: disk_space::report(disk_space),
         log_records: replica_host.log_records(),
         accept_older_data,
@@ -368,24 +384,6 @@ pub(crate) fn serve(tasks: &Tasks, name: &'static str, router: Services, listene
             failing.fail(format!("serving ended: {why}"));
         }
     });
-}
-
-fn type_info(description: &TypeDescription) -> TypeInfo {
-    let methods = description.methods.iter().map(|method| {
-        let info = MethodInfo {
-            read_only: method.read_only,
-            key_field: method.key_field,
-            request: method.request.clone(),
-            response: method.response.clone(),
-        };
-        (method.name.clone(), info)
-    });
-    TypeInfo {
-        name: description.name.clone(),
-        descriptors: description.descriptors.clone(),
-        methods: methods.collect(),
-        limits: TypeLimits::default(),
-    }
 }
 
 fn follower(follower: Follower) -> FollowerReport {
@@ -440,7 +438,7 @@ async fn heartbeat(
     node: NodeId,
     (heard, clock, disk_space): (CatalogHeard, Arc<ClusterClock>, DiskSpace),
     accept_older_data: bool,
-    (registration, mut is_registered): (Registration, bool),
+    (registration, versions, mut is_registered): (Registration, Arc<ProgramVersions>, bool),
 ) {
     // So that a refusal is logged once, not with every heartbeat.
     let mut is_refused = false;
@@ -467,6 +465,7 @@ async fn heartbeat(
             replicas: replica_reports(&regions, &replica_host),
             wal_bytes: replica_host.wal_bytes(),
             clock_ahead_ms: clock.ahead_ms().unwrap_or(0),
+            versions: Arc::clone(&versions),
             disk: disk_space::report(&disk_space),
             log_records: replica_host.log_records(),
             accept_older_data,

@@ -7,22 +7,28 @@ use crate::{
     messages,
     region::{NodeContext, Outgoing, RegionHandle, ReplyTo},
     regions::Regions,
+    restore,
     scatter::{self, Scatters},
     schedules,
+    snapshots::Snapshots,
+    type_check,
 };
 use afdg_proto::{
     origin,
+    pb::admin::{ReadSnapshotRequest, ReadSnapshotResponse},
     pb::internal::{
         CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-        FindMessageRequest, FindMessageResponse, ForwardFrame, Forwarded, InspectAgentRequest,
-        InspectAgentResponse, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
-        ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListSchedulesRequest,
-        ListSchedulesResponse, OutcomeFrame, ScatterRequest, ScatterResponse, ScatterStart,
-        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
-        region_node_server::RegionNode,
+        ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
+        Forwarded, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
+        ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
+        ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse,
+        OutcomeFrame, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse,
+        ScatterRequest, ScatterResponse, ScatterStart, SettleDeadLettersRequest, SettleDeadLettersResponse,
+        TransferLeaderRequest, TransferLeaderResponse, region_node_server::RegionNode,
     },
     purpose,
     status::of_grid_error,
+    versions::versions_to_wire,
 };
 use afdg_region_leader::{Arrival, Attach, Caller, Input, Signal, check_method};
 use afdg_region_machine::table::replies;
@@ -48,9 +54,20 @@ pub struct RegionService {
     pub regions: Regions,
     pub node_context: NodeContext,
     pub scatters: Scatters,
+    pub snapshots: Snapshots,
 }
 
 impl RegionService {
+    /// Like [`Self::leading`], for requests that need the region's complete data.
+    fn serving(&self, region: u64) -> Result<RegionHandle, Box<Status>> {
+        let handle = self.leading(region)?;
+        if handle.is_restoring.get() {
+            Err(Box::new(of_grid_error(&restore::in_progress())))
+        } else {
+            Ok(handle)
+        }
+    }
+
     /// Returns the region's handle if this replica leads. Otherwise, the error names the leader if it is
     /// known.
     fn leading(&self, region: u64) -> Result<RegionHandle, Box<Status>> {
@@ -75,7 +92,15 @@ impl RegionService {
         look: impl FnOnce(&RegionHandle) -> Result<T, GridError> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let found = afdg_runtime::blocking(&self.node_context.world.threads, move || look(&handle)).await;
+        self.read(move || look(&handle)).await
+    }
+
+    /// Runs `read` on a thread for blocking work.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> Result<T, GridError> + Send + 'static,
+    ) -> Result<Response<T>, Status> {
+        let found = afdg_runtime::blocking(&self.node_context.world.threads, read).await;
         let found =
             found.map_err(|error| of_grid_error(&GridError::new(Reason::Internal, error.to_string())))?;
         found.map(Response::new).map_err(|error| of_grid_error(&error))
@@ -109,7 +134,7 @@ impl RegionNode for RegionService {
         request: Request<ListAgentsRequest>,
     ) -> Result<Response<ListAgentsResponse>, Status> {
         let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
+        let handle = self.serving(request.region).map_err(|status| *status)?;
         self.look(handle, move |handle| inspect::list_agents(handle, &request)).await
     }
 
@@ -118,7 +143,7 @@ impl RegionNode for RegionService {
         request: Request<InspectAgentRequest>,
     ) -> Result<Response<InspectAgentResponse>, Status> {
         let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
+        let handle = self.serving(request.region).map_err(|status| *status)?;
         handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
         let inspected =
             inspect::inspect_agent(RegionId(request.region), &handle, &self.node_context, &request).await;
@@ -130,7 +155,7 @@ impl RegionNode for RegionService {
         request: Request<ListBlockedAgentsRequest>,
     ) -> Result<Response<ListBlockedAgentsResponse>, Status> {
         let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
+        let handle = self.serving(request.region).map_err(|status| *status)?;
         handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
         let limit = request.limit.clamp(1, limits::LIST_BLOCKED_AGENTS_MAX) as usize;
         let blocked = handle.blocked_agents(request.r#type, limit).await;
@@ -144,7 +169,7 @@ impl RegionNode for RegionService {
         request: Request<FindMessageRequest>,
     ) -> Result<Response<FindMessageResponse>, Status> {
         let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
+        let handle = self.serving(request.region).map_err(|status| *status)?;
         let id = MessageId::from_bytes(&request.message_id)
             .map_err(|error| of_grid_error(&GridError::malformed("message_id", error)))?;
         handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
@@ -184,7 +209,7 @@ impl RegionNode for RegionService {
         request: Request<ListDeadLettersRequest>,
     ) -> Result<Response<ListDeadLettersResponse>, Status> {
         let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
+        let handle = self.serving(request.region).map_err(|status| *status)?;
         self.look(handle, move |handle| dead_letters::list(handle, &request)).await
     }
 
@@ -193,7 +218,7 @@ impl RegionNode for RegionService {
         request: Request<SettleDeadLettersRequest>,
     ) -> Result<Response<SettleDeadLettersResponse>, Status> {
         let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
+        let handle = self.serving(request.region).map_err(|status| *status)?;
         handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
         let settled = dead_letters::settle(&handle, &self.node_context.world, request).await;
         settled.map(Response::new).map_err(|error| of_grid_error(&error))
@@ -207,7 +232,7 @@ impl RegionNode for RegionService {
     ) -> Result<Response<Self::ScatterStream>, Status> {
         let permit = self.scatters.enter().map_err(|error| of_grid_error(&error))?;
         let (start, requests) = begun(request.into_inner()).await?;
-        let handle = self.leading(start.region).map_err(|status| *status)?;
+        let handle = self.serving(start.region).map_err(|status| *status)?;
         let pages = scatter::pages(handle, self.node_context.clone(), start, requests, permit);
         let pages = pages.map_err(|error| of_grid_error(&error))?;
         Ok(Response::new(Box::pin(pages.map(|page| page.map_err(|error| of_grid_error(&error))))))
@@ -218,7 +243,7 @@ impl RegionNode for RegionService {
         request: Request<ListSchedulesRequest>,
     ) -> Result<Response<ListSchedulesResponse>, Status> {
         let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
+        let handle = self.serving(request.region).map_err(|status| *status)?;
         self.look(handle, move |handle| schedules::list(handle, &request)).await
     }
 
@@ -227,10 +252,64 @@ impl RegionNode for RegionService {
         request: Request<CancelMessagesRequest>,
     ) -> Result<Response<CancelMessagesResponse>, Status> {
         let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
+        let handle = self.serving(request.region).map_err(|status| *status)?;
         handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
         let cancelled = messages::cancel(&handle, request).await;
         cancelled.map(Response::new).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn offer_leadership(
+        &self,
+        request: Request<OfferLeadershipRequest>,
+    ) -> Result<Response<OfferLeadershipResponse>, Status> {
+        let here = &self.node_context;
+        let handle = self.regions.get(RegionId(request.get_ref().region));
+        let has_routes = here.routes.borrow().cluster_id.is_some();
+        if handle.is_none() || !has_routes || self.regions.is_stopping() || here.disk_space.is_short() {
+            return Err(of_grid_error(&GridError::new(
+                Reason::NotReady,
+                "this node can't lead the region now",
+            )));
+        }
+        Ok(Response::new(OfferLeadershipResponse { versions: versions_to_wire(&here.versions) }))
+    }
+
+    async fn sample_items(
+        &self,
+        request: Request<SampleItemsRequest>,
+    ) -> Result<Response<SampleItemsResponse>, Status> {
+        let request = request.into_inner();
+        let handle = self.regions.get(RegionId(request.region)).filter(|handle| handle.replica.is_of_use());
+        let handle = handle.ok_or_else(|| of_grid_error(&not_here(request.region)))?;
+        self.read(move || type_check::sample(handle.replica.rows().as_ref(), &request)).await
+    }
+
+    async fn change_snapshot(
+        &self,
+        request: Request<ChangeSnapshotRequest>,
+    ) -> Result<Response<ChangeSnapshotResponse>, Status> {
+        let request = request.into_inner();
+        let changed = self.snapshots.change(self.regions.get(RegionId(request.region)), request).await;
+        changed.map(|()| Response::new(ChangeSnapshotResponse {})).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn read_snapshot(
+        &self,
+        request: Request<ReadSnapshotRequest>,
+    ) -> Result<Response<ReadSnapshotResponse>, Status> {
+        let snapshots = self.snapshots.clone();
+        self.read(move || snapshots.read(request.into_inner())).await
+    }
+
+    async fn restore_region(
+        &self,
+        request: Request<RestoreRegionRequest>,
+    ) -> Result<Response<RestoreRegionResponse>, Status> {
+        let request = request.into_inner();
+        let handle = self.leading(request.region).map_err(|status| *status)?;
+        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
+        let restored = restore::carry_out(&handle, &self.node_context, request).await;
+        restored.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 
     async fn cancel_schedules(
@@ -238,7 +317,7 @@ impl RegionNode for RegionService {
         request: Request<CancelSchedulesRequest>,
     ) -> Result<Response<CancelSchedulesResponse>, Status> {
         let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
+        let handle = self.serving(request.region).map_err(|status| *status)?;
         handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
         let cancelled = schedules::cancel(&handle, request).await;
         cancelled.map(Response::new).map_err(|error| of_grid_error(&error))

@@ -35,7 +35,14 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         },
         Op::FireSchedule(op) => (Step::FireSchedule, &op.agent),
         Op::CancelSchedule(op) => (Step::CancelSchedule, &op.agent),
-        Op::MarkStuck(_) | Op::KeepId(_) | Op::ForgetIds(_) | Op::CollectGarbage(_) => return None,
+        Op::MarkStuck(_)
+        | Op::KeepId(_)
+        | Op::ForgetIds(_)
+        | Op::CollectGarbage(_)
+        | Op::Restore(_)
+        | Op::ReleaseVersion(_) => {
+            return None;
+        }
     })
 }
 
@@ -61,7 +68,8 @@ pub fn is_done(outcome: &OpOutcome) -> bool {
         | OpOutcome::RefusedBase
         | OpOutcome::RefusedOccupied
         | OpOutcome::RefusedGone
-        | OpOutcome::NotFired => false,
+        | OpOutcome::NotFired
+        | OpOutcome::NotRestored => false,
         OpOutcome::Committed { .. }
         | OpOutcome::Recorded
         | OpOutcome::Accepted

@@ -58,6 +58,6 @@ pub use machine::{Machine, Observer, Position};
 pub use membership::{Members, MembersUnchanged};
 pub use peers::PeerEndpoint;
 pub use replica::Replica;
-pub use row_store::{Found, ReadCosts, RowSnapshot, RowStore, RowWriter};
+pub use row_store::{Found, LongSnapshot, ReadCosts, RowSnapshot, RowStore, RowWriter};
 pub use standing::Follower;
 pub use substitutes::{Substitutes, Witness};

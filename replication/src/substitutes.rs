@@ -1,9 +1,10 @@
-//! Replacements for parts of a server, used by the simulator.
+//! Replacements for parts of a server, used by tests and the simulator.
 
 use crate::{
     machine::Position,
     row_store::{CheckpointStore, RowStore},
 };
+use afdg_types::limits::FORMAT_VERSION;
 use bytes::Bytes;
 use std::{fmt, sync::Arc};
 
@@ -13,11 +14,13 @@ pub struct Substitutes {
     /// Store for checkpoints, in place of sled.
     pub store: Option<Arc<dyn CheckpointStore>>,
     pub witness: Arc<dyn Witness>,
+    /// The newest format version that the server announces and applies. A lower one imitates an earlier program.
+    pub format_version: u32,
 }
 
 impl Default for Substitutes {
     fn default() -> Self {
-        Self { store: None, witness: Arc::new(Nobody) }
+        Self { store: None, witness: Arc::new(Nobody), format_version: FORMAT_VERSION }
     }
 }
 

@@ -133,7 +133,13 @@ pub const LIST_AGENTS_MAX: u32 = 1_000;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 4;
+pub const FORMAT_VERSION: u32 = 5;
+/// The format version that restores and imports need.
+pub const RESTORE_FORMAT_VERSION: u32 = 5;
+/// Maximum number of agents that one request imports.
+pub const IMPORT_AGENTS_MAX: usize = 1_000;
+/// Maximum number of versions of one agent type in one program.
+pub const TYPE_VERSIONS_MAX: usize = 16;
 
 /// Maximum number of messages that one request cancels.
 pub const CANCEL_MESSAGES_MAX: usize = 1_000;

@@ -92,6 +92,12 @@ bugs! {
     PromiseForgotten = "promise-forgotten";
     /// A moved replica counts before it has the data, so the old replica is deleted too early.
     ReplicaCountedEarly = "replica-counted-early";
+    /// A program skips an entry of a newer format version instead of stopping.
+    NewerEntrySkipped = "newer-entry-skipped";
+    /// A recorded turn runs again with the current version of its type, although the node has the turn's own version.
+    TurnOfWrongVersion = "turn-of-wrong-version";
+    /// A backup lacks the recorded replies.
+    BackupWithoutReplies = "backup-without-replies";
 }
 
 /// Whether this build supports planted bugs. True only in the simulator.

@@ -34,6 +34,10 @@ pub enum ApplyError {
     Rows(#[from] RowsError),
     #[error(transparent)]
     Entry(#[from] DecodeError),
+    #[error(
+        "an entry needs format version {needed}, and this server reads version {known}: start a newer server"
+    )]
+    Format { needed: u32, known: u32 },
 }
 
 /// Returns the smallest key that is greater than all keys with this prefix. `None` if there is no such key.

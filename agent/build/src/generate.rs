@@ -128,6 +128,8 @@ impl Agent<'_> {
             "        ],
                      send_retry: ::afdg_agent::host::SendRetry::new({attempts}, {pause_min}, {pause_max}),
                      reentrancy: ::afdg_agent::host::Reentrancy::{reentrancy},
+                    version: 1,
+                    is_eager: false,
                  }};
                  ::afdg_agent::AgentType::new(description, {name}Handlers(agent))
              }}"

@@ -69,6 +69,8 @@ fn agent() -> AgentType {
         methods: ["Relay", "Random", "Large", "Peek"].map(method).into(),
         send_retry: SendRetry::default(),
         reentrancy: Reentrancy::None,
+        is_eager: false,
+        version: 1,
     };
     AgentType::new(description, Agent)
 }

@@ -23,7 +23,7 @@ const TOLD_AFTER: Duration = Duration::from_secs(4);
 /// Redirects to the leader that are followed without a pause. After more, the servers disagree and need time.
 const REDIRECTS_MAX: u32 = 3;
 /// Maximum number of announced addresses that are kept. The catalog has at most five servers.
-const SERVERS_MAX: usize = 8;
+pub(crate) const SERVERS_MAX: usize = 8;
 /// Metadata key of `NOT_LEADER` errors: the address of the leader.
 const LEADER_ADDRESS: &str = "leader_address";
 /// Metadata key of the error if an admin action was recorded and then failed. A retry would be another

@@ -4,13 +4,15 @@ use crate::{
     CatalogClient, TypeInfo,
     client::{PeerChannel, Repeat},
 };
-use afdg_proto::pb::internal::{self, catalog_client::CatalogClient as Stub};
+use afdg_proto::{
+    pb::internal::{self, catalog_client::CatalogClient as Stub},
+    versions::versions_to_wire,
+};
 use afdg_types::{
-    ClusterId, Epoch, GridError, NodeId, Reason, RegionId, Term,
-    limits::{FORMAT_VERSION, FRAME_BYTES_MAX},
+    ClusterId, Epoch, GridError, NodeId, ProgramVersions, Reason, RegionId, Term, limits::FRAME_BYTES_MAX,
 };
 use futures::{FutureExt, future::BoxFuture};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 const REGISTER_LIMIT: Duration = Duration::from_secs(5);
 const HEARTBEAT_LIMIT: Duration = Duration::from_secs(1);
@@ -26,6 +28,8 @@ pub struct Registration {
     pub address: String,
     pub zone: String,
     pub types: Vec<TypeInfo>,
+    /// The newest format version that the node can read.
+    pub format_version: u32,
     /// Result of an earlier registration, read from the data folder. `None` for a new node.
     pub known_as: Option<Registered>,
 }
@@ -51,6 +55,7 @@ pub struct NodeReport {
     pub log_records: u64,
     /// Accept a log with fewer records than the catalog knows of.
     pub accept_older_data: bool,
+    pub versions: Arc<ProgramVersions>,
 }
 
 /// The answer to a heartbeat.
@@ -131,7 +136,7 @@ impl CatalogClient {
                 address: registration.address,
                 zone: registration.zone,
                 types: registration.types.into_iter().map(Into::into).collect(),
-                format_version: FORMAT_VERSION,
+                format_version: registration.format_version,
                 cluster_id,
                 node_id,
             };
@@ -181,6 +186,7 @@ impl CatalogClient {
                 clock_ahead_ms: report.clock_ahead_ms,
                 log_records: report.log_records,
                 accept_older_data: report.accept_older_data,
+                versions: versions_to_wire(&report.versions),
             };
             let response = self
                 .ask_leader(within, HEARTBEAT_LIMIT, Repeat::Always, |channel| {

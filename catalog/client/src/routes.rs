@@ -2,11 +2,16 @@
 
 use crate::TypeInfo;
 use afdg_proto::{
-    pb::{admin::Rule, internal},
+    pb::{
+        admin::{Rule, TypeVersion},
+        internal,
+    },
     rules::rules_from_wire,
+    versions::versions_from_wire,
 };
 use afdg_types::{
-    ClusterId, ClusterSettings, Epoch, NodeId, RegionId, SLOTS, Slot, SlotRange, Term, access::AccessRules,
+    ClusterId, ClusterSettings, Epoch, NodeId, ProgramVersions, RegionId, SLOTS, Slot, SlotRange, Term,
+    access::AccessRules,
 };
 use std::{
     collections::{BTreeMap, HashMap},
@@ -24,6 +29,8 @@ pub struct Routes {
     pub nodes: BTreeMap<NodeId, RouteNode>,
     pub regions: BTreeMap<RegionId, RouteRegion>,
     pub types: BTreeMap<String, Arc<TypeInfo>>,
+    /// The versions of agent types on each node that has reported them.
+    pub programs: BTreeMap<NodeId, Arc<ProgramVersions>>,
     pub settings: ClusterSettings,
     pub rules: Arc<AccessRules>,
     /// Version of the replicated formats that all servers can read. See [`afdg_types::limits::FORMAT_VERSION`].
@@ -101,6 +108,19 @@ impl Routes {
         Some(&self.nodes.get(&node)?.address)
     }
 
+    /// Returns the versions of an agent type on the nodes that are live or have replicas, oldest first.
+    pub fn versions_of(&self, agent_type: &str) -> Vec<TypeVersion> {
+        let has_replicas = |id| self.regions.values().any(|region| region.replicas.contains(id));
+        let mut versions: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+        for (id, node) in self.nodes.iter().filter(|(id, node)| node.live || has_replicas(id)) {
+            let hosted = self.programs.get(id).and_then(|program| program.get(agent_type));
+            for number in hosted.iter().flat_map(|hosted| &hosted.numbers) {
+                versions.entry(*number).or_default().push(node.name.clone());
+            }
+        }
+        versions.into_iter().map(|(number, nodes)| TypeVersion { number, nodes }).collect()
+    }
+
     /// Returns the routes after `table`, or `None` if they do not change. A table of an earlier epoch comes
     /// from a server that lags, and is ignored. A table of the same epoch can contain newer leader hints.
     pub fn next(&self, table: internal::RoutingTable) -> Result<Option<Routes>, TableRefused> {
@@ -116,6 +136,8 @@ impl Routes {
             return Ok(None);
         }
         let types = if table.types_included { self.share_types(table.types) } else { self.types.clone() };
+        let programs =
+            if table.types_included { decode_programs(table.programs) } else { self.programs.clone() };
         let nodes = decode_nodes(table.nodes)?;
         let regions = self.decode_regions(table.regions, &nodes)?;
         let same_epoch = self.epoch.0 == table.epoch && !self.slots.is_empty();
@@ -127,6 +149,7 @@ impl Routes {
             nodes,
             regions,
             types,
+            programs,
             settings: decode_settings(table.settings),
             rules: self.share_rules(table.rules),
             format_version: table.format_version,
@@ -180,6 +203,14 @@ impl Routes {
 fn decode_settings(wire: HashMap<String, u64>) -> ClusterSettings {
     let known = wire.into_iter().filter_map(|(name, value)| Some((name.parse().ok()?, value)));
     ClusterSettings::of(&known.collect())
+}
+
+fn decode_programs(wire: Vec<internal::NodeProgram>) -> BTreeMap<NodeId, Arc<ProgramVersions>> {
+    let nodes = wire.into_iter().flat_map(|program| {
+        let versions = Arc::new(versions_from_wire(program.versions));
+        program.nodes.into_iter().map(move |node| (NodeId(node), Arc::clone(&versions)))
+    });
+    nodes.collect()
 }
 
 fn decode_nodes(wire: Vec<internal::RouteNode>) -> Result<BTreeMap<NodeId, RouteNode>, TableRefused> {
@@ -284,6 +315,7 @@ mod tests {
             format_version: 1,
             rules: Vec::new(),
             catalog: Vec::new(),
+            programs: Vec::new(),
         }
     }
 

@@ -1,6 +1,9 @@
 //! Descriptions of agent types. Region nodes send them, and routers use them.
 
-use afdg_proto::pb::internal;
+use afdg_proto::{
+    limits::type_limits,
+    pb::{admin, internal},
+};
 use afdg_types::TypeLimits;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -57,5 +60,25 @@ impl From<internal::TypeDescriptor> for TypeInfo {
         let known = wire.limits.into_iter().filter_map(|(name, value)| Some((name.parse().ok()?, value)));
         let limits = TypeLimits::of(&known.collect());
         Self { name: wire.name, descriptors: wire.descriptors, methods: methods.collect(), limits }
+    }
+}
+
+/// Leaves out the hash of the descriptors and the versions, which a [`TypeInfo`] does not contain.
+impl From<&TypeInfo> for admin::AgentType {
+    fn from(info: &TypeInfo) -> Self {
+        let methods = info.methods.iter().map(|(name, method)| admin::Method {
+            name: name.clone(),
+            read_only: method.read_only,
+            key_field: method.key_field.unwrap_or(0),
+            request: method.request.clone(),
+            response: method.response.clone(),
+        });
+        Self {
+            name: info.name.clone(),
+            methods: methods.collect(),
+            descriptors: info.descriptors.clone(),
+            limits: type_limits(&info.limits),
+            ..Self::default()
+        }
     }
 }

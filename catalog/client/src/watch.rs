@@ -1,10 +1,15 @@
 //! Keeps routes up to date, and the clock at cluster time.
 
-use crate::{CatalogClient, Routes, client::PeerChannel, nodes::stub};
+use crate::{
+    CatalogClient, Routes,
+    client::{PeerChannel, SERVERS_MAX},
+    nodes::stub,
+};
 use afdg_proto::pb::internal::{ReadClockRequest, WatchRequest};
 use afdg_runtime::{ClusterClock, OnEnd, Tasks};
 use afdg_types::limits::FORMAT_VERSION;
-use std::{sync::Arc, time::Duration};
+use futures::{StreamExt, stream::FuturesUnordered};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -23,6 +28,18 @@ const READ_CLOCK_LIMIT: Duration = Duration::from_secs(1);
 const TIME_UNKNOWN_MAX: Duration = Duration::from_secs(10);
 
 impl CatalogClient {
+    /// Returns the routes of the first catalog server that responds, or `None` if none does `within` the time.
+    pub async fn read_routes(&self, watcher: &str, within: Duration) -> Option<Routes> {
+        let servers: BTreeMap<_, _> = (0..SERVERS_MAX).filter_map(|place| self.server(place)).collect();
+        let reads = servers.into_values().map(|channel| async move {
+            let request = WatchRequest { watcher: watcher.to_owned(), format_version: FORMAT_VERSION };
+            let table = stub(channel).watch(request).await.ok()?.into_inner().message().await.ok()??;
+            Routes::from_table(table).ok().filter(|routes| routes.cluster_id.is_some())
+        });
+        let mut found = FuturesUnordered::from_iter(reads).filter_map(std::future::ready);
+        timeout(within, found.next()).await.ok()?
+    }
+
     /// Returns the routes, which a task in `tasks` keeps up to date until the drain. They are empty until the
     /// first table arrives. `watcher` names this client in the catalog's log.
     ///

@@ -147,6 +147,7 @@ fn report() -> NodeReport {
         disk: Default::default(),
         log_records: 1,
         accept_older_data: false,
+        versions: Default::default(),
     }
 }
 
@@ -158,6 +159,7 @@ fn registration() -> Registration {
         zone: String::new(),
         types: Vec::new(),
         known_as: None,
+        format_version: afdg_types::limits::FORMAT_VERSION,
     }
 }
 

@@ -33,7 +33,8 @@ impl CatalogState {
     pub fn validate_after(&self, before: &CatalogState) -> Result<(), InvariantBroken> {
         self.validate()?;
         let (old, new) = (before.epoch, self.epoch);
-        let same_types = self.types == before.types && self.limits == before.limits;
+        let same_types =
+            self.types == before.types && self.limits == before.limits && self.versions == before.versions;
         let same_places = self.nodes == before.nodes
             && self.regions == before.regions
             && self.moves == before.moves

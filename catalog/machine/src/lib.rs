@@ -26,7 +26,7 @@ pub use command::{
     AdminAction, ChangeRules, Command, DrainNode, EndMove, EndRecovery, FIRST_FORMAT_VERSION, ForgetNode,
     FormCluster, ManyAction, NoteProgress, PlaceRegions, PreferLeaders, PutServer, RaiseFormat, RecordAction,
     RecoverRegion, RegionReady, RegisterNode, RemoveServer, RemoveType, RequestedBy, RuleChange,
-    SetClusterSettings, SetNodeState, SetTypeLimits, StartMove, UpgradeCluster,
+    SetClusterSettings, SetNodeState, SetNodeVersions, SetTypeLimits, StartMove, UpgradeCluster,
 };
 pub use invariants::InvariantBroken;
 pub use machine::CatalogMachine;

@@ -8,11 +8,18 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct CatalogMachine {
     state: Arc<CatalogState>,
+    /// See [`CatalogMachine::with_format_version`].
+    format_version: Option<u32>,
 }
 
 impl CatalogMachine {
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates a machine that refuses entries of later format versions, as an earlier program would.
+    pub fn with_format_version(version: u32) -> Self {
+        Self { format_version: Some(version), ..Self::default() }
     }
 
     /// Returns the state after the last applied command. Later commands do not change the returned value.
@@ -33,7 +40,12 @@ impl CatalogMachine {
         command: &[u8],
         rows: &mut dyn RowsMut,
     ) -> Result<Outcome, ApplyError> {
-        match self.state.after(index, Command::decode(command)?) {
+        let command = Command::decode(command)?;
+        let needed = command.format_version();
+        if let Some(known) = self.format_version.filter(|known| *known < needed) {
+            return Err(ApplyError::Format { needed, known });
+        }
+        match self.state.after(index, command) {
             Ok((next, reply)) => {
                 if next != *self.state {
                     rows::store(&self.state, &next, rows)?;
@@ -72,9 +84,11 @@ impl CatalogState {
             Command::EndRecovery(command) => command.apply(&mut next),
             Command::RemoveServer(command) => command.apply(&mut next, index),
             Command::ChangeRules(command) => command.apply(&mut next, index),
+            Command::SetNodeVersions(command) => command.apply(&mut next),
             Command::UpgradeCluster(command) => command.apply(&mut next, index),
         }?;
-        let new_types = next.types != self.types || next.limits != self.limits;
+        let new_types =
+            next.types != self.types || next.limits != self.limits || next.versions != self.versions;
         let new_places = next.nodes != self.nodes
             || next.regions != self.regions
             || next.moves != self.moves

@@ -22,6 +22,7 @@ pub enum Reply {
     ProgressNoted,
     FormatRaised { version: u32 },
     LeadersPreferred,
+    VersionsSet,
 }
 
 /// The reason for which a command was refused.

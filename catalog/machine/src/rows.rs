@@ -11,6 +11,7 @@
 //! | `drains` | the drained nodes; absent until the first drain |
 //! | `type/` and the type's name | one agent type |
 //! | `limits/` and the type's name | the type's name, and the limits that were set for it |
+//! | `versions` | the versions of agent types on each node; absent until first reported |
 //! | `settings` | the cluster settings that were set |
 //! | `rules` | the access rules; absent until the first one |
 //! | `audit/` and the record's index (u64 BE) | one audit record |
@@ -35,6 +36,7 @@ const RECOVERIES: &[u8] = b"recoveries";
 const DRAINS: &[u8] = b"drains";
 const TYPE: &[u8] = b"type/";
 const LIMITS: &[u8] = b"limits/";
+const VERSIONS: &[u8] = b"versions";
 const SETTINGS: &[u8] = b"settings";
 const RULES: &[u8] = b"rules";
 const AUDIT: &[u8] = b"audit/";
@@ -75,6 +77,9 @@ pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsM
     }
     for name in old.limits.keys().filter(|name| !new.limits.contains_key(*name)) {
         rows.delete(limits_key(name));
+    }
+    if old.versions != new.versions {
+        rows.put(Bytes::from_static(VERSIONS), encode(&new.versions)?);
     }
     if old.settings != new.settings {
         rows.put(Bytes::from_static(SETTINGS), encode(&new.settings)?);
@@ -124,6 +129,9 @@ pub(crate) fn load(rows: &dyn Rows) -> Result<CatalogState, RowsError> {
     scan(rows, LIMITS, |(name, limits): (String, BTreeMap<TypeLimit, u64>)| {
         state.limits.insert(name, limits);
     })?;
+    if let Some(row) = rows.get(VERSIONS)? {
+        state.versions = decode(VERSIONS, &row)?;
+    }
     if let Some(row) = rows.get(SETTINGS)? {
         state.settings = decode(SETTINGS, &row)?;
     }

@@ -2,7 +2,8 @@
 
 use crate::{Refusal, limits::AUDIT_RECORDS_MAX};
 use afdg_types::{
-    ClusterId, ClusterSetting, Epoch, NodeId, RegionId, Slot, SlotRange, TypeLimit, access::AccessRules,
+    ClusterId, ClusterSetting, Epoch, NodeId, ProgramVersions, RegionId, Slot, SlotRange, TypeLimit,
+    access::AccessRules,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ pub struct CatalogState {
     pub cluster: Option<Cluster>,
     /// Version of the routing table. Increases whenever data changes that the table contains.
     pub epoch: Epoch,
-    /// The epoch of the last change of `types` or `limits`. Never decreases, so a watcher can tell from this
+    /// The epoch of the last change of `types`, `versions` or `limits`. Never decreases, so a watcher can tell from this
     /// value alone whether it has the current types.
     pub types_epoch: Epoch,
     pub nodes: BTreeMap<NodeId, Node>,
@@ -46,6 +47,9 @@ pub struct CatalogState {
     pub drains: BTreeMap<NodeId, u64>,
     #[serde(skip)]
     pub types: BTreeMap<String, Arc<AgentType>>,
+    /// The versions of agent types that each node has reported last.
+    #[serde(skip)]
+    pub versions: BTreeMap<NodeId, Arc<ProgramVersions>>,
     /// Limits that an administrator has set, by agent type. A type with default limits has no entry.
     #[serde(skip)]
     pub limits: BTreeMap<String, BTreeMap<TypeLimit, u64>>,

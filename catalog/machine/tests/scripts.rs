@@ -74,6 +74,7 @@ fn render(outcome: Outcome) -> String {
         Outcome::Done(Reply::ServerPut { server, address }) => format!("server {server} is at {address}"),
         Outcome::Done(Reply::ProgressNoted) => "noted progress".to_owned(),
         Outcome::Done(Reply::LeadersPreferred) => "preferred leaders".to_owned(),
+        Outcome::Done(Reply::VersionsSet) => "versions set".to_owned(),
         Outcome::Refused(refusal) => format!("REFUSED {refusal}"),
     }
 }

@@ -25,10 +25,7 @@ use afdg_proto::{
     rules::{rule_from_wire, rules_to_wire},
     status::of_grid_error,
 };
-use afdg_types::{
-    ClusterSettings, GridError, NodeId, Reason, RegionId, TypeLimit, TypeLimits, UnknownLimit,
-    limits::FORMAT_VERSION,
-};
+use afdg_types::{ClusterSettings, GridError, NodeId, Reason, RegionId, TypeLimit, TypeLimits, UnknownLimit};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     str::FromStr,
@@ -109,7 +106,7 @@ impl ClusterService {
             disk_free_bytes_min: disks.map(|disk| disk.free_bytes).min().unwrap_or_default(),
             troubles: self.core.problems(cluster),
             format_version: state.format_version(),
-            format_version_available: FORMAT_VERSION,
+            format_version_available: self.core.format_version,
         }
     }
 
@@ -216,6 +213,7 @@ fn describe(agent_type: &AgentType, state: &CatalogState) -> admin::AgentType {
     let methods = agent_type.methods.iter().map(|method| admin::Method {
         name: method.name.clone(),
         read_only: method.read_only,
+        key_field: method.key_field,
         request: method.request.clone(),
         response: method.response.clone(),
     });
@@ -223,6 +221,8 @@ fn describe(agent_type: &AgentType, state: &CatalogState) -> admin::AgentType {
         name: agent_type.name.clone(),
         methods: methods.collect(),
         version: agent_type.version.clone(),
+        // The extension adds them from its routes.
+        versions: Vec::new(),
         descriptors: agent_type.descriptors.clone(),
         limits: type_limits(&limits_of(&agent_type.name, state)),
     }

@@ -49,6 +49,8 @@ pub(crate) struct Core {
     pub(crate) disk_space: DiskSpace,
     pub(crate) peer_token: PeerToken,
     pub(crate) lease: Duration,
+    /// The newest format version that this server can read.
+    pub(crate) format_version: u32,
 }
 
 impl Core {

@@ -6,7 +6,7 @@ use crate::{
     soft::{Report, Seen},
     table::Published,
 };
-use afdg_catalog_machine::{AgentType, Command, Method, RegisterNode, Reply};
+use afdg_catalog_machine::{AgentType, Command, Method, RegisterNode, Reply, SetNodeVersions};
 use afdg_proto::{
     pb::internal::{
         AnnounceRequest, AnnounceResponse, HeartbeatRequest, HeartbeatResponse, ReadClockRequest,
@@ -14,9 +14,13 @@ use afdg_proto::{
         RegisterNodeResponse, RoutingTable, TypeDescriptor, WatchRequest, catalog_server::Catalog,
     },
     status::of_grid_error,
+    versions::versions_from_wire,
 };
 use afdg_runtime::Clock;
-use afdg_types::{ClusterId, Epoch, GridError, NodeId, Reason, RegionId, Term, check_advertised};
+use afdg_types::{
+    ClusterId, Epoch, GridError, HostedVersions, NodeId, ProgramVersions, Reason, RegionId, Term,
+    check_advertised,
+};
 use futures::Stream;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -132,6 +136,7 @@ impl NodesService {
             let noted = state.progress.log_records.get(&id).copied().unwrap_or_default();
             self.core.soft.log_reported(term, id, request.log_records, noted)
         };
+        self.store_versions(id, versions_from_wire(request.versions)).await;
         let lease_ms = u64::try_from(self.core.lease.as_millis()).unwrap_or(u64::MAX);
         let mut replaced = state.nodes.iter().filter(|(_, node)| node.replaced_by == Some(id));
         Ok(HeartbeatResponse {
@@ -142,6 +147,18 @@ impl NodesService {
             epoch: state.epoch.0,
             replaces_lost: replaced.any(|(node, _)| state.has_replicas(*node)),
         })
+    }
+
+    /// Stores the versions that a node has reported, if they have changed. After a failure, the next heartbeat tries again.
+    async fn store_versions(&self, node: NodeId, versions: ProgramVersions) {
+        let (state, set) = (self.core.state(), SetNodeVersions { node, versions });
+        if state.format_version() >= HostedVersions::FORMAT_VERSION
+            && state.versions.get(&node).is_none_or(|known| **known != set.versions)
+            && state.nodes.get(&node).is_some_and(|node| set.fits(node))
+            && let Err(error) = self.core.propose(&Command::SetNodeVersions(set)).await
+        {
+            tracing::debug!(%node, %error, "the versions of a node could not be stored");
+        }
     }
 
     /// Handles an announcement of another catalog server. Every server remembers the address. Only the leader

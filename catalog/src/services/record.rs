@@ -17,6 +17,8 @@ impl Core {
             Action::CancelSchedules => ManyAction::CancelSchedules,
             Action::CancelMessages => ManyAction::CancelMessages,
             Action::DeleteAgents => ManyAction::DeleteAgents,
+            Action::ImportAgents => ManyAction::ImportAgents,
+            Action::RestoreBackup => ManyAction::RestoreBackup,
             Action::Unspecified => {
                 let text = "the action to be recorded is missing, or this catalog is too old to know it";
                 return Err(GridError::new(Reason::InvalidRequest, text).with("field", "action"));

@@ -49,6 +49,7 @@ fn fixture() -> Fixture {
         world: World::real(),
         peer_token: PeerToken::new("t").unwrap(),
         lease: Duration::from_secs(2),
+        format_version: afdg_types::limits::FORMAT_VERSION,
     });
     let (published, receiver) = watch::channel(Arc::new(Published::default()));
     tokio::spawn(publish(log.state.clone(), hints, published));

@@ -3,7 +3,7 @@
 use super::{Core, cluster::ClusterView, problems::ServerState};
 use afdg_catalog_machine::{Command, NodeState, RaiseFormat, UpgradeCluster};
 use afdg_proto::pb::admin::{UpgradeClusterRequest, UpgradeClusterResponse};
-use afdg_types::{GridError, Reason, limits::FORMAT_VERSION};
+use afdg_types::{GridError, Reason};
 
 /// Maximum number of servers that an error names.
 const SERVERS_NAMED_MAX: usize = 10;
@@ -19,19 +19,20 @@ impl Core {
         let obstacles = self.obstacles_to_upgrade(cluster);
         if !obstacles.is_empty() {
             let text = format!(
-                "all servers must run the same program. The catalog's leader has format version {FORMAT_VERSION}, but {}",
+                "all servers must run the same program. The catalog's leader has format version {}, but {}",
+                self.format_version,
                 obstacles.join(", ")
             );
             return Err(GridError::new(Reason::InvalidRequest, text));
         }
         let before = cluster.state.format_version();
-        if before < FORMAT_VERSION && !dry_run {
-            let raise = RaiseFormat { version: FORMAT_VERSION, at_ms: self.world.clock.now_ms() };
+        if before < self.format_version && !dry_run {
+            let raise = RaiseFormat { version: self.format_version, at_ms: self.world.clock.now_ms() };
             self.propose(&Command::UpgradeCluster(UpgradeCluster { actor, reason, raise })).await?;
         }
         Ok(UpgradeClusterResponse {
             format_version_before: before,
-            format_version_after: before.max(FORMAT_VERSION),
+            format_version_after: before.max(self.format_version),
         })
     }
 
@@ -39,7 +40,7 @@ impl Core {
     fn obstacles_to_upgrade(&self, cluster: &ClusterView) -> Vec<String> {
         let others = self.servers().into_iter().filter(|id| *id != self.id);
         let catalog = others.filter_map(|id| match (cluster.state_of(id), cluster.soft.servers.get(&id)) {
-            (ServerState::Follower, Some(seen)) if seen.format_version == FORMAT_VERSION => None,
+            (ServerState::Follower, Some(seen)) if seen.format_version == self.format_version => None,
             (ServerState::Follower, Some(seen)) => {
                 Some(format!("catalog server {id} has {}", seen.format_version))
             }
@@ -47,7 +48,7 @@ impl Core {
         });
         // A dead node has to register again before it returns, which an earlier program can't.
         let nodes = cluster.state.nodes.values().filter(|node| node.state != NodeState::Dead);
-        let nodes = nodes.filter(|node| node.format_version != FORMAT_VERSION);
+        let nodes = nodes.filter(|node| node.format_version != self.format_version);
         let nodes = nodes.map(|node| format!("{} has {}", node.name, node.format_version));
         catalog.chain(nodes).take(SERVERS_NAMED_MAX).collect()
     }

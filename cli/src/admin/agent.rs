@@ -1,6 +1,6 @@
 //! `afdg agent`: agents, their data and their activity.
 
-use super::{activity, check_names, grouped, response_of, response_of_read, schedule, utc};
+use super::{activity, check_names, export, grouped, response_of, response_of_read, schedule, utc};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs, duration},
     client::{CallFailure, Client},
@@ -118,6 +118,10 @@ Examples:
         #[command(flatten)]
         one: OneArgs,
     },
+    /// Print the entities and schedules of agents as JSON lines
+    Export(export::ExportArgs),
+    /// Write exported agents into a grid
+    Import(export::ImportArgs),
 }
 
 #[derive(Args, Debug)]
@@ -150,6 +154,8 @@ struct DeleteArgs {
 
 pub async fn run(args: AgentArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
+        AgentCommand::Export(args) => return export::export(args).await,
+        AgentCommand::Import(args) => return export::import(args, output).await,
         AgentCommand::List { agent_type, limit, endpoint, output: OutputArgs { output: format } } => {
             let client = Client::connect(&endpoint).await?;
             list(&client, &agent_type, limit, format, output).await?;

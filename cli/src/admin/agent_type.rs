@@ -3,6 +3,7 @@
 use super::{
     response_of, response_of_read, schedule,
     settings::{changed, print_settings, setting_json, settings_table, sorted_changes},
+    type_check,
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
@@ -52,6 +53,8 @@ enum TypeCommand {
                       'afdg type describe TYPE' shows all limits with their meanings and ranges."
     )]
     Limit(LimitArgs),
+    /// Check that a new program fits the grid's callers and stored data
+    Check(type_check::CheckArgs),
     /// Remove an agent type that no node hosts any more
     #[command(after_help = "Delete its agents first: afdg agent delete --type TYPE")]
     Remove {
@@ -98,6 +101,7 @@ pub async fn run(args: TypeArgs, output: &mut Output) -> anyhow::Result<u8> {
                 Format::Table => describe(found, output)?,
             }
         }
+        TypeCommand::Check(args) => return type_check::run(args, output).await,
         TypeCommand::Limit(args) => limit(args, output).await?,
         TypeCommand::Remove { name, actor, endpoint } => {
             remove(name, actor, &Client::connect(&endpoint).await?, output).await?;
@@ -149,10 +153,11 @@ fn settings_of(limits: &[admin::TypeLimit]) -> Vec<Setting> {
 }
 
 fn table(types: &[AgentType]) -> Table {
-    let mut table = Table::new(&["TYPE", "VERSION", "METHODS"]);
+    let mut table = Table::new(&["TYPE", "VERSIONS", "METHODS"]);
     for agent_type in types {
         let methods: Vec<_> = agent_type.methods.iter().map(|method| method.name.as_str()).collect();
-        table.row([agent_type.name.clone(), short(&agent_type.version), methods.join(", ")]);
+        let versions: Vec<_> = agent_type.versions.iter().map(|version| version.number.to_string()).collect();
+        table.row([agent_type.name.clone(), versions.join(", "), methods.join(", ")]);
     }
     table
 }
@@ -160,7 +165,10 @@ fn table(types: &[AgentType]) -> Table {
 /// Prints the type's name, version, limits and methods.
 fn describe(agent_type: &AgentType, output: &mut Output) -> anyhow::Result<()> {
     let mut fields = Table::fields();
-    fields.field("type", &agent_type.name).field("version", &agent_type.version);
+    fields.field("type", &agent_type.name).field("schema hash", &agent_type.version);
+    for version in &agent_type.versions {
+        fields.field(&format!("version {}", version.number), format_args!("on {}", version.nodes.join(", ")));
+    }
     if let Some(reentrancy) = reentrancy(agent_type)? {
         fields.field("reentrant", reentrancy);
     }
@@ -177,11 +185,6 @@ fn describe(agent_type: &AgentType, output: &mut Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the start of a hash, long enough to distinguish versions.
-fn short(version: &str) -> String {
-    version.chars().take(12).collect()
-}
-
 fn as_json(agent_type: &AgentType) -> serde_json::Value {
     let methods: Vec<_> = agent_type
         .methods
@@ -192,7 +195,12 @@ fn as_json(agent_type: &AgentType) -> serde_json::Value {
         })
         .collect();
     let limits: Vec<_> = settings_of(&agent_type.limits).iter().map(setting_json).collect();
+    let versions: Vec<_> = agent_type
+        .versions
+        .iter()
+        .map(|version| json!({"number": version.number, "nodes": version.nodes}))
+        .collect();
     let reentrant = reentrancy(agent_type).ok().flatten();
-    json!({"name": agent_type.name, "version": agent_type.version, "reentrant": reentrant, "methods": methods,
+    json!({"name": agent_type.name, "version": agent_type.version, "versions": versions, "reentrant": reentrant, "methods": methods,
            "limits": limits})
 }

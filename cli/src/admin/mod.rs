@@ -1,21 +1,25 @@
 //! Commands for operators: `status`, `cluster`, `catalog`, `node`, `region`, `type`, `agent`, `dead-letter`,
-//! `stuck-turn`, `schedule`, `rule`, `audit`.
+//! `stuck-turn`, `schedule`, `rule`, `audit`, `backup`, `restore`.
 
 mod activity;
 pub mod agent;
 pub mod agent_type;
 pub mod audit;
+pub mod backup;
 pub mod catalog;
 pub mod cluster;
 pub mod dead_letter;
+mod export;
 mod members;
 pub mod node;
 pub mod region;
+pub mod restore;
 pub mod rule;
 pub mod schedule;
 mod settings;
 pub mod status;
 pub mod stuck_turn;
+mod type_check;
 
 use crate::{
     call::fetch_types,

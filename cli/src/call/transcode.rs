@@ -348,6 +348,7 @@ mod tests {
             read_only,
             request: String::new(),
             response: String::new(),
+            key_field: 0,
         };
         Types::new(vec![AgentType {
             name: "test.v1.Account".into(),
@@ -355,6 +356,7 @@ mod tests {
             version: String::new(),
             descriptors: files.into(),
             limits: Vec::new(),
+            versions: Default::default(),
         }])
         .unwrap()
     }

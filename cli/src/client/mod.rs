@@ -99,6 +99,10 @@ impl Client {
         ClusterClient::new(self.identified()).max_decoding_message_size(FRAME_BYTES_MAX)
     }
 
+    pub fn for_backups(&self) -> afdg_backup::Grid {
+        afdg_backup::Grid::new(self.channel.clone(), self.token.0.clone())
+    }
+
     pub fn dead_letters(&self) -> DeadLettersClient<Identified> {
         DeadLettersClient::new(self.identified()).max_decoding_message_size(FRAME_BYTES_MAX)
     }

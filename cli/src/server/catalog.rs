@@ -102,7 +102,7 @@ pub fn resolve(
         timing,
         form_after_ms: CatalogConfig::FORM_AFTER_MS_DEFAULT,
         drain_ms_max,
-        substitutes: Default::default(),
+        substitutes: afdg_process::substitutes(settings)?,
     };
     settings.check_address("listen", &config.listen)?;
     settings.check_folder("data", &config.folder)?;

@@ -22,7 +22,7 @@ pub mod v1 {
 
 /// Returns the agent type `bank.v1.Account`, to register it with a host.
 pub fn account() -> AgentType {
-    v1::account_agent(Account)
+    v1::account_agent(Account).with_entity::<i64>(BALANCE)
 }
 
 /// Entity that holds the balance in cents, an `i64`. Money is never a float.

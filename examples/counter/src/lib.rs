@@ -16,7 +16,7 @@ pub mod v1 {
 
 /// Returns the agent type `counter.v1.Counter`, to register it with a host.
 pub fn counter() -> AgentType {
-    v1::counter_agent(Counter)
+    v1::counter_agent(Counter).with_entity::<i64>(VALUE)
 }
 
 /// Returns the agent type `counter.v1.Fanout`, to register it with a host.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// Returns the agent type `order.v1.Account`, to register it with a host.
 pub fn account() -> AgentType {
-    v1::account_agent(Account)
+    v1::account_agent(Account).with_entity::<Money>(MONEY).with_entity::<Charge>(&entity_of("*"))
 }
 
 /// Entity that holds the [`Money`].

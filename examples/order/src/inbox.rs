@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// Returns the agent type `order.v1.Inbox`, to register it with a host.
 pub fn inbox() -> AgentType {
-    v1::inbox_agent(Inbox)
+    v1::inbox_agent(Inbox).with_entity::<Kept>(CONFIRMATIONS)
 }
 
 /// Entity that lists every [`Kept`].

@@ -23,7 +23,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 /// Returns the agent type `order.v1.Order`, to register it with a host.
 pub fn order() -> AgentType {
-    v1::order_agent(Order)
+    v1::order_agent(Order).with_entity::<Record>(ORDER)
 }
 
 /// Entity that holds the [`Record`].

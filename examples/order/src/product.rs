@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// Returns the agent type `order.v1.Product`, to register it with a host.
 pub fn product() -> AgentType {
-    v1::product_agent(Product)
+    v1::product_agent(Product).with_entity::<Stock>(STOCK).with_entity::<Reservation>(&entity_of("*"))
 }
 
 /// Entity that holds the [`Stock`].

@@ -21,7 +21,7 @@ pub mod v1 {
 
 /// Returns the agent type `shop.v1.Customer`, to register it with a host.
 pub fn customer() -> AgentType {
-    v1::customer_agent(Customer)
+    v1::customer_agent(Customer).with_entity::<Purchase>(PURCHASES).with_entity::<Total>(TOTAL)
 }
 
 /// Entity that lists every [`Purchase`].

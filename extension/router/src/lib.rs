@@ -24,6 +24,7 @@ mod questions;
 mod rates;
 mod requests;
 mod router;
+mod sample;
 mod table;
 mod verdict;
 

@@ -32,11 +32,18 @@ where
     let mut last_error =
         GridError::new(Reason::NoLeader, format!("region {region} has no replica in the routes"));
     loop {
+        let mut is_explained = false;
         for (node, client) in router.replicas_of(region) {
             let time_left = deadline.saturating_duration_since(Instant::now());
             match ask(client, time_left.min(ATTEMPT_TIMEOUT)).await {
                 Ok(answer) => return Ok((node, answer)),
-                Err(CallError::Grid(error)) if error.retry() != Retry::Never => last_error = error,
+                Err(CallError::Grid(error)) if error.retry() != Retry::Never => {
+                    // The leader's error says more than those of the other replicas.
+                    if !is_explained {
+                        is_explained = error.retry() == Retry::Same;
+                        last_error = error;
+                    }
+                }
                 Err(error) => return Err(error),
             }
         }

@@ -15,7 +15,7 @@ use afdg_region_client::{RegionClient, RegionClients};
 use afdg_runtime::{Clock, Entropy, World};
 use afdg_types::{
     AgentRef, CallError, DELETE_METHOD, GridError, MessageId, NodeId, Purpose, Reason, RegionId,
-    RequestDigest, limits::MESSAGE_BYTES_MAX,
+    RequestDigest, import::IMPORT_METHOD, limits::MESSAGE_BYTES_MAX,
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -173,7 +173,13 @@ impl Router {
             .collect()
     }
 
-    pub(crate) fn random_u64(&self) -> u64 {
+    /// Returns the client of a node that the routes contain.
+    pub fn node(&self, node: NodeId) -> Result<RegionClient, GridError> {
+        let client = self.routes().address_of(node).and_then(|address| self.inner.clients.node(address).ok());
+        client.ok_or_else(|| GridError::new(Reason::NotFound, format!("the cluster has no node {node}")))
+    }
+
+    pub fn random_u64(&self) -> u64 {
         self.inner.entropy.random_u64()
     }
 
@@ -269,7 +275,7 @@ fn ready_wait_end() -> Instant {
 
 fn check_method(agent_type: &TypeInfo, method: &str, purpose: &Purpose) -> Result<(), GridError> {
     let info = agent_type.methods.get(method);
-    if info.is_none() && method != DELETE_METHOD {
+    if info.is_none() && method != DELETE_METHOD && method != IMPORT_METHOD {
         return Err(unknown_method(agent_type, method));
     }
     if matches!(purpose, Purpose::Read { .. }) && !info.is_some_and(|info| info.read_only) {

@@ -73,6 +73,7 @@ fn routes(epoch: u64, region: u64, addresses: &[String], leader: u64) -> Routes 
         types: vec![TypeDescriptor { name: TYPE.to_owned(), methods: vec![deposit], ..Default::default() }],
         types_included: true,
         catalog: Vec::new(),
+        programs: Vec::new(),
     };
     Routes::from_table(table).unwrap()
 }

@@ -5,13 +5,15 @@ use crate::{
     link::{CONNECT_MS_MAX, Link, NodeClient},
 };
 use afdg_proto::{
+    pb::admin::{ReadSnapshotRequest, ReadSnapshotResponse},
     pb::internal::{
         CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-        FindMessageRequest, FindMessageResponse, Forwarded, InspectAgentRequest, InspectAgentResponse,
-        ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse,
-        ListDeadLettersRequest, ListDeadLettersResponse, ListSchedulesRequest, ListSchedulesResponse,
-        ScatterStart, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-        TransferLeaderResponse,
+        ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, Forwarded,
+        InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
+        ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
+        ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse,
+        RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterStart,
+        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
     },
     peer_auth::PeerToken,
     status::to_call_error,
@@ -102,6 +104,52 @@ impl Drop for Handle {
     }
 }
 
+/// Defines a method of [`RegionClient`] for each unary request.
+macro_rules! requests {
+    ($($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident;)*) => {
+        impl RegionClient {
+            $($(#[$doc])*
+            pub fn $name(&self, request: $request, timeout: Duration) -> BoxFuture<'_, Result<$response, CallError>> {
+                async move { self.ask(timeout, async |mut node| node.$name(request).await).await }.boxed()
+            })*
+        }
+    };
+}
+
+requests! {
+    /// Returns the data and the activity of one agent. The node must lead the agent's region.
+    inspect_agent(InspectAgentRequest) -> InspectAgentResponse;
+    /// Lists the agents with data in one region. The node must lead the region.
+    list_agents(ListAgentsRequest) -> ListAgentsResponse;
+    /// Lists the agents of one region whose turns wait for calls to other agents. The node must lead the
+    /// region.
+    list_blocked_agents(ListBlockedAgentsRequest) -> ListBlockedAgentsResponse;
+    /// Lists the dead letters or stuck turns of one region. The node must lead the region.
+    list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse;
+    /// Retries or drops dead letters or stuck turns of one region. The node must lead the region.
+    settle_dead_letters(SettleDeadLettersRequest) -> SettleDeadLettersResponse;
+    /// Returns whether a region knows a message id, and the message's outcome. The node must lead the region.
+    find_message(FindMessageRequest) -> FindMessageResponse;
+    /// Lists the schedules of one region's agents. The node must lead the region.
+    list_schedules(ListSchedulesRequest) -> ListSchedulesResponse;
+    /// Cancels schedules of one region's agents. The node must lead the region.
+    cancel_schedules(CancelSchedulesRequest) -> CancelSchedulesResponse;
+    /// Cancels messages to an agent. The node must lead the agent's region.
+    cancel_messages(CancelMessagesRequest) -> CancelMessagesResponse;
+    /// Transfers the leadership of a region from this node to another one.
+    transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
+    /// Asks the node whether it can become a region's leader.
+    offer_leadership(OfferLeadershipRequest) -> OfferLeadershipResponse;
+    /// Returns stored items of some agents of a type.
+    sample_items(SampleItemsRequest) -> SampleItemsResponse;
+    /// Carries out one step in the life of a region's snapshot.
+    change_snapshot(ChangeSnapshotRequest) -> ChangeSnapshotResponse;
+    /// Reads rows of a snapshot that the node keeps.
+    read_snapshot(ReadSnapshotRequest) -> ReadSnapshotResponse;
+    /// Carries out one step of a restore. The node must lead the region.
+    restore_region(RestoreRegionRequest) -> RestoreRegionResponse;
+}
+
 impl RegionClient {
     pub fn address(&self) -> &str {
         self.handle.link.address()
@@ -119,99 +167,6 @@ impl RegionClient {
             Ok(result) => result,
             Err(_) => in_flight.give_up("the node has not answered in time"),
         }
-    }
-
-    /// Returns the data and the activity of one agent. The node must lead the agent's region.
-    pub fn inspect_agent(
-        &self,
-        request: InspectAgentRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<InspectAgentResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.inspect_agent(request).await).await }.boxed()
-    }
-
-    /// Lists the agents with data in one region. The node must lead the region.
-    pub fn list_agents(
-        &self,
-        request: ListAgentsRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<ListAgentsResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.list_agents(request).await).await }.boxed()
-    }
-
-    /// Lists the agents of one region whose turns wait for calls to other agents. The node must lead the
-    /// region.
-    pub fn list_blocked_agents(
-        &self,
-        request: ListBlockedAgentsRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<ListBlockedAgentsResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.list_blocked_agents(request).await).await }
-            .boxed()
-    }
-
-    /// Lists the dead letters or stuck turns of one region. The node must lead the region.
-    pub fn list_dead_letters(
-        &self,
-        request: ListDeadLettersRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<ListDeadLettersResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.list_dead_letters(request).await).await }.boxed()
-    }
-
-    /// Retries or drops dead letters or stuck turns of one region. The node must lead the region.
-    pub fn settle_dead_letters(
-        &self,
-        request: SettleDeadLettersRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<SettleDeadLettersResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.settle_dead_letters(request).await).await }
-            .boxed()
-    }
-
-    /// Returns whether a region knows a message id, and the message's outcome. The node must lead the region.
-    pub fn find_message(
-        &self,
-        request: FindMessageRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<FindMessageResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.find_message(request).await).await }.boxed()
-    }
-
-    /// Lists the schedules of one region's agents. The node must lead the region.
-    pub fn list_schedules(
-        &self,
-        request: ListSchedulesRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<ListSchedulesResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.list_schedules(request).await).await }.boxed()
-    }
-
-    /// Cancels schedules of one region's agents. The node must lead the region.
-    pub fn cancel_schedules(
-        &self,
-        request: CancelSchedulesRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<CancelSchedulesResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.cancel_schedules(request).await).await }.boxed()
-    }
-
-    /// Cancels messages to an agent. The node must lead the agent's region.
-    pub fn cancel_messages(
-        &self,
-        request: CancelMessagesRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<CancelMessagesResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.cancel_messages(request).await).await }.boxed()
-    }
-
-    /// Transfers the leadership of a region from this node to another one.
-    pub fn transfer_leader(
-        &self,
-        request: TransferLeaderRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<TransferLeaderResponse, CallError>> {
-        async move { self.ask(timeout, async |mut node| node.transfer_leader(request).await).await }.boxed()
     }
 
     /// Starts the part of a scatter in one region. The node must lead the region.

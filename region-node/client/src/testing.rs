@@ -1,13 +1,15 @@
 //! A fake region node, whose answers are set by a test.
 
+use afdg_proto::pb::admin::{ReadSnapshotRequest, ReadSnapshotResponse};
 use afdg_proto::pb::internal::{
     CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-    FindMessageRequest, FindMessageResponse, ForwardFrame, Forwarded, InspectAgentRequest,
-    InspectAgentResponse, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
-    ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListSchedulesRequest,
-    ListSchedulesResponse, Outcome, OutcomeFrame, ScatterRequest, ScatterResponse, ScatterStart,
-    SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
-    outcome,
+    ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
+    Forwarded, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
+    ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
+    ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, Outcome,
+    OutcomeFrame, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse,
+    ScatterRequest, ScatterResponse, ScatterStart, SettleDeadLettersRequest, SettleDeadLettersResponse,
+    TransferLeaderRequest, TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -221,6 +223,41 @@ impl RegionNode for Service {
         _: Request<SettleDeadLettersRequest>,
     ) -> Result<Response<SettleDeadLettersResponse>, Status> {
         Ok(Response::new(SettleDeadLettersResponse::default()))
+    }
+
+    async fn offer_leadership(
+        &self,
+        _: Request<OfferLeadershipRequest>,
+    ) -> Result<Response<OfferLeadershipResponse>, Status> {
+        Ok(Response::new(OfferLeadershipResponse::default()))
+    }
+
+    async fn sample_items(
+        &self,
+        _: Request<SampleItemsRequest>,
+    ) -> Result<Response<SampleItemsResponse>, Status> {
+        Ok(Response::new(SampleItemsResponse::default()))
+    }
+
+    async fn change_snapshot(
+        &self,
+        _: Request<ChangeSnapshotRequest>,
+    ) -> Result<Response<ChangeSnapshotResponse>, Status> {
+        Ok(Response::new(ChangeSnapshotResponse::default()))
+    }
+
+    async fn read_snapshot(
+        &self,
+        _: Request<ReadSnapshotRequest>,
+    ) -> Result<Response<ReadSnapshotResponse>, Status> {
+        Ok(Response::new(ReadSnapshotResponse::default()))
+    }
+
+    async fn restore_region(
+        &self,
+        _: Request<RestoreRegionRequest>,
+    ) -> Result<Response<RestoreRegionResponse>, Status> {
+        Ok(Response::new(RestoreRegionResponse::default()))
     }
 
     type ScatterStream = Pin<Box<dyn Stream<Item = Result<ScatterResponse, Status>> + Send>>;

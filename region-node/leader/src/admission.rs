@@ -5,6 +5,7 @@
 //! | **when the message arrives** | | |
 //! | the node is stopping | | `DRAINING` |
 //! | the agent's slot is in another region | the catalog | `STALE_ROUTE` |
+//! | the leader hands over to a node with another program ¹ | | `NO_LEADER` |
 //! | messages and bytes in flight in the region and the node | constants | `OVERLOADED` |
 //! | messages and bytes in flight of the agent type | `in_flight_messages_max`, `in_flight_bytes_max` | `OVERLOADED` |
 //! | checkpoints are behind ¹ | the disk's speed | `OVERLOADED` |
@@ -40,7 +41,8 @@ use crate::{
     quota::Amount,
 };
 use afdg_types::{
-    AgentRef, ClusterSettings, GridError, MessageId, MessageIdKind, NodeId, Reason, RegionId, Slot, limits,
+    AgentRef, ClusterSettings, GridError, HostedVersions, MessageId, MessageIdKind, NodeId, Reason, RegionId,
+    Slot, limits,
 };
 use std::sync::Arc;
 
@@ -76,7 +78,18 @@ impl Admission {
         self.cluster.settings
     }
 
+    /// Returns `true` if all replicas can read recorded turns with a version.
+    pub fn may_record_versions(&self) -> bool {
+        self.cluster.format_version >= HostedVersions::FORMAT_VERSION
+    }
+
+    /// See [`Condition::is_paused`].
+    pub fn is_paused(&self) -> bool {
+        self.condition.is_paused
+    }
+
     pub fn set_cluster(&mut self, cluster: Cluster) {
+        self.program = Arc::new(self.program.with_current(&cluster.versions));
         self.cluster = cluster;
     }
 
@@ -122,6 +135,10 @@ impl Admission {
         self.check_region(&arrival.agent)?;
         let agent_type = arrival.agent.agent_type();
         let (is_nested, send) = (!arrival.chain.is_empty(), arrival.send.as_ref());
+        if !is_nested && self.condition.is_handing_over && !self.is_read(arrival) {
+            let text = "the region's leader hands over to a node with another program";
+            return Err(GridError::new(Reason::NoLeader, text));
+        }
         load.check_in_flight(agent_type, arrival.request.len(), arrival.chain.len())?;
         if !is_nested && self.condition.is_storage_behind {
             return Err(overloaded("the node's checkpoints are behind"));

@@ -97,6 +97,10 @@ pub struct StartTurn {
     pub past_calls: CallsMade,
     /// Nobody waits for the turn, so it is retried later instead of at once.
     pub is_send: bool,
+    /// The time from which the age of the turn's calls counts, milliseconds since the Unix epoch.
+    pub age_from_ms: u64,
+    /// Another version of the agent type has begun the turn.
+    pub lacks_version: bool,
     /// The agent's uncommitted rows.
     pub overlay: Overlay,
     pub turn_ms_max: u64,

@@ -180,13 +180,14 @@ fn agent_of(op: &Op) -> Option<&AgentRef> {
         Op::CommitTurn(op) => Some(&op.agent),
         Op::RecordTurn(op) => Some(&op.agent),
         Op::MarkStuck(op) => Some(&op.agent),
+        Op::ReleaseVersion(op) => Some(&op.agent),
         Op::AcceptSend(op) => Some(&op.agent),
         Op::FailAttempt(op) => Some(&op.agent),
         Op::SettleSends(op) => Some(&op.sender),
         Op::SettleDeadLetter(op) => Some(&op.agent),
         Op::FireSchedule(op) => Some(&op.agent),
         Op::CancelSchedule(op) => Some(&op.agent),
-        Op::KeepId(_) | Op::ForgetIds(_) | Op::CollectGarbage(_) => None,
+        Op::KeepId(_) | Op::ForgetIds(_) | Op::CollectGarbage(_) | Op::Restore(_) => None,
     }
 }
 
@@ -228,7 +229,9 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         | Op::CancelSchedule(_)
         | Op::KeepId(_)
         | Op::ForgetIds(_)
-        | Op::CollectGarbage(_) => 0,
+        | Op::CollectGarbage(_)
+        | Op::Restore(_)
+        | Op::ReleaseVersion(_) => 0,
     };
     OP_BYTES + large + op.origin().map_or(0, Origin::bytes)
 }

@@ -324,6 +324,9 @@ pub struct Cluster {
     pub settings: ClusterSettings,
     /// The limits of types that do not have the default limits.
     pub limits: BTreeMap<String, TypeLimits>,
+    /// The version of each type that should handle new messages: see [`afdg_types::RegionPrograms::current`].
+    pub versions: BTreeMap<String, u32>,
+    pub format_version: u32,
 }
 
 /// The state of this node, and of the disks of the region's other nodes.
@@ -331,6 +334,11 @@ pub struct Cluster {
 pub struct Condition {
     /// The node is stopping. Another one takes over.
     pub is_draining: bool,
+    /// Turns in progress should end soon, because the next leader lacks their code. Only calls of agents and
+    /// read-only calls are admitted.
+    pub is_handing_over: bool,
+    /// Nothing may be proposed, because all regions take a snapshot. Turns continue on uncommitted effects.
+    pub is_paused: bool,
     /// Checkpoints are behind, so rows accumulate in memory.
     pub is_storage_behind: bool,
     /// Disks are nearly full. Contains the error for messages that would add data.

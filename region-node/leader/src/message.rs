@@ -25,6 +25,8 @@ pub(crate) struct Message {
     /// Present if nobody waits for the turn.
     pub send: Option<SendState>,
     pub origin: Origin,
+    /// The version of the agent type that has begun the message's turn, if that version should finish it.
+    pub version: Option<u32>,
 }
 
 /// The earlier attempts of a send.
@@ -53,12 +55,14 @@ impl Message {
             reentries: arrival.reentries.clone(),
             send: None,
             origin: arrival.origin.clone(),
+            version: None,
         }
     }
 
     pub fn of_send(send: AcceptedSend) -> Self {
         Self {
             send: Some(SendState::new(&send)),
+            version: send.version(),
             id: send.message_id,
             method: send.method,
             request: send.request,
@@ -72,7 +76,18 @@ impl Message {
 
     pub fn of_recorded(turn: RecordedTurn, send: Option<SendState>) -> Self {
         let RecordedTurn { message_id: id, method, request, digest, chain, reentries, origin, .. } = turn;
-        Self { id, method, request, digest, deadline: None, chain, reentries, send, origin }
+        Self {
+            id,
+            method,
+            request,
+            digest,
+            deadline: None,
+            chain,
+            reentries,
+            send,
+            origin,
+            version: turn.version,
+        }
     }
 
     /// Returns the agent that has sent the message, if it is an agent's send.

@@ -1,17 +1,26 @@
 //! The agent types that this node's program hosts, and the rules for call chains.
 
 use afdg_agent::host::{Reentrancy, SendRetry, TypeDescription};
-use afdg_types::{AgentRef, DELETE_METHOD, GridError, Reason, limits::CALL_CHAIN_AGENTS_MAX};
-use std::collections::BTreeMap;
+use afdg_types::{
+    AgentRef, DELETE_METHOD, GridError, Reason,
+    import::IMPORT_METHOD,
+    limits::CALL_CHAIN_AGENTS_MAX,
+    planted::{Bug, planted},
+};
+use std::{collections::BTreeMap, sync::Arc};
 
-/// The hosted agent types. Other nodes of the region may run a program with other types.
-#[derive(Debug, Default)]
+/// The hosted agent types. Other nodes of the region may run a program with other types or versions.
+#[derive(Clone, Debug, Default)]
 pub struct Program {
-    types: BTreeMap<String, HostedType>,
+    /// The version of each type that handles new messages.
+    types: BTreeMap<String, Arc<HostedType>>,
+    /// All versions of each type, oldest first.
+    versions: Arc<BTreeMap<String, Vec<Arc<HostedType>>>>,
 }
 
 #[derive(Debug)]
 struct HostedType {
+    version: u32,
     /// Whether each method is read-only.
     methods: BTreeMap<String, bool>,
     send_retry: SendRetry,
@@ -19,14 +28,36 @@ struct HostedType {
 }
 
 impl Program {
+    /// Creates a program in which the newest version of each type handles new messages.
     pub fn new(types: &[TypeDescription]) -> Self {
-        let hosted = types.iter().map(|description| {
+        let mut versions: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for description in types {
             let methods = description.methods.iter().map(|method| (method.name.clone(), method.read_only));
-            let TypeDescription { name, send_retry, reentrancy, .. } = description;
-            let (methods, send_retry, reentrancy) = (methods.collect(), *send_retry, *reentrancy);
-            (name.clone(), HostedType { methods, send_retry, reentrancy })
+            let &TypeDescription { version, send_retry, reentrancy, .. } = description;
+            let hosted = versions.entry(description.name.clone()).or_default();
+            hosted.push(Arc::new(HostedType { version, methods: methods.collect(), send_retry, reentrancy }));
+            hosted.sort_by_key(|hosted| hosted.version);
+        }
+        Self { types: BTreeMap::new(), versions: Arc::new(versions) }.with_current(&BTreeMap::new())
+    }
+
+    /// Returns the program in which the versions `current` handle new messages. Where it lacks one of them, it uses the
+    /// next older version, or else its oldest one.
+    pub fn with_current(&self, current: &BTreeMap<String, u32>) -> Self {
+        let types = self.versions.iter().filter_map(|(name, hosted)| {
+            let wanted = current.get(name).copied().unwrap_or(u32::MAX);
+            let closest = hosted.iter().rfind(|hosted| hosted.version <= wanted).or(hosted.first())?;
+            Some((name.clone(), Arc::clone(closest)))
         });
-        Self { types: hosted.collect() }
+        Self { types: types.collect(), versions: Arc::clone(&self.versions) }
+    }
+
+    /// Returns the version that runs a turn: `recorded` if the program has it, otherwise the current one. Returns `None`
+    /// if the program lacks the type.
+    pub fn version_for(&self, agent_type: &str, recorded: Option<u32>) -> Option<u32> {
+        let own = |version| self.versions.get(agent_type)?.iter().find(|hosted| hosted.version == version);
+        let recorded = recorded.filter(|_| !planted(Bug::TurnOfWrongVersion));
+        recorded.and_then(own).or_else(|| self.types.get(agent_type)).map(|hosted| hosted.version)
     }
 
     pub fn hosts(&self, agent_type: &str) -> bool {
@@ -35,7 +66,7 @@ impl Program {
 
     /// Returns whether the method is read-only. Fails if the program has no such type or method.
     pub fn is_read_only(&self, agent_type: &str, method: &str) -> Result<bool, GridError> {
-        if method == DELETE_METHOD {
+        if method == DELETE_METHOD || method == IMPORT_METHOD {
             return Ok(false);
         }
         let Some(hosted) = self.types.get(agent_type) else {
@@ -55,9 +86,11 @@ impl Program {
         self.types.get(agent_type).map(|hosted| hosted.send_retry).unwrap_or_default()
     }
 
-    /// Returns `true` if agents of this type admit messages of their own call chain while a turn waits.
+    /// Returns `true` if agents of this type admit messages of their own call chain while a turn waits. The
+    /// newest version decides for all.
     pub fn is_reentrant(&self, agent_type: &str) -> bool {
-        self.types.get(agent_type).is_some_and(|hosted| hosted.reentrancy == Reentrancy::CallChain)
+        let newest = self.versions.get(agent_type).and_then(|hosted| hosted.last());
+        newest.is_some_and(|hosted| hosted.reentrancy == Reentrancy::CallChain)
     }
 
     /// Checks whether the last agent of `chain`, for which the others wait, may call `agent`.
@@ -99,6 +132,8 @@ mod tests {
             methods,
             send_retry: SendRetry::default(),
             reentrancy,
+            is_eager: false,
+            version: 1,
         }])
     }
 

@@ -6,7 +6,7 @@ use crate::{Backlog, ReadRows, RowsRead};
 use afdg_region_machine::table::{
     dead_letters, garbage,
     inbox::{self, AcceptedSend},
-    outbox, recorded_turns, replies, schedules,
+    outbox, recorded_turns, replies, restore, schedules,
 };
 use afdg_types::{
     MessageId, Rows, RowsError,
@@ -101,6 +101,7 @@ impl Backlog {
             schedules: schedules::all(rows)?,
             dead_letters: dead_letters::count(rows)?,
             ids_forgotten_until_ms: replies::routers_forgotten_until_ms(rows)?,
+            gap: restore::get(rows)?.map(|state| state.gap).unwrap_or_default(),
         };
         if planted(Bug::RecordedTurnForgotten) {
             backlog.recorded_turns.clear();

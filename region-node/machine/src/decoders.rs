@@ -94,6 +94,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         reentries: vec![turn.message_id],
         stuck: None,
         origin: Origin::EMPTY,
+        version: None,
     };
     let record = RecordTurn { agent: turn.agent.clone(), turn: recorded };
     let stuck = Stuck {

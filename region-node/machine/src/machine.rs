@@ -6,7 +6,7 @@ use crate::{
     table::{
         fence::{self, Fence},
         numbers::Numbers,
-        refusals,
+        refusals, restore,
     },
 };
 use afdg_types::{
@@ -21,6 +21,9 @@ pub struct RegionMachine {
     /// Whether the table of refusals contains any rows: an agent's turn was refused in this leadership.
     has_refusals: bool,
     numbers: Numbers,
+    is_restoring: bool,
+    /// See [`RegionMachine::with_format_version`].
+    format_version: Option<u32>,
 }
 
 /// The result of one entry.
@@ -38,12 +41,24 @@ pub enum Outcome {
 }
 
 impl RegionMachine {
+    /// Creates a machine that refuses entries of later format versions, as an earlier program would.
+    pub fn with_format_version(version: u32) -> Self {
+        Self { format_version: Some(version), ..Self::default() }
+    }
+
+    /// Returns `true` while a backup is restored into the region, so that its rows are incomplete.
+    pub fn is_restoring(&self) -> bool {
+        self.is_restoring
+    }
+
     /// Reads the values that are derived from the rows.
     pub fn restore(&mut self, rows: &dyn Rows) -> Result<(), RowsError> {
         *self = Self {
             fence: fence::get(rows)?,
             has_refusals: refusals::any(rows)?,
             numbers: Numbers::restore(rows)?,
+            is_restoring: restore::is_running(rows)?,
+            format_version: self.format_version,
         };
         Ok(())
     }
@@ -56,6 +71,13 @@ impl RegionMachine {
         rows: &mut dyn RowsMut,
     ) -> Result<Outcome, ApplyError> {
         let command = Command::decode(command)?;
+        let needed = command.ops.iter().map(Op::format_version).max().unwrap_or(1);
+        if let Some(known) = self.format_version.filter(|known| *known < needed) {
+            if planted(Bug::NewerEntrySkipped) {
+                return Ok(Outcome::Applied(Vec::new()));
+            }
+            return Err(ApplyError::Format { needed, known });
+        }
         let expected_sequence = self.fence.next_in(term);
         let fenced = command.term != term || !self.fence.lets_in(term, command.sequence);
         if fenced && !planted(Bug::ApplyWithoutFence) {
@@ -94,6 +116,12 @@ impl RegionMachine {
             Op::KeepId(op) => op.apply(rows)?,
             Op::ForgetIds(op) => op.apply(rows)?,
             Op::CollectGarbage(op) => op.apply(rows)?,
+            Op::ReleaseVersion(op) => op.apply(rows)?,
+            Op::Restore(op) => {
+                let outcome = op.apply(numbers, rows)?;
+                self.is_restoring = restore::is_running(rows)?;
+                outcome
+            }
         };
         match outcome {
             OpOutcome::Duplicate { .. } | OpOutcome::RefusedOccupied => self.has_refusals = true,
@@ -107,6 +135,7 @@ impl RegionMachine {
             | OpOutcome::LetterIsOver { .. }
             | OpOutcome::Fired { .. }
             | OpOutcome::NotFired
+            | OpOutcome::NotRestored
             | OpOutcome::Cancelled { .. }
             | OpOutcome::Done { .. } => {}
         }

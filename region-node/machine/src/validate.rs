@@ -1,6 +1,6 @@
 //! The invariants of a region's rows, which hold after every entry.
 
-use crate::table::{entities, inbox, recorded_turns, replies, schedules};
+use crate::table::{entities, inbox, recorded_turns, replies, restore, schedules};
 use afdg_types::{Rows, RowsError, Slot, limits::STUCK_ERROR_BYTES_MAX};
 
 /// A violated invariant. The message contains the values.
@@ -57,7 +57,10 @@ pub fn validate(rows: &dyn Rows) -> Result<(), Violation> {
             return Err(Violation::PastBounds { agent: agent.to_string(), id: send.message_id.to_string() });
         }
     }
-    if let Some(what) = schedules::unmatched(rows)? {
+    // A restore writes a schedule and its progress in separate steps.
+    if !restore::is_running(rows)?
+        && let Some(what) = schedules::unmatched(rows)?
+    {
         return Err(Violation::UnmatchedSchedules(what));
     }
     for (key, _) in rows.scan(entities::START, Some(entities::END), usize::MAX)? {

@@ -4,6 +4,8 @@
 //! the turn is stopped, and its handler gets no response at all: a decision based on another response would not fit what
 //! the turn has already done.
 
+mod new_program;
+
 use super::{RunFailure, RunResult, turn_handle::TurnHandle};
 use crate::fail_points::{FailPoints, Moment, Step};
 use afdg_agent::host::TurnFailure;
@@ -60,8 +62,10 @@ pub struct Caller {
     pub reentries: Vec<MessageId>,
     /// The turn is recorded already.
     pub is_recorded: bool,
-    /// The turn's time, milliseconds since the Unix epoch.
+    /// The time from which the age of the calls counts, milliseconds since the Unix epoch.
     pub turn_ms: u64,
+    /// Another version of the agent type has begun the turn.
+    pub lacks_version: bool,
     /// The calls of earlier runs.
     pub past: CallsMade,
     /// The turn has entered while another turn of its agent waits. It can't make calls.
@@ -78,6 +82,7 @@ struct Inner {
     message_id: MessageId,
     is_recorded: bool,
     turn_ms: u64,
+    lacks_version: bool,
     fail_points: FailPoints,
     parent: MessageId,
     /// The agents that wait for this turn, outermost first, and the turn's own agent at the end.
@@ -102,6 +107,8 @@ struct Runs {
     known: usize,
     /// Calls of an earlier, refused attempt that this run has repeated.
     repeated: BTreeSet<MessageId>,
+    /// The highest ordinal of this run's calls.
+    last_ordinal: Option<u32>,
     panics: u32,
     /// Why the turn can't continue.
     stopped: Option<GridError>,
@@ -140,6 +147,7 @@ impl Calls {
             known: past.calls().len(),
             made: past,
             repeated: BTreeSet::new(),
+            last_ordinal: None,
             panics: 0,
             stopped: None,
             waiting: 0,
@@ -147,6 +155,7 @@ impl Calls {
             cycles: String::new(),
         };
         let inner = Inner {
+            lacks_version: caller.lacks_version,
             origin,
             tracer,
             message_id,
@@ -201,13 +210,17 @@ impl Calls {
     fn omitted(&self) -> Option<GridError> {
         let runs = self.inner.runs();
         let call = runs.made.left_out(runs.known, &runs.repeated, |call| self.is_read(call))?;
-        let (callee, method, turn) = (&call.callee, &call.method, self.inner.message_id);
+        Some(self.omission(&format!("call {}/{}", call.callee, call.method)))
+    }
+
+    fn omission(&self, what: &str) -> GridError {
+        let turn = self.inner.message_id;
         let text = format!(
-            "the turn of message {turn} on {}: run again, the handler did not call {callee}/{method}, as it did before. A \
+            "the turn of message {turn} on {}: run again, the handler did not {what}, as it did before. A \
              handler may take time, chance and facts from its Context only",
             self.inner.agent()
         );
-        Some(GridError::new(Reason::IdReused, text).with("turn", turn))
+        GridError::new(Reason::IdReused, text).with("turn", turn)
     }
 
     /// Returns the time since which the handler has run without waiting for a call, or `None` while it waits for one. `started`
@@ -249,6 +262,7 @@ impl Calls {
         let pause = RUN_BACKOFF.pause(runs.panics);
         runs.known = runs.made.calls().len();
         runs.repeated.clear();
+        runs.last_ordinal = None;
         // The time limit of the next run begins after the pause.
         runs.waited = Some(Instant::now() + pause);
         Some(pause)
@@ -319,6 +333,7 @@ impl Calls {
             result = inner.router.call(message) => result,
             never = cancel => match never {},
         };
+        let result = inner.reply_of_removed_method(id, method, result).await;
         span.end(&result);
         inner.reach(Moment::After);
         inner.record_cycle(&result);
@@ -364,6 +379,7 @@ impl Inner {
         let digest = replies::digest_of(agent, method, request);
         let (earlier, is_partial) = {
             let runs = &mut *self.runs();
+            runs.last_ordinal = runs.last_ordinal.max(Some(ordinal));
             (runs.made.earlier(runs.known, id, digest, &mut runs.repeated), runs.made.is_partial)
         };
         let (id, may_be_old) = match earlier {
@@ -383,7 +399,7 @@ impl Inner {
                     true => self.called_another(ordinal, id, agent, digest).await,
                     false => None,
                 };
-                if let Some(error) = other {
+                if let Some(error) = other.or_else(|| self.changed_request(ordinal, agent, method)) {
                     return Err(NotSent::Stop(error));
                 }
                 (id, is_partial)
@@ -523,7 +539,15 @@ mod tests {
     fn program(reentrancy: Reentrancy) -> Arc<Program> {
         let (name, descriptors, methods) = ("t.T".to_owned(), Bytes::new(), Vec::new());
         let send_retry = Default::default();
-        Arc::new(Program::new(&[TypeDescription { name, descriptors, methods, send_retry, reentrancy }]))
+        Arc::new(Program::new(&[TypeDescription {
+            name,
+            descriptors,
+            methods,
+            send_retry,
+            reentrancy,
+            is_eager: false,
+            version: 1,
+        }]))
     }
 
     fn caller(is_inner: bool) -> Caller {
@@ -541,6 +565,7 @@ mod tests {
             fail_points: FailPoints::default(),
             origin: Origin::EMPTY,
             tracer: Default::default(),
+            lacks_version: false,
         }
     }
 

@@ -52,6 +52,7 @@ pub fn calls_of(agent: &AgentRef) -> Calls {
         fail_points: FailPoints::default(),
         origin: Origin::EMPTY,
         tracer: Default::default(),
+        lacks_version: false,
     };
     Calls::new(caller, router(), Arc::default(), None)
 }

@@ -65,6 +65,7 @@ fn turn(method: impl ToString) -> Turn {
         read_only: false,
         bounds: TurnBounds::default(),
         origin: Origin::EMPTY,
+        version: None,
     }
 }
 

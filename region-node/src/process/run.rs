@@ -1,7 +1,7 @@
 //! The life of the process: settings, start, run until a signal or a failure, drain.
 
 use super::{command_line::config_file, resolve};
-use crate::{RegionNodeConfig, RegionNodeServer};
+use crate::{RegionNodeConfig, RegionNodeServer, type_check};
 use afdg_agent::host::AgentHost;
 use afdg_process::{End, ProcessError, ProcessSettings, Settings, TraceExport, read_file};
 use afdg_runtime::{World, process};
@@ -11,7 +11,7 @@ use std::{io::Write, process::ExitCode, sync::Arc};
 /// Runs a region node that hosts `agents`, and returns the exit code of the process.
 ///
 /// Reads its settings from `--config FILE` and the environment. Settings and exit codes are those of
-/// `afdg server region-node`.
+/// `afdg server region-node`. The program also answers `afdg type check --program`.
 pub async fn run(agents: impl AgentHost) -> ExitCode {
     match Box::pin(configured(Arc::new(agents))).await {
         Ok(()) => process::exit(process::EXIT_OK),
@@ -24,6 +24,10 @@ pub async fn run(agents: impl AgentHost) -> ExitCode {
 }
 
 async fn configured(agents: Arc<dyn AgentHost>) -> Result<(), ProcessError> {
+    if std::env::args_os().nth(1).is_some_and(|argument| argument == type_check::ARGUMENT) {
+        return type_check::serve(agents.as_ref(), std::io::stdin(), std::io::stdout())
+            .map_err(ProcessError::server);
+    }
     let file = config_file(std::env::args_os())?;
     let environment = |name: &str| std::env::var(name).ok();
     let (config, process) = resolve(read_file(&file)?, &mut Settings::new(&file, &environment))?;

@@ -32,6 +32,7 @@ pub struct File {
     cache_bytes: Option<u64>,
     disk_reserve_bytes: Option<u64>,
     accept_older_data: Option<bool>,
+    accept_incompatible_types: Option<bool>,
     timing: TimingFile,
     checkpoints: CheckpointsFile,
     traces: TracesFile,
@@ -79,9 +80,15 @@ pub fn resolve(
             Some(environment::ACCEPT_OLDER_DATA),
             Some(false),
         )?,
+        accept_incompatible_types: settings.value(
+            "accept_incompatible_types",
+            file.accept_incompatible_types,
+            Some(environment::ACCEPT_INCOMPATIBLE_TYPES),
+            Some(false),
+        )?,
         timing: file.timing.resolve(settings)?,
         checkpoints: checkpoints(file.checkpoints, settings)?,
-        substitutes: Default::default(),
+        substitutes: afdg_process::substitutes(settings)?,
         fail_points: fail_points(settings)?,
     };
     let name = &config.name;

@@ -284,6 +284,10 @@ impl EffectRunner {
         After::Nothing
     }
 
+    pub fn has_entries_in_flight(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
     /// Waits for the outcome of the oldest entry in flight. Never returns while there is none.
     pub async fn next_entry(&mut self) -> Result<Outcome, WriteError> {
         match self.entries.is_empty() {

@@ -1,7 +1,12 @@
 //! What a region's owner is told by its own tasks and by the services of the node.
 
-use super::{ReplyTo, begin::BeginError, rows::Batch, stale_reads::CaughtUp};
-use afdg_region_leader::{Activity, Backlog, BlockedAgent, Input, Known, Measures, OperatorCommand};
+use super::{
+    ReplyTo,
+    begin::{BeginError, Begun, RestoreRequest},
+    rows::Batch,
+    stale_reads::CaughtUp,
+};
+use afdg_region_leader::{Activity, BlockedAgent, Input, Known, Measures, OperatorCommand};
 use afdg_replication::Lead;
 use afdg_types::{AgentRef, MessageId};
 use tokio::{sync::oneshot, time::Instant};
@@ -20,7 +25,7 @@ pub enum Event {
     },
     Begun {
         leadership: u64,
-        result: Result<Backlog, BeginError>,
+        result: Result<Begun, BeginError>,
     },
     Question(Question),
     /// A replica that does not lead has asked the leader for the newest entries.
@@ -29,6 +34,18 @@ pub enum Event {
         why: String,
     },
     Drain,
+    Hold(Hold),
+    Release(Hold),
+    Restore(RestoreRequest),
+}
+
+/// What a leader stops doing for a moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// See [`Condition::is_paused`](afdg_region_leader::Condition::is_paused).
+    Proposals,
+    /// See [`Condition::is_handing_over`](afdg_region_leader::Condition::is_handing_over).
+    Admission,
 }
 
 /// A request of the node's services. If this replica does not lead, it is dropped without an answer.
@@ -42,6 +59,9 @@ pub enum Question {
         agent_type: String,
         limit: usize,
         answer: oneshot::Sender<(Vec<BlockedAgent>, bool)>,
+    },
+    HasEntriesInFlight {
+        answer: oneshot::Sender<bool>,
     },
     Measures {
         answer: oneshot::Sender<Measures>,

@@ -3,11 +3,13 @@
 use super::{
     ReplyTo,
     arrivals::ArrivalSender,
-    event::{Event, Question, RegionStatus},
+    begin::RestoreRequest,
+    event::{Event, Hold, Question, RegionStatus},
 };
-use crate::replica::RegionReplica;
+use crate::replica::{IsRestoring, RegionReplica};
 use afdg_proto::pb::internal::Outcome;
 use afdg_region_leader::{Activity, BlockedAgent, Caller, Input, Known, Measures, OperatorCommand};
+use afdg_region_machine::op::Restore;
 use afdg_types::{AgentRef, MessageId};
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -19,6 +21,7 @@ use tokio::{
 #[derive(Clone)]
 pub struct RegionHandle {
     pub replica: RegionReplica,
+    pub is_restoring: IsRestoring,
     arrivals: ArrivalSender,
     events: mpsc::UnboundedSender<Event>,
     status: watch::Receiver<RegionStatus>,
@@ -26,15 +29,28 @@ pub struct RegionHandle {
     started: Instant,
 }
 
+/// Ends a [`Hold`] when it is dropped.
+pub struct HoldGuard {
+    hold: Hold,
+    events: mpsc::UnboundedSender<Event>,
+}
+
+impl Drop for HoldGuard {
+    fn drop(&mut self) {
+        let _ = self.events.send(Event::Release(self.hold));
+    }
+}
+
 impl RegionHandle {
     pub(super) fn new(
         replica: RegionReplica,
+        is_restoring: IsRestoring,
         arrivals: ArrivalSender,
         events: mpsc::UnboundedSender<Event>,
         status: watch::Receiver<RegionStatus>,
         started: Instant,
     ) -> Self {
-        Self { replica, arrivals, events, status, started }
+        Self { replica, is_restoring, arrivals, events, status, started }
     }
 
     /// Returns an instant as the leader's monotonic time.
@@ -54,6 +70,23 @@ impl RegionHandle {
     /// Refuses messages from now on. Admitted messages are finished.
     pub fn drain(&self) {
         let _ = self.events.send(Event::Drain);
+    }
+
+    /// Makes the leader stop doing something until the result is dropped.
+    pub fn hold(&self, hold: Hold) -> HoldGuard {
+        let _ = self.events.send(Event::Hold(hold));
+        HoldGuard { hold, events: self.events.clone() }
+    }
+
+    pub async fn has_entries_in_flight(&self) -> Option<bool> {
+        self.ask(|answer| Question::HasEntriesInFlight { answer }).await
+    }
+
+    /// Carries out a step of a restore. Returns `false` if the region refuses the step, and `None` if its outcome is unknown.
+    pub async fn restore(&self, step: Restore) -> Option<bool> {
+        let (answer, is_done) = oneshot::channel();
+        let _ = self.events.send(Event::Restore(RestoreRequest { step, answer }));
+        is_done.await.ok()
     }
 
     async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Question) -> Option<T> {

@@ -11,6 +11,7 @@
 //! | `reply_to` | where the reply to a message goes |
 //! | `owner` | the task: receives inputs, and follows the replica's leadership |
 //! | `begin` | the start of a leadership |
+//! | `starting` | messages that wait until a leadership has begun |
 //! | `effects` | carries out the leader's effects |
 //! | `turns` | runs turns on the executor |
 //! | `stale_reads` | read-only calls that any replica can handle |
@@ -30,9 +31,11 @@ mod reply_to;
 mod retention;
 mod rows;
 mod stale_reads;
+mod starting;
 mod turns;
 
-pub use handle::RegionHandle;
+pub use event::Hold;
+pub use handle::{HoldGuard, RegionHandle};
 pub use node_context::NodeContext;
 pub use owner::start;
 pub use reply_to::{Outgoing, ReplyTo};

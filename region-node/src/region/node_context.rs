@@ -7,7 +7,7 @@ use afdg_region_leader::{NodeLoad, Now, Program};
 use afdg_replication::DiskSpace;
 use afdg_router::Router;
 use afdg_runtime::{Tasks, World};
-use afdg_types::NodeId;
+use afdg_types::{NodeId, ProgramVersions, RegionId, RegionPrograms};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 
@@ -20,6 +20,9 @@ pub struct NodeContext {
     pub started: Instant,
     pub host: Arc<dyn AgentHost>,
     pub program: Arc<Program>,
+    pub versions: Arc<ProgramVersions>,
+    /// The newest format version that this node can read.
+    pub format_version: u32,
     pub router: Arc<Router>,
     pub routes: watch::Receiver<Arc<Routes>>,
     pub cache: Arc<RowCache>,
@@ -32,6 +35,18 @@ pub struct NodeContext {
 }
 
 impl NodeContext {
+    /// Returns the programs of a region's replicas.
+    pub fn programs(&self, region: RegionId) -> RegionPrograms {
+        let routes = self.routes.borrow();
+        let replicas = routes.regions.get(&region).into_iter().flat_map(|route| route.all_replicas());
+        let mut programs = RegionPrograms(
+            replicas.filter_map(|node| Some((node, routes.programs.get(&node)?.clone()))).collect(),
+        );
+        // The routes may still describe this node's previous program.
+        programs.0.insert(self.node, Arc::clone(&self.versions));
+        programs
+    }
+
     /// Returns the current time on both clocks.
     pub fn now(&self) -> Now {
         Now::new(self.world.clock.now_ms(), self.started.elapsed())

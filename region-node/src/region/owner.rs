@@ -4,22 +4,25 @@
 use super::{
     NodeContext, RegionHandle, ReplyTo,
     arrivals::Arrivals,
-    begin::{BeginError, begin},
+    begin::{BeginError, Begun, RestoreRequest, begin},
     effects::{After, EffectRunner},
-    event::{Event, Question, RegionStatus},
+    event::{Event, Hold, Question, RegionStatus},
     handle::caller,
     retention::RetentionTime,
     stale_reads::StaleReads,
+    starting::{Starting, refuse},
 };
-use crate::{disk_space, executor::turn_handle::TurnEvent, replica::RegionReplica};
-use afdg_catalog_client::Routes;
-use afdg_region_leader::{
-    Arrival, Backlog, Cluster, Condition, Effect, Input, Leadership, Now, Start, check_region,
+use crate::{
+    disk_space,
+    executor::turn_handle::TurnEvent,
+    replica::{IsRestoring, RegionReplica},
+    restore,
 };
+use afdg_region_leader::{Arrival, Cluster, Condition, Effect, Input, Leadership, Now, Start, check_region};
 use afdg_region_machine::Outcome;
 use afdg_replication::{Lead, WriteError};
 use afdg_runtime::{OnEnd, gather};
-use afdg_types::{GridError, NodeId, Reason, RegionId, TypeLimits, limits};
+use afdg_types::{GridError, NodeId, Reason, RegionId, TypeLimits};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, watch},
@@ -49,6 +52,9 @@ struct Owner {
     cluster: Cluster,
     condition: Condition,
     is_draining: bool,
+    is_restoring: IsRestoring,
+    /// One item for each [`HoldGuard`](super::HoldGuard).
+    holds: Vec<Hold>,
     /// `None` until the cluster's time is known.
     retention: Option<RetentionTime>,
 }
@@ -59,13 +65,10 @@ enum Role {
     /// This replica leads. Messages wait until it has taken over what earlier leaders have left.
     Starting(Starting),
     Leading(Box<Leading>),
-}
-
-struct Starting {
-    term: u64,
-    leadership: u64,
-    early: Vec<Input<ReplyTo>>,
-    early_bytes: usize,
+    /// This replica leads, and refuses messages until a backup is restored.
+    Restoring {
+        term: u64,
+    },
 }
 
 struct Leading {
@@ -88,13 +91,24 @@ enum Happened {
 }
 
 /// Starts the owner of a replica's region.
-pub fn start(region: RegionId, replica: RegionReplica, here: NodeContext) -> RegionHandle {
+pub fn start(
+    region: RegionId,
+    replica: RegionReplica,
+    is_restoring: IsRestoring,
+    here: NodeContext,
+) -> RegionHandle {
     let (arrival_sender, arrivals) = Arrivals::new();
     let (events, event_receiver) = mpsc::unbounded_channel();
     let (turn_events, turn_receiver) = mpsc::unbounded_channel();
     let (status, status_receiver) = watch::channel(RegionStatus::default());
-    let handle =
-        RegionHandle::new(replica.clone(), arrival_sender, events.clone(), status_receiver, here.started);
+    let handle = RegionHandle::new(
+        replica.clone(),
+        is_restoring.clone(),
+        arrival_sender,
+        events.clone(),
+        status_receiver,
+        here.started,
+    );
     let tasks = here.tasks.clone();
     let stale_reads = StaleReads::new(region, replica.clone(), here.clone(), events.clone());
     let owner = Owner {
@@ -111,6 +125,8 @@ pub fn start(region: RegionId, replica: RegionReplica, here: NodeContext) -> Reg
         cluster: Cluster::default(),
         condition: Condition::default(),
         is_draining: false,
+        is_restoring,
+        holds: Vec::new(),
         retention: None,
     };
     tasks.spawn("region-owner", OnEnd::PanicStopsServer, owner.run(arrivals, event_receiver, turn_receiver));
@@ -227,6 +243,7 @@ impl Owner {
                     Err(error) => refuse(input, error, None),
                 }
             }
+            Role::Restoring { .. } => refuse(input, restore::in_progress(), None),
             Role::Following => {
                 let error = GridError::new(Reason::NotLeader, "another replica of the region leads");
                 refuse(input, error, self.leader_elsewhere());
@@ -236,6 +253,7 @@ impl Owner {
 
     fn read_stale(&mut self, call: Arrival<ReplyTo>) {
         match check_region(self.region, &self.cluster, &self.condition, &call.agent) {
+            Ok(()) if self.is_restoring.get() => call.caller.reply_to.refuse(restore::in_progress()),
             Ok(()) => self.stale_reads.call(call, self.now, &self.cluster),
             Err(error) => call.caller.reply_to.refuse(error),
         }
@@ -310,6 +328,22 @@ impl Owner {
                 self.stale_reads.caught_up(caught_up, self.now, &self.cluster, leader);
             }
             Event::StorageFailed { why } => self.storage_failed(&why),
+            Event::Hold(hold) => {
+                self.holds.push(hold);
+                self.update_condition();
+            }
+            Event::Release(hold) => {
+                if let Some(index) = self.holds.iter().position(|held| *held == hold) {
+                    self.holds.swap_remove(index);
+                }
+                self.update_condition();
+            }
+            Event::Restore(request) => {
+                if let Some(term) = self.term_led() {
+                    self.stop_leading("a backup is being restored");
+                    self.begin(term, Vec::new(), Some(request));
+                }
+            }
             Event::Drain => {
                 self.is_draining = true;
                 self.update_condition();
@@ -345,6 +379,9 @@ impl Owner {
             }
             Question::Blocked { agent_type, limit, answer } => {
                 let _ = answer.send(leader.blocked_agents(&agent_type, limit, now));
+            }
+            Question::HasEntriesInFlight { answer } => {
+                let _ = answer.send(leading.runner.has_entries_in_flight());
             }
             Question::Measures { answer } => {
                 let _ = answer.send(leader.measures());
@@ -400,6 +437,8 @@ impl Owner {
         let is_short = self.here.disk_space.is_short() || !self.replica.majority_has_disk_space();
         let condition = Condition {
             is_draining: self.is_draining,
+            is_handing_over: self.holds.contains(&Hold::Admission),
+            is_paused: self.holds.contains(&Hold::Proposals),
             is_storage_behind: self.replica.storage_is_behind(),
             disk_full: is_short.then(|| disk_space::refusal(&self.here.disk_space)),
         };
@@ -416,12 +455,15 @@ impl Owner {
         {
             let routes = self.here.routes.borrow_and_update();
             self.cluster.settings = routes.settings;
+            self.cluster.format_version = routes.format_version;
             if let Some(region) = routes.regions.get(&self.region) {
                 self.cluster.slots.clone_from(&region.slots);
             }
             let limited = routes.types.iter().filter(|(_, known)| known.limits != TypeLimits::default());
             self.cluster.limits = limited.map(|(name, known)| (name.clone(), known.limits)).collect();
         }
+        self.cluster.versions = self.here.programs(self.region).current();
+        self.stale_reads.follow_versions(&self.cluster);
         if let Role::Leading(_) = self.role {
             self.handle(Input::ClusterChanged(self.cluster.clone()));
         }
@@ -430,14 +472,14 @@ impl Owner {
     fn idle_for(&self) -> Option<Duration> {
         match &self.role {
             Role::Leading(leading) => leading.leader.time_until_due(self.here.now()),
-            Role::Following | Role::Starting(_) => None,
+            Role::Following | Role::Starting(_) | Role::Restoring { .. } => None,
         }
     }
 
     fn report(&self, lead: Lead) {
         let (ready, agents) = match &self.role {
             Role::Leading(leading) => (true, leading.leader.active_agents()),
-            Role::Following | Role::Starting(_) => (false, 0),
+            Role::Following | Role::Starting(_) | Role::Restoring { .. } => (false, 0),
         };
         let status = RegionStatus { lead, ready, agents_active: agents as u64 };
         // Nobody waits for changes, and notifying costs time.
@@ -454,43 +496,36 @@ impl Owner {
 
     // --- leadership ---
 
-    fn follow_lead(&mut self, lead: Lead) {
-        let led = match &self.role {
+    /// Returns the term in which this replica leads.
+    fn term_led(&self) -> Option<u64> {
+        match &self.role {
             Role::Following => None,
             Role::Starting(starting) => Some(starting.term),
             Role::Leading(leading) => Some(leading.term),
-        };
-        if lead.is_mine && led == Some(lead.term) {
+            Role::Restoring { term } => Some(*term),
+        }
+    }
+
+    fn follow_lead(&mut self, lead: Lead) {
+        if lead.is_mine && self.term_led() == Some(lead.term) {
             return;
         }
         self.stop_leading("another node now leads the region");
         if lead.is_mine {
-            self.begin(lead.term, Vec::new());
+            self.begin(lead.term, Vec::new(), None);
         }
     }
 
     /// Begins a leadership in `term`. `early` are messages that wait for it.
-    fn begin(&mut self, term: u64, early: Vec<Input<ReplyTo>>) {
+    fn begin(&mut self, term: u64, early: Vec<Input<ReplyTo>>, restore: Option<RestoreRequest>) {
         self.last_leadership += 1;
         let leadership = self.last_leadership;
         tracing::debug!(region = %self.region, term, leadership, "this node begins to lead");
-        let mut starting = Starting { term, leadership, early: Vec::new(), early_bytes: 0 };
-        early.into_iter().for_each(|input| starting.keep(input));
-        self.role = Role::Starting(starting);
-        let (replica, threads) = (self.replica.clone(), Arc::clone(&self.here.world.threads));
-        let (events, mut routes) = (self.events.clone(), self.here.routes.clone());
-        let (region, node) = (self.region, self.here.node);
-        // The region may have been recovered from another replica while this one was down. Then this replica will be deleted,
-        // and must not continue what it did before.
-        let is_replica = move |routes: &Routes| {
-            let route = routes.regions.get(&region);
-            route.is_none_or(|route| route.all_replicas().any(|replica| replica == node))
-        };
+        self.role = Role::Starting(Starting::new(term, leadership, early));
+        let (here, region, replica, events) =
+            (self.here.clone(), self.region, self.replica.clone(), self.events.clone());
         self.here.tasks.spawn("begin-lead", OnEnd::PanicStopsServer, async move {
-            // The cluster's time comes with the routes. With a wrong time, delayed sends could get their turns too early, and
-            // failed ones could be retried too late.
-            let _ = routes.wait_for(|routes| routes.cluster_id.is_some() && is_replica(routes)).await;
-            let result = begin(replica, threads, term, leadership).await;
+            let result = begin(&here, region, &replica, (term, leadership), restore).await;
             if result.is_err() {
                 tokio::time::sleep(BEGIN_AGAIN).await;
             }
@@ -498,14 +533,18 @@ impl Owner {
         });
     }
 
-    fn begun(&mut self, leadership: u64, result: Result<Backlog, BeginError>) {
+    fn begun(&mut self, leadership: u64, result: Result<Begun, BeginError>) {
         let Role::Starting(starting) = &mut self.role else { return };
         if starting.leadership != leadership {
             return;
         }
         let (term, early) = (starting.term, std::mem::take(&mut starting.early));
         let backlog = match result {
-            Ok(backlog) => backlog,
+            Ok(Begun::Ready(backlog)) => backlog,
+            Ok(Begun::Restoring) => {
+                self.role = Role::Restoring { term };
+                return early.into_iter().for_each(|input| self.handle(input));
+            }
             Err(BeginError::Rows(error)) => {
                 starting.early = early;
                 return self.storage_failed(&error.to_string());
@@ -514,7 +553,7 @@ impl Owner {
                 // A quorum did not respond in time. Ask again while this replica is considered the leader.
                 let lead = self.replica.current_lead();
                 if !matches!(error, WriteError::Stopped(_)) && lead.is_mine && lead.term == term {
-                    return self.begin(term, early);
+                    return self.begin(term, early, None);
                 }
                 starting.early = early;
                 return self.stop_leading("another node now leads the region");
@@ -551,7 +590,7 @@ impl Owner {
     fn stop_leading(&mut self, why: &str) {
         let leader = self.leader_elsewhere();
         match std::mem::replace(&mut self.role, Role::Following) {
-            Role::Following => {}
+            Role::Following | Role::Restoring { .. } => {}
             Role::Starting(starting) => {
                 for input in starting.early {
                     refuse(input, GridError::new(Reason::NotLeader, why), leader);
@@ -577,7 +616,7 @@ impl Owner {
         self.stop_leading(why);
         let lead = self.replica.current_lead();
         if lead.is_mine && lead.term == term {
-            self.begin(term, Vec::new());
+            self.begin(term, Vec::new(), None);
         }
     }
 
@@ -586,32 +625,6 @@ impl Owner {
         tracing::error!(region = %self.region, why, "stored rows can't be read");
         self.here.tasks.fail(format!("region {}: {why}", self.region));
         self.stop_leading("this node's storage failed");
-    }
-}
-
-impl Starting {
-    /// Keeps a message until the leadership has begun.
-    fn keep(&mut self, input: Input<ReplyTo>) {
-        let bytes = match &input {
-            Input::Message(arrival) => arrival.request.len(),
-            _ => 0,
-        };
-        if self.early.len() >= limits::REGION_IN_FLIGHT_MESSAGES_MAX
-            || self.early_bytes + bytes > limits::REGION_IN_FLIGHT_BYTES_MAX
-        {
-            let text = "the region's new leader is not ready; try again later";
-            let error = GridError::new(Reason::Overloaded, text).retry_after_ms(50);
-            return refuse(input, error, None);
-        }
-        self.early_bytes += bytes;
-        self.early.push(input);
-    }
-}
-
-/// Refuses a message. Inputs that nobody waits for are dropped.
-fn refuse(input: Input<ReplyTo>, error: GridError, leader: Option<NodeId>) {
-    if let Some(reply_to) = input.into_reply_to() {
-        reply_to.reply(Err(error.into()), leader);
     }
 }
 
@@ -626,6 +639,6 @@ async fn sleep_for(duration: Option<Duration>) {
 async fn next_entry(role: &mut Role) -> Result<Outcome, WriteError> {
     match role {
         Role::Leading(leading) => leading.runner.next_entry().await,
-        Role::Following | Role::Starting(_) => std::future::pending().await,
+        Role::Following | Role::Starting(_) | Role::Restoring { .. } => std::future::pending().await,
     }
 }

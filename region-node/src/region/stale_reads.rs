@@ -7,7 +7,9 @@
 
 use super::{NodeContext, ReplyTo, event::Event, turns::RunningRead};
 use crate::{executor::view::AgentRows, replica::RegionReplica};
-use afdg_region_leader::{Arrival, Cluster, Input, Now, Overlay, RunningHandlers, StartRead, turn_of_read};
+use afdg_region_leader::{
+    Arrival, Cluster, Input, Now, Overlay, Program, RunningHandlers, StartRead, turn_of_read,
+};
 use afdg_types::{GridError, NodeId, Reason, RegionId, TypeLimit};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
@@ -25,6 +27,8 @@ pub struct StaleReads {
     replica: RegionReplica,
     here: NodeContext,
     events: mpsc::UnboundedSender<Event>,
+    /// The node's program with the region's current versions.
+    program: Program,
     handlers: RunningHandlers,
     /// The rows contain everything that was acknowledged before this time.
     current_at: Option<Duration>,
@@ -48,12 +52,28 @@ impl StaleReads {
     ) -> Self {
         let (handlers, current_at, is_catching_up) = Default::default();
         let (waiting, running) = Default::default();
-        Self { region, replica, here, events, handlers, current_at, is_catching_up, waiting, running }
+        let program = Program::clone(&here.program);
+        Self {
+            region,
+            replica,
+            here,
+            events,
+            program,
+            handlers,
+            current_at,
+            is_catching_up,
+            waiting,
+            running,
+        }
+    }
+
+    pub fn follow_versions(&mut self, cluster: &Cluster) {
+        self.program = self.program.with_current(&cluster.versions);
     }
 
     /// Starts the call as soon as the rows are recent enough.
     pub fn call(&mut self, call: Arrival<ReplyTo>, now: Now, cluster: &Cluster) {
-        match self.here.program.is_read_only(call.agent.agent_type(), &call.method) {
+        match self.program.is_read_only(call.agent.agent_type(), &call.method) {
             Ok(true) => {}
             Ok(false) => {
                 let text = "the method is not read-only on this node";
@@ -126,7 +146,7 @@ impl StaleReads {
         };
         let start = StartRead {
             number: Default::default(),
-            turn: turn_of_read(&call, now, self.here.world.entropy.random_u64(), &limits),
+            turn: turn_of_read(&call, &self.program, now, self.here.world.entropy.random_u64(), &limits),
             message: call,
             turn_ms_max: limits.get(TypeLimit::TurnMs),
             handlers: self.handlers.clone(),

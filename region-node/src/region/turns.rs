@@ -113,7 +113,8 @@ impl RunningTask {
             chain,
             reentries,
             is_recorded: role == Role::Recorded,
-            turn_ms: turn.now_ms,
+            turn_ms: start.age_from_ms,
+            lacks_version: start.lacks_version,
             past: past_calls,
             is_inner,
             fail_points: here.fail_points,
@@ -234,6 +235,9 @@ async fn run_turn(
             result = run => result,
             error = calls.stopped() => Err(RunFailure::Stopped(error)),
         };
+        if result.is_ok() {
+            calls.check_unlisted().await;
+        }
         // The handler may have ended without a response that it can't get.
         let result = calls.check(result);
         match calls.pause_after(&result).filter(|_| !is_send) {
@@ -300,6 +304,7 @@ impl RunningRead {
                 fail_points: here.fail_points,
                 origin: turn.origin.with_trace(span.context()),
                 tracer: here.world.tracer.clone(),
+                lacks_version: false,
             };
             self.lock().1 = Instant::now();
             let calls = Calls::new(caller, Arc::clone(&here.router), Arc::clone(&here.program), None);

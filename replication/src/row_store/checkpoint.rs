@@ -5,7 +5,7 @@ use super::{
     table::{self, Table},
 };
 use bytes::Bytes;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// Number of rows that [`RowStore::replace_all`] puts into a replacement at once.
 const REPLACEMENT_ROWS: usize = 1024;
@@ -100,6 +100,11 @@ impl Checkpoint {
         let tables = self.tables.iter().rev().map(|table| &**table);
         let batch: Vec<Change> =
             table::Layers::new(tables, &[], None).map(|(key, value)| (key.clone(), value.clone())).collect();
+        // A snapshot that is taken later contains this checkpoint's tables.
+        let snapshots = self.store.read().long_snapshots.clone();
+        for snapshot in snapshots.iter().filter_map(Weak::upgrade) {
+            batch.iter().for_each(|(key, _)| snapshot.preserve(key));
+        }
         self.store.lock().tree_changes += 1;
         self.tree.apply(batch, self.mark.clone())
     }

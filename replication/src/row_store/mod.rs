@@ -8,7 +8,8 @@
 //! A [`RowCopy`] sends all rows to another server.
 //!
 //! Since only checkpoints change the tree, the tree is a consistent snapshot ([`RowSnapshot`]) while
-//! checkpoints are held back. A [`Replacement`] replaces a whole tree.
+//! checkpoints are held back. A [`LongSnapshot`] lets them continue.
+//! A [`Replacement`] replaces a whole tree.
 //!
 //! Changes since the last checkpoint are lost with the process. The write-ahead log restores them. All
 //! methods of trees and stores block.
@@ -20,6 +21,7 @@ mod copy;
 pub(crate) mod decoders;
 mod gaps;
 mod large_values;
+mod long_snapshot;
 mod memory;
 mod merge;
 mod paced_tree;
@@ -39,6 +41,7 @@ mod writer;
 pub use checkpoint::{Checkpoint, Replacement};
 pub use copy::{CopiedRange, RowCopy};
 pub use gaps::GAP_ROWS_MIN;
+pub use long_snapshot::LongSnapshot;
 pub use memory::MemoryStore;
 pub use rows::{Found, ReadCosts, RowStore};
 pub use sled_store::{SledOptions, SledStore};

@@ -1,7 +1,7 @@
 //! The rows of one group, as seen by its readers and its single writer.
 
 use super::{
-    Change, CheckpointTree, StoreError,
+    Change, CheckpointTree, LongSnapshot, StoreError,
     copy::ChangedKeys,
     gaps::{GAP_ROWS_MIN, Gaps},
     merge::{self, KeyRange, LastAbove, Overlay, TreeRows, Wanted},
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -75,6 +75,8 @@ pub(super) struct Layers {
     pub checkpoint_running: bool,
     /// Number of snapshots that need the tree unchanged.
     pub snapshots: usize,
+    /// Snapshots for which checkpoints have to preserve the rows that they change.
+    pub long_snapshots: Vec<Weak<LongSnapshot>>,
     /// Keys that have changed since the copies in progress have read them, by the copies' ids.
     pub copies: BTreeMap<u64, ChangedKeys>,
     /// Number of times that the tree was replaced. A checkpoint that began before a replacement has no
@@ -106,6 +108,7 @@ impl RowStore {
                 tree_mark: mark,
                 checkpoint_running: false,
                 snapshots: 0,
+                long_snapshots: Vec::new(),
                 copies: BTreeMap::new(),
                 replacements: 0,
                 version: 0,

@@ -5,9 +5,9 @@ use crate::{
     host::{Ended, Host, Main, Process, Program},
     net::Network,
     referee::Referee,
+    versions::{PROGRAMS, Versions},
     witness::HostWitness,
 };
-use afdg_agent::NativeHost;
 use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer};
 use afdg_extension::{ExtensionConfig, ExtensionServer};
 use afdg_proto::peer_auth::PeerToken;
@@ -68,6 +68,19 @@ pub struct Shape {
     pub regions: u16,
     /// Changed rows of a group in memory, in bytes, that trigger a checkpoint.
     pub checkpoint_bytes: usize,
+    pub change: Change,
+    /// Backups are taken, and the last one is restored into another cluster.
+    pub has_backups: bool,
+}
+
+/// What differs between the processes of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    Nothing,
+    /// The versions of an agent type.
+    Versions,
+    /// The format version. The operator upgrades the cluster when no server has the previous one.
+    Format,
 }
 
 /// Creates the hosts: catalog servers, then region nodes, then extensions.
@@ -91,13 +104,18 @@ pub fn hosts(
     for id in 1..=CATALOGS as u64 {
         add(format!("catalog-{id}"), catalog(id, directory.clone(), shape));
     }
+    let versions = Versions::new(events.clone());
     for number in 0..NODES {
         let name = format!("node-{}", number + 1);
-        add(name.clone(), region_node(name, CATALOGS + number, directory.clone(), shape));
+        add(name.clone(), region_node(name, CATALOGS + number, directory.clone(), shape, versions.clone()));
     }
     for number in 0..EXTENSIONS {
         let name = format!("extension-{}", number + 1);
         add(name.clone(), extension(name, CATALOGS + NODES + number, directory.clone()));
+    }
+    if shape.change == Change::Format {
+        hosts.iter_mut().for_each(|host| host.earlier_percent = 15);
+        hosts[CATALOGS].is_rolled_back = true;
     }
     hosts
 }
@@ -144,14 +162,13 @@ fn catalog(id: u64, directory: Directory, shape: Shape) -> Program {
     })
 }
 
-fn region_node(name: String, number: usize, directory: Directory, shape: Shape) -> Program {
-    let agents = NativeHost::new()
-        .with(afdg_example_counter::counter())
-        .with(afdg_example_bank::account())
-        .with(afdg_example_shop::customer())
-        .with(afdg_tests::mail::mail_box())
-        .with(afdg_tests::alarm::alarm());
-    let agents = Arc::new(agents);
+fn region_node(
+    name: String,
+    number: usize,
+    directory: Directory,
+    shape: Shape,
+    versions: Versions,
+) -> Program {
     Box::new(move |Process { world, substitutes, phase, stop }| -> Main {
         let config = RegionNodeConfig {
             folder: format!("/{name}").into(),
@@ -165,6 +182,7 @@ fn region_node(name: String, number: usize, directory: Directory, shape: Shape) 
             cache_bytes: 1 << 20,
             disk_reserve_bytes: None,
             accept_older_data: false,
+            accept_incompatible_types: false,
             timing: Timing::default(),
             checkpoints: CheckpointPolicy {
                 group_dirty_bytes: shape.checkpoint_bytes,
@@ -174,7 +192,8 @@ fn region_node(name: String, number: usize, directory: Directory, shape: Shape) 
             substitutes,
             fail_points: Default::default(),
         };
-        let agents = agents.clone();
+        let choices = if shape.change == Change::Versions { PROGRAMS.len() } else { 1 };
+        let agents = versions.program(PROGRAMS[world.entropy.random_u64() as usize % choices]);
         Box::pin(async move {
             match RegionNodeServer::start(config, world, agents).await {
                 Ok(running) => {

@@ -7,6 +7,7 @@ use crate::{
     net::{Network, Weather},
     referee::Referee,
 };
+use afdg_types::limits::FORMAT_VERSION;
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 use std::{io, ops::Range, time::Duration};
 
@@ -33,6 +34,7 @@ enum Fault {
     ClockJump,
     MoveCatalog,
     MoveNodes,
+    RollBack,
 }
 
 /// All faults, each with its weight in the random choice and its name in the statistics.
@@ -56,6 +58,7 @@ const FAULTS: &[(Fault, u32, &str)] = &[
     (Fault::ClockJump, 3, "clock jumps"),
     (Fault::MoveCatalog, 1, "catalog servers that listen elsewhere"),
     (Fault::MoveNodes, 2, "region nodes that listen elsewhere"),
+    (Fault::RollBack, 2, "rollbacks that the catalog does not see"),
 ];
 
 pub struct Faults {
@@ -239,6 +242,16 @@ impl Faults {
                 let moved = self.random.random_range(0..CATALOGS - 1);
                 self.move_one(&mut hosts[moved], now_ns, events);
             }
+            Fault::RollBack => {
+                // The catalog would refuse the node if the cluster is upgraded. So the node itself has to stop at an entry that
+                // it can't read.
+                events.note(&hosts[leader].name, format_args!("is rolled back and cut from the catalog"));
+                hosts[leader].kill(now_ns, false);
+                (hosts[leader].is_rolled_back, hosts[leader].start_at) = (true, Some(now_ns));
+                network
+                    .with_links(now_ns, |links| (0..CATALOGS).for_each(|catalog| links.cut(leader, catalog)));
+                self.heal_at = self.heal_at.max(Some(now_ns + 7_000 * MS));
+            }
             Fault::MoveNodes => {
                 for host in &mut hosts[CATALOGS..CATALOGS + NODES] {
                     if self.random.random_ratio(2, 3) {
@@ -284,7 +297,7 @@ impl Faults {
             }
             if let Some(Phase::Ended(ended)) = host.phase() {
                 events.note(&host.name, format_args!("ended: {ended:?}"));
-                if let Some(why) = unexpected(&ended) {
+                if let Some(why) = unexpected(&ended, self.referee.format_version() == FORMAT_VERSION) {
                     events.violation("servers start and go on", format_args!("{}: {why}", host.name));
                 }
                 if ended != Ended::Drained {
@@ -315,7 +328,7 @@ impl Faults {
 }
 
 /// Returns the error of a process that ended for a reason other than the injected faults.
-fn unexpected(ended: &Ended) -> Option<&str> {
+fn unexpected(ended: &Ended, is_upgraded: bool) -> Option<&str> {
     let (Ended::NotStarted(why) | Ended::Failed(why)) = ended else { return None };
     // Errors that injected disk and network faults cause.
     let expected = [
@@ -325,5 +338,8 @@ fn unexpected(ended: &Ended) -> Option<&str> {
         "the catalog does not take this node",
         "broken pipe",
     ];
+    if is_upgraded && why.contains("an entry needs format version") {
+        return None;
+    }
     (!expected.iter().any(|cause| why.contains(cause))).then_some(why)
 }

@@ -15,6 +15,7 @@ use crate::{
 };
 use afdg_replication::Substitutes;
 use afdg_runtime::{Entropy, World};
+use afdg_types::limits::FORMAT_VERSION;
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use std::{
     future::Future,
@@ -100,6 +101,10 @@ pub struct Host {
     pub frozen_until: Option<u64>,
     /// Time at which a dead process restarts, in nanoseconds.
     pub start_at: Option<u64>,
+    /// The next process has the previous format version.
+    pub is_rolled_back: bool,
+    /// Percentage of the other processes that have it.
+    pub earlier_percent: u64,
 }
 
 struct Running {
@@ -137,6 +142,8 @@ impl Host {
             process: None,
             frozen_until: None,
             start_at: None,
+            is_rolled_back: false,
+            earlier_percent: 0,
         }
     }
 
@@ -180,9 +187,13 @@ impl Host {
             tracer: Default::default(),
             refusals: Default::default(),
         };
+        let is_earlier = std::mem::take(&mut self.is_rolled_back)
+            || world.entropy.random_u64() % 100 < self.earlier_percent;
+        self.events.add("processes with the previous format version", is_earlier.into());
         let substitutes = Substitutes {
             store: Some(Arc::new(self.store.clone())),
             witness: Arc::clone(&self.witness) as _,
+            format_version: FORMAT_VERSION - u32::from(is_earlier),
         };
         let phase = Arc::new(Mutex::new(Phase::Starting));
         let stop = Arc::new(Notify::new());

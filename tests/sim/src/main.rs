@@ -19,6 +19,7 @@ mod referee;
 mod runner;
 mod simulation;
 mod store;
+mod versions;
 mod witness;
 
 use clap::Parser;

@@ -131,6 +131,11 @@ impl Referee {
         leader_completeness::check(host, group, term, log, &known.applied, &shared.events);
     }
 
+    /// Returns the cluster's format version, as far as any catalog server has applied its log.
+    pub fn format_version(&self) -> u32 {
+        self.lock().groups.get(&0).and_then(|catalog| catalog.machine.format_version()).unwrap_or(0)
+    }
+
     /// Returns the last known leader of each region.
     pub fn leaders(&self) -> Vec<String> {
         let shared = self.lock();

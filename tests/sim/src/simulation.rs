@@ -2,7 +2,7 @@
 
 use crate::{
     clients::{self, Board, Stage},
-    cluster::{self, Port, Shape},
+    cluster::{self, Change, Port, Shape},
     events::Events,
     faults::Faults,
     host::{Ended, Host, Main, Process},
@@ -28,24 +28,32 @@ pub struct Simulation {
     board: Board,
     origin: Instant,
     now_ns: u64,
+    seed: u64,
 }
 
 impl Simulation {
     pub fn new(seed: u64, events: Events) -> Self {
-        let origin = Instant::now();
+        Self::with_board(seed, Board::new(events.clone()), events, Instant::now(), 0)
+    }
+
+    /// Creates a grid at the simulated time `now_ns`. If the board has a backup, the clients restore it.
+    fn with_board(seed: u64, board: Board, events: Events, origin: Instant, now_ns: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let network = Network::new(random.random());
         let referee = Referee::new(events.clone());
         let shape = Shape {
             regions: random.random_range(1..=3),
             checkpoint_bytes: *[2_000, 8_000, 40_000].get(random.random_range(0..3)).unwrap_or(&8_000),
+            change: [Change::Nothing, Change::Versions, Change::Format]
+                [random.random_range(0..if board.has_backup() { 1 } else { 3 })],
+            has_backups: random.random_ratio(1, 3),
         };
         events.note("seed", format_args!("{seed}: {shape:?}"));
         let mut hosts = cluster::hosts(&network, &events, &referee, origin, random.random(), shape);
-        let board = Board::new(events.clone());
-        hosts.push(clients_host(&network, &events, &referee, origin, random.random(), &board));
+
+        hosts.push(clients_host(&network, &events, &referee, origin, random.random(), &board, shape));
         let faults = Faults::new(StdRng::seed_from_u64(random.random()), referee);
-        Self { events, network, hosts, faults, board, origin, now_ns: 0 }
+        Self { events, network, hosts, faults, board, origin, now_ns, seed }
     }
 
     pub fn run(&mut self) {
@@ -54,12 +62,7 @@ impl Simulation {
             return self.violation("the grid does not become ready");
         }
         self.board.set_stage(Stage::Load);
-        let load_until = self.now_ns + 8 * SECOND;
-        while self.now_ns < load_until && !self.events.has_violation() {
-            self.faults.step(self.now_ns, &mut self.hosts, &self.network, &self.events);
-            self.step();
-        }
-        self.faults.end(self.now_ns, &mut self.hosts, &self.network, &self.events);
+        self.inject_faults();
         self.board.set_stage(Stage::Settle);
         if !self.until(SETTLE_LIMIT, Self::stage_is_done) {
             return self.violation("calls do not succeed again after the faults have ended");
@@ -68,14 +71,48 @@ impl Simulation {
         if !self.until(SETTLE_LIMIT, Self::stage_is_done) {
             return self.violation("reads do not succeed after the faults have ended");
         }
+        self.check_money();
+        answers::check(&self.board.history(), &self.events);
+        if self.board.has_backup() && !self.events.has_violation() {
+            self.restore();
+        }
+        self.events.add("simulated seconds", self.now_ns / SECOND);
+        self.events.count("seeds");
+    }
+
+    /// Replaces the grid with a new one, into which the last backup is restored under faults.
+    fn restore(&mut self) {
+        self.hosts.iter_mut().for_each(|host| host.kill(self.now_ns, true));
+        *self =
+            Self::with_board(!self.seed, self.board.clone(), self.events.clone(), self.origin, self.now_ns);
+        self.board.set_stage(Stage::Open);
+        self.start();
+        if !self.until(START_LIMIT, |simulation| simulation.board.stage() != Stage::Open) {
+            return self.violation("the grid for the restore does not become ready");
+        }
+        self.inject_faults();
+        if !self.until(SETTLE_LIMIT, Self::stage_is_done) {
+            return self.violation("the restored grid does not answer");
+        }
+        self.check_money();
+    }
+
+    /// Injects faults for 8 s, or until the clients leave [`Stage::Load`].
+    fn inject_faults(&mut self) {
+        let until = self.now_ns + 8 * SECOND;
+        while self.now_ns < until && self.board.stage() == Stage::Load && !self.events.has_violation() {
+            self.faults.step(self.now_ns, &mut self.hosts, &self.network, &self.events);
+            self.step();
+        }
+        self.faults.end(self.now_ns, &mut self.hosts, &self.network, &self.events);
+    }
+
+    fn check_money(&self) {
         let balances = self.board.balances();
         if balances.iter().sum::<i64>() != Board::money() {
             let what = format_args!("{balances:?} are not {} in all", Board::money());
             self.events.violation("money is neither made nor lost", what);
         }
-        answers::check(&self.board.history(), &self.events);
-        self.events.add("simulated seconds", self.now_ns / SECOND);
-        self.events.count("seeds");
     }
 
     fn start(&mut self) {
@@ -141,13 +178,21 @@ fn clients_host(
     origin: Instant,
     seed: u64,
     board: &Board,
+    shape: Shape,
 ) -> Host {
     let witness = Arc::new(HostWitness { host: "clients".to_owned(), referee: referee.clone() });
     let board = board.clone();
     let program = Box::new(move |Process { world, .. }| -> Main {
         let board = board.clone();
         Box::pin(async move {
-            clients::run(world, cluster::endpoints(), board).await;
+            if board.has_backup() {
+                clients::backups::restore(world, cluster::endpoints(), board).await;
+            } else {
+                if shape.has_backups {
+                    tokio::spawn(clients::backups::take(world.clone(), cluster::endpoints(), board.clone()));
+                }
+                clients::run(world, cluster::endpoints(), board).await;
+            }
             // Never return: the clients' process would be restarted.
             std::future::pending::<Ended>().await
         })

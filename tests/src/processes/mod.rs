@@ -160,6 +160,12 @@ impl Processes {
         Ok(())
     }
 
+    /// Sets one environment variable of a process, from its next start on.
+    pub fn set_variable(&mut self, name: &str, variable: &str, value: &str) -> anyhow::Result<()> {
+        self.process(name)?.set_variable(variable, value);
+        Ok(())
+    }
+
     /// Returns the URL of every extension, `http://host:port`, for clients.
     pub fn endpoints(&self) -> Vec<String> {
         self.endpoints.values().cloned().collect()

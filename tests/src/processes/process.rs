@@ -36,6 +36,12 @@ impl Process {
         self.environment = environment;
     }
 
+    /// Sets one variable for the next start.
+    pub fn set_variable(&mut self, name: &str, value: &str) {
+        self.environment.retain(|(known, _)| known != name);
+        self.environment.push((name.to_owned(), value.into()));
+    }
+
     pub fn start(&mut self) -> anyhow::Result<()> {
         if self.is_running() {
             bail!("the process is already running");

@@ -23,6 +23,7 @@ impl ForgetNode {
         for id in &forgotten {
             state.nodes.remove(id);
             state.drains.remove(id);
+            state.versions.remove(id);
             state.progress.log_records.remove(id);
         }
         let (actor, reason) = match requested_by {

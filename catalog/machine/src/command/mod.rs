@@ -19,6 +19,7 @@ mod remove_server;
 mod remove_type;
 mod set_cluster_settings;
 mod set_node_state;
+mod set_node_versions;
 mod set_type_limits;
 mod start_move;
 mod upgrade_cluster;
@@ -42,11 +43,15 @@ pub use remove_server::RemoveServer;
 pub use remove_type::RemoveType;
 pub use set_cluster_settings::SetClusterSettings;
 pub use set_node_state::SetNodeState;
+pub use set_node_versions::SetNodeVersions;
 pub use set_type_limits::SetTypeLimits;
 pub use start_move::{RequestedBy, StartMove};
 pub use upgrade_cluster::UpgradeCluster;
 
-use afdg_types::encoding::{self, DecodeError, EncodeError};
+use afdg_types::{
+    HostedVersions,
+    encoding::{self, DecodeError, EncodeError},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -81,6 +86,7 @@ pub enum Command {
     RemoveServer(RemoveServer),
     ChangeRules(ChangeRules),
     UpgradeCluster(UpgradeCluster),
+    SetNodeVersions(SetNodeVersions),
 }
 
 impl Command {
@@ -92,7 +98,6 @@ impl Command {
             | Command::SetNodeState(_)
             | Command::PlaceRegions(_)
             | Command::RegionReady(_)
-            | Command::RecordAction(_)
             | Command::SetTypeLimits(_)
             | Command::PutServer(_)
             | Command::NoteProgress(_)
@@ -108,6 +113,8 @@ impl Command {
             | Command::EndRecovery(_)
             | Command::RemoveServer(_) => 2,
             Command::ChangeRules(_) => 3,
+            Command::SetNodeVersions(_) => HostedVersions::FORMAT_VERSION,
+            Command::RecordAction(command) => command.format_version(),
             // Proposed only after all catalog servers have announced version 4 or later.
             Command::UpgradeCluster(_) => 1,
         }

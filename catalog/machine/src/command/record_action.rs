@@ -7,7 +7,7 @@ use crate::{
     AuditRecord, CatalogState, Refusal, Reply,
     limits::{ACTION_PART_BYTES_MAX, ACTOR_BYTES_MAX, REASON_BYTES_MAX},
 };
-use afdg_types::{NodeId, RegionId};
+use afdg_types::{NodeId, RegionId, limits::RESTORE_FORMAT_VERSION};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -42,6 +42,8 @@ pub enum ManyAction {
     /// Stops turns, or removes messages that wait for their turn.
     CancelMessages,
     DeleteAgents,
+    ImportAgents,
+    RestoreBackup,
 }
 
 impl ManyAction {
@@ -55,6 +57,8 @@ impl ManyAction {
             Self::CancelSchedules => ["cancel", "schedule", "schedules"],
             Self::CancelMessages => ["cancel", "message", "messages"],
             Self::DeleteAgents => ["delete", "agent", "agents"],
+            Self::ImportAgents => ["import", "agent", "agents"],
+            Self::RestoreBackup => ["restore", "backup", "backups"],
         }
     }
 }
@@ -76,6 +80,16 @@ impl fmt::Display for AdminAction {
 }
 
 impl RecordAction {
+    /// Returns the format version in which the action exists.
+    pub(super) fn format_version(&self) -> u32 {
+        match self.action {
+            AdminAction::Many { kind: ManyAction::ImportAgents | ManyAction::RestoreBackup, .. } => {
+                RESTORE_FORMAT_VERSION
+            }
+            AdminAction::Many { .. } | AdminAction::TransferLeader { .. } => 1,
+        }
+    }
+
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         state.formed()?;
         check_who_and_why(&self.actor, &self.reason)?;

@@ -27,6 +27,8 @@ pub(crate) struct RunningTurn {
     pub started: Duration,
     /// The turn is recorded, or will be with one of the next entries. So it may have called other agents.
     pub is_recorded: bool,
+    /// This node lacks [`Message::version`], so another version runs the turn.
+    pub lacks_version: bool,
     /// Messages of the turn's call chain may enter its agent while it waits.
     pub is_reentrant: bool,
     /// The calls for which the turn waits, by ordinal.
@@ -69,6 +71,7 @@ impl RunningTurn {
             reentries: message.reentries.clone(),
             stuck: None,
             origin: message.origin.clone(),
+            version: message.version,
         };
         RecordTurn { agent: agent.clone(), turn }
     }
@@ -88,7 +91,10 @@ impl RunningTurn {
             }
             None => (self.message.parent(), calls.made.clone()),
         };
-        let run = PastRun { parent, now_ms: self.now_ms, seed: self.seed, calls };
+        // A version that has failed does not keep the send, so that a fix can finish it.
+        let version =
+            self.message.version.filter(|_| self.lacks_version || matches!(failure, TurnReply::Refused(_)));
+        let run = PastRun { parent, now_ms: self.now_ms, seed: self.seed, calls, version };
         (!run.calls.is_empty()).then(|| Box::new(run))
     }
 }

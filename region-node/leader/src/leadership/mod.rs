@@ -45,7 +45,7 @@ use crate::{
     schedules::Schedules,
 };
 use afdg_region_machine::table::{
-    inbox::AcceptedSend, outbox::StoredSend, recorded_turns::RecordedTurn, schedules::Progress,
+    inbox::AcceptedSend, outbox::StoredSend, recorded_turns::RecordedTurn, restore::Gap, schedules::Progress,
 };
 use afdg_types::{AgentRef, CallError, GridError, MessageId, NodeId, Reason, RegionId};
 use bytes::Bytes;
@@ -57,6 +57,7 @@ pub struct Leadership<R> {
     effects: Vec<Effect<R>>,
     /// Seed of the turns' seeds.
     seed: u64,
+    gap: Gap,
     admission: Admission,
     load: Load,
     lookups: Lookups<R>,
@@ -98,6 +99,8 @@ pub struct Backlog {
     pub dead_letters: usize,
     /// Ids that routers created before this time may be forgotten, milliseconds since the Unix epoch.
     pub ids_forgotten_until_ms: u64,
+    /// The time between the backup and the restore of the region. Empty if it was not restored.
+    pub gap: Gap,
 }
 
 impl<R> Leadership<R> {
@@ -110,6 +113,7 @@ impl<R> Leadership<R> {
             now,
             effects: Vec::new(),
             seed,
+            gap: backlog.gap,
             admission,
             load: Load::new(node_load, now),
             lookups: Lookups::new(),
@@ -192,7 +196,9 @@ impl<R> Leadership<R> {
         if self.reads.start_confirmation() {
             self.effects.push(Effect::ConfirmLead);
         }
-        self.propose_waiting();
+        if !self.admission.is_paused() {
+            self.propose_waiting();
+        }
         std::mem::swap(&mut self.effects, effects);
     }
 

@@ -117,7 +117,7 @@ impl<R> Leadership<R> {
         if send.is_some() {
             let (calls, now_ms, seed) = (calls_of(&turn, send.as_ref()), turn.now_ms, turn.seed);
             let parent = Message::of_recorded(turn, send).parent();
-            let run = Some(Box::new(PastRun { parent, now_ms, seed, calls }));
+            let run = Some(Box::new(PastRun { parent, now_ms, seed, calls, version: None }));
             let (agent, next, now_ms) = (agent.clone(), Next::GiveUp { expires_at_s }, self.now.wall_ms());
             return self.commit_failure(
                 FailAttempt { agent, message_id, failure: reply, had_turn: true, next, now_ms, run },

@@ -11,6 +11,7 @@ use crate::{
     now::Now,
     overlay::{Overlay, TurnNumber},
     pace::Hop,
+    program::Program,
     reads::Read,
 };
 use afdg_agent::host::Turn;
@@ -86,7 +87,7 @@ impl<R> Leadership<R> {
         let number = self.agents.next_turn();
         let limits = self.load.limits_of(agent_type);
         let handlers = self.load.take_permit(agent_type);
-        let turn = turn_of_read(&call, self.now, self.seed_of(number), &limits);
+        let turn = turn_of_read(&call, self.admission.program(), self.now, self.seed_of(number), &limits);
         let overlay =
             if planted(Bug::ReadUncommitted) { self.agents.overlay(&agent) } else { Overlay::default() };
         let turn_ms_max = limits.get(TypeLimit::TurnMs);
@@ -236,7 +237,13 @@ impl<R> Leadership<R> {
 }
 
 /// Returns the turn of a read-only call.
-pub fn turn_of_read<R>(call: &Arrival<R>, now: Now, seed: u64, limits: &TypeLimits) -> Turn {
+pub fn turn_of_read<R>(
+    call: &Arrival<R>,
+    program: &Program,
+    now: Now,
+    seed: u64,
+    limits: &TypeLimits,
+) -> Turn {
     Turn {
         agent: call.agent.clone(),
         method: call.method.clone(),
@@ -248,6 +255,7 @@ pub fn turn_of_read<R>(call: &Arrival<R>, now: Now, seed: u64, limits: &TypeLimi
         read_only: true,
         origin: call.origin.clone(),
         bounds: bounds_of(limits),
+        version: program.version_for(call.agent.agent_type(), None),
     }
 }
 

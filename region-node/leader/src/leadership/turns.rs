@@ -20,7 +20,7 @@ use crate::{
 use afdg_agent::host::{Turn, TurnBounds, TurnFailure, TurnOutput, TurnSchedule};
 use afdg_region_machine::{
     CallsMade, Op,
-    op::{CommitTurn, FailAttempt, MarkStuck, Next},
+    op::{CommitTurn, FailAttempt, MarkStuck, Next, ReleaseVersion},
     table::{
         recorded_turns::{RecordedTurn, Stuck},
         replies::TurnReply,
@@ -28,7 +28,7 @@ use afdg_region_machine::{
 };
 use afdg_types::{
     AgentRef, CHANGED_OTHERS, GridError, MessageId, MessageIdKind, Origin, Reason, TypeLimit, TypeLimits,
-    limits,
+    import::IMPORT_METHOD, limits,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -143,7 +143,7 @@ impl<R> Leadership<R> {
     fn start_turn(
         &mut self,
         agent: &AgentRef,
-        message: Message,
+        mut message: Message,
         (number, now_ms, seed): (TurnNumber, u64, u64),
         role: Role,
         past_calls: CallsMade,
@@ -156,6 +156,9 @@ impl<R> Leadership<R> {
             true => self.load.handlers(agent_type),
             false => self.load.take_permit(agent_type),
         };
+        let version = self.admission.program().version_for(agent_type, message.version);
+        let lacks_version = message.version.is_some() && message.version != version;
+        message.version = message.version.or(version.filter(|_| self.admission.may_record_versions()));
         let turn = Turn {
             agent: agent.clone(),
             method: message.method.clone(),
@@ -167,6 +170,7 @@ impl<R> Leadership<R> {
             read_only: false,
             origin: message.origin.clone(),
             bounds: bounds_of(&limits),
+            version,
         };
         self.effects.push(Effect::StartTurn(StartTurn {
             number,
@@ -176,6 +180,8 @@ impl<R> Leadership<R> {
             reentries: message.reentries.clone(),
             past_calls,
             is_send: message.send.is_some(),
+            lacks_version,
+            age_from_ms: self.gap.skip(now_ms),
             overlay: self.agents.overlay(agent),
             turn_ms_max: limits.get(TypeLimit::TurnMs),
             handlers,
@@ -187,6 +193,7 @@ impl<R> Leadership<R> {
             seed,
             started: self.now.elapsed(),
             is_recorded: role == Role::Recorded,
+            lacks_version,
             is_reentrant: !is_inner && self.admission.program().is_reentrant(agent_type),
             calls: BTreeMap::new(),
             cancelled: BTreeSet::new(),
@@ -284,7 +291,9 @@ impl<R> Leadership<R> {
             let text = "an administrator has cancelled the turn; what it did to other agents stays";
             output = Output::failed(Reason::TurnAbandoned, text.to_owned());
         }
-        let is_deletion = output.schedules.contains(&TurnSchedule::CancelAll);
+        // An import keeps the agent's timers, because exports don't contain them.
+        let is_deletion =
+            output.schedules.contains(&TurnSchedule::CancelAll) && turn.message.method != IMPORT_METHOD;
         let schedules = std::mem::take(&mut output.schedules);
         let schedules = match output.bytes() <= EFFECT_BYTES_MAX {
             true => self.schedules.expect(agent, schedules, turn.now_ms),
@@ -510,6 +519,11 @@ impl<R> Leadership<R> {
         );
         self.agents.set_stuck(agent, StuckTurn::new(agent, message, &stuck));
         self.load.remove(agent.agent_type(), message.bytes());
+        // Otherwise, a faulty version would keep the turn, and with it the leadership, during its rollback.
+        if message.version.is_some() && !turn.lacks_version {
+            let release = ReleaseVersion { agent: agent.clone(), message_id: message.id };
+            self.entries.push(Op::ReleaseVersion(release), Then::Nothing);
+        }
         let mark = MarkStuck { agent: agent.clone(), message_id: message.id, stuck };
         let then = Then::StuckMarked { agent: agent.clone(), message_id: message.id };
         self.entries.push(Op::MarkStuck(mark), then);

@@ -120,6 +120,8 @@ fn program() -> Arc<Program> {
         methods: vec![method("Do", false), method("Read", true)],
         send_retry: SendRetry { attempts_max: 2, pause_ms_min: 50, pause_ms_max: 50 },
         reentrancy,
+        is_eager: false,
+        version: 1,
     })))
 }
 
@@ -571,6 +573,8 @@ impl Region {
             Op::KeepId(op) => format!("keep {}", self.name(op.message_id)),
             Op::ForgetIds(_) => "forget".to_owned(),
             Op::CollectGarbage(_) => "collect".to_owned(),
+            Op::Restore(_) => "restore".to_owned(),
+            Op::ReleaseVersion(_) => "release version".to_owned(),
         }
     }
 }

@@ -19,6 +19,8 @@ mod forget_ids;
 mod keep_id;
 mod mark_stuck;
 mod record_turn;
+mod release_version;
+mod restore;
 mod schedule_change;
 mod settle_dead_letter;
 mod settle_sends;
@@ -33,12 +35,14 @@ pub use forget_ids::{FORGET_IDS_PER_OP, ForgetIds};
 pub use keep_id::KeepId;
 pub use mark_stuck::MarkStuck;
 pub use record_turn::RecordTurn;
+pub use release_version::ReleaseVersion;
+pub use restore::{Restore, RestoreStep};
 pub use schedule_change::{NewSchedule, ScheduleChange};
 pub use settle_dead_letter::{LetterVerdict, SettleDeadLetter};
 pub use settle_sends::{GivenUp, SettleSends};
 
 use crate::table::{inbox::AcceptedSend, replies::TurnReply};
-use afdg_types::{AgentRef, MessageId, Origin};
+use afdg_types::{AgentRef, HostedVersions, MessageId, Origin, limits::RESTORE_FORMAT_VERSION};
 use serde::{Deserialize, Serialize};
 
 /// One operation. Variants are stored by position: add new ones at the end.
@@ -59,9 +63,72 @@ pub enum Op {
     KeepId(KeepId),
     ForgetIds(ForgetIds),
     CollectGarbage(CollectGarbage),
+    Restore(Restore),
+    ReleaseVersion(ReleaseVersion),
 }
 
 impl Op {
+    /// Returns the format version that the cluster needs before this operation may be proposed.
+    pub fn format_version(&self) -> u32 {
+        match self {
+            Self::Restore(_) => RESTORE_FORMAT_VERSION,
+            Self::ReleaseVersion(_) => HostedVersions::FORMAT_VERSION,
+            op if op.version().is_some_and(Option::is_some) => HostedVersions::FORMAT_VERSION,
+            op if op.origin().is_some_and(|origin| !origin.is_empty()) => Origin::FORMAT_VERSION,
+            Self::CommitTurn(_)
+            | Self::RecordTurn(_)
+            | Self::MarkStuck(_)
+            | Self::AcceptSend(_)
+            | Self::FailAttempt(_)
+            | Self::SettleSends(_)
+            | Self::SettleDeadLetter(_)
+            | Self::FireSchedule(_)
+            | Self::CancelSchedule(_)
+            | Self::KeepId(_)
+            | Self::ForgetIds(_)
+            | Self::CollectGarbage(_) => 1,
+        }
+    }
+
+    /// Returns the operation's field for the version of an agent type, if it has one.
+    pub(crate) fn version(&self) -> Option<&Option<u32>> {
+        match self {
+            Self::RecordTurn(op) => Some(&op.turn.version),
+            Self::FailAttempt(op) => Some(&op.run.as_ref()?.version),
+            Self::CommitTurn(_)
+            | Self::MarkStuck(_)
+            | Self::AcceptSend(_)
+            | Self::SettleSends(_)
+            | Self::SettleDeadLetter(_)
+            | Self::FireSchedule(_)
+            | Self::CancelSchedule(_)
+            | Self::KeepId(_)
+            | Self::ForgetIds(_)
+            | Self::CollectGarbage(_)
+            | Self::Restore(_)
+            | Self::ReleaseVersion(_) => None,
+        }
+    }
+
+    pub(crate) fn version_mut(&mut self) -> Option<&mut Option<u32>> {
+        match self {
+            Self::RecordTurn(op) => Some(&mut op.turn.version),
+            Self::FailAttempt(op) => Some(&mut op.run.as_mut()?.version),
+            Self::CommitTurn(_)
+            | Self::MarkStuck(_)
+            | Self::AcceptSend(_)
+            | Self::SettleSends(_)
+            | Self::SettleDeadLetter(_)
+            | Self::FireSchedule(_)
+            | Self::CancelSchedule(_)
+            | Self::KeepId(_)
+            | Self::ForgetIds(_)
+            | Self::CollectGarbage(_)
+            | Self::Restore(_)
+            | Self::ReleaseVersion(_) => None,
+        }
+    }
+
     /// Returns the operation's origin field, if it has one. [`crate::Command`] encodes exactly these origins.
     pub fn origin(&self) -> Option<&Origin> {
         match self {
@@ -76,7 +143,9 @@ impl Op {
             | Self::CancelSchedule(_)
             | Self::KeepId(_)
             | Self::ForgetIds(_)
-            | Self::CollectGarbage(_) => None,
+            | Self::CollectGarbage(_)
+            | Self::Restore(_)
+            | Self::ReleaseVersion(_) => None,
         }
     }
 
@@ -93,7 +162,9 @@ impl Op {
             | Self::CancelSchedule(_)
             | Self::KeepId(_)
             | Self::ForgetIds(_)
-            | Self::CollectGarbage(_) => None,
+            | Self::CollectGarbage(_)
+            | Self::Restore(_)
+            | Self::ReleaseVersion(_) => None,
         }
     }
 }
@@ -130,6 +201,8 @@ pub enum OpOutcome {
     NotFired,
     /// The schedule with this generation is gone. `was_there` tells whether this operation has deleted it.
     Cancelled { was_there: bool },
+    /// The region has other data than that of the backup, or a row is malformed. Nothing was changed.
+    NotRestored,
     /// The operation is complete. For housekeeping, `more` tells whether another operation is needed.
     Done { more: bool },
 }

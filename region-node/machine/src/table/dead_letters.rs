@@ -4,7 +4,7 @@
 //! Dead letters are kept until an operator retries or drops them.
 
 use super::{
-    DEAD_LETTERS, decode_with_origin, encode_with_origin, inbox::AcceptedSend, put_numbered, take_numbered,
+    DEAD_LETTERS, decode_with_version, encode_with_version, inbox::AcceptedSend, put_numbered, take_numbered,
 };
 use afdg_types::{AgentRef, Rows, RowsError, RowsMut};
 use serde::{Deserialize, Serialize};
@@ -33,9 +33,9 @@ pub fn get(rows: &dyn Rows, agent: &AgentRef, number: u64) -> Result<Option<Dead
     value.map(|value| decode(&value)).transpose()
 }
 
-fn decode(value: &[u8]) -> Result<DeadLetter, RowsError> {
-    let (mut letter, origin): (DeadLetter, _) = decode_with_origin("dead letter", value)?;
-    letter.send.origin = origin;
+pub(super) fn decode(value: &[u8]) -> Result<DeadLetter, RowsError> {
+    let (mut letter, origin, version): (DeadLetter, _, _) = decode_with_version("dead letter", value)?;
+    letter.send.complete(origin, version);
     Ok(letter)
 }
 
@@ -45,7 +45,10 @@ pub(crate) fn put(
     number: u64,
     letter: &DeadLetter,
 ) -> Result<(), RowsError> {
-    rows.put(put_numbered(DEAD_LETTERS, agent, number), encode_with_origin(letter, &letter.send.origin)?);
+    rows.put(
+        put_numbered(DEAD_LETTERS, agent, number),
+        encode_with_version(letter, &letter.send.origin, letter.send.version())?,
+    );
     Ok(())
 }
 

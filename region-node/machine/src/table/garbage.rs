@@ -3,8 +3,8 @@
 //! Clearing a list of a million items must not delete a million rows in one entry. Instead, the entry adds
 //! the list's prefix to this table, and the leader later has the rows deleted in batches.
 
-use super::{GARBAGE, decode_value, encode_value};
-use afdg_types::{Rows, RowsError, RowsMut, prefix_end};
+use super::{GARBAGE, decode_value, encode_value, entities};
+use afdg_types::{AgentRef, Rows, RowsError, RowsMut, prefix_end};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,15 @@ pub(crate) fn put(rows: &mut dyn RowsMut, prefix: &[u8], last: Option<Bytes>) ->
     };
     rows.put([&[GARBAGE], prefix].concat().into(), encode_value(&Garbage { last })?);
     Ok(())
+}
+
+/// Decodes a row of this table. Returns the agent whose rows it deletes.
+pub(super) fn agent_of(key: &[u8], value: &[u8]) -> Result<Option<AgentRef>, RowsError> {
+    let Garbage { last } = decode_value("deleted prefix", value)?;
+    let Some((agent, _)) = key.get(1..).and_then(entities::parse) else { return Ok(None) };
+    let prefix = entities::prefix(&agent);
+    let is_own = key[1..].starts_with(&prefix) && last.is_none_or(|(last, _)| last.starts_with(&prefix));
+    Ok(is_own.then_some(agent))
 }
 
 /// Returns `true` if there are rows left to delete.

@@ -4,7 +4,7 @@
 //! A second table finds a send by its message id. Key: `0x22`, the message id. Value: [`Place`].
 
 use super::{
-    ACCEPTED, INBOX, decode_value, decode_with_origin, encode_value, encode_with_origin, put_numbered,
+    ACCEPTED, INBOX, decode_value, decode_with_version, encode_value, encode_with_version, put_numbered,
     replies::TurnReply, take_numbered,
 };
 use crate::CallsMade;
@@ -43,6 +43,21 @@ pub struct AcceptedSend {
     pub origin: Origin,
 }
 
+impl AcceptedSend {
+    /// See [`PastRun::version`].
+    pub fn version(&self) -> Option<u32> {
+        self.run.as_ref()?.version
+    }
+
+    /// Sets the fields that are encoded separately.
+    pub(super) fn complete(&mut self, origin: Origin, version: Option<u32>) {
+        self.origin = origin;
+        if let Some(run) = &mut self.run {
+            run.version = version;
+        }
+    }
+}
+
 /// The last attempt that called other agents. The next attempt gets the same time and random seed, and does
 /// not repeat these calls.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -54,6 +69,9 @@ pub struct PastRun {
     /// Seed of the turn's randomness.
     pub seed: u64,
     pub calls: CallsMade,
+    /// The version of the agent type that should make the next attempt, or `None` if any may. Encoded separately.
+    #[serde(skip)]
+    pub version: Option<u32>,
 }
 
 impl PastRun {
@@ -102,15 +120,15 @@ pub fn find(rows: &dyn Rows, id: MessageId) -> Result<Option<(AgentRef, Accepted
     Ok(send.map(|send| (place.agent, send)))
 }
 
-fn decode(value: &[u8]) -> Result<AcceptedSend, RowsError> {
-    let (mut send, origin): (AcceptedSend, _) = decode_with_origin("accepted send", value)?;
-    send.origin = origin;
+pub(super) fn decode(value: &[u8]) -> Result<AcceptedSend, RowsError> {
+    let (mut send, origin, version): (AcceptedSend, _, _) = decode_with_version("accepted send", value)?;
+    send.complete(origin, version);
     Ok(send)
 }
 
 pub(crate) fn put(rows: &mut dyn RowsMut, place: &Place, send: &AcceptedSend) -> Result<(), RowsError> {
     rows.put(Bytes::copy_from_slice(&id_key(send.message_id)), encode_value(place)?);
-    rows.put(place.key(), encode_with_origin(send, &send.origin)?);
+    rows.put(place.key(), encode_with_version(send, &send.origin, send.version())?);
     Ok(())
 }
 

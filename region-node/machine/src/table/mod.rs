@@ -6,6 +6,7 @@
 //! [`garbage`] contain prefixes of entity keys. Replies and the index of accepted sends have keys with the
 //! message id, and their values contain the slot or the agent.
 
+pub mod backup_row;
 pub mod dead_letters;
 pub mod entities;
 pub mod fence;
@@ -16,6 +17,7 @@ pub mod outbox;
 pub mod recorded_turns;
 pub mod refusals;
 pub mod replies;
+pub mod restore;
 pub mod schedules;
 
 use afdg_types::{AgentRef, Origin, RowsError, Slot, encoding};
@@ -24,6 +26,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 const FENCE: u8 = 0x01;
 const NUMBERS: u8 = 0x02;
+const RESTORE: u8 = 0x03;
 const ENTITIES: u8 = 0x10;
 const RECORDED_TURNS: u8 = 0x20;
 const INBOX: u8 = 0x21;
@@ -43,6 +46,8 @@ const REFUSALS: u8 = 0x50;
 const VALUE_VERSION: u8 = 1;
 /// First byte of a value that is followed by an [`Origin`].
 const VALUE_VERSION_WITH_ORIGIN: u8 = 2;
+/// First byte of a value that is followed by an [`Origin`] and the version of an agent type.
+const VALUE_VERSION_WITH_TYPE_VERSION: u8 = 3;
 
 /// Appends the key prefix of an agent: `table, slot (u16 BE), type length (u8), type, key length (u16 BE),
 /// key`. No agent's prefix is the beginning of another agent's prefix.
@@ -109,4 +114,28 @@ fn decode_with_origin<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<(
     }
     let value = encoding::decode(VALUE_VERSION_WITH_ORIGIN, format_args!("a stored {what}"), bytes);
     value.map_err(|error| RowsError(error.to_string()))
+}
+
+/// Encodes a message whose turn has begun. Without a version, the bytes are those of [`encode_with_origin`].
+fn encode_with_version<T: Serialize>(
+    value: &T,
+    origin: &Origin,
+    version: Option<u32>,
+) -> Result<Bytes, RowsError> {
+    let Some(version) = version else { return encode_with_origin(value, origin) };
+    encoding::encode(VALUE_VERSION_WITH_TYPE_VERSION, &(value, origin, version))
+        .map_err(|error| RowsError(error.to_string()))
+}
+
+fn decode_with_version<T: DeserializeOwned>(
+    what: &str,
+    bytes: &[u8],
+) -> Result<(T, Origin, Option<u32>), RowsError> {
+    if bytes.first() < Some(&VALUE_VERSION_WITH_TYPE_VERSION) {
+        return decode_with_origin(what, bytes).map(|(value, origin)| (value, origin, None));
+    }
+    let decoded = encoding::decode(VALUE_VERSION_WITH_TYPE_VERSION, format_args!("a stored {what}"), bytes);
+    decoded
+        .map(|(value, origin, version)| (value, origin, Some(version)))
+        .map_err(|error| RowsError(error.to_string()))
 }

@@ -5,7 +5,7 @@
 //! that agent. With the same time and seed, the turn makes the same calls with the same ids. An agent runs
 //! one turn at a time, so it has at most one row. A stuck turn keeps its row, which then contains the reason.
 
-use super::{RECORDED_TURNS, decode_with_origin, encode_with_origin, put_agent, take_agent};
+use super::{RECORDED_TURNS, decode_with_version, encode_with_version, put_agent, take_agent};
 use crate::CallsMade;
 use afdg_types::{
     AgentRef, MessageId, Origin, Reason, Rows, RowsError, RowsMut, limits::STUCK_ERROR_BYTES_MAX,
@@ -34,6 +34,9 @@ pub struct RecordedTurn {
     /// Encoded separately, so that the layout of the other fields is the same with and without it.
     #[serde(skip)]
     pub origin: Origin,
+    /// The version of the agent type that should finish the turn, or `None` if any may. Encoded separately too.
+    #[serde(skip)]
+    pub version: Option<u32>,
 }
 
 /// The reason why a turn is stuck, and the calls that it has made.
@@ -73,13 +76,12 @@ pub fn get(rows: &dyn Rows, agent: &AgentRef) -> Result<Option<RecordedTurn>, Ro
 }
 
 fn decode(value: &[u8]) -> Result<RecordedTurn, RowsError> {
-    let (mut turn, origin): (RecordedTurn, _) = decode_with_origin("recorded turn", value)?;
-    turn.origin = origin;
-    Ok(turn)
+    let (turn, origin, version) = decode_with_version("recorded turn", value)?;
+    Ok(RecordedTurn { origin, version, ..turn })
 }
 
 pub(crate) fn put(rows: &mut dyn RowsMut, agent: &AgentRef, turn: &RecordedTurn) -> Result<(), RowsError> {
-    rows.put(key(agent).into(), encode_with_origin(turn, &turn.origin)?);
+    rows.put(key(agent).into(), encode_with_version(turn, &turn.origin, turn.version)?);
     Ok(())
 }
 
@@ -92,7 +94,7 @@ pub fn all(rows: &dyn Rows) -> Result<Vec<(AgentRef, RecordedTurn)>, RowsError> 
     rows.scan(&[RECORDED_TURNS], Some(&[RECORDED_TURNS + 1]), usize::MAX)?.into_iter().map(read).collect()
 }
 
-fn read((key, value): (Bytes, Bytes)) -> Result<(AgentRef, RecordedTurn), RowsError> {
+pub(super) fn read((key, value): (Bytes, Bytes)) -> Result<(AgentRef, RecordedTurn), RowsError> {
     let agent = take_agent(&key).map(|(agent, _)| agent);
     let agent =
         agent.ok_or_else(|| RowsError(format!("the key of a recorded turn can't be read: {key:?}")))?;

@@ -77,7 +77,7 @@ fn key(table: u8, agent: &AgentRef, name: &str) -> Bytes {
     key.into()
 }
 
-fn parse(key: &[u8]) -> Result<(AgentRef, String), RowsError> {
+pub(super) fn parse(key: &[u8]) -> Result<(AgentRef, String), RowsError> {
     let parsed = take_agent(key)
         .and_then(|(agent, end)| Some((agent, std::str::from_utf8(key.get(end..)?).ok()?.to_owned())));
     parsed.ok_or_else(|| RowsError(format!("a schedule's key can't be read: {key:?}")))
@@ -93,7 +93,7 @@ pub fn progress(rows: &dyn Rows, agent: &AgentRef, name: &str) -> Result<Option<
     value.map(|value| decode_value("schedule's progress", &value)).transpose()
 }
 
-fn decode(value: &[u8]) -> Result<Schedule, RowsError> {
+pub(super) fn decode(value: &[u8]) -> Result<Schedule, RowsError> {
     let (mut schedule, origin): (Schedule, _) = decode_with_origin("schedule", value)?;
     schedule.origin = origin;
     Ok(schedule)

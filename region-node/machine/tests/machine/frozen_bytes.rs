@@ -3,7 +3,7 @@
 use crate::region::{Region, Table};
 use afdg_region_machine::{
     CallEnd, CallsMade, Command, MadeCall, Op,
-    op::{CollectGarbage, CommitTurn, ForgetIds, KeepId, MarkStuck, RecordTurn, RowChange},
+    op::{CollectGarbage, CommitTurn, ForgetIds, KeepId, MarkStuck, RecordTurn, ReleaseVersion, RowChange},
     table::{
         entities,
         fence::{self, Fence},
@@ -92,6 +92,7 @@ fn recorded() -> RecordedTurn {
         reentries: vec![lasting_id()],
         stuck: None,
         origin: Origin::EMPTY,
+        version: None,
     }
 }
 
@@ -405,4 +406,22 @@ fn numbers_of_reasons_and_codes() {
     });
     let frozen: Vec<&str> = CODES.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     assert_eq!(codes.as_slice(), frozen);
+}
+
+#[test]
+fn a_turn_with_a_version() {
+    let turn = RecordedTurn { version: Some(7), ..recorded() };
+    op_is(record(turn.clone()), &format!("03{} 0100 010107", &RECORD_TURN[2..]));
+    let release = Op::ReleaseVersion(ReleaseVersion { agent: alice(), message_id: id() });
+    op_is(
+        release.clone(),
+        "0103ac02010d 1562616e6b2e76312e4163636f756e742f616c696365 018bcfe5680070018203040506070809",
+    );
+
+    let mut region = Region::default();
+    region.apply_ops(1, 1, vec![record(turn.clone())]);
+    assert_eq!(row(&region.rows, 0x20).1, format!("03{}0007", &RECORDED_TURN_VALUE[2..]));
+    assert_eq!(recorded_turns::get(&region.rows, &alice()), Ok(Some(turn)));
+    region.apply_ops(1, 2, vec![release]);
+    assert_eq!(row(&region.rows, 0x20).1, RECORDED_TURN_VALUE);
 }

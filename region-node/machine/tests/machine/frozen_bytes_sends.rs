@@ -95,8 +95,13 @@ fn commands() {
     op_is(sending(), COMMIT_TURN_WITH_SEND);
     op_is(fail(Next::TryAgain { due_ms: 1_700_000_000_500 }, None), TRY_AGAIN);
     op_is(fail(Next::GiveUp { expires_at_s: 1_700_000_900 }, None), GIVE_UP);
-    let run =
-        PastRun { parent: lasting_id(), now_ms: 1_700_000_000_000, seed: 300, calls: CallsMade::unknown() };
+    let run = PastRun {
+        parent: lasting_id(),
+        now_ms: 1_700_000_000_000,
+        seed: 300,
+        calls: CallsMade::unknown(),
+        version: None,
+    };
     op_is(fail(Next::TryAgain { due_ms: 1_700_000_000_500 }, Some(Box::new(run))), TRY_AGAIN_AFTER_CALLS);
     let given_up = GivenUp { number: 9, attempts: 16, failure: failed() };
     let accepted = vec![7, 300];

@@ -9,6 +9,7 @@ mod random;
 mod random_schedules;
 mod random_sends;
 mod region;
+mod restores;
 mod script;
 mod script_schedules;
 mod scripts;

@@ -124,6 +124,7 @@ fn recorded_turn(number: u64, seed: u64) -> RecordedTurn {
         reentries: Vec::new(),
         stuck: None,
         origin: Origin::EMPTY,
+        version: None,
     }
 }
 

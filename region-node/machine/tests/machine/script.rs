@@ -133,6 +133,7 @@ fn parse_op(text: &str) -> Op {
                 reentries: Vec::new(),
                 stuck: None,
                 origin: Origin::EMPTY,
+                version: None,
             };
             Op::RecordTurn(RecordTurn { agent, turn })
         }
@@ -232,7 +233,8 @@ fn fail(agent: AgentRef, message_id: MessageId, rest: &[&str]) -> Op {
         ["refused", next] => (refused(), next),
         ["called", next] => {
             let calls = called(message_id);
-            run = Some(Box::new(PastRun { parent: message_id, now_ms: 1_000, seed: 7, calls }));
+            run =
+                Some(Box::new(PastRun { parent: message_id, now_ms: 1_000, seed: 7, calls, version: None }));
             (panicked(), next)
         }
         [next] => (panicked(), next),
@@ -350,6 +352,7 @@ fn render_op(outcome: &OpOutcome) -> String {
         OpOutcome::Fired { placed } => script_schedules::render_placed(placed),
         OpOutcome::NotFired => "it does not stand there".to_owned(),
         OpOutcome::Cancelled { was_there } => if *was_there { "cancelled" } else { "not there" }.to_owned(),
+        OpOutcome::NotRestored => "not restored".to_owned(),
         OpOutcome::Done { more } => if *more { "more" } else { "done" }.to_owned(),
     }
 }

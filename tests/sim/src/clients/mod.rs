@@ -4,6 +4,7 @@
 //! abandoned, and some have no key. At the end, the clients repeat acknowledged messages under their keys and
 //! must receive the same replies.
 
+pub mod backups;
 mod operator;
 mod posting;
 
@@ -77,6 +78,10 @@ struct Shared {
     balances: Vec<i64>,
     letters: letters::Sent,
     alarms: Vec<alarms::Set>,
+    /// The last complete backup.
+    backup: Option<backups::Backup>,
+    /// The clients call a restored grid, which may also contain messages that were acknowledged during the backup.
+    is_restored: bool,
 }
 
 /// The task that all clients currently have.

@@ -3,7 +3,7 @@
 use super::{Board, Stage};
 use afdg_proto::pb::admin::{
     DrainNodesRequest, ForgetNodeRequest, ListNodesRequest, ListRegionsRequest, MoveReplicaRequest, Node,
-    Region, SetSettingsRequest, cluster_client::ClusterClient,
+    Region, SetSettingsRequest, UpgradeClusterRequest, cluster_client::ClusterClient,
 };
 use afdg_runtime::{World, channel_to};
 use afdg_types::Role;
@@ -42,6 +42,7 @@ impl Operator {
         while self.board.stage() == Stage::Load {
             tokio::time::sleep(Duration::from_millis(self.random(1_500) as u64)).await;
             self.act().await;
+            self.upgrade().await;
         }
         self.end_drains().await;
         self.board.finish(Stage::Settle).await;
@@ -94,6 +95,16 @@ impl Operator {
                 self.board.events.count("replicas moved by the operator");
             }
         }
+        Some(())
+    }
+
+    /// Raises the format version, unless a server has the previous one.
+    async fn upgrade(&mut self) -> Option<()> {
+        let request = UpgradeClusterRequest { dry_run: false, actor: actor(), reason: actor() };
+        let done = self.cluster.upgrade_cluster(limited(request)).await.ok()?.into_inner();
+        self.board
+            .events
+            .add("clusters upgraded", (done.format_version_before < done.format_version_after).into());
         Some(())
     }
 

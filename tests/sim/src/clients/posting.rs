@@ -193,6 +193,9 @@ impl Client {
                     message_id: rung.message_id,
                 };
                 rings = read.rings.into_iter().map(ring).collect();
+                if self.board.lock().is_restored {
+                    rings.retain(|ring| sets.iter().any(|set| set.name == ring.name));
+                }
                 if rings.len() >= alarms::count_for(&to, &sets) {
                     break;
                 }

@@ -74,6 +74,14 @@ impl SecondMachine {
         }
     }
 
+    /// Returns the cluster's format version if this is the catalog's machine.
+    pub fn format_version(&self) -> Option<u32> {
+        match &self.machine {
+            Machine::Catalog(machine) => Some(machine.state().format_version()),
+            Machine::Region(_) => None,
+        }
+    }
+
     #[allow(clippy::too_many_arguments)]
     pub fn applied(
         &mut self,

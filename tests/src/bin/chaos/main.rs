@@ -12,6 +12,7 @@
 //! Exit codes: 0 without a violation, 1 with one, and 2 if the run has no result.
 
 mod arguments;
+mod backups;
 mod caller;
 mod check;
 mod enclosure;

@@ -2,6 +2,7 @@
 
 use crate::{
     arguments::Arguments,
+    backups::Backups,
     caller::Caller,
     check::{Checked, check_book},
     enclosure::Place,
@@ -10,7 +11,7 @@ use crate::{
     report::Report,
     workload::Workloads,
 };
-use afdg_tests::{cluster::Cluster, processes::Processes, stalls::Stalls};
+use afdg_tests::{client::Client, cluster::Cluster, processes::Processes, stalls::Stalls};
 use anyhow::{Context, ensure};
 use std::{fs::File, path::Path, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
@@ -59,6 +60,8 @@ async fn with_grid(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resu
     let regions = Cluster::new(&testbed.grid.endpoint()?)?.regions().await?;
     let probes = Probes::start(&endpoints, &regions, began, &stopped)?;
     let mut clients = workloads.start(arguments.seed, &stopped);
+    let backups =
+        tokio::spawn(Backups::take(Client::lazy(&endpoints[0])?, workloads.clone(), stopped.clone()));
     let mut schedule = Schedule::new(kinds, arguments.seed, began);
     let faults = schedule.run(testbed, arguments.duration()).await;
 
@@ -79,6 +82,9 @@ async fn with_grid(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resu
     if wrong.is_empty() {
         testbed.grid.tell("last repeats and reads");
         workloads.finish().await;
+        let backups = backups.await??;
+        testbed.grid.tell(format_args!("restoring the last of {} backups", backups.count()));
+        wrong.extend(backups.check_last().await.err().map(|error| format!("after a restore: {error:#}")));
     }
     wrong.extend(workloads.caller.wrong());
     wrong.extend(panics(&testbed.grid));

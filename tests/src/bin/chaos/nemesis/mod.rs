@@ -1,6 +1,7 @@
 //! The nemesis, the part of the test that injects faults. This file defines the kinds of faults, and draws
 //! the details of each fault at random.
 
+mod programs;
 mod schedule;
 mod testbed;
 

@@ -1,9 +1,9 @@
 //! Injects one fault after another until the time is over.
 //!
 //! Every kind of fault occurs once before any kind occurs again. Before the next fault begins, the grid must
-//! recover within a minute. Sometimes two faults occur together.
+//! recover within a minute. Sometimes two faults occur together. The cluster is upgraded after half of the time.
 
-use super::{Fault, Kind, Testbed};
+use super::{Fault, Kind, Testbed, programs};
 use anyhow::Context;
 use rand::{
     Rng, SeedableRng,
@@ -57,7 +57,7 @@ impl Schedule {
     /// Injects one fault after another for `duration`, and waits before each one until the grid is ready.
     /// Fails if the grid does not become ready in time, or if a server exits unexpectedly.
     pub async fn run(&mut self, testbed: &mut Testbed, duration: Duration) -> anyhow::Result<()> {
-        let end = Instant::now() + duration;
+        let (end, mut is_upgraded) = (Instant::now() + duration, false);
         while Instant::now() < end {
             let pause = self.random.random_range(PAUSE_MS);
             tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -67,6 +67,11 @@ impl Schedule {
                 tokio::time::sleep_until(end).await;
                 break;
             };
+            if !is_upgraded && Instant::now() + duration / 2 > end {
+                programs::upgrade(&mut testbed.grid, &mut self.random).await?;
+                is_upgraded = true;
+            }
+            programs::draw(&mut testbed.grid, is_upgraded, &mut self.random)?;
             self.inject(kind, testbed).await?;
         }
         testbed.grid.wait_until_ready().await.context("the grid is not ready after the last fault")

@@ -1,6 +1,6 @@
 //! The grid under test, and the tools that inject faults, as far as permissions and programs are available.
 
-use super::{Fault, Kind, LeaderDeath, Servers};
+use super::{Fault, Kind, LeaderDeath, Servers, programs};
 use crate::{network::Network, rights, shim::Shim, small_disk::SmallDisk};
 use afdg_dev_grid::{PortClaims, free_addresses};
 use afdg_proto::pb::admin::{GetStatusRequest, cluster_client::ClusterClient};
@@ -109,7 +109,8 @@ impl Testbed {
         let world = World::real();
         let (loopback, ports) = free_addresses(all.len(), &*world.net, &*world.entropy).await?;
         let places = places(&all, afdg, loopback, network.as_ref(), shim.as_ref())?;
-        let grid = Processes::new(afdg.to_owned(), options, folder, &places)?;
+        let mut grid = Processes::new(afdg.to_owned(), options, folder, &places)?;
+        programs::mix_formats(&mut grid)?;
         let servers =
             Servers { all: grid.names(), nodes: grid.names_of("node"), catalogs: grid.names_of("catalog") };
         Ok(Self { grid, servers, network, shim, small_disk: small_disk.ok(), missing, _ports: ports })

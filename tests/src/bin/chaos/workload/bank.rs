@@ -13,6 +13,7 @@ use crate::{
 };
 use afdg_example_bank::v1::{Balance, DepositRequest, GetBalanceRequest, TransferRequest, TransferResponse};
 use afdg_tests::linearizability::{Counter, CounterOp};
+use anyhow::ensure;
 use rand::Rng;
 use std::{
     collections::BTreeMap,
@@ -53,6 +54,43 @@ impl Bank {
             open: tokio::sync::Mutex::default(),
             transfers: Mutex::default(),
         }
+    }
+}
+
+/// What clients had been told at one moment. A later backup must contain it.
+pub struct Acknowledged {
+    banks: Vec<String>,
+    transfers: Vec<Transfer>,
+}
+
+impl Acknowledged {
+    pub async fn of(bank: &Bank) -> Self {
+        const TRANSFERS_MAX: usize = 200;
+        let banks = bank.open.lock().await.clone();
+        let transfers = lock(&bank.transfers);
+        let answered = transfers.iter().rev().filter(|transfer| transfer.answer.is_some());
+        Self { banks, transfers: answered.take(TRANSFERS_MAX).cloned().collect() }
+    }
+
+    /// Checks the answers to repeated transfers, and the money of each bank.
+    pub async fn check(&self, grid: &afdg_tests::client::Client) -> anyhow::Result<()> {
+        for Transfer { key, request, answer } in &self.transfers {
+            let again = Some(grid.call_once(TRANSFER, request.clone(), key).await?);
+            ensure!(again == *answer, "{key} was answered {answer:?} and, repeated, {again:?}");
+        }
+        for bank in &self.banks {
+            let mut total = 0;
+            for number in 0..ACCOUNTS {
+                // A deposit waits for the account's interrupted transfer, whose money goes to a later account.
+                let deposit = DepositRequest { account: account(bank, number), cents: 1 };
+                total += grid.call::<_, Balance>(DEPOSIT, deposit).await?.cents - 1;
+            }
+            ensure!(
+                total == DEPOSIT_CENTS * i64::from(ACCOUNTS),
+                "the accounts of {bank} hold {total} cents"
+            );
+        }
+        Ok(())
     }
 }
 

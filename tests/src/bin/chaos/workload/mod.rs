@@ -6,6 +6,8 @@ mod list;
 mod register;
 mod retry;
 
+pub use bank::Acknowledged;
+
 use crate::{caller::Caller, history::Book};
 use afdg_tests::linearizability::{Counter, List, Register};
 use bank::Bank;

@@ -1,0 +1,200 @@
+//! Converts the rows of a snapshot or of a backup to lines.
+
+use super::line::{Item, Line, Schedule};
+use crate::{
+    Error, Grid, Manifest, Repository,
+    parts::{Part, Rows},
+};
+use afdg_agent::row::{Head, Row, RowError, RowKey};
+use afdg_region_machine::table::backup_row::{BackupRow, agent_prefixes};
+use afdg_types::{AgentRef, prefix_end};
+use bytes::Bytes;
+use data_encoding::BASE64;
+use std::{collections::BTreeMap, io::Write};
+
+/// The agents to export.
+#[derive(Clone, Debug)]
+pub enum Selection {
+    Agents(Vec<AgentRef>),
+    Type(String),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Exported {
+    /// Agents with entities or schedules. Others are left out.
+    pub agents: u64,
+    /// Unfinished turns and sends of the selected agents. They are not exported.
+    pub messages_omitted: u64,
+}
+
+/// Writes agents as they are at one moment. Holds one agent at a time in memory.
+pub async fn export(
+    grid: &Grid,
+    selection: &Selection,
+    output: &mut (dyn Write + Send),
+) -> Result<Exported, Error> {
+    let agents = if let Selection::Agents(agents) = selection { agents.as_slice() } else { &[] };
+    let snapshot = grid.take_snapshot(agents).await?;
+    let read = async {
+        let mut writer = LineWriter::new(selection, output);
+        for &region in snapshot.nodes.keys() {
+            for (from, to) in selection.ranges() {
+                let mut next = Some(from);
+                while let Some(from) = next {
+                    let page = grid.read_snapshot(&snapshot, region, from, Some(to.clone())).await?;
+                    page.rows.iter().try_for_each(|row| writer.push(&row.key, &row.value))?;
+                    next = page.next;
+                }
+            }
+            grid.release_region(&snapshot, region).await;
+            writer.end_region()?;
+        }
+        Ok(writer.exported)
+    };
+    grid.keep_snapshot(&snapshot, Box::pin(read)).await
+}
+
+/// Writes agents as a backup contains them.
+pub async fn export_backup(
+    repository: &Repository,
+    manifest: &Manifest,
+    selection: &Selection,
+    output: &mut (dyn Write + Send),
+) -> Result<Exported, Error> {
+    let mut writer = LineWriter::new(selection, output);
+    let (mut loaded, mut rows): (Option<&Part>, _) = (None, Rows::new());
+    for parts in manifest.regions.values() {
+        for (from, to) in selection.ranges() {
+            let [first, last] = [&from, &to].map(|key| parts.partition_point(|part| part.last_key < *key));
+            for part in parts.iter().take(last + 1).skip(first) {
+                if loaded.replace(part) != Some(part) {
+                    rows = part.read(repository).await?;
+                }
+                rows.range::<Bytes, _>(&from..&to).try_for_each(|(key, value)| writer.push(key, value))?;
+            }
+        }
+        writer.end_region()?;
+    }
+    Ok(writer.exported)
+}
+
+impl Selection {
+    /// Returns the ranges of keys to read from each region. Those of entities come last.
+    fn ranges(&self) -> Vec<(Bytes, Bytes)> {
+        let mut prefixes = match self {
+            Self::Agents(agents) => agents.iter().map(Some).flat_map(agent_prefixes).collect(),
+            Self::Type(_) => agent_prefixes(None),
+        };
+        prefixes.sort_by_cached_key(|prefix| {
+            (prefix.starts_with(afdg_region_machine::table::entities::START), prefix.clone())
+        });
+        prefixes.dedup();
+        prefixes
+            .iter()
+            .filter_map(|prefix| Some((prefix.clone().into(), prefix_end(prefix)?.into())))
+            .collect()
+    }
+}
+
+struct LineWriter<'a> {
+    selection: &'a Selection,
+    output: &'a mut (dyn Write + Send),
+    /// The schedules of the region's agents that are not written yet.
+    schedules: BTreeMap<AgentRef, BTreeMap<String, Schedule>>,
+    /// The agent whose entities are being read.
+    current: Option<Line>,
+    /// The head of its last entity. The entity's pages follow.
+    head: Head,
+    exported: Exported,
+}
+
+impl<'a> LineWriter<'a> {
+    fn new(selection: &'a Selection, output: &'a mut (dyn Write + Send)) -> Self {
+        let (schedules, current, head, exported) = Default::default();
+        Self { selection, output, schedules, current, head, exported }
+    }
+
+    fn push(&mut self, key: &Bytes, value: &Bytes) -> Result<(), Error> {
+        let row = BackupRow::decode(key, value).map_err(|error| Error::damaged("a row", error))?;
+        if let Selection::Type(name) = self.selection
+            && row.agent().is_none_or(|agent| agent.agent_type() != name)
+        {
+            return Ok(());
+        }
+        match row {
+            BackupRow::Entity { agent, key, value } => {
+                if let Some(complete) = self.current.take_if(|line| line.agent != agent) {
+                    self.write(complete)?;
+                }
+                self.push_items(&agent, &key, &value).map_err(|error| Error::damaged(agent, error))?;
+            }
+            BackupRow::Schedule { agent, name, schedule } => {
+                let (when, missed, to, method) =
+                    (schedule.when, schedule.missed, schedule.to, schedule.method);
+                let schedule =
+                    Schedule { when, missed, to, method, request: BASE64.encode(&schedule.request) };
+                self.schedules.entry(agent).or_default().insert(name, schedule);
+            }
+            BackupRow::Progress { agent, name, progress } => {
+                if let Some(schedule) =
+                    self.schedules.get_mut(&agent).and_then(|schedules| schedules.get_mut(&name))
+                {
+                    schedule.keep_phase(progress.due_ms);
+                }
+            }
+            BackupRow::RecordedTurn { .. } | BackupRow::Inbox { .. } | BackupRow::Outbox { .. } => {
+                self.exported.messages_omitted += 1
+            }
+            BackupRow::Counter { .. }
+            | BackupRow::DeadLetter { .. }
+            | BackupRow::Reply { .. }
+            | BackupRow::Garbage { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn push_items(&mut self, agent: &AgentRef, key: &[u8], value: &[u8]) -> Result<(), RowError> {
+        let entities = &mut self.current.get_or_insert_with(|| Line::new(agent.clone())).entities;
+        match (RowKey::parse(key)?, Row::decode(value)?) {
+            (RowKey::Head { entity }, Row::Head(head)) => {
+                if head.length > 0 {
+                    entities.insert(entity.to_string(), head.tail.iter().cloned().map(Item).collect());
+                }
+                self.head = head;
+            }
+            (RowKey::Page { entity, generation, .. }, Row::Page(page)) => {
+                // Pages of other generations are deleted data.
+                if let Some(items) =
+                    entities.get_mut(entity.as_str()).filter(|_| generation == self.head.generation)
+                {
+                    let tail = items.len() - self.head.tail.len();
+                    items.splice(tail..tail, page.items.into_iter().map(Item));
+                }
+            }
+            (RowKey::Head { .. }, Row::Page(_)) | (RowKey::Page { .. }, Row::Head(_)) => {
+                return Err(RowError::Key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the last agent with entities, and those that have only schedules.
+    fn end_region(&mut self) -> Result<(), Error> {
+        while let Some(line) =
+            self.current.take().or_else(|| self.schedules.keys().next().cloned().map(Line::new))
+        {
+            self.write(line)?;
+        }
+        Ok(self.output.flush()?)
+    }
+
+    fn write(&mut self, mut line: Line) -> std::io::Result<()> {
+        line.schedules = self.schedules.remove(&line.agent).unwrap_or_default();
+        if line.entities.is_empty() && line.schedules.is_empty() {
+            return Ok(());
+        }
+        self.exported.agents += 1;
+        serde_json::to_writer(&mut self.output, &line)?;
+        writeln!(self.output)
+    }
+}

@@ -1,0 +1,129 @@
+//! Requests to the grid, with retries.
+
+use crate::Error;
+use afdg_proto::{
+    pb::admin::{
+        CreateSnapshotRequest, ReadSnapshotRequest, ReadSnapshotResponse, Snapshot, UpdateSnapshotRequest,
+        backups_client::BackupsClient, cluster_client::ClusterClient,
+    },
+    status::to_call_error,
+};
+use afdg_types::{AgentRef, Backoff, CallError, Retry, limits::FRAME_BYTES_MAX};
+use bytes::Bytes;
+use futures::future::{Either, select};
+use std::{collections::HashMap, pin::pin, time::Duration};
+use tokio::time::{Instant, sleep};
+use tonic::{Request, Response, Status, metadata::AsciiMetadataValue, transport::Channel};
+
+/// Time for which a request is repeated.
+const RETRY_TIME: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+/// Timeout of one attempt.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// A quarter of the time for which nodes keep an unused snapshot.
+const KEEP_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Who makes a change, and why. For the audit log.
+#[derive(Clone, Debug, Default)]
+pub struct Actor {
+    pub actor: String,
+    pub reason: String,
+}
+
+/// A connection to an extension.
+pub struct Grid {
+    channel: Channel,
+    authorization: Option<AsciiMetadataValue>,
+}
+
+impl Grid {
+    /// `authorization` is sent as the metadata of that name.
+    pub fn new(channel: Channel, authorization: Option<AsciiMetadataValue>) -> Self {
+        Self { channel, authorization }
+    }
+
+    pub(crate) fn backups(&self) -> BackupsClient<Channel> {
+        BackupsClient::new(self.channel.clone()).max_decoding_message_size(FRAME_BYTES_MAX)
+    }
+
+    pub(crate) fn cluster(&self) -> ClusterClient<Channel> {
+        ClusterClient::new(self.channel.clone())
+    }
+
+    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.set_timeout(TIMEOUT);
+        if let Some(value) = &self.authorization {
+            request.metadata_mut().insert("authorization", value.clone());
+        }
+        request
+    }
+
+    /// Sends a request until its result is final, for at most [`RETRY_TIME`]. The request must be idempotent.
+    pub(crate) async fn ask<Q: Clone, T, F>(
+        &self,
+        message: Q,
+        send: impl Fn(Request<Q>) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let (until, mut failures) = (Instant::now() + RETRY_TIME, 0);
+        loop {
+            match send(self.request(message.clone())).await.map_err(|status| to_call_error(&status)) {
+                Err(CallError::Grid(error)) if error.retry() != Retry::Never && Instant::now() < until => {
+                    failures += 1
+                }
+                result => return Ok(result?.into_inner()),
+            }
+            sleep(BACKOFF.pause(failures)).await;
+        }
+    }
+
+    /// Takes a snapshot of the regions of `agents`. Without agents, takes one of all regions.
+    pub(crate) async fn take_snapshot(&self, agents: &[AgentRef]) -> Result<Snapshot, Error> {
+        let request = CreateSnapshotRequest { agents: agents.iter().map(ToString::to_string).collect() };
+        let taken =
+            self.ask(request, |request| async { self.backups().create_snapshot(request).await }).await?;
+        taken.snapshot.ok_or_else(|| Error::Invalid("the grid has returned no snapshot".to_owned()))
+    }
+
+    /// Keeps a snapshot until `work` has ended, then deletes it.
+    pub(crate) async fn keep_snapshot<T>(&self, snapshot: &Snapshot, work: impl Future<Output = T>) -> T {
+        let (nodes, mut work) = (|| snapshot.nodes.clone().into_iter().collect(), pin!(work));
+        loop {
+            let keep = async {
+                sleep(KEEP_INTERVAL).await;
+                self.update_snapshot(snapshot, nodes(), false).await;
+            };
+            if let Either::Left((result, _)) = select(&mut work, pin!(keep)).await {
+                self.update_snapshot(snapshot, nodes(), true).await;
+                return result;
+            }
+        }
+    }
+
+    /// Returns the first rows of the range `from..to`.
+    pub(crate) async fn read_snapshot(
+        &self,
+        snapshot: &Snapshot,
+        region: u64,
+        from: Bytes,
+        to: Option<Bytes>,
+    ) -> Result<ReadSnapshotResponse, Error> {
+        let request =
+            ReadSnapshotRequest { snapshot: snapshot.id, region, node: snapshot.nodes[&region], from, to };
+        self.ask(request, |request| async { self.backups().read_snapshot(request).await }).await
+    }
+
+    /// Deletes the snapshot of a region that has been read, to free its node's memory.
+    pub(crate) async fn release_region(&self, snapshot: &Snapshot, region: u64) {
+        self.update_snapshot(snapshot, [(region, snapshot.nodes[&region])].into(), true).await;
+    }
+
+    async fn update_snapshot(&self, snapshot: &Snapshot, nodes: HashMap<u64, u64>, delete: bool) {
+        let request = UpdateSnapshotRequest { snapshot: snapshot.id, nodes, delete };
+        // A node deletes an unused snapshot by itself, and the next read reports a lost one.
+        let _ = self.backups().update_snapshot(self.request(request)).await;
+    }
+}

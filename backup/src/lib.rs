@@ -1,0 +1,38 @@
+//! Backup and restore of a grid, and export and import of agents. docs/backup.md describes them for operators.
+//!
+//! This crate is a client of `afdg.admin.v1.Backups`. Servers never see the backups' location, credentials or key.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `grid` | requests to the grid, with retries |
+//! | `envelope` | the bytes of a stored object: compression, encryption and checksum |
+//! | `repository` | the objects in a folder or bucket |
+//! | `manifest` | the description of one backup |
+//! | `parts` | stores a region's rows as differences from an earlier backup |
+//! | `create`, `restore`, `prune` | the operations on backups |
+//! | `agents` | export and import as JSON lines |
+
+pub mod agents;
+mod create;
+mod envelope;
+mod error;
+mod grid;
+mod manifest;
+mod parts;
+mod prune;
+mod repository;
+mod restore;
+#[cfg(test)]
+mod tests;
+
+pub use create::create;
+pub use envelope::Key;
+pub use error::Error;
+pub use grid::{Actor, Grid};
+pub use manifest::Manifest;
+pub use prune::{Pruned, Retention, prune};
+pub use repository::Repository;
+pub use restore::{RestoreOptions, Restored, restore, verify};
+
+/// Number of regions that are read or written at the same time.
+const REGIONS_AT_ONCE: usize = 4;

@@ -1,0 +1,65 @@
+//! The description of one backup.
+
+use crate::parts::Part;
+use afdg_proto::pb::admin::Snapshot;
+use jiff::{Timestamp, civil::DateTime, tz::Offset};
+use prost::Message;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+use std::collections::BTreeMap;
+
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The time in UTC and a random number, such as `20270131T120000.000Z-1f2e`.
+    pub id: String,
+    /// Without the types' descriptors, which the programs of a new cluster provide.
+    #[serde(serialize_with = "encode_snapshot", deserialize_with = "decode_snapshot")]
+    pub snapshot: Snapshot,
+    /// The rows of each region, in key order.
+    pub(crate) regions: BTreeMap<u64, Vec<Part>>,
+}
+
+impl Manifest {
+    /// Creates a manifest without rows.
+    pub(crate) fn new(mut snapshot: Snapshot) -> Self {
+        snapshot.types.iter_mut().for_each(|agent_type| agent_type.descriptors.clear());
+        let time = Timestamp::from_millisecond(snapshot.time_ms as i64).unwrap_or_default();
+        let id = format!("{}-{:04x}", time.strftime(TIME_FORMAT), snapshot.id as u16);
+        Self { id, snapshot, regions: BTreeMap::new() }
+    }
+
+    pub fn rows(&self) -> u64 {
+        self.parts().map(|part| part.rows).sum()
+    }
+
+    /// Returns the size of the stored rows, including those that the backup shares with earlier ones.
+    pub fn bytes(&self) -> u64 {
+        self.parts().flat_map(Part::objects).map(|object| object.bytes).sum()
+    }
+
+    /// Returns the size of the stored rows that this backup has added.
+    pub fn added_bytes(&self) -> u64 {
+        let objects = self.parts().flat_map(Part::objects);
+        objects.filter(|object| object.name.contains(&self.id)).map(|object| object.bytes).sum()
+    }
+
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &Part> {
+        self.regions.values().flatten()
+    }
+}
+
+/// Returns the time of a backup in milliseconds since the Unix epoch, or `None` if the text is no id.
+pub(crate) fn time_of_id(id: &str) -> Option<u64> {
+    let (time, _) = id.split_once('-').filter(|(_, random)| random.len() == 4)?;
+    let time: DateTime = time.strip_suffix('Z')?.parse().ok()?;
+    Offset::UTC.to_timestamp(time).ok()?.as_millisecond().try_into().ok()
+}
+
+fn encode_snapshot<S: Serializer>(snapshot: &Snapshot, serializer: S) -> Result<S::Ok, S::Error> {
+    snapshot.encode_to_vec().serialize(serializer)
+}
+
+fn decode_snapshot<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Snapshot, D::Error> {
+    Snapshot::decode(Vec::deserialize(deserializer)?.as_slice()).map_err(D::Error::custom)
+}

@@ -1,0 +1,142 @@
+//! Verifies a backup, and restores it into a new cluster.
+
+mod catalog;
+
+use crate::{Actor, Error, Grid, Manifest, REGIONS_AT_ONCE, Repository, parts::Part};
+use afdg_proto::pb::admin::{
+    BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestoreRowsRequest, Row,
+};
+use afdg_region_machine::table::backup_row::BackupRow;
+use afdg_types::{Slot, limits::FORMAT_VERSION};
+use catalog::CatalogChanges;
+use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Size of the rows in one request, and so in one entry of a region's log.
+const REQUEST_BYTES_TARGET: usize = 512 * 1024;
+
+#[derive(Clone, Debug, Default)]
+pub struct RestoreOptions {
+    pub actor: Actor,
+    /// Only checks the backup and the cluster.
+    pub dry_run: bool,
+    /// Leaves the cluster's access rules as they are.
+    pub skip_rules: bool,
+    /// Continues although the cluster lacks agent types of the backup, or has only older versions of them.
+    pub allow_missing_types: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restored {
+    /// The backup is restored, or a dry run has found no obstacle.
+    Now,
+    /// The cluster was restored from this backup before. Nothing was changed.
+    Before,
+}
+
+/// Reads all objects of a backup, checks their checksums and decodes each row.
+pub async fn verify(repository: &Repository, manifest: &Manifest) -> Result<(), Error> {
+    if manifest.snapshot.format_version > FORMAT_VERSION {
+        return Err(Error::Invalid(format!("backup {} needs a newer version of afdg", manifest.id)));
+    }
+    let reads: Vec<_> =
+        manifest.parts().map(|part| async { read(repository, part).await.map(drop) }).collect();
+    stream::iter(reads).buffer_unordered(REGIONS_AT_ONCE).try_collect().await
+}
+
+/// Restores a backup into a cluster without data. Changes nothing unless the backup is intact and fits the cluster.
+///
+/// After an interruption, the cluster refuses messages until a repeated restore of the same backup has succeeded.
+pub fn restore<'a>(
+    grid: &'a Grid,
+    repository: &'a Repository,
+    manifest: &'a Manifest,
+    options: &'a RestoreOptions,
+) -> BoxFuture<'a, Result<Restored, Error>> {
+    async move {
+        if begin(grid, manifest, &options.actor, true).await?.is_finished {
+            return Ok(Restored::Before);
+        }
+        let changes = CatalogChanges::plan(grid, &manifest.snapshot, options).await?;
+        verify(repository, manifest).await?;
+        if options.dry_run {
+            return Ok(Restored::Now);
+        }
+        let owners = begin(grid, manifest, &options.actor, false).await?.regions;
+        // Before the rows, so that the rules protect them from the start.
+        changes.apply(grid).await?;
+        let mut writes = Vec::new();
+        for parts in manifest.regions.values() {
+            writes.push(write(grid, repository, &manifest.id, parts, &owners));
+        }
+        stream::iter(writes).buffer_unordered(REGIONS_AT_ONCE).try_collect::<()>().await?;
+        let finish = FinishRestoreRequest { backup: manifest.id.clone() };
+        grid.ask(finish, |request| async { grid.backups().finish_restore(request).await }).await?;
+        Ok(Restored::Now)
+    }
+    .boxed()
+}
+
+async fn begin(
+    grid: &Grid,
+    manifest: &Manifest,
+    actor: &Actor,
+    dry_run: bool,
+) -> Result<BeginRestoreResponse, Error> {
+    let Actor { actor, reason } = actor.clone();
+    let (time_ms, format_version) = (manifest.snapshot.time_ms, manifest.snapshot.format_version);
+    let request =
+        BeginRestoreRequest { backup: manifest.id.clone(), time_ms, format_version, dry_run, actor, reason };
+    grid.ask(request, |request| async { grid.backups().begin_restore(request).await }).await
+}
+
+/// Returns the rows of a part with their slots.
+async fn read(repository: &Repository, part: &Part) -> Result<Vec<(Option<Slot>, Row)>, Error> {
+    let rows = part.read(repository).await?.into_iter().map(|(key, value)| {
+        let decoded =
+            BackupRow::decode(&key, &value).map_err(|error| Error::damaged(&part.base.name, error))?;
+        Ok((decoded.slot(), Row { key, value }))
+    });
+    rows.collect()
+}
+
+/// Writes the parts of one of the backup's regions. `owners` contains the new region of each slot.
+async fn write(
+    grid: &Grid,
+    repository: &Repository,
+    backup: &str,
+    parts: &[Part],
+    owners: &[u64],
+) -> Result<(), Error> {
+    for part in parts {
+        let mut by_region: BTreeMap<u64, Vec<Row>> = BTreeMap::new();
+        for (slot, row) in read(repository, part).await? {
+            let regions: BTreeSet<_> = match slot {
+                Some(slot) => [owners
+                    .get(usize::from(slot.0))
+                    .ok_or_else(|| Error::damaged(&part.base.name, "a slot is invalid"))?]
+                .into(),
+                None => owners.iter().collect(),
+            };
+            regions.into_iter().for_each(|region| by_region.entry(*region).or_default().push(row.clone()));
+        }
+        for (region, mut rest) in by_region {
+            while !rest.is_empty() {
+                let request =
+                    RestoreRowsRequest { backup: backup.to_owned(), region, rows: take_request(&mut rest) };
+                grid.ask(request, |request| async { grid.backups().restore_rows(request).await }).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Removes and returns the rows for one request.
+fn take_request(rows: &mut Vec<Row>) -> Vec<Row> {
+    let mut bytes = 0;
+    let last = rows.iter().position(|row| {
+        bytes += row.key.len() + row.value.len();
+        bytes >= REQUEST_BYTES_TARGET
+    });
+    rows.drain(..last.map_or(rows.len(), |last| last + 1)).collect()
+}

@@ -1,0 +1,115 @@
+//! Stored backups, without a grid.
+
+use crate::{
+    create::commit,
+    envelope::{open, seal},
+    parts::{PartWriter, Rows},
+    *,
+};
+use afdg_proto::pb::admin::{Row, Snapshot};
+use bytes::Bytes;
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Writes the rows of a backup, but not its manifest.
+async fn write(repository: &Repository, time_ms: u64, rows: &Rows, previous: Option<&Manifest>) -> Manifest {
+    let mut manifest = Manifest::new(Snapshot { time_ms, ..Snapshot::default() });
+    let mut writer =
+        PartWriter::new(repository, &manifest.id, 1, previous.map_or(&[], |previous| &previous.regions[&1]));
+    for (key, value) in rows.clone() {
+        writer.push(Row { key, value }).await.unwrap();
+    }
+    manifest.regions.insert(1, writer.finish().await.unwrap());
+    manifest
+}
+
+async fn back_up(
+    repository: &Repository,
+    time_ms: u64,
+    rows: &Rows,
+    previous: Option<&Manifest>,
+) -> Manifest {
+    let manifest = write(repository, time_ms, rows, previous).await;
+    commit(repository, &manifest, previous).await.unwrap();
+    manifest
+}
+
+async fn read(repository: &Repository, id: &str) -> Result<Rows, Error> {
+    let mut rows = Rows::new();
+    for part in repository.manifest(id).await?.parts() {
+        rows.extend(part.read(repository).await?);
+    }
+    Ok(rows)
+}
+
+fn random_rows(count: usize, random: &mut StdRng) -> Rows {
+    let mut bytes = |length| (0..length).map(|_| random.random::<u8>()).collect::<Bytes>();
+    (0..count).map(|_| (bytes(2), bytes(40))).collect()
+}
+
+#[tokio::test]
+async fn a_long_series_of_backups_stays_exact_and_small() {
+    let (repository, mut random) = (Repository::in_memory(), StdRng::seed_from_u64(1));
+    let mut rows = random_rows(1_000, &mut random);
+    let mut last = back_up(&repository, 0, &rows, None).await;
+    for time_ms in 1..60 {
+        rows.extend(random_rows(if time_ms % 20 == 0 { 2_000 } else { 10 }, &mut random));
+        rows.retain(|key, _| random.random_bool(0.99) && (time_ms % 25 != 0 || key[0] < 60));
+        last = back_up(&repository, 2 * time_ms, &rows, Some(&last)).await;
+        assert!(time_ms > 1 || last.added_bytes() < last.bytes() / 10, "{last:?}");
+        last = back_up(&repository, 2 * time_ms + 1, &rows, Some(&last)).await;
+        assert_eq!(last.added_bytes(), 0, "nothing has changed");
+        prune(&repository, &Retention::KeepNewest(1), false, 0).await.unwrap();
+        assert_eq!(read(&repository, &last.id).await.unwrap(), rows);
+        let stored: u64 = repository.list_rows().await.unwrap().iter().map(|(_, object)| object.size).sum();
+        assert!(stored < 3 * 42 * rows.len() as u64, "{stored} bytes for {} rows", rows.len());
+    }
+}
+
+#[tokio::test]
+async fn a_backup_does_not_inherit_damage() {
+    let (repository, rows) = (Repository::in_memory(), random_rows(200, &mut StdRng::seed_from_u64(1)));
+    let first = back_up(&repository, 0, &rows, None).await;
+    repository.delete(&first.regions[&1][1].base.name).await.unwrap();
+    assert!(matches!(read(&repository, &first.id).await, Err(Error::Damaged { .. })));
+    let second = back_up(&repository, 1, &rows, Some(&first)).await;
+    prune(&repository, &Retention::KeepNewest(1), false, 0).await.unwrap();
+    assert_eq!(read(&repository, &second.id).await.unwrap(), rows);
+}
+
+#[tokio::test]
+async fn a_prune_leaves_no_incomplete_backup() {
+    let (repository, rows) = (Repository::in_memory(), random_rows(200, &mut StdRng::seed_from_u64(1)));
+    let first = back_up(&repository, 0, &rows, None).await;
+    let incremental = write(&repository, 1, &rows, Some(&first)).await;
+    let (full, interrupted) =
+        (write(&repository, 2, &rows, None).await, write(&repository, 3, &rows, None).await);
+    let delete = Retention::Delete(vec![first.id.clone()]);
+    let tried = prune(&repository, &delete, true, DAY_MS).await.unwrap();
+    assert_eq!(prune(&repository, &delete, false, DAY_MS).await.unwrap(), tried);
+
+    assert!(matches!(commit(&repository, &incremental, Some(&first)).await, Err(Error::BaseDeleted)));
+    commit(&repository, &full, None).await.unwrap();
+    let pruned = prune(&repository, &Retention::KeepNewest(1), false, 3 * DAY_MS).await.unwrap();
+    assert_eq!(pruned, Pruned { backups: Vec::new(), bytes: interrupted.bytes() });
+    assert_eq!(read(&repository, &full.id).await.unwrap(), rows);
+}
+
+#[test]
+fn an_object_opens_only_unchanged_and_with_its_name_and_key() {
+    let [key, other]: [Key; 2] = ["1", "2"].map(|digit| digit.repeat(64).parse().unwrap());
+    for (key, wrong) in [(None, Some(&key)), (Some(&key), None), (Some(&key), Some(&other))] {
+        let object = seal("a", b"secret", key).unwrap();
+        assert_eq!(open("a", &object, key).unwrap(), b"secret");
+        assert_eq!(object.windows(6).any(|bytes| bytes == b"secret"), key.is_none());
+        assert!(matches!(open("a", &object, wrong), Err(Error::Invalid(_))));
+        assert!(open("b", &object, key).is_err());
+        for index in 0..object.len() {
+            let mut changed = object.clone();
+            changed[index] ^= 1;
+            assert!(matches!(open("a", &changed, key), Err(Error::Damaged { .. })));
+            assert!(matches!(open("a", &object[..index], key), Err(Error::Damaged { .. })));
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! `afdg agent export` and `afdg agent import`.
+
+use super::{
+    backup::{KeyArgs, load},
+    grouped,
+};
+use crate::{
+    arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
+    call::fetch_types,
+    client::Client,
+    failure::{tell, usage},
+    output::{Output, plain},
+};
+use afdg_backup::{
+    Actor, Error, Repository,
+    agents::{self, Imported, Selection},
+};
+use afdg_runtime::process;
+use afdg_types::AgentRef;
+use anyhow::Context;
+use clap::{ArgGroup, Args};
+use serde_json::json;
+use std::{
+    fs::File,
+    io::{self, BufReader, BufWriter, Seek},
+    path::{Path, PathBuf},
+};
+
+/// Number of failed agents that are printed as text.
+const FAILURES_SHOWN_MAX: usize = 10;
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("which").required(true).args(["agents", "agent_type"])))]
+#[command(after_help = "All agents are exported as of the same moment, each on one line.
+
+Examples:
+  afdg agent export bank.v1.Account/alice > alice.jsonl
+  afdg agent export --type bank.v1.Account --from s3://bucket/grid")]
+pub struct ExportArgs {
+    /// Agents, such as bank.v1.Account/alice
+    #[arg(value_name = "AGENT")]
+    agents: Vec<AgentRef>,
+    /// All agents of this type
+    #[arg(long = "type", value_name = "TYPE")]
+    agent_type: Option<String>,
+    /// Read a backup at this location instead of the grid
+    #[arg(long, value_name = "LOCATION")]
+    from: Option<String>,
+    /// Id of that backup [default: the newest]
+    #[arg(long, value_name = "ID", requires = "from")]
+    backup: Option<String>,
+    #[command(flatten)]
+    key: KeyArgs,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "The whole file is checked first. If an import is interrupted, repeat it with
+--replace.
+
+Example:
+  afdg agent import alice.jsonl --replace --because 'deleted by mistake'")]
+pub struct ImportArgs {
+    /// Output of 'afdg agent export', or - for standard input
+    file: PathBuf,
+    /// Overwrite agents that have data
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    change: DryRunArgs,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn export(mut args: ExportArgs) -> anyhow::Result<u8> {
+    args.agents.sort();
+    args.agents.dedup();
+    let named = args.agents.len() as u64;
+    let selection = args.agent_type.map_or(Selection::Agents(args.agents), Selection::Type);
+    let mut lines = BufWriter::new(io::stdout());
+    let exported = match args.from {
+        Some(location) => {
+            let repository = Repository::open(&location, args.key.read()?)?;
+            agents::export_backup(&repository, &load(&repository, args.backup).await?, &selection, &mut lines)
+                .await
+        }
+        None => {
+            agents::export(&Client::connect(&args.endpoint).await?.for_backups(), &selection, &mut lines)
+                .await
+        }
+    };
+    let exported = match exported {
+        Err(Error::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(process::EXIT_OK),
+        exported => exported.context("can't export")?,
+    };
+    if exported.messages_omitted > 0 {
+        tell(format_args!(
+            "warning: unfinished turns and sends are not exported; these agents have {}",
+            grouped(exported.messages_omitted)
+        ));
+    }
+    anyhow::ensure!(exported.agents > 0, "no such agent has data; check the names");
+    anyhow::ensure!(
+        exported.agents >= named,
+        "only {} of the {named} agents have data; check the names",
+        exported.agents
+    );
+    Ok(process::EXIT_OK)
+}
+
+pub async fn import(args: ImportArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let (dry_run, (actor, reason)) = (args.change.dry_run, args.change.checked()?);
+    let mut file =
+        open(&args.file).or_else(|error| usage(format!("can't read {}: {error}", args.file.display())))?;
+    let agents = agents::check_lines(BufReader::new(&file)).context("nothing was imported")?;
+    let client = Client::connect(&args.endpoint).await?;
+    let types = fetch_types(&client).await?;
+    agents.iter().try_for_each(|agent| types.named(agent.agent_type()).map(drop))?;
+    file.rewind()?;
+    let total = agents.len() as u64;
+    let Imported { agents, failures } = match dry_run {
+        true => Imported::default(),
+        false => agents::import(
+            &client.for_backups(),
+            BufReader::new(file),
+            args.replace,
+            &Actor { actor, reason },
+        )
+        .await
+        .context("the import has stopped")?,
+    };
+    match args.output.output {
+        Format::Json => output.json(&json!({"agents": total, "imported": agents, "failures": failures}))?,
+        Format::Table if dry_run => {
+            output.line(format_args!("The file is valid. Agents in it: {}", grouped(total)))?
+        }
+        Format::Table => {
+            for (agent, error) in failures.iter().take(FAILURES_SHOWN_MAX) {
+                tell(plain(&format!("error: {agent}: {error}")));
+            }
+            output.line(format_args!("Imported agents: {} of {}", grouped(agents), grouped(total)))?;
+        }
+    }
+    Ok(if failures.is_empty() { process::EXIT_OK } else { process::EXIT_FAILED })
+}
+
+/// Returns a file that can be read twice. Copies standard input and pipes into a temporary one.
+fn open(path: &Path) -> io::Result<File> {
+    let mut input: Box<dyn io::Read> = match path.to_str() {
+        Some("-") => Box::new(io::stdin()),
+        _ if path.is_file() => return File::open(path),
+        _ => Box::new(File::open(path)?),
+    };
+    let mut copy = tempfile::tempfile()?;
+    io::copy(&mut input, &mut copy)?;
+    copy.rewind()?;
+    Ok(copy)
+}

@@ -1,0 +1,69 @@
+//! `afdg restore`: restores a backup into a new cluster.
+
+use super::{
+    backup::{LocationArgs, load},
+    grouped,
+};
+use crate::{
+    arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
+    client::Client,
+    output::Output,
+};
+use afdg_backup::{Actor, RestoreOptions, Restored};
+use afdg_runtime::process;
+use anyhow::Context;
+use clap::Args;
+use serde_json::json;
+
+#[derive(Args, Debug)]
+#[command(after_help = "The cluster must run and have no data. It may have any number of nodes and
+regions. It refuses messages until the restore has finished. If the command is
+interrupted, run it again.
+
+Examples:
+  afdg restore s3://bucket/grid --dry-run
+  afdg restore s3://bucket/grid --because 'the data centre has burnt down'")]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    location: LocationArgs,
+    /// Id of the backup [default: the newest]
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+    /// Don't add the backup's access rules to the cluster
+    #[arg(long)]
+    skip_rules: bool,
+    /// Continue although the cluster lacks agent types of the backup; messages to them fail
+    #[arg(long)]
+    allow_missing_types: bool,
+    #[command(flatten)]
+    change: DryRunArgs,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn run(args: RestoreArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let RestoreArgs { skip_rules, allow_missing_types, .. } = args;
+    let (dry_run, (actor, reason)) = (args.change.dry_run, args.change.checked()?);
+    let options = RestoreOptions { actor: Actor { actor, reason }, dry_run, skip_rules, allow_missing_types };
+    let repository = args.location.open()?;
+    let manifest = load(&repository, args.backup).await?;
+    let grid = Client::connect(&args.endpoint).await?.for_backups();
+    let (id, rows) = (&manifest.id, manifest.rows());
+    let restored = afdg_backup::restore(&grid, &repository, &manifest, &options).await;
+    let was_restored = restored.with_context(|| format!("can't restore {id}"))? == Restored::Before;
+    match args.output.output {
+        Format::Json => {
+            output.json(&json!({"id": id, "rows": rows, "dry_run": dry_run, "was_restored": was_restored}))?
+        }
+        Format::Table if was_restored => {
+            output.line(format_args!("{id} was restored before; nothing was changed."))?
+        }
+        Format::Table => {
+            let verb = if dry_run { "Would restore" } else { "Restored" };
+            output.line(format_args!("{verb} {id} with {} rows.", grouped(rows)))?;
+        }
+    }
+    Ok(process::EXIT_OK)
+}

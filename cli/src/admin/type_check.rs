@@ -1,0 +1,115 @@
+//! `afdg type check`: compares a new program with the grid.
+
+use super::{grouped, response_of_read};
+use crate::{
+    arguments::{EndpointArgs, Format, OutputArgs},
+    call::fetch_types,
+    client::Client,
+    failure::usage,
+    output::{Output, plain},
+    server::agents,
+};
+use afdg_proto::pb::admin::InspectTypeRequest;
+use afdg_region_node::type_check::{self, Report};
+use afdg_runtime::process;
+use clap::{Args, value_parser};
+use prost::Message;
+use std::{
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::Duration,
+};
+use tokio::{io::AsyncWriteExt, process::Command};
+
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Args, Debug)]
+#[command(after_help = "Compares the program's .proto files with those of the grid, and lets the
+program read a sample of the stored data. Changes nothing. Exits with 1 if a
+change would break callers or stored data.
+
+Example:
+  afdg type check --program target/release/my-node")]
+pub struct CheckArgs {
+    /// Agent types to check [default: all types of the grid]
+    #[arg(value_name = "TYPE")]
+    types: Vec<String>,
+    /// The new region node program [default: afdg with its example agents]
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+    /// Number of agents of each type whose data is read
+    #[arg(long, value_name = "AGENTS", default_value_t = 1_000, value_parser = value_parser!(u32).range(1..=10_000))]
+    sample: u32,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let client = Client::connect(&args.endpoint).await?;
+    let known = fetch_types(&client).await?;
+    args.types.iter().try_for_each(|name| known.named(name).map(drop))?;
+    let mut input = Vec::new();
+    for found in known.all().iter().filter(|found| args.types.is_empty() || args.types.contains(&found.name))
+    {
+        let inspected = client
+            .agents()
+            .inspect_type(InspectTypeRequest { r#type: found.name.clone(), agents: args.sample })
+            .await;
+        response_of_read(inspected, &client, format_args!("read data of {}", found.name))?
+            .encode_length_delimited(&mut input)?;
+    }
+    let reports: Vec<Report> = match &args.program {
+        Some(program) => run_program(program, &input).await?,
+        None => {
+            let mut printed = Vec::new();
+            type_check::serve(agents::examples().as_ref(), input.as_slice(), &mut printed)?;
+            serde_json::from_slice(&printed)?
+        }
+    };
+    match args.output.output {
+        Format::Json => output.json(&reports)?,
+        Format::Table => reports.iter().try_for_each(|report| print(report, output))?,
+    }
+    Ok(if reports.iter().all(|report| report.errors.is_empty()) {
+        process::EXIT_OK
+    } else {
+        process::EXIT_FAILED
+    })
+}
+
+async fn run_program(program: &Path, input: &[u8]) -> anyhow::Result<Vec<Report>> {
+    let mut command = Command::new(program);
+    command.arg(type_check::ARGUMENT).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut child =
+        command.spawn().or_else(|error| usage(format!("can't start {}: {error}", program.display())))?;
+    let stdin = child.stdin.take();
+    // A program that does not read its input prints no reports either.
+    let write = async { stdin?.write_all(input).await.ok() };
+    let ended =
+        tokio::time::timeout(PROGRAM_TIMEOUT, async { tokio::join!(write, child.wait_with_output()).1 })
+            .await;
+    let printed = ended.ok().transpose()?.map(|ended| ended.stdout).unwrap_or_default();
+    // The program's own code may print other lines.
+    match printed.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok()) {
+        Some(reports) => Ok(reports),
+        None => usage(format!(
+            "{} has printed no result; its main function must call afdg_region_node::process::run",
+            program.display()
+        )),
+    }
+}
+
+fn print(report: &Report, output: &mut Output) -> std::io::Result<()> {
+    let verdict = if report.errors.is_empty() { "compatible" } else { "INCOMPATIBLE" };
+    output.line(format_args!(
+        "{}: {verdict} (stored items checked: {})",
+        report.agent_type,
+        grouped(report.items_checked as u64)
+    ))?;
+    for (kind, findings) in [("error", &report.errors), ("warning", &report.warnings)] {
+        findings.iter().try_for_each(|finding| output.line(format_args!("  {kind}: {}", plain(finding))))?;
+    }
+    Ok(())
+}

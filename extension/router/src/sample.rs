@@ -1,0 +1,44 @@
+//! Samples of stored items, against which a new program is checked.
+
+use crate::{Router, ask_leader};
+use afdg_proto::pb::{admin::SampledItem, internal::SampleItemsRequest};
+use afdg_region_client::RegionClient;
+use afdg_types::CallError;
+use futures::{FutureExt, future::BoxFuture};
+use prost::Message;
+use tokio::time::Instant;
+
+/// A sample ends once it has this size. With one more item and the type's descriptors, it fits into a gRPC message.
+const SAMPLE_BYTES_TARGET: u32 = 1536 * 1024;
+
+impl Router {
+    /// Returns items of at most `agents` agents of a type. Agents are stored in the order of their hashes, so the first
+    /// ones are a fair sample.
+    pub fn sample_items<'a>(
+        &'a self,
+        agent_type: &'a str,
+        agents: u32,
+        until: Instant,
+    ) -> BoxFuture<'a, Result<Vec<SampledItem>, CallError>> {
+        async move {
+            let (mut items, mut agents_max, mut bytes_target) = (Vec::new(), agents, SAMPLE_BYTES_TARGET);
+            for region in self.routes().regions.keys().copied() {
+                if agents_max == 0 || bytes_target == 0 {
+                    break;
+                }
+                let ask = |node: RegionClient, time| async move {
+                    let (region, r#type) = (region.0, agent_type.to_owned());
+                    node.sample_items(SampleItemsRequest { region, r#type, agents_max, bytes_target }, time)
+                        .await
+                };
+                let (_, sample) = ask_leader(self, region, until, ask).await?;
+                let found = sample.items.chunk_by(|one, next| one.key == next.key).count();
+                agents_max = agents_max.saturating_sub(found as u32);
+                bytes_target = bytes_target.saturating_sub(sample.encoded_len() as u32);
+                items.extend(sample.items);
+            }
+            Ok(items)
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,101 @@
+//! Passes the steps of a restore to the regions' leaders.
+
+use super::ready_routes;
+use afdg_catalog_client::CatalogClient;
+use afdg_proto::pb::{
+    admin::{
+        BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, FinishRestoreResponse,
+        RestoreRowsRequest, RestoreRowsResponse,
+    },
+    internal::{
+        RecordActionRequest, RestoreRegionRequest, RestoreRegionResponse, record_action_request::Action,
+        restore_region_request::Step,
+    },
+};
+use afdg_region_client::RegionClient;
+use afdg_router::{Router, ask_leader};
+use afdg_types::{CallError, GridError, Reason, RegionId, SLOTS, Slot, limits::RESTORE_FORMAT_VERSION};
+use futures::future::try_join_all;
+use tokio::time::Instant;
+
+pub(super) async fn begin(
+    router: &Router,
+    catalog: &CatalogClient,
+    request: BeginRestoreRequest,
+    until: Instant,
+) -> Result<BeginRestoreResponse, CallError> {
+    let BeginRestoreRequest { backup, time_ms, format_version, dry_run, actor, reason } = request;
+    let routes = ready_routes(router)?;
+    check_format(routes.format_version, format_version.max(RESTORE_FORMAT_VERSION))?;
+    let checked = ask_all(router, step(&backup, Step::Check), until).await?;
+    let is_finished = checked.iter().all(|region| region.is_finished);
+    if !dry_run && !is_finished {
+        let (action, first) = (Action::RestoreBackup.into(), backup.clone());
+        let record = RecordActionRequest { actor, reason, action, count: 1, first, filter: String::new() };
+        catalog.record_action(record, until.saturating_duration_since(Instant::now())).await?;
+        // All regions need the same age. Otherwise, one could repeat a message that another one has forgotten.
+        let begun = checked.iter().find_map(|region| region.age_ms);
+        let age_ms = begun.unwrap_or_else(|| router.now_ms().saturating_sub(time_ms));
+        ask_all(router, RestoreRegionRequest { time_ms, age_ms, ..step(&backup, Step::Begin) }, until)
+            .await?;
+    }
+    let regions =
+        (0..SLOTS).filter_map(|slot| routes.region_of(Slot(slot))).map(|region| region.id.0).collect();
+    Ok(BeginRestoreResponse { regions, is_finished })
+}
+
+pub(super) async fn put(
+    router: &Router,
+    request: RestoreRowsRequest,
+    until: Instant,
+) -> Result<RestoreRowsResponse, CallError> {
+    let RestoreRowsRequest { backup, region, rows } = request;
+    ask(router, RestoreRegionRequest { region, rows, ..step(&backup, Step::Put) }, until).await?;
+    Ok(RestoreRowsResponse {})
+}
+
+pub(super) async fn finish(
+    router: &Router,
+    request: FinishRestoreRequest,
+    until: Instant,
+) -> Result<FinishRestoreResponse, CallError> {
+    ask_all(router, step(&request.backup, Step::Finish), until).await?;
+    Ok(FinishRestoreResponse {})
+}
+
+fn check_format(version: u32, needed: u32) -> Result<(), GridError> {
+    if version >= needed {
+        return Ok(());
+    }
+    let text = format!(
+        "the restore needs format version {needed}, and the cluster has {version}: update all servers, then run \
+         'afdg cluster upgrade'"
+    );
+    // A new cluster has version 1 only for a moment.
+    Err(GridError::new(if version == 1 { Reason::NotReady } else { Reason::InvalidRequest }, text))
+}
+
+fn step(backup: &str, step: Step) -> RestoreRegionRequest {
+    RestoreRegionRequest { backup: backup.to_owned(), step: step.into(), ..Default::default() }
+}
+
+async fn ask_all(
+    router: &Router,
+    request: RestoreRegionRequest,
+    until: Instant,
+) -> Result<Vec<RestoreRegionResponse>, CallError> {
+    let routes = ready_routes(router)?;
+    let requests =
+        routes.regions.keys().map(|region| RestoreRegionRequest { region: region.0, ..request.clone() });
+    try_join_all(requests.map(|request| ask(router, request, until))).await
+}
+
+async fn ask(
+    router: &Router,
+    request: RestoreRegionRequest,
+    until: Instant,
+) -> Result<RestoreRegionResponse, CallError> {
+    let request = &request;
+    let ask = |node: RegionClient, time| async move { node.restore_region(request.clone(), time).await };
+    Ok(ask_leader(router, RegionId(request.region), until, ask).await?.1)
+}

@@ -1,0 +1,60 @@
+//! One step of the restore of a backup into an empty region. Every step can be repeated.
+//!
+//! The leader proposes each step as the first entry of a new leadership. So no turn that ran before the step is applied
+//! after it.
+
+use super::OpOutcome;
+use crate::table::{
+    backup_row::BackupRow,
+    numbers::Numbers,
+    restore::{self, Gap, RestoreState},
+};
+use afdg_types::{RowsError, RowsMut};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Restore {
+    /// Id of the backup.
+    pub backup: String,
+    pub step: RestoreStep,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum RestoreStep {
+    Begin(Gap),
+    /// Keys and values: see [`BackupRow`].
+    Put(Vec<(Bytes, Bytes)>),
+    Finish,
+}
+
+impl Restore {
+    pub(crate) fn apply(
+        &self,
+        numbers: &mut Numbers,
+        rows: &mut dyn RowsMut,
+    ) -> Result<OpOutcome, RowsError> {
+        match (restore::get(rows)?, &self.step) {
+            (None, &RestoreStep::Begin(gap)) if restore::is_empty(rows)? => {
+                restore::put(rows, &RestoreState { backup: self.backup.clone(), gap, is_finished: false })?;
+            }
+            (None, _) => return Ok(OpOutcome::NotRestored),
+            (Some(state), _) if state.backup != self.backup => return Ok(OpOutcome::NotRestored),
+            (Some(_), RestoreStep::Begin(_)) => {}
+            // Turns may have changed these rows by now.
+            (Some(state), RestoreStep::Put(_)) if state.is_finished => {}
+            (Some(state), RestoreStep::Put(new)) => {
+                let decoded = new.iter().map(|(key, value)| BackupRow::decode(key, value));
+                let Ok(decoded) = decoded.collect::<Result<Vec<_>, _>>() else {
+                    return Ok(OpOutcome::NotRestored);
+                };
+                decoded.into_iter().try_for_each(|row| row.put(state.gap, rows))?;
+                *numbers = Numbers::restore(rows)?;
+            }
+            (Some(state), RestoreStep::Finish) => {
+                restore::put(rows, &RestoreState { is_finished: true, ..state })?
+            }
+        }
+        Ok(OpOutcome::Done { more: false })
+    }
+}

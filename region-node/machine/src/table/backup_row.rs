@@ -1,0 +1,214 @@
+//! Rows as a backup contains them. A restore moves each row to the region that owns its slot, so the new cluster may have
+//! other regions.
+
+use super::{
+    ACCEPTED, DEAD_LETTERS, ENTITIES, EXPIRIES, FENCE, GARBAGE, INBOX, LASTING_REPLIES, NUMBERS, OUTBOX,
+    RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES,
+    dead_letters::{self, DeadLetter},
+    decode_value, decode_with_origin, entities, garbage,
+    inbox::{self, AcceptedSend, Place},
+    outbox::{self, OutgoingSend},
+    put_agent,
+    recorded_turns::{self, RecordedTurn},
+    replies::{self, Reply},
+    restore::Gap,
+    schedules::{self, Progress, Schedule},
+    take_numbered,
+};
+use afdg_types::{
+    AgentRef, MessageId, Origin, RowsError, RowsMut, Slot,
+    planted::{Bug, planted},
+};
+use bytes::Bytes;
+
+/// Returns `true` if backups contain the table of this key. They omit indexes, which a restore creates again, and rows
+/// that describe the region itself.
+pub fn is_backed_up(key: &[u8]) -> bool {
+    match key.first().copied() {
+        Some(FENCE | RESTORE | ACCEPTED | EXPIRIES | REFUSALS) => false,
+        Some(LASTING_REPLIES) => !planted(Bug::BackupWithoutReplies),
+        _ => true,
+    }
+}
+
+/// Returns the key prefixes of an agent's entities, unfinished messages and schedules, in order. Without an agent, returns
+/// those of all agents.
+pub fn agent_prefixes(agent: Option<&AgentRef>) -> Vec<Vec<u8>> {
+    let prefix = |table| {
+        let mut key = Vec::new();
+        match agent {
+            Some(agent) => put_agent(table, agent, &mut key),
+            None => key.push(table),
+        }
+        key
+    };
+    [ENTITIES, RECORDED_TURNS, INBOX, OUTBOX, SCHEDULES, SCHEDULE_PROGRESS].map(prefix).into()
+}
+
+/// A decoded row of a backup.
+#[derive(Debug)]
+pub enum BackupRow {
+    /// A number that never decreases. Each restored region gets the largest one of all regions in the backup.
+    Counter {
+        table: u8,
+        value: u64,
+    },
+    /// `key` is relative to the agent.
+    Entity {
+        agent: AgentRef,
+        key: Bytes,
+        value: Bytes,
+    },
+    RecordedTurn {
+        agent: AgentRef,
+        turn: RecordedTurn,
+    },
+    Inbox {
+        agent: AgentRef,
+        number: u64,
+        send: AcceptedSend,
+    },
+    Outbox {
+        agent: AgentRef,
+        number: u64,
+        send: OutgoingSend,
+        origin: Origin,
+    },
+    DeadLetter {
+        agent: AgentRef,
+        number: u64,
+        letter: DeadLetter,
+    },
+    Schedule {
+        agent: AgentRef,
+        name: String,
+        schedule: Schedule,
+    },
+    Progress {
+        agent: AgentRef,
+        name: String,
+        progress: Progress,
+    },
+    Reply {
+        id: MessageId,
+        reply: Reply,
+    },
+    Garbage {
+        agent: AgentRef,
+        key: Bytes,
+        value: Bytes,
+    },
+}
+
+impl BackupRow {
+    /// Decodes a row from untrusted bytes.
+    pub fn decode(key: &Bytes, value: &Bytes) -> Result<Self, RowsError> {
+        let malformed = || RowsError(format!("the row {:?} is malformed", key.slice(..key.len().min(64))));
+        Ok(match *key.first().ok_or_else(malformed)? {
+            table @ (NUMBERS | ROUTER_IDS_FORGOTTEN) => {
+                let value = value.as_ref().try_into().ok().map(u64::from_be_bytes);
+                // Leaves room for counting on.
+                Self::Counter {
+                    table,
+                    value: value.filter(|value| *value < u64::MAX / 2).ok_or_else(malformed)?,
+                }
+            }
+            ENTITIES => {
+                let (agent, relative) = entities::parse(key).ok_or_else(malformed)?;
+                Self::Entity { agent, key: key.slice_ref(relative), value: value.clone() }
+            }
+            RECORDED_TURNS => {
+                let (agent, turn) = recorded_turns::read((key.clone(), value.clone()))?;
+                Self::RecordedTurn { agent, turn }
+            }
+            INBOX => {
+                let (agent, number) = take_numbered("inbox", key)?;
+                Self::Inbox { agent, number, send: inbox::decode(value)? }
+            }
+            OUTBOX => {
+                let (agent, number) = take_numbered("outbox", key)?;
+                let (send, origin) = decode_with_origin("outgoing send", value)?;
+                Self::Outbox { agent, number, send, origin }
+            }
+            DEAD_LETTERS => {
+                let (agent, number) = take_numbered("dead letter", key)?;
+                Self::DeadLetter { agent, number, letter: dead_letters::decode(value)? }
+            }
+            SCHEDULES => {
+                let (agent, name) = schedules::parse(key)?;
+                Self::Schedule { agent, name, schedule: schedules::decode(value)? }
+            }
+            SCHEDULE_PROGRESS => {
+                let (agent, name) = schedules::parse(key)?;
+                Self::Progress { agent, name, progress: decode_value("schedule's progress", value)? }
+            }
+            ROUTER_REPLIES | LASTING_REPLIES => {
+                let id = MessageId::from_bytes(&key[1..]).map_err(|_| malformed())?;
+                Self::Reply { id, reply: decode_value("reply", value)? }
+            }
+            GARBAGE => {
+                let agent = garbage::agent_of(key, value)?.ok_or_else(malformed)?;
+                Self::Garbage { agent, key: key.clone(), value: value.clone() }
+            }
+            _ => return Err(malformed()),
+        })
+    }
+
+    /// Returns the agent that the row belongs to, if the row names it.
+    pub fn agent(&self) -> Option<&AgentRef> {
+        match self {
+            Self::Counter { .. } | Self::Reply { .. } => None,
+            Self::Entity { agent, .. }
+            | Self::RecordedTurn { agent, .. }
+            | Self::Inbox { agent, .. }
+            | Self::Outbox { agent, .. }
+            | Self::DeadLetter { agent, .. }
+            | Self::Schedule { agent, .. }
+            | Self::Progress { agent, .. }
+            | Self::Garbage { agent, .. } => Some(agent),
+        }
+    }
+
+    /// Returns the row's slot, or `None` if every region needs the row.
+    pub fn slot(&self) -> Option<Slot> {
+        match self {
+            Self::Reply { reply, .. } => Some(reply.slot),
+            row => row.agent().map(Slot::of),
+        }
+    }
+
+    /// Writes the row and its index. Writing the same row again changes nothing.
+    pub(crate) fn put(self, gap: Gap, rows: &mut dyn RowsMut) -> Result<(), RowsError> {
+        match self {
+            Self::Counter { table, value } => {
+                // Big-endian bytes have the order of their numbers.
+                let value = Bytes::copy_from_slice(&value.to_be_bytes());
+                rows.put(vec![table].into(), rows.get(&[table])?.unwrap_or_default().max(value));
+            }
+            Self::Entity { agent, key, value } => rows.put(entities::key(&agent, &key), value),
+            Self::RecordedTurn { agent, turn } => recorded_turns::put(rows, &agent, &turn)?,
+            Self::Inbox { agent, number, mut send } => {
+                send.ready_ms = gap.skip(send.ready_ms);
+                inbox::put(rows, &Place { agent, number }, &send)?;
+            }
+            Self::Outbox { agent, number, mut send, origin } => {
+                send.sent_ms = gap.skip(send.sent_ms);
+                outbox::put(rows, &agent, number, &send, &origin)?;
+            }
+            Self::DeadLetter { agent, number, letter } => dead_letters::put(rows, &agent, number, &letter)?,
+            Self::Schedule { agent, name, schedule } => schedules::put(rows, &agent, &name, &schedule)?,
+            Self::Progress { agent, name, mut progress } => {
+                if let Some(last) = &mut progress.last {
+                    last.sent_ms = gap.skip(last.sent_ms);
+                }
+                schedules::put_progress(rows, &agent, &name, progress)?;
+            }
+            Self::Reply { id, mut reply } => {
+                reply.expires_at_s = reply.expires_at_s.saturating_add(gap.length_ms.div_ceil(1_000));
+                replies::put(rows, id, reply)?;
+            }
+            Self::Garbage { key, value, .. } => rows.put(key, value),
+        }
+        Ok(())
+    }
+}

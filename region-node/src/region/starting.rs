@@ -1,0 +1,44 @@
+//! A leadership that has not begun yet, with the messages that wait for it.
+
+use super::ReplyTo;
+use afdg_region_leader::Input;
+use afdg_types::{GridError, NodeId, Reason, limits};
+
+pub struct Starting {
+    pub term: u64,
+    pub leadership: u64,
+    pub early: Vec<Input<ReplyTo>>,
+    early_bytes: usize,
+}
+
+impl Starting {
+    pub fn new(term: u64, leadership: u64, early: Vec<Input<ReplyTo>>) -> Self {
+        let mut starting = Self { term, leadership, early: Vec::new(), early_bytes: 0 };
+        early.into_iter().for_each(|input| starting.keep(input));
+        starting
+    }
+
+    /// Keeps a message until the leadership has begun.
+    pub fn keep(&mut self, input: Input<ReplyTo>) {
+        let bytes = match &input {
+            Input::Message(arrival) => arrival.request.len(),
+            _ => 0,
+        };
+        if self.early.len() >= limits::REGION_IN_FLIGHT_MESSAGES_MAX
+            || self.early_bytes + bytes > limits::REGION_IN_FLIGHT_BYTES_MAX
+        {
+            let text = "the region's new leader is not ready; try again later";
+            let error = GridError::new(Reason::Overloaded, text).retry_after_ms(50);
+            return refuse(input, error, None);
+        }
+        self.early_bytes += bytes;
+        self.early.push(input);
+    }
+}
+
+/// Refuses a message. Inputs that nobody waits for are dropped.
+pub fn refuse(input: Input<ReplyTo>, error: GridError, leader: Option<NodeId>) {
+    if let Some(reply_to) = input.into_reply_to() {
+        reply_to.reply(Err(error.into()), leader);
+    }
+}

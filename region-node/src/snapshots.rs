@@ -1,0 +1,186 @@
+//! The snapshots that this node keeps while backups or exports read them. An extension coordinates the steps.
+
+use crate::{
+    inspect::{not_leader, storage},
+    region::{Hold, RegionHandle},
+    restore::in_progress,
+};
+use afdg_proto::pb::{
+    admin::{ReadSnapshotRequest, ReadSnapshotResponse, Row},
+    internal::{ChangeSnapshotRequest, change_snapshot_request::Step},
+};
+use afdg_region_machine::table::backup_row::is_backed_up;
+use afdg_replication::LongSnapshot;
+use afdg_types::{GridError, Reason, limits::FRAME_BYTES_TARGET, prefix_end};
+use bytes::Bytes;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep, timeout},
+};
+
+/// Longest pause of a region's log. It ends the pause if the extension fails.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A snapshot is deleted when it is unused for this time.
+const UNUSED_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of snapshots of one region.
+const SNAPSHOTS_MAX: usize = 4;
+/// Maximum memory for the old rows of all snapshots. Above it, the largest snapshot is deleted.
+const PRESERVED_BYTES_MAX: usize = 512 * 1024 * 1024;
+/// Rows per read. Their values may be large.
+const ROWS_AT_ONCE: usize = 32;
+
+/// The ids of a region and of a snapshot.
+type Key = (u64, u64);
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Snapshots(Arc<Mutex<BTreeMap<Key, Kept>>>);
+
+struct Kept {
+    rows: Arc<LongSnapshot>,
+    /// The position in the log before the snapshot was taken.
+    mark: Option<Bytes>,
+    /// Dropping it ends the region's pause.
+    pause: Option<oneshot::Sender<()>>,
+    used: Instant,
+}
+
+impl Snapshots {
+    /// Carries out a step. `handle` is `None` if this node has no replica of the region.
+    pub async fn change(
+        &self,
+        handle: Option<RegionHandle>,
+        request: ChangeSnapshotRequest,
+    ) -> Result<(), GridError> {
+        let (key, handle) = ((request.region, request.snapshot), handle.ok_or_else(not_leader));
+        match request.step() {
+            Step::Prepare => self.prepare(&handle?, key).await,
+            Step::Take => self.take(&handle?, key).await,
+            Step::Confirm => self.confirm(&handle?, key).await,
+            Step::Keep => self.touch(key).map(drop),
+            Step::Delete => {
+                self.lock().remove(&key);
+                Ok(())
+            }
+            Step::Unspecified => Err(GridError::malformed("step", "it is missing")),
+        }
+    }
+
+    /// Returns the next rows that belong into a backup. Blocks.
+    pub fn read(&self, request: ReadSnapshotRequest) -> Result<ReadSnapshotResponse, GridError> {
+        let snapshot = self.touch((request.region, request.snapshot))?;
+        let (mut rows, mut bytes, mut next) = (Vec::new(), 0, Some(request.from));
+        while let Some(from) = next.filter(|from| request.to.as_ref().is_none_or(|to| from < to)) {
+            if !is_backed_up(&from) {
+                // Skips the rest of the table.
+                next = prefix_end(&from[..1]).map(Bytes::from);
+                continue;
+            }
+            let range = snapshot.read(from, request.to.clone(), ROWS_AT_ONCE).map_err(storage)?;
+            for (key, value) in range.rows.into_iter().filter(|(key, _)| is_backed_up(key)) {
+                if bytes >= FRAME_BYTES_TARGET {
+                    return Ok(ReadSnapshotResponse { rows, next: Some(key) });
+                }
+                bytes += key.len() + value.len();
+                rows.push(Row { key, value });
+            }
+            next = range.to;
+        }
+        Ok(ReadSnapshotResponse { rows, next: None })
+    }
+
+    /// Deletes snapshots that are unused or too large. Never returns.
+    pub async fn expire(self) {
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            let mut all = self.lock();
+            all.retain(|_, kept| kept.used.elapsed() < UNUSED_MAX);
+            let sizes: Vec<_> = all.iter().map(|(key, kept)| (kept.rows.preserved_bytes(), *key)).collect();
+            if sizes.iter().map(|(bytes, _)| bytes).sum::<usize>() > PRESERVED_BYTES_MAX
+                && let Some((bytes, key)) = sizes.into_iter().max()
+            {
+                tracing::warn!(
+                    region = key.0,
+                    bytes,
+                    "too many rows have changed during a backup: deleting its snapshot"
+                );
+                all.remove(&key);
+            }
+        }
+    }
+
+    async fn prepare(&self, handle: &RegionHandle, key: Key) -> Result<(), GridError> {
+        handle.replica.linearize().await.map_err(|_| not_leader())?;
+        if handle.is_restoring.get() {
+            return Err(in_progress());
+        }
+        check_room(&self.lock(), key)?;
+        if handle.status().ready { Ok(()) } else { Err(not_leader()) }
+    }
+
+    async fn take(&self, handle: &RegionHandle, key: Key) -> Result<(), GridError> {
+        let (hold, (pause, ended)) = (handle.hold(Hold::Proposals), oneshot::channel());
+        tokio::spawn(async move {
+            let _ = timeout(PAUSE_MAX, ended).await;
+            drop(hold);
+        });
+        while handle.has_entries_in_flight().await.ok_or_else(not_leader)? {
+            if pause.is_closed() {
+                return Err(has_changed(key));
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        let (store, mut all) = (handle.replica.rows(), self.lock());
+        check_room(&all, key)?;
+        let mark = store.mark();
+        all.insert(key, Kept { rows: store.long_snapshot(), mark, pause: Some(pause), used: Instant::now() });
+        Ok(())
+    }
+
+    /// Consistency depends on this check alone. The pause only makes it likely to succeed.
+    async fn confirm(&self, handle: &RegionHandle, key: Key) -> Result<(), GridError> {
+        let kept = self.lock().get_mut(&key).map(|kept| (kept.mark.clone(), kept.pause.take()));
+        let (mark, _pause) = kept.ok_or_else(|| lost(key))?;
+        handle.replica.linearize().await.map_err(|_| not_leader())?;
+        if handle.replica.rows().mark() == mark { Ok(()) } else { Err(has_changed(key)) }
+    }
+
+    fn touch(&self, key: Key) -> Result<Arc<LongSnapshot>, GridError> {
+        let mut all = self.lock();
+        let kept = all.get_mut(&key).ok_or_else(|| lost(key))?;
+        kept.used = Instant::now();
+        Ok(Arc::clone(&kept.rows))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Kept>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn check_room(all: &BTreeMap<Key, Kept>, (region, _): Key) -> Result<(), GridError> {
+    if all.range((region, 0)..=(region, u64::MAX)).count() < SNAPSHOTS_MAX {
+        return Ok(());
+    }
+    let text =
+        format!("{SNAPSHOTS_MAX} backups or exports are running, or were interrupted in the last minute");
+    Err(GridError::new(Reason::Overloaded, text))
+}
+
+fn has_changed((region, _): Key) -> GridError {
+    GridError::new(
+        Reason::NoLeader,
+        format!("region {region} has changed before all regions had their snapshots"),
+    )
+}
+
+fn lost((region, _): Key) -> GridError {
+    let text = format!(
+        "the snapshot of region {region} is lost: its node has restarted, or the snapshot was read too slowly"
+    );
+    GridError::new(Reason::NotFound, text)
+}

@@ -1,0 +1,97 @@
+//! Compares a program with a running grid: can the program serve the grid's callers, and read its stored data?
+//!
+//! The check runs inside the program, because only the program knows the Rust types of its items. `afdg type check` starts
+//! the program with [`ARGUMENT`], and a region node runs the check when it starts.
+
+mod descriptors;
+mod sample;
+mod startup;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use sample::sample;
+pub use startup::Incompatible;
+pub(crate) use startup::at_startup;
+
+use crate::hosted;
+use afdg_agent::host::{AgentHost, ItemCheck};
+use afdg_proto::pb::admin::{AgentType, InspectTypeResponse, SampledItem};
+use bytes::Bytes;
+use prost::Message;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, io};
+
+/// The only argument of a program that should run [`serve`] on its standard input and output.
+pub const ARGUMENT: &str = "--check-types";
+/// Maximum number of errors, and of warnings, about the stored items of one type.
+const ITEM_FINDINGS_MAX: usize = 10;
+
+/// The result for one agent type of the grid.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub agent_type: String,
+    /// Number of stored items that the program has tried to read.
+    pub items_checked: usize,
+    /// Changes that break callers or stored data.
+    pub errors: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Checks the newest version that `host` has of one of the grid's types.
+pub fn check(host: &dyn AgentHost, deployed: &AgentType, items: &[SampledItem]) -> Report {
+    let mut report = Report { agent_type: deployed.name.clone(), ..Report::default() };
+    let types = host.types();
+    let Some(new) = hosted::newest(&types).remove(deployed.name.as_str()) else {
+        report.errors.push("the program lacks this type".to_owned());
+        return report;
+    };
+    if let Some(newer) = deployed.versions.last().filter(|deployed| deployed.number > new.version) {
+        report.warnings.push(format!("this is a rollback from version {} to {}", newer.number, new.version));
+    }
+    descriptors::compare(deployed, new, &mut report);
+    check_items(host, items, &mut report);
+    report
+}
+
+/// Reads length-delimited [`InspectTypeResponse`]s until the input ends. Writes a line with a JSON array of [`Report`]s.
+pub fn serve(host: &dyn AgentHost, mut input: impl io::Read, mut output: impl io::Write) -> io::Result<()> {
+    let mut all = Vec::new();
+    input.read_to_end(&mut all)?;
+    let (mut rest, mut reports) = (Bytes::from(all), Vec::new());
+    while !rest.is_empty() {
+        let inspected = InspectTypeResponse::decode_length_delimited(&mut rest)?;
+        reports.push(check(host, &inspected.r#type.unwrap_or_default(), &inspected.items));
+    }
+    writeln!(output, "{}", serde_json::to_string(&reports)?)
+}
+
+/// Reports each entity key at most once as an error, and once as a warning.
+fn check_items(host: &dyn AgentHost, items: &[SampledItem], report: &mut Report) {
+    let (mut with_error, mut with_warning) = (BTreeSet::new(), BTreeSet::new());
+    for SampledItem { key, entity, item } in items {
+        let mut error =
+            |text| (with_error.len() < ITEM_FINDINGS_MAX && with_error.insert(entity)).then_some(text);
+        let what = format!("entity '{entity}' of agent '{key}'");
+        match host.check_item(&report.agent_type, entity, item) {
+            ItemCheck::Unchecked => {
+                let text = "stored data is not checked: declare the entities with AgentType::with_entity";
+                return report.warnings.push(text.to_owned());
+            }
+            ItemCheck::Undeclared => {
+                report.errors.extend(error(format!("{what} is stored, but not declared")))
+            }
+            ItemCheck::Unreadable { error: why } => {
+                report.errors.extend(error(format!("{what} can't be read: {why}")))
+            }
+            ItemCheck::Readable { ignored } => {
+                if let Some(field) = ignored.first()
+                    && with_warning.len() < ITEM_FINDINGS_MAX
+                    && with_warning.insert(entity)
+                {
+                    report.warnings.push(format!("{what} has a field that the program ignores: {field}"));
+                }
+            }
+        }
+        report.items_checked += 1;
+    }
+}

@@ -1,0 +1,83 @@
+//! Takes backups while the clients work. Restores the last one, and checks money, replies and schedules.
+
+use super::{Board, CLIENTS, Client, LAST_DEPOSIT, PARTIES, Question, Reply, Stage};
+use crate::alarms;
+use afdg_backup::{Actor, Error, Grid, Manifest, Repository, RestoreOptions};
+use afdg_runtime::{World, channel_to};
+use afdg_types::Role;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// A backup, and what had been acknowledged before it began.
+pub(super) struct Backup {
+    repository: Arc<Repository>,
+    manifest: Manifest,
+    kept: Vec<(Question, Reply)>,
+    alarms: Vec<alarms::Set>,
+}
+
+impl Board {
+    pub fn has_backup(&self) -> bool {
+        self.lock().backup.is_some()
+    }
+}
+
+pub async fn take(world: World, endpoints: Vec<String>, board: Board) {
+    let (grid, repository) = (connect(&world, &endpoints[1]), Arc::new(Repository::in_memory()));
+    while matches!(board.stage(), Stage::Open | Stage::Load) {
+        sleep(Duration::from_millis(world.entropy.random_u64() % 1_000)).await;
+        let (kept, alarms) = {
+            let shared = board.lock();
+            (shared.kept.clone(), shared.alarms.clone())
+        };
+        if board.stage() == Stage::Load
+            && let Ok(manifest) = afdg_backup::create(&grid, &repository, false).await
+            && board.stage() == Stage::Load
+        {
+            board.events.count("backups");
+            board.lock().backup =
+                Some(Backup { repository: Arc::clone(&repository), manifest, kept, alarms });
+        }
+    }
+}
+
+/// Takes the place of all clients in a new grid.
+pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
+    let Some(Backup { repository, manifest, kept, alarms }) = board.lock().backup.take() else { return };
+    let grid = connect(&world, &endpoints[0]);
+    let actor = Actor { actor: "the simulator".to_owned(), reason: "a test".to_owned() };
+    let options = RestoreOptions { actor, allow_missing_types: true, ..RestoreOptions::default() };
+    let mut client = Client::new(0, &world, &endpoints, board.clone());
+    client
+        .read(&Question { agent: super::account_of(0), op: super::Op::GetBalance, to: None, key: None })
+        .await;
+    board.set_stage(Stage::Load);
+
+    // Each attempt is interrupted a little later than the one before.
+    let mut limit = Duration::from_millis(10 + client.random(10));
+    loop {
+        match timeout(limit, afdg_backup::restore(&grid, &repository, &manifest, &options)).await {
+            Ok(Ok(_)) => break,
+            Ok(Err(Error::Grid(_))) | Err(_) => board.events.count("restores interrupted"),
+            Ok(Err(error)) => return board.events.violation("restores", format_args!("{error}")),
+        }
+        limit = limit.mul_f32(1.3).min(Duration::from_secs(60));
+    }
+    {
+        let mut shared = board.lock();
+        (shared.kept, shared.alarms, shared.is_restored, shared.stage) = (kept, alarms, true, Stage::Settle);
+    }
+    for number in 0..CLIENTS {
+        Client { number, ..client.clone() }.ask_again().await;
+    }
+    client.deposit_everywhere("close", LAST_DEPOSIT).await;
+    client.audit().await;
+    client.collect_rings().await;
+    board.events.count("restores");
+    board.lock().done = PARTIES;
+}
+
+fn connect(world: &World, endpoint: &str) -> Grid {
+    let channel = channel_to(&world.net, Role::Extension, endpoint, Duration::from_secs(2));
+    Grid::new(channel.expect("the address is well formed"), None)
+}

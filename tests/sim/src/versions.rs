@@ -1,0 +1,76 @@
+//! The programs of region nodes, and the check that a turn keeps its version.
+
+use crate::events::Events;
+use afdg_agent::{
+    NativeHost,
+    host::{AgentHost, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
+};
+use afdg_types::MessageId;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+/// The versions of the account that a program can have.
+pub const PROGRAMS: [&[u32]; 4] = [&[1], &[1, 2], &[1, 2], &[2]];
+
+/// The id of a turn's message, and the turn's seed. They are the same in all runs of a recorded turn.
+type TurnKey = (MessageId, u64);
+
+/// The version that has begun each turn, on any node. Cheap to clone.
+#[derive(Clone)]
+pub struct Versions {
+    first: Arc<Mutex<BTreeMap<TurnKey, u32>>>,
+    events: Events,
+}
+
+impl Versions {
+    pub fn new(events: Events) -> Self {
+        Self { first: Arc::default(), events }
+    }
+
+    /// Returns a program with these versions of the account.
+    pub fn program(&self, hosted: &'static [u32]) -> Arc<dyn AgentHost> {
+        let accounts = hosted.iter().map(|version| afdg_example_bank::account().with_version(*version));
+        let agents = accounts
+            .fold(NativeHost::new(), NativeHost::with)
+            .with(afdg_example_counter::counter())
+            .with(afdg_example_shop::customer())
+            .with(afdg_tests::mail::mail_box())
+            .with(afdg_tests::alarm::alarm());
+        Arc::new(Program { agents, hosted, versions: self.clone() })
+    }
+
+    fn check(&self, turn: &Turn, hosted: &[u32]) {
+        let version = turn.version.unwrap_or_default();
+        let mut known = self.first.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = *known.entry((turn.message_id, turn.seed)).or_insert(version);
+        if first != version && hosted.contains(&first) {
+            let what = format_args!(
+                "version {version} runs a turn of {} that version {first} has begun",
+                turn.agent
+            );
+            self.events.violation("turns keep their version", what);
+        } else if first != version {
+            self.events.count("turns run again without their version");
+        }
+    }
+}
+
+struct Program {
+    agents: NativeHost,
+    hosted: &'static [u32],
+    versions: Versions,
+}
+
+#[async_trait::async_trait]
+impl AgentHost for Program {
+    fn types(&self) -> Vec<TypeDescription> {
+        self.agents.types()
+    }
+
+    async fn run(&self, turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
+        self.versions.check(&turn, self.hosted);
+        self.agents.run(turn, view).await
+    }
+}
