@@ -7,6 +7,7 @@ Also checks damaged backups, the export and import of agents, and `afdg type che
 import base64
 import concurrent.futures
 import contextlib
+import datetime
 import json
 import os
 import pathlib
@@ -166,6 +167,17 @@ def check_damage(old, new):
     assert "another key" in backup(old, "prune", BUCKET, "--keep=1", "--key-file", other, code=2)["message"]
 
 
+def interrupt_restore(grid):
+    """Does only the first step of a restore."""
+    newest = backup(grid, "list", BUCKET)[-1]
+    time_ms = int(datetime.datetime.fromisoformat(newest["time"]).timestamp() * 1_000)
+    varint = bytes(time_ms >> shift & 0x7F | 0x80 for shift in range(0, 49, 7)) + b"\0"
+    request = field(1, newest["id"].encode()) + b"\x10" + varint + field(5, b"test") + field(6, b"test")
+    with grid.connect() as channel:
+        channel.unary_unary("/afdg.admin.v1.Backups/BeginRestore")(request, timeout=20)
+    wait_until("the status shows the restore", lambda: "being restored" in grid.execute("status").stdout)
+
+
 def check_restore(old, new, reply):
     refused(old, "has data", "restore", BUCKET, BECAUSE)
     print(new.output("restore", BUCKET, BECAUSE), end="")
@@ -179,7 +191,7 @@ def check_restore(old, new, reply):
     assert export(new, LARGE["agent"]) == export(new, LARGE["agent"], "--from", BUCKET) == [LARGE]
     for command in [["cluster", "settings"], ["rule", "list"]]:
         assert new.output(*command) == old.output(*command)
-    assert "turn_ms_max = 5000" in new.output("audit", "-ojson")
+    assert "turn_ms_max = 5000" in new.output("audit", "list", "-ojson")
 
 
 def check_types(grid):
@@ -201,6 +213,7 @@ def main():
         back_up_under_load(old, channel)
         with LocalGrid(afdg, servers=[*SERVERS, "node-4"], regions=11) as new:
             check_damage(old, new)
+            interrupt_restore(new)
             check_restore(old, new, reply)
             check_types(new)
 

@@ -6,9 +6,12 @@ use crate::{
     client::Client,
     output::{Output, Table},
 };
-use afdg_proto::pb::admin::{GetStatusRequest, GetStatusResponse, ListDeadLettersRequest};
+use afdg_proto::{
+    pb::admin::{GetStatusRequest, GetStatusResponse, ListDeadLettersRequest},
+    status::to_call_error,
+};
 use afdg_runtime::process;
-use afdg_types::limits::LIST_DEAD_LETTERS_MAX;
+use afdg_types::{CallError, Reason, limits::LIST_DEAD_LETTERS_MAX};
 use clap::Args;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -32,6 +35,13 @@ pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     let mut wrong = troubles(&status);
     let (dead_letters, stuck_turns) =
         tokio::join!(count(&client, Kind::DeadLetter), count(&client, Kind::StuckTurn));
+    // The catalog does not know that a leader refuses requests, for example during a restore.
+    if let Err(CallError::Grid(error)) = &stuck_turns
+        && error.reason == Reason::NotReady
+    {
+        wrong.push(format!("a region is not ready: {error}"));
+    }
+    let (dead_letters, stuck_turns) = (dead_letters.ok(), stuck_turns.ok());
     wrong.extend(stuck_turns.and_then(trouble_of_stuck));
     let waiting = Waiting { dead_letters, stuck_turns };
     match args.output.output {
@@ -56,9 +66,9 @@ struct Waiting {
 /// Dead letters and stuck turns are counted up to this number.
 const DEAD_LETTERS_COUNTED_MAX: u32 = LIST_DEAD_LETTERS_MAX;
 
-/// Returns the number of dead letters or stuck turns, at most [`DEAD_LETTERS_COUNTED_MAX`]. Returns `None` if
+/// Returns the number of dead letters or stuck turns, at most [`DEAD_LETTERS_COUNTED_MAX`]. Fails if
 /// it can't be determined in time, for example while a region has no leader.
-async fn count(client: &Client, kind: Kind) -> Option<usize> {
+async fn count(client: &Client, kind: Kind) -> Result<usize, CallError> {
     let end = Instant::now() + DEAD_LETTERS_TIME_MAX;
     let (mut count, mut page_token) = (0, String::new());
     loop {
@@ -70,11 +80,12 @@ async fn count(client: &Client, kind: Kind) -> Option<usize> {
             ..ListDeadLettersRequest::default()
         });
         request.set_timeout(end.saturating_duration_since(Instant::now()));
-        let page = client.dead_letters().list_dead_letters(request).await.ok()?.into_inner();
+        let page = client.dead_letters().list_dead_letters(request).await;
+        let page = page.map_err(|status| to_call_error(&status))?.into_inner();
         count += page.letters.len().min(page_size as usize);
         // A page may be short or empty although more pages follow.
         if page.next_page_token.is_empty() || count >= DEAD_LETTERS_COUNTED_MAX as usize {
-            return Some(count);
+            return Ok(count);
         }
         page_token = page.next_page_token;
     }
