@@ -57,6 +57,9 @@ pub enum HostError {
 /// Starts catalog servers.
 pub struct CatalogServer;
 
+/// For tasks that end only after the replica has. The replica stops the server itself, with an error that names the cause.
+const ENDS_WITH_REPLICA: OnEnd = OnEnd::PanicStopsServer;
+
 /// A running catalog server. Its tasks continue if it is dropped without [`Running::drain`].
 pub struct Running {
     pub local_address: SocketAddr,
@@ -194,7 +197,7 @@ impl Assembly {
         let (published, receiver) = watch::channel(Arc::new(Published::default()));
         tasks.spawn(
             "publish routes",
-            OnEnd::StopServer,
+            ENDS_WITH_REPLICA,
             publish(state.clone(), Arc::clone(&hints), published),
         );
         self.spawn_serving(core, receiver, &host, listener);
@@ -214,7 +217,7 @@ impl Assembly {
                 dead_after: Duration::from_millis(config.dead_after_ms),
             },
         };
-        tasks.spawn("reconcile", OnEnd::StopServer, reconciler.run());
+        tasks.spawn("reconcile", ENDS_WITH_REPLICA, reconciler.run());
         let connect_back = ConnectBack {
             soft,
             state: state.clone(),
@@ -234,10 +237,10 @@ impl Assembly {
             net: Arc::clone(&world.net),
             token: config.peer_token.clone(),
         };
-        tasks.spawn("announce", OnEnd::StopServer, announcer.run(servers));
+        tasks.spawn("announce", ENDS_WITH_REPLICA, announcer.run(servers));
         tasks.spawn(
             "follow addresses",
-            OnEnd::StopServer,
+            ENDS_WITH_REPLICA,
             follow_addresses(state.clone(), addresses.clone()),
         );
         let relay = Relay {
@@ -248,7 +251,7 @@ impl Assembly {
             hints,
             name: format!("catalog {}", config.id),
         };
-        tasks.spawn("relay hints", OnEnd::StopServer, relay.run());
+        tasks.spawn("relay hints", ENDS_WITH_REPLICA, relay.run());
         let store_cluster_id = store_cluster_id(identity, state.clone(), world.clone(), tasks.clone());
         tasks.spawn("store cluster id", OnEnd::Finish, store_cluster_id);
         let initialize = initialize(replica.clone(), config.clone(), world.clone(), tasks.clone());
