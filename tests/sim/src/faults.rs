@@ -92,6 +92,7 @@ impl Faults {
                 links.set_weather(Weather::FAIR);
             });
         }
+        self.lose_rows_if_peer_lags(now_ns, hosts, network, events);
         if now_ns < self.next_at {
             return;
         }
@@ -211,11 +212,8 @@ impl Faults {
                 hosts[one].disk.set_latency(latency);
             }
             Fault::LoseRows => {
-                if one < CATALOGS + NODES && !std::mem::replace(&mut self.has_lost_data, true) {
-                    self.kill(&mut hosts[one], now_ns);
-                    events.note(&hosts[one].name, format_args!("loses its rows"));
-                    self.referee.rows_lost(&hosts[one].name);
-                    hosts[one].store.lose();
+                if one < CATALOGS + NODES && !self.has_lost_data {
+                    self.lose_rows(&mut hosts[one], now_ns, events);
                 }
             }
             Fault::LoseDisk => {
@@ -280,6 +278,40 @@ impl Faults {
         events.note(&host.name, format_args!("will listen elsewhere"));
         host.port.change();
         self.kill(host, now_ns);
+    }
+
+    /// Deletes a node's rows while those of a reachable peer are too old to replace them. Random faults rarely lead to this.
+    fn lose_rows_if_peer_lags(
+        &mut self,
+        now_ns: u64,
+        hosts: &mut [Host],
+        network: &Network,
+        events: &Events,
+    ) {
+        if !self.has_lost_data
+            && let Some(names) = self.referee.ahead_and_behind()
+            && let [Some(ahead), Some(behind)] =
+                names.map(|name| hosts.iter().position(|host| host.name == name))
+        {
+            events.count("rows lost while a peer lags");
+            self.lose_rows(&mut hosts[ahead], now_ns, events);
+            hosts[ahead].start_at = Some(now_ns + 20 * MS);
+            network.with_links(now_ns, |links| {
+                links.heal_all();
+                for other in (CATALOGS..CATALOGS + NODES).filter(|other| ![ahead, behind].contains(other)) {
+                    links.cut(other, behind);
+                }
+            });
+            self.heal_later(now_ns);
+        }
+    }
+
+    fn lose_rows(&mut self, host: &mut Host, now_ns: u64, events: &Events) {
+        self.has_lost_data = true;
+        self.kill(host, now_ns);
+        events.note(&host.name, format_args!("loses its rows"));
+        self.referee.rows_lost(&host.name);
+        host.store.lose();
     }
 
     fn kill(&mut self, host: &mut Host, now_ns: u64) {

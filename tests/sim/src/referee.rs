@@ -89,6 +89,17 @@ impl Referee {
         }
     }
 
+    /// Returns two hosts, the first of which is known to have purged entries that the second one has not received yet.
+    pub fn ahead_and_behind(&self) -> Option<[String; 2]> {
+        let logs = &self.lock().logs;
+        logs.iter().find_map(|((behind, group), log)| {
+            let last = *log.entries.last_key_value()?.0;
+            let ((ahead, _), _) =
+                logs.iter().find(|((_, other), log)| other == group && log.purged.index > last)?;
+            Some([ahead.clone(), behind.clone()])
+        })
+    }
+
     pub fn rows_lost(&self, host: &str) {
         self.lock().lost_rows.insert(host.to_owned());
     }
