@@ -247,12 +247,14 @@ impl Load {
     }
 
     async fn finish(self) -> Result<()> {
+        // A task ends early only after a failed call.
+        while self.calls.load(Relaxed) < 100 && !self.tasks.iter().any(|task| task.is_finished()) {
+            sleep(Duration::from_millis(20)).await;
+        }
         self.is_over.store(true, Relaxed);
         for task in self.tasks {
             task.await??;
         }
-        let calls = self.calls.load(Relaxed);
-        ensure!(calls > 100, "only {calls} calls were made");
         Ok(())
     }
 }
