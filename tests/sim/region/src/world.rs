@@ -562,5 +562,8 @@ fn program() -> Program {
         descriptors: Bytes::new(),
         methods: vec![method(DO, false), method(READ, true)],
         send_retry: SendRetry::default(),
-        reentrancy: Reentrancy::None, is_eager: false, version: 1}])
+        reentrancy: Reentrancy::None,
+        is_eager: false,
+        version: 1,
+    }])
 }
