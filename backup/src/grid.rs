@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A quarter of the time for which nodes keep an unused snapshot.
 const KEEP_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Who makes a change, and why. For the audit log.
+/// The operator's name and reason, which the audit log records.
 #[derive(Clone, Debug, Default)]
 pub struct Actor {
     pub actor: String,

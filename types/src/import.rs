@@ -21,7 +21,7 @@ pub struct Import {
     pub schedules: Vec<ImportedSchedule>,
 }
 
-/// What happens to the data that the agent has.
+/// Selects how an import treats the agent's existing data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImportMode {
     /// The import is refused if the agent has entities.

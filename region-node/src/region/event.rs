@@ -39,7 +39,7 @@ pub enum Event {
     Restore(RestoreRequest),
 }
 
-/// What a leader stops doing for a moment.
+/// An activity that a leader suspends briefly, for a snapshot or a handover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
     /// See [`Condition::is_paused`](afdg_region_leader::Condition::is_paused).

@@ -73,7 +73,7 @@ pub struct Shape {
     pub has_backups: bool,
 }
 
-/// What differs between the processes of a server.
+/// The part of a server's program that may change when the server restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Nothing,

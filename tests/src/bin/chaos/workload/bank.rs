@@ -57,7 +57,7 @@ impl Bank {
     }
 }
 
-/// What clients had been told at one moment. A later backup must contain it.
+/// The banks and transfers that were acknowledged up to one moment. A later backup must contain them.
 pub struct Acknowledged {
     banks: Vec<String>,
     transfers: Vec<Transfer>,
