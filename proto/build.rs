@@ -20,6 +20,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The descriptors that clients can get through server reflection.
     let public = protox::compile(["afdg/v1/grid.proto"], ["."])?;
     std::fs::write(out.join("public.bin"), prost::Message::encode_to_vec(&public))?;
+    let mut admin = protox::Compiler::new(["."])?;
+    admin.include_imports(true).open_file("afdg/admin/v1/admin.proto")?;
+    std::fs::write(out.join("admin.bin"), admin.encode_file_descriptor_set())?;
 
     tonic_prost_build::configure()
         .bytes(".afdg")

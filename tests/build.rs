@@ -3,6 +3,7 @@ fn main() -> Result<(), afdg_agent_build::Error> {
         &[
             "proto/register/v1/register.proto",
             "proto/mail/v1/mail.proto",
+            "proto/mirror/v1/mirror.proto",
             "proto/alarm/v1/alarm.proto",
             "proto/relay/v1/relay.proto",
             "proto/visit/v1/visit.proto",

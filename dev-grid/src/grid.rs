@@ -6,7 +6,7 @@ use crate::{
 };
 use afdg_agent::host::AgentHost;
 use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer};
-use afdg_extension::{ExtensionConfig, ExtensionServer};
+use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_region_node::{
     CACHE_BYTES_DEFAULT, RegionNodeConfig, RegionNodeError, RegionNodeServer, RunningRegionNode,
@@ -122,6 +122,7 @@ impl DevGrid {
                 name: "extension-1".to_owned(),
                 listen: options.listen.clone(),
                 health_listen: None,
+                console: options.console.clone().map(|listen| ConsoleConfig { listen, hosts: Vec::new() }),
                 catalog_addresses: layout.catalogs.clone(),
                 peer_token: token.clone(),
                 tokens: options.tokens.clone(),
@@ -178,6 +179,11 @@ impl DevGrid {
     /// Returns the address for clients, as `http://host:port`.
     pub fn endpoint(&self) -> String {
         format!("http://{}", self.extension.local_address())
+    }
+
+    /// Returns the URL of the web console, if it is enabled.
+    pub fn console_url(&self) -> Option<String> {
+        self.extension.console_address().map(|address| format!("http://{address}"))
     }
 
     /// Returns the addresses for health checks and metrics of the running nodes, by name.

@@ -12,6 +12,8 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 pub struct DevGridOptions {
     /// `host:port` for clients. Port 0 selects a free port.
     pub listen: String,
+    /// `host:port` for the web console. `None` disables it.
+    pub console: Option<String>,
     pub size: Size,
     /// The data folder. If it has the data of an earlier grid, the new grid continues with it. `None` creates
     /// a temporary folder.
@@ -39,6 +41,7 @@ impl DevGridOptions {
     pub fn new(agents: Arc<dyn AgentHost>, probe: Probe) -> Self {
         Self {
             listen: "127.0.0.1:0".to_owned(),
+            console: None,
             size: Size::default(),
             data: None,
             peer_token: None,

@@ -287,6 +287,6 @@ impl Access {
 }
 
 /// Returns `true` for methods of the administration API that change nothing.
-fn is_read(method: &str) -> bool {
+pub(crate) fn is_read(method: &str) -> bool {
     ["Get", "List", "Inspect"].iter().any(|verb| method.starts_with(verb))
 }

@@ -14,6 +14,8 @@ pub struct ExtensionConfig {
     /// `host:port` of an additional port that serves only health, without TLS. If `None`, health is available
     /// on `listen` only.
     pub health_listen: Option<String>,
+    /// `None` disables the web console.
+    pub console: Option<ConsoleConfig>,
     /// Addresses of the catalog's servers, each as `host:port`.
     pub catalog_addresses: Vec<String>,
     pub peer_token: PeerToken,
@@ -24,6 +26,15 @@ pub struct ExtensionConfig {
     pub drain_delay: Duration,
 }
 
+/// The configuration of the web console.
+#[derive(Clone, Debug)]
+pub struct ConsoleConfig {
+    /// `host:port` for browsers, with the same TLS as for clients. Port 0 selects a free port.
+    pub listen: String,
+    /// Host names under which browsers may open the console, besides `localhost` and IP addresses.
+    pub hosts: Vec<String>,
+}
+
 /// Default of [`ExtensionConfig::drain_delay`].
 pub const DRAIN_DELAY_DEFAULT: Duration = Duration::from_secs(5);
 
@@ -31,6 +42,8 @@ pub const DRAIN_DELAY_DEFAULT: Duration = Duration::from_secs(5);
 pub(crate) const CONNECTIONS_MAX: usize = 10_000;
 /// Time limit for a new connection to send the HTTP/2 preface.
 pub(crate) const GREETING_TIME_MAX: Duration = Duration::from_secs(10);
+/// Maximum age of a connection to the console. Closing it releases the responses that a browser never reads.
+pub(crate) const CONSOLE_CONNECTION_AGE_MAX: Duration = Duration::from_secs(120);
 /// Maximum size of incomplete requests, over all connections.
 pub(crate) const RECEIVING_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Maximum size of unread results, over all `Pipe` streams.

@@ -5,8 +5,8 @@
 
 use crate::{
     config::{CONNECTIONS_MAX, DRAIN_TIME_MAX, GREETING_TIME_MAX},
-    gateway::Gateway,
     gathered_writes::GatheredWrites,
+    port::Port,
 };
 use afdg_runtime::{BoxIo, Http2Limits, Incoming, Listener};
 use futures::StreamExt;
@@ -45,12 +45,7 @@ impl Connections {
 
     /// Accepts connections until the drain begins. Then connections accept no new requests, and close after
     /// the last response.
-    pub(crate) async fn serve(
-        self,
-        listener: Box<dyn Listener>,
-        gateway: Gateway,
-        draining: CancellationToken,
-    ) {
+    pub(crate) async fn serve(self, listener: Box<dyn Listener>, port: Port, draining: CancellationToken) {
         let mut incoming = Incoming::new(listener);
         loop {
             let accepted = tokio::select! {
@@ -65,8 +60,8 @@ impl Connections {
                 }
                 Some(Ok(connection)) => {
                     let closing = draining.child_token();
-                    let gateway = gateway.clone().of_connection(connection.remote(), &closing);
-                    let task = serve_one(connection, gateway, closing, self.cut.clone());
+                    let port = port.clone().of_connection(connection.remote(), &closing);
+                    let task = serve_one(connection, port, closing, self.cut.clone());
                     self.tracker.spawn(task);
                 }
             }
@@ -88,26 +83,26 @@ impl Connections {
     }
 }
 
-fn builder() -> Builder<TokioExecutor> {
+fn builder(port: &Port) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     Http2Limits::CLIENTS.apply(builder.http2().timer(TokioTimer::new()));
-    // An HTTP/1 request gets one response, which explains that this port requires gRPC.
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(GREETING_TIME_MAX).keep_alive(false);
+    // On the port for clients, an HTTP/1 request gets one response, which explains that gRPC is required.
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(GREETING_TIME_MAX)
+        .keep_alive(port.is_for_browsers());
     builder
 }
 
-async fn serve_one(
-    mut connection: BoxIo,
-    gateway: Gateway,
-    closing: CancellationToken,
-    cut: CancellationToken,
-) {
+async fn serve_one(mut connection: BoxIo, port: Port, closing: CancellationToken, cut: CancellationToken) {
     let (remote, mut invalidated) = (connection.remote().clone(), connection.take_invalidated());
     let received = Arc::new(AtomicUsize::new(0));
     let io = Counted { io: connection, received: Arc::clone(&received) };
     let io = TokioIo::new(GatheredWrites::new(io));
-    let builder = builder();
-    let mut connection = pin!(builder.serve_connection(io, TowerToHyperService::new(gateway)));
+    let builder = builder(&port);
+    let mut expiry = pin!(port.expiry());
+    let mut connection = pin!(builder.serve_connection(io, TowerToHyperService::new(port)));
     let mut greeting = pin!(tokio::time::sleep(GREETING_TIME_MAX));
     let (mut greeted, mut stopping) = (false, false);
     loop {
@@ -125,12 +120,9 @@ async fn serve_one(
             }
             () = &mut invalidated, if !stopping => {
                 tracing::info!(%remote, "closing a connection whose certificate is no longer valid");
-                // Calls in flight may finish, so that a client with a new certificate loses none.
-                closing.cancel();
-                connection.as_mut().graceful_shutdown();
-                cut.run_until_cancelled(tokio::time::timeout(DRAIN_TIME_MAX, connection)).await;
-                return;
+                break;
             }
+            () = &mut expiry, if !stopping => break,
             () = &mut greeting, if !greeted => {
                 greeted = true;
                 if received.load(Relaxed) < GREETING_BYTES {
@@ -140,6 +132,10 @@ async fn serve_one(
             }
         }
     }
+    // Calls in flight may finish, so that a client that connects again loses none.
+    closing.cancel();
+    connection.as_mut().graceful_shutdown();
+    cut.run_until_cancelled(tokio::time::timeout(DRAIN_TIME_MAX, connection)).await;
 }
 
 /// Counts received bytes up to the length of the preface.

@@ -9,7 +9,7 @@ use crate::{
     budget::Budget,
     caller::Caller,
     cluster_admin::ClusterAdmin,
-    config::ENVELOPE_BYTES_MAX,
+    config::{ADMIN_TIME_DEFAULT, ENVELOPE_BYTES_MAX},
     dead_letters_admin::DeadLettersAdmin,
     encodings::{self, ACCEPT_ENCODING, ENCODINGS},
     grid::Grid,
@@ -18,6 +18,7 @@ use crate::{
     reflection::Reflection,
     schedules_admin::SchedulesAdmin,
 };
+use afdg_catalog_client::TypeInfo;
 use afdg_proto::{
     pb::{
         admin::{
@@ -43,6 +44,7 @@ use std::{
     sync::Arc,
     task::{Context, Poll},
 };
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, body::Body};
 use tonic_reflection::pb::{
@@ -139,6 +141,21 @@ impl Gateway {
         self.who = Who::of_connection(remote);
         self.closing = Closing(Arc::new(closing.clone()));
         self
+    }
+
+    /// Returns an agent type, if the client that sends `headers` may know it.
+    pub(crate) async fn agent_type(
+        &self,
+        headers: &http::HeaderMap,
+        name: &str,
+    ) -> Result<Arc<TypeInfo>, Status> {
+        let MainServices { access, caller, .. } = &*self.main;
+        let found = async {
+            access.ready().await?;
+            access.check_type(&access.identify(&self.who, headers)?, name)?;
+            caller.router.agent_type(name, Instant::now() + ADMIN_TIME_DEFAULT).await
+        };
+        found.await.map_err(|error| of_grid_error(&error))
     }
 
     /// Wraps the request's body in an [`Intake`], which limits memory and time while the body is received.

@@ -9,6 +9,8 @@
 //!   to region nodes.
 //! - Server reflection and health.
 //!
+//! An optional second port serves the web console.
+//!
 //! This crate protects the system from its clients. It limits the size and the duration of each request,
 //! validates all input once, and reports errors as a status that says what was wrong. No input can cause a
 //! panic. Routing and retries belong to `afdg-router`.
@@ -24,6 +26,7 @@ mod caller;
 mod cluster_admin;
 mod config;
 mod connections;
+mod console;
 mod dead_letters_admin;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
@@ -40,6 +43,7 @@ mod key_field;
 mod metrics;
 mod page_tokens;
 mod pipe;
+mod port;
 mod reflection;
 mod region_questions;
 mod room;
@@ -49,6 +53,6 @@ mod server;
 mod tokens;
 mod wire;
 
-pub use config::{DRAIN_DELAY_DEFAULT, ExtensionConfig, SCATTER_PARALLEL_MAX};
+pub use config::{ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, SCATTER_PARALLEL_MAX};
 pub use server::{ExtensionServer, Running, StartError};
 pub use tokens::{JwtSettings, TokenFileError, TokenFiles, token_line};

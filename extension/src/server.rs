@@ -7,11 +7,13 @@ use crate::{
     cluster_admin::ClusterAdmin,
     config::{DRAIN_QUIET_TIME, DRAIN_TIME_MAX, ExtensionConfig, RECEIVING_BYTES_MAX},
     connections::Connections,
+    console::Console,
     gateway::Gateway,
     grid::Grid,
     health::Health,
     metrics::Metrics,
     page_tokens::PageTokens,
+    port::Port,
     tokens::{TokenFileError, Tokens},
 };
 use afdg_catalog_client::{CatalogClient, InvalidAddresses};
@@ -34,6 +36,7 @@ pub struct ExtensionServer;
 pub struct Running {
     local_address: SocketAddr,
     health_address: Option<SocketAddr>,
+    console_address: Option<SocketAddr>,
     router: Router,
     health: Health,
     connections: Connections,
@@ -42,6 +45,12 @@ pub struct Running {
     serving: Tasks,
     /// Tasks that calls in flight depend on: connections to nodes and updates of the routes.
     tasks: Tasks,
+}
+
+struct Listeners {
+    clients: Box<dyn Listener>,
+    health: Option<Box<dyn Listener>>,
+    console: Option<(Box<dyn Listener>, Console)>,
 }
 
 /// Why an extension could not start.
@@ -84,6 +93,13 @@ impl ExtensionServer {
                 Some(address) => Some(bind(&world, address, Audience::Probes).await?),
                 None => None,
             };
+            let (console, console_address) = match config.console {
+                Some(console) => {
+                    let (listener, address) = bind(&world, &console.listen, Audience::Clients).await?;
+                    (Some((listener, Console::new(console.hosts, Arc::clone(&world.threads)))), Some(address))
+                }
+                None => (None, None),
+            };
             let clock = ClusterClock::new(Arc::clone(&world.clock));
             let world = World { clock: clock.clone(), ..world };
             let routes = catalog.watch_routes(&tasks, &config.name, &clock);
@@ -92,6 +108,7 @@ impl ExtensionServer {
             let running = Running {
                 local_address,
                 health_address: health_listener.as_ref().map(|(_, address)| *address),
+                console_address,
                 health: Health::new(&router),
                 router,
                 connections: Connections::new(),
@@ -99,15 +116,10 @@ impl ExtensionServer {
                 serving: Tasks::new(),
                 tasks,
             };
-            running.serve(
-                listener,
-                health_listener.map(|(listener, _)| listener),
-                catalog,
-                clock,
-                tokens,
-                world,
-            );
-            tracing::info!(name = config.name, address = %local_address, "the extension serves");
+            let health = health_listener.map(|(listener, _)| listener);
+            running.serve(Listeners { clients: listener, health, console }, catalog, clock, tokens, world);
+            let console = console_address.map(tracing::field::display);
+            tracing::info!(name = config.name, address = %local_address, console, "the extension serves");
             Ok(running)
         })
     }
@@ -133,6 +145,11 @@ impl Running {
     /// Returns the address of the separate health port, if one is configured.
     pub fn health_address(&self) -> Option<SocketAddr> {
         self.health_address
+    }
+
+    /// Returns the address of the web console, if it is enabled.
+    pub fn console_address(&self) -> Option<SocketAddr> {
+        self.console_address
     }
 
     /// Waits until calls can succeed. Returns `false` if that is not the case by `until`.
@@ -186,8 +203,7 @@ impl Running {
 
     fn serve(
         &self,
-        listener: Box<dyn Listener>,
-        health_listener: Option<Box<dyn Listener>>,
+        listeners: Listeners,
         catalog: CatalogClient,
         clock: Arc<ClusterClock>,
         tokens: (Tokens, PageTokens),
@@ -200,9 +216,15 @@ impl Running {
         let grid = Grid::new(caller.clone(), self.serving.clone());
         let cluster = ClusterAdmin { catalog, router: self.router.clone(), clock, caller: caller.clone() };
         let gateway = Gateway::new(caller, grid, cluster, self.health.service(), receiving);
-        let task = self.connections.clone().serve(listener, gateway, self.serving.draining());
-        self.serving.spawn_until_done("accept", OnEnd::StopServer, task);
-        if let Some(listener) = health_listener {
+        let accept = |name, listener, port| {
+            let task = self.connections.clone().serve(listener, port, self.serving.draining());
+            self.serving.spawn_until_done(name, OnEnd::StopServer, task);
+        };
+        if let Some((listener, console)) = listeners.console {
+            accept("accept browsers", listener, Port::for_browsers(gateway.clone(), console));
+        }
+        accept("accept", listeners.clients, Port::for_clients(gateway));
+        if let Some(listener) = listeners.health {
             let connections = self.connections.clone();
             let measure = metrics.measure(self.router.clone(), world, move || connections.count());
             // Prometheus uses HTTP/1.1.

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use afdg_extension::{ExtensionConfig, ExtensionServer, Running};
+use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer, Running};
 use afdg_proto::{
     pb::{
         admin::{InspectAgentRequest, ListAgentsRequest, agents_client::AgentsClient},
@@ -44,6 +44,8 @@ use tonic_reflection::pb::v1::{
 mod call_many;
 #[path = "gateway/connections.rs"]
 mod connections;
+#[path = "gateway/console.rs"]
+mod console;
 #[path = "gateway/encodings.rs"]
 mod encodings;
 #[path = "gateway/large_results.rs"]
@@ -153,6 +155,10 @@ async fn grid() -> Grid {
         name: "extension-1".to_owned(),
         listen: "127.0.0.1:0".to_owned(),
         health_listen: Some("127.0.0.1:0".to_owned()),
+        console: Some(ConsoleConfig {
+            listen: "127.0.0.1:0".to_owned(),
+            hosts: vec!["console.example".to_owned()],
+        }),
         catalog_addresses: vec![catalog],
         peer_token: PeerToken::new("secret").unwrap(),
         tokens: Default::default(),

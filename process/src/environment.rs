@@ -9,6 +9,8 @@ pub const LOG_FORMAT: &str = "AFDG_LOG_FORMAT";
 pub const LISTEN: &str = "AFDG_LISTEN";
 /// `host:port` for health checks.
 pub const HEALTH_LISTEN: &str = "AFDG_HEALTH_LISTEN";
+/// `host:port` of an extension's web console.
+pub const CONSOLE_LISTEN: &str = "AFDG_CONSOLE_LISTEN";
 /// The server's data folder.
 pub const DATA: &str = "AFDG_DATA";
 /// The secret that the servers of a cluster share.
@@ -53,11 +55,12 @@ pub const TEST_FORMAT_VERSION: &str = "AFDG_TEST_FORMAT_VERSION";
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";
 /// The variables above, and those that commands read (`cli/src/environment.rs`).
-const KNOWN: [&str; 28] = [
+const KNOWN: [&str; 29] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
     HEALTH_LISTEN,
+    CONSOLE_LISTEN,
     DATA,
     PEER_TOKEN,
     PEER_TOKEN_ACCEPTED,

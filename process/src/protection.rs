@@ -45,21 +45,35 @@ impl Protection {
         match servers {
             Some(servers) => match (role, plaintext, clients) {
                 (_, false, None) => Ok(Self::Tls(Folders { servers, clients: Clients::SameCertificates })),
-                (_, false, Some(folder)) => Ok(Self::Tls(Folders { servers, clients: Clients::Folder(folder) })),
-                (Role::Extension, true, None) => Ok(Self::Tls(Folders { servers, clients: Clients::Plaintext })),
+                (_, false, Some(folder)) => {
+                    Ok(Self::Tls(Folders { servers, clients: Clients::Folder(folder) }))
+                }
+                (Role::Extension, true, None) => {
+                    Ok(Self::Tls(Folders { servers, clients: Clients::Plaintext }))
+                }
                 (_, true, _) => settings.invalid("plaintext", "contradicts the setting for TLS"),
             },
             None if clients.is_some() => settings.invalid("client_tls", "needs the setting 'tls' too"),
             None if plaintext => Ok(Self::Plaintext),
-            None if is_loopback(listen) => Ok(Self::Loopback),
-            None => settings.invalid(
-                "listen",
-                format!(
-                    "lets other machines connect to {listen} without TLS: set 'tls' to a folder with certificates \
-                     ('afdg tls init' creates them), or allow it with 'plaintext = true'"
-                ),
-            ),
+            None => Self::Loopback.check_listen("listen", listen, settings).map(|()| Self::Loopback),
         }
+    }
+
+    /// Checks that the server may listen on `address`, which is the value of the setting `name`.
+    pub fn check_listen(
+        &self,
+        name: &str,
+        address: &str,
+        settings: &Settings<'_>,
+    ) -> Result<(), SettingsError> {
+        if *self != Self::Loopback || is_loopback(address) {
+            return Ok(());
+        }
+        let problem = format!(
+            "lets other machines connect to {address} without TLS: set 'tls' to a folder with certificates \
+             ('afdg tls init' creates them), or allow it with 'plaintext = true'"
+        );
+        settings.invalid(name, problem)
     }
 
     /// Returns the environment of a server with this protection. Must be called within a tokio runtime.

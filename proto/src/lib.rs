@@ -36,3 +36,5 @@ pub mod versions;
 
 /// Serialized descriptors of the package `afdg.v1`, for server reflection.
 pub const PUBLIC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.bin"));
+/// Serialized descriptors of the administration API without backups, for the console.
+pub const ADMIN_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/admin.bin"));

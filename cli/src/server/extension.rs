@@ -1,6 +1,6 @@
 //! Settings of an extension.
 
-use afdg_extension::{DRAIN_DELAY_DEFAULT, ExtensionConfig, JwtSettings, TokenFiles};
+use afdg_extension::{ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, JwtSettings, TokenFiles};
 use afdg_process::{
     ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TracesFile, environment,
     peer_token,
@@ -18,6 +18,8 @@ pub struct File {
     name: Option<String>,
     listen: Option<String>,
     health_listen: Option<String>,
+    console_listen: Option<String>,
+    console_hosts: Option<Vec<String>>,
     catalog: Option<Vec<String>>,
     peer_token: Option<String>,
     peer_token_accepted: Option<String>,
@@ -57,6 +59,23 @@ fn tokens(
     Ok(TokenFiles { tokens, jwt })
 }
 
+fn console(
+    listen: Option<String>,
+    hosts: Option<Vec<String>>,
+    process: &ProcessSettings,
+    settings: &mut Settings<'_>,
+) -> Result<Option<ConsoleConfig>, SettingsError> {
+    let listen = settings.optional("console_listen", listen, Some(environment::CONSOLE_LISTEN), None)?;
+    let hosts = settings.optional("console_hosts", hosts, None, None)?.unwrap_or_default();
+    if hosts.iter().any(|host| host.is_empty() || host.contains([':', '/', '*'])) {
+        return settings.invalid("console_hosts", "must contain host names without scheme, port or wildcard");
+    }
+    let Some(listen) = listen else { return Ok(None) };
+    settings.check_address("console_listen", &listen)?;
+    process.protection.check_listen("console_listen", &listen, settings)?;
+    Ok(Some(ConsoleConfig { listen, hosts }))
+}
+
 pub fn resolve(
     file: File,
     settings: &mut Settings<'_>,
@@ -82,6 +101,7 @@ pub fn resolve(
         name: settings.value("name", file.name, Some(environment::NAME), Some("extension".to_owned()))?,
         listen,
         health_listen: process.health_listen.clone(),
+        console: console(file.console_listen, file.console_hosts, &process, settings)?,
         catalog_addresses: settings.value("catalog", file.catalog, Some(environment::CATALOG), None)?,
         tokens: tokens(file.tokens, file.jwt, settings)?,
         peer_token: peer_token(file.peer_token, file.peer_token_accepted, settings)?,

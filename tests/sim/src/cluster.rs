@@ -216,6 +216,7 @@ fn extension(name: String, number: usize, directory: Directory) -> Program {
             name: name.clone(),
             listen: directory.address(number),
             health_listen: None,
+            console: None,
             catalog_addresses: directory.catalogs().into_values().collect(),
             peer_token: token(),
             tokens: Default::default(),

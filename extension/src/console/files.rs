@@ -1,0 +1,23 @@
+//! The files of the page, embedded in the program.
+
+macro_rules! embed {
+    ($($path:literal),* $(,)?) => {
+        &[$(($path, include_str!(concat!("../../console", $path)))),*]
+    };
+}
+
+const FILES: &[(&str, &str)] = embed!["/index.html"];
+
+/// Returns the media type and the content of the file at a URL's path.
+pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
+    let path = if path == "/" { "/index.html" } else { path };
+    let (_, content) = FILES.iter().find(|(known, _)| *known == path)?;
+    let media_type = match path.rsplit_once('.')?.1 {
+        "html" => "text/html; charset=utf-8",
+        "css" => "text/css; charset=utf-8",
+        "js" => "text/javascript; charset=utf-8",
+        "svg" => "image/svg+xml",
+        _ => return None,
+    };
+    Some((media_type, content))
+}
