@@ -59,6 +59,15 @@ fn a_closed_pipe_ends_no_command_in_panic() {
 }
 
 #[test]
+fn the_console_needs_tls_for_other_machines() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/node/config/extension.toml");
+    let with = |listen| show("extension", &file).env("AFDG_CONSOLE_LISTEN", listen).output().unwrap();
+    assert_eq!(with("127.0.0.1:7480").status.code(), Some(OK));
+    let error = stderr(&with("0.0.0.0:7480"));
+    assert!(error.contains("console_listen") && error.contains("without TLS"), "{error}");
+}
+
+#[test]
 fn the_deployed_configurations_are_complete() {
     for role in ["catalog", "region-node", "extension"] {
         let output = show(role, &deployed(&format!("{role}.toml"))).output().unwrap();

@@ -6,7 +6,28 @@ macro_rules! embed {
     };
 }
 
-const FILES: &[(&str, &str)] = embed!["/index.html"];
+const FILES: &[(&str, &str)] = embed![
+    "/api.js",
+    "/call.js",
+    "/dialogs.js",
+    "/dom.js",
+    "/editors.js",
+    "/format.js",
+    "/icon.svg",
+    "/index.html",
+    "/live.js",
+    "/main.js",
+    "/pages/activity.js",
+    "/pages/agent.js",
+    "/pages/audit.js",
+    "/pages/dead-letters.js",
+    "/pages/overview.js",
+    "/pages/schedules.js",
+    "/pages/types.js",
+    "/pages/waits.js",
+    "/style.css",
+    "/widgets.js"
+];
 
 /// Returns the media type and the content of the file at a URL's path.
 pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {

@@ -1,0 +1,45 @@
+// The list of agent types, and the page of one type.
+
+import { listTypes, splitAgent } from "../api.js";
+import { callCard } from "../call.js";
+import { h } from "../dom.js";
+import { pagedPanel, panel, RARELY_MS } from "../live.js";
+import { badge, columns, detail, form, href, labelled, link, table } from "../widgets.js";
+
+export function typesPage() {
+  return [
+    openForm("", "Find an agent", { placeholder: "TYPE/KEY", pattern: "[^\\/]+\\/.+" }),
+    panel("Agent types", typeTable, RARELY_MS),
+  ];
+}
+
+export function typePage({ type }) {
+  const list = {
+    method: "Agents/ListAgents",
+    request: { type },
+    field: "agents",
+    none: "No agent of this type has data yet. Call a method to create one.",
+  };
+  const entry = (agent) => h("li", { "data-key": agent }, link(splitAgent(agent).key, "agent", { agent }));
+  const agents = pagedPanel("Agents with data", list, (page) => h("ul", { class: "keys" }, page.map(entry)));
+  return [openForm(`${type}/`, "Find an agent", { placeholder: "KEY" }), columns(agents, callCard(type))];
+}
+
+async function typeTable() {
+  return table(
+    await listTypes(),
+    { key: (type) => type.name, none: "There are no agent types that you may see." },
+    {
+      Type: ({ name }) => link(name, "type", { type: name }),
+      Methods: ({ methods }) => methods.map(({ name }) => badge(name)),
+      Versions: ({ versions }) =>
+        versions.map(({ number, nodes }) => detail(`${number} on ${nodes.join(", ")}`)),
+    },
+  );
+}
+
+function openForm(prefix, label, attributes) {
+  const open = ({ text }) => location.assign(href("agent", { agent: prefix + text }));
+  const input = labelled(label, h("input", { name: "text", required: true, ...attributes }));
+  return form({ class: "row", role: "search" }, open, input, h("button", {}, "Open"));
+}

@@ -1,0 +1,56 @@
+// Agents whose turns wait for other agents or for the outside world.
+
+import { read } from "../api.js";
+import { h } from "../dom.js";
+import { count, duration } from "../format.js";
+import { panel } from "../live.js";
+import { agentLink, badge, detail, filterForm, muted, silentRegions, table } from "../widgets.js";
+
+/** Waits for the outside world are reported as calls whose method starts with one of these words. */
+const OUTSIDE = new Map([
+  ["$run", "outside call"],
+  ["$promise", "promise"],
+]);
+
+export function waitsPage({ type }) {
+  return [
+    filterForm("waits", { type }, { type: "Agent type" }),
+    panel("Who waits for whom", () => waits(type)),
+  ];
+}
+
+async function waits(type) {
+  const { agents, more, silent_regions } = await read("Agents/ListBlockedAgents", { type });
+  // The chain starts with the agent and its callee, which the row already shows.
+  const further = (chain) => chain.slice(2).map((agent) => detail("which waits for ", agentLink(agent)));
+  return [
+    silentRegions(silent_regions),
+    table(
+      agents,
+      { key: (row) => row.agent, none: "No agent is waiting." },
+      {
+        Agent: (row) => agentLink(row.agent),
+        Turn: (row) => row.turn.method,
+        "Waits for": (row) => [waitedCalls(row.turn), further(row.chain)],
+        "Queued behind it": (row) => count(row.behind),
+      },
+    ),
+    more && detail("Only the longest waits are shown."),
+  ];
+}
+
+export function waitedCalls({ calls, calls_count }) {
+  if (calls_count === 0) return muted("nothing");
+  return [
+    calls.map(waitedCall),
+    calls_count > calls.length && detail(`and ${calls_count - calls.length} more`),
+  ];
+}
+
+function waitedCall({ callee, method, waiting_ms }) {
+  const [word, ...name] = method.split(" ");
+  const target = OUTSIDE.has(word)
+    ? [badge(OUTSIDE.get(word)), h("code", {}, name.join(" "))]
+    : [agentLink(callee), ` ${method}`];
+  return h("div", {}, target, muted(` for ${duration(waiting_ms)}`));
+}

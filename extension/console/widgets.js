@@ -1,0 +1,131 @@
+// Small elements that several pages use.
+
+import { decode, splitAgent } from "./api.js";
+import { h } from "./dom.js";
+import { layOut, time } from "./format.js";
+
+/** Longer JSON is folded. */
+const INLINE_CHARACTERS_MAX = 100;
+/** Longer base64 is not decoded. The server's limit for requests is a little higher. */
+const DECODED_CHARACTERS_MAX = 500_000;
+
+export const href = (page, parameters) =>
+  `#${page}${parameters ? `?${new URLSearchParams(parameters)}` : ""}`;
+export const link = (text, page, parameters) => h("a", { href: href(page, parameters) }, text);
+export const muted = (...text) => h("span", { class: "muted" }, text);
+export const detail = (...text) => h("div", { class: "detail" }, text);
+export const empty = (...text) => h("p", { class: "empty" }, text);
+export const columns = (...children) =>
+  h(
+    "div",
+    { class: "columns" },
+    children.map((child) => h("div", {}, child)),
+  );
+export const button = (text, onclick, attributes) =>
+  h("button", { type: "button", onclick, ...attributes }, text);
+export const timeOf = (ms) => h("time", { title: new Date(Number(ms)).toJSON() }, time(ms));
+export const sender = (agent) => (agent ? agentLink(agent) : muted("a client"));
+export const messageId = (id) => detail(h("code", { class: "id", title: "Message id" }, id));
+
+/** `tone` is `good`, `warn`, `bad` or `plain`. */
+export const badge = (text, tone = "plain") => h("span", { class: `badge ${tone}` }, text);
+export const notice = (tone, ...text) => h("div", { class: `notice ${tone}` }, text);
+
+export function agentLink(agent) {
+  const { type, key } = splitAgent(agent);
+  return h("a", { class: "agent", href: href("agent", { agent }) }, muted(`${type}/`), h("bdi", {}, key));
+}
+
+export function card(title, ...content) {
+  return h("section", { "aria-label": title }, h("h2", {}, title), content);
+}
+
+/** Returns large figures, from an object with their labels as keys. */
+export function figures(values) {
+  const figure = ([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, value));
+  return h("dl", { class: "figures" }, Object.entries(values).map(figure));
+}
+
+/** `cells` has a function for each column title. `none` is shown if there are no rows. */
+export function table(rows, { key, none }, cells) {
+  if (rows.length === 0) return none && empty(none);
+  const titles = Object.keys(cells);
+  const cell = (row, title) => h("td", { "data-title": title }, h("div", {}, cells[title](row)));
+  const body = rows.map((row) =>
+    h(
+      "tr",
+      { "data-key": key(row) },
+      titles.map((title) => cell(row, title)),
+    ),
+  );
+  const head = h(
+    "tr",
+    {},
+    titles.map((title) => h("th", { scope: "col" }, title)),
+  );
+  return h("div", { class: "table" }, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
+}
+
+export function failure(reason, text) {
+  return [badge(reason, "bad"), detail(text)];
+}
+
+export function errorNotice(error, advice) {
+  const metadata = Object.entries(error.metadata ?? {}).map(([name, value]) => detail(`${name}: ${value}`));
+  const reason = error.reason && h("strong", {}, `${error.reason}: `);
+  return notice("bad", reason, error.message, metadata, advice && h("p", {}, advice));
+}
+
+export function silentRegions(ids) {
+  return ids.length > 0 && notice("warn", `Incomplete: no answer from region ${ids.join(", ")}.`);
+}
+
+export const jsonBlock = (text) => h("pre", { tabindex: 0 }, layOut(text, "  "));
+
+export function json(text) {
+  const line = layOut(text, "");
+  if (line.length <= INLINE_CHARACTERS_MAX) return h("code", {}, line);
+  const summary = h("summary", {}, h("code", {}, `${line.slice(0, INLINE_CHARACTERS_MAX)}…`));
+  return h("details", {}, summary, jsonBlock(text));
+}
+
+/** Returns an element for an encoded `request` or `response`. Never fails: one message must not hide a list. */
+export async function decoded(agent, method, part, content, show = json) {
+  if (content.length > DECODED_CHARACTERS_MAX) return muted("Too large for the console.");
+  try {
+    return show(await decode(agent, method, part, content));
+  } catch (error) {
+    return [content && json(`"${content}"`), detail(`Not decoded: ${error.message}`)];
+  }
+}
+
+/** Returns copies of `rows` with the result of `load` in the field `decoded`. */
+export function withDecoded(rows, load) {
+  return Promise.all(rows.map(async (row) => ({ ...row, decoded: await load(row) })));
+}
+
+/** Returns a form that doesn't leave the page. `act` gets the named inputs and the button that was used. */
+export function form(attributes, act, ...content) {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    act(Object.fromEntries(new FormData(event.target)), event.submitter);
+  };
+  return h("form", { ...attributes, onsubmit, autocomplete: "off", spellcheck: "false" }, content);
+}
+
+export const labelled = (text, control) => h("label", {}, h("span", {}, text), control);
+
+/** Returns a form that puts a filter into the page's URL. `labels` has the filter's fields as keys. */
+export function filterForm(page, filter, labels) {
+  const inputs = Object.entries(labels).map(([name, text]) =>
+    labelled(text, h("input", { name, value: filter[name] })),
+  );
+  const apply = (values) =>
+    location.assign(
+      href(
+        page,
+        Object.entries(values).filter(([, value]) => value),
+      ),
+    );
+  return form({ class: "row", role: "search" }, apply, inputs, h("button", {}, "Filter"));
+}
