@@ -148,7 +148,7 @@ fn format(matches: &ArgMatches) -> Format {
 
 async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
     match command {
-        Command::Dev(args) => dev::run(args, output).await,
+        Command::Dev(args) => dev::run(args).await,
         Command::Server(args) => server::run(args, output).await,
         Command::Config(args) => server::config(args, output),
         Command::Call(args) => call::run(args, output).await,

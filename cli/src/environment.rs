@@ -1,6 +1,6 @@
 //! The names of the environment variables that commands read. `afdg-process` has those of servers.
 
-pub use afdg_process::environment::{LOG, PEER_TOKEN, TLS};
+pub use afdg_process::environment::{LOG, TLS};
 
 /// Address of an extension.
 pub const ENDPOINT: &str = "AFDG_ENDPOINT";

@@ -15,6 +15,8 @@ pub enum DevGridError {
     Server { server: String, why: String },
     #[error("calls did not succeed within {limit:?}: {why}")]
     NotReady { limit: Duration, why: String },
+    #[error("the program has no agent types: add one with NativeHost::with")]
+    NoAgents,
     #[error("there is no {0}")]
     Unknown(String),
 }

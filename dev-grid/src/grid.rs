@@ -2,7 +2,7 @@
 
 use crate::{
     DevGridError, DevGridOptions, Layout, PortClaims, free_addresses,
-    readiness::{Wanted, wait_until_ready},
+    readiness::{Probe, Wanted, wait_until_ready},
 };
 use afdg_agent::host::AgentHost;
 use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer};
@@ -173,7 +173,10 @@ impl DevGrid {
     /// Waits until an agent in each region has answered and the grid reports a healthy status.
     pub async fn wait_until_ready(&self, limit: Duration) -> Result<(), DevGridError> {
         let wanted = Wanted { nodes: self.layout.nodes.len(), regions: usize::from(self.layout.regions) };
-        wait_until_ready(&self.endpoint(), wanted, self.options.probe, limit).await
+        let types = self.options.agents.types();
+        let inspection = types.first().map(|first| Probe { agent_type: &first.name, method: None });
+        let probe = self.options.probe.or(inspection).ok_or(DevGridError::NoAgents)?;
+        wait_until_ready(&self.endpoint(), wanted, probe, limit).await
     }
 
     /// Returns the address for clients, as `http://host:port`.
@@ -418,7 +421,7 @@ impl DevGrid {
             cache_bytes: CACHE_BYTES_DEFAULT,
             disk_reserve_bytes: self.options.disk_reserve_bytes,
             accept_older_data: false,
-            accept_incompatible_types: false,
+            accept_incompatible_types: self.options.accept_incompatible_types,
             timing: self.options.timing,
             checkpoints: self.options.checkpoints,
             substitutes: Default::default(),

@@ -26,8 +26,11 @@ pub struct DevGridOptions {
     pub disk_reserve_bytes: Option<u64>,
     /// The agent types that the region nodes host.
     pub agents: Arc<dyn AgentHost>,
-    /// A call that has to succeed in each region before the grid counts as started.
-    pub probe: Probe,
+    /// A call that has to succeed in each region before the grid counts as started. With `None`, an agent in
+    /// each region is inspected instead, which runs no handler.
+    pub probe: Option<Probe<'static>>,
+    /// Start even if a new version of an agent type is incompatible with the stored one.
+    pub accept_incompatible_types: bool,
     /// How far the wall clocks of some servers are ahead, by server name, such as `catalog-1`, `node-1` or
     /// `extension-1`.
     pub clocks_ahead_ms: BTreeMap<String, i64>,
@@ -38,7 +41,7 @@ pub struct DevGridOptions {
 }
 
 impl DevGridOptions {
-    pub fn new(agents: Arc<dyn AgentHost>, probe: Probe) -> Self {
+    pub fn new(agents: Arc<dyn AgentHost>, probe: impl Into<Option<Probe<'static>>>) -> Self {
         Self {
             listen: "127.0.0.1:0".to_owned(),
             console: None,
@@ -49,7 +52,8 @@ impl DevGridOptions {
             checkpoints: CheckpointPolicy::default(),
             disk_reserve_bytes: None,
             agents,
-            probe,
+            probe: probe.into(),
+            accept_incompatible_types: false,
             clocks_ahead_ms: BTreeMap::new(),
             tracer: Tracer::default(),
             tokens: TokenFiles::default(),

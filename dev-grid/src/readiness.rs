@@ -3,14 +3,17 @@
 
 use crate::DevGridError;
 use afdg_proto::pb::{
-    admin::{GetStatusRequest, GetStatusResponse, ListRegionsRequest, Region, cluster_client::ClusterClient},
+    admin::{
+        GetStatusRequest, GetStatusResponse, InspectAgentRequest, ListRegionsRequest, Region,
+        agents_client::AgentsClient, cluster_client::ClusterClient,
+    },
     v1::{CallRequest, grid_client::GridClient},
 };
 use afdg_types::{AgentRef, Slot};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{
-    Request, Status,
+    Code, Request, Status,
     transport::{Channel, Endpoint},
 };
 
@@ -24,16 +27,17 @@ const ANSWER_MS_MAX: u64 = 2 * CALL_MS_MAX;
 const CONNECT_MS_MAX: u64 = 5_000;
 const PAUSE_MS: u64 = 100;
 
-/// A read-only method that is called with an empty request to check whether agents answer.
+/// A request that checks whether agents answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Probe {
-    pub agent_type: &'static str,
-    pub method: &'static str,
+pub struct Probe<'a> {
+    pub agent_type: &'a str,
+    /// A read-only method, which is called with an empty request. `None` inspects the agent instead.
+    pub method: Option<&'a str>,
 }
 
-impl Probe {
+impl Probe<'_> {
     /// A method of the example counters. A counter without data has the value 0.
-    pub const COUNTER: Self = Self { agent_type: "counter.v1.Counter", method: "Get" };
+    pub const COUNTER: Self = Self { agent_type: "counter.v1.Counter", method: Some("Get") };
 }
 
 /// The numbers of live nodes and led regions that a healthy grid has.
@@ -48,7 +52,7 @@ pub struct Wanted {
 pub async fn wait_until_ready(
     endpoint: &str,
     wanted: Wanted,
-    probe: Probe,
+    probe: Probe<'_>,
     limit: Duration,
 ) -> Result<(), DevGridError> {
     let not_ready = |why: String| DevGridError::NotReady { limit, why };
@@ -68,7 +72,7 @@ pub async fn wait_until_ready(
     }
 }
 
-async fn check_ready(channel: &Channel, wanted: Wanted, probe: Probe) -> Result<(), String> {
+async fn check_ready(channel: &Channel, wanted: Wanted, probe: Probe<'_>) -> Result<(), String> {
     let mut cluster = ClusterClient::new(channel.clone());
     let listed = cluster.list_regions(limited(ListRegionsRequest {})).await;
     let regions = listed.map_err(|status| told("the regions", &status))?.into_inner().regions;
@@ -79,17 +83,25 @@ async fn check_ready(channel: &Channel, wanted: Wanted, probe: Probe) -> Result<
         let Some(agent) = agent_in(region, probe) else {
             return Err(format!("region {} owns no slot", region.id));
         };
-        let call = CallRequest {
-            agent: agent.to_string(),
-            method: probe.method.to_owned(),
-            timeout_ms: CALL_MS_MAX,
-            ..CallRequest::default()
-        };
-        let answer = GridClient::new(channel.clone()).call(limited(call)).await;
+        let answer = ask(channel.clone(), agent.to_string(), probe.method).await;
         answer.map_err(|status| told(format_args!("region {}", region.id), &status))?;
     }
     let status = cluster.get_status(limited(GetStatusRequest {})).await;
     lacking(&status.map_err(|status| told("the status", &status))?.into_inner(), wanted)
+}
+
+async fn ask(channel: Channel, agent: String, method: Option<&str>) -> Result<(), Status> {
+    let Some(method) = method else {
+        let request = limited(InspectAgentRequest { agent, items_max: 1 });
+        return match AgentsClient::new(channel).inspect_agent(request).await {
+            // Access rules from an earlier run must not keep the grid from starting.
+            Err(status) if status.code() == Code::PermissionDenied => Ok(()),
+            answer => answer.map(drop),
+        };
+    };
+    let call =
+        CallRequest { agent, method: method.to_owned(), timeout_ms: CALL_MS_MAX, ..CallRequest::default() };
+    GridClient::new(channel).call(limited(call)).await.map(drop)
 }
 
 fn limited<T>(message: T) -> Request<T> {
@@ -120,7 +132,7 @@ fn lacking(status: &GetStatusResponse, wanted: Wanted) -> Result<(), String> {
 }
 
 /// Returns an agent whose slot is in `region`.
-fn agent_in(region: &Region, probe: Probe) -> Option<AgentRef> {
+fn agent_in(region: &Region, probe: Probe<'_>) -> Option<AgentRef> {
     let agents =
         (0..KEYS_MAX).filter_map(|number| AgentRef::new(probe.agent_type, &format!("probe-{number}")).ok());
     let mut here = agents.filter(|agent| {

@@ -51,6 +51,8 @@ pub const ACCEPT_INCOMPATIBLE_TYPES: &str = "AFDG_ACCEPT_INCOMPATIBLE_TYPES";
 pub const FAIL_POINTS: &str = "AFDG_FAIL_POINTS";
 /// Lets a catalog server or region node imitate a program of the previous format version, for tests of upgrades.
 pub const TEST_FORMAT_VERSION: &str = "AFDG_TEST_FORMAT_VERSION";
+/// Set by `cargo run`, under which an author's program starts a development grid by default.
+pub const CARGO_MANIFEST_DIR: &str = "CARGO_MANIFEST_DIR";
 
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";

@@ -18,7 +18,8 @@ const PURE_MAY_NAME: [&str; 5] = ["bytes", "postcard", "serde", "thiserror", "xx
 
 const SERVERS: [&str; 3] = ["afdg-catalog", "afdg-region-node", "afdg-extension"];
 /// Crates that may depend on servers, because they start servers.
-const STARTS_SERVERS: [&str; 4] = ["afdg-dev-grid", "afdg-cli", "afdg-example-node", "afdg-tests"];
+const STARTS_SERVERS: [&str; 5] =
+    ["afdg-dev-grid", "afdg-program", "afdg-cli", "afdg-example-node", "afdg-tests"];
 
 /// No crate may depend on these.
 const TOP: [&str; 3] = ["afdg-cli", "afdg-tests", "afdg-example-node"];
@@ -29,7 +30,7 @@ const OWNED: [(&str, &[&str]); 4] = [
     ("openraft", &["afdg-replication"]),
     ("sled", &["afdg-replication"]),
     ("anyhow", &["afdg-cli", "afdg-tests"]),
-    ("clap", &["afdg-cli", "afdg-tests"]),
+    ("clap", &["afdg-program", "afdg-cli", "afdg-tests"]),
 ];
 
 /// Crates with code like that of the framework's users. They may depend on the agent framework only.

@@ -95,7 +95,7 @@ async fn run_program(program: &Path, input: &[u8]) -> anyhow::Result<Vec<Report>
     match printed.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok()) {
         Some(reports) => Ok(reports),
         None => usage(format!(
-            "{} has printed no result; its main function must call afdg_region_node::process::run",
+            "{} has printed no result; its main function must call afdg_program::run",
             program.display()
         )),
     }

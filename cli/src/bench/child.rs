@@ -1,6 +1,6 @@
 //! A development grid in a separate process, which has its own CPU time.
 
-use crate::dev::Ready;
+use afdg_program::dev::Ready;
 use anyhow::{Context, bail};
 use std::{
     path::{Path, PathBuf},

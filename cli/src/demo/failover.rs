@@ -1,8 +1,9 @@
 //! The failover during a demo. When half of the messages are recorded, the region node that leads most
 //! regions is stopped, and later started again. No message may be lost or counted twice.
 
-use crate::{dev, failure::tell};
+use crate::failure::tell;
 use afdg_dev_grid::DevGrid;
+use afdg_program::dev;
 use anyhow::Context;
 use serde::Serialize;
 use std::fmt;

@@ -17,11 +17,13 @@ mod report;
 use crate::{
     arguments::{Format, IdentityArgs, OutputArgs},
     client::{Client, Pipe},
-    dev, environment,
+    environment,
     failure::{tell, usage},
     output::Output,
+    server::agents,
 };
-use afdg_dev_grid::DevGrid;
+use afdg_dev_grid::{DevGrid, DevGridOptions, Probe};
+use afdg_program::dev;
 use afdg_runtime::{Entropy, SystemEntropy, process};
 use afdg_types::limits::PIPE_IN_FLIGHT_CALLS_MAX;
 use clap::Args;
@@ -137,8 +139,9 @@ impl Work<'_> {
         no_failover: bool,
     ) -> anyhow::Result<Report> {
         tell("starting a development grid ...");
+        let options = DevGridOptions::new(agents::examples(), Probe::COUNTER);
         let mut grid = tokio::select! {
-            grid = dev::start(dev::options()) => grid?,
+            grid = DevGrid::start(options) => grid.map_err(dev::failure)?,
             signal = process::termination() => return signal.map_err(Into::into).and_then(|()| stopped()),
         };
         let size = grid.size();

@@ -9,8 +9,9 @@ mod show;
 
 pub use show::{ConfigArgs, run as config};
 
-use crate::{dev::stdin_closed, output::Output};
+use crate::output::Output;
 use afdg_process::{ProcessSettings, Settings, SettingsError, Shown, read_file};
+use afdg_program::dev::stdin_closed;
 use afdg_region_node::process as region_node;
 use afdg_runtime::process::EXIT_OK;
 use clap::{Args, Subcommand, ValueEnum};

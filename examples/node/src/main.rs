@@ -1,11 +1,10 @@
-//! A region node that runs your own agents, here the example counters. To run others, add their crates to
-//! `Cargo.toml` and their types below.
+//! A program that hosts your own agents, here the example counters. `cargo run` starts a development grid. With
+//! `--config FILE`, the program is a region node; the folder `config` has the files of a minimal cluster.
 
 use afdg_agent::NativeHost;
 use afdg_example_counter::{counter, fanout};
 use std::process::ExitCode;
 
-#[tokio::main]
-async fn main() -> ExitCode {
-    afdg_region_node::process::run(NativeHost::new().with(counter()).with(fanout())).await
+fn main() -> ExitCode {
+    afdg_program::run(NativeHost::new().with(counter()).with(fanout()))
 }

@@ -1,9 +1,9 @@
-//! Runs a region node as a process. A program that hosts its own agents only has to call [`run()`]. A program
+//! Runs a region node as a process. A program that needs no development grid only calls [`run()`]. A program
 //! with its own command line calls [`resolve`] and [`serve`] instead.
 
 mod command_line;
 mod run;
 mod settings;
 
-pub use run::{run, serve};
+pub use run::{run, serve, try_run};
 pub use settings::{File, resolve};

@@ -6,24 +6,21 @@ use afdg_agent::host::AgentHost;
 use afdg_process::{End, ProcessError, ProcessSettings, Settings, TraceExport, read_file};
 use afdg_runtime::{World, process};
 use afdg_types::Role;
-use std::{io::Write, process::ExitCode, sync::Arc};
+use std::{process::ExitCode, sync::Arc};
 
 /// Runs a region node that hosts `agents`, and returns the exit code of the process.
 ///
 /// Reads its settings from `--config FILE` and the environment. Settings and exit codes are those of
 /// `afdg server region-node`. The program also answers `afdg type check --program`.
 pub async fn run(agents: impl AgentHost) -> ExitCode {
-    match Box::pin(configured(Arc::new(agents))).await {
+    match Box::pin(try_run(Arc::new(agents))).await {
         Ok(()) => process::exit(process::EXIT_OK),
-        Err(error) => {
-            // Fails only if standard error is closed, and then nobody reads the message.
-            let _ = writeln!(std::io::stderr(), "error: {error}");
-            process::exit(error.exit_code())
-        }
+        Err(error) => error.report(),
     }
 }
 
-async fn configured(agents: Arc<dyn AgentHost>) -> Result<(), ProcessError> {
+/// Like [`run`], but returns the error instead of printing it.
+pub async fn try_run(agents: Arc<dyn AgentHost>) -> Result<(), ProcessError> {
     if std::env::args_os().nth(1).is_some_and(|argument| argument == type_check::ARGUMENT) {
         return type_check::serve(agents.as_ref(), std::io::stdin(), std::io::stdout())
             .map_err(ProcessError::server);

@@ -1,29 +1,34 @@
 //! The ready file, which tells other programs that the grid is ready, and its addresses.
 
-use crate::failure::usage;
 use afdg_dev_grid::DevGrid;
+use afdg_process::SettingsError;
 use serde::{Deserialize, Serialize};
 use std::{io, path::Path};
 
+/// The content of the file that `--ready-file` names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ready {
     /// Address for clients, such as `http://127.0.0.1:7400`.
     pub endpoint: String,
     /// Process id, for signals and measurements.
     pub pid: u32,
+    /// The catalog servers.
     pub catalogs: Vec<Server>,
+    /// The region nodes.
     pub nodes: Vec<Server>,
 }
 
+/// One server of the grid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
+    /// Such as `node-1`.
     pub name: String,
     /// `host:port`.
     pub address: String,
 }
 
 impl Ready {
-    pub fn of(grid: &DevGrid) -> Self {
+    pub(super) fn of(grid: &DevGrid) -> Self {
         let named = |name: &str, addresses: &[String]| {
             let servers = (1..).zip(addresses).map(|(number, address): (u32, _)| Server {
                 name: format!("{name}-{number}"),
@@ -41,7 +46,8 @@ impl Ready {
     }
 
     /// Deletes the file of an earlier grid. Returns an error if the new file could not be written either.
-    pub fn remove(file: &Path) -> anyhow::Result<()> {
+    pub(super) fn remove(file: &Path) -> Result<(), SettingsError> {
+        let usage = |text| Err(SettingsError(text));
         let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
         if folder.is_some_and(|folder| !folder.is_dir()) {
             return usage(format!("--ready-file {}: the folder does not exist", file.display()));
@@ -55,7 +61,7 @@ impl Ready {
     }
 
     /// Writes the file atomically: once it exists, it is complete.
-    pub fn write(&self, file: &Path) -> io::Result<()> {
+    pub(super) fn write(&self, file: &Path) -> io::Result<()> {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(".new");
         let new = file.with_file_name(name);

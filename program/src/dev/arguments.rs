@@ -1,0 +1,92 @@
+//! The command-line options of a development grid.
+
+use afdg_agent::host::AgentHost;
+use afdg_dev_grid::{DevGridOptions, Size};
+use afdg_process::{Collector, environment};
+use afdg_proto::peer_auth::PeerToken;
+use clap::Args;
+use std::{path::PathBuf, sync::Arc};
+
+pub(super) const LISTEN_DEFAULT: &str = "127.0.0.1:7400";
+/// The extension starts before the catalog, so its warnings about a missing routing table are expected.
+const LOG_DEFAULT: &str = "warn,openraft=off,afdg_catalog_client::watch=error";
+
+/// The options of a development grid.
+#[derive(Args, Debug)]
+#[group(skip)]
+pub struct DevArgs {
+    /// Address for clients; port 0 selects a free port
+    #[arg(long, default_value = LISTEN_DEFAULT, value_name = "HOST:PORT", value_parser = address)]
+    listen: String,
+    #[arg(
+        long,
+        help = format!("Number of region nodes, up to 16 [default: {}]", Size::NODES),
+        value_parser = clap::value_parser!(u16).range(1..=16),
+    )]
+    nodes: Option<u16>,
+    #[arg(
+        long,
+        help = format!("Number of catalog servers: 1, 3 or 5 [default: {}]", Size::CATALOGS),
+        value_parser = catalogs,
+    )]
+    catalogs: Option<u16>,
+    #[arg(
+        long,
+        help = format!("Number of regions, up to 256 [default: {}]", Size::REGIONS),
+        value_parser = clap::value_parser!(u16).range(1..=256),
+    )]
+    regions: Option<u16>,
+    /// Folder in which the data is kept [default: a temporary folder]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// File to write when the grid is ready: JSON with the endpoint and the servers
+    #[arg(long, value_name = "FILE")]
+    pub(super) ready_file: Option<PathBuf>,
+    /// Filter for the log on standard error, such as 'info,afdg_router=debug'
+    #[arg(long, env = environment::LOG, default_value = LOG_DEFAULT, value_name = "FILTER")]
+    pub(super) log: String,
+    /// Send traces of all messages to this collector (OTLP over gRPC), such as http://127.0.0.1:4317
+    #[arg(long, value_name = "URL")]
+    pub(super) traces: Option<Collector>,
+    /// The secret shared by the grid's servers, for tests that act as a server [default: random]
+    #[arg(long, env = environment::PEER_TOKEN, hide = true, hide_env_values = true, value_parser = PeerToken::new)]
+    peer_token: Option<PeerToken>,
+    /// Stop when standard input is closed, so that the grid ends with the program that has started it
+    #[arg(long, hide = true)]
+    pub(super) until_stdin_closes: bool,
+}
+
+impl DevArgs {
+    pub(super) fn options(&self, agents: Arc<dyn AgentHost>) -> DevGridOptions {
+        DevGridOptions {
+            listen: self.listen.clone(),
+            size: Size { catalogs: self.catalogs, nodes: self.nodes, regions: self.regions },
+            data: self.data.clone(),
+            peer_token: self.peer_token.clone(),
+            // The author gets a warning instead.
+            accept_incompatible_types: true,
+            ..DevGridOptions::new(agents, None)
+        }
+    }
+}
+
+fn address(text: &str) -> Result<String, String> {
+    match text.rsplit_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() && is_host(host) => Ok(text.to_owned()),
+        _ => Err("expected host:port, such as 127.0.0.1:7400".to_owned()),
+    }
+}
+
+/// Returns `true` if the text can be a host. An IPv6 address needs brackets.
+fn is_host(text: &str) -> bool {
+    !text.is_empty() && (!text.contains(':') || text.starts_with('[') && text.ends_with(']'))
+}
+
+fn catalogs(text: &str) -> Result<u16, String> {
+    match text {
+        "1" => Ok(1),
+        "3" => Ok(3),
+        "5" => Ok(5),
+        _ => Err("expected 1, 3 or 5".to_owned()),
+    }
+}

@@ -1,0 +1,39 @@
+//! The text that says that the grid is ready, and how to use it.
+
+use super::arguments::LISTEN_DEFAULT;
+use afdg_agent::host::TypeDescription;
+use afdg_dev_grid::DevGrid;
+use std::collections::BTreeSet;
+
+const LABEL_COLUMNS: usize = 10;
+
+pub(super) fn banner(grid: &DevGrid, types: &[TypeDescription], example: Option<&str>) -> String {
+    let endpoint = grid.endpoint();
+    let (folder, is_kept) = grid.data();
+    let kept = if is_kept { "kept" } else { "deleted at the end; --data DIR keeps it" };
+    let field = |label: &str, value: &str| format!("{label:LABEL_COLUMNS$}{value}");
+    let mut lines = vec![format!("The grid is ready: {}\n", grid.size())];
+    lines.push(field("endpoint", &format!("{endpoint}   (gRPC, with reflection)")));
+    lines.push(field("data", &format!("{}   ({kept})", folder.display())));
+    let names: BTreeSet<_> = types.iter().map(|hosted| &hosted.name).collect();
+    let labels = std::iter::once("agents").chain(std::iter::repeat(""));
+    lines.extend(labels.zip(names).map(|(label, name)| field(label, name)));
+
+    lines.push("\nIn another terminal:".to_owned());
+    if endpoint != format!("http://{LISTEN_DEFAULT}") {
+        lines.push(format!("  export AFDG_ENDPOINT={endpoint}"));
+    }
+    let call = example.map(str::to_owned).or_else(|| read_only_call(types));
+    lines.extend(call.map(|call| format!("  afdg call {call}")));
+    lines.extend(types.first().map(|first| format!("  afdg type describe {}", first.name)));
+    lines.push("  afdg status\nctrl-c stops the grid.".to_owned());
+    lines.join("\n")
+}
+
+/// Returns the arguments of a harmless `afdg call`.
+fn read_only_call(types: &[TypeDescription]) -> Option<String> {
+    types.iter().find_map(|hosted| {
+        let method = hosted.methods.iter().find(|method| method.read_only)?;
+        Some(format!("{}/alice {}", hosted.name, method.name))
+    })
+}

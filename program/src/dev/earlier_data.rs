@@ -1,0 +1,53 @@
+//! Compares the program with the data of an earlier run, since the author may have edited anything in between.
+
+use afdg_agent::host::AgentHost;
+use afdg_proto::pb::admin::{
+    InspectTypeRequest, ListTypesRequest, RemoveTypeRequest, agents_client::AgentsClient,
+    cluster_client::ClusterClient,
+};
+use afdg_region_node::type_check;
+use std::time::Duration;
+use tonic::{
+    Status,
+    transport::{Channel, Endpoint},
+};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Unregisters the types that the program no longer has, and checks a sample of the other types' data. Returns
+/// messages for the author.
+pub(super) async fn reconcile(endpoint: String, agents: &dyn AgentHost) -> Result<Vec<String>, Status> {
+    let endpoint = Endpoint::from_shared(endpoint).map_err(|error| Status::from_error(error.into()))?;
+    let channel = endpoint.timeout(REQUEST_TIMEOUT).connect_lazy();
+    let mut cluster = ClusterClient::new(channel.clone());
+    let (hosted, mut notes, mut warnings) = (agents.types(), Vec::new(), Vec::new());
+    for name in registered_types(&mut cluster).await? {
+        if hosted.iter().any(|hosted| hosted.name == name) {
+            let request = InspectTypeRequest { r#type: name.clone(), ..Default::default() };
+            let found = AgentsClient::new(channel.clone()).inspect_type(request).await?.into_inner();
+            let report = type_check::check(agents, &found.r#type.unwrap_or_default(), &found.items);
+            warnings.extend(report.errors.iter().map(|error| format!("warning: {name}: {error}")));
+        } else {
+            notes.push(format!("note: the program no longer has {name}; its data is kept"));
+            let (actor, reason) = ("development grid".to_owned(), "the program lacks the type".to_owned());
+            cluster.remove_type(RemoveTypeRequest { r#type: name, actor, reason }).await?;
+        }
+    }
+    if !warnings.is_empty() {
+        warnings
+            .push("Adapt the code to the stored data, or start again without this data folder.".to_owned());
+    }
+    Ok([notes, warnings].concat())
+}
+
+async fn registered_types(cluster: &mut ClusterClient<Channel>) -> Result<Vec<String>, Status> {
+    let (mut names, mut page_token) = (Vec::new(), String::new());
+    loop {
+        let page = cluster.list_types(ListTypesRequest { page_token }).await?.into_inner();
+        names.extend(page.types.into_iter().map(|registered| registered.name));
+        if page.next_page_token.is_empty() {
+            return Ok(names);
+        }
+        page_token = page.next_page_token;
+    }
+}

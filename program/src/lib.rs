@@ -1,0 +1,25 @@
+//! The `main` function of a program that hosts agents.
+//!
+//! ```no_run
+//! # use afdg_example_bank::account;
+//! use afdg_agent::NativeHost;
+//! use std::process::ExitCode;
+//!
+//! fn main() -> ExitCode {
+//!     afdg_program::run(NativeHost::new().with(account()))
+//! }
+//! ```
+//!
+//! | command | runs |
+//! | --- | --- |
+//! | `cargo run`, or `PROGRAM --dev` | a development grid with these agents. It has the options of `afdg dev` |
+//! | `PROGRAM --config FILE` | a region node of a cluster. It has the settings of `afdg server region-node` |
+//! | `PROGRAM` | nothing: it fails, so that a server without its arguments never becomes a development grid |
+
+#![warn(missing_docs)]
+
+mod command_line;
+pub mod dev;
+mod run;
+
+pub use run::{run, serve};

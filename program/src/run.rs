@@ -1,0 +1,42 @@
+//! Runs the program in the mode that its command line selects.
+
+use crate::{command_line::Mode, dev};
+use afdg_agent::host::AgentHost;
+use afdg_process::ProcessError;
+use afdg_runtime::process;
+use futures::future::LocalBoxFuture;
+use std::{process::ExitCode, sync::Arc};
+
+/// Runs a development grid or a region node that hosts `agents`, and returns the exit code of the process.
+///
+/// # Panics
+///
+/// Panics inside of a tokio runtime, because it creates its own. Use [`serve`] there.
+pub fn run(agents: impl AgentHost) -> ExitCode {
+    let runtime = match process::runtime(true) {
+        Ok(runtime) => runtime,
+        Err(error) => return ProcessError::Server(format!("can't start threads: {error}")).report(),
+    };
+    let code = runtime.block_on(serve(agents));
+    // A handler that blocks its thread must not keep the process alive.
+    runtime.shutdown_background();
+    code
+}
+
+/// Like [`run`], on the caller's multi-threaded runtime. For programs that need `.await` to create their agents.
+pub async fn serve(agents: impl AgentHost) -> ExitCode {
+    serve_shared(Arc::new(agents)).await
+}
+
+/// Boxed and not generic, so that the author's crate does not compile this code after each edit.
+fn serve_shared(agents: Arc<dyn AgentHost>) -> LocalBoxFuture<'static, ExitCode> {
+    Box::pin(async move {
+        let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let ended = match Mode::select(std::env::args_os().collect(), is_set) {
+            Ok(Mode::RegionNode) => Box::pin(afdg_region_node::process::try_run(agents)).await,
+            Ok(Mode::Dev(args)) => dev::run(*args, agents, None).await,
+            Err(error) => error.exit(),
+        };
+        ended.map_or_else(|error| error.report(), |()| ExitCode::SUCCESS)
+    })
+}
