@@ -12,6 +12,21 @@ use std::{fmt, marker::PhantomData};
 /// [`Context::call_all`](crate::Context::call_all), [`Context::send`](crate::Context::send) or, in tests,
 /// [`TestGrid::call`](crate::testing::TestGrid::call). That method also reports an invalid key or a request
 /// that is too large.
+///
+/// ```
+/// # use afdg_agent::{AgentError, Context, Schedule};
+/// # use afdg_example_bank::v1::*;
+/// # use std::time::Duration;
+/// # async fn handler(ctx: &mut Context) -> Result<(), AgentError> {
+/// let gift = |to| AccountCalls::deposit(to, DepositRequest { cents: 100, ..Default::default() });
+/// let balance = ctx.call(gift("ann")).await?;
+/// let results = ctx.call_all(vec![gift("bob"), gift("eve")]).await;
+/// ctx.send(gift("joe"))?;
+/// ctx.send_after(Duration::from_secs(60), gift("kim"))?;
+/// ctx.schedule("birthday", Schedule::cron("0 9 24 6 *", "UTC"), gift("liv"))?;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "a call does nothing until it is given to Context::call"]
 pub struct Call<R> {
     target: Result<Target, CallError>,

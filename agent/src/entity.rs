@@ -11,6 +11,20 @@ use std::ops::Range;
 /// Items are encoded as MessagePack with field names, at most [`ITEM_BYTES_MAX`] bytes each. Appending or
 /// reading an item costs the same for a list of ten items as for one of a million.
 ///
+/// ```
+/// # use afdg_agent::{AgentError, Context};
+/// # async fn handler(ctx: &mut Context) -> Result<(), AgentError> {
+/// let visits: u64 = ctx.entity("visits").value().await?.unwrap_or(0);
+/// ctx.entity("visits").set_value(&(visits + 1)).await?;
+///
+/// let mut notes = ctx.entity("notes");
+/// notes.push("called back").await?;
+/// let length = notes.len().await?;
+/// let last_ten: Vec<String> = notes.range(length.saturating_sub(10)..length).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
 /// # Errors
 ///
 /// Methods return [`AgentError`], so that a handler can use `?`. Failures of the grid (storage, a limit, a

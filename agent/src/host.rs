@@ -36,16 +36,19 @@ pub enum ItemCheck {
     Unchecked,
     /// The agent type declares entities, but not this one.
     Undeclared,
-    /// `ignored` are the stored fields that the code does not read.
+    /// The item can be decoded.
     Readable {
+        /// The stored fields that the code does not read.
         ignored: Vec<String>,
     },
+    /// The item can't be decoded.
     Unreadable {
+        /// The decoder's message.
         error: String,
     },
 }
 
-/// Runs a turn of [`DELETE_METHOD`].
+/// Runs a turn of [`DELETE_METHOD`](afdg_types::DELETE_METHOD).
 pub async fn delete_agent(turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
     let mut context = Context::new(&turn, view);
     let deleted = context.delete_self().await;
@@ -59,8 +62,11 @@ pub struct TypeDescription {
     pub name: String,
     /// Serialized `google.protobuf.FileDescriptorSet` with the service's file and all of its imports.
     pub descriptors: Bytes,
+    /// The methods, in the order of the `.proto`.
     pub methods: Vec<MethodDescription>,
+    /// The retry policy for sends to this type.
     pub send_retry: SendRetry,
+    /// The option `(afdg.reentrant)`.
     pub reentrancy: Reentrancy,
     /// See [`AgentType::with_version`](crate::AgentType::with_version).
     pub version: u32,
@@ -120,9 +126,12 @@ impl SendRetry {
     }
 }
 
+/// A method as its `.proto` declares it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MethodDescription {
+    /// The name of the rpc, `Deposit`.
     pub name: String,
+    /// The option `(afdg.read_only)`.
     pub read_only: bool,
     /// Number of the request's string field that contains the agent's key, or `None` if no field is marked.
     pub key_field: Option<u32>,
@@ -135,12 +144,16 @@ pub struct MethodDescription {
 /// One message, with everything on which its handler may depend. A turn that runs again gets the same values.
 #[derive(Clone, Debug)]
 pub struct Turn {
+    /// The receiver.
     pub agent: AgentRef,
+    /// The name of the method.
     pub method: String,
+    /// The id of the message.
     pub message_id: MessageId,
     /// Id from which the ids of the turn's calls and sends are derived. Equal to `message_id` until an
     /// attempt to handle the message has ended in a refusal.
     pub parent: MessageId,
+    /// The encoded request.
     pub request: Bytes,
     /// Time of the turn, in milliseconds since the Unix epoch.
     pub now_ms: u64,
@@ -148,7 +161,9 @@ pub struct Turn {
     pub seed: u64,
     /// The method is declared read-only, so the turn must not write.
     pub read_only: bool,
+    /// The limits of the agent type.
     pub bounds: TurnBounds,
+    /// The client's identity, metadata and trace.
     pub origin: Origin,
     /// The version of the agent type that runs the turn. `None` means the newest one.
     pub version: Option<u32>,
@@ -229,6 +244,7 @@ pub trait TurnView: Send + Sync + 'static {
 pub struct TurnOutput {
     /// The response message or the handler's refusal. A turn that refuses has no writes, sends or schedules.
     pub reply: Result<Bytes, AgentError>,
+    /// Changes to the agent's rows.
     pub writes: Vec<RowWrite>,
     /// Messages to send once the turn is committed, in this order.
     pub sends: Vec<TurnSend>,
@@ -241,15 +257,22 @@ pub struct TurnOutput {
 pub enum TurnSchedule {
     /// Sets a schedule. Replaces an earlier one with the same name.
     Set {
+        /// Unique among the agent's schedules.
         name: String,
+        /// The due times.
         when: When,
+        /// The treatment of missed due times.
         missed: Missed,
         /// Receiver of the messages.
         agent: AgentRef,
+        /// The name of the method.
         method: String,
+        /// The encoded request.
         request: Bytes,
     },
+    /// Cancels a schedule, if it exists.
     Cancel {
+        /// The schedule's name.
         name: String,
     },
     /// Cancels all schedules of the agent.
@@ -276,8 +299,11 @@ impl TurnSchedule {
 pub struct TurnSend {
     /// Position among the turn's calls and sends. The message's id is derived from it.
     pub ordinal: u32,
+    /// The receiver.
     pub agent: AgentRef,
+    /// The name of the method.
     pub method: String,
+    /// The encoded request.
     pub request: Bytes,
     /// Delay before delivery in milliseconds, counted from the turn's time.
     pub delay_ms: u64,
@@ -295,18 +321,23 @@ impl TurnSend {
 /// A change to an agent's rows.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RowWrite {
+    /// Stores a row under a key.
     Put(Bytes, Arc<Row>),
+    /// Deletes the row with this key.
     Delete(Bytes),
     /// Deletes all rows whose keys start with `prefix`, in the background. The prefix must not be used again,
     /// as long as the row `head` exists. If that row is given and has not changed meanwhile, it is deleted last.
     DropPrefix {
+        /// The common start of the keys.
         prefix: Bytes,
+        /// The key of the entity's head row.
         head: Option<Bytes>,
     },
 }
 
 /// Why a turn ended without a reply of its handler.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "each variant's message describes it")]
 pub enum TurnFailure {
     #[error("the agent's rows can't be read: {0}")]
     Storage(String),

@@ -20,6 +20,7 @@ pub const INSPECT_BYTES_TARGET: usize = 1024 * 1024;
 /// An entity, without its items.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntitySummary {
+    /// The entity's key.
     pub key: String,
     /// Number of items, at least one.
     pub length: u64,
@@ -39,8 +40,10 @@ pub struct EntityItems {
 /// Why an agent's data can't be shown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InspectError {
+    /// The key or prefix is invalid.
     #[error(transparent)]
     EntityKey(#[from] EntityKeyError),
+    /// The rows can't be read.
     #[error(transparent)]
     Rows(#[from] TurnFailure),
 }

@@ -4,8 +4,10 @@
 //! `afdg_agent_build` in `build.rs`, includes the generated code with [`include_agent!`] and implements the
 //! generated trait:
 //!
-//! ```ignore
-//! afdg_agent::include_agent!("bank.v1");
+//! ```
+//! # use afdg_example_bank::v1;
+//! use afdg_agent::{AgentError, AgentType, Context, async_trait};
+//! use v1::*; // A module that contains `afdg_agent::include_agent!("bank.v1");`.
 //!
 //! struct Account;
 //!
@@ -16,6 +18,9 @@
 //!         ctx.entity("balance").set_value(&cents).await?;
 //!         Ok(Balance { cents })
 //!     }
+//! #   async fn withdraw(&self, _: &mut Context, _: WithdrawRequest) -> Result<Balance, AgentError> { todo!() }
+//! #   async fn get_balance(&self, _: &mut Context, _: GetBalanceRequest) -> Result<Balance, AgentError> { todo!() }
+//! #   async fn transfer(&self, _: &mut Context, _: TransferRequest) -> Result<TransferResponse, AgentError> { todo!() }
 //! }
 //!
 //! /// For the binary: `NativeHost::new().with(account())`.
@@ -25,13 +30,16 @@
 //! ```
 //!
 //! A handler accesses its agent's data and the grid through [`Context`]. [`testing`] runs handlers in memory,
-//! without a cluster.
+//! without a cluster. The crate `afdg-program` runs them in a grid. `afdg new` creates a project with all of these.
 //!
-//! Region nodes use [`host`] and [`row`] to run agents and to store their data. Tools read stored data
+//! Region nodes use [`host`] to run agents. Tools read stored data
 //! with [`inspect`].
+
+#![warn(missing_docs)]
 
 mod call;
 mod context;
+#[doc(hidden)] // For region nodes.
 pub mod due_times;
 mod entity;
 mod error;
@@ -41,7 +49,9 @@ pub mod inspect;
 mod json;
 mod list;
 pub mod native;
+#[doc(hidden)] // For region nodes.
 pub mod read_set;
+#[doc(hidden)] // For region nodes.
 pub mod row;
 mod schedule;
 mod store;

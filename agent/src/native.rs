@@ -19,6 +19,7 @@ pub struct NativeHost {
 }
 
 impl NativeHost {
+    /// Creates a host without agent types.
     pub fn new() -> Self {
         Self::default()
     }
@@ -135,6 +136,7 @@ impl AgentType {
         self
     }
 
+    /// Returns the type's name, methods and options.
     pub fn description(&self) -> &TypeDescription {
         &self.description
     }
@@ -152,6 +154,7 @@ pub type Reply = Result<Bytes, AgentError>;
 /// The handlers of one agent type, selected by method name. Implemented by generated code.
 #[async_trait]
 pub trait Handlers: Send + Sync + 'static {
+    /// Decodes the request and runs the method's handler.
     async fn handle(&self, context: &mut Context, method: &str, request: Bytes)
     -> Result<Reply, TurnFailure>;
 }

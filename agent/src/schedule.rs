@@ -78,6 +78,7 @@ fn ms_of(time: SystemTime) -> u64 {
 
 /// Why a schedule is invalid. In a handler, `?` converts this error into the handler's refusal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "each variant's message describes it")]
 pub enum ScheduleError {
     #[error(
         "a schedule's name has 1 to {SCHEDULE_NAME_BYTES_MAX} bytes and no control characters; got '{name}'"

@@ -7,8 +7,7 @@
 //!   type is re-entrant.
 //! - Time and random numbers are set by the test.
 //! - Sends are delivered after the test's call has been answered. Delayed sends and schedules are delivered
-//!   once they are due: change the time with [`TestGrid::set_now_ms`], then call [`TestGrid::deliver_due`].
-//!   If the time jumps over several due times of a schedule, they count as missed.
+//!   once they are due: move the time with [`TestGrid::advance`].
 //!
 //! Everything that needs more than one machine is left out:
 //!
@@ -39,6 +38,7 @@ use prost::Message;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 /// Initial time of a [`TestGrid`]: 2024-01-01T00:00:00Z.
@@ -48,6 +48,19 @@ pub const NOW_MS_DEFAULT: u64 = 1_704_067_200_000;
 pub(crate) type AgentRows = BTreeMap<Bytes, Bytes>;
 
 /// A grid of agents in memory. Cheap to clone; clones share all state.
+///
+/// ```
+/// # use afdg_agent::testing::TestGrid;
+/// # use afdg_example_bank::{account, v1::*};
+/// # futures::executor::block_on(async {
+/// let grid = TestGrid::new([account()]);
+/// let deposit = AccountCalls::deposit("alice", DepositRequest { cents: 5, ..Default::default() });
+/// assert_eq!(grid.call(deposit).await.unwrap().cents, 5);
+///
+/// let withdraw = AccountCalls::withdraw("alice", WithdrawRequest { cents: 9, ..Default::default() });
+/// assert_eq!(grid.call(withdraw).await.unwrap_err().reason(), "BALANCE_SHORT");
+/// # });
+/// ```
 #[derive(Clone)]
 pub struct TestGrid {
     host: Arc<dyn AgentHost>,
@@ -77,8 +90,11 @@ struct State {
 /// A send whose turn failed or refused.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FailedSend {
+    /// The receiver.
     pub agent: AgentRef,
+    /// The name of the method, as in the `.proto`.
     pub method: String,
+    /// The refusal or the failure.
     pub error: CallError,
 }
 
@@ -114,7 +130,26 @@ impl TestGrid {
         }
     }
 
-    /// Sets the time of later turns, in milliseconds since the Unix epoch.
+    /// Returns the current time, in milliseconds since the Unix epoch.
+    pub fn now_ms(&self) -> u64 {
+        self.state().now_ms
+    }
+
+    /// Lets `time` pass. Delivers each delayed send and each message of a schedule at its due time, including those
+    /// that handlers create meanwhile.
+    pub async fn advance(&self, time: Duration) {
+        let _one_message = self.one_message.lock().await;
+        let end_ms = self.now_ms().saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        self.deliver().await;
+        while self.now_ms() < end_ms {
+            let due_ms = self.state().first_due_ms();
+            self.set_now_ms(due_ms.map_or(end_ms, |due_ms| due_ms.min(end_ms)));
+            self.deliver().await;
+        }
+    }
+
+    /// Sets the time of later turns, in milliseconds since the Unix epoch. Delivers nothing, as during an outage: due
+    /// times of schedules count as [missed](crate::Missed).
     pub fn set_now_ms(&self, now_ms: u64) {
         self.state().now_ms = now_ms;
     }
@@ -315,6 +350,11 @@ impl TestGrid {
 }
 
 impl State {
+    fn first_due_ms(&self) -> Option<u64> {
+        let send = self.sends.keys().next().map(|(due_ms, _)| *due_ms);
+        send.into_iter().chain(self.schedules.first_due_ms()).min()
+    }
+
     fn fire_schedule(&mut self) {
         for (due_ms, id, target, origin) in self.schedules.fire_first(self.now_ms) {
             self.sent += 1;

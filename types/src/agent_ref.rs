@@ -17,6 +17,7 @@ pub struct AgentRef {
 }
 
 impl AgentRef {
+    /// Creates an address. Fails if the type's name or the key is invalid.
     pub fn new(agent_type: &str, key: &str) -> Result<Self, AgentRefError> {
         check_type(agent_type)?;
         check_key(key)?;
@@ -28,14 +29,17 @@ impl AgentRef {
         Self { text: "/".into(), type_bytes: 0 }
     }
 
+    /// Returns the type, `bank.v1.Account`.
     pub fn agent_type(&self) -> &str {
         &self.text[..usize::from(self.type_bytes)]
     }
 
+    /// Returns the key, `alice`.
     pub fn key(&self) -> &str {
         &self.text[usize::from(self.type_bytes) + 1..]
     }
 
+    /// Returns the whole address.
     pub fn as_str(&self) -> &str {
         &self.text
     }

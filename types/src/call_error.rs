@@ -49,15 +49,18 @@ impl From<GridError> for CallError {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct AgentError {
+    /// The gRPC status code that clients get.
     pub code: Code,
     /// Machine-readable reason in UPPER_SNAKE_CASE, such as `BALANCE_SHORT`.
     pub reason: String,
     /// Human-readable description.
     pub message: String,
+    /// Machine-readable details: see [`AgentError::with`].
     pub metadata: BTreeMap<String, String>,
 }
 
 impl AgentError {
+    /// Returns an error with any code.
     pub fn new(code: Code, reason: impl Into<String>, message: impl Into<String>) -> Self {
         Self { code, reason: reason.into(), message: message.into(), metadata: BTreeMap::new() }
     }
@@ -91,14 +94,18 @@ pub const CHANGED_OTHERS: &str = "changed_others";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct GridError {
+    /// Machine-readable reason.
     pub reason: Reason,
     /// Human-readable description: what was wrong, where, and what to do.
     pub message: String,
+    /// Machine-readable details.
     pub metadata: BTreeMap<String, String>,
+    /// The time to wait before a retry, if the grid knows it.
     pub retry_after_ms: Option<u64>,
 }
 
 impl GridError {
+    /// Returns an error without details.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), metadata: BTreeMap::new(), retry_after_ms: None }
     }
@@ -108,16 +115,19 @@ impl GridError {
         Self::new(Reason::RequestMalformed, why.to_string()).with("field", field)
     }
 
+    /// Adds a machine-readable detail.
     pub fn with(mut self, key: impl Into<String>, value: impl fmt::Display) -> Self {
         self.metadata.insert(key.into(), value.to_string());
         self
     }
 
+    /// Sets the time to wait before a retry.
     pub fn retry_after_ms(mut self, delay: u64) -> Self {
         self.retry_after_ms = Some(delay);
         self
     }
 
+    /// Returns whether repeating the message can help.
     pub fn retry(&self) -> Retry {
         self.reason.retry()
     }
@@ -149,20 +159,25 @@ macro_rules! reasons {
         }
 
         impl Reason {
+            /// All reasons.
             pub const ALL: &'static [Reason] = &[$(Reason::$name),*];
 
+            /// Returns the text on the wire, such as `OVERLOADED`.
             pub fn as_str(self) -> &'static str {
                 match self { $(Reason::$name => $text,)* }
             }
 
+            /// Returns the gRPC status code.
             pub fn code(self) -> Code {
                 match self { $(Reason::$name => Code::$code,)* }
             }
 
+            /// Returns whether repeating the message can help.
             pub fn retry(self) -> Retry {
                 match self { $(Reason::$name => Retry::$retry,)* }
             }
 
+            /// The inverse of [`Reason::as_str`].
             pub fn from_text(text: &str) -> Option<Reason> {
                 match text { $($text => Some(Reason::$name),)* _ => None }
             }
@@ -292,6 +307,7 @@ pub enum Code {
 }
 
 impl Code {
+    /// All codes.
     pub const ALL: [Code; 16] = [
         Code::Cancelled,
         Code::Unknown,
@@ -311,6 +327,7 @@ impl Code {
         Code::Unauthenticated,
     ];
 
+    /// Returns the code with this number on the wire.
     pub fn from_number(number: i32) -> Option<Code> {
         Code::ALL.into_iter().find(|code| *code as i32 == number)
     }

@@ -51,6 +51,8 @@
 //! }
 //! ```
 
+#![warn(missing_docs)]
+
 mod agents;
 mod editions;
 mod generate;
@@ -73,7 +75,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const OPTIONS_PROTO: &str = include_str!("../../../proto/afdg/options.proto");
+/// The file is a link, which `cargo package` replaces with a copy.
+const OPTIONS_PROTO: &str = include_str!("../options.proto");
 const OPTIONS_PROTO_NAME: &str = "afdg/options.proto";
 
 /// Compiles `protos` and the files that they import into `OUT_DIR`. All files are looked up in the
@@ -96,6 +99,7 @@ pub struct Builder {
 }
 
 impl Builder {
+    /// Returns the default settings.
     pub fn new() -> Self {
         Self::default()
     }
@@ -154,13 +158,16 @@ impl Builder {
         let files: Vec<_> = set.file.into_iter().map(|file| (module_of(file.package()), file)).collect();
         let generated: Vec<_> = files.iter().filter(|(_, file)| self.is_generated(file.package())).collect();
         let imports = Imports::of(&generated);
+        // `include_agent!` needs the package's own name. That of its module can differ, as in `r#type.v1`.
+        let packages: BTreeSet<_> = generated.iter().map(|(_, file)| file.package().to_owned()).collect();
         let with_maps = files.iter().flat_map(|(_, file)| messages_with_maps(file)).collect();
         // Includes files whose Rust code exists elsewhere: which traits a message can derive depends on the
         // messages in its fields.
         let modules = self.config(agents, with_maps).generate(files);
         let modules = modules.map_err(|error| Error::Write { path: out_dir.clone(), error })?;
-        for module in modules.keys().filter(|module| imports.0.contains_key(module)) {
-            write(&module.to_file_name_or("_"), imports.text_of(module, &modules).as_bytes())?;
+        for package in &packages {
+            let name = if package.is_empty() { "_" } else { package };
+            write(&format!("{name}.rs"), imports.text_of(&module_of(package), &modules).as_bytes())?;
         }
         Ok(())
     }
@@ -343,6 +350,7 @@ fn rerun_if_changed<'a>(files: impl IntoIterator<Item = &'a Path>) {
 /// Why no code was generated. `{}` and `{:?}` print the same text, since build scripts report
 /// errors with `{:?}`.
 #[derive(thiserror::Error)]
+#[allow(missing_docs, reason = "each variant's message describes it")]
 pub enum Error {
     #[error("{0}")]
     Proto(String),

@@ -46,6 +46,17 @@ fn service(rpc: &str, message: &str) -> String {
 }
 
 #[test]
+fn a_file_has_the_name_of_its_package_even_if_rust_spells_it_differently() {
+    for package in ["type.v1", "self.v1", "myShop.v1"] {
+        let folder =
+            compiled_file(&format!("syntax = \"proto3\"; package {package}; message M {{}}")).unwrap();
+        assert!(
+            fs::read_to_string(folder.path().join(format!("{package}.rs"))).unwrap().contains("struct M")
+        );
+    }
+}
+
+#[test]
 fn an_agent_gets_its_trait_its_registration_and_its_callers() {
     let folder = compiled(GOOD).unwrap();
     let rust = fs::read_to_string(folder.path().join("test.v1.rs")).unwrap();
