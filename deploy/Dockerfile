@@ -11,7 +11,7 @@ ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
-# Reproducible builds: dependency versions are locked, and the binary contains no paths of this stage.
+# Reproducible builds: dependency versions are locked, and the paths of source files are remapped.
 # Symbols are stripped, because they make up five sixths of the binary. Panic messages still contain the file
 # and line. Optimizing all crates together takes longer, but makes the binary smaller.
 ENV CARGO_INCREMENTAL=0 \

@@ -1,8 +1,8 @@
 //! The command line: its commands, and the exit code of the process.
 
 use crate::{
-    admin, arguments::Format, bench, call, demo, dev, failure, failure::Usage, output::Output, server, tls,
-    token,
+    admin, arguments::Format, bench, call, demo, dev, failure, failure::Usage, new, output::Output, server,
+    tls, token,
 };
 use afdg_runtime::process;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -36,6 +36,8 @@ struct Cli {
 enum Command {
     /// Run a development grid in one process
     Dev(dev::DevArgs),
+    /// Create a project for your own agents
+    New(new::NewArgs),
     /// Call one or many agents and print the responses
     Call(call::CallArgs),
     /// Send a message without waiting for its result
@@ -149,6 +151,7 @@ fn format(matches: &ArgMatches) -> Format {
 async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
     match command {
         Command::Dev(args) => dev::run(args).await,
+        Command::New(args) => new::run(args, output),
         Command::Server(args) => server::run(args, output).await,
         Command::Config(args) => server::config(args, output),
         Command::Call(args) => call::run(args, output).await,

@@ -10,6 +10,7 @@ mod demo;
 mod dev;
 mod environment;
 mod failure;
+mod new;
 mod output;
 mod random;
 mod server;

@@ -307,7 +307,7 @@ mod tests {
     use afdg_proto::pb::admin;
     use serde_json::{Value as Json, json};
 
-    const OPTIONS: &str = include_str!("../../../proto/afdg/options.proto");
+    const OPTIONS: &str = include_str!("../../template/proto/afdg/options.proto");
     const BANK: &str = r#"
         syntax = "proto3";
         package test.v1;

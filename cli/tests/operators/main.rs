@@ -5,5 +5,6 @@
 mod afdg;
 mod agents;
 mod dead_letters;
+mod new_project;
 mod repeats;
 mod schedules;

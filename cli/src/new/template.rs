@@ -1,0 +1,73 @@
+//! The files of a new project, and the values of their `{{placeholders}}`.
+
+use super::{name::Name, shell_word, source::Source};
+
+/// The workspace's lock file. Cargo keeps its versions, and removes the crates that the project doesn't use.
+pub(super) const LOCK_FILE: &str = include_str!("../../template/Cargo.lock.in");
+
+/// Some templates have other names, so that cargo and git don't treat them as their own files.
+const FILES: [(&str, &str); 15] = [
+    (".dockerignore", include_str!("../../template/dockerignore")),
+    (".gitignore", include_str!("../../template/gitignore")),
+    ("Cargo.lock", LOCK_FILE),
+    ("Cargo.toml", include_str!("../../template/Cargo.toml.in")),
+    ("Dockerfile", include_str!("../../template/Dockerfile.in")),
+    ("README.md", include_str!("../../template/README.md")),
+    ("build.rs", include_str!("../../template/build.rs")),
+    ("client.py", include_str!("../../template/client.py")),
+    ("proto/afdg/options.proto", include_str!("../../template/proto/afdg/options.proto")),
+    ("proto/cart.proto", include_str!("../../template/proto/cart.proto")),
+    ("requirements.txt", include_str!("../../template/requirements.txt")),
+    ("src/cart.rs", include_str!("../../template/src/cart.rs")),
+    ("src/main.rs", include_str!("../../template/src/main.rs")),
+    ("src/tests.rs", include_str!("../../template/src/tests.rs")),
+    ("values.yaml", include_str!("../../template/values.yaml")),
+];
+
+/// Without this stage, a build that lacks the context would pull a stranger's image of the same name.
+const SOURCE_STAGE: &str =
+    "\n# `--build-context afdg=DIR` replaces this empty stage with AFDG's source.\nFROM scratch AS afdg\n\n";
+const VENDOR_ADVICE: &str = "# If a container can't fetch AFDG, for example without your credentials, first run:\n\
+                             #   mkdir -p .cargo && cargo vendor > .cargo/config.toml";
+
+/// Returns the path and the content of each file.
+pub(super) fn render(name: &Name, source: &Source) -> Vec<(&'static str, String)> {
+    let mut values = vec![
+        ("{{name}}", name.to_string()),
+        ("{{package}}", name.package()),
+        ("{{version}}", env!("CARGO_PKG_VERSION").to_owned()),
+        ("{{rust_version}}", env!("CARGO_PKG_RUST_VERSION").to_owned()),
+        ("{{agent}}", source.dependency("agent")),
+        ("{{agent_build}}", source.dependency("agent/build")),
+        ("{{program}}", source.dependency("program")),
+    ];
+    values.extend(deployment(source));
+    let fill =
+        |text: &str| values.iter().fold(text.to_owned(), |text, (key, value)| text.replace(key, value));
+    FILES.iter().map(|(path, text)| (*path, fill(text))).collect()
+}
+
+/// Returns the parts of the Dockerfile and the README that give a build access to AFDG's source.
+fn deployment(source: &Source) -> [(&'static str, String); 4] {
+    match source {
+        Source::Path(root) => [
+            ("{{checkout}}", format!("AFDG={}", shell_word(root))),
+            ("{{docker_stage}}", SOURCE_STAGE.to_owned()),
+            (
+                "{{docker_copy}}",
+                format!("# The same path as in Cargo.toml.\nCOPY --from=afdg [\"/\", \"{root}/\"]\n"),
+            ),
+            ("{{docker_build}}", r#"docker build --build-context afdg="$AFDG""#.to_owned()),
+        ],
+        Source::Git { url, rev } => {
+            let clone = format!("AFDG=target/afdg\ngit clone {} \"$AFDG\"", shell_word(url));
+            let switch = rev.as_deref().map(|rev| format!("\ngit -C \"$AFDG\" checkout {}", shell_word(rev)));
+            [
+                ("{{checkout}}", clone + &switch.unwrap_or_default()),
+                ("{{docker_stage}}", String::new()),
+                ("{{docker_copy}}", String::new()),
+                ("{{docker_build}}", format!("{VENDOR_ADVICE}\ndocker build")),
+            ]
+        }
+    }
+}
