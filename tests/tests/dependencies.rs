@@ -34,8 +34,13 @@ const OWNED: [(&str, &[&str]); 4] = [
 ];
 
 /// Crates with code like that of the framework's users. They may depend on the agent framework only.
-const AUTHORS: [&str; 4] =
-    ["afdg-example-bank", "afdg-example-counter", "afdg-example-order", "afdg-example-shop"];
+const AUTHORS: [&str; 5] = [
+    "afdg-example-auction",
+    "afdg-example-bank",
+    "afdg-example-counter",
+    "afdg-example-order",
+    "afdg-example-shop",
+];
 
 #[test]
 fn dependencies_point_down_as_the_architecture_says() -> Result<()> {

@@ -1,0 +1,150 @@
+"""Follows an author from `afdg new` to production: tests, `cargo run`, the client, an edit, and the chart."""
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import tempfile
+import tomllib
+
+import yaml
+from chart import render
+from check import Manifests, role_of
+from local_grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+NAME, CART = "my-shop", "my_shop.v1.Cart/alice"
+
+
+def run(*command, code=0):
+    """Runs a command that must exit with `code`, and returns its output."""
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    assert done.returncode == code, f"{command} has exited with {done.returncode}:\n{done.stdout}"
+    return done.stdout
+
+
+def edit(file, old, new):
+    path = pathlib.Path(file)
+    assert old in path.read_text(), f"{file} lacks {old}"
+    path.write_text(path.read_text().replace(old, new))
+
+
+def locked(folder):
+    packages = tomllib.loads((folder / "Cargo.lock").read_text())["package"]
+    return {(package["name"], package["version"]) for package in packages}
+
+
+def check_versions():
+    run("cargo", "tree")
+    untested = locked(pathlib.Path()) - locked(ROOT)
+    assert untested == {(NAME, "0.1.0")}, untested
+
+
+def reuse_dependencies():
+    """Selects the settings of the workspace's tests, so that cargo reuses their dependencies."""
+    tokio = 'tokio = { version = "1", features = ["test-util"] }'
+    edit("Cargo.toml", "[dependencies]", f"[dependencies]\n{tokio}")
+    # AFDG's crates are compiled again for another workspace, which is fastest without optimization.
+    own = {name for name, _ in locked(pathlib.Path()) if name.startswith("afdg-")}
+    levels = {"*": 1} | dict.fromkeys(own, 0)
+    lines = [f'profile.dev.package."{name}".opt-level = {level}\n' for name, level in levels.items()]
+    pathlib.Path(".cargo").mkdir()
+    pathlib.Path(".cargo/config.toml").write_text("".join(lines))
+
+
+def build():
+    """Returns the path of the program."""
+    output = run("cargo", "build", "--message-format=json-render-diagnostics")
+    assert "\nwarning" not in f"\n{output}", output
+    messages = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+    return next(message["executable"] for message in messages if message.get("executable"))
+
+
+@contextlib.contextmanager
+def cargo_run():
+    """Runs the development grid. Yields the content of its ready file, and its output until then."""
+    build()
+    ready, log = pathlib.Path("ready.json"), pathlib.Path("grid.log")
+    options = ["--data", "grid", "--listen", "127.0.0.1:0", "--ready-file", ready]
+    with log.open("w") as output:
+        grid = subprocess.Popen(["cargo", "run", "--", *options], stdout=output, stderr=output)
+    try:
+        wait_until("the grid is ready", lambda: ready.exists() or grid.poll() is not None)
+        yield json.loads(ready.read_text()), log.read_text()
+        grid.send_signal(signal.SIGINT)
+        assert grid.wait(SECONDS_MAX) == 0
+    except Exception:
+        print(log.read_text())
+        raise
+    finally:
+        grid.kill()
+
+
+def check_first_run(python):
+    run("cargo", "fmt", "--check")
+    output = run("cargo", "test")
+    assert "3 passed" in output and "warning" not in output, output
+    print(f"compiled {output.count('Compiling')} crates")
+    with cargo_run() as (ready, _):
+        output = run(python, "client.py", ready["endpoint"])
+        assert "alice has 2 x pen\n" in output and "NO_UNITS" in output, output
+
+
+def check_production(afdg):
+    """Runs the program as a region node, with the chart's arguments."""
+    run("hadolint", "Dockerfile")
+    values, program = yaml.safe_load(pathlib.Path("values.yaml").read_text()), build()
+    servers = Manifests(render(values=values)).servers()
+    [container] = [container for workload, _, container in servers if role_of(workload) == "region-node"]
+    assert container["image"] == f"{NAME}:0.1.0", container
+    assert "--config FILE" in run("timeout", str(SECONDS_MAX), program, code=2)
+    with LocalGrid(afdg) as grid:
+        nodes = [name for name in grid.commands if name.startswith("node")]
+        grid.kill(*nodes)
+        for name in nodes:
+            grid.commands[name] = [program, *container["args"][:-1], f"{name}.toml"]
+        grid.start(*nodes)
+        wait_until("the call of `helm test` succeeds", lambda: grid.run("call", *values["test"]["call"]))
+
+
+def check_edits(afdg):
+    """Starts other programs on the data of the first run."""
+    files = ["proto/cart.proto", "src/main.rs"]
+    for file in files:
+        # A keyword of Rust.
+        edit(file, "my_shop.v1", "type.v1")
+    with cargo_run() as (ready, log):
+        assert "no longer has my_shop.v1.Cart" in log
+        types = run(afdg, "type", "list", "--endpoint", ready["endpoint"])
+        assert "type.v1.Cart" in types and "my_shop" not in types, types
+
+    for file in files:
+        edit(file, "type.v1", "my_shop.v1")
+    edit("src/cart.rs", "with_entity::<StoredItem>", "with_entity::<bool>")
+    with cargo_run() as (ready, log):
+        assert "entity 'items' of agent 'alice' can't be read" in log
+        assert "pen" in run(afdg, "call", CART, "Get", "--endpoint", ready["endpoint"])
+
+
+def main():
+    parser = argument_parser(__doc__)
+    parser.add_argument("--python", required=True, type=os.path.abspath, help="has the client's packages")
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        # A surrounding workspace must not claim the project.
+        pathlib.Path("Cargo.toml").write_text("[workspace]\n")
+        run(arguments.afdg, "new", NAME, "--path", ROOT)
+        os.chdir(NAME)
+        check_versions()
+        reuse_dependencies()
+        check_first_run(arguments.python)
+        check_production(arguments.afdg)
+        check_edits(arguments.afdg)
+    print("a new project passes its tests, serves its client, runs as a region node and survives edits")
+
+
+if __name__ == "__main__":
+    main()
