@@ -20,6 +20,7 @@ mod initialize;
 mod log;
 mod metrics;
 mod moves;
+mod node_names;
 mod reach;
 mod reconcile;
 mod refusal;

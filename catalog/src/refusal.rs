@@ -1,20 +1,14 @@
 //! Converts refusals of the state machine and errors of the log into [`GridError`]s.
 
-use afdg_catalog_machine::{Outcome, Refusal, Reply};
+use crate::node_names::{mark_ids, name_nodes};
+use afdg_catalog_machine::{CatalogState, Refusal};
 use afdg_replication::{Addresses, Lead, WriteError};
 use afdg_types::{GridError, Reason};
 
 /// Metadata key of `NOT_LEADER` errors: the address of the leader.
 const LEADER_ADDRESS: &str = "leader_address";
 
-pub(crate) fn done(outcome: Outcome) -> Result<Reply, GridError> {
-    match outcome {
-        Outcome::Done(reply) => Ok(reply),
-        Outcome::Refused(refusal) => Err(of_refusal(&refusal)),
-    }
-}
-
-pub(crate) fn of_refusal(refusal: &Refusal) -> GridError {
+pub(crate) fn of_refusal(refusal: &Refusal, state: &CatalogState) -> GridError {
     let reason = match refusal {
         // Worth a retry: a name becomes available once its node has missed its lease.
         Refusal::NotFormed
@@ -53,7 +47,19 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> GridError {
         | Refusal::LocksOut { .. }
         | Refusal::Full { .. } => Reason::InvalidRequest,
     };
-    let error = GridError::new(reason, refusal.to_string());
+    let text = refusal.to_string();
+    let text = match refusal {
+        // These quote the request.
+        Refusal::Invalid { .. }
+        | Refusal::InvalidRule { .. }
+        | Refusal::LocksOut { .. }
+        | Refusal::UnknownType { .. } => text,
+        Refusal::DataOfAnotherNode { .. } | Refusal::UnknownData { .. } | Refusal::NameInUse { .. } => {
+            mark_ids(&text)
+        }
+        _ => name_nodes(state, &text),
+    };
+    let error = GridError::new(reason, text);
     match refusal {
         Refusal::Invalid { field, .. } => error.with("field", field),
         _ => error,

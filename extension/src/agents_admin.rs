@@ -168,6 +168,13 @@ impl AgentsAdmin {
             slot: u32::from(Slot::of(&agent).0),
             region: region.0,
             leader: leader.0,
+            leader_name: self
+                .router
+                .routes()
+                .nodes
+                .get(&leader)
+                .map(|node| node.name.clone())
+                .unwrap_or_default(),
             entities: entities.collect(),
             activity: found.activity,
             waiting: found.waiting,

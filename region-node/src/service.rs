@@ -78,7 +78,8 @@ impl RegionService {
         }
         let leader = handle.status().lead.leader.unwrap_or(0);
         Err(error(
-            GridError::new(Reason::NotLeader, "another replica of the region leads").with("leader", leader),
+            GridError::new(Reason::NotLeader, "another replica of the region leads")
+                .with("leader_id", leader),
         ))
     }
 }
@@ -194,7 +195,7 @@ impl RegionNode for RegionService {
         let request = request.into_inner();
         let handle = self.leading(request.region).map_err(|status| *status)?;
         if !handle.replica.members().contains(&request.to_node) {
-            let text = format!("node {} has no replica of region {}", request.to_node, request.region);
+            let text = format!("node id:{} has no replica of region {}", request.to_node, request.region);
             return Err(of_grid_error(
                 &GridError::new(Reason::InvalidRequest, text).with("field", "to_node"),
             ));

@@ -3,7 +3,10 @@
 //! Only the catalog's leader responds, because only the leader receives heartbeats.
 
 use super::{Core, problems::ServerState};
-use crate::soft::{Report, SeenServer, View};
+use crate::{
+    node_names::{name_in_record, name_nodes, name_peers},
+    soft::{Report, SeenServer, View},
+};
 use afdg_catalog_machine::{
     AgentType, CatalogState, ChangeRules, Command, NodeState, RemoveType, RuleChange, SetClusterSettings,
     SetTypeLimits,
@@ -176,6 +179,7 @@ fn nodes(cluster: &ClusterView) -> Vec<admin::Node> {
 fn regions(cluster: &ClusterView, now_ms: u64) -> Vec<admin::Region> {
     let regions = cluster.state.regions.iter().map(|(id, region)| {
         let leader = cluster.leader_of(*id);
+        let follower = |report| follower(report, &cluster.state);
         let followers = leader.as_ref().map(|(_, report)| report.followers.iter().map(follower).collect());
         let leader = leader.as_ref();
         admin::Region {
@@ -195,7 +199,7 @@ fn regions(cluster: &ClusterView, now_ms: u64) -> Vec<admin::Region> {
             r#move: cluster.state.moves.get(id).map(|planned| admin::ReplicaMove {
                 to_node: planned.to.0,
                 from_node: planned.from.map_or(0, |from| from.0),
-                reason: planned.cause.reason(planned.from),
+                reason: name_nodes(&cluster.state, &planned.cause.reason(planned.from)),
                 started_ms_ago: now_ms.saturating_sub(planned.started_ms),
             }),
         }
@@ -203,9 +207,9 @@ fn regions(cluster: &ClusterView, now_ms: u64) -> Vec<admin::Region> {
     regions.collect()
 }
 
-fn follower(report: &FollowerReport) -> admin::Follower {
+fn follower(report: &FollowerReport, state: &CatalogState) -> admin::Follower {
     let FollowerReport { node, lag_entries, silent_ms, problem, is_copying, copy_problem } = report.clone();
-    let problem = if copy_problem.is_empty() { problem } else { copy_problem };
+    let problem = name_peers(state, if copy_problem.is_empty() { &problem } else { &copy_problem });
     admin::Follower { node, lag_entries, silent_ms, problem, is_copying }
 }
 
@@ -358,12 +362,14 @@ impl Cluster for ClusterService {
             0 => AUDIT_RECORDS_DEFAULT,
             limit => limit,
         };
-        let records = cluster.state.audit.iter().rev().map(|record| admin::AuditRecord {
+        let records =
+            cluster.state.audit.iter().rev().map(|record| name_in_record(&cluster.state, record.clone()));
+        let records = records.map(|record| admin::AuditRecord {
             index: record.index,
             at_ms: record.at_ms,
-            actor: record.actor.clone(),
-            reason: record.reason.clone(),
-            action: record.action.clone(),
+            actor: record.actor,
+            reason: record.reason,
+            action: record.action,
         });
         let records = records.take(usize::try_from(limit).unwrap_or(usize::MAX)).collect();
         Ok(Response::new(ListAuditResponse { records }))

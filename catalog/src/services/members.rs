@@ -4,25 +4,20 @@
 use super::Core;
 use crate::{
     moves::conditions,
-    refusal::of_refusal,
+    node_names::label,
     soft::{Seen, View},
     time::SERVER_SILENT,
 };
 use afdg_catalog_machine::{
     CatalogState, Command, Conditions, DrainNode, ForgetNode, MoveCause, NodeState, RecoverRegion, Refusal,
-    RemoveServer, RequestedBy, StartMove,
+    RemoveServer, RequestedBy, StartMove, limits::REASON_BYTES_MAX,
 };
 use afdg_proto::pb::admin::{
     DrainNodesRequest, DrainNodesResponse, ForgetNodeRequest, ForgetNodeResponse, KnownReplica,
     MoveReplicaRequest, PlannedMove, RecoverRegionRequest, RecoverRegionResponse, RemoveCatalogServerRequest,
 };
 use afdg_types::{GridError, NodeId, Reason, RegionId};
-use std::sync::Arc;
 use tokio::time::Instant;
-
-fn check(result: Result<(), Refusal>) -> Result<(), GridError> {
-    result.map_err(|refusal| of_refusal(&refusal))
-}
 
 impl Core {
     fn conditions(&self, state: &CatalogState) -> Conditions {
@@ -45,10 +40,10 @@ impl Core {
         // All nodes are checked before the first one is drained.
         for node in nodes.iter().copied().map(NodeId) {
             if !state.nodes.contains_key(&node) {
-                return Err(of_refusal(&Refusal::UnknownNode { node }));
+                return Err(self.refused(&Refusal::UnknownNode { node }));
             }
             if !undrain {
-                check(state.check_drain(node))?;
+                state.check_drain(node).map_err(|refusal| self.refused(&refusal))?;
                 state.drains.insert(node, 0);
             }
         }
@@ -75,8 +70,12 @@ impl Core {
         let ForgetNodeRequest { node, dry_run, actor, reason } = request;
         self.confirm_lead().await?;
         let node = NodeId(node);
-        let forgotten = self.state().forgettable(node).map_err(|refusal| of_refusal(&refusal))?;
+        let forgotten = self.state().forgettable(node).map_err(|refusal| self.refused(&refusal))?;
         if !dry_run {
+            // Afterwards, only this record tells the name that belonged to the id in earlier records.
+            let noted = format!("{reason} (id:{node} was {})", label(&self.state(), node));
+            let reason =
+                if reason.trim().is_empty() || noted.len() > REASON_BYTES_MAX { reason } else { noted };
             let requested_by = Some(RequestedBy { actor, reason });
             let at_ms = self.world.clock.now_ms();
             self.propose(&Command::ForgetNode(ForgetNode { node, requested_by, at_ms })).await?;
@@ -94,7 +93,7 @@ impl Core {
         let (state, now) = (self.state(), Instant::now());
         let view = self.soft.view().unwrap_or_else(|| View::new(now));
         let known =
-            state.regions.get(&region).ok_or_else(|| of_refusal(&Refusal::UnknownRegion { region }))?;
+            state.regions.get(&region).ok_or_else(|| self.refused(&Refusal::UnknownRegion { region }))?;
         let is_recent = |at: Instant| now.saturating_duration_since(at) <= self.lease;
         // A new leader of the catalog has not heard all nodes.
         if is_recent(view.since) {
@@ -105,11 +104,11 @@ impl Core {
         }
         let leads = |seen: &Seen| seen.replicas.get(&region).is_some_and(|report| report.leads);
         if let Some((leader, _)) = view.nodes.iter().find(|(_, seen)| is_recent(seen.at) && leads(seen)) {
-            return Err(of_refusal(&Refusal::HasLeader { region, leader: *leader }));
+            return Err(self.refused(&Refusal::HasLeader { region, leader: *leader }));
         }
         let survivor = view.nodes.get(&from).filter(|seen| is_recent(seen.at));
         if survivor.is_none_or(|seen| !seen.replicas.contains_key(&region)) {
-            return Err(of_refusal(&Refusal::NoSurvivor { region, node: from }));
+            return Err(self.refused(&Refusal::NoSurvivor { region, node: from }));
         }
         let replicas = known.replicas.iter().map(|node| {
             let seen = view.nodes.get(node);
@@ -177,14 +176,14 @@ impl Core {
             requested_by: Some(RequestedBy { actor, reason }),
             at_ms: self.world.clock.now_ms(),
         };
-        check(start.check(&Arc::clone(&self.state())))?;
+        start.check(&self.state()).map_err(|refusal| self.refused(&refusal))?;
         let view = self.soft.view();
         let seen = view.as_ref().and_then(|view| view.nodes.get(&start.to));
         let old_replicas = seen.and_then(|seen| seen.old_replicas.as_ref());
         if old_replicas.is_none_or(|old| old.contains(&start.region)) {
-            let StartMove { region, to, .. } = start;
+            let to = label(&self.state(), start.to);
             let text = format!(
-                "node {to} may still have an earlier replica of region {region}, which it has to delete first: try again in a moment"
+                "{to} may still have an earlier replica of region {region}, which it has to delete first: try again in a moment"
             );
             return Err(GridError::new(Reason::NotReady, text));
         }

@@ -14,10 +14,10 @@ pub(crate) use nodes::NodesService;
 use crate::{
     hints::HintTable,
     log::CatalogLog,
-    refusal::{done, not_leader, of_refusal, of_write_error},
+    refusal::{not_leader, of_refusal, of_write_error},
     soft::Soft,
 };
-use afdg_catalog_machine::{CatalogState, Command, Refusal, Reply};
+use afdg_catalog_machine::{CatalogState, Command, Outcome, Refusal, Reply};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_replication::{Addresses, DiskSpace, Lead};
 use afdg_runtime::{Clock, ClusterClock, World};
@@ -89,10 +89,14 @@ impl Core {
         }
     }
 
+    fn refused(&self, refusal: &Refusal) -> GridError {
+        of_refusal(refusal, &self.state())
+    }
+
     async fn propose(&self, command: &Command) -> Result<Reply, GridError> {
         let version = self.state().format_version();
         if command.format_version() > version.max(1) {
-            return Err(of_refusal(&Refusal::FormatNotReady { version }));
+            return Err(self.refused(&Refusal::FormatNotReady { version }));
         }
         let bytes = command.encode().map_err(|error| GridError::new(Reason::Internal, error.to_string()))?;
         if bytes.len() > COMMAND_BYTES_MAX {
@@ -101,7 +105,8 @@ impl Core {
             return Err(GridError::new(Reason::InvalidRequest, message));
         }
         match timeout(WRITE_LIMIT, self.log.write(bytes)).await {
-            Ok(Ok(outcome)) => done(outcome),
+            Ok(Ok(Outcome::Done(reply))) => Ok(reply),
+            Ok(Ok(Outcome::Refused(refusal))) => Err(self.refused(&refusal)),
             Ok(Err(error)) => Err(of_write_error(&error, self.lead(), &self.addresses)),
             Err(_) => Err(GridError::new(
                 Reason::OutcomeUnknown,

@@ -95,12 +95,12 @@ impl NodesService {
         let state = self.core.state();
         let refused = |message: String| GridError::new(Reason::WrongCluster, message).with("node", id);
         let Some(node) = state.nodes.get(&id) else {
-            return Err(refused(format!("the catalog knows no node {id}: it has to register first")));
+            return Err(refused(format!("the catalog knows no node id:{id}: it has to register first")));
         };
         if let Some(by) = node.replaced_by {
             let name = &node.name;
             return Err(refused(format!(
-                "node {id} was replaced by node {by}, which registered as '{name}'"
+                "node id:{id} was replaced by node id:{by}, which registered as '{name}'"
             )));
         }
         if state.has_to_register(node) {

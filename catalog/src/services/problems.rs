@@ -2,7 +2,12 @@
 //! descriptions are based on recent reports and checks of each server, never on its configuration.
 
 use super::{Core, cluster::ClusterView};
-use crate::{announce::disk_report, reach::data_of, time::SERVER_SILENT};
+use crate::{
+    announce::disk_report,
+    node_names::{label, name_peers},
+    reach::data_of,
+    time::SERVER_SILENT,
+};
 use afdg_catalog_machine::Node;
 use afdg_proto::pb::internal::{DiskReport, FollowerReport};
 use afdg_runtime::{Apart, CLOCK_OFF_MS_MAX};
@@ -46,11 +51,6 @@ impl ClusterView {
         (sends_heartbeats && node.replaced_by.is_none()).then(|| {
             format!("it can't be reached at {}, its advertised address ('advertise'): {why}", node.address)
         })
-    }
-
-    fn name_of(&self, id: NodeId) -> String {
-        let name = self.state.nodes.get(&id).map(|node| node.name.as_str());
-        format!("node {id} ({})", name.unwrap_or("unknown"))
     }
 }
 
@@ -108,7 +108,7 @@ impl Core {
 
 /// Describes the problems of a region node: an unreachable address and a wrong clock.
 fn problems_of_node(cluster: &ClusterView, id: NodeId, node: &Node) -> Vec<String> {
-    let name = cluster.name_of(id);
+    let name = label(&cluster.state, id);
     let address = cluster.address_problem(id, node).map(|why| format!("{name} is {}: {why}", node.state));
     let clock_ahead_ms = cluster.soft.nodes.get(&id).map_or(0, |seen| seen.clock_ahead_ms);
     let clock = clock_problem(clock_ahead_ms).map(|problem| format!("the clock of {name} is {problem}"));
@@ -120,9 +120,9 @@ fn problems_of_replicas(cluster: &ClusterView, region: RegionId) -> Vec<String> 
     let Some((leader, report)) = cluster.leader_of(region) else { return Vec::new() };
     let problems = report.followers.iter().filter_map(|follower| {
         let problem = not_followed(follower)?;
-        let (node, leader) = (cluster.name_of(NodeId(follower.node)), cluster.name_of(leader));
+        let (node, leader) = (label(&cluster.state, NodeId(follower.node)), label(&cluster.state, leader));
         let why = [&follower.copy_problem, &follower.problem].into_iter().find(|why| !why.is_empty());
-        let why = why.map_or("no reason known", String::as_str);
+        let why = name_peers(&cluster.state, why.map_or("no reason known", String::as_str));
         Some(format!("the replica of region {region} on {node} {problem}; its leader, {leader}, says: {why}"))
     });
     problems.collect()

@@ -225,7 +225,7 @@ async fn an_admin_action_is_recorded_before_it_is_tried() {
     let audit = |limit| f.cluster.list_audit(Request::new(admin::ListAuditRequest { limit }));
     let records = audit(0).await.unwrap().into_inner().records;
     assert_eq!(records.len(), 1);
-    assert_eq!(records[0].action, "transfer the lead of region 1 to node 1");
+    assert_eq!(records[0].action, "transfer the lead of region 1 to a");
 }
 
 #[tokio::test]

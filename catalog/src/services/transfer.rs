@@ -91,7 +91,7 @@ impl Core {
             }),
             Err(_) => Err(GridError::new(
                 Reason::OutcomeUnknown,
-                format!("{address} has not answered; `list regions` shows who leads"),
+                format!("{address} has not answered; 'afdg region list' shows who leads"),
             )),
         }
     }

@@ -176,7 +176,7 @@ impl Router {
     /// Returns the client of a node that the routes contain.
     pub fn node(&self, node: NodeId) -> Result<RegionClient, GridError> {
         let client = self.routes().address_of(node).and_then(|address| self.inner.clients.node(address).ok());
-        client.ok_or_else(|| GridError::new(Reason::NotFound, format!("the cluster has no node {node}")))
+        client.ok_or_else(|| GridError::new(Reason::NotFound, format!("the cluster has no node id:{node}")))
     }
 
     pub fn random_u64(&self) -> u64 {

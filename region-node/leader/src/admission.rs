@@ -198,8 +198,8 @@ impl Admission {
         }
         if created_ms > now_ms + limits::CLOCK_SKEW_MS_MAX {
             let text = format!(
-                "the message's id was made {} ms in the future: the clock of the server that made it, or of node {}, is \
-                 wrong",
+                "the message's id was made {} ms in the future: the clock of the server that made it, or of the region's \
+                 leader (node id:{}), is wrong",
                 created_ms - now_ms,
                 self.node
             );

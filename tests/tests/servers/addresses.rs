@@ -31,7 +31,7 @@ async fn a_node_that_gives_a_wrong_address_is_named_until_it_is_corrected() -> R
     grid.set_advertised("node-3", Some(WRONG));
     grid.stop_node("node-3").await?;
     grid.start_node("node-3").await?;
-    let is_named = |text: &String| text.contains("(node-3) is joining") && text.contains(WRONG);
+    let is_named = |text: &String| text.starts_with("node-3 is joining") && text.contains(WRONG);
     let named = |status: &GetStatusResponse| status.nodes_live == 2 && status.troubles.iter().any(is_named);
     until(&grid, "the wrong address is named", named).await?;
     add_everywhere(&client).await?;
