@@ -18,7 +18,7 @@ import threading
 from local_grid import SERVERS, LocalGrid, argument_parser, field, free_addresses, wait_until
 
 BUCKET = "s3://backups/grid"
-BECAUSE = "--because=test"
+REASON = "--reason=test"
 ACCOUNTS, CENTS = 2_000, 1_000_000
 CLIENTS = 8
 # An agent with several messages' worth of items, a schedule, and values that are easily damaged.
@@ -116,15 +116,15 @@ def transfer(channel, client, number):
 
 def fill(grid):
     wait_until("the cluster has the newest format", lambda: "cluster upgrade" not in grid.output("status"))
-    refused(grid, "line 2", "agent", "import", lines(grid, [account(0), {"agent": 1}]), BECAUSE)
-    grid.output("agent", "import", lines(grid, [LARGE, *map(account, range(ACCOUNTS))]), BECAUSE)
-    refused(grid, "--replace", "agent", "import", lines(grid, [account(0, 5)]), BECAUSE)
-    grid.output("agent", "import", lines(grid, [LARGE]), "--replace", BECAUSE)
+    refused(grid, "line 2", "agent", "import", lines(grid, [account(0), {"agent": 1}]), REASON)
+    grid.output("agent", "import", lines(grid, [LARGE, *map(account, range(ACCOUNTS))]), REASON)
+    refused(grid, "--replace", "agent", "import", lines(grid, [account(0, 5)]), REASON)
+    grid.output("agent", "import", lines(grid, [LARGE]), "--replace", REASON)
     assert export(grid, LARGE["agent"]) == [LARGE]
-    grid.output("cluster", "set", "moves_max=7", BECAUSE)
-    grid.output("type", "limit", "bank.v1.Account", "turn_ms_max=5000", BECAUSE)
-    grid.output("rule", "add", "cert:admin", "admin", BECAUSE)
-    grid.output("rule", "add", "token:someone", "observe", BECAUSE)
+    grid.output("cluster", "set", "moves_max=7", REASON)
+    grid.output("type", "limit", "bank.v1.Account", "turn_ms_max=5000", REASON)
+    grid.output("rule", "add", "cert:admin", "admin", REASON)
+    grid.output("rule", "add", "token:someone", "observe", REASON)
 
 
 def back_up_under_load(grid, channel):
@@ -161,7 +161,7 @@ def check_damage(old, new):
     file = max(folder.glob("rows/*/*"))
     file.write_bytes(file.read_bytes()[:-1])
     assert file.name in backup(old, "verify", folder, code=1)[0]["damage"]
-    refused(new, "damaged", "restore", folder, BECAUSE)
+    refused(new, "damaged", "restore", folder, REASON)
     other = old.folder / "other.key"
     other.write_text(secrets.token_hex(32))
     assert "another key" in backup(old, "prune", BUCKET, "--keep=1", "--key-file", other, code=2)["message"]
@@ -179,8 +179,8 @@ def interrupt_restore(grid):
 
 
 def check_restore(old, new, reply):
-    refused(old, "has data", "restore", BUCKET, BECAUSE)
-    print(new.output("restore", BUCKET, BECAUSE), end="")
+    refused(old, "has data", "restore", BUCKET, REASON)
+    print(new.output("restore", BUCKET, REASON), end="")
     with new.connect() as channel:
         assert transfer(channel, 0, 0) == reply
         # These wait for the interrupted transfers.
@@ -188,7 +188,7 @@ def check_restore(old, new, reply):
             transfer(channel, client, -1)
     balances = [agent["entities"]["balance"][0] for agent in export(new, "--type=bank.v1.Account")]
     assert (len(balances), sum(balances)) == (ACCOUNTS, ACCOUNTS * CENTS)
-    assert export(new, LARGE["agent"]) == export(new, LARGE["agent"], "--from", BUCKET) == [LARGE]
+    assert export(new, LARGE["agent"]) == export(new, LARGE["agent"], "--location", BUCKET) == [LARGE]
     for command in [["cluster", "settings"], ["rule", "list"]]:
         assert new.output(*command) == old.output(*command)
     assert "turn_ms_max = 5000" in new.output("audit", "list", "-ojson")
@@ -199,7 +199,7 @@ def check_types(grid):
     check = ["type", "check", "--program", grid.afdg.with_name("chaos")]
     assert "1,000" in grid.output(*check, "bank.v1.Account")
     refused(grid, "the program lacks this type", *check)
-    grid.output("agent", "import", lines(grid, [account(0, "much")]), "--replace", BECAUSE)
+    grid.output("agent", "import", lines(grid, [account(0, "much")]), "--replace", REASON)
     refused(grid, "'balance' of agent '0' can't be read", *check, "bank.v1.Account", f"--sample={ACCOUNTS}")
 
 

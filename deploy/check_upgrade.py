@@ -18,7 +18,7 @@ import time
 from local_grid import SERVERS, LocalGrid, argument_parser, field, wait_until
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-UPGRADE = ["cluster", "upgrade", "--because=test"]
+UPGRADE = ["cluster", "upgrade", "--reason=test"]
 CLIENTS = 4
 # Time for which each mixture of programs serves the clients, in seconds.
 MIXTURE_SECONDS = 0.3

@@ -36,8 +36,8 @@ def add_rules(grid):
     own = ["cert:admin", "admin"]
     tenants = [[f"cert:tenant-{number}", "call", f"counter.v1.Counter/{number}-*"] for number in range(99)]
     for rule in [own, *tenants, own]:
-        grid.output("rule", "add", *rule, "--because=measurement")
-    grid.output("rule", "remove", "1", "--because=measurement")
+        grid.output("rule", "add", *rule, "--reason=measurement")
+    grid.output("rule", "remove", "1", "--reason=measurement")
 
 
 def measure(grid):

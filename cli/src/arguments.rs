@@ -39,8 +39,8 @@ pub struct OutputArgs {
 #[derive(Args, Clone, Debug)]
 pub struct ActorArgs {
     /// Reason for the audit log
-    #[arg(long, alias = "reason", value_name = "TEXT")]
-    because: String,
+    #[arg(long, value_name = "TEXT")]
+    reason: String,
     /// Your name for the audit log [default: user name, or uid-N]
     #[arg(long, env = environment::ACTOR)]
     actor: Option<String>,
@@ -49,10 +49,10 @@ pub struct ActorArgs {
 impl ActorArgs {
     /// Returns the actor and the reason. Fails if the reason is empty.
     pub fn checked(self) -> anyhow::Result<(String, String)> {
-        if self.because.trim().is_empty() {
-            return usage("--because is empty; give a reason for the audit log");
+        if self.reason.trim().is_empty() {
+            return usage("--reason is empty; give a reason for the audit log");
         }
-        Ok((actor(self.actor), self.because))
+        Ok((actor(self.actor), self.reason))
     }
 }
 
@@ -70,7 +70,7 @@ pub struct DryRunArgs {
         default_value = "",
         hide_default_value = true
     )]
-    because: String,
+    reason: String,
     /// Your name for the audit log [default: user name, or uid-N]
     #[arg(long, env = environment::ACTOR)]
     actor: Option<String>,
@@ -81,7 +81,7 @@ impl DryRunArgs {
     pub fn checked(self) -> anyhow::Result<(String, String)> {
         match self.dry_run {
             true => Ok(Default::default()),
-            false => ActorArgs { because: self.because, actor: self.actor }.checked(),
+            false => ActorArgs { reason: self.reason, actor: self.actor }.checked(),
         }
     }
 }

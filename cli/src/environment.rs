@@ -16,3 +16,12 @@ pub const LOGNAME: &str = "LOGNAME";
 pub const BACKUPS: &str = "AFDG_BACKUPS";
 /// A file with the key of encrypted backups.
 pub const BACKUP_KEY_FILE: &str = "AFDG_BACKUP_KEY_FILE";
+/// Turns colours off.
+pub const NO_COLOR: &str = "NO_COLOR";
+/// The kind of terminal. A `dumb` one has no colours.
+pub const TERM: &str = "TERM";
+
+/// Returns the value of a variable. An empty variable counts as not set.
+pub fn read(name: &str) -> Option<String> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(|value| value.to_string_lossy().into_owned())
+}

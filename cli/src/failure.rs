@@ -1,6 +1,10 @@
 //! Errors of commands: exit codes and output.
 
-use crate::{arguments::Format, client::CallFailure};
+use crate::{
+    arguments::Format,
+    client::CallFailure,
+    output::{Terminal, Tone, plain_lines, prose},
+};
 use afdg_process::{ProcessError, SettingsError};
 use afdg_runtime::process;
 use serde_json::json;
@@ -49,7 +53,15 @@ fn is_invalid_for_backups(error: &afdg_backup::Error) -> bool {
 /// Writes the error of a command to standard error, in the command's output format.
 pub fn tell_error(error: &anyhow::Error, format: Format) {
     match format {
-        Format::Table => tell(format_args!("error: {error:#}")),
+        Format::Table => {
+            let terminal = Terminal::of(std::io::stderr());
+            let text = prose(&format!("error: {error:#}"), terminal.width);
+            let _ = writeln!(
+                std::io::stderr(),
+                "{}",
+                text.replacen("error:", &terminal.paint("error:", Tone::Bad), 1)
+            );
+        }
         Format::Json => {
             let failure = error.chain().find_map(|cause| cause.downcast_ref::<CallFailure>());
             tell(failure.map_or_else(|| json!({ "message": format!("{error:#}") }), CallFailure::to_json));
@@ -59,7 +71,7 @@ pub fn tell_error(error: &anyhow::Error, format: Format) {
 
 /// Writes a line to standard error. Ignores write errors, since standard error may be closed.
 pub fn tell(text: impl fmt::Display) {
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let _ = writeln!(std::io::stderr(), "{}", plain_lines(&text.to_string()));
 }
 
 #[cfg(test)]

@@ -129,10 +129,10 @@ fn an_argument_that_cannot_be_is_told_with_what_can() {
         assert_eq!(output.status.code(), Some(USAGE), "{command:?} {arguments:?}");
     }
     let cases: &[(&[&str], &[&str])] = &[
-        (&["dead-letter", "retry"], &["--because <TEXT>", "<NAMES|--agent <AGENT>|--type <TYPE>|", "--all>"]),
+        (&["dead-letter", "retry"], &["--reason <TEXT>", "<NAMES|--agent <AGENT>|--type <TYPE>|", "--all>"]),
         (&["dead-letter", "drop", "--dry-run"], &["<NAMES|--agent <AGENT>|--type <TYPE>|"]),
-        (&["dead-letter", "drop", "--all", "--because", " "], &["--because is empty"]),
-        (&["schedule", "cancel"], &["--because <TEXT>", "<OF|--agent <AGENT>|--type <TYPE>|", "--all>"]),
+        (&["dead-letter", "drop", "--all", "--reason", " "], &["--reason is empty"]),
+        (&["schedule", "cancel"], &["--reason <TEXT>", "<OF|--agent <AGENT>|--type <TYPE>|", "--all>"]),
         (
             &["type", "limit", "T", "turn_ms_max=1e3", "--reason", "x"],
             &["'1e3' is not a whole number, such as 1000"],

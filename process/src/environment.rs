@@ -84,6 +84,7 @@ const KNOWN: [&str; 29] = [
     TEST_FORMAT_VERSION,
     "AFDG_BACKUPS",
     "AFDG_BACKUP_KEY_FILE",
+    "AFDG_CONTEXT",
     "AFDG_ENDPOINT",
     "AFDG_TOKEN",
     "AFDG_ACTOR",

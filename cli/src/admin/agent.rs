@@ -1,6 +1,8 @@
 //! `afdg agent`: agents, their data and their activity.
 
-use super::{activity, check_names, export, grouped, response_of, response_of_read, schedule, utc};
+use super::{
+    activity, check_names, export, grouped, node_names, response_of, response_of_read, schedule, utc,
+};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs, duration},
     client::{CallFailure, Client},
@@ -84,8 +86,8 @@ If the turn has called other agents, their changes remain.
 
 Examples:
   afdg agent cancel bank.v1.Account/alice --dry-run
-  afdg agent cancel bank.v1.Account/alice --because 'it waits for a service that is gone'
-  afdg agent cancel bank.v1.Account/alice --waiting --because 'sent by mistake'"
+  afdg agent cancel bank.v1.Account/alice --reason 'it waits for a service that is gone'
+  afdg agent cancel bank.v1.Account/alice --waiting --reason 'sent by mistake'"
     )]
     Cancel {
         /// Cancel the messages that wait for their turn, and not the current turn
@@ -105,7 +107,7 @@ Examples:
 finds the agent without data.
 
 Examples:
-  afdg agent delete bank.v1.Account/alice --because 'she has left'
+  afdg agent delete bank.v1.Account/alice --reason 'she has left'
   afdg agent delete --type bank.v1.Account --dry-run"
     )]
     Delete(DeleteArgs),
@@ -356,8 +358,10 @@ async fn fetch(one: &OneArgs, items_max: u32) -> anyhow::Result<InspectAgentResp
 fn describe(found: &InspectAgentResponse, output: &mut Output) -> anyhow::Result<()> {
     let mut fields = Table::fields();
     fields.field("agent", &found.agent).field("slot", found.slot).field("region", found.region);
-    let leader = if found.leader == 0 { "unknown".to_owned() } else { format!("node {}", found.leader) };
-    fields.field("leader", leader);
+    match found.leader_name.as_str() {
+        "" => fields.field("leader", node_names::label(&[], found.leader)),
+        name => fields.field("leader", name),
+    };
     fields.field("activity", &found.activity);
     activity::add_fields(found, &mut fields);
     fields.field("accepted sends", sends_shown(found));
@@ -426,6 +430,7 @@ fn as_json(found: &InspectAgentResponse, with_items: bool) -> anyhow::Result<Val
     Ok(json!({
         "agent": found.agent, "slot": found.slot, "region": found.region,
         "leader": (found.leader != 0).then_some(found.leader), "activity": found.activity,
+        "leader_name": (!found.leader_name.is_empty()).then_some(&found.leader_name),
         "turn": found.turn.as_ref().map(activity::turn_as_json),
         "waiting": found.waiting, "held": found.held,
         "next": found.next.iter().map(activity::queued_as_json).collect::<Vec<_>>(), "sends": found.sends,

@@ -1,6 +1,7 @@
 //! `afdg type`: agent types and their limits.
 
 use super::{
+    node_names::numbered,
     response_of, response_of_read, schedule,
     settings::{changed, print_settings, setting_json, settings_table, sorted_changes},
     type_check,
@@ -48,8 +49,8 @@ enum TypeCommand {
     },
     /// Change limits of an agent type on all nodes
     #[command(
-        after_help = "Examples:\n  afdg type limit bank.v1.Account turns_per_second_max=500 --because overload\n  \
-                      afdg type limit bank.v1.Account turns_per_second_max=default --because resolved\n\n\
+        after_help = "Examples:\n  afdg type limit bank.v1.Account turns_per_second_max=500 --reason overload\n  \
+                      afdg type limit bank.v1.Account turns_per_second_max=default --reason resolved\n\n\
                       'afdg type describe TYPE' shows all limits with their meanings and ranges."
     )]
     Limit(LimitArgs),
@@ -167,7 +168,9 @@ fn describe(agent_type: &AgentType, output: &mut Output) -> anyhow::Result<()> {
     let mut fields = Table::fields();
     fields.field("type", &agent_type.name).field("schema hash", &agent_type.version);
     for version in &agent_type.versions {
-        fields.field(&format!("version {}", version.number), format_args!("on {}", version.nodes.join(", ")));
+        let mut nodes = version.nodes.clone();
+        nodes.sort_by_cached_key(|name| numbered(name));
+        fields.field(&format!("version {}", version.number), format_args!("on {}", nodes.join(", ")));
     }
     if let Some(reentrancy) = reentrancy(agent_type)? {
         fields.field("reentrant", reentrancy);

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client},
-    output::{Output, Table},
+    output::{Output, Table, Tone},
 };
 use afdg_proto::pb::admin::{CatalogServer, RemoveCatalogServerRequest};
 use afdg_runtime::process;
@@ -31,8 +31,8 @@ enum CatalogCommand {
     },
     /// Remove catalog servers, so that they can be stopped
     #[command(after_help = "Examples:
-  afdg catalog remove 5 --because 'fewer machines' --wait
-  afdg catalog remove --above 3 --because 'fewer machines' --wait
+  afdg catalog remove 5 --reason 'fewer machines' --wait
+  afdg catalog remove --above 3 --reason 'fewer machines' --wait
 
 To add a catalog server, start it: see docs/operations.md. A removed server joins again if it is started again.")]
     Remove(RemoveArgs),
@@ -113,6 +113,7 @@ pub fn table(servers: &[CatalogServer]) -> Table {
             server.state.clone(),
             if server.applied_index == 0 { "-".to_owned() } else { server.applied_index.to_string() },
         ]);
+        table.tint("ROLE", if server.state == "silent" { Tone::Bad } else { Tone::Plain });
     }
     table
 }

@@ -5,7 +5,7 @@ use super::{
     settings::{Change, changed, print_settings, sorted_changes},
 };
 use crate::{
-    arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
+    arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client},
     output::Output,
 };
@@ -32,8 +32,8 @@ enum ClusterCommand {
     },
     /// Change cluster settings on all servers
     #[command(
-        after_help = "Examples:\n  afdg cluster set ids_kept_s=172800 --because 'callers retry for two days'\n  \
-                            afdg cluster set ids_kept_s=default --because 'callers retry for one day'"
+        after_help = "Examples:\n  afdg cluster set ids_kept_s=172800 --reason 'callers retry for two days'\n  \
+                            afdg cluster set ids_kept_s=default --reason 'callers retry for one day'"
     )]
     Set(SetArgs),
     /// Turn on the features of a new version of AFDG, once all servers run it
@@ -41,18 +41,15 @@ enum ClusterCommand {
 back to an earlier version of AFDG.
 
 Examples:
-  afdg cluster upgrade --because 'stable for a week' --dry-run
-  afdg cluster upgrade --because 'stable for a week'")]
+  afdg cluster upgrade --dry-run
+  afdg cluster upgrade --reason 'stable for a week'")]
     Upgrade(UpgradeArgs),
 }
 
 #[derive(Args, Debug)]
 struct UpgradeArgs {
-    /// Only check that all servers are ready
-    #[arg(long)]
-    dry_run: bool,
     #[command(flatten)]
-    actor: ActorArgs,
+    change: DryRunArgs,
     #[command(flatten)]
     endpoint: EndpointArgs,
     #[command(flatten)]
@@ -97,7 +94,7 @@ pub async fn run(args: ClusterArgs, output: &mut Output) -> anyhow::Result<u8> {
 }
 
 async fn upgrade(args: UpgradeArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let ((actor, reason), dry_run) = (args.actor.checked()?, args.dry_run);
+    let (dry_run, (actor, reason)) = (args.change.dry_run, args.change.checked()?);
     let client = Client::connect(&args.endpoint).await?;
     let done = client.cluster().upgrade_cluster(UpgradeClusterRequest { dry_run, actor, reason }).await;
     let done =

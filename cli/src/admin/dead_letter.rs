@@ -51,7 +51,7 @@ enum DeadLetterCommand {
     /// List dead letters
     #[command(after_help = "Examples:
   afdg dead-letter list --type bank.v1.Account
-  afdg dead-letter list --reason HANDLER_PANICKED -o json
+  afdg dead-letter list --error HANDLER_PANICKED -o json
 
 With -o json, prints one JSON object per line.")]
     List {
@@ -77,12 +77,12 @@ With -o json, prints one JSON object per line.")]
     },
     /// Deliver dead letters again, with their original message ids
     #[command(after_help = "Examples:
-  afdg dead-letter retry 17@bank.v1.Account/alice --because 'the bug is fixed'
+  afdg dead-letter retry 17@bank.v1.Account/alice --reason 'the bug is fixed'
   afdg dead-letter retry --type bank.v1.Account --method Deposit --dry-run")]
     Retry(SettleArgs),
     /// Delete dead letters
     #[command(after_help = "Examples:
-  afdg dead-letter drop 17@bank.v1.Account/alice --because 'a test message'
+  afdg dead-letter drop 17@bank.v1.Account/alice --reason 'a test message'
   afdg dead-letter drop --agent bank.v1.Account/alice --dry-run")]
     Drop(SettleArgs),
 }
@@ -99,13 +99,13 @@ pub struct FilterArgs {
     #[arg(long, default_value = "", hide_default_value = true)]
     method: String,
     /// Only messages whose last error has this reason, such as HANDLER_PANICKED
-    #[arg(long, default_value = "", hide_default_value = true)]
-    reason: String,
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "REASON")]
+    error: String,
 }
 
 impl FilterArgs {
     fn is_empty(&self) -> bool {
-        [&self.agent, &self.agent_type, &self.method, &self.reason].iter().all(|part| part.is_empty())
+        [&self.agent, &self.agent_type, &self.method, &self.error].iter().all(|part| part.is_empty())
     }
 
     fn filter(&self) -> anyhow::Result<DeadLetterFilter> {
@@ -116,7 +116,7 @@ impl FilterArgs {
             agent: self.agent.clone(),
             r#type: self.agent_type.clone(),
             method: self.method.clone(),
-            reason: self.reason.clone(),
+            reason: self.error.clone(),
         })
     }
 
@@ -128,7 +128,7 @@ impl FilterArgs {
 
 #[derive(Args, Debug)]
 #[command(group(
-    ArgGroup::new("which").args(["names", "agent", "agent_type", "method", "reason", "all"]).required(true).multiple(true)
+    ArgGroup::new("which").args(["names", "agent", "agent_type", "method", "error", "all"]).required(true).multiple(true)
 ))]
 pub struct SettleArgs {
     /// Names, as printed by 'list'
@@ -136,7 +136,7 @@ pub struct SettleArgs {
     #[command(flatten)]
     filter: FilterArgs,
     /// Select all of them
-    #[arg(long, conflicts_with_all = ["names", "agent", "agent_type", "method", "reason"])]
+    #[arg(long, conflicts_with_all = ["names", "agent", "agent_type", "method", "error"])]
     all: bool,
     #[command(flatten)]
     change: DryRunArgs,
@@ -352,13 +352,13 @@ fn request_shown(types: &Types, letter: &DeadLetter) -> Option<String> {
 
 pub async fn settle(args: SettleArgs, kind: Kind, action: Action, output: &mut Output) -> anyhow::Result<u8> {
     if args.names.is_empty() && args.filter.is_empty() && !args.all {
-        return usage("nothing is selected; give names, --agent, --type, --method, --reason or --all");
+        return usage("nothing is selected; give names, --agent, --type, --method, --error or --all");
     }
     if !args.names.is_empty() && !args.filter.is_empty() {
         return usage("names and filters can't be combined; give only one of them");
     }
     let dry_run = args.change.dry_run;
-    let (actor, because) = args.change.checked()?;
+    let (actor, reason) = args.change.checked()?;
     let filter = args.filter.filter()?;
     let client = Client::connect(&args.endpoint).await?;
     let mut letters = Vec::new();
@@ -394,7 +394,7 @@ pub async fn settle(args: SettleArgs, kind: Kind, action: Action, output: &mut O
             names,
             action: action.into(),
             actor: actor.clone(),
-            reason: because.clone(),
+            reason: reason.clone(),
             filter: args.names.is_empty().then(|| filter.clone()),
         };
         let done = client.dead_letters().settle_dead_letters(request).await;

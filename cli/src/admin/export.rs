@@ -9,7 +9,7 @@ use crate::{
     call::fetch_types,
     client::Client,
     failure::{tell, usage},
-    output::{Output, plain},
+    output::{Output, PlainWriter, plain},
 };
 use afdg_backup::{
     Actor, Error, Repository,
@@ -35,7 +35,7 @@ const FAILURES_SHOWN_MAX: usize = 10;
 
 Examples:
   afdg agent export bank.v1.Account/alice > alice.jsonl
-  afdg agent export --type bank.v1.Account --from s3://bucket/grid")]
+  afdg agent export --type bank.v1.Account --location s3://bucket/grid")]
 pub struct ExportArgs {
     /// Agents, such as bank.v1.Account/alice
     #[arg(value_name = "AGENT")]
@@ -45,9 +45,9 @@ pub struct ExportArgs {
     agent_type: Option<String>,
     /// Read a backup at this location instead of the grid
     #[arg(long, value_name = "LOCATION")]
-    from: Option<String>,
+    location: Option<String>,
     /// Id of that backup [default: the newest]
-    #[arg(long, value_name = "ID", requires = "from")]
+    #[arg(long, value_name = "ID", requires = "location")]
     backup: Option<String>,
     #[command(flatten)]
     key: KeyArgs,
@@ -60,7 +60,7 @@ pub struct ExportArgs {
 --replace.
 
 Example:
-  afdg agent import alice.jsonl --replace --because 'deleted by mistake'")]
+  afdg agent import alice.jsonl --replace --reason 'deleted by mistake'")]
 pub struct ImportArgs {
     /// Output of 'afdg agent export', or - for standard input
     file: PathBuf,
@@ -80,8 +80,8 @@ pub async fn export(mut args: ExportArgs) -> anyhow::Result<u8> {
     args.agents.dedup();
     let named = args.agents.len() as u64;
     let selection = args.agent_type.map_or(Selection::Agents(args.agents), Selection::Type);
-    let mut lines = BufWriter::new(io::stdout());
-    let exported = match args.from {
+    let mut lines = PlainWriter(BufWriter::new(io::stdout()));
+    let exported = match args.location {
         Some(location) => {
             let repository = Repository::open(&location, args.key.read()?)?;
             agents::export_backup(&repository, &load(&repository, args.backup).await?, &selection, &mut lines)

@@ -3,7 +3,11 @@
 //! The catalog carries out these changes step by step. With `--wait`, a command waits for the result. Interrupting it
 //! does not stop the change.
 
-use super::{grouped, ids, node, region, response_of};
+use super::{
+    grouped, node,
+    node_names::{find, label, numbered},
+    region, response_of,
+};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, duration},
     client::{CallFailure, Client},
@@ -44,7 +48,7 @@ impl WaitArgs {
 
 #[derive(Args, Debug)]
 pub struct DrainArgs {
-    /// Names or ids of the nodes
+    /// Names of the nodes
     #[arg(value_name = "NODE", required_unless_present = "above")]
     nodes: Vec<String>,
     /// Drain the nodes whose names end with a higher number than this one, if there are any
@@ -60,7 +64,7 @@ pub struct DrainArgs {
 
 #[derive(Args, Debug)]
 pub struct UndrainArgs {
-    /// Names or ids of the nodes
+    /// Names of the nodes
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
     #[command(flatten)]
@@ -71,7 +75,7 @@ pub struct UndrainArgs {
 
 #[derive(Args, Debug)]
 pub struct ForgetArgs {
-    /// Name or id of the node
+    /// Name of the node
     node: String,
     #[command(flatten)]
     change: DryRunArgs,
@@ -83,10 +87,10 @@ pub struct ForgetArgs {
 pub struct MoveArgs {
     /// Id of the region
     region: u64,
-    /// Name or id of the node that has the replica now
+    /// Name of the node that has the replica now
     #[arg(long, value_name = "NODE")]
     from: String,
-    /// Name or id of the node that gets it
+    /// Name of the node that gets it
     #[arg(long, value_name = "NODE")]
     to: String,
     #[command(flatten)]
@@ -101,7 +105,7 @@ pub struct MoveArgs {
 pub struct RecoverArgs {
     /// Id of the region
     region: u64,
-    /// Name or id of the node with the surviving replica
+    /// Name of the node with the surviving replica
     #[arg(long, value_name = "NODE")]
     from: String,
     /// Don't ask for confirmation
@@ -113,28 +117,14 @@ pub struct RecoverArgs {
     endpoint: EndpointArgs,
 }
 
-/// Returns the node with this name or id.
-fn find<'a>(nodes: &'a [Node], name: &str) -> anyhow::Result<&'a Node> {
-    // The current node of a name comes first. It may have replaced others.
-    let named = nodes.iter().filter(|known| known.name == name).max_by_key(|known| !known.has_left);
-    match named.or_else(|| nodes.iter().find(|known| known.id.to_string() == name)) {
-        Some(found) => Ok(found),
-        None => usage(format!("there is no region node '{name}'; see 'afdg node list'")),
-    }
-}
-
 /// Returns the nodes that have the same name as `name`, but end with a higher number.
 fn above<'a>(nodes: &'a [Node], name: &str) -> anyhow::Result<Vec<&'a Node>> {
-    let split = |name: &str| {
-        let prefix = name.trim_end_matches(|character: char| character.is_ascii_digit());
-        let number = name.get(prefix.len()..)?.parse::<u64>().ok()?;
-        Some((prefix.to_owned(), number))
-    };
-    let Some((prefix, number)) = split(name) else {
+    let (prefix, Some(number)) = numbered(name) else {
         return usage(format!("'{name}' does not end with a number, so no other name is above it"));
     };
     let is_above = |node: &&Node| {
-        !node.has_left && split(&node.name).is_some_and(|(other, above)| other == prefix && above > number)
+        let (other, above) = numbered(&node.name);
+        !node.has_left && other == prefix && above > Some(number)
     };
     Ok(nodes.iter().filter(is_above).collect())
 }
@@ -169,7 +159,7 @@ pub async fn wait<F: Future<Output = anyhow::Result<Progress>>>(
             Err(error) => format!("{error:#}"),
         };
         if now != last {
-            output.line(&now)?;
+            output.prose(&now)?;
             last = now;
         }
         if Instant::now() >= give_up {
@@ -189,7 +179,7 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
         None => args.nodes.iter().map(|name| find(&known, name)).collect::<anyhow::Result<_>>()?,
     };
     if let (true, Some(name)) = (drained.is_empty(), &args.above) {
-        return Ok(output.line(format_args!("there are no nodes above {name}"))?);
+        return Ok(output.prose(format_args!("there are no nodes above {name}"))?);
     }
     let nodes: Vec<u64> = drained.iter().map(|node| node.id).collect();
     let request = DrainNodesRequest { nodes: nodes.clone(), undrain: false, dry_run, actor, reason };
@@ -199,13 +189,13 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
     if dry_run {
         return print_moves(&planned, &known, output);
     }
-    output.line(format_args!(
+    output.prose(format_args!(
         "draining {}: {} replicas move to other nodes",
         names(&drained),
         planned.len()
     ))?;
     if !args.wait.is_wanted() {
-        return Ok(output.line("see 'afdg node list' for the progress")?);
+        return Ok(output.prose("see 'afdg node list' for the progress")?);
     }
     let look = || async {
         let mut left = Vec::new();
@@ -221,13 +211,11 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
         Ok(if left.is_empty() { Progress::Done } else { Progress::GoesOn(left.join(", ")) })
     };
     wait("the drain", args.wait.timeout(), output, look).await?;
-    Ok(output.line(format_args!("{} can be stopped: no replicas are left there", names(&drained)))?)
+    Ok(output.prose(format_args!("{} can be stopped: no replicas are left there", names(&drained)))?)
 }
 
 fn print_moves(moves: &[PlannedMove], nodes: &[Node], output: &mut Output) -> anyhow::Result<()> {
-    let name = |id: u64| {
-        nodes.iter().find(|node| node.id == id).map_or_else(|| id.to_string(), |node| node.name.clone())
-    };
+    let name = |id| label(nodes, id);
     let mut table = Table::new(&["#REGION", "FROM", "TO"]);
     for planned in moves {
         table.row([planned.region.to_string(), name(planned.from_node), name(planned.to_node)]);
@@ -249,7 +237,7 @@ pub async fn undrain(args: UndrainArgs, output: &mut Output) -> anyhow::Result<(
     let done = done.map_err(|status| CallFailure::of_change(&status));
     response_of(done, &client, format_args!("end the drain of {}", names(&nodes)))?;
     let verb = if dry_run { "can take" } else { "takes" };
-    Ok(output.line(format_args!("{} {verb} replicas again", names(&nodes)))?)
+    Ok(output.prose(format_args!("{} {verb} replicas again", names(&nodes)))?)
 }
 
 pub async fn forget(args: ForgetArgs, output: &mut Output) -> anyhow::Result<()> {
@@ -263,10 +251,9 @@ pub async fn forget(args: ForgetArgs, output: &mut Output) -> anyhow::Result<()>
     let done = done.map_err(|status| CallFailure::of_change(&status));
     let forgotten = response_of(done, &client, format_args!("forget {}", node.name))?.nodes;
     let verb = if dry_run { "would forget" } else { "forgot" };
-    Ok(output.line(format_args!(
-        "{verb} {} (id {}). To join again, it needs an empty data folder",
-        node.name,
-        ids(&forgotten)
+    Ok(output.prose(format_args!(
+        "{verb} {}. To join again, it needs an empty data folder",
+        forgotten.iter().map(|id| label(&known, *id)).collect::<Vec<_>>().join(", ")
     ))?)
 }
 
@@ -289,11 +276,11 @@ pub async fn move_replica(args: MoveArgs, output: &mut Output) -> anyhow::Result
     let done = done.map_err(|status| CallFailure::of_change(&status));
     response_of(done, &client, format_args!("move {what}"))?;
     if dry_run {
-        return Ok(output.line(format_args!("{what} can be moved"))?);
+        return Ok(output.prose(format_args!("{what} can be moved"))?);
     }
-    output.line(format_args!("moving {what}"))?;
+    output.prose(format_args!("moving {what}"))?;
     if !args.wait.is_wanted() {
-        return Ok(output.line(format_args!("see 'afdg region describe {}' for the progress", args.region))?);
+        return Ok(output.prose(format_args!("see 'afdg region describe {}' for the progress", args.region))?);
     }
     let look = || async {
         let regions = region::fetch(&client).await?;
@@ -302,12 +289,12 @@ pub async fn move_replica(args: MoveArgs, output: &mut Output) -> anyhow::Result
             return Ok(Progress::Done);
         }
         match region.r#move.as_ref().filter(|planned| planned.to_node == to.id) {
-            Some(_) => Ok(Progress::GoesOn(region::progress(region, to.id))),
+            Some(_) => Ok(Progress::GoesOn(region::progress(region, &known))),
             None => Ok(Progress::Failed("the move was given up; see 'afdg audit list'".to_owned())),
         }
     };
     wait("the move", args.wait.timeout(), output, look).await?;
-    Ok(output.line("done")?)
+    Ok(output.prose("done")?)
 }
 
 pub async fn recover(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
@@ -330,7 +317,7 @@ pub async fn recover(args: RecoverArgs, output: &mut Output) -> anyhow::Result<(
     }
     let done = client.cluster().recover_region(RecoverRegionRequest { dry_run: false, ..request }).await;
     response_of(done.map_err(|status| CallFailure::of_change(&status)), &client, &what)?;
-    output.line(format_args!(
+    output.prose(format_args!(
         "region {} continues on {}. Further replicas are added when there are nodes for them",
         args.region, from.name
     ))?;
@@ -346,12 +333,11 @@ fn print_loss(
 ) -> anyhow::Result<()> {
     let mut table = Table::new(&["REPLICA ON", "STATE", "#LAST APPLIED ENTRY", "#REPORTED"]);
     for replica in replicas {
-        let name = nodes.iter().find(|node| node.id == replica.node).map_or("unknown", |node| &node.name);
         let applied =
             if replica.applied_index == 0 { "unknown".to_owned() } else { grouped(replica.applied_index) };
         let ago = replica.reported_ms_ago.map_or("never".to_owned(), |ms| format!("{} s ago", ms / 1_000));
         let state = if replica.is_live { "live" } else { "lost" };
-        table.row([name.to_owned(), state.to_owned(), applied, ago]);
+        table.row([label(nodes, replica.node), state.to_owned(), applied, ago]);
     }
     output.table(&table)?;
     let applied = |is_wanted: &dyn Fn(&KnownReplica) -> bool| {
@@ -364,7 +350,7 @@ fn print_loss(
     };
     let kept = applied(&|replica| replica.node == from.id);
     let lost = applied(&|_| true).saturating_sub(kept);
-    output.line(format_args!(
+    output.prose(format_args!(
         "The replica on {} lacks {} entries that others had reported, each with the results of up to 1,024 messages. Later \
          entries of the lost replicas are lost too.",
         from.name,
@@ -396,13 +382,5 @@ mod tests {
         assert_eq!(names(&above(&nodes, "n-2").unwrap()), "n-10, n-3");
         assert!(above(&nodes, "n-10").unwrap().is_empty());
         assert!(above(&nodes, "n").unwrap_err().to_string().contains("does not end with a number"));
-    }
-
-    #[test]
-    fn a_name_stands_for_its_current_node() {
-        let nodes = [Node { has_left: true, ..node(1, "a") }, node(2, "a"), node(3, "2")];
-        assert_eq!(find(&nodes, "a").unwrap().id, 2);
-        assert_eq!([find(&nodes, "2").unwrap().id, find(&nodes, "1").unwrap().id], [3, 1]);
-        assert!(find(&nodes, "b").is_err());
     }
 }

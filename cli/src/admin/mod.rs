@@ -12,6 +12,7 @@ pub mod dead_letter;
 mod export;
 mod members;
 pub mod node;
+pub mod node_names;
 pub mod region;
 pub mod restore;
 pub mod rule;
@@ -80,7 +81,7 @@ pub fn grouped(number: u64) -> String {
 }
 
 /// Formats a number of bytes in a readable unit, such as `1.5 KiB`.
-fn bytes(number: u64) -> String {
+pub fn bytes(number: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     if number < 1024 {
         return format!("{number} B");

@@ -3,13 +3,13 @@
 use super::{
     bytes,
     members::{self, DrainArgs, ForgetArgs, UndrainArgs},
+    node_names::{find, label, numbered},
     response_of_read,
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::Client,
-    failure::usage,
-    output::{Output, Table},
+    output::{Output, Table, Tone},
 };
 use afdg_proto::pb::admin::{ListNodesRequest, Node};
 use afdg_runtime::process;
@@ -35,7 +35,7 @@ enum NodeCommand {
     /// Show a region node
     #[command(after_help = "Example:\n  afdg node describe node-1")]
     Describe {
-        /// Name or id of the node
+        /// Name of the node, or id:N for an id from a log
         node: String,
         #[command(flatten)]
         endpoint: EndpointArgs,
@@ -44,17 +44,17 @@ enum NodeCommand {
     },
     /// Move all replicas away from region nodes, so that they can be removed
     #[command(after_help = "Examples:
-  afdg node drain node-4 --because 'fewer machines' --wait
+  afdg node drain node-4 --reason 'fewer machines' --wait
   afdg node drain node-4 --dry-run
 
 A drained node gets no replicas until 'afdg node undrain'. The drain also ends if the node starts again after it was
 drained completely and was dead.")]
     Drain(DrainArgs),
     /// Let drained region nodes have replicas again
-    #[command(after_help = "Example:\n  afdg node undrain node-4 --because 'repaired'")]
+    #[command(after_help = "Example:\n  afdg node undrain node-4 --reason 'repaired'")]
     Undrain(UndrainArgs),
     /// Remove a stopped region node without replicas from the cluster
-    #[command(after_help = "Example:\n  afdg node forget node-4 --because 'the machine is gone'")]
+    #[command(after_help = "Example:\n  afdg node forget node-4 --reason 'the machine is gone'")]
     Forget(ForgetArgs),
 }
 
@@ -69,11 +69,7 @@ pub async fn run(args: NodeArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
         NodeCommand::Describe { node, endpoint, output: OutputArgs { output: format } } => {
             let nodes = fetch(&Client::connect(&endpoint).await?).await?;
-            let found = nodes.iter().find(|known| known.name == node || known.id.to_string() == node);
-            let Some(found) = found else {
-                let known: Vec<_> = nodes.iter().map(|known| known.name.as_str()).collect();
-                return usage(format!("there is no region node '{node}'; there are: {}", known.join(", ")));
-            };
+            let found = find(&nodes, &node)?;
             match format {
                 Format::Json => output.json(&as_json(found))?,
                 Format::Table => output.table(&fields(found))?,
@@ -86,11 +82,11 @@ pub async fn run(args: NodeArgs, output: &mut Output) -> anyhow::Result<u8> {
     Ok(process::EXIT_OK)
 }
 
-/// Returns all region nodes, ordered by id.
+/// Returns all region nodes, ordered by name.
 pub async fn fetch(client: &Client) -> anyhow::Result<Vec<Node>> {
     let listed = client.cluster().list_nodes(ListNodesRequest {}).await;
     let mut nodes = response_of_read(listed, client, "list region nodes")?.nodes;
-    nodes.sort_by_key(|node| node.id);
+    nodes.sort_by_cached_key(|node| (numbered(&node.name), node.id));
     Ok(nodes)
 }
 
@@ -107,23 +103,30 @@ fn state(node: &Node) -> String {
     }
 }
 
+fn tone(node: &Node) -> Tone {
+    match state(node).as_str() {
+        "live" => Tone::Good,
+        "left" => Tone::Faint,
+        "dead" => Tone::Bad,
+        _ => Tone::Warning,
+    }
+}
+
 fn table(nodes: &[Node]) -> Table {
     let mut table = Table::new(&[
-        "#ID",
         "NAME",
         "STATE",
-        "ADDRESS",
-        "ZONE",
+        "ADDRESS?",
+        "ZONE?",
         "#REPLICAS",
         "#LEADS",
-        "#WAL",
+        "#WAL?",
         "#FREE",
-        "#SEEN",
+        "#SEEN?",
     ]);
     for node in nodes {
         table.row([
-            node.id.to_string(),
-            node.name.clone(),
+            label(nodes, node.id),
             state(node),
             node.address.clone(),
             node.zone.clone(),
@@ -133,6 +136,9 @@ fn table(nodes: &[Node]) -> Table {
             free(node),
             seen(node),
         ]);
+        table
+            .tint("STATE", tone(node))
+            .tint("FREE", if node.disk_is_short { Tone::Bad } else { Tone::Plain });
     }
     table
 }
@@ -147,12 +153,12 @@ fn free(node: &Node) -> String {
 
 fn fields(node: &Node) -> Table {
     let mut fields = Table::fields();
-    fields.field("id", node.id).field("name", &node.name).field("state", state(node));
+    fields.field("name", &node.name).field("state", state(node)).tint_field(tone(node));
     fields.field("address", &node.address).field("zone", &node.zone);
     fields.field("replicas", node.replicas).field("leads", format!("{} regions", node.leaders));
     fields.field("disk space free", free(node));
     fields.field("wal", bytes(node.wal_bytes)).field("last heartbeat", seen(node));
-    fields.field("agent types", node.types.join(", "));
+    fields.field("agent types", node.types.join(", ")).field("id in logs", node.id);
     if !node.problem.is_empty() {
         fields.field("problem", &node.problem);
     }

@@ -3,15 +3,17 @@
 use super::{
     grouped, ids,
     members::{self, MoveArgs, RecoverArgs},
-    node, response_of, response_of_read,
+    node,
+    node_names::{find, label, name},
+    response_of, response_of_read,
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client},
     failure::usage,
-    output::{Output, Table},
+    output::{Output, Table, Tone},
 };
-use afdg_proto::pb::admin::{Follower, ListRegionsRequest, Region, TransferLeaderRequest};
+use afdg_proto::pb::admin::{Follower, ListRegionsRequest, Node, Region, TransferLeaderRequest};
 use afdg_runtime::process;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -43,19 +45,19 @@ enum RegionCommand {
     },
     /// Transfer the leadership of a region to another replica
     #[command(
-        after_help = "Example:\n  afdg region transfer-leader 3 node-2 --because 'node-1 gets new disks'"
+        after_help = "Example:\n  afdg region transfer-leader 3 node-2 --reason 'node-1 gets new disks'"
     )]
     TransferLeader(TransferArgs),
     /// Move a region's replica to another node
     #[command(
-        after_help = "Example:\n  afdg region move 3 --from node-1 --to node-4 --because 'node-1 is slow' --wait
+        after_help = "Example:\n  afdg region move 3 --from node-1 --to node-4 --reason 'node-1 is slow' --wait
 
 The catalog balances the replicas of all nodes, so it may move another replica in return."
     )]
     Move(MoveArgs),
     /// Rebuild a region from one surviving replica, and lose what only the other replicas had
     #[command(after_help = "Example:
-  afdg region recover 3 --from node-1 --because 'two disks are lost'
+  afdg region recover 3 --from node-1 --reason 'two disks are lost'
 
 Use this only if a majority of the region's replicas is lost for good. Calls and sends that the surviving replica has not
 received are lost, although their callers got replies. Messages between agents of different regions may have taken effect
@@ -67,7 +69,7 @@ on one side only. The lost nodes must not start again with their old data while 
 struct TransferArgs {
     /// Id of the region
     region: u64,
-    /// Name or id of the new leader; the node must have a replica of the region
+    /// Name of the new leader; the node must have a replica of the region
     node: String,
     #[command(flatten)]
     actor: ActorArgs,
@@ -78,18 +80,22 @@ struct TransferArgs {
 pub async fn run(args: RegionArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         RegionCommand::List { endpoint, output: OutputArgs { output: format } } => {
-            let regions = fetch(&Client::connect(&endpoint).await?).await?;
+            let client = Client::connect(&endpoint).await?;
+            let (regions, nodes) = tokio::try_join!(fetch(&client), node::fetch(&client))?;
             match format {
-                Format::Json => output.json(&regions.iter().map(as_json).collect::<Vec<_>>())?,
-                Format::Table => output.table(&table(&regions))?,
+                Format::Json => {
+                    output.json(&regions.iter().map(|region| as_json(region, &nodes)).collect::<Vec<_>>())?
+                }
+                Format::Table => output.table(&table(&regions, &nodes))?,
             }
         }
         RegionCommand::Describe { region, endpoint, output: OutputArgs { output: format } } => {
-            let regions = fetch(&Client::connect(&endpoint).await?).await?;
+            let client = Client::connect(&endpoint).await?;
+            let (regions, nodes) = tokio::try_join!(fetch(&client), node::fetch(&client))?;
             let found = with_id(&regions, region)?;
             match format {
-                Format::Json => output.json(&as_json(found))?,
-                Format::Table => output.table(&fields(found))?,
+                Format::Json => output.json(&as_json(found, &nodes))?,
+                Format::Table => output.table(&fields(found, &nodes))?,
             }
         }
         RegionCommand::TransferLeader(args) => transfer(args, output).await?,
@@ -121,10 +127,7 @@ async fn transfer(args: TransferArgs, output: &mut Output) -> anyhow::Result<()>
     let client = Client::connect(&args.endpoint).await?;
     with_id(&fetch(&client).await?, args.region)?;
     let nodes = node::fetch(&client).await?;
-    let Some(to) = nodes.iter().find(|known| known.name == args.node || known.id.to_string() == args.node)
-    else {
-        return usage(format!("there is no region node '{}'; see 'afdg node list'", args.node));
-    };
+    let to = find(&nodes, &args.node)?;
     let request = TransferLeaderRequest { region: args.region, to_node: to.id, actor, reason };
     let done = client.cluster().transfer_leader(request).await;
     let done = done.map_err(|status| CallFailure::of_change(&status));
@@ -133,9 +136,9 @@ async fn transfer(args: TransferArgs, output: &mut Output) -> anyhow::Result<()>
         &client,
         format_args!("transfer the leadership of region {} to {}", args.region, to.name),
     )?;
-    output.line(format_args!(
-        "transferring the leadership of region {} to {} (id {}); see 'afdg region list'",
-        args.region, to.name, to.id
+    output.prose(format_args!(
+        "transferring the leadership of region {} to {}; see 'afdg region list'",
+        args.region, to.name
     ))?;
     Ok(())
 }
@@ -145,8 +148,12 @@ fn slots(region: &Region) -> String {
     region.slots.iter().map(one).collect::<Vec<_>>().join(",")
 }
 
-fn leader(region: &Region) -> String {
-    if region.leader == 0 { "unknown".to_owned() } else { region.leader.to_string() }
+fn replicas(region: &Region, nodes: &[Node]) -> String {
+    region.replicas.iter().map(|id| label(nodes, *id)).collect::<Vec<_>>().join(", ")
+}
+
+fn tone(region: &Region) -> Tone {
+    if region.leader == 0 { Tone::Bad } else { Tone::Good }
 }
 
 /// Returns the region's state. A `ready` region is shown as `leaderless` while its leader is unknown.
@@ -154,13 +161,15 @@ fn state(region: &Region) -> &str {
     if region.leader == 0 && region.state == "ready" { "leaderless" } else { &region.state }
 }
 
+/// Returns `true` if a follower does not answer its leader.
+pub fn is_lost(follower: &Follower) -> bool {
+    const SILENT_MS: u64 = 10_000;
+    !follower.is_copying && follower.silent_ms.is_none_or(|silent_ms| silent_ms >= SILENT_MS)
+}
+
 /// Returns the largest lag of a follower in log entries, `lost` if a follower does not answer its leader, or `copying` if it
 /// copies the region's data.
 fn lag(region: &Region) -> String {
-    const SILENT_MS: u64 = 10_000;
-    let is_lost = |follower: &Follower| {
-        !follower.is_copying && follower.silent_ms.is_none_or(|silent_ms| silent_ms >= SILENT_MS)
-    };
     if region.followers.iter().any(is_lost) {
         return "lost".to_owned();
     }
@@ -170,44 +179,49 @@ fn lag(region: &Region) -> String {
     region.followers.iter().map(|follower| follower.lag_entries).max().map_or("-".to_owned(), grouped)
 }
 
-/// Describes the move of the region's replica to the node `to`.
-pub fn progress(region: &Region, to: u64) -> String {
+/// Describes the move of the region's replica.
+pub fn progress(region: &Region, nodes: &[Node]) -> String {
     let Some(planned) = region.r#move.as_ref() else { return "no move is in progress".to_owned() };
-    let from =
-        if planned.from_node == 0 { String::new() } else { format!(" from node {}", planned.from_node) };
+    let from = if planned.from_node == 0 {
+        String::new()
+    } else {
+        format!(" from {}", label(nodes, planned.from_node))
+    };
     let since = planned.started_ms_ago / 1_000;
-    let copied = match region.followers.iter().find(|follower| follower.node == to) {
+    let copied = match region.followers.iter().find(|follower| follower.node == planned.to_node) {
         Some(follower) if !follower.is_copying && follower.silent_ms.is_some() => {
             format!("{} entries behind", grouped(follower.lag_entries))
         }
         _ => "copying data".to_owned(),
     };
-    format!("a replica moves{from} to node {to} for {since} s, because {}: {copied}", planned.reason)
+    let to = label(nodes, planned.to_node);
+    format!("a replica moves{from} to {to} for {since} s, because {}: {copied}", planned.reason)
 }
 
-fn followers(region: &Region) -> Vec<String> {
+fn followers(region: &Region, nodes: &[Node]) -> Vec<String> {
     let followers = region.followers.iter().map(|follower| {
+        let node = label(nodes, follower.node);
         if follower.is_copying {
-            return format!("node {}: copying data", follower.node);
+            return format!("{node}: copying data");
         }
         let silent =
             follower.silent_ms.map_or("no answer yet".to_owned(), |ms| format!("last answer {ms} ms ago"));
         let problem = if follower.problem.is_empty() { "" } else { "; " };
         let lag = grouped(follower.lag_entries);
-        format!("node {}: {lag} entries behind, {silent}{problem}{}", follower.node, follower.problem)
+        format!("{node}: {lag} entries behind, {silent}{problem}{}", follower.problem)
     });
     followers.collect()
 }
 
-fn table(regions: &[Region]) -> Table {
+fn table(regions: &[Region], nodes: &[Node]) -> Table {
     let mut table = Table::new(&[
-        "#ID",
+        "#REGION",
         "STATE",
-        "SLOTS",
+        "SLOTS?",
         "REPLICAS",
-        "#LEADER",
-        "#TERM",
-        "#APPLIED",
+        "LEADER",
+        "#TERM?",
+        "#APPLIED?",
         "#LAG",
         "#ACTIVE AGENTS",
     ]);
@@ -216,38 +230,41 @@ fn table(regions: &[Region]) -> Table {
             region.id.to_string(),
             state(region).to_owned(),
             slots(region),
-            ids(&region.replicas),
-            leader(region),
+            replicas(region, nodes),
+            label(nodes, region.leader),
             region.term.to_string(),
             region.applied_index.to_string(),
             lag(region),
             grouped(region.agents_active),
         ]);
+        let lag_tone = if region.followers.iter().any(is_lost) { Tone::Bad } else { Tone::Plain };
+        table.tint("STATE", tone(region)).tint("LAG", lag_tone);
     }
     table
 }
 
-fn fields(region: &Region) -> Table {
+fn fields(region: &Region, nodes: &[Node]) -> Table {
     let mut fields = Table::fields();
-    fields.field("id", region.id).field("state", state(region)).field("slots", slots(region));
-    fields.field("replicas", ids(&region.replicas)).field("leader", leader(region));
+    fields.field("region", region.id).field("state", state(region)).tint_field(tone(region));
+    fields.field("slots", slots(region));
+    fields.field("replicas", replicas(region, nodes)).field("leader", label(nodes, region.leader));
     fields.field("term", region.term).field("applied index", region.applied_index);
     fields.field("active agents", grouped(region.agents_active));
-    if let Some(planned) = &region.r#move {
-        fields.field("move", progress(region, planned.to_node));
+    if region.r#move.is_some() {
+        fields.field("move", progress(region, nodes));
     }
-    for follower in followers(region) {
+    for follower in followers(region, nodes) {
         fields.field("follower", follower);
     }
     fields
 }
 
-fn as_json(region: &Region) -> serde_json::Value {
+fn as_json(region: &Region, nodes: &[Node]) -> serde_json::Value {
     let slots: Vec<_> =
         region.slots.iter().map(|range| json!({"first": range.first, "last": range.last})).collect();
     let followers = region.followers.iter().map(|follower| {
         json!({"node": follower.node, "lag_entries": follower.lag_entries, "silent_ms": follower.silent_ms,
-               "is_copying": follower.is_copying,
+               "is_copying": follower.is_copying, "node_name": name(nodes, follower.node),
                "problem": (!follower.problem.is_empty()).then_some(&follower.problem)})
     });
     let followers: Vec<_> = followers.collect();
@@ -255,9 +272,11 @@ fn as_json(region: &Region) -> serde_json::Value {
         "id": region.id, "state": state(region), "slots": slots, "replicas": region.replicas,
         "leader": (region.leader != 0).then_some(region.leader), "term": region.term,
         "applied_index": region.applied_index, "agents_active": region.agents_active,
-        "followers": followers,
+        "followers": followers, "leader_name": name(nodes, region.leader),
+        "replica_names": region.replicas.iter().map(|id| name(nodes, *id)).collect::<Vec<_>>(),
         "move": region.r#move.as_ref().map(|planned| json!({
             "to_node": planned.to_node, "from_node": (planned.from_node != 0).then_some(planned.from_node),
+            "to_node_name": name(nodes, planned.to_node), "from_node_name": name(nodes, planned.from_node),
             "reason": planned.reason, "started_ms_ago": planned.started_ms_ago,
         })),
     })
@@ -276,11 +295,12 @@ mod tests {
             state: "ready".into(),
             ..Default::default()
         };
-        let shown = table(std::slice::from_ref(&region)).to_string();
+        let nodes = [Node { id: 1, name: "b".into(), ..Node::default() }];
+        let shown = table(std::slice::from_ref(&region), &nodes).to_string();
         assert!(
-            shown.ends_with(" 3  leaderless  0-9    1,2       unknown     0        0    -              0\n"),
+            shown.ends_with(" 3  leaderless  0-9    b, id:2   unknown     0        0    -              0\n"),
             "{shown}"
         );
-        assert_eq!(as_json(&region)["leader"], serde_json::Value::Null);
+        assert_eq!(as_json(&region, &nodes)["leader"], serde_json::Value::Null);
     }
 }

@@ -22,7 +22,7 @@ interrupted, run it again.
 
 Examples:
   afdg restore s3://bucket/grid --dry-run
-  afdg restore s3://bucket/grid --because 'the data centre has burnt down'")]
+  afdg restore s3://bucket/grid --reason 'the data centre has burnt down'")]
 pub struct RestoreArgs {
     #[command(flatten)]
     location: LocationArgs,

@@ -31,10 +31,10 @@ A caller is 'cert:NAME' with a client certificate, 'token:NAME' or 'jwt:SUBJECT'
 with a token, and 'anonymous' otherwise. 'afdg rule list' shows who you are.
 
 Examples:
-  afdg rule add cert:admin admin --because 'first rule'
-  afdg rule add 'cert:acme-*' call 'bank.v1.Account/acme-*' --because 'tenant'
+  afdg rule add cert:admin admin --reason 'first rule'
+  afdg rule add 'cert:acme-*' call 'bank.v1.Account/acme-*' --reason 'tenant'
   afdg rule add token:report call 'bank.v1.Account/*' --method GetBalance \\
-    --per-second 100 --because 'nightly report'
+    --per-second 100 --reason 'nightly report'
   afdg rule test cert:acme-app bank.v1.Account/acme-1 Deposit")]
 pub struct RuleArgs {
     #[command(subcommand)]

@@ -44,9 +44,9 @@ With -o json, prints one JSON object per line.")]
     },
     /// Cancel schedules, and their messages that wait for a turn of the same agent
     #[command(after_help = "Examples:
-  afdg schedule cancel bank.v1.Account/alice rent --because 'she moved out'
+  afdg schedule cancel bank.v1.Account/alice rent --reason 'she moved out'
   afdg schedule cancel --type bank.v1.Account --name-prefix rent --dry-run
-  afdg schedule cancel --agent bank.v1.Account/alice --because 'account closed'
+  afdg schedule cancel --agent bank.v1.Account/alice --reason 'account closed'
 
 An agent can set a cancelled schedule again.")]
     Cancel(CancelArgs),

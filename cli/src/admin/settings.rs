@@ -4,7 +4,7 @@ use super::grouped;
 use crate::{
     arguments::Format,
     failure::usage,
-    output::{Output, Table},
+    output::{Output, Table, Tone},
 };
 use afdg_proto::pb::admin::Setting;
 use afdg_types::{LimitOutOfRange, UnknownLimit};
@@ -79,6 +79,7 @@ pub fn settings_table(settings: &[Setting]) -> Table {
         let value = format!("{mark}{}", grouped(setting.value));
         let range = format!("{} to {}", grouped(setting.min), grouped(setting.max));
         table.row([setting.name.clone(), value, grouped(setting.default), range, setting.meaning.clone()]);
+        table.tint("VALUE", if setting.set { Tone::Warning } else { Tone::Plain });
     }
     table
 }

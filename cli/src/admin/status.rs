@@ -4,7 +4,7 @@ use super::{bytes, catalog, dead_letter::Kind, grouped, response_of_read};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::Client,
-    output::{Output, Table},
+    output::{Output, Table, Tone},
 };
 use afdg_proto::{
     pb::admin::{GetStatusRequest, GetStatusResponse, ListDeadLettersRequest},
@@ -159,12 +159,13 @@ fn print(
     let mut fields = Table::fields();
     fields.field("cluster", &status.cluster_id);
     fields.field("health", if wrong.is_empty() { "no problems" } else { "impaired" });
+    fields.tint_field(if wrong.is_empty() { Tone::Good } else { Tone::Bad });
     let (used, available) = (status.format_version, status.format_version_available);
     if used < available {
         fields.field("format version", format!("{used}; 'afdg cluster upgrade' raises it to {available}"));
     }
     for what in wrong {
-        fields.field("", what);
+        fields.field("problem", what);
     }
     fields.field("region nodes", format!("{} live of {}", status.nodes_live, status.nodes_known));
     fields.field(

@@ -50,13 +50,13 @@ With -o json, prints one JSON object per line.")]
     #[command(after_help = "Stuck turns also run again whenever their region gets another leader.
 
 Example:
-  afdg stuck-turn retry --type bank.v1.Account --because 'the new program runs'")]
+  afdg stuck-turn retry --type bank.v1.Account --reason 'the new program runs'")]
     Retry(SettleArgs),
     /// End stuck turns with an error; the effects of their calls remain
     #[command(after_help = "Before you abandon a turn, undo the effects of its calls. 'show' lists them.
 
 Example:
-  afdg stuck-turn abandon --agent bank.v1.Account/alice --because 'refunded'")]
+  afdg stuck-turn abandon --agent bank.v1.Account/alice --reason 'refunded'")]
     Abandon(SettleArgs),
 }
 

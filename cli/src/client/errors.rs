@@ -141,7 +141,7 @@ impl CallFailure {
     /// Returns whether the request can be repeated, and how.
     pub fn advice(&self) -> String {
         if let Some(name) = self.letter_name() {
-            return format!("fix the cause, then run 'afdg dead-letter retry {name} --because TEXT'");
+            return format!("fix the cause, then run 'afdg dead-letter retry {name} --reason TEXT'");
         }
         let after = self.retry_after_ms.map_or(String::new(), |ms| format!(" after {ms} ms"));
         match (self.retry, &self.repeat_with) {

@@ -1,11 +1,17 @@
 //! Output of commands: lines, tables and JSON on standard output.
 //!
+//! Control characters are escaped in all output, because much of it comes from clients and agents.
+//!
 //! If the reader closes the pipe, as in `afdg agent list | head`, further output is discarded without an
 //! error. Commands with much output check [`Output::is_closed`] and stop.
 
 mod table;
+mod terminal;
+mod text;
 
-pub use table::{Table, plain};
+pub use table::Table;
+pub use terminal::{Terminal, Tone};
+pub use text::{PlainWriter, plain, plain_lines, prose};
 
 use serde::Serialize;
 use std::{fmt, io};
@@ -13,15 +19,16 @@ use std::{fmt, io};
 pub struct Output {
     out: Box<dyn io::Write + Send>,
     closed: bool,
+    terminal: Terminal,
 }
 
 impl Output {
     pub fn stdout() -> Self {
-        Self::to(Box::new(io::stdout()))
+        Self { terminal: Terminal::of(io::stdout()), ..Self::to(Box::new(io::stdout())) }
     }
 
     pub fn to(out: Box<dyn io::Write + Send>) -> Self {
-        Self { out, closed: false }
+        Self { out, closed: false, terminal: Terminal::default() }
     }
 
     /// Returns `true` if the reader has closed the pipe, so that further output is discarded.
@@ -30,7 +37,12 @@ impl Output {
     }
 
     pub fn line(&mut self, text: impl fmt::Display) -> io::Result<()> {
-        self.write(format!("{text}\n"))
+        self.write(format!("{}\n", plain_lines(&text.to_string())))
+    }
+
+    /// Prints sentences, wrapped to the terminal's width.
+    pub fn prose(&mut self, text: impl fmt::Display) -> io::Result<()> {
+        self.write(prose(&text.to_string(), self.terminal.width) + "\n")
     }
 
     /// Prints a value as indented JSON.
@@ -44,7 +56,7 @@ impl Output {
     }
 
     pub fn table(&mut self, table: &Table) -> io::Result<()> {
-        self.write(table.to_string())
+        self.write(table.render(self.terminal))
     }
 
     fn write(&mut self, text: String) -> io::Result<()> {

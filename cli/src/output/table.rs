@@ -1,39 +1,66 @@
-//! Aligned columns.
+//! Aligned columns that fit the terminal.
+//!
+//! In a pipe, each row is one line. On a terminal, a table takes the first of these forms that fits:
+//!
+//! 1. columns, without as many optional ones as necessary;
+//! 2. columns in which long texts are wrapped;
+//! 3. the same with the last cell below its row;
+//! 4. one block of named fields per row.
 
+use super::{
+    Terminal, Tone,
+    text::{plain, prose, wrap},
+};
 use std::fmt;
+use unicode_width::UnicodeWidthStr;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Align {
-    Left,
-    Right,
+const GAP: &str = "  ";
+/// Indentation of a cell below its row.
+const INDENT: &str = "    ";
+/// Text in a narrower column would be hard to read.
+const WRAPPED_WIDTH_MIN: usize = 20;
+
+#[derive(Clone, Copy, Debug)]
+struct Column {
+    name: &'static str,
+    is_number: bool,
+    is_optional: bool,
 }
+
+type Cell = (String, Tone);
+
+/// The index and the width of each column that is shown.
+type Layout = Vec<(usize, usize)>;
 
 /// A table with aligned columns: numbers to the right, text to the left.
 #[derive(Debug)]
 pub struct Table {
-    columns: Vec<(&'static str, Align)>,
-    rows: Vec<Vec<String>>,
+    columns: Vec<Column>,
+    rows: Vec<Vec<Cell>>,
 }
 
 impl Table {
-    /// Creates a table with a header. A `#` before a column's name is not printed and aligns it to the right.
+    /// Creates a table with a header. A `#` before a column's name aligns it to the right. A `?` after the name makes
+    /// it optional: narrow terminals omit such columns, starting from the right.
     pub fn new(columns: &[&'static str]) -> Self {
-        let column = |name: &&'static str| match name.strip_prefix('#') {
-            Some(name) => (name, Align::Right),
-            None => (*name, Align::Left),
+        let column = |name: &&'static str| Column {
+            name: name.trim_matches(['#', '?']),
+            is_number: name.starts_with('#'),
+            is_optional: name.ends_with('?'),
         };
         Self { columns: columns.iter().map(column).collect(), rows: Vec::new() }
     }
 
     /// Creates a table with one named field per row and no header.
     pub fn fields() -> Self {
-        Self { columns: vec![("", Align::Left), ("", Align::Left)], rows: Vec::new() }
+        Self::new(&["", ""])
     }
 
     /// Appends a row. Missing cells are empty, and cells beyond the last column are dropped.
     pub fn row<T: fmt::Display>(&mut self, cells: impl IntoIterator<Item = T>) -> &mut Self {
-        let mut row: Vec<String> = cells.into_iter().map(|cell| plain(&cell.to_string())).collect();
-        row.resize(self.columns.len(), String::new());
+        let mut row: Vec<Cell> =
+            cells.into_iter().map(|cell| (plain(&cell.to_string()), Tone::Plain)).collect();
+        row.resize(self.columns.len(), (String::new(), Tone::Plain));
         self.rows.push(row);
         self
     }
@@ -43,44 +70,115 @@ impl Table {
         self.row([name.to_owned(), value.to_string()])
     }
 
-    fn widths(&self) -> Vec<usize> {
-        let width = |column: usize| {
-            let cells = self.rows.iter().map(|row| row[column].chars().count());
-            cells.chain([self.columns[column].0.len()]).max().unwrap_or(0)
+    /// Colours the cell of the last row in the named column.
+    pub fn tint(&mut self, column: &str, tone: Tone) -> &mut Self {
+        let index = self.columns.iter().rposition(|known| known.name == column);
+        if let (Some(row), Some(index)) = (self.rows.last_mut(), index) {
+            row[index].1 = tone;
+        }
+        self
+    }
+
+    /// Colours the value of the last field.
+    pub fn tint_field(&mut self, tone: Tone) -> &mut Self {
+        self.tint("", tone)
+    }
+
+    pub fn render(&self, terminal: Terminal) -> String {
+        let width = terminal.width.unwrap_or(usize::MAX);
+        let mut layout: Layout =
+            (0..self.columns.len()).map(|index| (index, widest(self.texts(index)))).collect();
+        let mut omitted = Vec::new();
+        while total(&layout) > width
+            && let Some(last) = layout.iter().rposition(|(index, _)| self.columns[*index].is_optional)
+        {
+            omitted.insert(0, self.columns[layout.remove(last).0].name);
+        }
+        let mut below = None;
+        let mut fitted = self.narrowed(layout.clone(), width);
+        if total(&fitted) > width && layout.len() > 1 {
+            below = layout.pop().map(|(index, _)| index);
+            fitted = self.narrowed(layout, width);
+        }
+        if total(&fitted) > width && self.has_header() {
+            return self.blocks(terminal);
+        }
+        let header = self.columns.iter().map(|column| (column.name.to_owned(), Tone::Heading)).collect();
+        let mut lines = Vec::new();
+        for row in self.has_header().then_some(&header).into_iter().chain(&self.rows) {
+            lines.extend(self.lines(row, &fitted, terminal));
+            if let Some((text, tone)) = below.map(|index| &row[index]).filter(|(text, _)| !text.is_empty()) {
+                let parts = wrap(text, width.saturating_sub(INDENT.len())).into_iter();
+                lines.extend(parts.map(|part| format!("{INDENT}{}", terminal.paint(part, *tone))));
+            }
+        }
+        if !omitted.is_empty() {
+            let note = format!("a wider terminal or a pipe also shows {}", omitted.join(", "));
+            lines.push(terminal.paint(&prose(&note, terminal.width), Tone::Faint));
+        }
+        lines.into_iter().map(|line| line + "\n").collect()
+    }
+
+    fn has_header(&self) -> bool {
+        self.columns.iter().any(|column| !column.name.is_empty())
+    }
+
+    fn texts(&self, column: usize) -> impl Iterator<Item = &str> {
+        self.rows.iter().map(move |row| row[column].0.as_str()).chain([self.columns[column].name])
+    }
+
+    /// Narrows the widest columns of text until the layout fits, or none can be narrower.
+    fn narrowed(&self, mut layout: Layout, width: usize) -> Layout {
+        let minimum = |index: usize| match self.columns[index].is_number {
+            true => usize::MAX,
+            false => widest(self.texts(index).flat_map(|text| text.split(' '))).max(WRAPPED_WIDTH_MIN),
         };
-        (0..self.columns.len()).map(width).collect()
+        let minima: Vec<usize> = (0..self.columns.len()).map(minimum).collect();
+        for _ in width..total(&layout) {
+            let flexible = layout.iter_mut().filter(|(index, width)| *width > minima[*index]);
+            let Some(width) = flexible.map(|(_, width)| width).max() else { break };
+            *width -= 1;
+        }
+        layout
+    }
+
+    fn lines(&self, row: &[Cell], layout: &Layout, terminal: Terminal) -> Vec<String> {
+        let cells: Vec<_> = layout.iter().map(|(index, width)| wrap(&row[*index].0, *width)).collect();
+        let line = |number: usize| {
+            let parts = layout.iter().zip(&cells).map(|((index, width), cell)| {
+                let text = cell.get(number).copied().unwrap_or_default();
+                let padding = " ".repeat(width.saturating_sub(text.width()));
+                let text = terminal.paint(text, row[*index].1);
+                if self.columns[*index].is_number { padding + &text } else { text + &padding }
+            });
+            parts.collect::<Vec<_>>().join(GAP).trim_end().to_owned()
+        };
+        (0..cells.iter().map(Vec::len).max().unwrap_or(0)).map(line).collect()
+    }
+
+    fn blocks(&self, terminal: Terminal) -> String {
+        let block = |row: &Vec<Cell>| {
+            let named = self.columns.iter().zip(row).filter(|(_, (text, _))| !text.is_empty());
+            let rows =
+                named.map(|(column, cell)| vec![(column.name.to_owned(), Tone::Heading), cell.clone()]);
+            Self { rows: rows.collect(), ..Self::fields() }.render(terminal)
+        };
+        self.rows.iter().map(block).collect::<Vec<_>>().join("\n")
     }
 }
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let widths = self.widths();
-        let line = |cells: &mut dyn Iterator<Item = &str>| {
-            let mut line = String::new();
-            for ((cell, width), (_, align)) in cells.zip(&widths).zip(&self.columns) {
-                let gap = " ".repeat(width.saturating_sub(cell.chars().count()));
-                match align {
-                    Align::Left => line.extend([cell, &gap]),
-                    Align::Right => line.extend([&gap, cell]),
-                }
-                line.push_str("  ");
-            }
-            line.truncate(line.trim_end().len());
-            line
-        };
-        if self.columns.iter().any(|(name, _)| !name.is_empty()) {
-            writeln!(f, "{}", line(&mut self.columns.iter().map(|(name, _)| *name)))?;
-        }
-        for row in &self.rows {
-            writeln!(f, "{}", line(&mut row.iter().map(String::as_str)))?;
-        }
-        Ok(())
+        f.write_str(&self.render(Terminal::default()))
     }
 }
 
-/// Escapes control characters, because text from clients and agents must not control the terminal.
-pub fn plain(text: &str) -> String {
-    text.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }).collect()
+fn widest<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
+    texts.map(UnicodeWidthStr::width).max().unwrap_or(0)
+}
+
+fn total(layout: &Layout) -> usize {
+    layout.iter().map(|(_, width)| width + GAP.len()).sum::<usize>().saturating_sub(GAP.len())
 }
 
 #[cfg(test)]
@@ -104,6 +202,49 @@ mod tests {
         let mut table = Table::fields();
         table.field("name", "a\u{1b}[2Jb\nc").field("id", 7);
         assert_eq!(table.to_string(), "name  a\\u{1b}[2Jb\\nc\nid    7\n");
+    }
+
+    fn at_width(table: &Table, width: usize) -> String {
+        table.render(Terminal { width: Some(width), has_colour: false })
+    }
+
+    #[test]
+    fn wide_characters_and_colours_keep_the_alignment() {
+        let mut table = Table::fields();
+        table.field("山田", "a").field("e\u{301}", "b").tint_field(Tone::Good);
+        let text = table.render(Terminal { width: None, has_colour: true });
+        assert_eq!(text, "山田  a\ne\u{301}     \u{1b}[32mb\u{1b}[0m\n");
+    }
+
+    #[test]
+    fn a_table_fits_every_width_and_keeps_every_word() {
+        let mut table = Table::new(&["AGENT", "#SIZE", "NODES", "ERROR"]);
+        table.row([
+            "a.B/山田太郎",
+            "1.5 KiB",
+            "node-1, node-2, node-3, node-4",
+            "残高 is short by 400 cents today",
+        ]);
+        let words = |text: &str| {
+            let mut words: Vec<_> = text.split_whitespace().map(str::to_owned).collect();
+            words.sort();
+            words
+        };
+        for width in 1..100 {
+            let text = at_width(&table, width);
+            assert_eq!(words(&text), words(&table.to_string()), "{width}:\n{text}");
+            assert!(
+                widest(text.lines()) <= width.max(INDENT.len() + "a.B/山田太郎".width()),
+                "{width}:\n{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn omitted_columns_are_named() {
+        let mut table = Table::new(&["A", "B?", "C?"]);
+        table.row(["a", "b", &"c".repeat(50)]);
+        assert_eq!(at_width(&table, 50), "A  B\na  b\na wider terminal or a pipe also shows C\n");
     }
 
     #[test]

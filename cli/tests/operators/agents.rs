@@ -70,8 +70,8 @@ async fn a_turn_that_hangs_is_cancelled_and_the_next_one_begins() -> Result<()> 
                 until_told(&afdg, &["agent", "describe", &name], "NEXT").await?;
                 let dry = afdg.well(&["agent", "cancel", &name, "--dry-run"]).await?;
                 ensure!(dry.contains("Keep") && dry.contains("1 would be cancelled"), "{dry}");
-                afdg.fails_with(&["agent", "cancel", &name], 2, &["--because"]).await?;
-                let done = afdg.well(&["agent", "cancel", &name, "--because", "it hangs"]).await?;
+                afdg.fails_with(&["agent", "cancel", &name], 2, &["--reason"]).await?;
+                let done = afdg.well(&["agent", "cancel", &name, "--reason", "it hangs"]).await?;
                 ensure!(done.contains("CANCELLED") && done.contains("Keep"), "{done}");
                 Ok(())
             };
@@ -88,7 +88,7 @@ async fn a_turn_that_hangs_is_cancelled_and_the_next_one_begins() -> Result<()> 
     assert_eq!(marks(&client, "called").await?.len(), 1, "what the cancelled turn has done to others stays");
     let audit = afdg.well(&["audit", "list"]).await?;
     assert!(audit.contains("cancel 1 message: relay.v1.Relay/plain (the current turn)"), "{audit}");
-    afdg.well(&["agent", "cancel", "relay.v1.Relay/plain", "--because", "again"]).await?;
+    afdg.well(&["agent", "cancel", "relay.v1.Relay/plain", "--reason", "again"]).await?;
     grid.stop().await;
     Ok(())
 }
@@ -109,7 +109,7 @@ async fn waiting_messages_are_cancelled_and_failing_ones_are_shown() -> Result<(
         let waiting = keep(&client, "r", slow(0));
         let cancel = async {
             until_told(&afdg, &["agent", "describe", relay], "NEXT").await?;
-            let done = afdg.well(&["agent", "cancel", relay, "--waiting", "--because", "a test"]).await?;
+            let done = afdg.well(&["agent", "cancel", relay, "--waiting", "--reason", "a test"]).await?;
             ensure!(done.contains("call") && done.contains("send"), "{done}");
             Ok(())
         };
@@ -156,7 +156,7 @@ async fn a_deleted_agent_has_no_data_and_no_schedules() -> Result<()> {
     until_told(&afdg, &["agent", "describe", "relay.v1.Relay/0", "-o", "json"], r#""sends": 1"#).await?;
     assert_eq!(afdg.json(&["schedule", "list"]).await?.len(), 1);
 
-    let one = ["agent", "delete", "relay.v1.Relay/0", "--because", "she has left"];
+    let one = ["agent", "delete", "relay.v1.Relay/0", "--reason", "she has left"];
     assert!(afdg.well(&one).await?.contains("1 deleted"));
     assert_eq!(marks(&client, "0").await?, Vec::<String>::new());
     assert_eq!(afdg.json(&["schedule", "list"]).await?.len(), 0);
@@ -165,7 +165,7 @@ async fn a_deleted_agent_has_no_data_and_no_schedules() -> Result<()> {
     assert_eq!(keep(&client, "0", slow(0)).await?.marks, 1, "a later message finds the agent without data");
     let dry = afdg.well(&["agent", "delete", "--type", "relay.v1.Relay", "--dry-run"]).await?;
     assert!(dry.contains("4 would be deleted"), "{dry}");
-    let rest = ["agent", "delete", "--type", "relay.v1.Relay", "--because", "a test"];
+    let rest = ["agent", "delete", "--type", "relay.v1.Relay", "--reason", "a test"];
     assert!(afdg.well(&rest).await?.contains("4 deleted"));
     until_told(&afdg, &["agent", "delete", "--type", "relay.v1.Relay", "--dry-run"], "0 would be deleted")
         .await?;
@@ -204,7 +204,7 @@ async fn a_schedule_that_is_faster_than_its_handler_has_one_message_at_a_time() 
             ensure!(Instant::now() < give_up, "{relay} rings too slowly");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        afdg.well(&["schedule", "cancel", &name, "ring", "--because", "enough"]).await?;
+        afdg.well(&["schedule", "cancel", &name, "ring", "--reason", "enough"]).await?;
         let before = marks(&client, to).await?.len();
         tokio::time::sleep(Duration::from_millis(2_500)).await;
         let after = marks(&client, to).await?.len();

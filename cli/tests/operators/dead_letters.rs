@@ -37,7 +37,7 @@ async fn who_asks_for_a_message_that_was_given_up_is_told_so() -> Result<()> {
 
     // Without a user name in the environment, the actor is the user id.
     let uid = format!("uid-{}", rustix::process::getuid());
-    let (code, dropped) = afdg.run(&["dead-letter", "drop", &name, "--because", "a test"]).await?;
+    let (code, dropped) = afdg.run(&["dead-letter", "drop", &name, "--reason", "a test"]).await?;
     ensure!(code == 0, "{dropped}");
     let (_, audit) = afdg.run(&["audit", "list"]).await?;
     ensure!(audit.contains(&format!("  {uid}  ")), "{audit}");
@@ -69,17 +69,17 @@ async fn a_stuck_turn_is_shown_and_ended_by_hand() -> Result<()> {
     afdg.fails_with(&["status"], 1, &["impaired", "stuck turns: 1; "]).await?;
     afdg.fails_with(&["call", "visit.v1.Open/a", "Do", "{}"], 1, &["AGENT_STUCK", "a defect"]).await?;
 
-    let (_, listed) = afdg.run(&["stuck-turn", "list", "--reason", "HANDLER_PANICKED", "-o", "json"]).await?;
+    let (_, listed) = afdg.run(&["stuck-turn", "list", "--error", "HANDLER_PANICKED", "-o", "json"]).await?;
     let turn = serde_json::from_str::<Value>(&listed)?;
     let name = turn["name"].as_str().unwrap_or_default();
     let (code, shown) = afdg.run(&["stuck-turn", "show", name]).await?;
     ensure!(code == 0 && shown.contains("visit.v1.Open/b  Do") && shown.contains("answered"), "{shown}");
     afdg.fails_with(&["dead-letter", "show", name], 2, &["there is no dead letter"]).await?;
 
-    let (code, retried) = afdg.run(&["stuck-turn", "retry", name, "--because", "a test"]).await?;
+    let (code, retried) = afdg.run(&["stuck-turn", "retry", name, "--reason", "a test"]).await?;
     ensure!(code == 0 && retried.contains("1 retried"), "{retried}");
     afdg.fails_with(&call, 1, &["TURN_STUCK"]).await?;
-    let (code, ended) = afdg.run(&["stuck-turn", "abandon", "--all", "--because", "a test"]).await?;
+    let (code, ended) = afdg.run(&["stuck-turn", "abandon", "--all", "--reason", "a test"]).await?;
     ensure!(code == 0 && ended.contains("1 abandoned"), "{ended}");
     afdg.fails_with(&call, 1, &["TURN_ABANDONED", "a defect"]).await?;
     let (_, audit) = afdg.run(&["audit", "list"]).await?;

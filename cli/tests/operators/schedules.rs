@@ -48,13 +48,13 @@ async fn the_command_line_lists_schedules_of_all_regions_and_cancels_them() -> R
     let inspected = afdg.well(&["agent", "inspect", "alarm.v1.Alarm/a-0"]).await?;
     assert!(inspected.contains("2; see 'afdg schedule list --agent alarm.v1.Alarm/a-0'"), "{inspected}");
 
-    let unknown = ["schedule", "cancel", "alarm.v1.Alarm/a-0", "none", "--because", "x"];
+    let unknown = ["schedule", "cancel", "alarm.v1.Alarm/a-0", "none", "--reason", "x"];
     afdg.fails_with(&unknown, 2, &["has no schedule 'none'"]).await?;
     let dry = ["schedule", "cancel", "--name-prefix", "rent", "--dry-run"];
     assert!(afdg.well(&dry).await?.contains("4 would be cancelled"));
-    let one = ["schedule", "cancel", "alarm.v1.Alarm/a-0", "mornings", "--because", "she sleeps late"];
+    let one = ["schedule", "cancel", "alarm.v1.Alarm/a-0", "mornings", "--reason", "she sleeps late"];
     assert!(afdg.well(&one).await?.contains("1 cancelled"));
-    let rents = ["schedule", "cancel", "--name-prefix", "rent", "--because", "all moved out"];
+    let rents = ["schedule", "cancel", "--name-prefix", "rent", "--reason", "all moved out"];
     assert!(afdg.well(&rents).await?.contains("4 cancelled"));
     let audit = afdg.well(&["audit", "list"]).await?;
     for line in ["cancel 1 schedule: mornings of alarm.v1.Alarm/a-0", "names that begin with rent"] {

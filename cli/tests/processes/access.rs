@@ -112,7 +112,7 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
     let anonymous = Client { channel: connect(&extension, &certificates, "localhost").await?, token: None };
     acme.call(OWN, "Add").await?;
     anonymous.call(OTHER, "Add").await?;
-    let why = ["--because", "test"];
+    let why = ["--reason", "test"];
     let (done, told) = run(&mut grid, &admin, &["rule", "add", "cert:bob", "admin", why[0], why[1]]).await?;
     ensure!(!done && told.contains("lock you out") && told.contains("cert:admin"), "{told}");
 

@@ -27,7 +27,7 @@ spec:
         {{- include "afdg.selector" (dict "root" . "role" "drain") | nindent 8 }}
     spec:
       {{- $command := list "node" "drain" "--above" (printf "%s-%d" $set (sub $replicas 1)) "--wait"
-        "--timeout" .Values.regionNode.drain.timeout "--because" "helm upgrade"
+        "--timeout" .Values.regionNode.drain.timeout "--reason" "helm upgrade"
         "--endpoint" (include "afdg.endpoint" .) }}
       {{- include "afdg.commandPod" (dict "root" . "name" "drain" "arguments" $command) | nindent 6 }}
 {{- end }}

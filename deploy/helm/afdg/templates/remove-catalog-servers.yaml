@@ -24,6 +24,6 @@ spec:
     spec:
       {{- /* The id of a catalog server is its pod's index plus 1. */}}
       {{- $command := list "catalog" "remove" "--above" (printf "%d" $replicas) "--wait"
-        "--timeout" "2m" "--because" "helm upgrade" "--endpoint" (include "afdg.endpoint" .) }}
+        "--timeout" "2m" "--reason" "helm upgrade" "--endpoint" (include "afdg.endpoint" .) }}
       {{- include "afdg.commandPod" (dict "root" . "name" "remove" "arguments" $command) | nindent 6 }}
 {{- end }}
