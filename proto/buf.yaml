@@ -27,3 +27,5 @@ lint:
       # Extensions forward `ReadSnapshot` unchanged.
       - afdg/internal/v1/region.proto
       - afdg/admin/v1/backups.proto
+      # Region nodes answer `ListHistory` and `GetActivity` with the public responses.
+      - afdg/admin/v1/admin.proto

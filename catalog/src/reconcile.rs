@@ -354,6 +354,7 @@ mod tests {
                 Seen {
                     at,
                     wal_bytes: 0,
+                    memory_bytes: 0,
                     clock_ahead_ms: 0,
                     disk,
                     replicas,

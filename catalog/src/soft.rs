@@ -51,6 +51,7 @@ impl From<&internal::ReplicaReport> for Report {
 pub(crate) struct Seen {
     pub(crate) at: Instant,
     pub(crate) wal_bytes: u64,
+    pub(crate) memory_bytes: u64,
     pub(crate) disk: internal::DiskReport,
     pub(crate) clock_ahead_ms: i64,
     pub(crate) replicas: BTreeMap<RegionId, Report>,
@@ -193,7 +194,15 @@ impl Soft {
     /// Records the registration of a node, which has not reported its replicas yet.
     pub(crate) fn registered(&self, term: u64, node: NodeId, now: Instant) {
         let (disk, replicas) = Default::default();
-        let seen = Seen { at: now, wal_bytes: 0, clock_ahead_ms: 0, disk, replicas, old_replicas: None };
+        let seen = Seen {
+            at: now,
+            wal_bytes: 0,
+            memory_bytes: 0,
+            clock_ahead_ms: 0,
+            disk,
+            replicas,
+            old_replicas: None,
+        };
         self.heard(term, node, seen);
     }
 

@@ -220,6 +220,7 @@ fn report(node: NodeId, routes: &Routes) -> NodeReport {
         node,
         replicas,
         wal_bytes: 9,
+        memory_bytes: 0,
         clock_ahead_ms: 0,
         disk,
         log_records,

@@ -244,7 +244,7 @@ impl Access {
             return Ok(());
         }
         match (service, method) {
-            ("afdg.admin.v1.Agents", "ListAgents" | "InspectAgent") => Ok(()),
+            ("afdg.admin.v1.Agents", "ListAgents" | "InspectAgent" | "ListHistory") => Ok(()),
             ("afdg.admin.v1.Cluster", "ListTypes" | "ListRules") => Ok(()),
             _ if service.starts_with("grpc.reflection.") || is_read(method) => self.check_observe(who),
             _ if rules.may_administer(&who.name) => Ok(()),
@@ -288,5 +288,5 @@ impl Access {
 
 /// Returns `true` for methods of the administration API that change nothing.
 pub(crate) fn is_read(method: &str) -> bool {
-    ["Get", "List", "Inspect"].iter().any(|verb| method.starts_with(verb))
+    ["Get", "List", "Inspect", "Search"].iter().any(|verb| method.starts_with(verb))
 }

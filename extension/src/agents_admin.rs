@@ -2,20 +2,22 @@
 
 use crate::{
     access::signed,
-    blocked_agents,
+    activity, blocked_agents,
     caller::Caller,
     cluster_admin::{time_for, with_versions},
     key_field,
-    region_questions::{ask_leader, bounded, listing},
+    region_questions::{ask_leader, bounded, listing, region_of},
+    search,
 };
 use afdg_catalog_client::CatalogClient;
 use afdg_proto::{
     pb::{
         admin::{
             CancelMessagesRequest, CancelMessagesResponse, DeleteAgentsRequest, DeleteAgentsResponse,
-            FailingSend, InspectAgentRequest, InspectAgentResponse, InspectTypeRequest, InspectTypeResponse,
-            InspectedEntity, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
-            ListBlockedAgentsResponse, NotDeleted, agents_server::Agents,
+            FailingSend, GetActivityRequest, GetActivityResponse, InspectAgentRequest, InspectAgentResponse,
+            InspectTypeRequest, InspectTypeResponse, InspectedEntity, ListAgentsRequest, ListAgentsResponse,
+            ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListHistoryRequest, ListHistoryResponse,
+            NotDeleted, SearchAgentsRequest, SearchAgentsResponse, agents_server::Agents,
         },
         internal::{self, RecordActionRequest, record_action_request::Action},
     },
@@ -66,10 +68,37 @@ impl Agents for AgentsAdmin {
         let until = Instant::now() + time_for(request.metadata())?;
         let caller = self.caller.of(request.extensions());
         let request = request.into_inner();
-        let agent: AgentRef =
-            request.agent.parse().map_err(|error| of_grid_error(&key_field::refusal(&error)))?;
-        caller.access.check_read(&caller.who, agent.as_str()).map_err(|error| of_grid_error(&error))?;
+        let agent = readable(&caller, &request.agent).map_err(|error| of_grid_error(&error))?;
         let response = self.inspect(agent, request.items_max, until).await;
+        response.map(Response::new).map_err(|error| of_call_error(&error, ""))
+    }
+
+    async fn list_history(
+        &self,
+        request: Request<ListHistoryRequest>,
+    ) -> Result<Response<ListHistoryResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        let caller = self.caller.of(request.extensions());
+        let agent = readable(&caller, &request.get_ref().agent).map_err(|error| of_grid_error(&error))?;
+        let response = activity::history(&self.router, &agent, until).await;
+        response.map(Response::new).map_err(|error| of_call_error(&error, ""))
+    }
+
+    async fn get_activity(
+        &self,
+        request: Request<GetActivityRequest>,
+    ) -> Result<Response<GetActivityResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        let response = activity::get(&self.router, request.into_inner(), until).await;
+        response.map(Response::new).map_err(|error| of_call_error(&error, ""))
+    }
+
+    async fn search_agents(
+        &self,
+        request: Request<SearchAgentsRequest>,
+    ) -> Result<Response<SearchAgentsResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        let response = search::page(&self.router, request.into_inner(), until).await;
         response.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }
 
@@ -148,9 +177,7 @@ impl AgentsAdmin {
     ) -> Result<InspectAgentResponse, CallError> {
         let items_max = bounded("items_max", items_max, ITEMS_DEFAULT, INSPECT_ITEMS_MAX)?;
         self.router.agent_type(agent.agent_type(), until).await?;
-        let Some(region) = self.router.region_of(&agent) else {
-            return Err(GridError::new(Reason::NoLeader, "the agent's slot is in no region yet").into());
-        };
+        let region = region_of(&self.router, &agent)?;
         let ask =
             internal::InspectAgentRequest { region: region.0, agent: agent.as_str().to_owned(), items_max };
         let ask = |node: RegionClient, time| {
@@ -209,9 +236,7 @@ impl AgentsAdmin {
     ) -> Result<CancelMessagesResponse, CallError> {
         let CancelMessagesRequest { agent, waiting, message_ids, dry_run, actor, reason } = request;
         let agent: AgentRef = agent.parse().map_err(|error| key_field::refusal(&error))?;
-        let Some(region) = self.router.region_of(&agent) else {
-            return Err(GridError::new(Reason::NoLeader, "the agent's slot is in no region yet").into());
-        };
+        let region = region_of(&self.router, &agent)?;
         let ids: Result<Vec<MessageId>, _> = message_ids.iter().map(|id| id.parse()).collect();
         let ids = ids.map_err(|error: MessageIdError| GridError::malformed("message_ids", error))?;
         if ids.len() > CANCEL_MESSAGES_MAX {
@@ -284,6 +309,13 @@ impl AgentsAdmin {
             failures.into_iter().map(|(agent, error)| NotDeleted { agent, error }).collect();
         Ok(DeleteAgentsResponse { deleted: (count - failures.len()) as u32, failures })
     }
+}
+
+/// Parses the name of an agent, and checks that the caller may read its data.
+fn readable(caller: &Caller, agent: &str) -> Result<AgentRef, GridError> {
+    let agent: AgentRef = agent.parse().map_err(|error| key_field::refusal(&error))?;
+    caller.access.check_read(&caller.who, agent.as_str())?;
+    Ok(agent)
 }
 
 /// Calls a built-in method of each agent. Returns the agents whose calls have failed, with the errors.

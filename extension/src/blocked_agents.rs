@@ -1,7 +1,7 @@
 //! Lists the agents of all regions whose turns wait for other agents.
 
 use crate::{
-    region_questions::{ask_leader, bounded},
+    region_questions::{ask_all_leaders, bounded},
     room::Room,
 };
 use afdg_proto::pb::{
@@ -21,15 +21,10 @@ use futures::StreamExt;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    time::Duration,
 };
 use tokio::time::Instant;
 
 const LIMIT_DEFAULT: u32 = 100;
-/// Maximum number of regions that are queried at the same time.
-const REGIONS_AT_ONCE: usize = 16;
-/// Timeout of one region, so that a region without a leader does not use up the whole deadline.
-const REGION_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Queries the leaders of all regions. Returns the agents with the longest waits first.
 pub(crate) async fn list(
@@ -38,25 +33,17 @@ pub(crate) async fn list(
     until: Instant,
 ) -> Result<ListBlockedAgentsResponse, CallError> {
     let limit = bounded("limit", request.limit, LIMIT_DEFAULT, LIST_BLOCKED_AGENTS_MAX)?;
-    let regions: Vec<RegionId> = router.routes().regions.keys().copied().collect();
     let agent_type = &request.r#type;
-    let answers = futures::stream::iter(regions)
-        .map(async |region| {
-            let ask = internal::ListBlockedAgentsRequest {
-                region: region.0,
-                r#type: agent_type.clone(),
-                // Always the maximum, since other agents' chains lead through agents that were not requested.
-                limit: LIST_BLOCKED_AGENTS_MAX,
-            };
-            let ask = |node: RegionClient, time| {
-                let ask = ask.clone();
-                async move { node.list_blocked_agents(ask, time).await }
-            };
-            let until = until.min(Instant::now() + REGION_TIME_MAX);
-            (region, ask_leader(router, region, until, ask).await)
-        })
-        .buffer_unordered(REGIONS_AT_ONCE);
-    let mut answers = std::pin::pin!(answers);
+    let ask = |node: RegionClient, time, region: RegionId| {
+        let ask = internal::ListBlockedAgentsRequest {
+            region: region.0,
+            r#type: agent_type.clone(),
+            // Always the maximum, since other agents' chains lead through agents that were not requested.
+            limit: LIST_BLOCKED_AGENTS_MAX,
+        };
+        async move { node.list_blocked_agents(ask, time).await }
+    };
+    let mut answers = ask_all_leaders(router, until, &ask);
     let mut response = ListBlockedAgentsResponse::default();
     let wanted = |agent: &BlockedAgent| {
         let is_of_type = agent.agent.split('/').next() == Some(agent_type);

@@ -16,6 +16,7 @@
 //! panic. Routing and retries belong to `afdg-router`.
 
 mod access;
+mod activity;
 mod agent_calls;
 mod agent_codec;
 mod agents_admin;
@@ -49,6 +50,7 @@ mod region_questions;
 mod room;
 mod scatter;
 mod schedules_admin;
+mod search;
 mod server;
 mod tokens;
 mod wire;

@@ -4,15 +4,60 @@ use crate::room::Room;
 use afdg_region_client::RegionClient;
 use afdg_router::Router;
 pub(crate) use afdg_router::ask_leader;
-use afdg_types::{CallError, GridError, Reason, RegionId};
+use afdg_types::{AgentRef, CallError, GridError, NodeId, Reason, RegionId};
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
+use futures::{StreamExt, stream::BoxStream};
 use prost::Message;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Maximum number of region pages that one listing reads while it looks for matches.
 const PAGES_LOOKED_AT_MAX: u32 = 100;
+/// Maximum number of regions that are queried at the same time.
+const REGIONS_AT_ONCE: usize = 64;
+/// Timeout of one region, so that a region without a leader does not use up the whole deadline.
+const REGION_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// A region with the node and the answer of its leader.
+type Answer<T> = (RegionId, Result<(NodeId, T), CallError>);
+
+/// Queries the leaders of all regions. Returns the answers as they arrive.
+pub(crate) fn ask_all_leaders<'a, T, F>(
+    router: &'a Router,
+    until: Instant,
+    ask: &'a (impl Fn(RegionClient, Duration, RegionId) -> F + Sync),
+) -> BoxStream<'a, Answer<T>>
+where
+    T: Send + 'a,
+    F: Future<Output = Result<T, CallError>> + Send + 'a,
+{
+    let regions: Vec<RegionId> = router.routes().regions.keys().copied().collect();
+    let answers = futures::stream::iter(regions).map(move |region| async move {
+        (
+            region,
+            ask_leader(router, region, region_deadline(until), |node, time| ask(node, time, region)).await,
+        )
+    });
+    answers.buffer_unordered(REGIONS_AT_ONCE).boxed()
+}
+
+/// Returns the time at which a region counts as silent. Leaves time to report that before `until`.
+pub(crate) fn region_deadline(until: Instant) -> Instant {
+    let now = Instant::now();
+    now + REGION_TIME_MAX.min(until.saturating_duration_since(now) * 3 / 4)
+}
+
+/// Returns `true` if a node does not know a request, because it runs an older version of AFDG.
+pub(crate) fn is_outdated(error: &CallError) -> bool {
+    matches!(error, CallError::Grid(error) if error.reason == Reason::UnknownMethod)
+}
+
+pub(crate) fn region_of(router: &Router, agent: &AgentRef) -> Result<RegionId, GridError> {
+    router
+        .region_of(agent)
+        .ok_or_else(|| GridError::new(Reason::NoLeader, "the agent's slot is in no region yet"))
+}
 
 /// Returns a page of a listing over all regions, and the token of the next page.
 ///

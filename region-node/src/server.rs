@@ -11,6 +11,7 @@ use crate::{
     regions::{self, CatalogHeard, Orders, Regions},
     replica::RegionReplica,
     scatter::Scatters,
+    search,
     service::RegionService,
     snapshots::Snapshots,
     type_check,
@@ -252,7 +253,7 @@ async fn start(
             regions.clone(),
             replica_host.clone(),
             registered.node,
-            (heard, clock, disk_space.clone()),
+            (heard, clock, disk_space.clone(), world.memory_bytes),
             accept_older_data,
             (registration, versions, is_registered),
         ),
@@ -267,6 +268,7 @@ async fn start(
         node_context: node_context.clone(),
         snapshots,
         scatters: Scatters::default(),
+        searches: Arc::new(tokio::sync::Semaphore::new(search::PAGES_AT_ONCE)),
     })
     .max_decoding_message_size(FRAME_BYTES_MAX)
     .max_encoding_message_size(FRAME_BYTES_MAX);
@@ -331,6 +333,7 @@ async fn check_data(
         node,
         replicas: replica_reports(&Regions::default(), replica_host),
         wal_bytes: replica_host.wal_bytes(),
+        memory_bytes: 0,
         clock_ahead_ms: 0,
         versions: Arc::clone(versions),
         disk: disk_space::report(disk_space),
@@ -436,7 +439,7 @@ async fn heartbeat(
     regions: Regions,
     replica_host: ReplicaHost,
     node: NodeId,
-    (heard, clock, disk_space): (CatalogHeard, Arc<ClusterClock>, DiskSpace),
+    (heard, clock, disk_space, memory_bytes): (CatalogHeard, Arc<ClusterClock>, DiskSpace, fn() -> u64),
     accept_older_data: bool,
     (registration, versions, mut is_registered): (Registration, Arc<ProgramVersions>, bool),
 ) {
@@ -464,6 +467,7 @@ async fn heartbeat(
             node,
             replicas: replica_reports(&regions, &replica_host),
             wal_bytes: replica_host.wal_bytes(),
+            memory_bytes: memory_bytes(),
             clock_ahead_ms: clock.ahead_ms().unwrap_or(0),
             versions: Arc::clone(&versions),
             disk: disk_space::report(&disk_space),

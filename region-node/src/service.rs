@@ -2,29 +2,31 @@
 //! encodes the results.
 
 use crate::{
-    dead_letters,
+    dead_letters, history,
     inspect::{self, not_leader},
     messages,
     region::{NodeContext, Outgoing, RegionHandle, ReplyTo},
     regions::Regions,
     restore,
     scatter::{self, Scatters},
-    schedules,
+    schedules, search,
     snapshots::Snapshots,
     type_check,
 };
 use afdg_proto::{
     origin,
-    pb::admin::{ReadSnapshotRequest, ReadSnapshotResponse},
+    pb::admin::{GetActivityResponse, ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse},
     pb::internal::{
         CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
         ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
-        Forwarded, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
-        ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-        ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse,
-        OutcomeFrame, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse,
-        ScatterRequest, ScatterResponse, ScatterStart, SettleDeadLettersRequest, SettleDeadLettersResponse,
-        TransferLeaderRequest, TransferLeaderResponse, region_node_server::RegionNode,
+        Forwarded, GetActivityRequest, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest,
+        ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
+        ListDeadLettersResponse, ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse,
+        OfferLeadershipRequest, OfferLeadershipResponse, OutcomeFrame, RestoreRegionRequest,
+        RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterRequest, ScatterResponse,
+        ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
+        SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
+        region_node_server::RegionNode,
     },
     purpose,
     status::of_grid_error,
@@ -54,6 +56,8 @@ pub struct RegionService {
     pub regions: Regions,
     pub node_context: NodeContext,
     pub scatters: Scatters,
+    /// One permit for each page of a search that is being read.
+    pub searches: Arc<Semaphore>,
     pub snapshots: Snapshots,
 }
 
@@ -137,6 +141,49 @@ impl RegionNode for RegionService {
         let request = request.into_inner();
         let handle = self.serving(request.region).map_err(|status| *status)?;
         self.look(handle, move |handle| inspect::list_agents(handle, &request)).await
+    }
+
+    async fn search_agents(
+        &self,
+        request: Request<SearchAgentsRequest>,
+    ) -> Result<Response<SearchAgentsResponse>, Status> {
+        let request = request.into_inner();
+        let handle = self.serving(request.region).map_err(|status| *status)?;
+        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
+        // The semaphore is never closed. The thread holds the permit, because it continues if the request is cancelled.
+        let permit = Arc::clone(&self.searches).acquire_owned().await;
+        self.read(move || {
+            let _permit = permit;
+            search::page(handle.replica.rows().as_ref(), request)
+        })
+        .await
+    }
+
+    async fn list_history(
+        &self,
+        request: Request<ListHistoryRequest>,
+    ) -> Result<Response<ListHistoryResponse>, Status> {
+        let request = request.into_inner();
+        let handle = self.serving(request.region).map_err(|status| *status)?;
+        let agent: AgentRef =
+            request.agent.parse().map_err(|error| of_grid_error(&GridError::malformed("agent", error)))?;
+        let found = handle.history(agent.clone()).await.ok_or_else(|| of_grid_error(&not_leader()))?;
+        self.look(handle, move |handle| {
+            history::with_responses(handle.replica.rows().as_ref(), &agent, found)
+        })
+        .await
+    }
+
+    async fn get_activity(
+        &self,
+        request: Request<GetActivityRequest>,
+    ) -> Result<Response<GetActivityResponse>, Status> {
+        let request = request.into_inner();
+        let handle = self.serving(request.region).map_err(|status| *status)?;
+        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
+        let traffic = handle.traffic(request.r#type, request.limit as usize).await;
+        let traffic = traffic.ok_or_else(|| of_grid_error(&not_leader()))?;
+        Ok(Response::new(history::activity(request.region, traffic)))
     }
 
     async fn inspect_agent(

@@ -15,6 +15,7 @@ mod from_files;
 mod gather;
 mod http2;
 mod log_limiter;
+mod memory;
 mod net;
 mod order;
 mod probes;
@@ -36,6 +37,7 @@ pub use from_files::{FromFiles, RELOAD_EVERY};
 pub use gather::gather;
 pub use http2::Http2Limits;
 pub use log_limiter::LogLimiter;
+pub use memory::resident_bytes;
 pub use net::{Audience, BoxIo, Incoming, Io, Listener, Net, TcpNet, channel_to};
 pub use order::in_order;
 pub use probes::{Measure, close_silent, durations, probe_routes, put_gauge, put_gauges, put_security};
@@ -60,6 +62,8 @@ pub struct World {
     pub serving: Arc<ServingThreads>,
     pub tracer: Tracer,
     pub refusals: Refusals,
+    /// Returns the resident memory of the process, or 0 if it is unknown.
+    pub memory_bytes: fn() -> u64,
 }
 
 impl World {
@@ -74,6 +78,7 @@ impl World {
             serving: Arc::new(ServingThreads::here()),
             tracer: Tracer::default(),
             refusals: Refusals::default(),
+            memory_bytes: || resident_bytes("self"),
         }
     }
 }

@@ -19,6 +19,7 @@ pub enum TypeLimit {
     TurnEffectBytes,
     WaitMs,
     SendAgeS,
+    HistoryMessages,
 }
 
 /// Name, range, default and description of a limit or setting.
@@ -49,7 +50,7 @@ pub(crate) const fn facts(
 }
 
 impl TypeLimit {
-    pub const COUNT: usize = 11;
+    pub const COUNT: usize = 12;
 
     pub const ALL: [Self; Self::COUNT] = [
         Self::MailboxMessages,
@@ -63,6 +64,7 @@ impl TypeLimit {
         Self::TurnEffectBytes,
         Self::WaitMs,
         Self::SendAgeS,
+        Self::HistoryMessages,
     ];
 
     pub const fn facts(self) -> LimitFacts {
@@ -137,7 +139,18 @@ impl TypeLimit {
                 (0, limits::SEND_DELAY_MS_MAX / 1_000),
                 "seconds until a send that has not succeeded becomes a dead letter, not counting its delay; 0 for no limit",
             ),
+            Self::HistoryMessages => facts(
+                "history_messages_max",
+                20,
+                (0, 100),
+                "turns that the history of one agent contains; 0 turns the history off",
+            ),
         }
+    }
+
+    /// Returns the first [format version](limits::FORMAT_VERSION) in which the limit can be set.
+    pub const fn format_version(self) -> u32 {
+        if matches!(self, Self::HistoryMessages) { 6 } else { 1 }
     }
 
     pub const fn name(self) -> &'static str {

@@ -48,6 +48,8 @@ pub struct NodeReport {
     pub replicas: Vec<ReplicaReport>,
     /// Bytes in the write-ahead log that wait for a checkpoint.
     pub wal_bytes: u64,
+    /// Resident memory of the node's process. 0 if unknown.
+    pub memory_bytes: u64,
     /// How far the node's wall clock is ahead of cluster time.
     pub clock_ahead_ms: i64,
     pub disk: DiskReport,
@@ -178,6 +180,7 @@ impl CatalogClient {
                 node_id: report.node.0,
                 replicas: replicas.collect(),
                 wal_bytes: report.wal_bytes,
+                memory_bytes: report.memory_bytes,
                 disk: Some(internal::DiskReport {
                     free_bytes: report.disk.free_bytes,
                     total_bytes: report.disk.total_bytes,

@@ -143,6 +143,7 @@ fn report() -> NodeReport {
         node: NodeId(7),
         replicas: Vec::new(),
         wal_bytes: 0,
+        memory_bytes: 0,
         clock_ahead_ms: 0,
         disk: Default::default(),
         log_records: 1,

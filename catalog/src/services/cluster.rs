@@ -163,6 +163,7 @@ fn nodes(cluster: &ClusterView) -> Vec<admin::Node> {
             leaders: count(leaders.iter().filter(|leader| *leader == id).count()),
             last_seen_ms: ago.map(|ago| u64::try_from(ago).unwrap_or(u64::MAX)),
             wal_bytes: seen.map_or(0, |seen| seen.wal_bytes),
+            memory_bytes: seen.map_or(0, |seen| seen.memory_bytes),
             types: node.types.iter().cloned().collect(),
             disk_free_bytes: disk.free_bytes,
             disk_total_bytes: disk.total_bytes,

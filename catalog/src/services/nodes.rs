@@ -127,7 +127,15 @@ impl NodesService {
         self.core.soft.heard(
             term,
             id,
-            Seen { at, wal_bytes, clock_ahead_ms, disk, replicas, old_replicas: Some(old_replicas) },
+            Seen {
+                at,
+                wal_bytes,
+                memory_bytes: request.memory_bytes,
+                clock_ahead_ms,
+                disk,
+                replicas,
+                old_replicas: Some(old_replicas),
+            },
         );
         let log_records = if request.accept_older_data {
             self.core.soft.log_replaced(term, id, request.log_records);

@@ -108,6 +108,7 @@ impl Fixture {
             node_id,
             replicas: replicas.collect(),
             wal_bytes: 77,
+            memory_bytes: 88,
             ..Default::default()
         };
         let response = Catalog::heartbeat(&self.nodes, Request::new(request)).await;
@@ -195,6 +196,7 @@ async fn operators_see_what_nodes_report() {
     let nodes = f.cluster.list_nodes(Request::new(admin::ListNodesRequest {})).await.unwrap().into_inner();
     let node = &nodes.nodes[0];
     assert_eq!((node.state.as_str(), node.replicas, node.leaders, node.wal_bytes), ("live", 2, 1, 77));
+    assert_eq!(node.memory_bytes, 88);
     assert!(node.last_seen_ms.is_some());
     let regions = f
         .cluster

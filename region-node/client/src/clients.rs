@@ -5,14 +5,15 @@ use crate::{
     link::{CONNECT_MS_MAX, Link, NodeClient},
 };
 use afdg_proto::{
-    pb::admin::{ReadSnapshotRequest, ReadSnapshotResponse},
+    pb::admin::{GetActivityResponse, ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse},
     pb::internal::{
         CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
         ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, Forwarded,
-        InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
+        GetActivityRequest, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
         ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-        ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse,
-        RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterStart,
+        ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
+        OfferLeadershipResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
+        SampleItemsResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
         SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
     },
     peer_auth::PeerToken,
@@ -121,6 +122,12 @@ requests! {
     inspect_agent(InspectAgentRequest) -> InspectAgentResponse;
     /// Lists the agents with data in one region. The node must lead the region.
     list_agents(ListAgentsRequest) -> ListAgentsResponse;
+    /// Finds agents of one region by their values or their size. The node must lead the region.
+    search_agents(SearchAgentsRequest) -> SearchAgentsResponse;
+    /// Returns the last messages of one agent. The node must lead the agent's region.
+    list_history(ListHistoryRequest) -> ListHistoryResponse;
+    /// Returns the rates and recent errors of one region. The node must lead the region.
+    get_activity(GetActivityRequest) -> GetActivityResponse;
     /// Lists the agents of one region whose turns wait for calls to other agents. The node must lead the
     /// region.
     list_blocked_agents(ListBlockedAgentsRequest) -> ListBlockedAgentsResponse;

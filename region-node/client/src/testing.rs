@@ -1,15 +1,18 @@
 //! A fake region node, whose answers are set by a test.
 
-use afdg_proto::pb::admin::{ReadSnapshotRequest, ReadSnapshotResponse};
+use afdg_proto::pb::admin::{
+    GetActivityResponse, ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse,
+};
 use afdg_proto::pb::internal::{
     CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
     ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
-    Forwarded, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
-    ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-    ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, Outcome,
-    OutcomeFrame, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse,
-    ScatterRequest, ScatterResponse, ScatterStart, SettleDeadLettersRequest, SettleDeadLettersResponse,
-    TransferLeaderRequest, TransferLeaderResponse, outcome,
+    Forwarded, GetActivityRequest, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest,
+    ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
+    ListDeadLettersResponse, ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse,
+    OfferLeadershipRequest, OfferLeadershipResponse, Outcome, OutcomeFrame, RestoreRegionRequest,
+    RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterRequest, ScatterResponse,
+    ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
+    SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -160,6 +163,27 @@ impl RegionNode for Service {
         let request = request.into_inner();
         let agents = vec![format!("{}/of-region-{}", request.r#type, request.region)];
         Ok(Response::new(ListAgentsResponse { agents, last: Default::default() }))
+    }
+
+    async fn search_agents(
+        &self,
+        _: Request<SearchAgentsRequest>,
+    ) -> Result<Response<SearchAgentsResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn list_history(
+        &self,
+        _: Request<ListHistoryRequest>,
+    ) -> Result<Response<ListHistoryResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn get_activity(
+        &self,
+        _: Request<GetActivityRequest>,
+    ) -> Result<Response<GetActivityResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
     }
 
     async fn inspect_agent(

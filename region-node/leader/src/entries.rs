@@ -3,7 +3,7 @@
 //! Operations wait in a fair queue between agent types. There is no timer: while the window is full, operations
 //! accumulate, and the next entry contains more of them.
 
-use crate::{input::Ticket, lane::LaneKey, now::Now, overlay::TurnNumber, window::Window};
+use crate::{history::Handled, input::Ticket, lane::LaneKey, now::Now, overlay::TurnNumber, window::Window};
 use afdg_region_machine::{
     Command, Op,
     op::{ForgetIds, Next, RowChange, ScheduleChange},
@@ -42,7 +42,7 @@ pub(crate) enum Then {
     },
     AttemptFailed {
         agent: AgentRef,
-        message_id: MessageId,
+        handled: Handled,
         failure: TurnReply,
         next: Next,
         bytes: usize,
@@ -82,7 +82,7 @@ pub(crate) enum Then {
 #[derive(Debug)]
 pub(crate) struct CommittedTurn {
     pub agent: AgentRef,
-    pub message_id: MessageId,
+    pub handled: Handled,
     /// 0 for a message that was answered without a turn.
     pub number: TurnNumber,
     pub reply: TurnReply,

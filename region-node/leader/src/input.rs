@@ -71,6 +71,8 @@ pub enum Input<R> {
         read: TurnNumber,
         waited: Duration,
         again: Option<Arrival<R>>,
+        /// The error that the caller got.
+        error: Option<Box<CallError>>,
     },
     /// The oldest entry in flight is committed and applied.
     EntryApplied(Vec<OpOutcome>),

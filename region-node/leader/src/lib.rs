@@ -17,6 +17,7 @@
 //! | `inbox`, `outbox`, `schedules` | sends on both sides, and messages that are sent at set times |
 //! | `reads` | read-only calls |
 //! | `entries`, `window` | operations on their way into the log |
+//! | `history` | recent messages, errors and rates, for operators |
 //! | `leadership` | the rules that connect the components |
 //!
 //! `stored` contains the code that reads the rows for the leader. The region's task runs it.
@@ -26,6 +27,7 @@ mod agents;
 mod callers;
 mod effect;
 mod entries;
+mod history;
 mod inbox;
 mod input;
 mod lane;
@@ -47,6 +49,7 @@ mod window;
 pub use admission::check_region;
 pub use callers::check_method;
 pub use effect::{Effect, Known, ReadRows, Role, StartRead, StartTurn};
+pub use history::{AgentHistory, Failure, Handled, History, Rates, Traffic};
 pub use input::{
     Arrival, Attach, CallSummary, Caller, Cluster, Condition, Delivery, FailedDelivery, Input,
     OperatorCommand, RowsRead, RunFailure, Signal, Ticket, TurnEnd, WaitingCall,

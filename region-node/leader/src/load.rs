@@ -17,9 +17,31 @@ use std::{
     time::Duration,
 };
 
-/// Request bytes in flight in all regions of a node. Shared by their leaders.
+/// The load of all regions of a node. Shared by their leaders.
 #[derive(Clone, Debug, Default)]
-pub struct NodeLoad(Arc<AtomicUsize>);
+pub struct NodeLoad(Arc<NodeCounters>);
+
+#[derive(Debug, Default)]
+struct NodeCounters {
+    /// Request bytes in flight.
+    bytes: AtomicUsize,
+    /// Regions that the node leads.
+    leaders: AtomicUsize,
+}
+
+impl NodeLoad {
+    pub(crate) fn add_leader(&self) {
+        self.0.leaders.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn remove_leader(&self) {
+        self.0.leaders.fetch_sub(1, Relaxed);
+    }
+
+    pub(crate) fn leaders(&self) -> usize {
+        self.0.leaders.load(Relaxed)
+    }
+}
 
 /// A turn that waits for a permit of its type.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +89,7 @@ impl TypeLoad {
 /// Messages in flight end with the leadership.
 impl Drop for Load {
     fn drop(&mut self) {
-        self.node.0.fetch_sub(self.bytes, Relaxed);
+        self.node.0.bytes.fetch_sub(self.bytes, Relaxed);
     }
 }
 
@@ -118,7 +140,7 @@ impl Load {
     pub fn add(&mut self, agent_type: &str, bytes: usize) {
         self.messages += 1;
         self.bytes += bytes;
-        self.node.0.fetch_add(bytes, Relaxed);
+        self.node.0.bytes.fetch_add(bytes, Relaxed);
         self.update(agent_type, |load| {
             load.messages += 1;
             load.bytes += bytes;
@@ -138,7 +160,7 @@ impl Load {
         let known = self.bytes.min(bytes);
         self.messages = self.messages.saturating_sub(1);
         self.bytes -= known;
-        self.node.0.fetch_sub(known, Relaxed);
+        self.node.0.bytes.fetch_sub(known, Relaxed);
         let Some(load) = self.types.get_mut(agent_type) else { return };
         load.messages = load.messages.saturating_sub(1);
         load.bytes = load.bytes.saturating_sub(bytes);
@@ -158,7 +180,7 @@ impl Load {
         {
             return Err(overloaded("the region has reached its limit on messages in flight"));
         }
-        if self.node.0.load(Relaxed) + bytes > share * limits::NODE_IN_FLIGHT_BYTES_MAX {
+        if self.node.0.bytes.load(Relaxed) + bytes > share * limits::NODE_IN_FLIGHT_BYTES_MAX {
             return Err(overloaded("the node has reached its limit on bytes of messages in flight"));
         }
         let Some(load) = self.types.get(agent_type) else { return Ok(()) };
@@ -326,9 +348,9 @@ mod tests {
         load.remove("t.T", bytes);
         assert_eq!(load.check_in_flight("t.T", bytes, 0), Ok(()));
         load.add("t.U", 7);
-        assert_eq!(node.0.load(Relaxed), 7);
+        assert_eq!(node.0.bytes.load(Relaxed), 7);
         drop(load);
-        assert_eq!(node.0.load(Relaxed), 0, "messages in flight end with the leadership");
+        assert_eq!(node.0.bytes.load(Relaxed), 0, "messages in flight end with the leadership");
     }
 
     #[test]

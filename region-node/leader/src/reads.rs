@@ -2,11 +2,12 @@
 //! replica still leads. One confirmation covers all calls that wait for it.
 
 use crate::{
+    history::Handled,
     input::{Arrival, Attach},
     overlay::TurnNumber,
 };
 use afdg_types::AgentRef;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 #[derive(Debug)]
 pub(crate) struct Reads<R> {
@@ -17,8 +18,18 @@ pub(crate) struct Reads<R> {
     /// Confirmed calls that wait for a permit of their type, by number.
     without_permit: BTreeMap<u64, Arrival<R>>,
     last_number: u64,
-    /// The agent and the request size of each running read-only turn.
-    running: BTreeMap<TurnNumber, (AgentRef, usize)>,
+    running: BTreeMap<TurnNumber, RunningRead>,
+}
+
+#[derive(Debug)]
+pub(crate) struct RunningRead {
+    pub agent: AgentRef,
+    /// Size of the request.
+    pub bytes: usize,
+    /// Monotonic time at which the turn started.
+    pub started: Duration,
+    /// Boxed, because the map moves its values.
+    pub handled: Box<Handled>,
 }
 
 /// A request that needs a confirmed leader.
@@ -69,12 +80,12 @@ impl<R> Reads<R> {
         self.without_permit.remove(&number)
     }
 
-    pub fn start(&mut self, number: TurnNumber, agent: AgentRef, bytes: usize) {
-        self.running.insert(number, (agent, bytes));
+    pub fn start(&mut self, number: TurnNumber, read: RunningRead) {
+        self.running.insert(number, read);
     }
 
-    /// Returns the agent and the request size of a turn that has ended.
-    pub fn end(&mut self, number: TurnNumber) -> Option<(AgentRef, usize)> {
+    /// Removes a turn that has ended.
+    pub fn end(&mut self, number: TurnNumber) -> Option<RunningRead> {
         self.running.remove(&number)
     }
 

@@ -127,8 +127,8 @@ impl EffectRunner {
             Effect::StartRead(start) => {
                 let (number, rows) = (start.number, self.rows_of(&start.turn.agent));
                 let (leadership, events) = (self.leadership, self.events.clone());
-                let read = RunningRead::start(&self.here, rows, start, move |waited, again| {
-                    let input = Input::ReadEnded { read: number, waited, again };
+                let read = RunningRead::start(&self.here, rows, start, move |waited, again, error| {
+                    let input = Input::ReadEnded { read: number, waited, again, error };
                     let _ = events.send(Event::Input { leadership, input });
                 });
                 self.reads.insert(number, read);
@@ -373,10 +373,11 @@ impl EffectRunner {
         });
         let mut inputs: Vec<_> = turns.collect();
         let reads = self.reads.iter().filter(|(_, read)| read.give_up_if_exceeded());
-        inputs.extend(reads.map(|(read, _)| Input::ReadEnded {
+        inputs.extend(reads.map(|(read, running)| Input::ReadEnded {
             read: *read,
             waited: Duration::ZERO,
             again: None,
+            error: running.timed_out().err().map(Box::new),
         }));
         inputs
     }

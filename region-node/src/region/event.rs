@@ -6,7 +6,9 @@ use super::{
     rows::Batch,
     stale_reads::CaughtUp,
 };
-use afdg_region_leader::{Activity, BlockedAgent, Input, Known, Measures, OperatorCommand};
+use afdg_region_leader::{
+    Activity, AgentHistory, BlockedAgent, Input, Known, Measures, OperatorCommand, Traffic,
+};
 use afdg_replication::Lead;
 use afdg_types::{AgentRef, MessageId};
 use tokio::{sync::oneshot, time::Instant};
@@ -59,6 +61,15 @@ pub enum Question {
         agent_type: String,
         limit: usize,
         answer: oneshot::Sender<(Vec<BlockedAgent>, bool)>,
+    },
+    History {
+        agent: AgentRef,
+        answer: oneshot::Sender<AgentHistory>,
+    },
+    Traffic {
+        agent_type: String,
+        limit: usize,
+        answer: oneshot::Sender<Traffic>,
     },
     HasEntriesInFlight {
         answer: oneshot::Sender<bool>,

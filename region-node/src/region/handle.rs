@@ -8,7 +8,9 @@ use super::{
 };
 use crate::replica::{IsRestoring, RegionReplica};
 use afdg_proto::pb::internal::Outcome;
-use afdg_region_leader::{Activity, BlockedAgent, Caller, Input, Known, Measures, OperatorCommand};
+use afdg_region_leader::{
+    Activity, AgentHistory, BlockedAgent, Caller, Input, Known, Measures, OperatorCommand, Traffic,
+};
 use afdg_region_machine::op::Restore;
 use afdg_types::{AgentRef, MessageId};
 use std::{sync::Arc, time::Duration};
@@ -108,6 +110,15 @@ impl RegionHandle {
         limit: usize,
     ) -> Option<(Vec<BlockedAgent>, bool)> {
         self.ask(|answer| Question::Blocked { agent_type, limit, answer }).await
+    }
+
+    pub async fn history(&self, agent: AgentRef) -> Option<AgentHistory> {
+        self.ask(|answer| Question::History { agent, answer }).await
+    }
+
+    /// Returns the region's rates, with at most `limit` agents and errors. An empty type means all types.
+    pub async fn traffic(&self, agent_type: String, limit: usize) -> Option<Traffic> {
+        self.ask(|answer| Question::Traffic { agent_type, limit, answer }).await
     }
 
     pub async fn measures(&self) -> Option<Measures> {

@@ -380,6 +380,12 @@ impl Owner {
             Question::Blocked { agent_type, limit, answer } => {
                 let _ = answer.send(leader.blocked_agents(&agent_type, limit, now));
             }
+            Question::History { agent, answer } => {
+                let _ = answer.send(leader.history().of_agent(&agent));
+            }
+            Question::Traffic { agent_type, limit, answer } => {
+                let _ = answer.send(leader.history().traffic(&agent_type, limit, self.now));
+            }
             Question::HasEntriesInFlight { answer } => {
                 let _ = answer.send(leading.runner.has_entries_in_flight());
             }

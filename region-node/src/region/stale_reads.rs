@@ -153,11 +153,11 @@ impl StaleReads {
             overlay: Overlay::default(),
         };
         let events = self.events.clone();
-        self.running.push(RunningRead::start(&self.here, rows, start, move |waited, again| {
+        self.running.push(RunningRead::start(&self.here, rows, start, move |waited, again, error| {
             // The agent changes too often. Only the leader can run the call while nothing else changes the agent.
             if let Some(call) = again {
                 let again = Some(Arrival { max_staleness: None, ..call });
-                let input = Input::ReadEnded { read: Default::default(), waited, again };
+                let input = Input::ReadEnded { read: Default::default(), waited, again, error };
                 let _ = events.send(Event::Input { leadership: NO_LEADERSHIP, input });
             }
         }));

@@ -257,13 +257,13 @@ pub struct RunningRead {
 }
 
 impl RunningRead {
-    /// Starts a read-only turn. `on_end` receives the time that it waited for a thread, and the message if its reads never fit
-    /// together.
+    /// Starts a read-only turn. `on_end` receives the time that it waited for a thread, the message if its reads never fit
+    /// together, and the error that the caller got.
     pub fn start(
         here: &NodeContext,
         rows: AgentRows,
         start: StartRead<ReplyTo>,
-        on_end: impl FnOnce(Duration, Option<Arrival<ReplyTo>>) + Send + 'static,
+        on_end: impl FnOnce(Duration, Option<Arrival<ReplyTo>>, Option<Box<CallError>>) + Send + 'static,
     ) -> Self {
         let StartRead { message, turn, turn_ms_max, handlers, overlay, .. } = start;
         let (chain, reentries) = (message.chain.clone(), message.reentries.clone());
@@ -271,13 +271,14 @@ impl RunningRead {
             Self { message: Arc::new(Mutex::new((Some(message), Instant::now()))), limit_ms: turn_ms_max };
         let (running, here, thread_wait) = (read.clone(), here.clone(), ThreadWait::new(handlers));
         tokio::spawn(async move {
-            let again = running.run(&here, rows, turn, (chain, reentries), overlay, &thread_wait).await;
-            on_end(thread_wait.waited(), again);
+            let (again, error) =
+                running.run(&here, rows, turn, (chain, reentries), overlay, &thread_wait).await;
+            on_end(thread_wait.waited(), again, error);
         });
         read
     }
 
-    /// Runs the handler and replies. Returns the message if its reads never fit together.
+    /// Runs the handler and replies. Returns the message if its reads never fit together, and the error if it has failed.
     async fn run(
         &self,
         here: &NodeContext,
@@ -286,7 +287,7 @@ impl RunningRead {
         (chain, reentries): (Vec<AgentRef>, Vec<MessageId>),
         overlay: Overlay,
         thread_wait: &ThreadWait,
-    ) -> Option<Arrival<ReplyTo>> {
+    ) -> (Option<Arrival<ReplyTo>>, Option<Box<CallError>>) {
         for _ in 0..READ_ATTEMPTS {
             // Another attempt may make other calls, so its calls get new ids.
             let parent = MessageId::from_router(turn.now_ms, here.world.entropy.random_u128());
@@ -330,13 +331,15 @@ impl RunningRead {
                 Ok(false) => continue,
                 Err(failure) => Err(RunFailure::Turn(failure)),
             };
+            let response = response_of(result);
+            let error = response.as_ref().err().cloned().map(Box::new);
             // If the message is gone, the handler was given up and its caller has an error.
             if let Some(message) = self.lock().0.take() {
-                message.caller.reply_to.reply(response_of(result), None);
+                message.caller.reply_to.reply(response, None);
             }
-            return None;
+            return (None, error);
         }
-        self.lock().0.take()
+        (self.lock().0.take(), None)
     }
 
     fn lock(&self) -> MutexGuard<'_, (Option<Arrival<ReplyTo>>, Instant)> {
@@ -358,8 +361,13 @@ impl RunningRead {
         };
         let Some(message) = message else { return false };
         tracing::warn!(agent = %message.agent, limit_ms, "a handler computes without waiting and keeps a thread");
-        message.caller.reply_to.reply(response_of(Err(RunFailure::TimedOut { limit_ms })), None);
+        message.caller.reply_to.reply(self.timed_out(), None);
         true
+    }
+
+    /// Returns the reply to a read that is given up.
+    pub fn timed_out(&self) -> Result<Bytes, CallError> {
+        response_of(Err(RunFailure::TimedOut { limit_ms: self.limit_ms }))
     }
 }
 

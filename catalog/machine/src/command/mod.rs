@@ -98,12 +98,12 @@ impl Command {
             | Command::SetNodeState(_)
             | Command::PlaceRegions(_)
             | Command::RegionReady(_)
-            | Command::SetTypeLimits(_)
             | Command::PutServer(_)
             | Command::NoteProgress(_)
             | Command::RaiseFormat(_)
             | Command::RemoveType(_) => 1,
             Command::SetClusterSettings(command) => command.format_version(),
+            Command::SetTypeLimits(command) => command.format_version(),
             Command::StartMove(_)
             | Command::EndMove(_)
             | Command::PreferLeaders(_)

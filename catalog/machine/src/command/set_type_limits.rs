@@ -17,6 +17,10 @@ pub struct SetTypeLimits {
 }
 
 impl SetTypeLimits {
+    pub(crate) fn format_version(&self) -> u32 {
+        self.limits.keys().map(|limit| limit.format_version()).max().unwrap_or(1)
+    }
+
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         state.formed()?;
         check_who_and_why(&self.actor, &self.reason)?;
@@ -61,6 +65,23 @@ impl SetTypeLimits {
 mod tests {
     use super::*;
     use crate::{Command, command::assert_frozen};
+
+    #[test]
+    fn even_resetting_the_history_limit_needs_servers_that_know_it() {
+        let command = |limit| {
+            let (actor, reason, agent_type) = Default::default();
+            Command::SetTypeLimits(SetTypeLimits {
+                actor,
+                reason,
+                agent_type,
+                limits: [(limit, None)].into(),
+                at_ms: 0,
+            })
+        };
+        assert_eq!(command(TypeLimit::TurnMs).format_version(), 1);
+        assert_eq!(command(TypeLimit::HistoryMessages).format_version(), 6);
+        assert_frozen(command(TypeLimit::HistoryMessages), "0106000000010b0000");
+    }
 
     #[test]
     fn stored_bytes_never_change() {

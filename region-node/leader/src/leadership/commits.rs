@@ -2,15 +2,18 @@
 
 use super::{Leadership, operators::cancelled, turns::lane};
 use crate::{
+    agents::RunningTurn,
     callers::Acceptance,
     effect::{Effect, ReadRows},
     entries::{CommittedTurn, Then},
+    history::Handled,
     message::Message,
     pace::Hop,
+    schedules::name_and_state,
 };
 use afdg_region_machine::{
     Op, OpOutcome,
-    op::{CollectGarbage, Next, Placed},
+    op::{CollectGarbage, CommitTurn, FailAttempt, Next, Placed},
     table::{inbox::AcceptedSend, replies::TurnReply, schedules::Schedule},
 };
 use afdg_types::{
@@ -19,6 +22,45 @@ use afdg_types::{
 };
 
 impl<R> Leadership<R> {
+    /// Queues the operation that commits a turn's effects.
+    pub(super) fn commit(&mut self, commit: CommitTurn, message: &Message, turn: Option<&RunningTurn>) {
+        let committed = CommittedTurn {
+            agent: commit.agent.clone(),
+            handled: self.describe(message, turn),
+            number: turn.map_or(0, |turn| turn.number),
+            reply: commit.reply.clone(),
+            sends: commit.sends.iter().map(|send| (send.to.clone(), send.request.len())).collect(),
+            schedules: commit.schedules.iter().map(name_and_state).collect(),
+            bytes: message.bytes(),
+            ended: self.now.elapsed(),
+        };
+        self.entries.push(Op::CommitTurn(commit), Then::TurnCommitted(committed));
+    }
+
+    /// Queues the operation that commits a failed attempt of a send.
+    pub(super) fn commit_failure(
+        &mut self,
+        fail: FailAttempt,
+        message: &Message,
+        turn: Option<&RunningTurn>,
+    ) {
+        self.agents.add_uncommitted(&fail.agent);
+        let then = Then::AttemptFailed {
+            agent: fail.agent.clone(),
+            handled: self.describe(message, turn),
+            failure: fail.failure.clone(),
+            next: fail.next,
+            bytes: message.bytes(),
+        };
+        self.entries.push(Op::FailAttempt(fail), then);
+    }
+
+    /// Describes a message for its agent's history. `turn` has ended just now.
+    pub(super) fn describe(&mut self, message: &Message, turn: Option<&RunningTurn>) -> Handled {
+        let duration = turn.map(|turn| self.now.elapsed().saturating_sub(turn.started));
+        self.history.describe(message).took(duration.unwrap_or_default())
+    }
+
     /// Proposes the operations that wait, as many entries as may be in flight.
     pub(super) fn propose_waiting(&mut self) {
         let callers = &mut self.callers;
@@ -81,7 +123,9 @@ impl<R> Leadership<R> {
                     self.inbox.schedule(message_id, due_ms);
                 }
             }
-            (Then::AttemptFailed { agent, message_id, failure, next, bytes }, OpOutcome::Done { .. }) => {
+            (Then::AttemptFailed { agent, handled, failure, next, bytes }, OpOutcome::Done { .. }) => {
+                let message_id = handled.id;
+                self.history.add_turn(&agent, handled, &failure, self.now);
                 self.attempt_failed(&agent, message_id, failure, next, bytes);
             }
             (Then::SendsSettled { blocked }, OpOutcome::Done { .. }) => {
@@ -140,8 +184,9 @@ impl<R> Leadership<R> {
 
     /// `first_send` is the number of the turn's first send, if it has any.
     fn turn_committed(&mut self, turn: CommittedTurn, first_send: Option<u64>) {
-        let CommittedTurn { agent, message_id, number, reply, sends, schedules, bytes, ended } = turn;
-        let agent_type = agent.agent_type();
+        let CommittedTurn { agent, handled, number, reply, sends, schedules, bytes, ended } = turn;
+        let (agent_type, message_id) = (agent.agent_type(), handled.id);
+        self.history.add_turn(&agent, handled, &reply, self.now);
         self.load.record_wait(agent_type, Hop::Commit, self.now.elapsed().saturating_sub(ended));
         self.leave_inbox(&agent, message_id, bytes);
         self.answer(message_id, &reply.into_result());

@@ -2,7 +2,7 @@
 
 use super::Leadership;
 use crate::{
-    callers::{Acceptance, accept, id_reused, refuse},
+    callers::{Acceptance, accept, id_reused},
     effect::Effect,
     entries::Then,
     input::Arrival,
@@ -36,7 +36,7 @@ impl<R> Leadership<R> {
             self.load.record_wait(agent_type, Hop::Admission, waited);
         }
         if let Err(error) = self.admission.check_arrival(self.now, &arrival, &mut self.load, &self.outbox) {
-            return self.refuse(arrival.caller.reply_to, error);
+            return self.refuse(arrival, error);
         }
         // From now on, the message counts towards the limits.
         self.load.add(agent_type, arrival.request.len());
@@ -118,7 +118,7 @@ impl<R> Leadership<R> {
         match admitted {
             Ok(()) => true,
             Err((arrival, error)) => {
-                self.refuse(arrival.caller.reply_to, error);
+                self.refuse(arrival, error);
                 false
             }
         }
@@ -128,7 +128,7 @@ impl<R> Leadership<R> {
     fn repeat_reply(&mut self, arrival: Arrival<R>, reply: &Reply) {
         if reply.digest != arrival.digest {
             let error = id_reused(&arrival, reply.digest);
-            return self.effects.push(refuse(arrival.caller.reply_to, error));
+            return self.refuse(arrival, error);
         }
         self.extend_expiry(arrival.message_id, reply);
         let is_response = matches!(reply.reply, TurnReply::Response(_));
@@ -193,7 +193,7 @@ impl<R> Leadership<R> {
         let is_delayed = sending.due_ms > now_ms;
         let room = self.admission.check_send(&arrival, is_delayed, &self.agents, &self.inbox, &self.load);
         if let Err(error) = room {
-            self.refuse(arrival.caller.reply_to, error);
+            self.refuse(arrival, error);
             return false;
         }
         let Arrival { agent, method, message_id, request, digest, caller, origin, .. } = arrival;

@@ -32,12 +32,13 @@ use crate::{
     callers::{Acceptance, Callers, refuse},
     effect::Effect,
     entries::Entries,
+    history::History,
     inbox::Inbox,
-    input::{Cluster, Condition, Input, RowsRead},
+    input::{Arrival, Cluster, Condition, Input, RowsRead},
     lane::LaneKey,
     load::{Load, NodeLoad},
     lookups::{Lookups, Request},
-    message::SendState,
+    message::{Message, SendState},
     now::Now,
     outbox::Outbox,
     program::Program,
@@ -68,6 +69,7 @@ pub struct Leadership<R> {
     schedules: Schedules,
     reads: Reads<R>,
     entries: Entries,
+    history: History,
     waits: waits::Waits,
     housekeeping: requests::Housekeeping,
 }
@@ -115,6 +117,7 @@ impl<R> Leadership<R> {
             seed,
             gap: backlog.gap,
             admission,
+            history: History::new(node_load.clone(), now),
             load: Load::new(node_load, now),
             lookups: Lookups::new(),
             callers: Callers::new(),
@@ -161,7 +164,7 @@ impl<R> Leadership<R> {
                 self.start_inner(&agent);
             }
             Input::CallEnded { agent, turn, ordinal } => self.agents.end_call(&agent, turn, ordinal),
-            Input::ReadEnded { read, waited, again } => self.read_ended(read, waited, again),
+            Input::ReadEnded { read, waited, again, error } => self.read_ended(read, waited, again, error),
             Input::EntryApplied(outcomes) => self.entry_applied(outcomes),
             Input::RowsRead(rows) => self.rows_read(rows),
             Input::Delivered { lane, delivery } => self.delivered(lane, delivery),
@@ -239,7 +242,12 @@ impl<R> Leadership<R> {
         effects.extend(lookups.chain(reads).map(|to| refuse(to, not_leader())));
     }
 
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
     fn set_cluster(&mut self, mut cluster: Cluster) {
+        self.history.set_limits(&cluster.limits);
         self.load.set_limits(std::mem::take(&mut cluster.limits));
         self.admission.set_cluster(cluster);
         // There may be more permits now.
@@ -279,11 +287,20 @@ impl<R> Leadership<R> {
         }
     }
 
-    fn refuse(&mut self, to: R, error: GridError) {
+    fn refuse(&mut self, arrival: Arrival<R>, error: GridError) {
         if error.reason == Reason::Overloaded {
             self.load.record_refused();
         }
-        self.effects.push(refuse(to, error));
+        self.history.add_refused(&arrival, &error, self.now);
+        self.effects.push(refuse(arrival.caller.reply_to, error));
+    }
+
+    /// Ends an admitted message with an error that is not recorded, so a repeated message may get a turn.
+    fn reject(&mut self, agent: &AgentRef, message: &Message, error: GridError) {
+        self.load.remove(agent.agent_type(), message.bytes());
+        let handled = self.history.describe(message).failed(&error);
+        self.history.add_other(agent.clone(), handled, self.now);
+        self.answer(message.id, &Err(error.into()));
     }
 
     /// Replies to all that wait for a message.

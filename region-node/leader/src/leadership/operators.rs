@@ -114,14 +114,16 @@ impl<R> Leadership<R> {
         let (message_id, digest, bytes) = (turn.message_id, turn.digest, turn.request.len());
         self.load.add(agent.agent_type(), bytes);
         self.unblock(agent, send.as_ref().and_then(|send| send.sender.as_ref()), message_id);
-        if send.is_some() {
-            let (calls, now_ms, seed) = (calls_of(&turn, send.as_ref()), turn.now_ms, turn.seed);
-            let parent = Message::of_recorded(turn, send).parent();
+        let (calls, now_ms, seed) = (calls_of(&turn, send.as_ref()), turn.now_ms, turn.seed);
+        let message = Message::of_recorded(turn, send);
+        if message.send.is_some() {
+            let parent = message.parent();
             let run = Some(Box::new(PastRun { parent, now_ms, seed, calls, version: None }));
             let (agent, next, now_ms) = (agent.clone(), Next::GiveUp { expires_at_s }, self.now.wall_ms());
             return self.commit_failure(
                 FailAttempt { agent, message_id, failure: reply, had_turn: true, next, now_ms, run },
-                bytes,
+                &message,
+                None,
             );
         }
         self.agents.add_uncommitted(agent);
@@ -138,7 +140,7 @@ impl<R> Leadership<R> {
             schedules: Vec::new(),
             origin: Origin::EMPTY,
         };
-        self.commit(commit, 0, bytes);
+        self.commit(commit, &message, None);
     }
 
     // --- cancelled messages ---

@@ -5,6 +5,7 @@ use crate::{
     callers::{check_method, refuse},
     effect::{Effect, Known, ReadRows, StartRead},
     entries::Then,
+    history::Failure,
     input::{Arrival, Attach, Caller, Ticket},
     load::PermitWaiter,
     lookups::Request,
@@ -12,16 +13,16 @@ use crate::{
     overlay::{Overlay, TurnNumber},
     pace::Hop,
     program::Program,
-    reads::Read,
+    reads::{Read, RunningRead},
 };
 use afdg_agent::host::Turn;
 use afdg_region_machine::{
     Op,
     op::{CollectGarbage, ForgetIds},
-    table::replies::{self, Reply},
+    table::replies::{self, Reply, TurnReply},
 };
 use afdg_types::{
-    GridError, MessageId, MessageIdKind, Reason, Slot, TypeLimit, TypeLimits, limits,
+    CallError, GridError, MessageId, MessageIdKind, Reason, Slot, TypeLimit, TypeLimits, limits,
     planted::{Bug, planted},
 };
 use std::{collections::BTreeSet, time::Duration};
@@ -78,7 +79,7 @@ impl<R> Leadership<R> {
             self.load.remove(agent_type, bytes);
             let text = "the deadline passed before the read could start";
             let error = GridError::new(Reason::DeadlineExceeded, text);
-            return self.effects.push(refuse(call.caller.reply_to, error));
+            return self.refuse(call, error);
         }
         if !self.load.has_permit(agent_type, call.chain.len()) {
             let number = self.reads.wait_for_permit(call);
@@ -91,7 +92,8 @@ impl<R> Leadership<R> {
         let overlay =
             if planted(Bug::ReadUncommitted) { self.agents.overlay(&agent) } else { Overlay::default() };
         let turn_ms_max = limits.get(TypeLimit::TurnMs);
-        self.reads.start(number, agent, bytes);
+        let handled = Box::new(self.history.describe_arrival(&call));
+        self.reads.start(number, RunningRead { agent, bytes, started: self.now.elapsed(), handled });
         self.effects.push(Effect::StartRead(StartRead {
             number,
             message: call,
@@ -102,13 +104,24 @@ impl<R> Leadership<R> {
         }));
     }
 
-    pub(super) fn read_ended(&mut self, number: TurnNumber, waited: Duration, again: Option<Arrival<R>>) {
-        if let Some((agent, bytes)) = self.reads.end(number) {
+    pub(super) fn read_ended(
+        &mut self,
+        number: TurnNumber,
+        waited: Duration,
+        again: Option<Arrival<R>>,
+        error: Option<Box<CallError>>,
+    ) {
+        if let Some(RunningRead { agent, bytes, started, handled }) = self.reads.end(number) {
             let agent_type = agent.agent_type();
             self.load.record_wait(agent_type, Hop::Turn, waited);
             self.load.return_permit(agent_type);
             self.load.remove(agent_type, bytes);
             self.grant_permits(agent_type);
+            if again.is_none() {
+                let mut handled = handled.took(self.now.elapsed().saturating_sub(started));
+                handled.failure = error.and_then(|error| Failure::of(&TurnReply::of(Err(*error))));
+                self.history.add_other(agent, handled, self.now);
+            }
         }
         // Runs the call as a normal turn: no other turn can change the agent's data meanwhile.
         if let Some(call) = again {
@@ -207,6 +220,7 @@ impl<R> Leadership<R> {
     pub(super) fn keep_house(&mut self, retained_ms: Option<u64>) {
         self.admission.set_retained_ms(retained_ms);
         self.callers.remove_expired(self.now.elapsed());
+        self.history.adjust_share();
         // Until the cluster's time is known, this node's clock can be wrong by any amount.
         let retained_ms = retained_ms.unwrap_or(0);
         let kept_ms =

@@ -8,7 +8,7 @@ use crate::{
     agents::{Ended, Readiness, RunningTurn, StuckTurn},
     callers::Acceptance,
     effect::{Effect, ReadRows, Role, StartTurn},
-    entries::{CommittedTurn, Then},
+    entries::Then,
     input::{CallSummary, RunFailure, TurnEnd},
     lane::LaneKey,
     load::PermitWaiter,
@@ -55,7 +55,7 @@ impl<R> Leadership<R> {
                 return;
             }
             let Some(message) = self.agents.take_next(agent) else { return };
-            let (id, bytes) = (message.id, message.bytes());
+            let bytes = message.bytes();
             let Some(message) = self.agents.hold_if_blocked(agent, message) else {
                 self.load.remove(agent.agent_type(), bytes);
                 continue;
@@ -67,9 +67,8 @@ impl<R> Leadership<R> {
             if message.deadline.is_none_or(|deadline| deadline > self.now.elapsed()) {
                 return self.start_message(agent, message);
             }
-            self.load.remove(agent.agent_type(), bytes);
             let text = "the deadline passed while the message waited for its turn";
-            self.answer(id, &Err(GridError::new(Reason::DeadlineExceeded, text).into()));
+            self.reject(agent, &message, GridError::new(Reason::DeadlineExceeded, text));
         }
     }
 
@@ -275,8 +274,7 @@ impl<R> Leadership<R> {
             && turn.message.send.is_none()
             && let Some(error) = self.admission.disk_full().cloned()
         {
-            self.load.remove(agent.agent_type(), turn.message.bytes());
-            return self.answer(turn.message.id, &Err(error.into()));
+            return self.reject(agent, &turn.message, error);
         }
         let mut output = match Output::of(result) {
             Ok(output) => output,
@@ -326,7 +324,7 @@ impl<R> Leadership<R> {
         let now_ms = self.now.wall_ms();
         let sends =
             output.sends.into_iter().map(|send| to_outgoing(send, parent, turn.now_ms, now_ms)).collect();
-        let (id, bytes) = (turn.message.id, turn.message.bytes());
+        let id = turn.message.id;
         let commit = CommitTurn {
             agent: agent.clone(),
             message_id: id,
@@ -342,7 +340,7 @@ impl<R> Leadership<R> {
         };
         let cancelled: Vec<_> =
             commit.schedules.iter().map(name_and_state).filter(|(_, is_set)| !is_set).collect();
-        self.commit(commit, turn.number, bytes);
+        self.commit(commit, &turn.message, Some(&turn));
         for (name, _) in cancelled {
             // Before the agent's next turn starts, which may be that of one of these messages.
             for id in self.schedules.messages(agent, &name) {
@@ -355,21 +353,6 @@ impl<R> Leadership<R> {
             }
             self.effects.push(Effect::ReadRows(ReadRows::OwnSends { agent: agent.clone() }));
         }
-    }
-
-    /// Queues the operation that commits a turn's effects.
-    pub(super) fn commit(&mut self, commit: CommitTurn, number: TurnNumber, bytes: usize) {
-        let committed = CommittedTurn {
-            agent: commit.agent.clone(),
-            message_id: commit.message_id,
-            number,
-            reply: commit.reply.clone(),
-            sends: commit.sends.iter().map(|send| (send.to.clone(), send.request.len())).collect(),
-            schedules: commit.schedules.iter().map(name_and_state).collect(),
-            bytes,
-            ended: self.now.elapsed(),
-        };
-        self.entries.push(Op::CommitTurn(commit), Then::TurnCommitted(committed));
     }
 
     /// Ends a message without a turn. The reply is recorded, so a repeated message gets the same one.
@@ -388,7 +371,7 @@ impl<R> Leadership<R> {
             schedules: Vec::new(),
             origin: Origin::EMPTY,
         };
-        self.commit(commit, 0, message.bytes());
+        self.commit(commit, message, None);
     }
 
     /// Returns `true` if the turn's message is in the inbox, or will be before the turn's effects are committed.
@@ -447,7 +430,7 @@ impl<R> Leadership<R> {
             now_ms,
             run,
         };
-        self.commit_failure(fail, turn.message.bytes());
+        self.commit_failure(fail, &turn.message, Some(turn));
     }
 
     /// Turns a send that has no turn into a dead letter.
@@ -463,7 +446,7 @@ impl<R> Leadership<R> {
             now_ms: self.now.wall_ms(),
             run: message.send.as_ref().and_then(|send| send.run.clone()),
         };
-        self.commit_failure(fail, message.bytes());
+        self.commit_failure(fail, message, None);
     }
 
     /// Returns the error for a send that is older than its type allows.
@@ -479,18 +462,6 @@ impl<R> Leadership<R> {
         }
         let text = format!("the message had no successful turn within {max_s} s ({limit} of its type)");
         Err(GridError::new(Reason::SendExpired, text).with("limit", limit))
-    }
-
-    pub(super) fn commit_failure(&mut self, fail: FailAttempt, bytes: usize) {
-        self.agents.add_uncommitted(&fail.agent);
-        let then = Then::AttemptFailed {
-            agent: fail.agent.clone(),
-            message_id: fail.message_id,
-            failure: fail.failure.clone(),
-            next: fail.next,
-            bytes,
-        };
-        self.entries.push(Op::FailAttempt(fail), then);
     }
 
     /// Lets the sends continue that have waited for the message `id`, because it has ended.
@@ -517,6 +488,9 @@ impl<R> Leadership<R> {
             %agent, id = %message.id, method = message.method, %reason, error = stuck.error,
             "a turn that has called others is stuck"
         );
+        let failure = TurnReply::Failed { reason: Reason::TurnStuck, message: stuck.error.clone() };
+        let handled = self.describe(message, Some(turn));
+        self.history.add_turn(agent, handled, &failure, self.now);
         self.agents.set_stuck(agent, StuckTurn::new(agent, message, &stuck));
         self.load.remove(agent.agent_type(), message.bytes());
         // Otherwise, a faulty version would keep the turn, and with it the leadership, during its rollback.
@@ -541,9 +515,8 @@ impl<R> Leadership<R> {
                 self.commit_refusal(agent, &call, refusal.clone());
                 continue;
             }
-            self.load.remove(agent.agent_type(), call.bytes());
             let error = if is_own_chain { &outcome } else { &refusal };
-            self.answer(call.id, &Err(error.clone().into()));
+            self.reject(agent, &call, error.clone());
         }
     }
 }

@@ -242,10 +242,9 @@ impl<R> Leadership<R> {
             return self.cancel_calls_of(agent, id);
         };
         // The message has had no turn, and a repeated one may get one. So nothing is recorded.
-        self.load.remove(agent.agent_type(), message.bytes());
         let error =
             GridError::new(Reason::DeadlineExceeded, "the caller disconnected before the message got a turn");
-        self.answer(id, &Err(error.into()));
+        self.reject(agent, &message, error);
         self.start_next(agent);
     }
 

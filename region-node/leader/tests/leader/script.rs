@@ -31,6 +31,7 @@
 //! | --- | --- |
 //! | `commit` | applies the oldest entry |
 //! | `wait MS` | lets the time pass, which begins with 0 |
+//! | `history AGENT` | shows the agent's history |
 //! | `lead` | begins the leadership of the next term |
 //!
 //! `ID` is any text. `AGENT` is the key of an agent. Those whose key begins with `re` have a re-entrant type.
@@ -151,6 +152,15 @@ impl Region {
         region
     }
 
+    fn history(&mut self, key: &str) {
+        for handled in self.leader.history().of_agent(&agent(key)).messages {
+            let outcome = if handled.failure.is_some() { handled.reason() } else { "ok" };
+            let (id, ms) = (self.name(handled.id), handled.duration_us / 1_000);
+            let line = format!("{id} {} {ms} ms {outcome}", handled.method);
+            self.rendered.push(line);
+        }
+    }
+
     fn now(&self) -> Now {
         Now::new(START_MS + self.ms, Duration::from_millis(self.ms))
     }
@@ -180,7 +190,7 @@ impl Region {
             ["end", key, id, rest @ ..] => self.end(key, id, rest),
             ["read", client] => {
                 let read = self.reads.remove(*client).expect("there is no such read").number;
-                self.handle(Input::ReadEnded { read, waited: Duration::ZERO, again: None });
+                self.handle(Input::ReadEnded { read, waited: Duration::ZERO, again: None, error: None });
             }
             ["delivered", sender, receiver, rest @ ..] => self.delivered(sender, receiver, rest),
             ["ended", key, id, rest @ ..] => {
@@ -197,6 +207,7 @@ impl Region {
                 let generation = progress.expect("there is no such schedule").generation;
                 self.operator(OperatorCommand::CancelSchedule(CancelSchedule { agent, name, generation }));
             }
+            ["history", key] => self.history(key),
             ["confirm"] => self.handle(Input::LeadConfirmed { is_confirmed: true }),
             ["deny"] => self.handle(Input::LeadConfirmed { is_confirmed: false }),
             ["signals"] => {

@@ -529,7 +529,7 @@ impl World {
             let count = crate::agents::count_of(&self.rows, &overlay, &message.agent, &message.request);
             self.reply(message.caller.reply_to, Ok(Bytes::copy_from_slice(&count.to_be_bytes())));
         }
-        self.handle(Input::ReadEnded { read: number, waited, again });
+        self.handle(Input::ReadEnded { read: number, waited, again, error: None });
     }
 }
 

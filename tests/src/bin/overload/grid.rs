@@ -2,11 +2,8 @@
 
 use afdg_example_bank::v1::{Balance, DepositRequest};
 use afdg_proto::pb::admin::{SetTypeLimitsRequest, cluster_client::ClusterClient};
-use afdg_tests::{
-    PATIENCE,
-    client::Client,
-    usage::{cpu_time, resident_bytes},
-};
+use afdg_runtime::resident_bytes;
+use afdg_tests::{PATIENCE, client::Client, usage::cpu_time};
 use anyhow::{Context, ensure};
 use std::{
     collections::HashMap,

@@ -15,7 +15,8 @@
 mod grid;
 mod load;
 
-use afdg_tests::usage::{disk_bytes, resident_bytes};
+use afdg_runtime::resident_bytes;
+use afdg_tests::usage::disk_bytes;
 use clap::Parser;
 use grid::Grid;
 use load::Load;

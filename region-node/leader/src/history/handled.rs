@@ -1,0 +1,96 @@
+//! One message in a history.
+
+use afdg_region_machine::table::replies::TurnReply;
+use afdg_types::{AgentRef, GridError, MessageId};
+use std::{sync::Arc, time::Duration};
+
+/// Longer reasons are cut.
+const REASON_BYTES_MAX: usize = 64;
+/// Longer error texts are cut.
+const TEXT_BYTES_MAX: usize = 400;
+/// Estimated memory of an allocation in addition to its content: reference counts and rounding.
+const ALLOCATION_BYTES: usize = 32;
+
+/// A message and its outcome. A success needs no allocation of its own.
+#[derive(Clone, Debug)]
+pub struct Handled {
+    pub id: MessageId,
+    pub method: Arc<str>,
+    /// The agent that has sent or called, or `None` for a client.
+    pub sender: Option<AgentRef>,
+    pub is_send: bool,
+    /// Time of the outcome, milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Time from the start of the turn to its end. 0 without a turn.
+    pub duration_us: u64,
+    pub failure: Option<Arc<Failure>>,
+    /// The reply table got a response that is small enough to be shown.
+    pub has_small_response: bool,
+    /// Orders the outcomes of a leadership, also within a millisecond.
+    pub(super) number: u64,
+}
+
+/// A refusal by the handler, or an error of the grid.
+#[derive(Debug)]
+pub struct Failure {
+    /// Never empty.
+    pub reason: String,
+    pub text: String,
+}
+
+impl Handled {
+    /// Returns the reason of the failure, or an empty text for a success.
+    pub fn reason(&self) -> &str {
+        self.failure.as_ref().map_or("", |failure| &failure.reason)
+    }
+
+    pub(super) fn new(id: MessageId, method: Arc<str>, sender: Option<AgentRef>, is_send: bool) -> Self {
+        let (at_ms, duration_us, failure, has_small_response, number) = Default::default();
+        Self { id, method, sender, is_send, at_ms, duration_us, failure, has_small_response, number }
+    }
+
+    pub(crate) fn took(self, duration: Duration) -> Self {
+        Self { duration_us: u64::try_from(duration.as_micros()).unwrap_or(u64::MAX), ..self }
+    }
+
+    pub(crate) fn failed(self, error: &GridError) -> Self {
+        Self { failure: Some(Failure::new(error.reason.as_str(), &error.message)), ..self }
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        let failure = self.failure.as_ref().map_or(0, |failure| {
+            size_of::<Failure>() + failure.reason.len() + failure.text.len() + 3 * ALLOCATION_BYTES
+        });
+        failure + self.sender.as_ref().map_or(0, agent_bytes)
+    }
+}
+
+impl Failure {
+    pub(crate) fn of(reply: &TurnReply) -> Option<Arc<Self>> {
+        match reply {
+            TurnReply::Response(_) => None,
+            TurnReply::Refused(error) => Some(Self::new(&error.reason, &error.message)),
+            TurnReply::Failed { reason, message } => Some(Self::new(reason.as_str(), message)),
+        }
+    }
+
+    fn new(reason: &str, text: &str) -> Arc<Self> {
+        // A handler may give no reason, and an empty one means success.
+        let reason = if reason.is_empty() { "REFUSED" } else { reason };
+        Arc::new(Self { reason: shorten(reason, REASON_BYTES_MAX), text: shorten(text, TEXT_BYTES_MAX) })
+    }
+}
+
+/// Returns the memory that a reference to the agent keeps allocated.
+pub(super) fn agent_bytes(agent: &AgentRef) -> usize {
+    agent.as_str().len() + ALLOCATION_BYTES
+}
+
+/// Returns a copy of `text`, with an ellipsis in place of everything after `bytes_max`.
+pub(super) fn shorten(text: &str, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        return text.to_owned();
+    }
+    let start = (0..=bytes_max).rev().find_map(|end| text.get(..end));
+    [start.unwrap_or_default(), "…"].concat()
+}
