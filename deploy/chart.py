@@ -75,6 +75,7 @@ EVERYTHING = {
             "jwt": {"keys": "/run/identities/keys.json", "issuer": "login", "audience": "grid"},
             "traces": {"endpoint": "http://collector:4317", "sample_ratio": 0.5},
         },
+        "console": {"enabled": True, "hosts": ["console.example.com"]},
         "service": {
             "type": "LoadBalancer",
             "annotations": {"example.com/internal": "true"},

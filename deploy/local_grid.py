@@ -1,4 +1,4 @@
-"""A grid of separate processes on this machine, for the checks of metrics, traces, upgrades and backups."""
+"""A grid of separate processes on this machine, for the checks in this folder."""
 
 import argparse
 import contextlib

@@ -37,7 +37,10 @@ export function time(ms) {
 /** Lays out JSON text, on one line if `indent` is empty. Parsing the text would round large integers. */
 export function layOut(json, indent) {
   let depth = 0;
-  const gap = (step) => (indent ? `\n${indent.repeat((depth += step))}` : "");
+  function gap(step) {
+    depth += step;
+    return indent && `\n${indent.repeat(depth)}`;
+  }
   return json.replace(JSON_TOKEN, (token) => {
     if (token === "{" || token === "[") return token + gap(1);
     if (token === "}" || token === "]") return gap(-1) + token;

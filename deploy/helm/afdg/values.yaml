@@ -118,6 +118,11 @@ extension:
     annotations: {}
     # For load balancers: networks that may connect, such as 10.0.0.0/8.
     loadBalancerSourceRanges: []
+  # The web console, on port 7480 of a service inside the cluster: see docs/console.md.
+  console:
+    enabled: false
+    # Host names under which browsers may open it, besides localhost and IP addresses.
+    hosts: []
   # An ingress for gRPC. Most controllers need an annotation for it: see "Access from outside" in the README.
   ingress:
     enabled: false

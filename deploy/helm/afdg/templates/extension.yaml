@@ -41,6 +41,24 @@ spec:
       port: 7400
       targetPort: grpc
       appProtocol: {{ if include "afdg.clientsUseTls" . }}https{{ else }}kubernetes.io/h2c{{ end }}
+{{- if (.Values.extension.console).enabled }}
+---
+# A separate service, so that a load balancer for clients does not expose the console.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "afdg.fullname" . }}-console
+  labels:
+    {{- include "afdg.labels" $role | nindent 4 }}
+spec:
+  selector:
+    {{- include "afdg.selector" $role | nindent 4 }}
+  ports:
+    - name: console
+      port: 7480
+      targetPort: console
+      appProtocol: {{ if include "afdg.clientsUseTls" . }}https{{ else }}http{{ end }}
+{{- end }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -115,6 +133,10 @@ spec:
 # An extension. AFDG_NAME and AFDG_PEER_TOKEN come from the pod.
 listen = "0.0.0.0:7400"
 health_listen = "0.0.0.0:7500"
+{{- if (.Values.extension.console).enabled }}
+console_listen = "0.0.0.0:7480"
+console_hosts = {{ toJson (.Values.extension.console.hosts | default list) }}
+{{- end }}
 catalog = [
 {{- include "afdg.catalogAddresses" . }}
 ]
@@ -150,6 +172,10 @@ spec:
           containerPort: 7400
         - name: health
           containerPort: 7500
+        {{- if (.Values.extension.console).enabled }}
+        - name: console
+          containerPort: 7480
+        {{- end }}
       {{- include "afdg.probes" (dict "startupSeconds" 60) | nindent 6 }}
       resources:
         {{- toYaml .Values.extension.resources | nindent 8 }}

@@ -51,6 +51,9 @@ spec:
         {{- toYaml . | nindent 8 }}
       ports:
         - port: grpc
+        {{- if ($.Values.extension.console).enabled }}
+        - port: console
+        {{- end }}
     - ports:
         - port: health
 {{- end }}
