@@ -63,14 +63,6 @@ export async function listTypes() {
   return types;
 }
 
-/** Returns the name of a node. Users who may only call agents can't list nodes. */
-export async function nodeName(id) {
-  const listed = await cached(["nodes"], () => read("Cluster/ListNodes")).catch(() => null);
-  return nameAmong(listed?.nodes ?? [], id);
-}
-
-export const nameAmong = (nodes, id) => nodes.find((node) => node.id === id)?.name ?? "unknown node";
-
 /** Splits `TYPE/KEY`. The key may contain further slashes. */
 export function splitAgent(agent) {
   const [type, ...key] = agent.split("/");

@@ -18,7 +18,7 @@ const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\}|\[\]|[{}[\],:]|\s+/g;
 
 export const count = (integer) => BigInt(integer).toLocaleString("en");
 export const decimal = (number) => number.toLocaleString("en", { maximumFractionDigits: number < 1 ? 2 : 1 });
-export const plural = (integer, noun) => `${count(integer)} ${noun}${Number(integer) === 1 ? "" : "s"}`;
+export const plural = (integer, noun) => `${count(integer)}\u00a0${noun}${Number(integer) === 1 ? "" : "s"}`;
 export const duration = (ms) => withUnit(Number(ms), TIME_UNITS);
 export const size = (bytes) => withUnit(Number(bytes), SIZE_UNITS);
 

@@ -34,7 +34,10 @@ export function panel(title, load, everyMs = EVERY_MS_DEFAULT) {
     element.classList.toggle("stale", Boolean(error));
     patch(status, h("div", {}, error ? showError(error) : show(value)));
     // The server logs each denial, and repeating the request would not help.
-    if (!error?.isDenial) timer = setTimeout(update, error ? EVERY_MS_DEFAULT : everyMs);
+    if (error?.isDenial) return;
+    // Panels update at the same instants, so that equal reads share a request.
+    const intervalMs = error ? EVERY_MS_DEFAULT : everyMs;
+    timer = setTimeout(update, intervalMs - (Date.now() % intervalMs));
   }
 
   function show(value) {
@@ -50,7 +53,8 @@ export function panel(title, load, everyMs = EVERY_MS_DEFAULT) {
   function showError(error) {
     if (error.isDenial) loadedAt = undefined;
     if (!loadedAt) content.replaceChildren();
-    if (error.isDenial) return notice("plain", `Not allowed: ${error.message}. Sign in to see this.`);
+    if (error.isDenial)
+      return notice("plain", `Not allowed: ${error.message}. Sign in with a token that allows it.`);
     const state = loadedAt ? `Not updated since ${time(loadedAt)}: ` : "Not available: ";
     return notice("warn", h("strong", {}, state), error.message);
   }

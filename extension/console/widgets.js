@@ -33,7 +33,12 @@ export const notice = (tone, ...text) => h("div", { class: `notice ${tone}` }, t
 
 export function agentLink(agent) {
   const { type, key } = splitAgent(agent);
-  return h("a", { class: "agent", href: href("agent", { agent }), "aria-label": agent }, muted(`${type}/`), h("bdi", {}, key));
+  return h(
+    "a",
+    { class: "agent", href: href("agent", { agent }), "aria-label": agent },
+    muted(`${type}/`),
+    h("bdi", {}, key),
+  );
 }
 
 export function card(title, ...content) {

@@ -50,13 +50,13 @@ function agentTable({ agents }) {
 }
 
 function regionTable({ regions }) {
-  const busiest = regions.toSorted((one, other) => other.messages_per_second - one.messages_per_second);
   return table(
-    busiest.slice(0, ROWS_MAX),
+    regions.slice(0, ROWS_MAX),
     { key: (row) => row.region },
     {
       Region: (row) => row.region,
-      "Messages/s": (row) => rate(row, busiest),
+      Leader: (row) => row.leader_name,
+      "Messages/s": (row) => rate(row, regions),
       "Errors/s": (row) => decimal(row.errors_per_second),
     },
   );

@@ -1,6 +1,6 @@
 // One agent: its turn, queue, data and recent messages.
 
-import { nodeName, read, splitAgent } from "../api.js";
+import { read, splitAgent } from "../api.js";
 import { callCard } from "../call.js";
 import { h } from "../dom.js";
 import { count, duration, plural } from "../format.js";
@@ -56,7 +56,7 @@ export function agentPage({ agent }) {
   ];
 }
 
-async function activity(state) {
+function activity(state) {
   const { agent } = state;
   return [
     figures({
@@ -68,7 +68,7 @@ async function activity(state) {
       ],
       Schedules: link(count(state.schedules), "schedules", { agent }),
       Region: state.region,
-      Leader: await nodeName(state.leader),
+      Leader: state.leader_name || muted("unknown"),
     }),
     state.activity === "stuck" &&
       notice("bad", "A turn can't finish. ", link("Retry or end it.", "dead-letters", { agent })),
@@ -119,7 +119,7 @@ function entityTable({ entities }, showMore) {
 }
 
 async function history(agent) {
-  const { messages, is_off } = await read("Agents/ListHistory", { agent });
+  const { messages, is_off, since_ms } = await read("Agents/ListHistory", { agent });
   if (is_off) return empty("The history is turned off for this agent type.");
   const rows = await withDecoded(
     messages,
@@ -127,11 +127,17 @@ async function history(agent) {
   );
   return table(
     rows,
-    { key: (row) => row.message_id + row.at_ms, none: "No recent messages are known." },
+    {
+      key: (row) => row.message_id + row.at_ms,
+      none: ["No recent messages. The region's leader knows none from before ", timeOf(since_ms), "."],
+    },
     {
       Time: (row) => [timeOf(row.at_ms), detail(duration(row.duration_us / 1_000))],
       Message: messageCell,
-      Result: (row) => (row.reason ? failure(row.reason, row.error) : [badge("OK", "good"), row.decoded]),
+      Result: (row) =>
+        row.reason
+          ? failure(row.reason, row.error)
+          : [badge("OK", "good"), row.decoded || muted("response not kept")],
     },
   );
 }

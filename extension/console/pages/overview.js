@@ -1,6 +1,6 @@
 // The health of the cluster, with its servers and regions.
 
-import { nameAmong, read } from "../api.js";
+import { read } from "../api.js";
 import { h } from "../dom.js";
 import { count, duration, plural, size } from "../format.js";
 import { panel, RARELY_MS } from "../live.js";
@@ -64,6 +64,7 @@ async function decisions() {
   return figures({ "Dead letters": await figure(false), "Stuck turns": await figure(true) });
 }
 
+const nameAmong = (nodes, id) => nodes.find((node) => node.id === id)?.name ?? "unknown node";
 const stateBadge = ({ state }) => badge(state, TONES[state] ?? "warn");
 
 async function nodeTable() {

@@ -36,7 +36,7 @@ async function scheduleTable(schedules) {
           : `every\u00a0${duration(period_ms)}`,
         until_ms !== "0" && detail("until ", timeOf(until_ms)),
       ],
-      "Next due": (row) => timeOf(row.next_due_ms),
+      "Next due, your time": (row) => timeOf(row.next_due_ms),
       Sent: (row) => count(row.fired),
       Message: (row) => [
         h("div", {}, row.method, row.to !== row.agent && [" to ", agentLink(row.to)]),
