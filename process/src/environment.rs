@@ -57,7 +57,7 @@ pub const CARGO_MANIFEST_DIR: &str = "CARGO_MANIFEST_DIR";
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";
 /// The variables above, and those that commands read (`cli/src/environment.rs`).
-const KNOWN: [&str; 29] = [
+const KNOWN: [&str; 30] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
