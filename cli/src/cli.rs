@@ -46,6 +46,10 @@ enum Command {
     Attach(call::attach::AttachArgs),
     /// Show the grid's health and problems
     Status(admin::status::StatusArgs),
+    /// Watch the busiest regions and agents, live
+    Top(admin::top::TopArgs),
+    /// Show recent errors of messages to agents
+    Errors(admin::history::ErrorsArgs),
     /// Show or change cluster settings, or finish an upgrade
     Cluster(admin::cluster::ClusterArgs),
     /// Show or remove catalog servers
@@ -161,6 +165,8 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::StuckTurn(args) => admin::stuck_turn::run(args, output).await,
         Command::Schedule(args) => admin::schedule::run(args, output).await,
         Command::Status(args) => admin::status::run(args, output).await,
+        Command::Top(args) => admin::top::run(args, output).await,
+        Command::Errors(args) => admin::history::errors(args, output).await,
         Command::Cluster(args) => admin::cluster::run(args, output).await,
         Command::Catalog(args) => admin::catalog::run(args, output).await,
         Command::Node(args) => admin::node::run(args, output).await,

@@ -151,7 +151,7 @@ fn sender(agent: &str) -> &str {
 }
 
 /// Formats milliseconds in readable units, such as 1,234 as `1.2 s`.
-fn span(ms: u64) -> String {
+pub fn span(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
         1_000..60_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),

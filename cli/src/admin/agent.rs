@@ -1,7 +1,8 @@
 //! `afdg agent`: agents, their data and their activity.
 
 use super::{
-    activity, check_names, export, grouped, node_names, response_of, response_of_read, schedule, utc,
+    activity, check_names, export, grouped, history, node_names, response_of, response_of_read, schedule,
+    search, utc,
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs, duration},
@@ -37,18 +38,28 @@ pub struct AgentArgs {
 
 #[derive(Subcommand, Debug)]
 enum AgentCommand {
-    /// List agents that have data
+    /// List agents that have data: all, by value, or the largest
     #[command(after_help = "Examples:
   afdg agent list --type bank.v1.Account
   afdg agent list --limit 0 | wc -l
+  afdg agent list --largest
+  afdg agent list --type bank.v1.Account --where 'balance >= 10000'
+  afdg agent list --where 'order.state = paid' --where 'order.total > 99'
 
-With -o json, prints one JSON string per line.")]
+OP is one of = != < <= > >=. VALUE is a number, true, false, null or a text, in double quotes if it has spaces. \
+Of a list, the last item is compared. Agents without the field never match. 'afdg agent inspect' shows entities and fields.
+
+--where and --largest read all agents. The exit code is 1 if a region does not respond.
+
+With -o json, prints one JSON string per line; with --where or --largest, one object with the agent's values or size.")]
     List {
         /// Only agents of this type
         #[arg(long = "type", value_name = "TYPE", default_value = "", hide_default_value = true)]
         agent_type: String,
-        /// Maximum number of agents; 0 lists all
-        #[arg(long, default_value_t = 1_000)]
+        #[command(flatten)]
+        search: search::SearchArgs,
+        /// Maximum number of agents; 0 lists all. With --largest, the default is 20
+        #[arg(long, default_value_t = 1_000, default_value_if("largest", "true", "20"))]
         limit: usize,
         #[command(flatten)]
         endpoint: EndpointArgs,
@@ -57,6 +68,8 @@ With -o json, prints one JSON string per line.")]
     },
     /// Show an agent's region, activity and number of items
     Describe(OneArgs),
+    /// Show an agent's last messages with their results
+    History(history::HistoryArgs),
     /// List agents that wait for calls to other agents, longest wait first
     #[command(after_help = "Examples:
   afdg agent blocked
@@ -158,8 +171,12 @@ pub async fn run(args: AgentArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         AgentCommand::Export(args) => return export::export(args).await,
         AgentCommand::Import(args) => return export::import(args, output).await,
-        AgentCommand::List { agent_type, limit, endpoint, output: OutputArgs { output: format } } => {
+        AgentCommand::History(args) => return history::history(args, output).await,
+        AgentCommand::List { agent_type, search, limit, endpoint, output: OutputArgs { output: format } } => {
             let client = Client::connect(&endpoint).await?;
+            if search.is_given() {
+                return search::run(&client, agent_type, search, limit, format, output).await;
+            }
             list(&client, &agent_type, limit, format, output).await?;
         }
         AgentCommand::Blocked { agent_type, min, limit, endpoint, output: OutputArgs { output: format } } => {

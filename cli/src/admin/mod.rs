@@ -1,5 +1,5 @@
 //! Commands for operators: `status`, `cluster`, `catalog`, `node`, `region`, `type`, `agent`, `dead-letter`,
-//! `stuck-turn`, `schedule`, `rule`, `audit`, `backup`, `restore`.
+//! `stuck-turn`, `schedule`, `rule`, `audit`, `backup`, `restore`, `top`, `errors`.
 
 mod activity;
 pub mod agent;
@@ -10,6 +10,8 @@ pub mod catalog;
 pub mod cluster;
 pub mod dead_letter;
 mod export;
+mod gaps;
+pub mod history;
 mod members;
 pub mod node;
 pub mod node_names;
@@ -17,9 +19,11 @@ pub mod region;
 pub mod restore;
 pub mod rule;
 pub mod schedule;
+mod search;
 mod settings;
 pub mod status;
 pub mod stuck_turn;
+pub mod top;
 mod type_check;
 
 use crate::{

@@ -24,7 +24,7 @@ pub struct NodeArgs {
 
 #[derive(Subcommand, Debug)]
 enum NodeCommand {
-    /// List region nodes with their states and load
+    /// List region nodes with their states, memory and free disk space
     #[command(after_help = "Example:\n  afdg node list -o json | jq '.[] | select(.state != \"live\")'")]
     List {
         #[command(flatten)]
@@ -95,7 +95,7 @@ fn seen(node: &Node) -> String {
 }
 
 /// Returns the node's state. A node without replicas that was drained or replaced has `left` when it is dead.
-fn state(node: &Node) -> String {
+pub fn state(node: &Node) -> String {
     match (node.has_left, node.is_drained) {
         (true, _) => "left".to_owned(),
         (false, true) => format!("{}, drained", node.state),
@@ -103,7 +103,7 @@ fn state(node: &Node) -> String {
     }
 }
 
-fn tone(node: &Node) -> Tone {
+pub fn tone(node: &Node) -> Tone {
     match state(node).as_str() {
         "live" => Tone::Good,
         "left" => Tone::Faint,
@@ -121,7 +121,8 @@ fn table(nodes: &[Node]) -> Table {
         "#REPLICAS",
         "#LEADS",
         "#WAL?",
-        "#FREE",
+        "#MEMORY",
+        "#DISK FREE",
         "#SEEN?",
     ]);
     for node in nodes {
@@ -133,17 +134,23 @@ fn table(nodes: &[Node]) -> Table {
             node.replicas.to_string(),
             node.leaders.to_string(),
             bytes(node.wal_bytes),
+            memory(node),
             free(node),
             seen(node),
         ]);
         table
             .tint("STATE", tone(node))
-            .tint("FREE", if node.disk_is_short { Tone::Bad } else { Tone::Plain });
+            .tint("DISK FREE", if node.disk_is_short { Tone::Bad } else { Tone::Plain });
     }
     table
 }
 
-fn free(node: &Node) -> String {
+/// Returns the memory of the node's process. The last report of a node that is not live says nothing about it.
+pub fn memory(node: &Node) -> String {
+    if node.memory_bytes > 0 && node.state == "live" { bytes(node.memory_bytes) } else { "-".to_owned() }
+}
+
+pub fn free(node: &Node) -> String {
     match (node.disk_total_bytes, node.disk_is_short) {
         (0, _) => "-".to_owned(),
         (_, false) => bytes(node.disk_free_bytes),
@@ -156,7 +163,7 @@ fn fields(node: &Node) -> Table {
     fields.field("name", &node.name).field("state", state(node)).tint_field(tone(node));
     fields.field("address", &node.address).field("zone", &node.zone);
     fields.field("replicas", node.replicas).field("leads", format!("{} regions", node.leaders));
-    fields.field("disk space free", free(node));
+    fields.field("memory", memory(node)).field("disk space free", free(node));
     fields.field("wal", bytes(node.wal_bytes)).field("last heartbeat", seen(node));
     fields.field("agent types", node.types.join(", ")).field("id in logs", node.id);
     if !node.problem.is_empty() {
@@ -165,13 +172,14 @@ fn fields(node: &Node) -> Table {
     fields
 }
 
-fn as_json(node: &Node) -> serde_json::Value {
+pub fn as_json(node: &Node) -> serde_json::Value {
     json!({
         "id": node.id, "name": node.name, "state": node.state, "address": node.address, "zone": node.zone,
         "replicas": node.replicas, "leaders": node.leaders, "last_seen_ms": node.last_seen_ms,
         "wal_bytes": node.wal_bytes, "types": node.types, "disk_free_bytes": node.disk_free_bytes,
         "disk_total_bytes": node.disk_total_bytes, "disk_is_short": node.disk_is_short,
         "clock_ahead_ms": node.clock_ahead_ms, "is_drained": node.is_drained, "has_left": node.has_left,
+        "memory_bytes": node.memory_bytes,
         "problem": (!node.problem.is_empty()).then_some(&node.problem),
     })
 }

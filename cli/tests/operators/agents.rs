@@ -40,7 +40,7 @@ fn slow(takes_ms: u64) -> KeepRequest {
 }
 
 /// Repeats a command until its output contains `part`.
-async fn until_told(afdg: &Afdg, arguments: &[&str], part: &str) -> Result<String> {
+pub async fn until_told(afdg: &Afdg, arguments: &[&str], part: &str) -> Result<String> {
     let give_up = Instant::now() + PATIENCE;
     loop {
         let text = afdg.well(arguments).await?;

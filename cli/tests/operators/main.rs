@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // Helpers of tests count as tests.
 
+mod activity;
 mod afdg;
 mod agents;
 mod dead_letters;

@@ -7,8 +7,9 @@ use crate::{
 use afdg_proto::{
     pb::{
         admin::{
-            ChangeRulesRequest, InspectAgentRequest, ListAgentsRequest, ListAuditRequest, ListNodesRequest,
-            ListRulesRequest, ListTypesRequest, Rule, SetSettingsRequest, agents_client::AgentsClient,
+            ChangeRulesRequest, GetActivityRequest, InspectAgentRequest, ListAgentsRequest, ListAuditRequest,
+            ListHistoryRequest, ListNodesRequest, ListRulesRequest, ListTypesRequest, Rule,
+            SearchAgentsRequest, SetSettingsRequest, agents_client::AgentsClient,
             change_rules_request::Change, cluster_client::ClusterClient, rule::Permission,
         },
         v1::{
@@ -275,6 +276,18 @@ async fn keep_to_its_keys(acme: &Client) -> Result<()> {
     let page = acme.agents().list_agents(acme.request(list)).await?.into_inner();
     let name: String = "counter".bytes().map(|byte| format!("{byte:02x}")).collect();
     ensure!(!page.next_page_token.is_empty() && !page.next_page_token.contains(&name), "{page:?}");
+    let history = |agent: &str| acme.request(ListHistoryRequest { agent: agent.to_owned() });
+    acme.agents().list_history(history(OWN)).await?;
+    for error in [
+        acme.agents().list_history(history(OTHER)).await.err(),
+        acme.agents().get_activity(acme.request(GetActivityRequest::default())).await.err(),
+        acme.agents().search_agents(acme.request(SearchAgentsRequest::default())).await.err(),
+    ] {
+        ensure!(
+            error.as_ref().is_some_and(|status| status.code() == tonic::Code::PermissionDenied),
+            "{error:?}"
+        );
+    }
     // The id of another agent's message, by way of an agent in the same slot.
     let other = AgentRef::new("counter.v1.Counter", "evil-1")?;
     let id = MessageId::from_idempotency_key(&other, "order-17").to_string();

@@ -32,7 +32,7 @@ fn messages_without_a_turn_are_listed_until_the_history_is_turned_off() {
         > start a 1
         call a 2 c2 until:1
         call a 3 c3
-        > reply c3 OVERLOADED
+        > reply c3 OVERLOADED in_flight_messages_max
         wait 2
         end a 1
         > reply c2 DEADLINE_EXCEEDED

@@ -1,0 +1,64 @@
+//! Results that are incomplete or missing, because servers are silent or too old.
+
+use super::{ids, response_of_read};
+use crate::client::Client;
+use afdg_proto::pb::admin::GetActivityResponse;
+use afdg_runtime::process;
+use anyhow::bail;
+use tonic::{Code, Response, Status};
+
+/// A description names at most this many regions.
+const REGIONS_NAMED_MAX: usize = 10;
+
+/// The regions that are missing from a result.
+#[derive(Default)]
+pub struct Gaps {
+    pub silent: Vec<u64>,
+    /// Those silent regions whose nodes don't know the request.
+    pub outdated: Vec<u64>,
+}
+
+impl Gaps {
+    pub fn of(activity: &GetActivityResponse) -> Self {
+        Self { silent: activity.silent_regions.clone(), outdated: activity.outdated_regions.clone() }
+    }
+
+    /// Returns one sentence for each cause.
+    pub fn describe(&self) -> Vec<String> {
+        let others: Vec<_> =
+            self.silent.iter().copied().filter(|region| !self.outdated.contains(region)).collect();
+        let others = named(&others).map(|regions| format!("{regions} did not respond; see 'afdg status'"));
+        let outdated =
+            named(&self.outdated).map(|regions| format!("nodes of {regions} need a newer version of AFDG"));
+        others.into_iter().chain(outdated).collect()
+    }
+
+    /// Fails if regions are missing, so that a script does not take a part for the whole.
+    pub fn check(&self) -> anyhow::Result<u8> {
+        if !self.silent.is_empty() {
+            bail!("the result is incomplete: {}", self.describe().join("; "));
+        }
+        Ok(process::EXIT_OK)
+    }
+}
+
+fn named(regions: &[u64]) -> Option<String> {
+    match regions.len() {
+        0 => None,
+        1 => Some(format!("region {}", ids(regions))),
+        2..=REGIONS_NAMED_MAX => Some(format!("regions {}", ids(regions))),
+        count => Some(format!("{count} regions")),
+    }
+}
+
+/// Like [`response_of_read`], for a request that older extensions don't know.
+pub fn response_of_new<T>(
+    result: Result<Response<T>, Status>,
+    client: &Client,
+    action: &str,
+) -> anyhow::Result<T> {
+    if result.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
+        bail!("can't {action} at {}: the grid's servers need a newer version of AFDG", client.endpoint());
+    }
+    response_of_read(result, client, action)
+}

@@ -1,0 +1,169 @@
+//! `afdg agent history` and `afdg errors`: recent messages and their outcomes.
+
+use super::{
+    activity::span,
+    gaps::{Gaps, response_of_new},
+    utc,
+};
+use crate::{
+    arguments::{EndpointArgs, Format, OutputArgs},
+    call::fetch_types,
+    client::Client,
+    failure::Usage,
+    output::{Output, Table, Tone},
+};
+use afdg_proto::pb::admin::{GetActivityRequest, HandledMessage, ListHistoryRequest};
+use afdg_runtime::process;
+use afdg_types::AgentRef;
+use clap::Args;
+use serde_json::{Value, json};
+
+/// Longer responses are cut in tables.
+const RESPONSE_CHARS_MAX: usize = 200;
+
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  afdg agent history bank.v1.Account/alice
+  afdg agent history bank.v1.Account/alice -o json | jq '.messages[0]'
+
+Shows the last 20 turns, and up to 5 reads and messages that got no turn. \
+The limit history_messages_max of a type changes the number of turns; 0 turns the history off.
+
+The region's leader keeps the history in memory, so it starts empty when the leader changes. \
+Responses of reads, responses above 4 KiB and those of expired message ids are not shown.")]
+pub struct HistoryArgs {
+    /// Agent type and key, such as bank.v1.Account/alice
+    #[arg(value_name = "TYPE/KEY")]
+    agent: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  afdg errors
+  afdg errors --type bank.v1.Account --limit 100
+  afdg errors -o json | jq -r '.errors[].reason' | sort | uniq -c
+
+Includes refusals by handlers, and each failed attempt of a send. \
+Each region's leader keeps 100 errors in memory, until the leader changes. \
+Requests that never reach a region, such as denied ones, are not shown.
+
+The exit code is 1 if a region does not respond.")]
+pub struct ErrorsArgs {
+    /// Only messages to agents of this type
+    #[arg(long = "type", value_name = "TYPE", default_value = "", hide_default_value = true)]
+    agent_type: String,
+    /// Maximum number of errors, up to 1000
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    limit: u32,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn history(args: HistoryArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let agent: AgentRef = args.agent.parse().map_err(|error| Usage(format!("{error}")))?;
+    let client = Client::connect(&args.endpoint).await?;
+    let types = fetch_types(&client).await?;
+    let agent_type = &types.named(agent.agent_type())?.name;
+    let found = client.agents().list_history(ListHistoryRequest { agent: agent.to_string() }).await;
+    let found = response_of_new(found, &client, &format!("read the history of {agent}"))?;
+    // A new version of the type may lack the method. The message is then shown without its response.
+    let decode = |message: &HandledMessage| -> Option<Value> {
+        let response = message.response.as_ref()?;
+        let json = types.method(agent_type, &message.method).ok()?.decode_line(response).ok()?;
+        serde_json::from_str(&json).ok()
+    };
+    let since = format!("{}, when the region's leader took over", utc(found.since_ms));
+    match args.output.output {
+        Format::Json => {
+            let messages: Vec<_> = found.messages.iter().map(|message| as_json(message, decode(message))).collect();
+            output.json(&json!({"messages": messages, "is_off": found.is_off, "since_ms": found.since_ms}))?;
+        }
+        Format::Table if found.is_off => output.prose(format_args!(
+            "{agent_type} keeps no history, because its limit history_messages_max is 0; see 'afdg type limit --help'"
+        ))?,
+        Format::Table if found.messages.is_empty() => {
+            output.prose(format_args!("no message to {agent} is remembered since {since}"))?;
+        }
+        Format::Table => {
+            let mut table = Table::new(&["TIME", "METHOD", "FROM", "#TOOK", "ID?", "RESULT"]);
+            for message in &found.messages {
+                let sender = if message.sender.is_empty() { "client" } else { &message.sender };
+                table.row([
+                    utc(message.at_ms),
+                    method(message),
+                    sender.to_owned(),
+                    took(message.duration_us),
+                    message.message_id.clone(),
+                    result(message, decode(message)),
+                ]);
+                table.tint("RESULT", if message.reason.is_empty() { Tone::Plain } else { Tone::Bad });
+            }
+            output.table(&table)?;
+        }
+    }
+    Ok(process::EXIT_OK)
+}
+
+pub async fn errors(args: ErrorsArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let client = Client::connect(&args.endpoint).await?;
+    super::check_names(&client, "", &args.agent_type, "").await?;
+    let request = GetActivityRequest { r#type: args.agent_type, limit: args.limit };
+    let found = response_of_new(client.agents().get_activity(request).await, &client, "list errors")?;
+    match args.output.output {
+        Format::Json => {
+            let errors: Vec<_> = found.errors.iter().map(|error| as_json(error, None)).collect();
+            output.json(&json!({"errors": errors, "silent_regions": found.silent_regions}))?;
+        }
+        Format::Table if found.regions.is_empty() => {}
+        Format::Table if found.errors.is_empty() => output.line("no recent errors")?,
+        Format::Table => {
+            let mut table = Table::new(&["TIME", "AGENT", "METHOD", "ERROR"]);
+            for error in &found.errors {
+                table.row([utc(error.at_ms), error.agent.clone(), method(error), result(error, None)]);
+            }
+            output.table(&table)?;
+        }
+    }
+    Gaps::of(&found).check()
+}
+
+fn method(message: &HandledMessage) -> String {
+    if message.sent { format!("{} (send)", message.method) } else { message.method.clone() }
+}
+
+fn took(duration_us: u64) -> String {
+    match duration_us {
+        0 => "-".to_owned(),
+        1..10_000 => format!("{:.2} ms", duration_us as f64 / 1_000.0),
+        _ => span(duration_us / 1_000),
+    }
+}
+
+fn result(message: &HandledMessage, response: Option<Value>) -> String {
+    if !message.reason.is_empty() {
+        return format!("{}: {}", message.reason, message.error);
+    }
+    let Some(response) = response else { return "ok".to_owned() };
+    // With spaces between the fields, at which a table can wrap.
+    let json = format!("{response:#}").lines().map(str::trim).collect::<Vec<_>>().join(" ");
+    match json.char_indices().nth(RESPONSE_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &json[..end]),
+        None => json,
+    }
+}
+
+pub fn as_json(message: &HandledMessage, response: Option<Value>) -> Value {
+    let has_failed = !message.reason.is_empty();
+    json!({
+        "agent": message.agent, "message_id": message.message_id, "method": message.method,
+        "sender": (!message.sender.is_empty()).then_some(&message.sender), "sent": message.sent,
+        "at_ms": message.at_ms, "duration_us": message.duration_us, "response": response,
+        "reason": has_failed.then_some(&message.reason), "error": has_failed.then_some(&message.error),
+    })
+}

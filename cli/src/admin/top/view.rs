@@ -1,0 +1,184 @@
+//! The tables of `afdg top`.
+
+use crate::{
+    admin::{activity::span, gaps::Gaps, grouped, history, node, node_names::label, utc},
+    output::{Output, Table, Terminal, Tone, prose},
+};
+use afdg_proto::pb::admin::{GetActivityResponse, Node};
+use serde_json::{Value, json};
+use std::io;
+
+const NO_NODES: &str = "nodes are not shown, because the catalog did not respond";
+
+pub struct Snapshot {
+    pub at_ms: u64,
+    pub activity: GetActivityResponse,
+    /// `None` if the catalog has not responded.
+    pub nodes: Option<Vec<Node>>,
+    /// The error of the last attempt to replace this snapshot.
+    pub failure: Option<String>,
+}
+
+impl Snapshot {
+    pub fn print(&self, rows: usize, output: &mut Output) -> io::Result<()> {
+        output.prose(self.summary())?;
+        if self.nodes.is_none() {
+            output.prose(NO_NODES)?;
+        }
+        self.tables(rows).try_for_each(|table| output.line("").and_then(|()| output.table(&table)))
+    }
+
+    /// Renders as many rows of each table as fit into `height`, and at least one.
+    pub fn frame(&self, rows_max: usize, terminal: Terminal, height: usize) -> String {
+        let mut frame = prose(&format!("{}; q quits", self.summary()), terminal.width) + "\n";
+        let failure = self.failure.as_deref().and_then(|failure| failure.lines().next());
+        let failure = failure.map(|failure| format!("NOT UP TO DATE, trying again: {failure}"));
+        let problems = failure.into_iter().chain(self.nodes.is_none().then(|| NO_NODES.to_owned()));
+        for problem in problems.chain(Gaps::of(&self.activity).describe()) {
+            frame.extend(
+                prose(&problem, terminal.width).lines().map(|line| terminal.paint(line, Tone::Bad) + "\n"),
+            );
+        }
+        let with_rows =
+            |rows| self.tables(rows).fold(frame.clone(), |text, table| text + "\n" + &table.render(terminal));
+        let mut frames = (2..=rows_max.min(height)).rev().map(with_rows);
+        frames.find(|frame| frame.lines().count() <= height).unwrap_or_else(|| with_rows(1))
+    }
+
+    pub fn as_json(&self) -> Value {
+        let GetActivityResponse { regions, agents, errors, silent_regions, .. } = &self.activity;
+        let regions = regions.iter().map(|region| {
+            json!({
+                "region": region.region, "leader_name": region.leader_name,
+                "messages_per_second": region.messages_per_second, "errors_per_second": region.errors_per_second,
+            })
+        });
+        let agents = agents.iter().map(|agent| {
+            json!({"agent": agent.agent, "region": agent.region, "messages_per_second": agent.messages_per_second})
+        });
+        json!({
+            "at_ms": self.at_ms, "regions": Value::from_iter(regions), "agents": Value::from_iter(agents),
+            "errors": Value::from_iter(errors.iter().map(|error| history::as_json(error, None))),
+            "nodes": self.nodes.as_ref().map(|nodes| Value::from_iter(nodes.iter().map(node::as_json))),
+            "silent_regions": silent_regions,
+        })
+    }
+
+    fn summary(&self) -> String {
+        let regions = &self.activity.regions;
+        let messages = rate(regions.iter().map(|region| region.messages_per_second).sum());
+        let errors = rate(regions.iter().map(|region| region.errors_per_second).sum());
+        format!("{}: {messages} messages/s, {errors} errors/s", utc(self.at_ms))
+    }
+
+    /// Returns the tables that have rows.
+    fn tables(&self, rows: usize) -> impl Iterator<Item = Table> {
+        let GetActivityResponse { regions, agents, errors, .. } = &self.activity;
+        let regions =
+            table(&["BUSIEST REGIONS", "LEADER", "#MESSAGES/S", "#ERRORS/S"], regions, rows, |region| {
+                let leader = region.leader_name.clone();
+                [
+                    region.region.to_string(),
+                    leader,
+                    rate(region.messages_per_second),
+                    rate(region.errors_per_second),
+                ]
+            });
+        let agents = table(&["BUSIEST AGENTS", "#REGION", "#MESSAGES/S"], agents, rows, |agent| {
+            [agent.agent.clone(), agent.region.to_string(), rate(agent.messages_per_second)]
+        });
+        let errors = table(&["RECENT ERRORS", "METHOD", "#AGO", "REASON"], errors, rows, |error| {
+            let ago = span(self.at_ms.saturating_sub(error.at_ms));
+            [error.agent.clone(), error.method.clone(), ago, error.reason.clone()]
+        });
+        [self.nodes_table(rows), regions, agents, errors].into_iter().flatten()
+    }
+
+    /// If not all nodes fit, those with problems and the busiest ones are shown.
+    fn nodes_table(&self, rows: usize) -> Option<Table> {
+        let all = self.nodes.as_ref()?;
+        let load = |node: &Node| -> f64 {
+            let led = self.activity.regions.iter().filter(|region| region.leader_name == node.name);
+            led.map(|region| region.messages_per_second).sum()
+        };
+        let mut nodes: Vec<_> =
+            all.iter().filter(|node| !node.has_left).map(|node| (node, load(node))).collect();
+        if nodes.len() > rows {
+            let is_well = |node: &Node| node.state == "live" && !node.disk_is_short;
+            nodes.sort_by(|a, b| is_well(a.0).cmp(&is_well(b.0)).then(b.1.total_cmp(&a.1)));
+        }
+        let mut table = Table::new(&["NODES", "STATE", "#MESSAGES/S", "#MEMORY", "#DISK FREE"]);
+        for (node, load) in nodes.iter().take(rows) {
+            table.row([
+                label(all, node.id),
+                node::state(node),
+                rate(*load),
+                node::memory(node),
+                node::free(node),
+            ]);
+            table.tint("STATE", node::tone(node));
+        }
+        if nodes.len() > rows {
+            table.row([format!("{} more", nodes.len() - rows)]).tint("NODES", Tone::Faint);
+        }
+        Some(table)
+    }
+}
+
+/// Returns a table of the first `rows` items, or `None` if there are none.
+fn table<T, const N: usize>(
+    columns: &[&'static str; N],
+    items: &[T],
+    rows: usize,
+    cells: impl Fn(&T) -> [String; N],
+) -> Option<Table> {
+    let mut table = Table::new(columns);
+    for item in items.iter().take(rows) {
+        table.row(cells(item));
+    }
+    (!items.is_empty()).then_some(table)
+}
+
+fn rate(per_second: f64) -> String {
+    if per_second > 0.0 && per_second < 10.0 {
+        format!("{per_second:.1}")
+    } else {
+        grouped(per_second.round() as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_proto::pb::admin::{AgentActivity, HandledMessage, RegionActivity};
+
+    #[test]
+    fn a_frame_fits_the_terminal_and_shows_problems_first() {
+        let node = |id| {
+            let state = if id == 30 { "dead" } else { "live" }.to_owned();
+            Node { id, name: format!("node-{id}"), state, ..Node::default() }
+        };
+        let activity = GetActivityResponse {
+            regions: vec![RegionActivity::default(); 50],
+            agents: vec![AgentActivity::default(); 50],
+            errors: vec![HandledMessage { reason: "\x1b[2J".to_owned(), ..Default::default() }; 50],
+            silent_regions: vec![7, 8],
+            outdated_regions: vec![8],
+        };
+        let (nodes, failure) = (Some((1..=30).map(node).collect()), Some("refused".to_owned()));
+        let snapshot = Snapshot { at_ms: 0, activity, nodes, failure };
+        let frame =
+            |width, height| snapshot.frame(50, Terminal { width: Some(width), has_colour: false }, height);
+        for height in [24, 60] {
+            let frame = frame(80, height);
+            assert!(
+                (height - 3..=height).contains(&frame.lines().count()) && !frame.contains('\x1b'),
+                "{frame}"
+            );
+            for part in ["NOT UP TO DATE", "region 7 did not", "region 8 need", "node-30", "RECENT ERRORS"] {
+                assert!(frame.contains(part), "{part}: {frame}");
+            }
+        }
+        assert!(frame(1, 1).starts_with("1970"));
+    }
+}
