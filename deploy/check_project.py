@@ -8,6 +8,7 @@ import signal
 import subprocess
 import tempfile
 import tomllib
+import urllib.request
 
 import yaml
 from chart import render
@@ -90,6 +91,8 @@ def check_first_run(python):
     with cargo_run() as (ready, _):
         output = run(python, "client.py", ready["endpoint"])
         assert "alice has 2 x pen\n" in output and "NO_UNITS" in output, output
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        assert b"<html" in direct.open(ready["console"], timeout=SECONDS_MAX).read()
 
 
 def check_production(afdg):

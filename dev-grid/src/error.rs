@@ -11,6 +11,9 @@ pub enum DevGridError {
     Folder(io::Error),
     #[error("a grid that runs keeps its data in {0}: end it first, or use another folder")]
     InUse(PathBuf),
+    /// The extension can't start, usually because its port is taken.
+    #[error("extension 1: {0}")]
+    Extension(String),
     #[error("{server}: {why}")]
     Server { server: String, why: String },
     #[error("calls did not succeed within {limit:?}: {why}")]

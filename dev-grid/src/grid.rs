@@ -129,7 +129,7 @@ impl DevGrid {
             };
             let own_world = world_of(&world, &options, "extension-1");
             let extension = ExtensionServer::start(config, own_world).await;
-            let extension = extension.map_err(failed("extension 1"))?;
+            let extension = extension.map_err(|error| DevGridError::Extension(error.to_string()))?;
             let (catalogs, nodes) = (BTreeMap::new(), BTreeMap::new());
             let mut grid = Self {
                 options,

@@ -15,6 +15,8 @@
 //! | `cargo run`, or `PROGRAM --dev` | a development grid with these agents. It has the options of `afdg dev` |
 //! | `PROGRAM --config FILE` | a region node of a cluster. It has the settings of `afdg server region-node` |
 //! | `PROGRAM` | nothing: it fails, so that a server without its arguments never becomes a development grid |
+//!
+//! This crate sets the global allocator to mimalloc.
 
 #![warn(missing_docs)]
 

@@ -5,9 +5,10 @@ use afdg_dev_grid::{DevGridOptions, Size};
 use afdg_process::{Collector, environment};
 use afdg_proto::peer_auth::PeerToken;
 use clap::Args;
-use std::{path::PathBuf, sync::Arc};
+use std::{net::TcpListener, path::PathBuf, sync::Arc};
 
 pub(super) const LISTEN_DEFAULT: &str = "127.0.0.1:7400";
+const CONSOLE_DEFAULT: &str = "127.0.0.1:7480";
 /// The extension starts before the catalog, so its warnings about a missing routing table are expected.
 const LOG_DEFAULT: &str = "warn,openraft=off,afdg_catalog_client::watch=error";
 
@@ -18,6 +19,13 @@ pub struct DevArgs {
     /// Address for clients; port 0 selects a free port
     #[arg(long, default_value = LISTEN_DEFAULT, value_name = "HOST:PORT", value_parser = address)]
     listen: String,
+    #[arg(
+        long,
+        help = format!("Address of the web console [default: {CONSOLE_DEFAULT}, or a free port]"),
+        value_name = "HOST:PORT",
+        value_parser = address,
+    )]
+    console_listen: Option<String>,
     #[arg(
         long,
         help = format!("Number of region nodes, up to 16 [default: {}]", Size::NODES),
@@ -60,12 +68,24 @@ impl DevArgs {
     pub(super) fn options(&self, agents: Arc<dyn AgentHost>) -> DevGridOptions {
         DevGridOptions {
             listen: self.listen.clone(),
+            console: Some(self.console_address().to_owned()),
             size: Size { catalogs: self.catalogs, nodes: self.nodes, regions: self.regions },
             data: self.data.clone(),
             peer_token: self.peer_token.clone(),
             // The author gets a warning instead.
             accept_incompatible_types: true,
             ..DevGridOptions::new(agents, None)
+        }
+    }
+
+    fn console_address(&self) -> &str {
+        match &self.console_listen {
+            Some(address) => address,
+            // Grids on port 0 may start at the same time, and would race for the default.
+            None if !self.listen.ends_with(":0") && TcpListener::bind(CONSOLE_DEFAULT).is_ok() => {
+                CONSOLE_DEFAULT
+            }
+            None => "127.0.0.1:0",
         }
     }
 }

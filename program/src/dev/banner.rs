@@ -13,6 +13,7 @@ pub(super) fn banner(grid: &DevGrid, types: &[TypeDescription], example: Option<
     let kept = if is_kept { "kept" } else { "deleted at the end; --data DIR keeps it" };
     let field = |label: &str, value: &str| format!("{label:LABEL_COLUMNS$}{value}");
     let mut lines = vec![format!("The grid is ready: {}\n", grid.size())];
+    lines.extend(grid.console_url().map(|url| field("console", &url)));
     lines.push(field("endpoint", &format!("{endpoint}   (gRPC, with reflection)")));
     lines.push(field("data", &format!("{}   ({kept})", folder.display())));
     let names: BTreeSet<_> = types.iter().map(|hosted| &hosted.name).collect();

@@ -10,6 +10,8 @@ use std::{io, path::Path};
 pub struct Ready {
     /// Address for clients, such as `http://127.0.0.1:7400`.
     pub endpoint: String,
+    /// URL of the web console.
+    pub console: Option<String>,
     /// Process id, for signals and measurements.
     pub pid: u32,
     /// The catalog servers.
@@ -39,6 +41,7 @@ impl Ready {
         let layout = grid.layout();
         Self {
             endpoint: grid.endpoint(),
+            console: grid.console_url(),
             pid: std::process::id(),
             catalogs: named("catalog", &layout.catalogs),
             nodes: named("node", &layout.nodes),

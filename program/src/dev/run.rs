@@ -59,6 +59,9 @@ pub fn failure(error: DevGridError) -> ProcessError {
         DevGridError::Layout(LayoutError::OtherFormat { .. } | LayoutError::Malformed { .. })
         | DevGridError::InUse(_)
         | DevGridError::Folder(_) => SettingsError(error.to_string()).into(),
+        DevGridError::Extension(_) => ProcessError::Server(format!(
+            "{error}\nIf another grid is running, stop it, or choose other ports with --listen\nand --console-listen."
+        )),
         error => ProcessError::server(error),
     }
 }
