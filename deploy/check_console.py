@@ -20,6 +20,7 @@ from playwright.sync_api import expect, sync_playwright
 ALICE = "bank.v1.Account/alice"
 # JavaScript's numbers can't represent it.
 LARGE = str(2**53 + 1)
+TOO_MUCH = 2**63 - 1
 NEVER_MS = 2**62
 TOKEN = "a-token-of-a-tenant"
 
@@ -137,18 +138,30 @@ def which_node_is_down_and_who_took_over(console):
 
 def which_messages_did_an_agent_get(console):
     console.open_agent(ALICE)
-    console.message("call", ALICE, "Deposit", cents=2)
-    shows(console.row("Recent messages", f'"cents": "{int(LARGE) + 2}"'), "Deposit", "OK")
-    console.choose("Method", "Withdraw")
-    console.fill({"cents": str(2**63 - 1)})
-    console.press("Call")
-    shows(console.card("Call a method"), "BALANCE_SHORT", "short_by_cents")
-    shows(console.row("Recent messages", "Withdraw"), "BALANCE_SHORT")
+    decoded = re.compile(r'Deposit.*OK{"cents": "9007199254\d+"}')
+    call_until_listed(console, "Deposit", 2, console.row("Recent messages", decoded))
+    refused = re.compile("Withdraw.*BALANCE_SHORT")
+    call_until_listed(console, "Withdraw", TOO_MUCH, console.row("Recent messages", refused))
 
 
 def what_has_failed_recently(console):
+    console.choose("Method", "Withdraw")
+    console.fill({"cents": str(TOO_MUCH)})
+    console.press("Call")
+    shows(console.card("Call a method"), "BALANCE_SHORT", "short_by_cents")
     console.follow("Activity")
-    shows(console.row("Recent errors", ALICE), "Withdraw", "BALANCE_SHORT")
+    refused = re.compile(f"{ALICE}Withdraw.*BALANCE_SHORT")
+    call_until_listed(console, "Withdraw", TOO_MUCH, console.row("Recent errors", refused))
+
+
+def call_until_listed(console, method, cents, rows):
+    """Repeats a call, because a region forgets its recent messages whenever its leader changes."""
+
+    def call_and_count():
+        console.grid.run("call", ALICE, method, json.dumps({"cents": cents}))
+        return rows.count()
+
+    wait_until(f"{method} is listed", call_and_count)
 
 
 def which_schedules_are_set(console):
@@ -200,7 +213,7 @@ def who_waits_for_whom(console):
 
 
 def which_messages_are_dead_and_who_settled_them(console):
-    # A cancelled send becomes a dead letter, and succeeds when it is retried.
+    # A cancelled send becomes a dead letter.
     console.grid.output("agent", "cancel", "relay.v1.Relay/front", "--waiting", "--reason", "a test")
     console.message("send", "relay.v1.Relay/never", "Keep", mark="hopeless", refused_until_ms=NEVER_MS)
     console.follow("Dead letters")

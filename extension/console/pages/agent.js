@@ -92,7 +92,7 @@ function messageTable(messages, title, cells) {
 function messageCell(message) {
   return [
     h("strong", {}, message.method),
-    muted(message.sent ? " sent by " : " from "),
+    muted(" from "),
     sender(message.sender),
     messageId(message.message_id),
   ];
