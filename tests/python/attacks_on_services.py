@@ -144,6 +144,9 @@ call(
     *INVALID,
     "NOT_FOUND",
 )
+call("admin: a history without an agent", f"{ADMIN}Agents/ListHistory", b"", *INVALID)
+call("admin: a condition of 1 MB", f"{ADMIN}Agents/SearchAgents", protobuf((2, "a" * 1_000_000)), *INVALID)
+call("admin: a forged search token", f"{ADMIN}Agents/SearchAgents", protobuf((4, "1-ffff")), *INVALID)
 call("admin: an invalid page token", f"{ADMIN}Agents/ListAgents", protobuf((2, "not a token")), *INVALID)
 call("admin: a page size of 2^32-1", f"{ADMIN}Agents/ListAgents", protobuf((3, 2**32 - 1)), "OK", *INVALID)
 call(

@@ -9,7 +9,7 @@ use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     call::fetch_types,
     client::Client,
-    failure::Usage,
+    failure::{Usage, tell},
     output::{Output, Table, Tone},
 };
 use afdg_proto::pb::admin::{GetActivityRequest, HandledMessage, ListHistoryRequest};
@@ -105,6 +105,7 @@ pub async fn history(args: HistoryArgs, output: &mut Output) -> anyhow::Result<u
                 table.tint("RESULT", if message.reason.is_empty() { Tone::Plain } else { Tone::Bad });
             }
             output.table(&table)?;
+tell(format_args!("kept since {since}"));
         }
     }
     Ok(process::EXIT_OK)

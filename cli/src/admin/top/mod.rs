@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs, duration},
-    client::Client,
+    client::{CallFailure, Client},
     output::Output,
 };
 use afdg_proto::pb::admin::GetActivityRequest;
@@ -93,7 +93,7 @@ async fn watch(client: &Client, args: &TopArgs, mut snapshot: Snapshot) -> anyho
         tokio::select! {
             Some(update) = updates.next() => match update {
                 Ok(update) => snapshot = update,
-                Err(error) => snapshot.failure = Some(format!("{error:#}")),
+                Err(error) => snapshot.failure = Some(cause(&error)),
             },
             event = screen.next_event() => match event? {
                 Event::Redraw => {}
@@ -101,6 +101,11 @@ async fn watch(client: &Client, args: &TopArgs, mut snapshot: Snapshot) -> anyho
             },
         }
     }
+}
+
+/// Returns an error without the details that would fill the screen.
+fn cause(error: &anyhow::Error) -> String {
+    error.downcast_ref::<CallFailure>().map_or_else(|| error.to_string(), |failure| failure.message.clone())
 }
 
 async fn fetch(client: &Client, args: &TopArgs) -> anyhow::Result<Snapshot> {

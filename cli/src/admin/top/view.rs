@@ -31,8 +31,7 @@ impl Snapshot {
     /// Renders as many rows of each table as fit into `height`, and at least one.
     pub fn frame(&self, rows_max: usize, terminal: Terminal, height: usize) -> String {
         let mut frame = prose(&format!("{}; q quits", self.summary()), terminal.width) + "\n";
-        let failure = self.failure.as_deref().and_then(|failure| failure.lines().next());
-        let failure = failure.map(|failure| format!("NOT UP TO DATE, trying again: {failure}"));
+        let failure = self.failure.as_ref().map(|failure| format!("NOT UP TO DATE, trying again: {failure}"));
         let problems = failure.into_iter().chain(self.nodes.is_none().then(|| NO_NODES.to_owned()));
         for problem in problems.chain(Gaps::of(&self.activity).describe()) {
             frame.extend(
@@ -109,10 +108,12 @@ impl Snapshot {
         }
         let mut table = Table::new(&["NODES", "STATE", "#MESSAGES/S", "#MEMORY", "#DISK FREE"]);
         for (node, load) in nodes.iter().take(rows) {
+            // The node may lead a silent region.
+            let is_unknown = *load == 0.0 && !self.activity.silent_regions.is_empty();
             table.row([
                 label(all, node.id),
                 node::state(node),
-                rate(*load),
+                if is_unknown { "-".to_owned() } else { rate(*load) },
                 node::memory(node),
                 node::free(node),
             ]);
