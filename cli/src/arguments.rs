@@ -8,11 +8,17 @@ use std::{path::PathBuf, time::Duration};
 /// Default address of a grid.
 pub const ENDPOINT_DEFAULT: &str = "http://127.0.0.1:7400";
 
+const CONNECTION: &str = "Connection";
+
+/// The flags that select a grid. [`crate::context::Target`] combines them with variables and contexts.
 #[derive(Args, Clone, Debug)]
 pub struct EndpointArgs {
-    /// Address of an extension
-    #[arg(long, env = environment::ENDPOINT, default_value = ENDPOINT_DEFAULT, value_name = "URL")]
-    pub endpoint: String,
+    /// Address of an extension [env: AFDG_ENDPOINT] [default: the current context, or 127.0.0.1:7400]
+    #[arg(long, value_name = "URL", help_heading = CONNECTION)]
+    pub endpoint: Option<String>,
+    /// Saved address and credentials; see 'afdg context' [env: AFDG_CONTEXT]
+    #[arg(long, conflicts_with = "endpoint", help_heading = CONNECTION)]
+    pub context: Option<String>,
     #[command(flatten)]
     pub identity: IdentityArgs,
 }
@@ -20,12 +26,22 @@ pub struct EndpointArgs {
 /// The certificate and the token of a client.
 #[derive(Args, Clone, Debug, Default)]
 pub struct IdentityArgs {
-    /// Folder with certificates for TLS: ca.crt, and tls.crt and tls.key if you have a certificate
-    #[arg(long, env = environment::TLS, value_name = "FOLDER")]
+    /// Folder with certificates for TLS: ca.crt, and tls.crt and tls.key if you have a certificate [env: AFDG_TLS]
+    #[arg(long, help_heading = CONNECTION, value_name = "FOLDER")]
     pub tls: Option<PathBuf>,
-    /// Token that identifies you. Set the variable rather than the argument, which other users can see
-    #[arg(long, env = environment::TOKEN, hide_env_values = true, value_name = "TOKEN")]
+    /// Token that identifies you. Set the variable rather than the argument, which other users can see [env: AFDG_TOKEN]
+    #[arg(long, help_heading = CONNECTION, value_name = "TOKEN")]
     pub token: Option<String>,
+}
+
+impl IdentityArgs {
+    /// Returns the flags, completed from the environment.
+    pub fn or_environment(&self) -> Self {
+        Self {
+            tls: self.tls.clone().or_else(|| environment::read(environment::TLS).map(PathBuf::from)),
+            token: self.token.clone().or_else(|| environment::read(environment::TOKEN)),
+        }
+    }
 }
 
 #[derive(Args, Clone, Copy, Debug)]

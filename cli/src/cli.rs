@@ -1,8 +1,8 @@
 //! The command line: its commands, and the exit code of the process.
 
 use crate::{
-    admin, arguments::Format, bench, call, demo, dev, failure, failure::Usage, new, output::Output, server,
-    tls, token,
+    admin, arguments::Format, bench, call, completion, context, demo, dev, doctor, failure, failure::Usage,
+    new, output::Output, server, tls, token,
 };
 use afdg_runtime::process;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -13,19 +13,7 @@ use std::{ffi::OsString, process::ExitCode};
     name = "afdg",
     version,
     about = "AFDG, the agent-framework data grid: runs agents, each with its own data",
-    after_help = "First steps:
-  afdg demo     # run thousands of agents and check their data
-  afdg dev      # start a grid; then, in another terminal:
-  afdg call bank.v1.Account/alice Deposit '{\"cents\":500}'
-
-Exit codes:
-  0  success
-  1  the command failed, or its result is a failure
-  2  invalid argument, file or setting, or unknown name; nothing was done
-  3  a server could not start or continue
-  4  a second signal stopped a server before it had shut down
-
-With -o json, errors are printed as JSON too, to standard error."
+    after_help = include_str!("help.txt")
 )]
 struct Cli {
     #[command(subcommand)]
@@ -50,6 +38,8 @@ enum Command {
     Top(admin::top::TopArgs),
     /// Show recent errors of messages to agents
     Errors(admin::history::ErrorsArgs),
+    /// Check DNS, connections, certificates, clocks, lag and disks
+    Doctor(doctor::DoctorArgs),
     /// Show or change cluster settings, or finish an upgrade
     Cluster(admin::cluster::ClusterArgs),
     /// Show or remove catalog servers
@@ -80,6 +70,10 @@ enum Command {
     Demo(demo::DemoArgs),
     /// Measure calls per second, latency and CPU time
     Bench(bench::BenchArgs),
+    /// Save the addresses and credentials of grids, and switch grids
+    Context(context::ContextArgs),
+    /// Set up tab completion for bash, zsh or fish
+    Completion(completion::CompletionArgs),
     /// Create and renew TLS certificates
     Tls(tls::TlsArgs),
     /// Create a token for a client
@@ -178,6 +172,9 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Backup(args) => admin::backup::run(args, output).await,
         Command::Restore(args) => admin::restore::run(args, output).await,
         Command::Demo(args) => demo::run(args, output).await,
+        Command::Doctor(args) => doctor::run(args, output).await,
+        Command::Context(args) => context::run(args, output),
+        Command::Completion(args) => completion::run(args, Cli::command(), output).await,
         Command::Token(args) => token::run(&args, output),
         Command::Tls(args) => tls::run(args, output),
         Command::Bench(args) => bench::run(args, output).await,
@@ -187,10 +184,41 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeMap;
 
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    fn with_descendants(command: &clap::Command) -> Vec<&clap::Command> {
+        command.get_subcommands().flat_map(with_descendants).chain([command]).collect()
+    }
+
+    #[test]
+    fn a_flag_has_one_name_and_a_name_has_one_meaning() {
+        let root = Cli::command();
+        let (mut meanings, mut names) = (BTreeMap::new(), BTreeMap::new());
+        for flag in with_descendants(&root).into_iter().flat_map(clap::Command::get_arguments) {
+            let Some(name) = flag.get_long() else { continue };
+            assert_eq!(flag.get_all_aliases().unwrap_or_default(), [""; 0], "--{name}");
+            let help = flag.get_help().unwrap().to_string();
+            assert_eq!(name == "reason", help.starts_with("Reason"), "--{name}: {help}");
+            assert_eq!(*names.entry(help).or_insert(name), name, "two flags have the same help");
+            // Both take the last server that stays. Catalog servers have only ids.
+            if name != "above" {
+                let meaning = (flag.get_short(), flag.get_value_names(), flag.get_action().takes_values());
+                assert_eq!(*meanings.entry(name).or_insert(meaning), meaning, "--{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn examples_and_notes_fit_80_columns() {
+        let root = Cli::command();
+        let notes = with_descendants(&root).into_iter().filter_map(clap::Command::get_after_help);
+        let notes = notes.map(ToString::to_string).collect::<Vec<_>>().join("\n");
+        assert_eq!(notes.lines().filter(|line| line.len() > 80).collect::<Vec<_>>(), [""; 0]);
     }
 
     #[test]

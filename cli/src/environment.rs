@@ -4,6 +4,11 @@ pub use afdg_process::environment::{LOG, TLS};
 
 /// Address of an extension.
 pub const ENDPOINT: &str = "AFDG_ENDPOINT";
+/// Name of a context.
+pub const CONTEXT: &str = "AFDG_CONTEXT";
+/// The folder of the user's configuration, which contains the contexts. The default is `.config` in [`HOME`].
+pub const CONFIG_HOME: &str = "XDG_CONFIG_HOME";
+pub const HOME: &str = "HOME";
 /// A token that identifies the client.
 pub const TOKEN: &str = "AFDG_TOKEN";
 /// The actor, for the audit log.

@@ -16,6 +16,8 @@ fn afdg(arguments: &[&str]) -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("AFDG_")) {
         command.env_remove(name);
     }
+    // Hides the contexts of the developer.
+    command.env_remove("HOME").env_remove("XDG_CONFIG_HOME");
     command.args(arguments).stdin(Stdio::null());
     command
 }
@@ -132,7 +134,8 @@ fn an_argument_that_cannot_be_is_told_with_what_can() {
         (&["dead-letter", "retry"], &["--reason <TEXT>", "<NAMES|--agent <AGENT>|--type <TYPE>|", "--all>"]),
         (&["dead-letter", "drop", "--dry-run"], &["<NAMES|--agent <AGENT>|--type <TYPE>|"]),
         (&["dead-letter", "drop", "--all", "--reason", " "], &["--reason is empty"]),
-        (&["schedule", "cancel"], &["--reason <TEXT>", "<OF|--agent <AGENT>|--type <TYPE>|", "--all>"]),
+        (&["dead-letter", "drop", "--all", "--reason", "HANDLER_PANICKED"], &["use --error"]),
+        (&["schedule", "cancel"], &["--reason <TEXT>", "<TYPE/KEY|--agent <AGENT>|--type <TYPE>|", "--all>"]),
         (
             &["type", "limit", "T", "turn_ms_max=1e3", "--reason", "x"],
             &["'1e3' is not a whole number, such as 1000"],

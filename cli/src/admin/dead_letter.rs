@@ -359,6 +359,15 @@ pub async fn settle(args: SettleArgs, kind: Kind, action: Action, output: &mut O
     }
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
+    // Taken as a text for the audit log, it would select more messages than intended.
+    if args.filter.error.is_empty()
+        && reason.contains('_')
+        && reason.chars().all(|c| c.is_ascii_uppercase() || c == '_')
+    {
+        return usage(format!(
+            "--reason is a text for the audit log; to select messages, use --error {reason}"
+        ));
+    }
     let filter = args.filter.filter()?;
     let client = Client::connect(&args.endpoint).await?;
     let mut letters = Vec::new();

@@ -32,7 +32,7 @@ pub struct WaitArgs {
     #[arg(long)]
     wait: bool,
     /// With --wait: how long to wait. Afterwards, the change continues
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30m")]
+    #[arg(long, value_parser = duration, default_value = "30m")]
     timeout: Duration,
 }
 

@@ -162,7 +162,7 @@ fn state(region: &Region) -> &str {
 }
 
 /// Returns `true` if a follower does not answer its leader.
-pub fn is_lost(follower: &Follower) -> bool {
+fn is_lost(follower: &Follower) -> bool {
     const SILENT_MS: u64 = 10_000;
     !follower.is_copying && follower.silent_ms.is_none_or(|silent_ms| silent_ms >= SILENT_MS)
 }

@@ -88,7 +88,7 @@ impl FilterArgs {
 ))]
 struct CancelArgs {
     /// Agent that has set the schedule (TYPE/KEY)
-    #[arg(requires = "name", conflicts_with_all = ["agent", "agent_type", "name_prefix", "all"])]
+    #[arg(value_name = "TYPE/KEY", requires = "name", conflicts_with_all = ["agent", "agent_type", "name_prefix", "all"])]
     of: Option<String>,
     /// Name of the schedule
     name: Option<String>,

@@ -126,6 +126,19 @@ pub fn troubles(status: &GetStatusResponse) -> Vec<String> {
             status.nodes_known
         ));
     }
+    wrong.extend(troubles_of_regions(status));
+    if status.nodes_short_of_disk > 0 {
+        let short = status.nodes_short_of_disk;
+        wrong.push(format!(
+            "{short} region nodes refuse writes because their disks are nearly full; see 'afdg node list'"
+        ));
+    }
+    wrong.extend(status.troubles.iter().cloned());
+    wrong
+}
+
+pub fn troubles_of_regions(status: &GetStatusResponse) -> Vec<String> {
+    let mut wrong = Vec::new();
     if status.nodes_known == 0 {
         wrong.push("no region node has registered yet, so agents can't be called".to_owned());
     } else if status.regions == 0 {
@@ -140,13 +153,6 @@ pub fn troubles(status: &GetStatusResponse) -> Vec<String> {
         let fewer = status.regions_under_replicated;
         wrong.push(format!("{fewer} regions have fewer than {} live replicas", status.replicas_wanted));
     }
-    if status.nodes_short_of_disk > 0 {
-        let short = status.nodes_short_of_disk;
-        wrong.push(format!(
-            "{short} region nodes refuse writes because their disks are nearly full; see 'afdg node list'"
-        ));
-    }
-    wrong.extend(status.troubles.iter().cloned());
     wrong
 }
 
@@ -158,7 +164,10 @@ fn print(
 ) -> anyhow::Result<()> {
     let mut fields = Table::fields();
     fields.field("cluster", &status.cluster_id);
-    fields.field("health", if wrong.is_empty() { "no problems" } else { "impaired" });
+    fields.field(
+        "health",
+        if wrong.is_empty() { "no problems" } else { "impaired; 'afdg doctor' gives advice" },
+    );
     fields.tint_field(if wrong.is_empty() { Tone::Good } else { Tone::Bad });
     let (used, available) = (status.format_version, status.format_version_available);
     if used < available {

@@ -221,7 +221,7 @@ async fn start_grid(args: &BenchArgs, regions: u16) -> anyhow::Result<Grid> {
     if let Some(endpoint) = &args.endpoint {
         return Ok(Grid::Running {
             endpoint: endpoint.clone(),
-            identity: args.identity.clone(),
+            identity: args.identity.or_environment(),
             server_pids: args.server_pid.clone(),
         });
     }

@@ -8,7 +8,8 @@ pub use pipe::{Pipe, outcome_of};
 
 use crate::{
     arguments::{EndpointArgs, IdentityArgs},
-    failure::usage,
+    context::{Source, Target},
+    failure::{tell, usage},
 };
 use afdg_proto::pb::{
     admin::{
@@ -19,12 +20,12 @@ use afdg_proto::pb::{
 };
 use afdg_types::limits::FRAME_BYTES_MAX;
 use anyhow::Context;
-use std::{borrow::Cow, path::Path, time::Duration};
+use std::{borrow::Cow, io::IsTerminal, net::IpAddr, path::Path, time::Duration};
 use tonic::{
     Request, Status,
     metadata::{Ascii, MetadataValue},
     service::{Interceptor, interceptor::InterceptedService},
-    transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity},
+    transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity, Uri},
 };
 
 /// Timeout of a connection attempt.
@@ -69,15 +70,20 @@ pub struct Client {
 
 impl Client {
     pub async fn connect(args: &EndpointArgs) -> anyhow::Result<Self> {
-        Self::connect_to(&args.endpoint, &args.identity).await
+        let Target { endpoint, identity, source } = Target::of(args)?;
+        // The context may have been selected long ago, or in another terminal.
+        if matches!(source, Source::Context(_)) && args.context.is_none() && std::io::stderr().is_terminal() {
+            tell(format_args!("using {source} ({endpoint})"));
+        }
+        Self::connect_to(&endpoint, &identity).await
     }
 
     pub async fn connect_to(endpoint: &str, identity: &IdentityArgs) -> anyhow::Result<Self> {
         let token = ShowToken::new(identity.token.as_deref())?;
-        let transport = transport(&with_scheme(endpoint, identity), identity.tls.as_deref())?;
+        let transport = transport_for(endpoint, identity)?;
         let channel = transport.connect().await.with_context(|| {
             format!(
-                "can't connect to a grid at {endpoint}; start one with 'afdg dev', or give its address with --endpoint"
+                "can't connect to a grid at {endpoint}; start one with 'afdg dev', give its address with --endpoint, or run 'afdg doctor'"
             )
         })?;
         Ok(Self { channel, token, endpoint: endpoint.to_owned() })
@@ -116,9 +122,20 @@ impl Client {
     }
 }
 
+/// Checks an address and reads the certificates for it, without connecting.
+pub fn transport_for(endpoint: &str, identity: &IdentityArgs) -> anyhow::Result<Endpoint> {
+    transport(&with_scheme(endpoint, identity), identity.tls.as_deref())
+}
+
+/// Returns `true` if the address belongs to this machine.
+pub fn is_local(uri: &Uri) -> bool {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
 /// Adds `https://` to an address without a scheme if a token would otherwise leave this machine unencrypted.
 fn with_scheme<'a>(endpoint: &'a str, identity: &IdentityArgs) -> Cow<'a, str> {
-    let is_local = ["127.", "localhost:", "[::1]:"].iter().any(|start| endpoint.starts_with(start));
+    let is_local = endpoint.parse().is_ok_and(|uri| is_local(&uri));
     match &identity.token {
         Some(_) if !endpoint.contains("://") && !is_local => format!("https://{endpoint}").into(),
         _ => endpoint.into(),
@@ -174,6 +191,15 @@ fn certificates(folder: Option<&Path>) -> anyhow::Result<ClientTlsConfig> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_leaves_this_machine_encrypted() {
+        let identity = IdentityArgs { tls: None, token: Some("t".to_owned()) };
+        assert_eq!(with_scheme("127.example.com:1", &identity), "https://127.example.com:1");
+        for local in ["127.0.0.1:1", "localhost:1", "[::1]:1"] {
+            assert_eq!(with_scheme(local, &identity), local);
+        }
+    }
 
     #[test]
     fn an_address_is_host_and_port() {

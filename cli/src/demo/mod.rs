@@ -103,7 +103,7 @@ pub async fn run(args: DemoArgs, output: &mut Output) -> anyhow::Result<u8> {
     let work = Work { purchases: &purchases, in_flight: args.in_flight, top: args.top };
     let report = match &args.endpoint {
         Some(endpoint) => {
-            let client = Client::connect_to(endpoint, &args.identity).await?;
+            let client = Client::connect_to(endpoint, &args.identity.or_environment()).await?;
             tokio::select! {
                 report = work.feed_and_check(&client, None, input, key_prefix) => report,
                 signal = process::termination() => return signal.map_err(Into::into).and_then(|()| stopped()),

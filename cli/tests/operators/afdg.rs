@@ -1,11 +1,40 @@
 //! Runs `afdg`.
 
+use afdg_tests::PATIENCE;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::process::Command;
+use tokio::time::{Duration, Instant, sleep};
 
 /// The actor in the audit log.
 pub const ACTOR: &str = "a test";
+
+pub const PROGRAM: &str = env!("CARGO_BIN_EXE_afdg");
+
+/// Returns a command that sees neither the variables nor the contexts of the developer.
+pub fn isolated(program: &str) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    command
+}
+
+/// Runs a command, and returns its exit code and output.
+pub async fn finish(mut command: Command) -> Result<(i32, String)> {
+    let output = tokio::task::spawn_blocking(move || command.output()).await??;
+    let text = String::from_utf8(output.stdout)? + &String::from_utf8(output.stderr)?;
+    Ok((output.status.code().unwrap_or(-1), text))
+}
+
+/// Repeats `attempt` until it succeeds.
+pub async fn eventually<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let give_up = Instant::now() + PATIENCE;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < give_up => sleep(Duration::from_millis(200)).await,
+            result => return result,
+        }
+    }
+}
 
 pub struct Afdg {
     pub endpoint: String,
@@ -20,15 +49,10 @@ impl Afdg {
 
     /// Returns the exit code and the output.
     pub async fn run(&self, arguments: &[&str]) -> Result<(i32, String)> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_afdg"));
+        let mut command = isolated(PROGRAM);
         command.args(arguments).args(["--endpoint", &self.endpoint]);
-        for name in ["AFDG_ACTOR", "USER", "LOGNAME"] {
-            command.env_remove(name);
-        }
         command.envs(self.actor.map(|actor| ("AFDG_ACTOR", actor)));
-        let output = tokio::task::spawn_blocking(move || command.output()).await??;
-        let text = String::from_utf8(output.stdout)? + &String::from_utf8(output.stderr)?;
-        Ok((output.status.code().unwrap_or(-1), text))
+        finish(command).await
     }
 
     /// Returns the output of a command that succeeds.

@@ -5,7 +5,12 @@
 mod activity;
 mod afdg;
 mod agents;
+mod completion;
+mod contexts;
 mod dead_letters;
+mod doctor;
 mod new_project;
+mod node_names;
+mod questions;
 mod repeats;
 mod schedules;

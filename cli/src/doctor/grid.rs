@@ -1,0 +1,137 @@
+//! Checks the servers by the catalog's reports, since operators usually can't reach them directly.
+
+use super::report::{Check, Report};
+use crate::{
+    admin::{bytes, grouped, node, node_names::label, region, status},
+    client::{CallFailure, Client},
+    context::Target,
+};
+use afdg_proto::pb::admin::{GetStatusResponse, Node, Region};
+use afdg_runtime::CLOCK_OFF_MS_MAX;
+use afdg_types::Reason;
+use std::time::Duration;
+
+/// Less free space causes a warning, as in the alert `AfdgDiskFillsUp`.
+const DISK_FREE_PERCENT_MIN: u64 = 20;
+
+const START_CATALOG: &str = "Check that most catalog servers run, and that the extension's settings 'catalog' and \
+                             'peer_token' are right. The extension's log tells more.";
+const START_SERVER: &str =
+    "Start the server, or read its log. Other servers must be able to resolve and reach its address.";
+const SET_CLOCK: &str = "Turn on time synchronization (NTP) on that machine.";
+const CATCH_UP: &str = "Check that the node runs and that its disk and network keep up. Otherwise, move its replicas with 'afdg node drain'.";
+const MAKE_ROOM: &str = "Enlarge the disk or add nodes. Never delete files in a data folder.";
+
+pub async fn check(target: &Target, timeout: Duration, report: &mut Report) {
+    let fetch = async {
+        let client = Client::connect_to(&target.endpoint, &target.identity).await?;
+        tokio::try_join!(status::fetch(&client), node::fetch(&client), region::fetch(&client))
+    };
+    match tokio::time::timeout(timeout, fetch).await {
+        Ok(Ok((status, nodes, regions))) => {
+            report.ok(Check::Access, "you may observe the cluster");
+            check_servers(&status, &nodes, report);
+            check_regions(&status, report);
+            check_disks(&nodes, report);
+            check_troubles(&status, &regions, report);
+        }
+        Ok(Err(error)) => explain(&error, report),
+        Err(_) => report.problem(
+            Check::Servers,
+            format!("the catalog gave no answer within {timeout:?}"),
+            START_CATALOG,
+        ),
+    }
+}
+
+fn explain(error: &anyhow::Error, report: &mut Report) {
+    let Some(CallFailure { reason, message, code, .. }) = error.downcast_ref() else {
+        return report.problem(
+            Check::Connection,
+            format!("{error:#}"),
+            "Check the settings in 'afdg context show'.",
+        );
+    };
+    let (check, advice) = if reason == Reason::NotAuthenticated.as_str() {
+        (Check::Access, "Use a token or a certificate that is valid for this grid. See 'afdg token --help'.")
+    } else if reason == Reason::AccessDenied.as_str() {
+        (Check::Access, "The other checks need a rule that lets you observe. See 'afdg rule --help'.")
+    } else if reason == Reason::NotAPeer.as_str() || code == "UNIMPLEMENTED" {
+        (
+            Check::Connection,
+            "Check that this is the address of an extension, and that it has the cluster's 'peer_token'.",
+        )
+    } else {
+        (Check::Servers, START_CATALOG)
+    };
+    report.problem(check, format!("can't read the grid's status: {message}"), advice);
+}
+
+fn check_servers(status: &GetStatusResponse, nodes: &[Node], report: &mut Report) {
+    // A node's `problem` is also among the troubles of the status.
+    for node in nodes.iter().filter(|node| node.state != "live" && !node.has_left && node.problem.is_empty())
+    {
+        report.problem(
+            Check::Servers,
+            format!("{} at {} is {}", label(nodes, node.id), node.address, node.state),
+            START_SERVER,
+        );
+    }
+    report.ok(
+        Check::Servers,
+        format!(
+            "all respond (catalog servers: {}, region nodes: {})",
+            status.catalog.len(),
+            status.nodes_live
+        ),
+    );
+}
+
+fn check_regions(status: &GetStatusResponse, report: &mut Report) {
+    for trouble in status::troubles_of_regions(status) {
+        report.problem(Check::Regions, trouble, "Start the missing region nodes, or add new ones.");
+    }
+    report.ok(Check::Regions, "each has a leader and all its replicas");
+}
+
+fn check_disks(nodes: &[Node], report: &mut Report) {
+    let known = nodes.iter().filter(|node| node.state == "live" && node.disk_total_bytes > 0);
+    for node in known.clone() {
+        let free = format!(
+            "{} has {} of {} free",
+            node.name,
+            bytes(node.disk_free_bytes),
+            bytes(node.disk_total_bytes)
+        );
+        if node.disk_is_short {
+            report.problem(Check::Disks, format!("{free} and refuses writes"), MAKE_ROOM);
+        } else if node.disk_free_bytes < node.disk_total_bytes / 100 * DISK_FREE_PERCENT_MIN {
+            report.warning(Check::Disks, free, MAKE_ROOM);
+        }
+    }
+    if let Some(least) = known.map(|node| node.disk_free_bytes).min() {
+        report.ok(Check::Disks, format!("at least {} free on each live node", bytes(least)));
+    }
+}
+
+/// Assigns the troubles that the servers have found to checks. Unknown kinds count as problems of servers.
+fn check_troubles(status: &GetStatusResponse, regions: &[Region], report: &mut Report) {
+    for trouble in &status.troubles {
+        let (check, advice) = match trouble.split(" of ").next() {
+            Some("the clock") => (Check::Clocks, SET_CLOCK),
+            Some("the replica") => (Check::Lag, CATCH_UP),
+            Some("the disk") => (Check::Disks, MAKE_ROOM),
+            _ => (Check::Servers, START_SERVER),
+        };
+        report.problem(check, trouble, advice);
+    }
+    report.ok(
+        Check::Clocks,
+        format!("all servers are within {} ms of the cluster's time", grouped(CLOCK_OFF_MS_MAX)),
+    );
+    if let Some(lag) =
+        regions.iter().flat_map(|region| &region.followers).map(|follower| follower.lag_entries).max()
+    {
+        report.ok(Check::Lag, format!("replicas are at most {} entries behind", grouped(lag)));
+    }
+}
