@@ -93,15 +93,13 @@ Calls from read-only methods are not shown.")]
         output: OutputArgs,
     },
     /// Cancel an agent's current turn, or the messages that wait for it
-    #[command(
-        after_help = "A cancelled call fails with MESSAGE_CANCELLED; a cancelled send becomes a dead letter.
-If the turn has called other agents, their changes remain.
+    #[command(after_help = "A cancelled call fails with MESSAGE_CANCELLED; a cancelled send becomes a dead
+letter. If the turn has called other agents, their changes remain.
 
 Examples:
   afdg agent cancel bank.v1.Account/alice --dry-run
-  afdg agent cancel bank.v1.Account/alice --reason 'it waits for a service that is gone'
-  afdg agent cancel bank.v1.Account/alice --waiting --reason 'sent by mistake'"
-    )]
+  afdg agent cancel bank.v1.Account/alice --reason 'it hangs'
+  afdg agent cancel bank.v1.Account/alice --waiting --reason 'sent by mistake'")]
     Cancel {
         /// Cancel the messages that wait for their turn, and not the current turn
         #[arg(long)]
@@ -115,14 +113,12 @@ Examples:
         one: OneArgs,
     },
     /// Delete all data and schedules of agents
-    #[command(
-        after_help = "Deletion takes a turn, after the messages that wait for the agent. A later message
-finds the agent without data.
+    #[command(after_help = "Deletion takes a turn, after the messages that wait for the agent. A later
+message finds the agent without data.
 
 Examples:
   afdg agent delete bank.v1.Account/alice --reason 'she has left'
-  afdg agent delete --type bank.v1.Account --dry-run"
-    )]
+  afdg agent delete --type bank.v1.Account --dry-run")]
     Delete(DeleteArgs),
     /// Show an agent's region, activity and data, with items as JSON
     #[command(after_help = "Example:\n  afdg agent inspect bank.v1.Account/alice")]

@@ -22,7 +22,8 @@ use std::{num::NonZeroUsize, path::PathBuf, time::UNIX_EPOCH};
   afdg backup prune s3://bucket/grid --key-file backup.key --keep 30
 
 For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION. For other
-stores with the same API, set AWS_ENDPOINT too. 'afdg restore' restores a backup.")]
+stores with the same API, set AWS_ENDPOINT too. 'afdg restore' restores a
+backup.")]
 pub struct BackupArgs {
     #[command(subcommand)]
     command: BackupCommand,
@@ -221,7 +222,7 @@ async fn prune(args: PruneArgs, output: &mut Output) -> anyhow::Result<()> {
 }
 
 fn table(manifests: &[(String, Option<Manifest>)]) -> Table {
-    let mut table = Table::new(&["BACKUP", "CLUSTER", "#ROWS", "#SIZE", "#ADDED"]);
+    let mut table = Table::new(&["BACKUP", "CLUSTER?", "#ROWS", "#SIZE", "#ADDED"]);
     for (id, manifest) in manifests {
         match manifest {
             Some(manifest) => table.row([

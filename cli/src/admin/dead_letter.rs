@@ -226,7 +226,7 @@ fn print(letters: &[DeadLetter], kind: Kind, format: Format, output: &mut Output
         return Ok(());
     }
     let count = if kind == Kind::StuckTurn { "#CALLS" } else { "#ATTEMPTS" };
-    let mut table = Table::new(&["NAME", "TO", "METHOD", count, "REASON", "ERROR"]);
+    let mut table = Table::new(&["NAME", "TO?", "METHOD", count, "REASON", "ERROR"]);
     for letter in letters {
         let count = if kind == Kind::StuckTurn { letter.calls.len() as u32 } else { letter.attempts };
         table.row([

@@ -47,8 +47,8 @@ enum NodeCommand {
   afdg node drain node-4 --reason 'fewer machines' --wait
   afdg node drain node-4 --dry-run
 
-A drained node gets no replicas until 'afdg node undrain'. The drain also ends if the node starts again after it was
-drained completely and was dead.")]
+A drained node gets no replicas until 'afdg node undrain'. The drain also ends
+if the node starts again after it was drained completely and was dead.")]
     Drain(DrainArgs),
     /// Let drained region nodes have replicas again
     #[command(after_help = "Example:\n  afdg node undrain node-4 --reason 'repaired'")]

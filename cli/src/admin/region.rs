@@ -52,16 +52,19 @@ enum RegionCommand {
     #[command(
         after_help = "Example:\n  afdg region move 3 --from node-1 --to node-4 --reason 'node-1 is slow' --wait
 
-The catalog balances the replicas of all nodes, so it may move another replica in return."
+The catalog balances the replicas of all nodes, so it may move another replica
+in return."
     )]
     Move(MoveArgs),
     /// Rebuild a region from one surviving replica, and lose what only the other replicas had
     #[command(after_help = "Example:
   afdg region recover 3 --from node-1 --reason 'two disks are lost'
 
-Use this only if a majority of the region's replicas is lost for good. Calls and sends that the surviving replica has not
-received are lost, although their callers got replies. Messages between agents of different regions may have taken effect
-on one side only. The lost nodes must not start again with their old data while the catalog is down.")]
+Use this only if a majority of the region's replicas is lost for good. Calls
+and sends that the surviving replica has not received are lost, although their
+callers got replies. Messages between agents of different regions may have
+taken effect on one side only. The lost nodes must not start again with their
+old data while the catalog is down.")]
     Recover(RecoverArgs),
 }
 

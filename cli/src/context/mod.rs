@@ -141,7 +141,13 @@ fn list(contexts: &Contexts, format: Format, output: &mut Output) -> std::io::Re
     let mut values = Vec::new();
     for (name, Context { endpoint, tls, token_file }) in &contexts.by_name {
         let is_current = contexts.current.as_ref() == Some(name);
-        table.row([name, if is_current { "yes" } else { "" }, endpoint, &shown(tls), &shown(token_file)]);
+        table.row([
+            name.as_str(),
+            if is_current { "yes" } else { "" },
+            endpoint,
+            &shown(tls),
+            &shown(token_file),
+        ]);
         values.push(json!({
             "name": name, "current": is_current, "endpoint": endpoint, "tls": tls, "token_file": token_file,
         }));
