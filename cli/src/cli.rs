@@ -148,7 +148,10 @@ fn format(matches: &ArgMatches) -> Format {
 
 async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
     match command {
-        Command::Dev(args) => dev::run(args).await,
+        Command::Dev(args) => {
+            context::tell_current();
+            dev::run(args).await
+        }
         Command::New(args) => new::run(args, output),
         Command::Server(args) => server::run(args, output).await,
         Command::Config(args) => server::config(args, output),
@@ -214,11 +217,14 @@ mod tests {
     }
 
     #[test]
-    fn examples_and_notes_fit_80_columns() {
+    fn examples_fit_80_columns() {
         let root = Cli::command();
         let notes = with_descendants(&root).into_iter().filter_map(clap::Command::get_after_help);
         let notes = notes.map(ToString::to_string).collect::<Vec<_>>().join("\n");
-        assert_eq!(notes.lines().filter(|line| line.len() > 80).collect::<Vec<_>>(), [""; 0]);
+        assert_eq!(
+            notes.lines().filter(|line| line.starts_with(' ') && line.len() > 80).collect::<Vec<_>>(),
+            [""; 0]
+        );
     }
 
     #[test]

@@ -17,7 +17,10 @@ use afdg_runtime::process;
 use clap::{Args, Subcommand};
 use file::Context;
 use serde_json::json;
-use std::path::{PathBuf, absolute};
+use std::{
+    io::IsTerminal,
+    path::{PathBuf, absolute},
+};
 
 const NAME_BYTES_MAX: usize = 64;
 
@@ -104,6 +107,15 @@ pub fn run(args: ContextArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
     }
     Ok(process::EXIT_OK)
+}
+
+/// Warns a person who starts a development grid that commands will go to another one.
+pub fn tell_current() {
+    if std::io::stderr().is_terminal()
+        && let Ok(Contexts { current: Some(name), .. }) = Contexts::load()
+    {
+        tell(format_args!("note: commands use the context {name} until 'afdg context use --none'"));
+    }
 }
 
 fn set(args: SetArgs, output: &mut Output) -> anyhow::Result<()> {

@@ -35,7 +35,9 @@ impl Target {
         if let Some(name) = &args.context {
             return Self::of_context(name, &args.identity);
         }
-        let name = match (read(environment::CONTEXT), read(environment::ENDPOINT)) {
+        // An empty variable is a script's mistake, which must not select the current context.
+        let given = |variable| std::env::var(variable).ok();
+        let name = match (given(environment::CONTEXT), given(environment::ENDPOINT)) {
             (Some(name), _) => Some(name),
             (None, Some(endpoint)) => return without_context(endpoint, Source::Variable),
             (None, None) => Contexts::load()?.current,

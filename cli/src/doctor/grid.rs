@@ -106,7 +106,7 @@ fn check_disks(nodes: &[Node], report: &mut Report) {
         if node.disk_is_short {
             report.problem(Check::Disks, format!("{free} and refuses writes"), MAKE_ROOM);
         } else if node.disk_free_bytes < node.disk_total_bytes / 100 * DISK_FREE_PERCENT_MIN {
-            report.warning(Check::Disks, free, MAKE_ROOM);
+            report.warning(Check::Disks, format!("{free}, less than {DISK_FREE_PERCENT_MIN}%"), MAKE_ROOM);
         }
     }
     if let Some(least) = known.map(|node| node.disk_free_bytes).min() {
@@ -132,6 +132,6 @@ fn check_troubles(status: &GetStatusResponse, regions: &[Region], report: &mut R
     if let Some(lag) =
         regions.iter().flat_map(|region| &region.followers).map(|follower| follower.lag_entries).max()
     {
-        report.ok(Check::Lag, format!("replicas are at most {} entries behind", grouped(lag)));
+        report.ok(Check::Lag, format!("the largest lag of a replica is {} entries", grouped(lag)));
     }
 }

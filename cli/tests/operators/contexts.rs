@@ -42,7 +42,7 @@ async fn credentials_stay_with_their_address() -> Result<()> {
     };
     selects("", "http://127.0.0.1:7400", false).await?;
     well(home, "context use prod").await?;
-    selects("AFDG_ENDPOINT=", "prod:1", true).await?;
+    selects("", "prod:1", true).await?;
     selects("--endpoint other:1 AFDG_CONTEXT=prod", "other:1", false).await?;
     selects("AFDG_ENDPOINT=other:1", "other:1", false).await?;
     selects("AFDG_ENDPOINT=other:1 AFDG_TOKEN=t AFDG_TLS=/c", "other:1", true).await?;
@@ -53,6 +53,8 @@ async fn credentials_stay_with_their_address() -> Result<()> {
         "AFDG_CONTEXT=prod AFDG_ENDPOINT=a:1",
         "--context prod --endpoint a:1",
         "--context no",
+        "AFDG_ENDPOINT=",
+        "AFDG_CONTEXT=",
     ] {
         assert_eq!(run(home, &format!("status {unclear}")).await?.0, 2, "{unclear}");
     }

@@ -39,8 +39,13 @@ async fn the_step_at_which_a_connection_fails_is_named() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_clocks_and_lost_servers_are_found() -> Result<()> {
-    let (mut grid, _folder) =
-        grid(|options| options.clocks_ahead_ms.extend([("node-1".into(), 60_000)])).await?;
+    let tokens = tempfile::NamedTempFile::new()?;
+    fs::write(&tokens, format!("ann {}", "0".repeat(64)))?;
+    let (mut grid, _folder) = grid(|options| {
+        options.clocks_ahead_ms.insert("node-1".into(), 60_000);
+        options.tokens.tokens = Some(tokens.path().to_owned());
+    })
+    .await?;
     let afdg = Afdg::new(grid.endpoint());
     grid.stop_node("node-3").await?;
     finds(&afdg, &[], "clocks problem", "the clock of node-1 is").await?;

@@ -10,7 +10,12 @@ const ANSWERS: &[(&str, &str)] = &[
     ("healthy", "no problems"),
     ("What do I fix", "all respond"),
     ("Which grid", "AFDG_ENDPOINT"),
-    ("disk, memory", "FREE"),
+    ("disk, memory", "MEMORY"),
+    ("busiest", AGENT),
+    ("failed recently", "BALANCE_SHORT"),
+    ("most data", AGENT),
+    ("certain value", AGENT),
+    ("last messages", "Withdraw"),
     ("leads a region", "LAG"),
     ("catalog server", "leader"),
     ("remove a node", "node-1"),
@@ -52,7 +57,6 @@ async fn the_help_leads_to_the_answers_of_twenty_questions() -> Result<()> {
     let afdg = Afdg::new(grid.endpoint());
     let backups = folder.path().join("backups").display().to_string();
     afdg.well(&["call", AGENT, "Deposit", r#"{"cents":500}"#]).await?;
-    afdg.fails_with(&["call", AGENT, "Withdraw", r#"{"cents":900}"#], 1, &["BALANCE_SHORT"]).await?;
     afdg.well(&["cluster", "set", "ids_kept_s=172800", "--reason", "retries \u{1b}[2J"]).await?;
     eventually(async || afdg.well(&["backup", "create", &backups]).await).await?;
 
@@ -64,9 +68,13 @@ async fn the_help_leads_to_the_answers_of_twenty_questions() -> Result<()> {
         let values =
             [("AGENT", AGENT), ("TYPE", "bank.v1.Account"), ("NODE", "node-1"), ("LOCATION", &backups)];
         let line = values.iter().fold((*line).to_owned(), |line, (name, value)| line.replace(name, value));
+        let line = line.replace("afdg top", "afdg top --once");
         eventually(async || {
+            // Rates fade, and a new leader has no history.
+            afdg.fails_with(&["call", AGENT, "Withdraw", r#"{"cents":900}"#], 1, &["BALANCE_SHORT"]).await?;
             let piped = run(&afdg, &line, false).await?;
-            let shown = run(&afdg, &format!("NO_COLOR=1 {line}"), true).await?;
+            // Without standard error, where progress bars move the cursor.
+            let shown = run(&afdg, &format!("NO_COLOR=1 {line} 2>/dev/null"), true).await?;
             for text in [&piped, &shown] {
                 ensure!(text.contains(answer) && !text.contains('\u{1b}'), "{line}:\n{text}");
             }
