@@ -1,5 +1,9 @@
 //! The interface between a handler and the grid.
 
+mod outside;
+
+pub use outside::Promise;
+
 use crate::{
     call::{Call, Target},
     due_times::DueTimes,
@@ -66,6 +70,7 @@ pub struct Context {
     /// Failures that the handler may handle, each with the error that the handler got for it. Only the last
     /// [`TURN_CALLS_MAX`] are kept, which is enough for those of all calls.
     recoverable: VecDeque<(AgentError, TurnFailure)>,
+    outside: outside::Outside,
     pub(crate) store: Store,
 }
 
@@ -87,6 +92,7 @@ impl Context {
             send_bytes: 0,
             failure: None,
             recoverable: VecDeque::new(),
+            outside: outside::Outside::default(),
             store: Store::new(view, turn.bounds),
         }
     }
@@ -472,11 +478,11 @@ impl Context {
             ))),
             Ok(response) => {
                 let (writes, sends, schedules) = (self.store.into_writes(), self.sends, self.schedules);
-                Ok(TurnOutput { reply: Ok(response), writes, sends, schedules })
+                Ok(TurnOutput { reply: Ok(response), writes, sends, schedules, suspension: None })
             }
             Err(refusal) => {
                 let (writes, sends, schedules) = (Vec::new(), Vec::new(), Vec::new());
-                Ok(TurnOutput { reply: Err(truncated(refusal)), writes, sends, schedules })
+                Ok(TurnOutput { reply: Err(truncated(refusal)), writes, sends, schedules, suspension: None })
             }
         }
     }

@@ -4,14 +4,15 @@
 //! returns the turn's effects. Messages and items are plain bytes, so a host can also run WebAssembly
 //! components or processes in other languages.
 
-pub use crate::import::import_agent;
 use crate::{context::Context, row::Row};
+pub use crate::{import::import_agent, journal::original_request};
 use afdg_types::{
     AgentError, AgentRef, Backoff, CallError, GridError, MessageId, Missed, Origin, Reason, TypeLimit,
-    TypeLimits, When, limits,
+    TypeLimits, When, limits, steps::StepResult,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
 
 /// Runs turns of the agent types that it provides.
@@ -237,6 +238,43 @@ pub trait TurnView: Send + Sync + 'static {
     ) -> Result<Bytes, CallError> {
         self.call(ordinal, agent, method, request).await
     }
+
+    /// Carries out a step, unless an earlier run of the turn has recorded its result.
+    ///
+    /// Returns `None` for a promise that is open. Any other result is recorded. The default implementation fails.
+    async fn step(&self, _step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+        Err(TurnFailure::Step("this view supports neither actions nor promises".to_owned()))
+    }
+}
+
+/// A handler's contact with the world outside of the grid. Promises are numbered from 0 for each message.
+pub enum Step<'a> {
+    /// Runs the action with this name.
+    Run(&'a str, BoxFuture<'a, Result<StepResult, TurnFailure>>),
+    /// Creates a promise. The result is `None`, or an error if there is no room for the promise.
+    Create(u16),
+    /// Waits until a promise has its result, and holds the agent meanwhile.
+    Wait(PromiseWait),
+    /// Checks the promise for which the message was suspended.
+    Check(u16),
+}
+
+/// A wait for a promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PromiseWait {
+    /// The promise's number.
+    pub promise: u16,
+    /// Timeout in milliseconds. If the wait is repeated, the first deadline remains.
+    pub timeout_ms: u64,
+}
+
+/// The end of a turn whose handler releases the agent while it waits for a promise.
+#[derive(Clone, Debug)]
+pub struct Suspension {
+    /// The message gets its next turn when this wait ends.
+    pub wait: PromiseWait,
+    /// The request of that turn, whose method is [`Resumed`](afdg_types::steps::Resumed).
+    pub journal: Bytes,
 }
 
 /// The reply and the effects of a turn.
@@ -250,6 +288,8 @@ pub struct TurnOutput {
     pub sends: Vec<TurnSend>,
     /// Schedules of the agent to set or cancel, in this order.
     pub schedules: Vec<TurnSchedule>,
+    /// Present if the handler has not ended. The effects are committed, and the reply is ignored.
+    pub suspension: Option<Box<Suspension>>,
 }
 
 /// A change to one of the agent's schedules.
@@ -364,6 +404,9 @@ pub enum TurnFailure {
     ResponseMalformed { method: String, error: String },
     #[error("the handler panicked: {0}")]
     Panicked(String),
+    /// The handler has broken a rule for actions or promises.
+    #[error("{0}")]
+    Step(String),
     #[error("the turn was abandoned, because another node now leads the region")]
     Abandoned,
 }
@@ -376,6 +419,7 @@ impl From<&TurnFailure> for GridError {
             // defect of the handler.
             TurnFailure::Storage(_)
             | TurnFailure::ReadOnly(_)
+            | TurnFailure::Step(_)
             | TurnFailure::ReadOnlyCalls { .. }
             | TurnFailure::ResponseMalformed { .. } => Reason::Internal,
             TurnFailure::ItemUnreadable(_) => Reason::ItemUnreadable,

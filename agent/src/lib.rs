@@ -46,6 +46,7 @@ mod error;
 pub mod host;
 mod import;
 pub mod inspect;
+mod journal;
 mod json;
 mod list;
 pub mod native;
@@ -62,7 +63,9 @@ mod tests;
 pub use afdg_types::{AgentError, AgentRef, Code, GridError, MessageId, Missed, Reason};
 pub use async_trait::async_trait;
 pub use call::Call;
-pub use context::{Context, ENTITIES_LISTED_MAX, REFUSAL_MESSAGE_BYTES_MAX, REFUSAL_METADATA_BYTES_MAX};
+pub use context::{
+    Context, ENTITIES_LISTED_MAX, Promise, REFUSAL_MESSAGE_BYTES_MAX, REFUSAL_METADATA_BYTES_MAX,
+};
 pub use entity::Entity;
 pub use error::CallError;
 pub use native::{AgentType, NativeHost};

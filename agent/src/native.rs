@@ -3,13 +3,14 @@
 use crate::{
     context::Context,
     host::{AgentHost, ItemCheck, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
+    journal::{Journal, Stored},
 };
-use afdg_types::{AgentError, access::fits, limits::TYPE_VERSIONS_MAX};
+use afdg_types::{AgentError, access::fits, limits::TYPE_VERSIONS_MAX, steps::Resumed};
 use async_trait::async_trait;
 use bytes::Bytes;
 use prost::Message;
 use serde::de::DeserializeOwned;
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, future::poll_fn, sync::Arc, task::Poll};
 
 /// Runs the agent types that were registered with [`NativeHost::with`].
 #[derive(Default)]
@@ -66,12 +67,24 @@ impl AgentHost for NativeHost {
 
     async fn run(&self, mut turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
         let name = turn.agent.agent_type();
+        let mut resumed = None;
+        if let Some(Resumed { method, .. }) = Resumed::parse(&turn.method) {
+            let stored = Stored::decode(&turn.request)?;
+            if self.find(name, Some(stored.version)).is_some() {
+                turn.version = Some(stored.version);
+            }
+            (turn.method, resumed) = (method.to_owned(), Some(stored));
+        }
         let agent_type =
             self.find(name, turn.version).ok_or_else(|| TurnFailure::UnknownType(name.to_owned()))?;
         let methods = &agent_type.description.methods;
         let method = methods.iter().find(|method| method.name == turn.method);
         let method = method.ok_or_else(|| TurnFailure::UnknownMethod(turn.method.clone()))?;
         turn.read_only |= method.read_only;
+        if resumed.is_some() || (agent_type.releases && !turn.read_only) {
+            // Boxed, so that the turns of other types don't pay for the larger future.
+            return Box::pin(agent_type.run_with_journal(turn, resumed, view)).await;
+        }
         let mut context = Context::new(&turn, view);
         let reply = agent_type.handlers.handle(&mut context, &turn.method, turn.request).await?;
         context.finish(reply)
@@ -91,6 +104,7 @@ pub struct AgentType {
     description: TypeDescription,
     handlers: Box<dyn Handlers>,
     entities: Vec<DeclaredEntity>,
+    releases: bool,
 }
 
 struct DeclaredEntity {
@@ -109,7 +123,13 @@ fn check_item<T: DeserializeOwned>(item: &[u8]) -> ItemCheck {
 impl AgentType {
     /// Creates an agent type. Called by generated code.
     pub fn new(description: TypeDescription, handlers: impl Handlers) -> Self {
-        Self { description, handlers: Box::new(handlers), entities: Vec::new() }
+        Self { description, handlers: Box::new(handlers), entities: Vec::new(), releases: false }
+    }
+
+    /// Sets the option `release_while_waiting`: see [`Context::wait`]. Called by generated code.
+    pub fn with_release_while_waiting(mut self, releases: bool) -> Self {
+        self.releases = releases;
+        self
     }
 
     /// Sets the version of the type's code. The default is 1.
@@ -139,6 +159,29 @@ impl AgentType {
     /// Returns the type's name, methods and options.
     pub fn description(&self) -> &TypeDescription {
         &self.description
+    }
+
+    /// Runs a handler until it ends or releases its agent.
+    async fn run_with_journal(
+        &self,
+        turn: Turn,
+        resumed: Option<Stored>,
+        view: Arc<dyn TurnView>,
+    ) -> Result<TurnOutput, TurnFailure> {
+        let stored = resumed.unwrap_or_else(|| Stored::new(turn.request.clone(), self.description.version));
+        let request = stored.request.clone();
+        let journal = Arc::new(Journal::new(stored, &turn, view));
+        let mut context = Context::with_journal(&turn, Arc::clone(&journal));
+        // A handler asks for its suspension only while it is polled, so this needs no waker.
+        let suspended = poll_fn(|_| journal.suspension().transpose().map_or(Poll::Pending, Poll::Ready));
+        tokio::select! {
+            biased;
+            reply = self.handlers.handle(&mut context, &turn.method, request) => {
+                let output = context.finish(reply?)?;
+                journal.check_end().map(|()| output)
+            }
+            suspension = suspended => context.suspend(suspension?),
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 //! - Agents can call one another. A call back into the call chain is refused, unless the called agent's
 //!   type is re-entrant.
 //! - Time and random numbers are set by the test.
+//! - A handler that waits for a promise continues when the test completes it: see [`TestGrid::start`].
 //! - Sends are delivered after the test's call has been answered. Delayed sends and schedules are delivered
 //!   once they are due: move the time with [`TestGrid::advance`].
 //!
@@ -17,21 +18,27 @@
 //! - A send whose turn fails is not retried. The test can check it with [`TestGrid::take_failed_sends`].
 //! - A panic of a handler propagates to the test.
 
+mod promises;
 mod schedules;
 
-use self::schedules::Schedules;
+pub use promises::Started;
+
+use self::{promises::Promises, schedules::Schedules};
 use crate::{
     call::{Call, Target},
     error::CallError,
     host::{
-        AgentHost, Reentrancy, RowWrite, Turn, TurnBounds, TurnFailure, TurnSend, TurnView, TypeDescription,
+        AgentHost, Reentrancy, RowWrite, Step, Suspension, Turn, TurnBounds, TurnFailure, TurnSend, TurnView,
+        TypeDescription,
     },
     inspect,
     native::{AgentType, NativeHost},
     read_set::{ReadSet, entity_of},
     row::Row,
 };
-use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, Rows, limits::CALL_CHAIN_AGENTS_MAX};
+use afdg_types::{
+    AgentRef, GridError, MessageId, Origin, Reason, Rows, limits::CALL_CHAIN_AGENTS_MAX, steps::StepResult,
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use prost::Message;
@@ -84,6 +91,7 @@ struct State {
     sends: BTreeMap<(u64, u64), (MessageId, Target, Origin)>,
     sent: u64,
     schedules: Schedules,
+    promises: Promises,
     failed_sends: Vec<FailedSend>,
 }
 
@@ -120,6 +128,7 @@ impl TestGrid {
             sends: BTreeMap::new(),
             sent: 0,
             schedules: Schedules::default(),
+            promises: Promises::default(),
             failed_sends: Vec::new(),
         };
         Self {
@@ -143,6 +152,7 @@ impl TestGrid {
         self.deliver().await;
         while self.now_ms() < end_ms {
             let due_ms = self.state().first_due_ms();
+            let due_ms = due_ms.into_iter().chain(self.state().promises.first_deadline_ms()).min();
             self.set_now_ms(due_ms.map_or(end_ms, |due_ms| due_ms.min(end_ms)));
             self.deliver().await;
         }
@@ -169,17 +179,7 @@ impl TestGrid {
 
     /// Calls an agent as a client would. Before returning, delivers sends until none is due.
     pub async fn call<R: Message + Default>(&self, call: Call<R>) -> Result<R, CallError> {
-        let target = call.target()?;
-        let _one_message = self.one_message.lock().await;
-        let message_id = {
-            let mut state = self.state();
-            state.messages += 1;
-            MessageId::from_router(state.now_ms, state.messages.into())
-        };
-        let origin = self.state().origin.clone();
-        let answer = self.run(message_id, target, origin, Vec::new()).await;
-        self.deliver().await;
-        Call::response(answer?)
+        self.start(call).await.result()
     }
 
     /// Delivers all sends that are due, for example after [`TestGrid::set_now_ms`].
@@ -205,11 +205,16 @@ impl TestGrid {
     }
 
     async fn deliver(&self) {
-        while let Some((message_id, target, origin)) = self.next_due() {
-            let (agent, method) = (target.agent.clone(), target.method.clone());
-            if let Err(error) = self.run(message_id, target, origin, Vec::new()).await {
-                self.state().failed_sends.push(FailedSend { agent, method, error });
-            }
+        loop {
+            self.resume_waiting().await;
+            let Some((message_id, target, origin)) = self.next_due() else { return };
+            let (grid, agent, method) = (self.clone(), target.agent.clone(), target.method.clone());
+            let message = async move {
+                if let Err(error) = grid.run(message_id, target, origin, Vec::new()).await {
+                    grid.state().failed_sends.push(FailedSend { agent, method, error });
+                }
+            };
+            self.drive(Box::pin(message)).await;
         }
     }
 
@@ -254,22 +259,27 @@ impl TestGrid {
         self.state().last_turn_bytes
     }
 
-    async fn run(
+    async fn run_turn(
         &self,
         message_id: MessageId,
         target: Target,
         origin: Origin,
         mut chain: Vec<AgentRef>,
-    ) -> Result<Bytes, CallError> {
+        resumptions: u64,
+    ) -> Result<(Bytes, Option<Box<Suspension>>), CallError> {
         let Target { agent, method, request } = target;
         let is_inner = chain.contains(&agent) && self.lets_in(agent.agent_type());
         check_chain(&chain, &agent, is_inner)?;
         chain.push(agent.clone());
         let read_only = self.reads_only(agent.agent_type(), &method) == Some(true);
+        let holds_agent = !is_inner && !read_only;
+        if holds_agent {
+            self.wait_until_free(&agent).await;
+        }
         let (now_ms, seed, rows) = {
             let state = self.state();
             let rows = state.agents.get(&agent).cloned().unwrap_or_default();
-            (state.now_ms, state.seed ^ low_half(message_id), rows)
+            (state.now_ms, state.seed ^ low_half(message_id) ^ resumptions, rows)
         };
         let turn = Turn {
             agent: agent.clone(),
@@ -286,6 +296,7 @@ impl TestGrid {
         };
         let caller = Caller {
             grid: self.clone(),
+            agent: agent.clone(),
             message_id,
             origin: origin.clone(),
             chain,
@@ -294,11 +305,11 @@ impl TestGrid {
         };
         let seen = Arc::new(Mutex::new(Seen { rows, reads: ReadSet::default() }));
         let view = Arc::new(TestView { seen: Arc::clone(&seen), caller: Some(caller) });
-        if !is_inner {
+        if holds_agent {
             self.state().seen.insert(agent.clone(), seen);
         }
         let output = self.host.run(turn, view).await;
-        if !is_inner {
+        if holds_agent {
             self.state().seen.remove(&agent);
         }
         let output = output.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
@@ -329,7 +340,7 @@ impl TestGrid {
             let target = Target { agent, method, request };
             state.sends.insert(place, (MessageId::of_send(message_id, ordinal), target, origin.clone()));
         }
-        Ok(response)
+        Ok((response, output.suspension))
     }
 
     fn lets_in(&self, agent_type: &str) -> bool {
@@ -432,6 +443,7 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
 /// A turn in its role as the caller of other agents.
 struct Caller {
     grid: TestGrid,
+    agent: AgentRef,
     origin: Origin,
     message_id: MessageId,
     /// The call chain, from the first caller to this turn's agent.
@@ -486,17 +498,29 @@ impl TurnView for TestView {
         method: &str,
         request: Bytes,
     ) -> Result<Bytes, afdg_types::CallError> {
-        let Some(caller) = &self.caller else {
-            return Err(GridError::new(Reason::Internal, "a view for inspection makes no calls").into());
-        };
-        if caller.is_inner {
-            let text = "a message that has entered while a turn of its agent waits calls nobody";
-            return Err(GridError::new(Reason::ReentrantCall, text).into());
-        }
+        let caller = self.caller()?;
         let _one_call = caller.one_call.lock().await;
         let message_id = MessageId::derived(caller.message_id, ordinal);
         let target = Target { agent, method: method.to_owned(), request };
         Ok(caller.grid.run(message_id, target, caller.origin.clone(), caller.chain.clone()).await?)
+    }
+
+    async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+        let caller = self.caller().map_err(|error| TurnFailure::Step(error.message))?;
+        caller.grid.step(&caller.agent, caller.message_id, step).await
+    }
+}
+
+impl TestView {
+    fn caller(&self) -> Result<&Caller, GridError> {
+        let Some(caller) = &self.caller else {
+            return Err(GridError::new(Reason::Internal, "a view for inspection makes no calls"));
+        };
+        if caller.is_inner {
+            let text = "a message that has entered while a turn of its agent waits calls nobody";
+            return Err(GridError::new(Reason::ReentrantCall, text));
+        }
+        Ok(caller)
     }
 }
 

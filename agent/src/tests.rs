@@ -4,6 +4,7 @@ mod calls;
 mod entities;
 mod host;
 mod limits;
+mod outside;
 
 use crate::{
     Context,

@@ -32,6 +32,8 @@ enum Command {
     Send(call::send::SendArgs),
     /// Wait for the result of an earlier call or send
     Attach(call::attach::AttachArgs),
+    /// Give a result to a handler that waits for a promise
+    Complete(call::complete::CompleteArgs),
     /// Show the grid's health and problems
     Status(admin::status::StatusArgs),
     /// Watch the busiest regions and agents, live
@@ -158,6 +160,7 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Call(args) => call::run(args, output).await,
         Command::Send(args) => call::send::run(args, output).await,
         Command::Attach(args) => call::attach::run(args, output).await,
+        Command::Complete(args) => call::complete::run(args, output).await,
         Command::DeadLetter(args) => admin::dead_letter::run(args, output).await,
         Command::StuckTurn(args) => admin::stuck_turn::run(args, output).await,
         Command::Schedule(args) => admin::schedule::run(args, output).await,

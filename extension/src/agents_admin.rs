@@ -208,6 +208,7 @@ impl AgentsAdmin {
             sends: found.sends,
             next_due_ms: found.next_due_ms,
             schedules: found.schedules,
+            promises: found.promises,
             turn: found.turn.map(blocked_agents::turn),
             next: found.next.into_iter().map(blocked_agents::queued).collect(),
             held: found.held,

@@ -16,6 +16,7 @@ use afdg_router::Router;
 use afdg_types::{
     CallError, MessageId, RegionId,
     limits::{CALL_CHAIN_AGENTS_MAX, LIST_BLOCKED_AGENTS_MAX},
+    steps::is_step,
 };
 use futures::StreamExt;
 use std::{
@@ -124,7 +125,9 @@ fn align_waits(agents: &mut [BlockedAgent]) {
 }
 
 fn longest_waits(agents: &[BlockedAgent]) -> BTreeMap<String, String> {
-    let waits = agents.iter().filter_map(|agent| Some((agent.agent.clone(), longest(agent)?.callee.clone())));
+    let waits = agents.iter().filter_map(|agent| {
+        Some((agent.agent.clone(), longest(agent).filter(|call| !is_step(&call.method))?.callee.clone()))
+    });
     waits.collect()
 }
 

@@ -3,6 +3,7 @@
 use crate::{
     budget::Budget,
     caller::{Caller, deadline_of},
+    complete::complete,
     config::{CALL_MANY_PARALLEL_DEFAULT, CALL_MANY_PARALLEL_MAX, PIPE_UNREAD_BYTES_MAX},
     gateway::Closing,
     headers,
@@ -13,7 +14,8 @@ use crate::{
 use afdg_proto::{
     pb::v1::{
         AttachRequest, AttachResponse, CallManyRequest, CallManyResponse, CallRequest, CallResponse,
-        CallResult, PipeRequest, ScatterRequest, SendRequest, SendResponse, call_result, grid_server,
+        CallResult, CompleteRequest, CompleteResponse, PipeRequest, ScatterRequest, SendRequest,
+        SendResponse, call_result, grid_server,
     },
     status::{in_short, of_call_error, of_grid_error},
 };
@@ -113,6 +115,16 @@ impl grid_server::Grid for Grid {
         let deadline = transport_deadline(request.metadata())?;
         let caller = self.caller_of(&request)?;
         caller.grid_attach(request.into_inner(), deadline).await.map(Response::new)
+    }
+
+    async fn complete(
+        &self,
+        request: Request<CompleteRequest>,
+    ) -> Result<Response<CompleteResponse>, Status> {
+        let deadline = deadline_of(0, transport_deadline(request.metadata())?);
+        let caller = self.caller.of(request.extensions());
+        complete(&caller, request.into_inner(), deadline).await.map_err(|error| of_call_error(&error, ""))?;
+        Ok(Response::new(CompleteResponse {}))
     }
 
     type ScatterStream = ScatterStream;

@@ -25,6 +25,7 @@ mod blocked_agents;
 mod budget;
 mod caller;
 mod cluster_admin;
+mod complete;
 mod config;
 mod connections;
 mod console;

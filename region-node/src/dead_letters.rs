@@ -4,6 +4,7 @@ use crate::{
     inspect::{error_of, storage},
     region::RegionHandle,
 };
+use afdg_agent::host::original_request;
 use afdg_proto::pb::internal::{
     DeadLetter, DeadLetterAddress, ListDeadLettersRequest, ListDeadLettersResponse, MadeCall,
     SettleDeadLettersRequest, SettleDeadLettersResponse,
@@ -18,7 +19,7 @@ use afdg_region_machine::{
     },
 };
 use afdg_runtime::World;
-use afdg_types::{AgentRef, GridError, MessageId, Reason, Rows, RowsError, limits};
+use afdg_types::{AgentRef, GridError, MessageId, Reason, Rows, RowsError, limits, steps::Resumed};
 use bytes::Bytes;
 use futures::future::join_all;
 use prost::Message;
@@ -93,9 +94,9 @@ fn shown(agent: &AgentRef, number: u64, letter: dead_letters::DeadLetter) -> Dea
         number,
         to: to.to_string(),
         from: send.sender.map(|sender| sender.to_string()).unwrap_or_default(),
-        method: send.method,
+        method: Resumed::original(&send.method).to_owned(),
         message_id: Bytes::copy_from_slice(send.message_id.as_bytes()),
-        request: send.request,
+        request: original_request(&send.method, send.request),
         attempts: send.attempts,
         sent_ms: send.accepted_ms,
         died_ms,
@@ -116,9 +117,9 @@ fn shown_stuck(agent: &AgentRef, turn: RecordedTurn) -> Option<DeadLetter> {
         number: 0,
         to: agent.to_string(),
         from: turn.chain.last().map(AgentRef::to_string).unwrap_or_default(),
-        method: turn.method,
+        method: Resumed::original(&turn.method).to_owned(),
         message_id: Bytes::copy_from_slice(turn.message_id.as_bytes()),
-        request: turn.request,
+        request: original_request(&turn.method, turn.request),
         attempts: 0,
         sent_ms: turn.now_ms,
         died_ms: stuck.since_ms,

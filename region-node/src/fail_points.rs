@@ -38,6 +38,14 @@ steps! {
     RecordTurn = "record-turn";
     /// Calls another agent from a turn: before the request is sent, and after the reply. Agent: the caller.
     Call = "call";
+    /// Runs an action of a handler, such as a request to an outside service.
+    Action = "action";
+    /// Records the result of an action, or the state of a promise.
+    RecordStep = "record-step";
+    /// Commits the effects of a turn that releases its agent while it waits for a promise.
+    Suspend = "suspend";
+    /// Completes a promise.
+    Complete = "complete";
     /// Commits the effects and the reply of a recorded turn.
     RecordedTurn = "recorded-turn";
     /// Adds a send to the inbox.

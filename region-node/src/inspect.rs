@@ -11,6 +11,7 @@ use afdg_agent::{
     host::TurnView,
     inspect::{self, InspectError},
 };
+use afdg_proto::pb::admin::OpenPromise;
 use afdg_proto::pb::internal::{
     self, FailingSend, InspectAgentRequest, InspectAgentResponse, InspectedEntity, ListAgentsRequest,
     ListAgentsResponse, ListBlockedAgentsResponse, QueuedMessage, RunningTurn, WaitedCall,
@@ -24,9 +25,13 @@ use afdg_region_machine::{
         outbox::{self, OutgoingSend},
         replies::TurnReply,
         schedules,
+        steps::{self, StepKey, StepState},
     },
 };
-use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows, limits, prefix_end};
+use afdg_types::{
+    AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows, limits, prefix_end,
+    steps::{PromiseId, Resumed, promise_number},
+};
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -42,6 +47,8 @@ const READS_MAX: usize = 4;
 const MESSAGES_MAX: usize = 10;
 /// Maximum number of calls shown of one turn.
 const CALLS_MAX: usize = 32;
+/// Open promises are searched among this many steps of one agent.
+const STEPS_MAX: usize = 256;
 /// Accepted sends of one agent are counted up to this number.
 const SENDS_MAX: usize = 1_000;
 /// Schedules of one agent are counted up to this number. It is higher than the limit per agent.
@@ -138,6 +145,7 @@ async fn entities(
             reentries: Vec::new(),
             is_recorded: false,
             turn_ms: 0,
+            seed: 0,
             past: CallsMade::default(),
             is_inner: false,
             fail_points: node_context.fail_points,
@@ -208,7 +216,22 @@ pub async fn inspect_agent(
         held: doing.blocked as u32,
         schedules: schedules as u32,
         failing,
+        promises: open_promises(stored, &agent)?,
     })
+}
+
+fn open_promises(rows: &dyn Rows, agent: &AgentRef) -> Result<Vec<OpenPromise>, GridError> {
+    let steps = steps::of_agent(rows, agent, STEPS_MAX).map_err(storage)?;
+    let open = steps.into_iter().filter_map(|(StepKey { agent, message_id, name }, step)| {
+        let StepState::Open { until_ms } = step.state else { return None };
+        let id = PromiseId { agent, message_id, number: promise_number(&name)? };
+        Some(OpenPromise {
+            id: id.to_string(),
+            message_id: message_id.to_string(),
+            until_ms: until_ms.unwrap_or(0),
+        })
+    });
+    Ok(open.collect())
 }
 
 /// Returns the reason and the text of a failure.
@@ -224,7 +247,7 @@ pub fn error_of(failure: &TurnReply) -> (String, String) {
 fn failing(agent: &AgentRef, send: &AcceptedSend) -> Option<FailingSend> {
     let (reason, error) = error_of(send.last_failure.as_ref()?);
     Some(FailingSend {
-        method: send.method.clone(),
+        method: Resumed::original(&send.method).to_owned(),
         message_id: Bytes::copy_from_slice(send.message_id.as_bytes()),
         sender: send.sender.as_ref().map(ToString::to_string).unwrap_or_default(),
         receiver: agent.to_string(),

@@ -19,6 +19,9 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
     Some(match op {
         Op::CommitTurn(turn) => (step_of_turn(turn), &turn.agent),
         Op::RecordTurn(op) => (Step::RecordTurn, &op.agent),
+        Op::RecordStep(op) => (Step::RecordStep, &op.key.agent),
+        Op::SuspendTurn(op) => (Step::Suspend, &op.turn.agent),
+        Op::CompletePromise(op) => (Step::Complete, &op.key.agent),
         Op::AcceptSend(op) if op.send.due_ms > op.send.accepted_ms => (Step::AcceptHeld, &op.agent),
         Op::AcceptSend(op) => (Step::Accept, &op.agent),
         Op::FailAttempt(op) => match op.next {
@@ -69,9 +72,12 @@ pub fn is_done(outcome: &OpOutcome) -> bool {
         | OpOutcome::RefusedOccupied
         | OpOutcome::RefusedGone
         | OpOutcome::NotFired
+        | OpOutcome::NotCompleted
         | OpOutcome::NotRestored => false,
         OpOutcome::Committed { .. }
         | OpOutcome::Recorded
+        | OpOutcome::Suspended { .. }
+        | OpOutcome::Completed { .. }
         | OpOutcome::Accepted
         | OpOutcome::AcceptedAgain { .. }
         | OpOutcome::SentAgain { .. }

@@ -3,6 +3,7 @@
 
 pub mod afdg;
 pub mod alarm;
+pub mod checkout;
 pub mod client;
 pub mod cluster;
 pub mod counters;

@@ -73,6 +73,16 @@ pub const TURN_CALLS_KEPT_MAX: usize = 256;
 pub const TURN_ANSWERS_KEPT_BYTES_MAX: usize = 16 * 1024;
 /// Longest stored error text of a stuck turn. Longer texts are truncated.
 pub const STUCK_ERROR_BYTES_MAX: usize = 1_024;
+/// Longest name of an action of `Context::run`.
+pub const ACTION_NAME_BYTES_MAX: usize = 128;
+/// Maximum number of actions and promises of one message.
+pub const MESSAGE_STEPS_MAX: usize = 256;
+/// Largest result of an action, and largest value of a promise.
+pub const STEP_RESULT_BYTES_MAX: usize = 256 * 1024;
+/// Longest text with which a promise is rejected.
+pub const REJECTION_BYTES_MAX: usize = 1_024;
+/// Longest wait for a promise that holds the agent. A wait that releases the agent may last [`SEND_DELAY_MS_MAX`].
+pub const HOLDING_WAIT_MS_MAX: u64 = 60 * 60 * 1_000;
 /// Longest delay of a send.
 pub const SEND_DELAY_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// Maximum age of data that a caller can accept.
@@ -134,6 +144,8 @@ pub const LIST_AGENTS_MAX: u32 = 1_000;
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
 pub const FORMAT_VERSION: u32 = 6;
+/// The format version that actions and promises need.
+pub const STEPS_FORMAT_VERSION: u32 = 6;
 /// The format version that restores and imports need.
 pub const RESTORE_FORMAT_VERSION: u32 = 5;
 /// Maximum number of agents that one request imports.

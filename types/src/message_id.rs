@@ -84,6 +84,15 @@ impl MessageId {
         Self::hashed(hasher.digest128(), DERIVED_BIT)
     }
 
+    /// Returns the id of the [step](crate::steps) with this name. It is the same in all attempts to handle `message`.
+    pub fn of_step(message: MessageId, name: &str) -> Self {
+        // The seed separates these ids from those of calls, which also hash a message id.
+        let mut hasher = Xxh3::with_seed(1);
+        hasher.update(&message.0);
+        hasher.update(name.as_bytes());
+        Self::hashed(hasher.digest128(), DERIVED_BIT)
+    }
+
     fn hashed(hash: u128, derived: u8) -> Self {
         let mut bytes = hash.to_be_bytes();
         bytes[6] = VERSION_HASHED | bytes[6] & 0x0f;

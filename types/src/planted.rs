@@ -98,6 +98,8 @@ bugs! {
     TurnOfWrongVersion = "turn-of-wrong-version";
     /// A backup lacks the recorded replies.
     BackupWithoutReplies = "backup-without-replies";
+    /// A turn that runs again ignores the recorded result of an action.
+    ActionRepeated = "action-repeated";
 }
 
 /// Whether this build supports planted bugs. True only in the simulator.

@@ -22,6 +22,8 @@ pub(crate) struct AgentType {
     pub(crate) send_retry: [u32; 3],
     /// `(afdg.reentrant) = CALL_CHAIN`.
     pub(crate) reentrant: bool,
+    /// `release_while_waiting`.
+    pub(crate) releases: bool,
 }
 
 /// The AFDG options of a method.
@@ -99,7 +101,7 @@ impl Agents {
         let methods = methods.collect::<Result<_, Error>>()?;
         let send_retry = options.send_retry(service)?;
         let reentrant = options.is_reentrant(service)?;
-        let agent_type = AgentType { methods, send_retry, reentrant };
+        let agent_type = AgentType { methods, send_retry, reentrant, releases: options.releases(service) };
         self.types.insert(service.full_name().to_owned(), agent_type);
         self.files.entry(package.to_owned()).or_default().insert(file.name().to_owned());
         Ok(())
@@ -128,6 +130,18 @@ impl Options {
             Some(CALL_CHAIN) => Ok(true),
             Some(given) => Err(Error::UnknownReentrancy { service: service.full_name().to_owned(), given }),
         }
+    }
+
+    fn releases(&self, service: &ServiceDescriptor) -> bool {
+        let value = |agent| {
+            service
+                .options()
+                .get_extension(agent)
+                .as_message()?
+                .get_field_by_name("release_while_waiting")?
+                .as_bool()
+        };
+        self.agent.as_ref().and_then(value).unwrap_or(false)
     }
 
     fn send_retry(&self, service: &ServiceDescriptor) -> Result<[u32; 3], Error> {

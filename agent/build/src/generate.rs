@@ -29,9 +29,15 @@ impl ServiceGenerator for AgentGenerator {
     fn generate(&mut self, service: Service, out: &mut String) {
         let type_name = format!("{}.{}", service.package, service.proto_name);
         match self.agents.agent_type(&type_name) {
-            Some(AgentType { methods, send_retry, reentrant }) => {
-                let agent =
-                    Agent { service: &service, type_name, methods, send_retry, reentrant: *reentrant };
+            Some(AgentType { methods, send_retry, reentrant, releases }) => {
+                let agent = Agent {
+                    service: &service,
+                    type_name,
+                    methods,
+                    send_retry,
+                    reentrant: *reentrant,
+                    releases: *releases,
+                };
                 // Writing to a String can't fail.
                 let _ = agent.write(out);
             }
@@ -47,6 +53,7 @@ struct Agent<'a> {
     methods: &'a BTreeMap<String, Method>,
     send_retry: &'a [u32; 3],
     reentrant: bool,
+    releases: bool,
 }
 
 impl Agent<'_> {
@@ -122,6 +129,7 @@ impl Agent<'_> {
             writeln!(out, "method({proto_name:?}, {read_only}, {key:?}, {request:?}, {response:?}),")?;
         }
         let [attempts, pause_min, pause_max] = self.send_retry;
+        let releases = self.releases;
         let reentrancy = if self.reentrant { "CallChain" } else { "None" };
         writeln!(
             out,
@@ -131,7 +139,7 @@ impl Agent<'_> {
                     version: 1,
                     is_eager: false,
                  }};
-                 ::afdg_agent::AgentType::new(description, {name}Handlers(agent))
+                 ::afdg_agent::AgentType::new(description, {name}Handlers(agent)).with_release_while_waiting({releases})
              }}"
         )
     }

@@ -148,6 +148,7 @@ impl<'a> LineWriter<'a> {
             BackupRow::Counter { .. }
             | BackupRow::DeadLetter { .. }
             | BackupRow::Reply { .. }
+            | BackupRow::Step { .. }
             | BackupRow::Garbage { .. } => {}
         }
         Ok(())

@@ -7,8 +7,8 @@ use crate::{
     output::{Output, Table},
 };
 use afdg_proto::pb::admin::{
-    BlockedAgent, FailingSend, InspectAgentResponse, ListBlockedAgentsResponse, QueuedMessage, RunningTurn,
-    WaitedCall,
+    BlockedAgent, FailingSend, InspectAgentResponse, ListBlockedAgentsResponse, OpenPromise, QueuedMessage,
+    RunningTurn, WaitedCall,
 };
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -81,6 +81,23 @@ pub fn print_failing(found: &InspectAgentResponse, output: &mut Output) -> anyho
     }
     output.line("")?;
     Ok(output.table(&table)?)
+}
+
+/// Prints the promises that can be completed.
+pub fn print_promises(found: &InspectAgentResponse, output: &mut Output) -> anyhow::Result<()> {
+    for OpenPromise { id, message_id, until_ms } in &found.promises {
+        let mut fields = Table::fields();
+        fields.field("open promise", id);
+        fields.field("message id", message_id);
+        fields.field("times out", if *until_ms == 0 { "not awaited yet".to_owned() } else { utc(*until_ms) });
+        output.line("")?;
+        output.table(&fields)?;
+    }
+    Ok(())
+}
+
+pub fn promise_as_json(OpenPromise { id, message_id, until_ms }: &OpenPromise) -> Value {
+    json!({"id": id, "message_id": message_id, "until_ms": (*until_ms != 0).then_some(until_ms)})
 }
 
 pub fn failing_as_json(send: &FailingSend) -> Value {

@@ -382,6 +382,7 @@ fn describe(found: &InspectAgentResponse, output: &mut Output) -> anyhow::Result
     output.table(&fields)?;
     activity::print_waits(found, output)?;
     activity::print_failing(found, output)?;
+    activity::print_promises(found, output)?;
     output.line("")?;
     if found.entities.is_empty() {
         output.line("the agent has no data")?;
@@ -447,6 +448,7 @@ fn as_json(found: &InspectAgentResponse, with_items: bool) -> anyhow::Result<Val
         "turn": found.turn.as_ref().map(activity::turn_as_json),
         "waiting": found.waiting, "held": found.held,
         "next": found.next.iter().map(activity::queued_as_json).collect::<Vec<_>>(), "sends": found.sends,
+        "promises": found.promises.iter().map(activity::promise_as_json).collect::<Vec<_>>(),
         "failing": found.failing.iter().map(activity::failing_as_json).collect::<Vec<_>>(),
         "next_due_ms": (found.next_due_ms != 0).then_some(found.next_due_ms), "schedules": found.schedules, "entities": entities,
     }))

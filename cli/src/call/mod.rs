@@ -1,6 +1,7 @@
 //! `afdg call`, `afdg send` and `afdg attach`: messages to agents, with requests and responses as JSON.
 
 pub mod attach;
+pub mod complete;
 mod input;
 mod letter;
 mod many;

@@ -6,8 +6,8 @@ use afdg_example_shop::v1;
 use afdg_proto::{
     pb::v1::{
         AttachRequest, AttachResponse, CallManyRequest, CallManyResponse, CallRequest, CallResponse,
-        CallResult, PipeRequest, PipeResponse, ScatterRequest, ScatterResponse, SendRequest, SendResponse,
-        call_result,
+        CallResult, CompleteRequest, CompleteResponse, PipeRequest, PipeResponse, ScatterRequest,
+        ScatterResponse, SendRequest, SendResponse, call_result,
         grid_server::{Grid, GridServer},
         pipe_request,
     },
@@ -88,6 +88,10 @@ impl Grid for StandIn {
     }
 
     async fn attach(&self, _: Request<AttachRequest>) -> Result<Response<AttachResponse>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn complete(&self, _: Request<CompleteRequest>) -> Result<Response<CompleteResponse>, Status> {
         Err(Status::unimplemented("not here"))
     }
 

@@ -48,6 +48,12 @@ pub enum Scenario {
     LetterDropped,
     /// The same for a message that `here` could not deliver.
     DeliveryDropped,
+    /// A client calls a checkout, which charges an outside server.
+    Charges,
+    /// The same, but the checkout then holds its agent until a promise is completed.
+    Holds,
+    /// The same, but the checkout releases its agent.
+    Releases,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +69,11 @@ fn scenarios(point: FailPoint) -> &'static [Scenario] {
         Step::Turn => &[Called, CalledByAgent],
         // At this point only the caller knows of the turn, so the caller must not go away.
         Step::RecordTurn if point.moment == Moment::Before => &[CallsAndSends],
-        Step::RecordTurn | Step::Call | Step::RecordedTurn => &[CallsAndSends, CallerGoes],
+        Step::RecordTurn | Step::Call => &[CallsAndSends, CallerGoes],
+        Step::RecordedTurn => &[CallsAndSends, CallerGoes, Charges, Releases],
+        Step::Action | Step::RecordStep => &[Charges],
+        Step::Suspend => &[Releases],
+        Step::Complete => &[Holds, Releases],
         Step::Accept => &[SentByClient, SlowForClient, SentByAgent],
         Step::AcceptHeld => &[HeldForClient, HeldForAgent],
         Step::InboxTurn => &[SlowForClient, SentByAgent, HeldForClient, RingsItself],

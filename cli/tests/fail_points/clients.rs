@@ -25,7 +25,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Clients {
-    calls: Persistent,
+    pub calls: Persistent,
     operator: Client,
 }
 

@@ -1,5 +1,5 @@
 //! Fail points in real processes. A region node aborts before or after each durable step of calls, sends,
-//! outboxes, schedules and dead letters. Another node takes over, and the agents' data must show that every
+//! outboxes, schedules, dead letters, actions and promises. Another node takes over, and the agents' data must show that every
 //! message has taken effect once.
 //!
 //! The region nodes run this program too, because they host agents of the tests and sometimes need a wrong
@@ -10,6 +10,7 @@ mod arena;
 mod cases;
 mod clients;
 mod node;
+mod outside;
 mod run;
 
 use afdg_region_node::fail_points;

@@ -1,11 +1,15 @@
 //! The region node that this program runs for the tests.
 
+use crate::outside::Remote;
 use afdg_agent::NativeHost;
 use afdg_example_counter::counter;
 use afdg_process::{End, Settings, read_file};
 use afdg_region_node::{RegionNodeServer, process::resolve};
 use afdg_runtime::{Clock, World};
-use afdg_tests::relay::{guest, relay};
+use afdg_tests::{
+    checkout::checkouts,
+    relay::{guest, relay},
+};
 use anyhow::{Context, Result};
 use std::{path::Path, sync::Arc};
 
@@ -35,7 +39,10 @@ pub async fn run(file: Option<&String>) -> Result<()> {
     let environment = |name: &str| std::env::var(name).ok();
     let (config, process) = resolve(read_file(file)?, &mut Settings::new(file, &environment))?;
     process.start_log()?;
-    let mut host = NativeHost::new().with(counter()).with(relay());
+    let mut host = checkouts(Remote, "charge")
+        .into_iter()
+        .chain([counter(), relay()])
+        .fold(NativeHost::new(), NativeHost::with);
     if environment(HOSTS_GUESTS).is_some() {
         host = host.with(guest());
     }

@@ -5,7 +5,7 @@ use crate::{
     cases::{Case, Scenario},
     clients::Clients,
     node::{CLOCK_AHEAD_MS, HOSTS_GUESTS},
-    tell,
+    outside, tell,
 };
 use afdg_proto::pb::admin::{DeadLetter, settle_dead_letters_request::Action};
 use afdg_tests::relay::v1::{Errand, KeepRequest, Kept, errand::Way};
@@ -116,6 +116,10 @@ async fn run(arena: &mut Arena, case: Case) -> Result<Books> {
     for number in 0..TRIES {
         let agents = Agents::of(arena, case, number)?;
         let books = match case.scenario {
+            Scenario::Charges | Scenario::Holds | Scenario::Releases => {
+                let books = Books { of: case.to_string(), marks: Vec::new(), dead: Vec::new() };
+                outside::run(arena, case, agents.here.key()).await?.then_some(books)
+            }
             Scenario::NeverTaken => never_taken(arena, case, &agents).await?,
             Scenario::DeliveryRetried | Scenario::DeliveryDropped => {
                 delivery_settled(arena, case, &agents).await?
@@ -317,7 +321,12 @@ fn act(scenario: Scenario, agents: &Agents, letter: Option<DeadLetter>) -> Resul
         Scenario::Cancelled => Act::Cancel { agent: here.clone() },
         Scenario::LetterRetried => Act::Settle { letter: letter()?, action: Action::Retry },
         Scenario::LetterDropped => Act::Settle { letter: letter()?, action: Action::Drop },
-        Scenario::NeverTaken | Scenario::DeliveryRetried | Scenario::DeliveryDropped => {
+        Scenario::NeverTaken
+        | Scenario::DeliveryRetried
+        | Scenario::DeliveryDropped
+        | Scenario::Charges
+        | Scenario::Holds
+        | Scenario::Releases => {
             bail!("{scenario:?} is not led up to by one act")
         }
     })
@@ -342,7 +351,10 @@ fn books(case: Case, agents: &Agents) -> Books {
         Scenario::LetterDropped
         | Scenario::NeverTaken
         | Scenario::DeliveryRetried
-        | Scenario::DeliveryDropped => (&[], &[]),
+        | Scenario::DeliveryDropped
+        | Scenario::Charges
+        | Scenario::Holds
+        | Scenario::Releases => (&[], &[]),
     };
     let dead = usize::from(case.scenario == Scenario::FailsForGood);
     Books {

@@ -11,6 +11,7 @@ mod dead_letters;
 mod doctor;
 mod new_project;
 mod node_names;
+mod promises;
 mod questions;
 mod repeats;
 mod schedules;

@@ -1,5 +1,6 @@
 //! Example agents: an auction, and the wallets of its bidders. `docs/agents.md` explains this code.
 
+pub mod invoice;
 #[cfg(test)]
 mod tests;
 

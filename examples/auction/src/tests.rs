@@ -52,12 +52,14 @@ fn the_page_shows_the_tested_code() {
     let sources = [
         include_str!("../build.rs"),
         include_str!("../proto/auction.proto"),
+        include_str!("invoice.rs"),
         include_str!("lib.rs"),
         include_str!("tests.rs"),
         include_str!("../../../cli/template/src/main.rs"),
     ];
     let sources = compact(&sources.concat());
-    let blocks = include_str!("../../../docs/agents.md").split("```");
+    let blocks = concat!(include_str!("../../../docs/agents.md"), include_str!("../../../docs/outside.md"))
+        .split("```");
     let blocks: Vec<_> =
         blocks.filter_map(|block| block.strip_prefix("rust").or(block.strip_prefix("proto"))).collect();
     assert!(blocks.len() >= 7);

@@ -14,8 +14,8 @@ use afdg_catalog_client::{Routes, TypeInfo};
 use afdg_region_client::{RegionClient, RegionClients};
 use afdg_runtime::{Clock, Entropy, World};
 use afdg_types::{
-    AgentRef, CallError, DELETE_METHOD, GridError, MessageId, NodeId, Purpose, Reason, RegionId,
-    RequestDigest, import::IMPORT_METHOD, limits::MESSAGE_BYTES_MAX,
+    AgentRef, CallError, GridError, MessageId, NodeId, Purpose, Reason, RegionId, RequestDigest, is_built_in,
+    limits::MESSAGE_BYTES_MAX,
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -275,7 +275,7 @@ fn ready_wait_end() -> Instant {
 
 fn check_method(agent_type: &TypeInfo, method: &str, purpose: &Purpose) -> Result<(), GridError> {
     let info = agent_type.methods.get(method);
-    if info.is_none() && method != DELETE_METHOD && method != IMPORT_METHOD {
+    if info.is_none() && !is_built_in(method) {
         return Err(unknown_method(agent_type, method));
     }
     if matches!(purpose, Purpose::Read { .. }) && !info.is_some_and(|info| info.read_only) {

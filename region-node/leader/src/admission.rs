@@ -24,7 +24,7 @@
 //! | earlier sends to the agent have no room, or are retried | constant | `OVERLOADED` |
 //! | the type's part of the inbox is full | constants | `OVERLOADED` |
 //!
-//! ¹ Not checked for calls from agents, because a waiting agent has already used up resources.
+//! ¹ Not checked for calls from agents and completions of promises, because a waiting agent has already used up resources.
 //! ² Not checked for read-only calls, nor for sends from agents, because the outbox may be this region's own.
 //!
 //! For calls from agents, the limits on messages in flight and on the agent's queue are multiplied by the length of the
@@ -42,7 +42,7 @@ use crate::{
 };
 use afdg_types::{
     AgentRef, ClusterSettings, GridError, HostedVersions, MessageId, MessageIdKind, NodeId, Reason, RegionId,
-    Slot, limits,
+    Slot, limits, steps::COMPLETE_METHOD,
 };
 use std::sync::Arc;
 
@@ -81,6 +81,11 @@ impl Admission {
     /// Returns `true` if all replicas can read recorded turns with a version.
     pub fn may_record_versions(&self) -> bool {
         self.cluster.format_version >= HostedVersions::FORMAT_VERSION
+    }
+
+    /// Returns `true` if all replicas can read the operations for actions and promises.
+    pub fn may_record_steps(&self) -> bool {
+        self.cluster.format_version >= limits::STEPS_FORMAT_VERSION
     }
 
     /// See [`Condition::is_paused`].
@@ -134,12 +139,13 @@ impl Admission {
     ) -> Result<(), GridError> {
         self.check_region(&arrival.agent)?;
         let agent_type = arrival.agent.agent_type();
-        let (is_nested, send) = (!arrival.chain.is_empty(), arrival.send.as_ref());
+        let waiting = arrival.chain.len() + usize::from(arrival.method == COMPLETE_METHOD);
+        let (is_nested, send) = (waiting > 0, arrival.send.as_ref());
         if !is_nested && self.condition.is_handing_over && !self.is_read(arrival) {
             let text = "the region's leader hands over to a node with another program";
             return Err(GridError::new(Reason::NoLeader, text));
         }
-        load.check_in_flight(agent_type, arrival.request.len(), arrival.chain.len())?;
+        load.check_in_flight(agent_type, arrival.request.len(), waiting)?;
         if !is_nested && self.condition.is_storage_behind {
             return Err(overloaded("the node's checkpoints are behind"));
         }

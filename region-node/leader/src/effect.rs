@@ -26,7 +26,11 @@ pub enum Effect<R> {
     StartTurn(StartTurn),
     /// Starts a read-only turn on committed rows. The region's task replies, and reports [`crate::Input::ReadEnded`].
     StartRead(StartRead<R>),
-    /// The turn is recorded: its calls may be sent.
+    /// A promise of the turn has its result.
+    PromiseCompleted {
+        turn: TurnNumber,
+    },
+    /// The turn, or its step, is recorded. So the turn may continue.
     TurnRecorded {
         turn: TurnNumber,
     },
@@ -157,7 +161,7 @@ pub enum ReadRows {
         message_id: MessageId,
         ticket: Option<Ticket>,
     },
-    /// The messages that a deleted agent has sent to itself.
+    /// The messages that a deleted agent has sent to itself, and its suspended ones.
     OwnSends {
         agent: AgentRef,
     },

@@ -6,10 +6,13 @@
 use crate::{history::Handled, input::Ticket, lane::LaneKey, now::Now, overlay::TurnNumber, window::Window};
 use afdg_region_machine::{
     Command, Op,
-    op::{ForgetIds, Next, RowChange, ScheduleChange},
-    table::{fence::Fence, replies::TurnReply, schedules::Schedule},
+    op::{CommitTurn, ForgetIds, Next, RowChange, ScheduleChange},
+    table::{fence::Fence, replies::TurnReply, schedules::Schedule, steps::StepState},
 };
-use afdg_types::{AgentRef, FairQueue, MessageId, Origin, limits};
+use afdg_types::{
+    AgentRef, FairQueue, MessageId, Origin, limits,
+    steps::{PromiseId, StepResult},
+};
 use std::{collections::VecDeque, time::Duration};
 
 /// Estimated size of an operation without the parts that can be large.
@@ -58,6 +61,10 @@ pub(crate) enum Then {
     },
     TurnRecorded {
         turn: TurnNumber,
+    },
+    PromiseCompleted {
+        promise: PromiseId,
+        bytes: usize,
     },
     ScheduleFired {
         agent: AgentRef,
@@ -179,6 +186,9 @@ fn agent_of(op: &Op) -> Option<&AgentRef> {
     match op {
         Op::CommitTurn(op) => Some(&op.agent),
         Op::RecordTurn(op) => Some(&op.agent),
+        Op::RecordStep(op) => Some(&op.key.agent),
+        Op::CompletePromise(op) => Some(&op.key.agent),
+        Op::SuspendTurn(op) => Some(&op.turn.agent),
         Op::MarkStuck(op) => Some(&op.agent),
         Op::ReleaseVersion(op) => Some(&op.agent),
         Op::AcceptSend(op) => Some(&op.agent),
@@ -194,20 +204,14 @@ fn agent_of(op: &Op) -> Option<&AgentRef> {
 /// Returns the approximate number of bytes that an operation adds to an entry and to the rows.
 fn bytes_of(op: &Op, then: &Then) -> usize {
     let large = match op {
-        Op::CommitTurn(op) => {
-            let rows = op.changes.iter().map(|change| match change {
-                RowChange::Put { key, value } => key.len() + value.len(),
-                RowChange::Delete { key } => key.len(),
-                RowChange::DropPrefix { prefix, .. } => prefix.len(),
-            });
-            let origin = op.origin.bytes();
-            let sends = op.sends.iter().map(|send| 64 + send.method.len() + send.request.len() + origin);
-            let schedules = op.schedules.iter().map(|change| match change {
-                ScheduleChange::Set(new) => limits::SCHEDULE_CRON_BYTES_MAX + new.request.len() + origin,
-                ScheduleChange::Cancel { .. } => 0,
-            });
-            rows.chain(sends).chain(schedules).sum::<usize>() + op.reply.bytes()
-        }
+        Op::CommitTurn(op) => turn_bytes(op),
+        Op::SuspendTurn(op) => turn_bytes(&op.turn) + op.request.len(),
+        Op::RecordStep(op) => match &op.step.state {
+            StepState::Open { .. } => 0,
+            StepState::Done(result) => result_bytes(result.clone()),
+            StepState::Failed(error) => result_bytes(Err(error.clone())),
+        },
+        Op::CompletePromise(op) => result_bytes(op.result.clone()),
         Op::RecordTurn(op) => {
             let chain = op.turn.chain.iter().map(|agent| agent.as_str().len() + size_of::<MessageId>());
             op.turn.request.len() + chain.sum::<usize>()
@@ -234,4 +238,23 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         | Op::ReleaseVersion(_) => 0,
     };
     OP_BYTES + large + op.origin().map_or(0, Origin::bytes)
+}
+
+fn turn_bytes(op: &CommitTurn) -> usize {
+    let rows = op.changes.iter().map(|change| match change {
+        RowChange::Put { key, value } => key.len() + value.len(),
+        RowChange::Delete { key } => key.len(),
+        RowChange::DropPrefix { prefix, .. } => prefix.len(),
+    });
+    let origin = op.origin.bytes();
+    let sends = op.sends.iter().map(|send| 64 + send.method.len() + send.request.len() + origin);
+    let schedules = op.schedules.iter().map(|change| match change {
+        ScheduleChange::Set(new) => limits::SCHEDULE_CRON_BYTES_MAX + new.request.len() + origin,
+        ScheduleChange::Cancel { .. } => 0,
+    });
+    rows.chain(sends).chain(schedules).sum::<usize>() + op.reply.bytes()
+}
+
+fn result_bytes(result: StepResult) -> usize {
+    result.map_or_else(TurnReply::Refused, TurnReply::Response).bytes()
 }

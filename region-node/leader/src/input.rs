@@ -4,7 +4,7 @@ use crate::{lane::LaneKey, overlay::TurnNumber};
 use afdg_agent::host::{TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, OpOutcome,
-    op::{CancelSchedule, SettleDeadLetter},
+    op::{CancelSchedule, RecordStep, SettleDeadLetter},
     table::{
         dead_letters::DeadLetter,
         inbox::AcceptedSend,
@@ -52,6 +52,11 @@ pub enum Input<R> {
     TurnWantsRecord {
         agent: AgentRef,
         turn: TurnNumber,
+    },
+    /// A turn waits until one of its steps is recorded.
+    TurnWantsStep {
+        turn: TurnNumber,
+        op: RecordStep,
     },
     /// A turn waits for the response to a call. `ordinal` numbers the turn's calls.
     CallStarted {

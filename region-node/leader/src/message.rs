@@ -5,7 +5,7 @@ use afdg_region_machine::table::{
     inbox::{AcceptedSend, PastRun},
     recorded_turns::RecordedTurn,
 };
-use afdg_types::{AgentRef, MessageId, Origin};
+use afdg_types::{AgentRef, MessageId, Origin, steps::Resumed};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -93,6 +93,16 @@ impl Message {
     /// Returns the agent that has sent the message, if it is an agent's send.
     pub fn sender(&self) -> Option<&AgentRef> {
         self.send.as_ref()?.sender.as_ref()
+    }
+
+    /// Returns the original method if an earlier turn of the message has ended with a suspension.
+    pub fn resumed(&self) -> Option<Resumed<'_>> {
+        Resumed::parse(&self.method)
+    }
+
+    /// Returns `true` if the message has arrived as a call. After a suspension, it is stored like a send.
+    pub fn is_call(&self) -> bool {
+        self.send.is_none() || self.resumed().is_some_and(|resumed| resumed.is_call)
     }
 
     /// Returns the size of the request.

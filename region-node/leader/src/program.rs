@@ -2,8 +2,7 @@
 
 use afdg_agent::host::{Reentrancy, SendRetry, TypeDescription};
 use afdg_types::{
-    AgentRef, DELETE_METHOD, GridError, Reason,
-    import::IMPORT_METHOD,
+    AgentRef, GridError, Reason, is_built_in,
     limits::CALL_CHAIN_AGENTS_MAX,
     planted::{Bug, planted},
 };
@@ -66,7 +65,7 @@ impl Program {
 
     /// Returns whether the method is read-only. Fails if the program has no such type or method.
     pub fn is_read_only(&self, agent_type: &str, method: &str) -> Result<bool, GridError> {
-        if method == DELETE_METHOD || method == IMPORT_METHOD {
+        if is_built_in(method) {
             return Ok(false);
         }
         let Some(hosted) = self.types.get(agent_type) else {

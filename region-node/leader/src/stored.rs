@@ -11,6 +11,7 @@ use afdg_region_machine::table::{
 use afdg_types::{
     MessageId, Rows, RowsError,
     planted::{Bug, planted},
+    steps::Resumed,
 };
 
 /// Waiting sends that are checked when their receiver is deleted.
@@ -75,7 +76,9 @@ impl ReadRows {
             }
             Self::OwnSends { agent } => {
                 let mut sends = inbox::of_agent(rows, &agent, OWN_SENDS_MAX)?;
-                sends.retain(|send| send.sender.as_ref() == Some(&agent));
+                sends.retain(|send| {
+                    send.sender.as_ref() == Some(&agent) || Resumed::parse(&send.method).is_some()
+                });
                 RowsRead::OwnSends { agent, sends }
             }
             Self::Housekeeping(forget) => RowsRead::Housekeeping {

@@ -6,7 +6,7 @@ use crate::{
     table::{
         fence::{self, Fence},
         numbers::Numbers,
-        refusals, restore,
+        refusals, restore, steps,
     },
 };
 use afdg_types::{
@@ -20,6 +20,8 @@ pub struct RegionMachine {
     fence: Fence,
     /// Whether the table of refusals contains any rows: an agent's turn was refused in this leadership.
     has_refusals: bool,
+    /// Whether the table of steps may contain rows. If not, turns need no lookup there.
+    has_steps: bool,
     numbers: Numbers,
     is_restoring: bool,
     /// See [`RegionMachine::with_format_version`].
@@ -56,6 +58,7 @@ impl RegionMachine {
         *self = Self {
             fence: fence::get(rows)?,
             has_refusals: refusals::any(rows)?,
+            has_steps: !steps::first(rows, 1)?.is_empty(),
             numbers: Numbers::restore(rows)?,
             is_restoring: restore::is_running(rows)?,
             format_version: self.format_version,
@@ -104,7 +107,22 @@ impl RegionMachine {
         let (term, has_refusals) = (self.fence.term, self.has_refusals);
         let numbers = &mut self.numbers;
         let outcome = match op {
-            Op::CommitTurn(op) => op.apply(term, has_refusals, numbers, rows)?,
+            Op::CommitTurn(op) => {
+                let outcome = op.apply(term, has_refusals, numbers, rows)?;
+                if self.has_steps
+                    && (op.recorded || op.accepted)
+                    && matches!(outcome, OpOutcome::Committed { .. })
+                {
+                    steps::delete(rows, &op.agent, op.message_id)?;
+                }
+                outcome
+            }
+            Op::SuspendTurn(op) => op.apply(term, has_refusals, numbers, rows)?,
+            Op::RecordStep(op) => {
+                self.has_steps = true;
+                op.apply(rows)?
+            }
+            Op::CompletePromise(op) => op.apply(rows)?,
             Op::RecordTurn(op) => op.apply(term, has_refusals, rows)?,
             Op::MarkStuck(op) => op.apply(term, has_refusals, rows)?,
             Op::AcceptSend(op) => op.apply(numbers, rows)?,
@@ -120,6 +138,7 @@ impl RegionMachine {
             Op::Restore(op) => {
                 let outcome = op.apply(numbers, rows)?;
                 self.is_restoring = restore::is_running(rows)?;
+                self.has_steps = true;
                 outcome
             }
         };
@@ -135,6 +154,9 @@ impl RegionMachine {
             | OpOutcome::LetterIsOver { .. }
             | OpOutcome::Fired { .. }
             | OpOutcome::NotFired
+            | OpOutcome::Suspended { .. }
+            | OpOutcome::Completed { .. }
+            | OpOutcome::NotCompleted
             | OpOutcome::NotRestored
             | OpOutcome::Cancelled { .. }
             | OpOutcome::Done { .. } => {}

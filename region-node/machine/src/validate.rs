@@ -1,6 +1,6 @@
 //! The invariants of a region's rows, which hold after every entry.
 
-use crate::table::{entities, inbox, recorded_turns, replies, restore, schedules};
+use crate::table::{dead_letters, entities, inbox, recorded_turns, replies, restore, schedules, steps};
 use afdg_types::{Rows, RowsError, Slot, limits::STUCK_ERROR_BYTES_MAX};
 
 /// A violated invariant. The message contains the values.
@@ -18,6 +18,8 @@ pub enum Violation {
     AnsweredSendInInbox { agent: String, id: String },
     #[error("schedules and how far they are don't match: {0}")]
     UnmatchedSchedules(String),
+    #[error("a step has outlived its message: {0}")]
+    OrphanedStep(String),
     #[error("an entity row's key can't be read or lies in a wrong slot: {0}")]
     EntityKey(String),
     #[error("{0}")]
@@ -63,11 +65,28 @@ pub fn validate(rows: &dyn Rows) -> Result<(), Violation> {
     {
         return Err(Violation::UnmatchedSchedules(what));
     }
+    if !restore::is_running(rows)? {
+        validate_steps(rows)?;
+    }
     for (key, _) in rows.scan(entities::START, Some(entities::END), usize::MAX)? {
         let in_slot = entities::parse(&key)
             .is_some_and(|(agent, _)| key.starts_with(&entities::slot_prefix(Slot::of(&agent))));
         if !in_slot {
             return Err(Violation::EntityKey(format!("{key:?}")));
+        }
+    }
+    Ok(())
+}
+
+fn validate_steps(rows: &dyn Rows) -> Result<(), Violation> {
+    for (key, _) in steps::first(rows, usize::MAX)? {
+        let id = key.message_id;
+        if inbox::place(rows, id)?.is_some() || recorded_turns::contains(rows, &key.agent, id)? {
+            continue;
+        }
+        let letters = dead_letters::page(rows, None, dead_letters::count(rows)?)?.letters;
+        if letters.iter().all(|(_, _, letter)| letter.send.message_id != id) {
+            return Err(Violation::OrphanedStep(format!("{key:?}")));
         }
     }
     Ok(())

@@ -4,7 +4,11 @@
 //! the turn is stopped, and its handler gets no response at all: a decision based on another response would not fit what
 //! the turn has already done.
 
+mod cancel;
 mod new_program;
+mod steps;
+
+pub use cancel::cancel_call;
 
 use super::{RunFailure, RunResult, turn_handle::TurnHandle};
 use crate::fail_points::{FailPoints, Moment, Step};
@@ -17,13 +21,12 @@ use afdg_region_machine::{
 use afdg_router::{Found, OutgoingMessage, Router, Whereabouts};
 use afdg_runtime::{Hop, Tracer};
 use afdg_types::{
-    AgentRef, Backoff, CallError, Cancel, Control, GridError, MessageId, Origin, Purpose, Reason, Retry,
+    AgentRef, Backoff, CallError, GridError, MessageId, Origin, Purpose, Reason, Retry,
     planted::{Bug, planted},
 };
 use bytes::Bytes;
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -34,10 +37,6 @@ use tokio::{
 
 /// Timeout for asking all regions whether an earlier run of the turn has called another agent.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for finding the callee's region to cancel a call.
-const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval at which a cancellation is repeated while the call still waits.
-const CANCEL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of consecutive runs of a turn whose handler panics after it has called other agents.
 const RUNS_MAX: u32 = 5;
 /// Pause before another run.
@@ -56,6 +55,8 @@ pub struct Caller {
     pub message_id: MessageId,
     /// The id from which the ids of the calls are derived.
     pub parent: MessageId,
+    /// Seed of the turn's random numbers.
+    pub seed: u64,
     /// The agents that wait for the turn, outermost first.
     pub chain: Vec<AgentRef>,
     /// Those calls of the chain during which messages of the chain may enter the waiting agent, outermost first.
@@ -98,6 +99,9 @@ struct Inner {
     recorded: OnceCell<()>,
     runs: Mutex<Runs>,
     stops: Notify,
+    seed: u64,
+    /// Notified when a promise of the turn is completed.
+    completions: Notify,
 }
 
 /// The calls of all runs of the turn, and the state of the current run.
@@ -109,6 +113,8 @@ struct Runs {
     repeated: BTreeSet<MessageId>,
     /// The highest ordinal of this run's calls.
     last_ordinal: Option<u32>,
+    /// Names of the steps that this run has reached.
+    steps: BTreeSet<String>,
     panics: u32,
     /// Why the turn can't continue.
     stopped: Option<GridError>,
@@ -148,6 +154,7 @@ impl Calls {
             made: past,
             repeated: BTreeSet::new(),
             last_ordinal: None,
+            steps: BTreeSet::new(),
             panics: 0,
             stopped: None,
             waiting: 0,
@@ -173,6 +180,8 @@ impl Calls {
             recorded: OnceCell::new(),
             runs: Mutex::new(runs),
             stops: Notify::new(),
+            seed: caller.seed,
+            completions: Notify::new(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -262,6 +271,7 @@ impl Calls {
         let pause = RUN_BACKOFF.pause(runs.panics);
         runs.known = runs.made.calls().len();
         runs.repeated.clear();
+        runs.steps.clear();
         runs.last_ordinal = None;
         // The time limit of the next run begins after the pause.
         runs.waited = Some(Instant::now() + pause);
@@ -282,13 +292,9 @@ impl Calls {
             return Err(inner.refuse_inner(&agent).into());
         }
         inner.program.check_chain(&inner.chain, &agent)?;
-        inner.runs().waiting += 1;
-        let _in_progress = InProgress(inner);
-        // The turn is recorded first, so that it is always finished. This also commits everything on which the turn is based.
-        if let Some(turn) =
-            inner.turn.as_ref().filter(|_| !inner.is_recorded && !planted(Bug::CallBeforeRecord))
-        {
-            inner.recorded.get_or_init(|| turn.record()).await;
+        let _in_progress = inner.start_waiting();
+        if !planted(Bug::CallBeforeRecord) {
+            inner.record_turn().await;
         }
         self.send(ordinal, agent, method, request, until_ms).await
     }
@@ -359,6 +365,19 @@ impl Inner {
     fn runs(&self) -> MutexGuard<'_, Runs> {
         // Locked only for a few steps that can't panic.
         self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Pauses the handler's time limit until the result is dropped.
+    fn start_waiting(&self) -> InProgress<'_> {
+        self.runs().waiting += 1;
+        InProgress(self)
+    }
+
+    /// Records the turn, so that it is always finished. This also commits everything on which the turn is based.
+    async fn record_turn(&self) {
+        if let Some(turn) = self.turn.as_ref().filter(|_| !self.is_recorded) {
+            self.recorded.get_or_init(|| turn.record(None)).await;
+        }
     }
 
     /// Returns the turn's own agent.
@@ -447,18 +466,6 @@ impl Inner {
         GridError::new(Reason::ReentrantCall, text)
     }
 
-    /// Cancels the call from `until_ms` on. Repeats the cancellation, because it can get lost or overtake the call. Never
-    /// returns.
-    async fn cancel_from(&self, until_ms: Option<u64>, callee: AgentRef, id: MessageId) -> Infallible {
-        let Some(until_ms) = until_ms else { return std::future::pending().await };
-        let left_ms = until_ms.saturating_sub(self.router.now_ms());
-        tokio::time::sleep(Duration::from_millis(left_ms)).await;
-        loop {
-            cancel_call(&self.router, callee.clone(), id).await;
-            tokio::time::sleep(CANCEL_INTERVAL).await;
-        }
-    }
-
     /// Describes a call whose id was used before by its number in the turn, because the handler's author does not know the id.
     fn explain(&self, ordinal: u32, error: CallError) -> CallError {
         match error {
@@ -514,18 +521,6 @@ fn too_old(ordinal: u32, agent: &AgentRef) -> GridError {
     GridError::new(Reason::IdExpired, text).with("ordinal", number)
 }
 
-/// Tells the callee's region that a turn no longer waits for a call.
-pub async fn cancel_call(router: &Router, callee: AgentRef, call: MessageId) {
-    let message = OutgoingMessage::control(
-        callee,
-        call,
-        Instant::now() + CANCEL_TIMEOUT,
-        Control::Cancel(Cancel::Turn),
-    );
-    // The caller repeats a cancellation that has got lost.
-    let _ = router.call(message).await;
-}
-
 fn milliseconds() -> u32 {
     std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u32)
 }
@@ -566,6 +561,7 @@ mod tests {
             origin: Origin::EMPTY,
             tracer: Default::default(),
             lacks_version: false,
+            seed: 0,
         }
     }
 

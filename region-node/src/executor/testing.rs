@@ -53,6 +53,7 @@ pub fn calls_of(agent: &AgentRef) -> Calls {
         origin: Origin::EMPTY,
         tracer: Default::default(),
         lacks_version: false,
+        seed: 0,
     };
     Calls::new(caller, router(), Arc::default(), None)
 }

@@ -47,6 +47,7 @@ impl AgentHost for Host {
                     writes: Vec::new(),
                     sends: Vec::new(),
                     schedules: Vec::new(),
+                    suspension: None,
                 })
             }
         }

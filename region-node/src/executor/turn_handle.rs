@@ -2,6 +2,7 @@
 
 use super::RunResult;
 use afdg_region_leader::{TurnNumber, WaitingCall};
+use afdg_region_machine::op::RecordStep;
 use afdg_types::{AgentRef, MessageId};
 use std::time::Duration;
 use tokio::{
@@ -19,8 +20,9 @@ pub struct TurnEvent {
 }
 
 pub enum TurnProgress {
-    /// The turn waits until it is recorded.
+    /// The turn waits until it is recorded, or until `step` is.
     WantsRecord {
+        step: Option<Box<RecordStep>>,
         recorded: oneshot::Sender<()>,
     },
     CallStarted {
@@ -56,10 +58,10 @@ impl TurnHandle {
             events.send(TurnEvent { leadership: *leadership, agent: agent.clone(), turn: *number, event });
     }
 
-    /// Returns once the turn is recorded. Never returns if the leadership ends before: the turn is dropped then.
-    pub async fn record(&self) {
+    /// Returns once the turn or its step is recorded. Never returns if the leadership ends before: the turn is dropped then.
+    pub async fn record(&self, step: Option<RecordStep>) {
         let (recorded, waiting) = oneshot::channel();
-        self.report(TurnProgress::WantsRecord { recorded });
+        self.report(TurnProgress::WantsRecord { step: step.map(Box::new), recorded });
         if waiting.await.is_err() {
             std::future::pending::<()>().await;
         }

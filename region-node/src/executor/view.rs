@@ -4,14 +4,14 @@
 use super::reentry::Reentry;
 use crate::{cache::RowCache, executor::calls::Calls};
 use afdg_agent::{
-    host::{TurnFailure, TurnView},
+    host::{Step, TurnFailure, TurnView},
     read_set::ReadSet,
     row::Row,
 };
 use afdg_region_leader::Overlay;
 use afdg_region_machine::table::entities;
 use afdg_replication::{Found, RowStore};
-use afdg_types::{AgentRef, CallError, RegionId, Rows, RowsError};
+use afdg_types::{AgentRef, CallError, RegionId, Rows, RowsError, steps::StepResult};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
@@ -123,6 +123,11 @@ impl View {
         let version = rows.rows.version();
         let reads = Some(Mutex::default());
         Self { rows, overlay: Overlay::default(), calls, reads, reentry: None, version }
+    }
+
+    /// See [`Calls::check_steps`].
+    pub fn check_steps(&self) -> Result<(), TurnFailure> {
+        self.calls.check_steps(self.rows.rows.as_ref())
     }
 
     /// Returns `true` if all reads of a read-only turn match one version of the rows. Otherwise, the turn has to run again.
@@ -328,6 +333,10 @@ impl TurnView for View {
         until_ms: u64,
     ) -> Result<Bytes, CallError> {
         self.calls.call(ordinal, agent, method, request, Some(until_ms)).await
+    }
+
+    async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+        self.calls.step(self.rows.rows.as_ref(), step).await
     }
 }
 

@@ -139,6 +139,11 @@ impl EffectRunner {
                     task.recorded();
                 }
             }
+            Effect::PromiseCompleted { turn } => {
+                if let Some(task) = self.turns.get(&turn) {
+                    task.promise_completed();
+                }
+            }
             Effect::AbortTurn { turn } => drop(self.turns.remove(&turn)),
             Effect::StopTurn { turn, error } => {
                 if let Some(task) = self.turns.get_mut(&turn) {
@@ -343,9 +348,12 @@ impl EffectRunner {
     pub fn turn_event(&mut self, event: TurnEvent, is_disk_full: bool) -> Option<Input<ReplyTo>> {
         let TurnEvent { agent, turn, event, .. } = event;
         Some(match event {
-            TurnProgress::WantsRecord { recorded } => {
+            TurnProgress::WantsRecord { step, recorded } => {
                 self.turns.get_mut(&turn)?.wait_for_record(recorded);
-                Input::TurnWantsRecord { agent, turn }
+                match step {
+                    Some(op) => Input::TurnWantsStep { turn, op: *op },
+                    None => Input::TurnWantsRecord { agent, turn },
+                }
             }
             TurnProgress::CallStarted { ordinal, call } => Input::CallStarted { agent, turn, ordinal, call },
             TurnProgress::CallEnded { ordinal } => Input::CallEnded { agent, turn, ordinal },

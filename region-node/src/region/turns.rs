@@ -19,7 +19,7 @@ use afdg_region_leader::{
 };
 use afdg_region_machine::CallsMade;
 use afdg_runtime::{Hop, Span};
-use afdg_types::{AgentRef, CallError, GridError, MessageId, Origin, Reason, Rows};
+use afdg_types::{AgentRef, CallError, GridError, MessageId, Origin, Reason, Rows, steps::Resumed};
 use bytes::Bytes;
 use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
@@ -110,6 +110,7 @@ impl RunningTask {
             agent: agent.clone(),
             message_id: turn.message_id,
             parent: turn.parent,
+            seed: turn.seed,
             chain,
             reentries,
             is_recorded: role == Role::Recorded,
@@ -157,6 +158,11 @@ impl RunningTask {
         if let Some(recorded) = self.recorded.take() {
             let _ = recorded.send(());
         }
+    }
+
+    /// A promise of the turn has its result.
+    pub fn promise_completed(&self) {
+        self.calls.promise_completed();
     }
 
     /// Inner turns up to `number` are committed.
@@ -238,6 +244,7 @@ async fn run_turn(
         if result.is_ok() {
             calls.check_unlisted().await;
         }
+        let result = result.and_then(|output| view.check_steps().map(|()| output).map_err(RunFailure::Turn));
         // The handler may have ended without a response that it can't get.
         let result = calls.check(result);
         match calls.pause_after(&result).filter(|_| !is_send) {
@@ -300,6 +307,7 @@ impl RunningRead {
                 reentries: reentries.clone(),
                 is_recorded: false,
                 turn_ms: 0,
+                seed: 0,
                 past: CallsMade::default(),
                 is_inner: false,
                 fail_points: here.fail_points,
@@ -374,7 +382,7 @@ impl RunningRead {
 fn start_span(here: &NodeContext, turn: &Turn) -> Span {
     here.world
         .tracer
-        .start(Hop::Turn, &turn.origin, &turn.agent, &turn.method)
+        .start(Hop::Turn, &turn.origin, &turn.agent, Resumed::original(&turn.method))
         .with_message_id(turn.message_id)
 }
 

@@ -13,6 +13,7 @@ use afdg_extension::{ExtensionConfig, ExtensionServer};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_region_node::{RegionNodeConfig, RegionNodeServer};
 use afdg_replication::{CheckpointPolicy, Timing};
+use afdg_tests::checkout::Ledger;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -91,6 +92,7 @@ pub fn hosts(
     origin: Instant,
     seed: u64,
     shape: Shape,
+    ledger: &Ledger,
 ) -> Vec<Host> {
     let ports = (0..CATALOGS + NODES + EXTENSIONS).map(|_| Port(Arc::new(AtomicU16::new(PORT))));
     let directory = Directory(ports.collect());
@@ -104,7 +106,7 @@ pub fn hosts(
     for id in 1..=CATALOGS as u64 {
         add(format!("catalog-{id}"), catalog(id, directory.clone(), shape));
     }
-    let versions = Versions::new(events.clone());
+    let versions = Versions::new(events.clone(), ledger.clone());
     for number in 0..NODES {
         let name = format!("node-{}", number + 1);
         add(name.clone(), region_node(name, CATALOGS + number, directory.clone(), shape, versions.clone()));

@@ -49,7 +49,8 @@ impl Simulation {
             has_backups: random.random_ratio(1, 3),
         };
         events.note("seed", format_args!("{seed}: {shape:?}"));
-        let mut hosts = cluster::hosts(&network, &events, &referee, origin, random.random(), shape);
+        let mut hosts =
+            cluster::hosts(&network, &events, &referee, origin, random.random(), shape, &board.ledger);
 
         hosts.push(clients_host(&network, &events, &referee, origin, random.random(), &board, shape));
         let faults = Faults::new(StdRng::seed_from_u64(random.random()), referee);

@@ -5,6 +5,7 @@ use afdg_agent::{
     NativeHost,
     host::{AgentHost, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
 };
+use afdg_tests::checkout::{Ledger, checkouts};
 use afdg_types::MessageId;
 use std::{
     collections::BTreeMap,
@@ -22,17 +23,19 @@ type TurnKey = (MessageId, u64);
 pub struct Versions {
     first: Arc<Mutex<BTreeMap<TurnKey, u32>>>,
     events: Events,
+    ledger: Ledger,
 }
 
 impl Versions {
-    pub fn new(events: Events) -> Self {
-        Self { first: Arc::default(), events }
+    pub fn new(events: Events, ledger: Ledger) -> Self {
+        Self { first: Arc::default(), events, ledger }
     }
 
     /// Returns a program with these versions of the account.
     pub fn program(&self, hosted: &'static [u32]) -> Arc<dyn AgentHost> {
         let accounts = hosted.iter().map(|version| afdg_example_bank::account().with_version(*version));
         let agents = accounts
+            .chain(checkouts(self.ledger.clone(), "charge"))
             .fold(NativeHost::new(), NativeHost::with)
             .with(afdg_example_counter::counter())
             .with(afdg_example_shop::customer())

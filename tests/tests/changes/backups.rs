@@ -5,6 +5,7 @@ use crate::{
     payment::{Payments, balance, open, pay_held},
     program, until,
 };
+use afdg_agent::AgentType;
 use afdg_backup::{Actor, Grid, Manifest, Repository, RestoreOptions, Restored, create, restore};
 use afdg_dev_grid::{DevGrid, Size};
 use afdg_example_bank::v1::{TransferRequest, TransferResponse};
@@ -35,9 +36,13 @@ const RINGS: u64 = 100;
 const WEEK_MS: i64 = 7 * 24 * 60 * 60 * 1_000;
 
 /// Starts a grid whose time is a week later.
-async fn start_later(payments: &Payments, nodes: u16, regions: u16) -> Result<(DevGrid, Client, TempDir)> {
+pub async fn start_later(
+    types: impl IntoIterator<Item = AgentType>,
+    nodes: u16,
+    regions: u16,
+) -> Result<(DevGrid, Client, TempDir)> {
     let (grid, folder) = afdg_tests::grid(|options| {
-        options.agents = program([payments.version(1)]);
+        options.agents = program(types);
         options.size = Size { catalogs: Some(1), nodes: Some(nodes), regions: Some(regions) };
         options.clocks_ahead_ms = (1..=nodes)
             .map(|node| format!("node-{node}"))
@@ -50,7 +55,7 @@ async fn start_later(payments: &Payments, nodes: u16, regions: u16) -> Result<(D
     Ok((grid, client, folder))
 }
 
-async fn restore_into(client: &Client, repository: &Repository, manifest: &Manifest) -> Result<Restored> {
+pub async fn restore_into(client: &Client, repository: &Repository, manifest: &Manifest) -> Result<Restored> {
     let options = RestoreOptions {
         actor: Actor { actor: "a test".into(), reason: "a test".into() },
         ..Default::default()
@@ -133,7 +138,7 @@ async fn check_bank(client: &Client) -> Result<()> {
 async fn a_bank_under_load_is_restored_a_week_later_with_more_regions() -> Result<()> {
     let (repository, payments) = (Repository::in_memory(), Payments::default());
     let manifest = back_up_a_bank(&repository).await?;
-    let (grid, client, _folder) = start_later(&payments, 4, 5).await?;
+    let (grid, client, _folder) = start_later([payments.version(1)], 4, 5).await?;
     payments.release();
     assert_eq!(restore_into(&client, &repository, &manifest).await?, Restored::Now);
     check_bank(&client).await?;
@@ -149,7 +154,7 @@ async fn an_interrupted_restore_of_an_old_backup_continues_with_fewer_regions() 
     let (repository, payments) =
         (Repository::open(&folder.to_string_lossy(), Some("5".repeat(64).parse()?))?, Payments::default());
     let manifest = repository.manifest(repository.ids().await?.last().context("no backup")?).await?;
-    let (mut grid, client, _folder) = start_later(&payments, 1, 1).await?;
+    let (mut grid, client, _folder) = start_later([payments.version(1)], 1, 1).await?;
 
     let (mut backups, backup) = (BackupsClient::new(client.channel()), manifest.id.clone());
     let (time_ms, actor, reason) = (manifest.snapshot.time_ms, "a test".to_owned(), "a test".to_owned());
@@ -162,7 +167,7 @@ async fn an_interrupted_restore_of_an_old_backup_continues_with_fewer_regions() 
             ..Default::default()
         })
         .await?;
-    for table in [0x01, 0x02, 0x10, 0x20, 0x21, 0x31, 0x40] {
+    for table in [0x01, 0x02, 0x10, 0x20, 0x21, 0x27, 0x31, 0x40] {
         let rows = vec![Row { key: vec![table].into(), value: "junk".into() }];
         let refusal =
             backups.restore_rows(RestoreRowsRequest { backup: backup.clone(), region: 1, rows }).await;

@@ -1,7 +1,8 @@
-//! New versions of agent types, and backups.
+//! New versions of agent types, backups, and handlers that wait for the outside world meanwhile.
 
 mod backups;
 mod evolving;
+mod outside;
 mod payment;
 mod versions;
 

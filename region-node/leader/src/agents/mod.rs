@@ -219,12 +219,10 @@ impl Agents {
         self.agents.get_mut(agent)?.queue.remove_message(id, true)
     }
 
-    /// Returns the ids of the sends in the queue that the agent has sent to itself.
+    /// Returns the ids of the sends in the queue that the agent has sent to itself, and of its resumed messages.
     pub fn own_sends(&self, agent: &AgentRef) -> Vec<MessageId> {
         let queue = self.agents.get(agent).into_iter().flat_map(|agent| agent.queue.iter());
-        let is_own = |message: &&Message| {
-            message.send.as_ref().is_some_and(|send| send.sender.as_ref() == Some(agent))
-        };
+        let is_own = |message: &&Message| message.sender() == Some(agent) || message.resumed().is_some();
         queue.filter(is_own).map(|message| message.id).collect()
     }
 
@@ -460,7 +458,12 @@ impl Agents {
 
     /// Returns the ids of all messages that have no turn yet.
     pub fn waiting_ids(&self) -> BTreeSet<MessageId> {
-        self.agents.values().flat_map(Agent::waiting).map(|message| message.id).collect()
+        self.agents
+            .values()
+            .flat_map(Agent::waiting)
+            .filter(|message| message.resumed().is_none())
+            .map(|message| message.id)
+            .collect()
     }
 
     /// Returns the agents with messages that wait to enter.

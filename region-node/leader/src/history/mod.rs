@@ -23,6 +23,7 @@ use crate::{input::Arrival, load::NodeLoad, message::Message, now::Now};
 use afdg_region_machine::table::replies::TurnReply;
 use afdg_types::{
     AgentRef, DELETE_METHOD, GridError, MessageId, Reason, Retry, TypeLimit, TypeLimits, limits,
+    steps::Resumed,
 };
 use handled::{agent_bytes, shorten};
 use rates::Counters;
@@ -145,7 +146,7 @@ impl History {
     /// Describes a message whose outcome is not known yet. Retains no part of its frame.
     pub(crate) fn describe(&mut self, message: &Message) -> Handled {
         let sender = message.sender().or(message.chain.last());
-        self.describe_parts(message.id, &message.method, sender, message.send.is_some())
+        self.describe_parts(message.id, Resumed::original(&message.method), sender, !message.is_call())
     }
 
     pub(crate) fn describe_arrival<R>(&mut self, arrival: &Arrival<R>) -> Handled {

@@ -24,7 +24,18 @@ use afdg_types::{
 impl<R> Leadership<R> {
     /// Queues the operation that commits a turn's effects.
     pub(super) fn commit(&mut self, commit: CommitTurn, message: &Message, turn: Option<&RunningTurn>) {
-        let committed = CommittedTurn {
+        let then = self.after_commit(&commit, message, turn);
+        self.entries.push(Op::CommitTurn(commit), then);
+    }
+
+    /// Returns the follow-up of an operation with a turn's effects.
+    pub(super) fn after_commit(
+        &mut self,
+        commit: &CommitTurn,
+        message: &Message,
+        turn: Option<&RunningTurn>,
+    ) -> Then {
+        Then::TurnCommitted(CommittedTurn {
             agent: commit.agent.clone(),
             handled: self.describe(message, turn),
             number: turn.map_or(0, |turn| turn.number),
@@ -33,17 +44,19 @@ impl<R> Leadership<R> {
             schedules: commit.schedules.iter().map(name_and_state).collect(),
             bytes: message.bytes(),
             ended: self.now.elapsed(),
-        };
-        self.entries.push(Op::CommitTurn(commit), Then::TurnCommitted(committed));
+        })
     }
 
     /// Queues the operation that commits a failed attempt of a send.
     pub(super) fn commit_failure(
         &mut self,
-        fail: FailAttempt,
+        mut fail: FailAttempt,
         message: &Message,
         turn: Option<&RunningTurn>,
     ) {
+        if matches!(fail.next, Next::GiveUp { .. }) {
+            fail.failure = self.final_failure(fail.message_id, fail.failure);
+        }
         self.agents.add_uncommitted(&fail.agent);
         let then = Then::AttemptFailed {
             agent: fail.agent.clone(),
@@ -115,7 +128,13 @@ impl<R> Leadership<R> {
     fn follow_up(&mut self, then: Then, outcome: OpOutcome) -> Result<(), Box<(Then, OpOutcome)>> {
         match (then, outcome) {
             (Then::TurnCommitted(turn), OpOutcome::Committed { first_send }) => {
-                self.turn_committed(turn, first_send);
+                self.turn_committed(turn, first_send, None);
+            }
+            (Then::TurnCommitted(turn), OpOutcome::Suspended { first_send, send }) => {
+                self.turn_committed(turn, first_send, Some(send));
+            }
+            (Then::PromiseCompleted { promise, bytes }, outcome) => {
+                self.promise_completed(&promise, bytes, &outcome)
             }
             (Then::SendAccepted { message_id, due_ms }, OpOutcome::Accepted) => {
                 self.callers.accepted(message_id, &mut self.effects);
@@ -139,7 +158,7 @@ impl<R> Leadership<R> {
                 self.letter_settled(agent, outcome);
                 self.effects.push(Effect::OperatorDone { ticket, is_done: true });
             }
-            (Then::TurnRecorded { turn }, OpOutcome::Recorded) => {
+            (Then::TurnRecorded { turn }, OpOutcome::Recorded | OpOutcome::Done { .. }) => {
                 self.effects.push(Effect::TurnRecorded { turn });
             }
             (Then::ScheduleFired { agent, name, schedule, now_ms }, OpOutcome::Fired { placed }) => {
@@ -182,14 +201,24 @@ impl<R> Leadership<R> {
         Ok(())
     }
 
-    /// `first_send` is the number of the turn's first send, if it has any.
-    fn turn_committed(&mut self, turn: CommittedTurn, first_send: Option<u64>) {
+    /// `first_send` is the number of the turn's first send, if it has any. `suspended` is the message if it has not ended.
+    fn turn_committed(
+        &mut self,
+        turn: CommittedTurn,
+        first_send: Option<u64>,
+        suspended: Option<Box<AcceptedSend>>,
+    ) {
         let CommittedTurn { agent, handled, number, reply, sends, schedules, bytes, ended } = turn;
         let (agent_type, message_id) = (agent.agent_type(), handled.id);
-        self.history.add_turn(&agent, handled, &reply, self.now);
         self.load.record_wait(agent_type, Hop::Commit, self.now.elapsed().saturating_sub(ended));
         self.leave_inbox(&agent, message_id, bytes);
-        self.answer(message_id, &reply.into_result());
+        match suspended {
+            Some(send) => self.enter_inbox(&agent, &send),
+            None => {
+                self.history.add_turn(&agent, handled, &reply, self.now);
+                self.answer(message_id, &reply.into_result());
+            }
+        }
         self.load.remove(agent_type, bytes);
         if let Some(outer) = self.agents.committed(&agent, number) {
             self.effects.push(Effect::InnerTurnsCommitted { outer, number });
@@ -206,6 +235,14 @@ impl<R> Leadership<R> {
             self.schedules.committed(&agent, &name);
             self.read_schedule(&agent, &name);
         }
+    }
+
+    /// A message in flight is stored in the inbox, and gets a turn when it is due.
+    fn enter_inbox(&mut self, agent: &AgentRef, send: &AcceptedSend) {
+        self.inbox.add(agent.agent_type(), send.request.len());
+        self.callers.accepted(send.message_id, &mut self.effects);
+        self.callers.set_stored(send);
+        self.inbox.schedule(send.message_id, send.due_ms);
     }
 
     /// A message has its result. If it was a send, its place in the inbox is free.
@@ -243,11 +280,7 @@ impl<R> Leadership<R> {
     /// An operator's decision about a dead letter is applied.
     fn letter_settled(&mut self, agent: AgentRef, outcome: OpOutcome) {
         match outcome {
-            OpOutcome::AcceptedAgain { send } => {
-                self.inbox.add(agent.agent_type(), send.request.len());
-                self.callers.accepted(send.message_id, &mut self.effects);
-                self.inbox.schedule(send.message_id, send.due_ms);
-            }
+            OpOutcome::AcceptedAgain { send } => self.enter_inbox(&agent, &send),
             // Callers that have joined meanwhile repeat the message, and get the recorded reply.
             OpOutcome::LetterIsOver { message_id }
                 if self.callers.acceptance(message_id) == Some(Acceptance::Proposed) =>

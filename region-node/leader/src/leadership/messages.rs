@@ -22,6 +22,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, GridError, MessageId,
     planted::{Bug, planted},
+    steps::COMPLETE_METHOD,
 };
 
 /// Maximum number of waiting operations that extend the expiry of an id. Beyond it, ids are extended at their next use.
@@ -112,6 +113,7 @@ impl<R> Leadership<R> {
     fn admit_new(&mut self, arrival: Arrival<R>, is_previous_known: bool) -> bool {
         let admitted = match self.admission.check_new(self.now, &arrival, is_previous_known) {
             Err(error) => Err((arrival, error)),
+            Ok(()) if arrival.method == COMPLETE_METHOD => return self.complete_promise(arrival),
             Ok(()) if arrival.send.is_some() => return self.accept_send(arrival),
             Ok(()) => self.enqueue_call(arrival),
         };

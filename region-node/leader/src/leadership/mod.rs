@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `messages` | a message is admitted, looked up, and enters its agent's queue or the inbox |
 //! | `turns` | turns start and end |
+//! | `steps` | actions and promises are recorded, and messages are suspended |
 //! | `commits` | operations are applied: replies are sent, and sends leave |
 //! | `due` | what happens at a set time: delayed sends, retries, deliveries, schedules |
 //! | `waits` | turns that wait for calls: re-entrant messages, deadlocks, cancelled calls |
@@ -18,6 +19,7 @@ mod messages;
 mod operators;
 mod output;
 mod requests;
+mod steps;
 mod turns;
 mod views;
 mod waits;
@@ -159,6 +161,7 @@ impl<R> Leadership<R> {
             }
             Input::TurnEnded { agent, turn, end } => self.turn_ended(&agent, turn, end),
             Input::TurnWantsRecord { agent, turn } => self.record_turn(&agent, turn),
+            Input::TurnWantsStep { turn, op } => self.record_step(turn, op),
             Input::CallStarted { agent, turn, ordinal, call } => {
                 self.agents.start_call(&agent, turn, ordinal, call);
                 self.start_inner(&agent);
@@ -271,6 +274,8 @@ impl<R> Leadership<R> {
             RowsRead::RecordedTurn { ticket, agent, retry, turn } => {
                 self.settle_stuck(ticket, agent, retry, turn);
             }
+            // The cancellation of a schedule does not interrupt a handler.
+            RowsRead::Send { message_id, ticket: None, .. } if self.callers.was_suspended(message_id) => {}
             RowsRead::Send { agent, message_id, ticket, send } => {
                 self.cancel_send(agent.clone(), message_id, ticket, send);
                 self.start_next(&agent);
@@ -332,7 +337,7 @@ impl<R> Leadership<R> {
         for (agent, send) in &sends {
             self.inbox.add(agent.agent_type(), send.request.len());
             self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
-            self.callers.set_failures(send.message_id, send.attempts);
+            self.callers.set_stored(send);
             states.insert(send.message_id, SendState::new(send));
             if let Some(sender) = send.sender.as_ref().filter(|_| send.attempts > 0) {
                 self.agents.block(agent, sender, send.message_id);

@@ -1,7 +1,7 @@
 //! The effects of an ended turn, and their conversion to the types of the log.
 
 use crate::input::RunFailure;
-use afdg_agent::host::{RowWrite, TurnFailure, TurnOutput, TurnSchedule, TurnSend};
+use afdg_agent::host::{RowWrite, Suspension, TurnFailure, TurnOutput, TurnSchedule, TurnSend};
 use afdg_region_machine::{
     op::RowChange,
     table::{outbox::OutgoingSend, replies::TurnReply},
@@ -14,14 +14,21 @@ pub(super) struct Output {
     pub writes: Vec<RowWrite>,
     pub sends: Vec<TurnSend>,
     pub schedules: Vec<TurnSchedule>,
+    pub suspension: Option<Box<Suspension>>,
 }
 
 impl Output {
     /// Fails if this node's storage can't be read.
     pub fn of(result: Result<TurnOutput, RunFailure>) -> Result<Self, String> {
         let failure = match result {
-            Ok(TurnOutput { reply: Ok(response), writes, sends, schedules }) => {
-                return Ok(Self { reply: TurnReply::Response(response), writes, sends, schedules });
+            Ok(TurnOutput { reply: Ok(response), writes, sends, schedules, suspension }) => {
+                return Ok(Self {
+                    reply: TurnReply::Response(response),
+                    writes,
+                    sends,
+                    schedules,
+                    suspension,
+                });
             }
             Ok(TurnOutput { reply: Err(error), .. }) => return Ok(Self::only(TurnReply::Refused(error))),
             Err(failure) => failure,
@@ -31,7 +38,7 @@ impl Output {
     }
 
     fn only(reply: TurnReply) -> Self {
-        Self { reply, writes: Vec::new(), sends: Vec::new(), schedules: Vec::new() }
+        Self { reply, writes: Vec::new(), sends: Vec::new(), schedules: Vec::new(), suspension: None }
     }
 
     pub fn failed(reason: Reason, message: String) -> Self {
@@ -45,7 +52,8 @@ impl Output {
         });
         let sends = self.sends.iter().map(TurnSend::bytes);
         let schedules = self.schedules.iter().map(TurnSchedule::bytes);
-        rows.chain(sends).chain(schedules).sum::<usize>() + self.reply.bytes()
+        let journal = self.suspension.as_ref().map(|suspension| suspension.journal.len());
+        rows.chain(sends).chain(schedules).chain(journal).sum::<usize>() + self.reply.bytes()
     }
 }
 

@@ -283,9 +283,10 @@ impl<R> Leadership<R> {
         if let Some(entity) = conflict {
             output = Output::failed(Reason::ReentrantConflict, conflict_text(agent, &entity));
         }
-        let has_failed = matches!(output.reply, TurnReply::Failed { .. });
-        let is_cancelled = has_failed && self.callers.is_being_cancelled(turn.message.id);
-        if is_cancelled && turn.is_recorded {
+        let is_unfinished = matches!(output.reply, TurnReply::Failed { .. }) || output.suspension.is_some();
+        let is_cancelled = is_unfinished && self.callers.is_being_cancelled(turn.message.id);
+        let is_resumed = turn.message.resumed().is_some();
+        if is_cancelled && (turn.is_recorded || is_resumed || output.suspension.is_some()) {
             let text = "an administrator has cancelled the turn; what it did to other agents stays";
             output = Output::failed(Reason::TurnAbandoned, text.to_owned());
         }
@@ -306,19 +307,19 @@ impl<R> Leadership<R> {
                 return self.set_stuck(agent, &turn, reason, message, calls);
             }
             TurnReply::Refused(error)
-                if turn.is_recorded && calls.is_some_and(|calls| calls.may_have_effect) =>
+                if is_resumed || turn.is_recorded && calls.is_some_and(|calls| calls.may_have_effect) =>
             {
                 TurnReply::Refused(error.with(CHANGED_OTHERS, true))
             }
             reply => reply,
         };
-        if turn.message.send.is_some() && !matches!(reply, TurnReply::Response(_)) {
+        if is_retried(&turn.message, &reply) {
             return self.fail_attempt(agent, &turn, reply, calls);
         }
         self.unblock(agent, turn.message.sender(), turn.message.id);
         let accepted = self.replace_acceptance(&turn);
         self.agents.write(agent, turn.number, &output.writes);
-        let has_messages = !output.sends.is_empty() || !schedules.is_empty();
+        let has_messages = !output.sends.is_empty() || !schedules.is_empty() || output.suspension.is_some();
         let origin = if has_messages { turn.message.origin.with_trace(trace) } else { Origin::EMPTY };
         let parent = turn.message.parent();
         let now_ms = self.now.wall_ms();
@@ -340,11 +341,16 @@ impl<R> Leadership<R> {
         };
         let cancelled: Vec<_> =
             commit.schedules.iter().map(name_and_state).filter(|(_, is_set)| !is_set).collect();
-        self.commit(commit, &turn.message, Some(&turn));
+        match output.suspension {
+            Some(suspension) => self.suspend(commit, &turn, *suspension),
+            None => self.commit(commit, &turn.message, Some(&turn)),
+        }
         for (name, _) in cancelled {
             // Before the agent's next turn starts, which may be that of one of these messages.
             for id in self.schedules.messages(agent, &name) {
-                self.cancel_send(agent.clone(), id, None, None);
+                if !self.callers.was_suspended(id) {
+                    self.cancel_send(agent.clone(), id, None, None);
+                }
             }
         }
         if is_deletion {
@@ -364,7 +370,7 @@ impl<R> Leadership<R> {
             digest: message.digest,
             expires_at_s: self.admission.kept_until_s(self.now, message.id),
             changes: Vec::new(),
-            reply: TurnReply::Failed { reason: error.reason, message: error.message },
+            reply: self.final_failure(message.id, TurnReply::of(Err(error.into()))),
             recorded: false,
             accepted: message.send.is_some(),
             sends: Vec::new(),
@@ -518,6 +524,15 @@ impl<R> Leadership<R> {
             let error = if is_own_chain { &outcome } else { &refusal };
             self.reject(agent, &call, error.clone());
         }
+    }
+}
+
+/// Returns `true` if the message gets another attempt, or becomes a dead letter, after a turn with this reply.
+fn is_retried(message: &Message, reply: &TurnReply) -> bool {
+    match reply {
+        TurnReply::Response(_) => false,
+        TurnReply::Refused(_) => !message.is_call(),
+        TurnReply::Failed { .. } => message.send.is_some(),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::Leadership;
 use crate::{agents::AgentView, input::WaitingCall, message::Message, outbox::UndeliveredSend};
-use afdg_types::{AgentRef, MessageId};
+use afdg_types::{AgentRef, MessageId, steps::Resumed};
 use std::time::Duration;
 
 /// Numbers for the region's metrics.
@@ -170,8 +170,8 @@ fn message_view(message: &Message) -> MessageView {
     let sent_by = message.send.as_ref().and_then(|send| send.sender.as_ref());
     MessageView {
         id: message.id,
-        method: message.method.clone(),
+        method: Resumed::original(&message.method).to_owned(),
         sender: sent_by.or(message.chain.last()).cloned(),
-        is_send: message.send.is_some(),
+        is_send: !message.is_call(),
     }
 }

@@ -397,6 +397,7 @@ impl Region {
             writes: Vec::new(),
             sends: Vec::new(),
             schedules: Vec::new(),
+            suspension: None,
         };
         let mut failure = None;
         for (ordinal, part) in (0..).zip(rest) {
@@ -549,6 +550,7 @@ impl Region {
                 Effect::OperatorDone { is_done, .. } => format!("operator {is_done}"),
                 Effect::Found { known, .. } => format!("found {}", known.is_some()),
                 Effect::StorageFailed { why } => format!("storage failed: {why}"),
+                Effect::PromiseCompleted { turn } => format!("wake turn {turn}"),
                 Effect::StartOver { why } => format!("start over: {why}"),
             };
             self.rendered.push(line);
@@ -585,6 +587,7 @@ impl Region {
             Op::ForgetIds(_) => "forget".to_owned(),
             Op::CollectGarbage(_) => "collect".to_owned(),
             Op::Restore(_) => "restore".to_owned(),
+            Op::RecordStep(_) | Op::CompletePromise(_) | Op::SuspendTurn(_) => format!("{op:?}"),
             Op::ReleaseVersion(_) => "release version".to_owned(),
         }
     }

@@ -81,7 +81,6 @@ impl CommitTurn {
             leave_inbox(rows);
             return Ok(OpOutcome::Duplicate { digest: known.digest, reply: known.reply });
         }
-        self.change_entities(rows)?;
         let reply = Reply {
             slot: Slot::of(&self.agent),
             digest: self.digest,
@@ -89,15 +88,25 @@ impl CommitTurn {
             reply: self.reply.clone(),
         };
         replies::put(rows, self.message_id, reply)?;
+        leave_inbox(rows);
+        Ok(OpOutcome::Committed { first_send: self.put_effects(numbers, rows)? })
+    }
+
+    /// Writes everything but the reply, and returns the number of the first send.
+    pub(super) fn put_effects(
+        &self,
+        numbers: &mut Numbers,
+        rows: &mut dyn RowsMut,
+    ) -> Result<Option<u64>, RowsError> {
+        self.change_entities(rows)?;
         if self.recorded {
             recorded_turns::delete(rows, &self.agent);
         }
-        leave_inbox(rows);
         let first_send = self.put_sends(numbers, rows)?;
         for change in &self.schedules {
             change.apply(&self.agent, &self.origin, numbers, rows)?;
         }
-        Ok(OpOutcome::Committed { first_send })
+        Ok(first_send)
     }
 
     fn change_entities(&self, rows: &mut dyn RowsMut) -> Result<(), RowsError> {

@@ -58,7 +58,7 @@ impl FailAttempt {
         }
         send.last_failure = Some(self.failure.clone());
         send.run = self.run.clone().map(|run| Box::new(run.bounded()));
-        if recorded_turns::get(rows, &self.agent)?.is_some_and(|turn| turn.message_id == self.message_id) {
+        if recorded_turns::contains(rows, &self.agent, self.message_id)? {
             recorded_turns::delete(rows, &self.agent);
         }
         match self.next {

@@ -13,36 +13,45 @@ mod accept_send;
 mod cancel_schedule;
 mod collect_garbage;
 mod commit_turn;
+mod complete_promise;
 mod fail_attempt;
 mod fire_schedule;
 mod forget_ids;
 mod keep_id;
 mod mark_stuck;
+mod record_step;
 mod record_turn;
 mod release_version;
 mod restore;
 mod schedule_change;
 mod settle_dead_letter;
 mod settle_sends;
+mod suspend_turn;
 
 pub use accept_send::AcceptSend;
 pub use cancel_schedule::CancelSchedule;
 pub use collect_garbage::{CollectGarbage, GARBAGE_ROWS_PER_OP};
 pub use commit_turn::{CommitTurn, RowChange};
+pub use complete_promise::CompletePromise;
 pub use fail_attempt::{FailAttempt, Next};
 pub use fire_schedule::{FireSchedule, Placed};
 pub use forget_ids::{FORGET_IDS_PER_OP, ForgetIds};
 pub use keep_id::KeepId;
 pub use mark_stuck::MarkStuck;
+pub use record_step::RecordStep;
 pub use record_turn::RecordTurn;
 pub use release_version::ReleaseVersion;
 pub use restore::{Restore, RestoreStep};
 pub use schedule_change::{NewSchedule, ScheduleChange};
 pub use settle_dead_letter::{LetterVerdict, SettleDeadLetter};
 pub use settle_sends::{GivenUp, SettleSends};
+pub use suspend_turn::SuspendTurn;
 
 use crate::table::{inbox::AcceptedSend, replies::TurnReply};
-use afdg_types::{AgentRef, HostedVersions, MessageId, Origin, limits::RESTORE_FORMAT_VERSION};
+use afdg_types::{
+    AgentRef, HostedVersions, MessageId, Origin,
+    limits::{RESTORE_FORMAT_VERSION, STEPS_FORMAT_VERSION},
+};
 use serde::{Deserialize, Serialize};
 
 /// One operation. Variants are stored by position: add new ones at the end.
@@ -65,12 +74,16 @@ pub enum Op {
     CollectGarbage(CollectGarbage),
     Restore(Restore),
     ReleaseVersion(ReleaseVersion),
+    RecordStep(RecordStep),
+    CompletePromise(CompletePromise),
+    SuspendTurn(Box<SuspendTurn>),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::RecordStep(_) | Self::CompletePromise(_) | Self::SuspendTurn(_) => STEPS_FORMAT_VERSION,
             Self::Restore(_) => RESTORE_FORMAT_VERSION,
             Self::ReleaseVersion(_) => HostedVersions::FORMAT_VERSION,
             op if op.version().is_some_and(Option::is_some) => HostedVersions::FORMAT_VERSION,
@@ -106,7 +119,10 @@ impl Op {
             | Self::ForgetIds(_)
             | Self::CollectGarbage(_)
             | Self::Restore(_)
-            | Self::ReleaseVersion(_) => None,
+            | Self::ReleaseVersion(_)
+            | Self::RecordStep(_)
+            | Self::CompletePromise(_)
+            | Self::SuspendTurn(_) => None,
         }
     }
 
@@ -125,7 +141,10 @@ impl Op {
             | Self::ForgetIds(_)
             | Self::CollectGarbage(_)
             | Self::Restore(_)
-            | Self::ReleaseVersion(_) => None,
+            | Self::ReleaseVersion(_)
+            | Self::RecordStep(_)
+            | Self::CompletePromise(_)
+            | Self::SuspendTurn(_) => None,
         }
     }
 
@@ -133,6 +152,7 @@ impl Op {
     pub fn origin(&self) -> Option<&Origin> {
         match self {
             Self::CommitTurn(op) => Some(&op.origin),
+            Self::SuspendTurn(op) => Some(&op.turn.origin),
             Self::RecordTurn(op) => Some(&op.turn.origin),
             Self::AcceptSend(op) => Some(&op.send.origin),
             Self::MarkStuck(_)
@@ -145,13 +165,16 @@ impl Op {
             | Self::ForgetIds(_)
             | Self::CollectGarbage(_)
             | Self::Restore(_)
-            | Self::ReleaseVersion(_) => None,
+            | Self::ReleaseVersion(_)
+            | Self::RecordStep(_)
+            | Self::CompletePromise(_) => None,
         }
     }
 
     pub(crate) fn origin_mut(&mut self) -> Option<&mut Origin> {
         match self {
             Self::CommitTurn(op) => Some(&mut op.origin),
+            Self::SuspendTurn(op) => Some(&mut op.turn.origin),
             Self::RecordTurn(op) => Some(&mut op.turn.origin),
             Self::AcceptSend(op) => Some(&mut op.send.origin),
             Self::MarkStuck(_)
@@ -164,7 +187,9 @@ impl Op {
             | Self::ForgetIds(_)
             | Self::CollectGarbage(_)
             | Self::Restore(_)
-            | Self::ReleaseVersion(_) => None,
+            | Self::ReleaseVersion(_)
+            | Self::RecordStep(_)
+            | Self::CompletePromise(_) => None,
         }
     }
 }
@@ -175,6 +200,12 @@ pub enum OpOutcome {
     /// The turn's effects are committed. Its sends have consecutive numbers, starting with `first_send`, which
     /// is `None` if the turn has no sends.
     Committed { first_send: Option<u64> },
+    /// Like `Committed`, but the message waits in the inbox as `send`.
+    Suspended { first_send: Option<u64>, send: Box<AcceptedSend> },
+    /// The promise has its result. If its message has become due, `was_due_ms` is the previous due time.
+    Completed { was_due_ms: Option<u64> },
+    /// The promise is not open. Nothing was changed.
+    NotCompleted,
     /// The message id was already answered. The turn's effects are discarded, and `reply` is the recorded
     /// reply.
     Duplicate { digest: u128, reply: TurnReply },
@@ -185,7 +216,7 @@ pub enum OpOutcome {
     Recorded,
     /// Another turn of the agent is already recorded. An agent has at most one recorded turn.
     RefusedOccupied,
-    /// The send whose attempt has failed is not in the inbox, or the stuck turn is not recorded.
+    /// The send whose attempt has failed is not in the inbox, or the turn is not recorded.
     RefusedGone,
     /// The send is in the inbox, or has already taken effect.
     Accepted,

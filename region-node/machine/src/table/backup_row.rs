@@ -4,6 +4,7 @@
 use super::{
     ACCEPTED, DEAD_LETTERS, ENTITIES, EXPIRIES, FENCE, GARBAGE, INBOX, LASTING_REPLIES, NUMBERS, OUTBOX,
     RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES,
+    STEPS,
     dead_letters::{self, DeadLetter},
     decode_value, decode_with_origin, entities, garbage,
     inbox::{self, AcceptedSend, Place},
@@ -13,6 +14,7 @@ use super::{
     replies::{self, Reply},
     restore::Gap,
     schedules::{self, Progress, Schedule},
+    steps::{self, StepKey, StoredStep},
     take_numbered,
 };
 use afdg_types::{
@@ -89,6 +91,10 @@ pub enum BackupRow {
         name: String,
         progress: Progress,
     },
+    Step {
+        key: StepKey,
+        step: StoredStep,
+    },
     Reply {
         id: MessageId,
         reply: Reply,
@@ -142,6 +148,10 @@ impl BackupRow {
                 let (agent, name) = schedules::parse(key)?;
                 Self::Progress { agent, name, progress: decode_value("schedule's progress", value)? }
             }
+            STEPS => {
+                let (key, step) = steps::read(key, value)?;
+                Self::Step { key, step }
+            }
             ROUTER_REPLIES | LASTING_REPLIES => {
                 let id = MessageId::from_bytes(&key[1..]).map_err(|_| malformed())?;
                 Self::Reply { id, reply: decode_value("reply", value)? }
@@ -165,6 +175,7 @@ impl BackupRow {
             | Self::DeadLetter { agent, .. }
             | Self::Schedule { agent, .. }
             | Self::Progress { agent, .. }
+            | Self::Step { key: StepKey { agent, .. }, .. }
             | Self::Garbage { agent, .. } => Some(agent),
         }
     }
@@ -207,6 +218,7 @@ impl BackupRow {
                 reply.expires_at_s = reply.expires_at_s.saturating_add(gap.length_ms.div_ceil(1_000));
                 replies::put(rows, id, reply)?;
             }
+            Self::Step { key, step } => steps::put(rows, &key, &step)?,
             Self::Garbage { key, value, .. } => rows.put(key, value),
         }
         Ok(())

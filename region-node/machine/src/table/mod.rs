@@ -1,7 +1,7 @@
 //! The tables of a region, one per file. The first byte of a row's key identifies its table, and is never
 //! reused for another one.
 //!
-//! In [`entities`], [`recorded_turns`], [`inbox`], [`outbox`], [`dead_letters`], [`schedules`] and
+//! In [`entities`], [`recorded_turns`], [`inbox`], [`outbox`], [`dead_letters`], [`schedules`], [`steps`] and
 //! [`refusals`], the agent's slot comes next in the key, so that the rows of a slot are one range. Rows in
 //! [`garbage`] contain prefixes of entity keys. Replies and the index of accepted sends have keys with the
 //! message id, and their values contain the slot or the agent.
@@ -19,6 +19,7 @@ pub mod refusals;
 pub mod replies;
 pub mod restore;
 pub mod schedules;
+pub mod steps;
 
 use afdg_types::{AgentRef, Origin, RowsError, Slot, encoding};
 use bytes::{BufMut, Bytes};
@@ -35,6 +36,7 @@ const OUTBOX: u8 = 0x23;
 const DEAD_LETTERS: u8 = 0x24;
 const SCHEDULES: u8 = 0x25;
 const SCHEDULE_PROGRESS: u8 = 0x26;
+const STEPS: u8 = 0x27;
 const ROUTER_REPLIES: u8 = 0x30;
 const LASTING_REPLIES: u8 = 0x31;
 const EXPIRIES: u8 = 0x32;

@@ -75,6 +75,11 @@ pub fn get(rows: &dyn Rows, agent: &AgentRef) -> Result<Option<RecordedTurn>, Ro
     rows.get(&key(agent))?.map(|value| decode(&value)).transpose()
 }
 
+/// Returns `true` if the agent's recorded turn is that of this message.
+pub(crate) fn contains(rows: &dyn Rows, agent: &AgentRef, id: MessageId) -> Result<bool, RowsError> {
+    Ok(get(rows, agent)?.is_some_and(|turn| turn.message_id == id))
+}
+
 fn decode(value: &[u8]) -> Result<RecordedTurn, RowsError> {
     let (turn, origin, version) = decode_with_version("recorded turn", value)?;
     Ok(RecordedTurn { origin, version, ..turn })

@@ -46,7 +46,7 @@ pub fn alice() -> AgentRef {
 }
 
 /// Returns an id that a router has created.
-fn id() -> MessageId {
+pub fn id() -> MessageId {
     "018bcfe5-6800-7001-8203-040506070809".parse().unwrap()
 }
 
@@ -80,7 +80,7 @@ pub fn turn(reply: TurnReply, changes: Vec<RowChange>) -> CommitTurn {
     }
 }
 
-fn recorded() -> RecordedTurn {
+pub fn recorded() -> RecordedTurn {
     RecordedTurn {
         message_id: id(),
         method: "Deposit".to_owned(),
@@ -96,7 +96,7 @@ fn recorded() -> RecordedTurn {
     }
 }
 
-fn record(turn: RecordedTurn) -> Op {
+pub fn record(turn: RecordedTurn) -> Op {
     Op::RecordTurn(RecordTurn { agent: alice(), turn })
 }
 

@@ -353,6 +353,9 @@ fn render_op(outcome: &OpOutcome) -> String {
         OpOutcome::NotFired => "it does not stand there".to_owned(),
         OpOutcome::Cancelled { was_there } => if *was_there { "cancelled" } else { "not there" }.to_owned(),
         OpOutcome::NotRestored => "not restored".to_owned(),
+        OpOutcome::Suspended { .. } | OpOutcome::Completed { .. } | OpOutcome::NotCompleted => {
+            format!("{outcome:?}")
+        }
         OpOutcome::Done { more } => if *more { "more" } else { "done" }.to_owned(),
     }
 }

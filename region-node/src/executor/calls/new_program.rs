@@ -1,6 +1,6 @@
 //! Keeps the calls of a turn intact when it runs again after a deployment or a rollback.
 
-use super::{Calls, InProgress, Inner, SEARCH_TIMEOUT};
+use super::{Calls, Inner, SEARCH_TIMEOUT};
 use afdg_router::{Found, Whereabouts};
 use afdg_types::{AgentRef, CallError, GridError, MessageId, Reason};
 use bytes::Bytes;
@@ -24,12 +24,11 @@ impl Calls {
                 runs.made.calls().iter().map(|call| call.id).collect(),
             )
         };
-        // A turn is recorded only when it makes a call.
+        // A turn is recorded only when it makes a call or has a step.
         if listed.is_empty() {
-            return self.stop(self.omission("call another agent"));
+            return self.stop(self.omission("call another agent or run an action"));
         }
-        inner.runs().waiting += 1;
-        let _in_progress = InProgress(inner);
+        let _in_progress = inner.start_waiting();
         // With the same version, the code has rarely changed. So the search is short, and no silent region blocks it.
         let count = if inner.lacks_version { ORDINALS_SEARCHED } else { 1 };
         for ordinal in first..first + count {

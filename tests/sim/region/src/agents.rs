@@ -182,7 +182,7 @@ impl Turn {
             _ if fails => Err(RunFailure::Turn(TurnFailure::Panicked("by chance".to_owned()))),
             Some(error) => {
                 let (writes, sends, schedules) = (Vec::new(), Vec::new(), Vec::new());
-                Ok(TurnOutput { reply: Err(error), writes, sends, schedules })
+                Ok(TurnOutput { reply: Err(error), writes, sends, schedules, suspension: None })
             }
             None => Ok(self.finish(&task, rows)?),
         };
@@ -343,5 +343,11 @@ fn write(key: Vec<u8>, count: u32) -> RowWrite {
 fn reply(count: u32) -> TurnOutput {
     let mut reply = BytesMut::new();
     reply.put_u32(count);
-    TurnOutput { reply: Ok(reply.freeze()), writes: Vec::new(), sends: Vec::new(), schedules: Vec::new() }
+    TurnOutput {
+        reply: Ok(reply.freeze()),
+        writes: Vec::new(),
+        sends: Vec::new(),
+        schedules: Vec::new(),
+        suspension: None,
+    }
 }

@@ -350,6 +350,7 @@ impl World {
                 }
                 Effect::AbortTurn { .. }
                 | Effect::InnerTurnsCommitted { .. }
+                | Effect::PromiseCompleted { .. }
                 | Effect::OperatorDone { .. }
                 | Effect::Found { .. } => {}
             }

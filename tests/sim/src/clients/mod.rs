@@ -7,6 +7,7 @@
 pub mod backups;
 mod operator;
 mod posting;
+mod shopping;
 
 use crate::{
     alarms,
@@ -22,7 +23,7 @@ use afdg_proto::{
     status::to_call_error,
 };
 use afdg_runtime::{Net, World, channel_to};
-use afdg_tests::linearizability::Operation;
+use afdg_tests::{checkout::Ledger, linearizability::Operation};
 use afdg_types::{CallError, Reason, Retry, Role};
 use operator::Operator;
 use prost::Message;
@@ -33,8 +34,8 @@ use std::{
 use tonic::transport::Channel;
 
 const CLIENTS: usize = 6;
-/// The clients and the operator.
-const PARTIES: usize = CLIENTS + 1;
+/// The clients, the operator, and the shoppers together.
+const PARTIES: usize = CLIENTS + 2;
 const COUNTERS: u64 = 4;
 const CUSTOMERS: u64 = 3;
 const ACCOUNTS: u64 = 4;
@@ -65,6 +66,8 @@ const OTHER_EXTENSION_PERCENT: u64 = 15;
 pub struct Board {
     shared: Arc<Mutex<Shared>>,
     events: Events,
+    /// The outside service of the checkouts.
+    pub ledger: Ledger,
 }
 
 #[derive(Default)]
@@ -120,7 +123,7 @@ enum Reply {
 
 impl Board {
     pub fn new(events: Events) -> Self {
-        Self { shared: Arc::default(), events }
+        Self { shared: Arc::default(), events, ledger: Ledger::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -200,7 +203,12 @@ pub async fn run(world: World, endpoints: Vec<String>, board: Board) {
         tokio::spawn(client.run())
     });
     let operator = Operator::new(&world, &endpoints[0], board.clone());
-    let clients: Vec<_> = clients.chain([tokio::spawn(operator.run())]).collect();
+    let shoppers = Client::new(CLIENTS, &world, &endpoints, board.clone()).shop(Operator::new(
+        &world,
+        &endpoints[1],
+        board.clone(),
+    ));
+    let clients: Vec<_> = clients.chain([tokio::spawn(operator.run()), tokio::spawn(shoppers)]).collect();
     for client in clients {
         if let Err(error) = client.await {
             board.events.violation("clients", format_args!("a client panicked: {error}"));

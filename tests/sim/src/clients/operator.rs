@@ -2,8 +2,9 @@
 
 use super::{Board, Stage};
 use afdg_proto::pb::admin::{
-    DrainNodesRequest, ForgetNodeRequest, ListNodesRequest, ListRegionsRequest, MoveReplicaRequest, Node,
-    Region, SetSettingsRequest, UpgradeClusterRequest, cluster_client::ClusterClient,
+    DrainNodesRequest, ForgetNodeRequest, GetStatusRequest, ListNodesRequest, ListRegionsRequest,
+    MoveReplicaRequest, Node, Region, SetSettingsRequest, UpgradeClusterRequest,
+    cluster_client::ClusterClient,
 };
 use afdg_runtime::{World, channel_to};
 use afdg_types::Role;
@@ -58,6 +59,10 @@ impl Operator {
             [("replace_after_s".to_owned(), 0), ("moves_max".to_owned(), 1 + self.random(4) as u64)].into();
         let request = SetSettingsRequest { set, reset: Vec::new(), actor: actor(), reason: actor() };
         self.cluster.set_settings(limited(request)).await.is_ok()
+    }
+
+    pub async fn format_version(&mut self) -> Option<u32> {
+        Some(self.cluster.get_status(limited(GetStatusRequest {})).await.ok()?.into_inner().format_version)
     }
 
     async fn nodes(&mut self) -> Option<Vec<Node>> {

@@ -206,7 +206,7 @@ impl Client {
     }
 
     /// Calls the method `Read` of an agent until it answers.
-    async fn read_all<T: Message + Default>(&mut self, agent: String) -> T {
+    pub(super) async fn read_all<T: Message + Default>(&mut self, agent: String) -> T {
         loop {
             let call = CallRequest {
                 agent: agent.clone(),

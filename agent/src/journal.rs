@@ -1,0 +1,327 @@
+//! The journal of a handler that releases its agent while it waits for a promise.
+//!
+//! The state of a Rust future can't be stored. So the journal records everything that the handler has learned in each of
+//! its turns. To continue, the handler runs again from its beginning. It gets the recorded answers, and its effects are
+//! discarded, until it has passed its last wait.
+
+use crate::{
+    host::{PromiseWait, Step, Suspension, Turn, TurnFailure, TurnView},
+    row::Row,
+};
+use afdg_types::{
+    AgentRef, CallError, GridError, MessageId, RequestDigest, encoding,
+    limits::MESSAGE_BYTES_MAX,
+    steps::{Resumed, StepResult},
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+const VERSION: u8 = 1;
+
+/// A [`TurnView`] that replays the handler's earlier turns, and records the current one.
+pub(crate) struct Journal {
+    view: Arc<dyn TurnView>,
+    state: Mutex<State>,
+}
+
+struct State {
+    stored: Stored,
+    /// Index of the turn that is replayed. Past the end once the current turn has begun.
+    position: usize,
+    /// Ordinals of the recorded calls that the handler has repeated.
+    repeated: BTreeSet<u32>,
+    current: TurnRecord,
+    /// Reads of the current turn. Most turns never wait, so their rows are not encoded.
+    reads: BTreeMap<Read, Rows>,
+    /// The first difference between the handler and the journal.
+    difference: Option<TurnFailure>,
+    wait: Option<PromiseWait>,
+}
+
+/// The request of a suspended message.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Stored {
+    /// The request of the original message.
+    pub(crate) request: Bytes,
+    /// The version of the agent type that has begun the handler.
+    pub(crate) version: u32,
+    turns: Vec<TurnRecord>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct TurnRecord {
+    start: Start,
+    reads: BTreeMap<Read, Vec<(Bytes, Bytes)>>,
+    /// By ordinal.
+    calls: BTreeMap<u32, (CallKey, Result<Bytes, CallError>)>,
+    steps: BTreeMap<StepKey, Option<StepResult>>,
+    /// The promise whose wait has ended the turn.
+    promise: u16,
+    /// Number of the handler's calls and sends at that point.
+    messages: u32,
+}
+
+/// The values with which a turn begins. See [`Turn`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Start {
+    pub(crate) parent: MessageId,
+    pub(crate) now_ms: u64,
+    pub(crate) seed: u64,
+    /// Number of calls and sends of earlier turns. Ordinals continue from it, so that all ids differ.
+    pub(crate) messages: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Read {
+    Row(Vec<u8>),
+    Last(Vec<u8>, Vec<u8>),
+    Range(Vec<u8>, Vec<u8>, usize),
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum StepKey {
+    Run(String),
+    Create(u16),
+    Wait(u16),
+}
+
+/// Agent, method and digest of the request.
+type CallKey = (AgentRef, String, u64);
+type Rows = Vec<(Bytes, Arc<Row>)>;
+
+/// Returns a message's request as its sender has sent it, even if the message is suspended.
+pub fn original_request(method: &str, request: Bytes) -> Bytes {
+    let stored = Resumed::parse(method).and_then(|_| Stored::decode(&request).ok());
+    stored.map_or(request, |stored| stored.request)
+}
+
+impl Stored {
+    pub(crate) fn new(request: Bytes, version: u32) -> Self {
+        Self { request, version, turns: Vec::new() }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, TurnFailure> {
+        encoding::decode(VERSION, "the journal of a handler", bytes).map_err(step_failure)
+    }
+}
+
+impl Journal {
+    pub(crate) fn new(stored: Stored, turn: &Turn, view: Arc<dyn TurnView>) -> Self {
+        let messages = stored.turns.last().map_or(0, |last| last.messages);
+        let current = TurnRecord {
+            start: Start { parent: turn.parent, now_ms: turn.now_ms, seed: turn.seed, messages },
+            reads: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            steps: BTreeMap::new(),
+            promise: 0,
+            messages,
+        };
+        let state = State {
+            stored,
+            position: 0,
+            repeated: BTreeSet::new(),
+            current,
+            reads: BTreeMap::new(),
+            difference: None,
+            wait: None,
+        };
+        Self { view, state: Mutex::new(state) }
+    }
+
+    /// Returns the start of the turn that the handler has reached.
+    pub(crate) fn start(&self) -> Start {
+        self.state().start()
+    }
+
+    /// Ends a turn at a wait. Returns the start of the next turn, or `None` if the current turn has ended.
+    pub(crate) fn end_turn(&self, promise: u16, messages: u32) -> Result<Option<Start>, TurnFailure> {
+        let state = &mut *self.state();
+        let Some(past) = state.replayed() else {
+            let encode = |rows: &Rows| rows.iter().map(|(key, row)| (key.clone(), row.encode())).collect();
+            let reads = state.reads.iter().map(|(read, rows)| (read.clone(), encode(rows))).collect();
+            state.stored.turns.push(TurnRecord { reads, promise, messages, ..state.current.clone() });
+            state.position += 1;
+            return Ok(None);
+        };
+        // The handler might make an omitted call after the wait, and so for a second time.
+        if past.calls.len() != std::mem::take(&mut state.repeated).len() {
+            return Err(state.differ("omitted a call"));
+        }
+        if state.difference.is_some() || state.replayed().is_some_and(|past| past.promise != promise) {
+            return Err(state.differ("waited for another promise"));
+        }
+        state.position += 1;
+        Ok(Some(state.start()))
+    }
+
+    /// Tells the host to drop the handler, and to suspend its message.
+    pub(crate) fn suspend(&self, wait: PromiseWait) {
+        self.state().wait = Some(wait);
+    }
+
+    /// Returns the suspension if the handler has asked for one.
+    pub(crate) fn suspension(&self) -> Result<Option<Suspension>, TurnFailure> {
+        let state = self.state();
+        let Some(wait) = state.wait else { return Ok(None) };
+        let journal = encoding::encode(VERSION, &state.stored).map_err(step_failure)?;
+        if journal.len() > MESSAGE_BYTES_MAX {
+            return Err(TurnFailure::TooLarge(format!(
+                "the handler has read {} bytes of requests, entities and results before a wait that releases its agent; \
+                 at most {MESSAGE_BYTES_MAX}",
+                journal.len()
+            )));
+        }
+        Ok(Some(Suspension { wait, journal }))
+    }
+
+    /// Fails if the handler has ended during the replay. Its effects would be based on outdated data.
+    pub(crate) fn check_end(&self) -> Result<(), TurnFailure> {
+        let mut state = self.state();
+        if state.replayed().is_some() { Err(state.differ("ended before the wait")) } else { Ok(()) }
+    }
+
+    async fn read(
+        &self,
+        read: Read,
+        live: impl Future<Output = Result<Rows, TurnFailure>>,
+    ) -> Result<Rows, TurnFailure> {
+        let recorded = self.state().replay(|past| past.reads.get(&read).cloned(), "read other data")?;
+        if let Some(rows) = recorded {
+            let decode =
+                |(key, row): (Bytes, Bytes)| Ok((key, Arc::new(Row::decode(&row).map_err(step_failure)?)));
+            return rows.into_iter().map(decode).collect();
+        }
+        let rows = live.await?;
+        self.state().reads.insert(read, rows.clone());
+        Ok(rows)
+    }
+
+    async fn call_with(
+        &self,
+        ordinal: u32,
+        key: CallKey,
+        live: impl Future<Output = Result<Bytes, CallError>>,
+    ) -> Result<Bytes, CallError> {
+        if let Some(result) = self.state().replay_call(&key) {
+            return result;
+        }
+        let result = live.await;
+        self.state().current.calls.insert(ordinal, (key, result.clone()));
+        result
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // The handler never runs while the lock is held.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn replayed(&self) -> Option<&TurnRecord> {
+        self.stored.turns.get(self.position)
+    }
+
+    fn start(&self) -> Start {
+        self.replayed().unwrap_or(&self.current).start
+    }
+
+    /// Returns a recorded answer, or `None` if the replay is over. `otherwise` describes a question without an answer.
+    fn replay<T>(
+        &mut self,
+        find: impl FnOnce(&TurnRecord) -> Option<T>,
+        otherwise: &str,
+    ) -> Result<Option<T>, TurnFailure> {
+        self.replayed().map(find).map(|found| found.ok_or_else(|| self.differ(otherwise))).transpose()
+    }
+
+    fn replay_call(&mut self, key: &CallKey) -> Option<Result<Bytes, CallError>> {
+        let mut calls = self.stored.turns.get(self.position)?.calls.iter();
+        Some(match calls.find(|(ordinal, (known, _))| known == key && self.repeated.insert(**ordinal)) {
+            Some((_, (_, result))) => result.clone(),
+            None => Err(GridError::from(&self.differ("made another call")).into()),
+        })
+    }
+
+    /// Records that the handler has departed from the journal, and returns the first such failure.
+    fn differ(&mut self, what: &str) -> TurnFailure {
+        let text = format!(
+            "the handler can't continue after its wait: run again, it has {what}. Deploy the version that has begun it, \
+             and take time, random numbers and data from the Context only"
+        );
+        self.difference.get_or_insert(TurnFailure::Step(text)).clone()
+    }
+}
+
+#[async_trait]
+impl TurnView for Journal {
+    async fn row(&self, key: &[u8]) -> Result<Option<Arc<Row>>, TurnFailure> {
+        let live =
+            async { Ok(self.view.row(key).await?.map(|row| (Bytes::new(), row)).into_iter().collect()) };
+        Ok(self.read(Read::Row(key.into()), live).await?.pop().map(|(_, row)| row))
+    }
+
+    async fn last_row_at_or_before(
+        &self,
+        from: &[u8],
+        at: &[u8],
+    ) -> Result<Option<(Bytes, Arc<Row>)>, TurnFailure> {
+        let live = async { Ok(self.view.last_row_at_or_before(from, at).await?.into_iter().collect()) };
+        Ok(self.read(Read::Last(from.into(), at.into()), live).await?.pop())
+    }
+
+    async fn rows(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Rows, TurnFailure> {
+        self.read(Read::Range(from.into(), to.into(), limit), self.view.rows(from, to, limit)).await
+    }
+
+    async fn call(
+        &self,
+        ordinal: u32,
+        agent: AgentRef,
+        method: &str,
+        request: Bytes,
+    ) -> Result<Bytes, CallError> {
+        let key = call_key(&agent, method, &request);
+        self.call_with(ordinal, key, self.view.call(ordinal, agent, method, request)).await
+    }
+
+    async fn call_until(
+        &self,
+        ordinal: u32,
+        agent: AgentRef,
+        method: &str,
+        request: Bytes,
+        until_ms: u64,
+    ) -> Result<Bytes, CallError> {
+        let key = call_key(&agent, method, &request);
+        self.call_with(ordinal, key, self.view.call_until(ordinal, agent, method, request, until_ms)).await
+    }
+
+    async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+        let key = match step {
+            Step::Run(name, _) => StepKey::Run(name.to_owned()),
+            Step::Create(promise) => StepKey::Create(promise),
+            Step::Wait(PromiseWait { promise, .. }) | Step::Check(promise) => StepKey::Wait(promise),
+        };
+        let recorded =
+            self.state().replay(|past| past.steps.get(&key).cloned(), "used another action or promise")?;
+        if let Some(result) = recorded {
+            return Ok(result);
+        }
+        let result = self.view.step(step).await?;
+        self.state().current.steps.insert(key, result.clone());
+        Ok(result)
+    }
+}
+
+fn call_key(agent: &AgentRef, method: &str, request: &[u8]) -> CallKey {
+    (agent.clone(), method.to_owned(), RequestDigest::of(request).0)
+}
+
+fn step_failure(error: impl ToString) -> TurnFailure {
+    TurnFailure::Step(error.to_string())
+}

@@ -1,0 +1,211 @@
+//! The promises of a [`TestGrid`], and the messages that wait for them.
+//!
+//! Only one message runs at a time. A message that has to wait is set aside, and continues once its condition holds.
+
+use super::{State, TestGrid};
+use crate::{
+    call::{Call, Target},
+    error::CallError,
+    host::{Step, TurnFailure},
+};
+use afdg_types::{
+    AgentRef, GridError, MessageId, Origin, Reason,
+    steps::{self, PromiseId, Resumed, StepResult},
+};
+use bytes::Bytes;
+use futures::{channel::oneshot, future::BoxFuture};
+use prost::Message;
+use serde::Serialize;
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    marker::PhantomData,
+    sync::{Arc, OnceLock},
+    task::Poll,
+};
+
+/// A call that may still wait for a promise. Returned by [`TestGrid::start`].
+#[derive(Debug)]
+pub struct Started<R> {
+    result: Arc<OnceLock<Result<Bytes, CallError>>>,
+    response: PhantomData<fn() -> R>,
+}
+
+impl<R: Message + Default> Started<R> {
+    /// Returns `true` if the call has no result yet.
+    pub fn is_waiting(&self) -> bool {
+        self.result.get().is_none()
+    }
+
+    /// Returns the call's result. While the call waits, returns the error of a client whose deadline has passed.
+    pub fn result(&self) -> Result<R, CallError> {
+        let text =
+            "the call waits for a promise, or for a busy agent; use TestGrid::start and TestGrid::complete";
+        let waiting = || Err(CallError::grid(Reason::DeadlineOutcomeUnknown, text));
+        Call::response(self.result.get().cloned().unwrap_or_else(waiting)?)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Promises {
+    /// The promises of unfinished messages. The result is `None` while a promise is open.
+    results: BTreeMap<PromiseId, Option<StepResult>>,
+    /// Set by the running message when it begins to wait.
+    announced: Option<Wait>,
+    waiting: Vec<(Wait, BoxFuture<'static, ()>)>,
+}
+
+impl Promises {
+    pub(super) fn first_deadline_ms(&self) -> Option<u64> {
+        self.waiting.iter().filter_map(|(wait, _)| wait.until_ms).min()
+    }
+}
+
+struct Wait {
+    until_ms: Option<u64>,
+    is_over: Box<dyn Fn(&State) -> bool + Send>,
+    /// Dropping it wakes the message.
+    _waker: oneshot::Sender<()>,
+}
+
+impl TestGrid {
+    /// Like [`TestGrid::call`], but also returns when the handler waits for a promise.
+    ///
+    /// The handler continues when the test [completes](TestGrid::complete) the promise, or lets its timeout pass.
+    pub async fn start<R: Message + Default>(&self, call: Call<R>) -> Started<R> {
+        let _one_message = self.one_message.lock().await;
+        let (message_id, origin) = {
+            let mut state = self.state();
+            state.messages += 1;
+            (MessageId::from_router(state.now_ms, state.messages.into()), state.origin.clone())
+        };
+        let started = Started { result: Arc::default(), response: PhantomData };
+        let (grid, target, cell) = (self.clone(), call.target(), Arc::clone(&started.result));
+        let message = async move {
+            let result = async { grid.run(message_id, target?, origin, Vec::new()).await }.await;
+            cell.get_or_init(|| result);
+        };
+        self.drive(Box::pin(message)).await;
+        self.deliver().await;
+        started
+    }
+
+    /// Returns the ids of all promises that can be completed, ordered by agent.
+    pub fn open_promises(&self) -> Vec<String> {
+        let state = self.state();
+        state
+            .promises
+            .results
+            .iter()
+            .filter(|(_, result)| result.is_none())
+            .map(|(id, _)| id.to_string())
+            .collect()
+    }
+
+    /// Completes a promise with `value` as JSON, and lets its handler continue. Fails if the promise is not open.
+    pub async fn complete(&self, promise: &str, value: &impl Serialize) -> Result<(), GridError> {
+        let json = serde_json::to_vec(value).map_err(|error| GridError::malformed("value", error))?;
+        self.settle(promise.parse()?, Ok(json.into())).await
+    }
+
+    /// Rejects a promise, and lets its handler continue. Fails if the promise is not open.
+    pub async fn reject(&self, promise: &str, text: &str) -> Result<(), GridError> {
+        self.settle(promise.parse()?, Err(steps::rejected(text))).await
+    }
+
+    async fn settle(&self, id: PromiseId, result: StepResult) -> Result<(), GridError> {
+        match self.state().promises.results.get_mut(&id) {
+            Some(open @ None) => *open = Some(result),
+            _ => return Err(id.not_open()),
+        }
+        self.deliver_due().await;
+        Ok(())
+    }
+
+    /// Runs all turns of a message.
+    pub(super) async fn run(
+        &self,
+        message_id: MessageId,
+        mut target: Target,
+        origin: Origin,
+        chain: Vec<AgentRef>,
+    ) -> Result<Bytes, CallError> {
+        let resumed = Resumed { method: &target.method, is_call: true }.to_string();
+        let mut resumptions = 0;
+        let result = loop {
+            let turn =
+                self.run_turn(message_id, target.clone(), origin.clone(), chain.clone(), resumptions).await;
+            let Ok((_, Some(suspension))) = turn else { break turn.map(|(response, _)| response) };
+            let id = PromiseId { agent: target.agent.clone(), message_id, number: suspension.wait.promise };
+            self.wait_for_promise(id, suspension.wait.timeout_ms).await;
+            (target.method, target.request) = (resumed.clone(), suspension.journal);
+            resumptions += 1;
+        };
+        self.state().promises.results.retain(|id, _| id.message_id != message_id);
+        result
+    }
+
+    pub(super) async fn step(
+        &self,
+        agent: &AgentRef,
+        message_id: MessageId,
+        step: Step<'_>,
+    ) -> Result<Option<StepResult>, TurnFailure> {
+        let id = |number| PromiseId { agent: agent.clone(), message_id, number };
+        let number = match step {
+            Step::Run(_, action) => return action.await.map(Some),
+            Step::Create(number) | Step::Check(number) => number,
+            Step::Wait(wait) => {
+                self.wait_for_promise(id(wait.promise), wait.timeout_ms).await;
+                wait.promise
+            }
+        };
+        Ok(self.state().promises.results.entry(id(number)).or_default().clone())
+    }
+
+    async fn wait_for_promise(&self, id: PromiseId, timeout_ms: u64) {
+        let (until_ms, awaited) = (self.state().now_ms.saturating_add(timeout_ms), id.clone());
+        self.wait_until(Some(until_ms), move |state| {
+            state.now_ms >= until_ms || state.promises.results[&awaited].is_some()
+        })
+        .await;
+        self.state().promises.results.entry(id).or_default().get_or_insert(Err(steps::timed_out()));
+    }
+
+    /// Waits until no other turn holds the agent.
+    pub(super) async fn wait_until_free(&self, agent: &AgentRef) {
+        let agent = agent.clone();
+        self.wait_until(None, move |state| !state.seen.contains_key(&agent)).await;
+    }
+
+    async fn wait_until(&self, until_ms: Option<u64>, is_over: impl Fn(&State) -> bool + Send + 'static) {
+        if !is_over(&self.state()) {
+            let (_waker, woken) = oneshot::channel();
+            self.state().promises.announced = Some(Wait { until_ms, is_over: Box::new(is_over), _waker });
+            let _ = woken.await;
+        }
+    }
+
+    /// Runs a message until it ends or has to wait.
+    pub(super) async fn drive(&self, mut message: BoxFuture<'static, ()>) {
+        let announced =
+            poll_fn(|_| self.state().promises.announced.take().map_or(Poll::Pending, Poll::Ready));
+        tokio::select! {
+            biased;
+            () = &mut message => {}
+            wait = announced => self.state().promises.waiting.push((wait, message)),
+        }
+    }
+
+    /// Continues the messages whose waits are over, oldest first.
+    pub(super) async fn resume_waiting(&self) {
+        let next = || {
+            let mut state = self.state();
+            let index = state.promises.waiting.iter().position(|(wait, _)| (wait.is_over)(&state))?;
+            Some(state.promises.waiting.remove(index).1)
+        };
+        while let Some(message) = next() {
+            self.drive(message).await;
+        }
+    }
+}

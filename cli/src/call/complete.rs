@@ -1,0 +1,54 @@
+//! `afdg complete`: gives a promise its result.
+
+use crate::{
+    arguments::{EndpointArgs, OutputArgs, duration},
+    client::{CallFailure, Client},
+    failure::Usage,
+    output::Output,
+};
+use afdg_proto::pb::v1::{CompleteRequest, complete_request};
+use afdg_runtime::process;
+use afdg_types::steps::PromiseId;
+use clap::{ArgGroup, Args};
+use std::time::Duration;
+use tonic::Request;
+
+#[derive(Args, Debug)]
+#[command(after_help = "A handler creates a promise, passes on its id, and waits for its result.
+'afdg agent describe' shows an agent's open promises. The first result counts.
+Repeating it is safe.
+
+Examples:
+  afdg complete \"$PROMISE\" '{\"approved\":true}'
+  afdg complete \"$PROMISE\" --reject 'over budget'")]
+#[command(group(ArgGroup::new("result").required(true).args(["value", "reject"])))]
+pub struct CompleteArgs {
+    /// Id of the promise
+    promise: String,
+    /// Value for the handler, as JSON
+    #[arg(value_name = "JSON", allow_negative_numbers = true)]
+    value: Option<String>,
+    /// Give the handler the error PROMISE_REJECTED with this text, instead of a value
+    #[arg(long, value_name = "TEXT")]
+    reject: Option<String>,
+    /// Maximum time to wait, up to 10m
+    #[arg(long, default_value = "30s", value_parser = duration, allow_hyphen_values = true)]
+    timeout: Duration,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn run(args: CompleteArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let id = args.promise.parse::<PromiseId>().map_err(|error| Usage(error.message))?;
+    let value = args.value.map(complete_request::Result::ValueJson);
+    let result = value.or(args.reject.map(complete_request::Result::Rejection));
+    let mut request = Request::new(CompleteRequest { promise: args.promise, result });
+    request.set_timeout(args.timeout);
+    let client = Client::connect(&args.endpoint).await?;
+    client.grid().complete(request).await.map_err(|status| CallFailure::of_read(&status))?;
+    // 'afdg attach' needs these to wait for the handler.
+    output.line(serde_json::json!({"agent": id.agent.as_str(), "message_id": id.message_id.to_string()}))?;
+    Ok(process::EXIT_OK)
+}

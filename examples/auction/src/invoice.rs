@@ -1,0 +1,79 @@
+//! An invoice that is paid through a provider outside of the grid. `docs/outside.md` explains this code.
+
+use crate::{DAY, v1::*};
+use afdg_agent::{AgentError, AgentType, Context, async_trait};
+
+/// The client of a payment provider.
+#[async_trait]
+pub trait Provider: Send + Sync + 'static {
+    /// Asks the customer to complete this promise with `true` or `false`.
+    async fn ask(&self, promise: &str) -> Result<(), AgentError>;
+
+    /// Charges the customer once for each idempotency key, and returns the id of the charge.
+    async fn charge(&self, idempotency_key: &str, cents: u64) -> Result<String, AgentError>;
+}
+
+pub fn invoice(provider: impl Provider) -> AgentType {
+    invoice_agent(Invoice { provider: Box::new(provider) })
+}
+
+struct Invoice {
+    provider: Box<dyn Provider>,
+}
+
+#[async_trait]
+impl InvoiceAgent for Invoice {
+    async fn pay(&self, ctx: &mut Context, request: Charge) -> Result<Receipt, AgentError> {
+        if ctx.entity("state").value::<String>().await?.is_some_and(|state| state != "declined") {
+            return Err(AgentError::refused("PAID", "the invoice is paid, or a payment is in progress"));
+        }
+        ctx.entity("state").set_value("waiting").await?;
+
+        let approval = ctx.promise().await?;
+        ctx.run("ask-customer", self.provider.ask(approval.id())).await?;
+        if !ctx.wait(approval, 3 * DAY).await.unwrap_or(false) {
+            ctx.entity("state").set_value("declined").await?;
+            return Ok(Receipt::default());
+        }
+
+        let key = ctx.idempotency_key("charge-card");
+        let id = ctx.run("charge-card", async { self.provider.charge(&key, request.cents).await }).await?;
+        ctx.entity("state").set_value("paid").await?;
+        Ok(Receipt { id })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_agent::testing::TestGrid;
+
+    struct Fake;
+
+    #[async_trait]
+    impl Provider for Fake {
+        async fn ask(&self, _: &str) -> Result<(), AgentError> {
+            Ok(())
+        }
+
+        async fn charge(&self, _: &str, cents: u64) -> Result<String, AgentError> {
+            Ok(format!("{cents} cents"))
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_approved_payment_is_charged() -> Result<(), Box<dyn std::error::Error>> {
+        let grid = TestGrid::new([invoice(Fake)]);
+        let pay = || InvoiceCalls::pay("vase", Charge { cents: 40, ..Default::default() });
+
+        let unanswered = grid.start(pay()).await;
+        assert_eq!(grid.call(pay()).await.unwrap_err().reason(), "PAID");
+        grid.advance(3 * DAY).await;
+        assert_eq!(unanswered.result()?.id, "");
+
+        let approved = grid.start(pay()).await;
+        grid.complete(&grid.open_promises()[0], &true).await?;
+        assert_eq!(approved.result()?.id, "40 cents");
+        Ok(())
+    }
+}

@@ -1,0 +1,105 @@
+//! The [steps](afdg_types::steps) of unfinished messages. Key: `0x27`, the agent, the message id, the step's name. Value:
+//! [`StoredStep`].
+//!
+//! The rows of a message never expire. They are deleted when its reply is committed, or when its dead letter is dropped.
+
+use super::{STEPS, decode_value, encode_value, put_agent, take_agent};
+use afdg_types::{AgentError, AgentRef, MessageId, Rows, RowsError, RowsMut, prefix_end, steps::StepResult};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Identifies a step.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StepKey {
+    pub agent: AgentRef,
+    pub message_id: MessageId,
+    pub name: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StoredStep {
+    /// Identifies the runs of a turn that have to take the same course. Changes when a send is refused, and when a message
+    /// is suspended.
+    pub course: u64,
+    pub state: StepState,
+}
+
+/// Variants are stored by position: add new ones at the end.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum StepState {
+    /// A promise without a result. `until_ms` is set once the handler waits: its deadline in milliseconds since the Unix epoch.
+    Open { until_ms: Option<u64> },
+    /// The final result.
+    Done(StepResult),
+    /// The action has failed, or the promise could not be created. A turn with another course tries again.
+    Failed(AgentError),
+}
+
+impl StepKey {
+    fn encode(&self) -> Bytes {
+        [&prefix(&self.agent)[..], self.message_id.as_bytes(), self.name.as_bytes()].concat().into()
+    }
+
+    fn decode(key: &[u8]) -> Option<Self> {
+        let (agent, end) = take_agent(key)?;
+        let (id, name) = key[end..].split_at_checked(MessageId::BYTES)?;
+        Some(Self {
+            agent,
+            message_id: MessageId::from_bytes(id).ok()?,
+            name: String::from_utf8(name.into()).ok()?,
+        })
+    }
+}
+
+fn prefix(agent: &AgentRef) -> Vec<u8> {
+    let mut key = Vec::new();
+    put_agent(STEPS, agent, &mut key);
+    key
+}
+
+pub fn get(rows: &dyn Rows, key: &StepKey) -> Result<Option<StoredStep>, RowsError> {
+    rows.get(&key.encode())?.map(|value| decode_value("step", &value)).transpose()
+}
+
+pub(crate) fn put(rows: &mut dyn RowsMut, key: &StepKey, step: &StoredStep) -> Result<(), RowsError> {
+    rows.put(key.encode(), encode_value(step)?);
+    Ok(())
+}
+
+/// Steps in the order of their keys.
+pub type Steps = Vec<(StepKey, StoredStep)>;
+
+/// Returns all steps of a message.
+pub fn of_message(rows: &dyn Rows, agent: &AgentRef, id: MessageId) -> Result<Steps, RowsError> {
+    scan(rows, &[&prefix(agent)[..], id.as_bytes()].concat(), usize::MAX)
+}
+
+/// Returns the first steps of an agent's messages, at most `limit`.
+pub fn of_agent(rows: &dyn Rows, agent: &AgentRef, limit: usize) -> Result<Steps, RowsError> {
+    scan(rows, &prefix(agent), limit)
+}
+
+/// Returns the first steps of the region, at most `limit`.
+pub(crate) fn first(rows: &dyn Rows, limit: usize) -> Result<Steps, RowsError> {
+    scan(rows, &[STEPS], limit)
+}
+
+/// Deletes all steps of a message.
+pub(crate) fn delete(rows: &mut dyn RowsMut, agent: &AgentRef, id: MessageId) -> Result<(), RowsError> {
+    for (key, _) in of_message(rows, agent, id)? {
+        rows.delete(key.encode());
+    }
+    Ok(())
+}
+
+fn scan(rows: &dyn Rows, prefix: &[u8], limit: usize) -> Result<Steps, RowsError> {
+    rows.scan(prefix, prefix_end(prefix).as_deref(), limit)?
+        .iter()
+        .map(|(key, value)| read(key, value))
+        .collect()
+}
+
+pub(super) fn read(key: &[u8], value: &[u8]) -> Result<(StepKey, StoredStep), RowsError> {
+    let malformed = || RowsError(format!("the key of a step can't be read: {key:?}"));
+    Ok((StepKey::decode(key).ok_or_else(malformed)?, decode_value("step", value)?))
+}
