@@ -273,7 +273,9 @@ pub struct PromiseWait {
 pub struct Suspension {
     /// The message gets its next turn when this wait ends.
     pub wait: PromiseWait,
-    /// The request of that turn, whose method is [`Resumed`](afdg_types::steps::Resumed).
+    /// The ordinal of the handler's next call or send.
+    pub next_ordinal: u32,
+    /// The request of the next turn, whose method is [`Resumed`](afdg_types::steps::Resumed).
     pub journal: Bytes,
 }
 

@@ -9,9 +9,8 @@ use crate::{
     row::Row,
 };
 use afdg_types::{
-    AgentRef, CallError, GridError, MessageId, RequestDigest, encoding,
-    limits::MESSAGE_BYTES_MAX,
-    steps::{Resumed, StepResult},
+    AgentRef, CallError, GridError, MessageId, RequestDigest, encoding, limits::MESSAGE_BYTES_MAX,
+    steps::StepResult,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -48,8 +47,7 @@ struct State {
 pub(crate) struct Stored {
     /// The request of the original message.
     pub(crate) request: Bytes,
-    /// The version of the agent type that has begun the handler.
-    pub(crate) version: u32,
+
     turns: Vec<TurnRecord>,
 }
 
@@ -94,15 +92,18 @@ enum StepKey {
 type CallKey = (AgentRef, String, u64);
 type Rows = Vec<(Bytes, Arc<Row>)>;
 
-/// Returns a message's request as its sender has sent it, even if the message is suspended.
-pub fn original_request(method: &str, request: Bytes) -> Bytes {
-    let stored = Resumed::parse(method).and_then(|_| Stored::decode(&request).ok());
-    stored.map_or(request, |stored| stored.request)
+/// Returns the request that a journal's handler has got, or `None` if the journal can't be read.
+pub fn original_request(journal: &[u8]) -> Option<Bytes> {
+    Some(Stored::decode(journal).ok()?.request)
 }
 
 impl Stored {
-    pub(crate) fn new(request: Bytes, version: u32) -> Self {
-        Self { request, version, turns: Vec::new() }
+    pub(crate) fn new(request: Bytes) -> Self {
+        Self { request, turns: Vec::new() }
+    }
+
+    fn next_ordinal(&self) -> u32 {
+        self.turns.last().map_or(0, |last| last.messages)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, TurnFailure> {
@@ -112,7 +113,7 @@ impl Stored {
 
 impl Journal {
     pub(crate) fn new(stored: Stored, turn: &Turn, view: Arc<dyn TurnView>) -> Self {
-        let messages = stored.turns.last().map_or(0, |last| last.messages);
+        let messages = stored.next_ordinal();
         let current = TurnRecord {
             start: Start { parent: turn.parent, now_ms: turn.now_ms, seed: turn.seed, messages },
             reads: BTreeMap::new(),
@@ -176,7 +177,7 @@ impl Journal {
                 journal.len()
             )));
         }
-        Ok(Some(Suspension { wait, journal }))
+        Ok(Some(Suspension { wait, next_ordinal: state.stored.next_ordinal(), journal }))
     }
 
     /// Fails if the handler has ended during the replay. Its effects would be based on outdated data.

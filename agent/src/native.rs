@@ -69,11 +69,7 @@ impl AgentHost for NativeHost {
         let name = turn.agent.agent_type();
         let mut resumed = None;
         if let Some(Resumed { method, .. }) = Resumed::parse(&turn.method) {
-            let stored = Stored::decode(&turn.request)?;
-            if self.find(name, Some(stored.version)).is_some() {
-                turn.version = Some(stored.version);
-            }
-            (turn.method, resumed) = (method.to_owned(), Some(stored));
+            (turn.method, resumed) = (method.to_owned(), Some(Stored::decode(&turn.request)?));
         }
         let agent_type =
             self.find(name, turn.version).ok_or_else(|| TurnFailure::UnknownType(name.to_owned()))?;
@@ -168,7 +164,7 @@ impl AgentType {
         resumed: Option<Stored>,
         view: Arc<dyn TurnView>,
     ) -> Result<TurnOutput, TurnFailure> {
-        let stored = resumed.unwrap_or_else(|| Stored::new(turn.request.clone(), self.description.version));
+        let stored = resumed.unwrap_or_else(|| Stored::new(turn.request.clone()));
         let request = stored.request.clone();
         let journal = Arc::new(Journal::new(stored, &turn, view));
         let mut context = Context::with_journal(&turn, Arc::clone(&journal));

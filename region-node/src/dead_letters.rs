@@ -11,7 +11,7 @@ use afdg_proto::pb::internal::{
 };
 use afdg_region_leader::OperatorCommand;
 use afdg_region_machine::{
-    CallEnd, CallsMade,
+    CallEnd, CallsMade, Suspended,
     op::{LetterVerdict, SettleDeadLetter},
     table::{
         dead_letters::{self, Side},
@@ -96,7 +96,7 @@ fn shown(agent: &AgentRef, number: u64, letter: dead_letters::DeadLetter) -> Dea
         from: send.sender.map(|sender| sender.to_string()).unwrap_or_default(),
         method: Resumed::original(&send.method).to_owned(),
         message_id: Bytes::copy_from_slice(send.message_id.as_bytes()),
-        request: original_request(&send.method, send.request),
+        request: request_of(&send.method, send.request),
         attempts: send.attempts,
         sent_ms: send.accepted_ms,
         died_ms,
@@ -119,7 +119,7 @@ fn shown_stuck(agent: &AgentRef, turn: RecordedTurn) -> Option<DeadLetter> {
         from: turn.chain.last().map(AgentRef::to_string).unwrap_or_default(),
         method: Resumed::original(&turn.method).to_owned(),
         message_id: Bytes::copy_from_slice(turn.message_id.as_bytes()),
-        request: original_request(&turn.method, turn.request),
+        request: request_of(&turn.method, turn.request),
         attempts: 0,
         sent_ms: turn.now_ms,
         died_ms: stuck.since_ms,
@@ -130,6 +130,13 @@ fn shown_stuck(agent: &AgentRef, turn: RecordedTurn) -> Option<DeadLetter> {
         more_calls,
         stuck: true,
     })
+}
+
+/// Returns a message's request as its sender has sent it, even if the message was suspended.
+fn request_of(method: &str, request: Bytes) -> Bytes {
+    Suspended::of(method, &request)
+        .and_then(|suspended| original_request(&suspended.journal))
+        .unwrap_or(request)
 }
 
 fn calls_shown(made: &CallsMade) -> (Vec<MadeCall>, bool) {

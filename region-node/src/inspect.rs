@@ -146,6 +146,8 @@ async fn entities(
             is_recorded: false,
             turn_ms: 0,
             seed: 0,
+            digest: 0,
+            first_ordinal: 0,
             past: CallsMade::default(),
             is_inner: false,
             fail_points: node_context.fail_points,

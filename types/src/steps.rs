@@ -137,7 +137,7 @@ impl Completion {
     }
 }
 
-/// The method of a suspended message, which waits in the inbox for a promise. Its request is the handler's journal.
+/// The method of a suspended message, which waits in the inbox for a promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resumed<'a> {
     /// The method of the original message.

@@ -2,7 +2,7 @@
 
 use super::{Context, truncated};
 use crate::{
-    host::{PromiseWait, Step, Suspension, Turn, TurnFailure, TurnOutput, TurnSchedule},
+    host::{PromiseWait, Step, Suspension, Turn, TurnFailure, TurnOutput},
     journal::{Journal, Start},
     store::Store,
 };
@@ -119,7 +119,7 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// `TOO_MANY_WAITING` if the region's inbox has no room for another message of this type. The turn fails if the method
+    /// `TOO_MANY_WAITING` if the region has no room for more suspended messages. The turn fails if the method
     /// is read-only, or if the handler exceeds [`MESSAGE_STEPS_MAX`].
     pub async fn promise(&mut self) -> Result<Promise, AgentError> {
         let number = self.outside.promises;
@@ -170,9 +170,6 @@ impl Context {
 
     /// Returns the promise's value if the message was suspended at this wait before. Otherwise, suspends it.
     async fn release(&mut self, journal: &Arc<Journal>, wait: PromiseWait) -> Result<Bytes, AgentError> {
-        if self.schedules.contains(&TurnSchedule::CancelAll) {
-            self.fail(TurnFailure::Step("a handler can't release its agent after delete_self".to_owned()));
-        }
         self.check_step()?;
         if let Some(start) =
             journal.end_turn(wait.promise, self.messages).map_err(|failure| self.fail(failure))?

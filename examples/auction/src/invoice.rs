@@ -9,7 +9,8 @@ pub trait Provider: Send + Sync + 'static {
     /// Asks the customer to complete this promise with `true` or `false`.
     async fn ask(&self, promise: &str) -> Result<(), AgentError>;
 
-    /// Charges the customer once for each idempotency key, and returns the id of the charge.
+    /// Charges the customer once for each idempotency key, and returns the id of the charge. Retries until the outcome
+    /// is known, so an error means that nothing was charged.
     async fn charge(&self, idempotency_key: &str, cents: u64) -> Result<String, AgentError>;
 }
 
@@ -37,9 +38,10 @@ impl InvoiceAgent for Invoice {
         }
 
         let key = ctx.idempotency_key("charge-card");
-        let id = ctx.run("charge-card", async { self.provider.charge(&key, request.cents).await }).await?;
-        ctx.entity("state").set_value("paid").await?;
-        Ok(Receipt { id })
+        let charged = ctx.run("charge-card", async { self.provider.charge(&key, request.cents).await }).await;
+        // A refusal would leave the state "waiting", which the wait has committed.
+        ctx.entity("state").set_value(if charged.is_ok() { "paid" } else { "declined" }).await?;
+        Ok(Receipt { id: charged.unwrap_or_default() })
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     load::overloaded,
 };
 use afdg_region_machine::table::{inbox::AcceptedSend, replies};
-use afdg_types::{AgentRef, CallError, GridError, MessageId, Reason, Slot, steps::Resumed};
+use afdg_types::{AgentRef, CallError, GridError, MessageId, Reason, Slot};
 use bytes::Bytes;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -38,8 +38,6 @@ struct InFlight<R> {
     operators: Vec<Ticket>,
     /// Failed attempts that are committed.
     failures: u32,
-    /// Size of the journal, if the message was suspended. The journal grows with each of the message's turns.
-    journal_bytes: Option<usize>,
 }
 
 /// Whether a message is in the replicated inbox.
@@ -101,7 +99,6 @@ impl<R> Callers<R> {
             stuck: None,
             operators: Vec::new(),
             failures: 0,
-            journal_bytes: None,
         };
         self.messages.insert(id, message);
     }
@@ -197,17 +194,11 @@ impl<R> Callers<R> {
         effects.extend(std::mem::take(&mut message.senders).into_iter().map(accept));
     }
 
-    /// Takes over the state of a message from its row in the inbox.
-    pub fn set_stored(&mut self, send: &AcceptedSend) {
-        if let Some(message) = self.messages.get_mut(&send.message_id) {
-            message.failures = send.attempts;
-            message.journal_bytes = Resumed::parse(&send.method).map(|_| send.request.len());
+    /// Sets the number of failed attempts of a send from its row in the inbox.
+    pub fn set_failures(&mut self, id: MessageId, failures: u32) {
+        if let Some(message) = self.messages.get_mut(&id) {
+            message.failures = failures;
         }
-    }
-
-    /// Returns `true` if a turn of the message has ended with a suspension. Its effects are committed.
-    pub fn was_suspended(&self, id: MessageId) -> bool {
-        self.messages.get(&id).is_some_and(|message| message.journal_bytes.is_some())
     }
 
     /// A failed attempt of a send is committed.
@@ -217,12 +208,9 @@ impl<R> Callers<R> {
         }
     }
 
-    /// Returns `true` if the send was read before its last failure or suspension was committed.
+    /// Returns `true` if the send was read before its last failure was committed.
     pub fn is_outdated(&self, send: &AcceptedSend) -> bool {
-        self.messages.get(&send.message_id).is_some_and(|message| {
-            send.attempts < message.failures
-                || message.journal_bytes.is_some_and(|bytes| send.request.len() < bytes)
-        })
+        self.messages.get(&send.message_id).is_some_and(|message| send.attempts < message.failures)
     }
 
     /// The message has its final result: replies to all that wait for it, and forgets it.

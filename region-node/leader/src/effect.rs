@@ -97,6 +97,10 @@ pub struct StartTurn {
     /// The agents that wait for the turn, outermost first.
     pub chain: Vec<AgentRef>,
     pub reentries: Vec<MessageId>,
+    /// The message's digest.
+    pub digest: u128,
+    /// The ordinal of the turn's first call or send. Above 0 only after a suspension.
+    pub first_ordinal: u32,
     /// Calls of earlier runs, which this run must repeat.
     pub past_calls: CallsMade,
     /// Nobody waits for the turn, so it is retried later instead of at once.
@@ -161,7 +165,7 @@ pub enum ReadRows {
         message_id: MessageId,
         ticket: Option<Ticket>,
     },
-    /// The messages that a deleted agent has sent to itself, and its suspended ones.
+    /// The messages that a deleted agent has sent to itself.
     OwnSends {
         agent: AgentRef,
     },

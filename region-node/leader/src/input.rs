@@ -215,6 +215,8 @@ pub struct CallSummary {
     pub may_have_effect: bool,
     /// See [`CallsMade::after_refusal`].
     pub after_refusal: Option<CallsMade>,
+    /// See [`CallsMade::unrepeated`].
+    pub unrepeated: CallsMade,
     /// Descriptions of the cycles for which calls of this turn, or of the turns that it has called, were refused.
     pub cycles: String,
 }

@@ -15,6 +15,7 @@
 //! | `callers` | who waits for which message |
 //! | `agents` | queues, running turns, uncommitted rows |
 //! | `inbox`, `outbox`, `schedules` | sends on both sides, and messages that are sent at set times |
+//! | `suspensions` | messages whose handlers have released their agents |
 //! | `reads` | read-only calls |
 //! | `entries`, `window` | operations on their way into the log |
 //! | `history` | recent messages, errors and rates, for operators |
@@ -44,6 +45,7 @@ mod quota;
 mod reads;
 mod schedules;
 mod stored;
+mod suspensions;
 mod window;
 
 pub use admission::check_region;

@@ -1,9 +1,12 @@
 //! A message that waits for its turn or has it.
 
 use crate::input::Arrival;
-use afdg_region_machine::table::{
-    inbox::{AcceptedSend, PastRun},
-    recorded_turns::RecordedTurn,
+use afdg_region_machine::{
+    CallsMade, Suspended,
+    table::{
+        inbox::{AcceptedSend, PastRun},
+        recorded_turns::RecordedTurn,
+    },
 };
 use afdg_types::{AgentRef, MessageId, Origin, steps::Resumed};
 use bytes::Bytes;
@@ -27,6 +30,8 @@ pub(crate) struct Message {
     pub origin: Origin,
     /// The version of the agent type that has begun the message's turn, if that version should finish it.
     pub version: Option<u32>,
+    /// The decoded request, if an earlier turn of the message has ended with a suspension.
+    pub suspended: Option<Box<Suspended>>,
 }
 
 /// The earlier attempts of a send.
@@ -56,10 +61,16 @@ impl Message {
             send: None,
             origin: arrival.origin.clone(),
             version: None,
+            suspended: None,
         }
     }
 
     pub fn of_send(send: AcceptedSend) -> Self {
+        let suspended = Suspended::of(&send.method, &send.request);
+        let (chain, reentries) = suspended
+            .as_ref()
+            .map(|earlier| (earlier.chain.clone(), earlier.reentries.clone()))
+            .unwrap_or_default();
         Self {
             send: Some(SendState::new(&send)),
             version: send.version(),
@@ -68,8 +79,9 @@ impl Message {
             request: send.request,
             digest: send.digest,
             deadline: None,
-            chain: Vec::new(),
-            reentries: Vec::new(),
+            chain,
+            reentries,
+            suspended,
             origin: send.origin,
         }
     }
@@ -77,6 +89,7 @@ impl Message {
     pub fn of_recorded(turn: RecordedTurn, send: Option<SendState>) -> Self {
         let RecordedTurn { message_id: id, method, request, digest, chain, reentries, origin, .. } = turn;
         Self {
+            suspended: Suspended::of(&method, &request),
             id,
             method,
             request,
@@ -95,14 +108,23 @@ impl Message {
         self.send.as_ref()?.sender.as_ref()
     }
 
-    /// Returns the original method if an earlier turn of the message has ended with a suspension.
-    pub fn resumed(&self) -> Option<Resumed<'_>> {
-        Resumed::parse(&self.method)
+    /// Returns the calls that a suspension has carried over.
+    pub fn inherited_calls(&self) -> CallsMade {
+        self.inherited().map(|(calls, _)| calls.clone()).unwrap_or_default()
+    }
+
+    /// Returns the time from which the age of the handler's calls counts, if its turn has the time `turn_ms`.
+    pub fn calls_since_ms(&self, turn_ms: u64) -> u64 {
+        self.inherited().map_or(turn_ms, |(_, since_ms)| *since_ms)
+    }
+
+    fn inherited(&self) -> Option<&(CallsMade, u64)> {
+        self.suspended.as_ref()?.inherited.as_ref()
     }
 
     /// Returns `true` if the message has arrived as a call. After a suspension, it is stored like a send.
     pub fn is_call(&self) -> bool {
-        self.send.is_none() || self.resumed().is_some_and(|resumed| resumed.is_call)
+        self.send.is_none() || Resumed::parse(&self.method).is_some_and(|resumed| resumed.is_call)
     }
 
     /// Returns the size of the request.

@@ -11,7 +11,6 @@ use afdg_region_machine::table::{
 use afdg_types::{
     MessageId, Rows, RowsError,
     planted::{Bug, planted},
-    steps::Resumed,
 };
 
 /// Waiting sends that are checked when their receiver is deleted.
@@ -76,9 +75,7 @@ impl ReadRows {
             }
             Self::OwnSends { agent } => {
                 let mut sends = inbox::of_agent(rows, &agent, OWN_SENDS_MAX)?;
-                sends.retain(|send| {
-                    send.sender.as_ref() == Some(&agent) || Resumed::parse(&send.method).is_some()
-                });
+                sends.retain(|send| send.sender.as_ref() == Some(&agent));
                 RowsRead::OwnSends { agent, sends }
             }
             Self::Housekeeping(forget) => RowsRead::Housekeeping {

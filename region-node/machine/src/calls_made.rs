@@ -163,6 +163,12 @@ impl CallsMade {
         Some(Self { calls, is_partial: false })
     }
 
+    /// Returns the inherited calls that are not in `taken`. The handler may still repeat them after a suspension.
+    pub fn unrepeated(&self, taken: &BTreeSet<MessageId>) -> Self {
+        let calls = self.calls.iter().filter(|call| call.is_inherited && !taken.contains(&call.id));
+        Self { calls: calls.cloned().collect(), is_partial: false }
+    }
+
     /// Returns the approximate size of the list in an entry.
     pub fn bytes(&self) -> usize {
         let names = self.calls.iter().map(|call| 64 + call.callee.as_str().len() + call.method.len());

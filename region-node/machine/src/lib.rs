@@ -31,6 +31,7 @@ mod command;
 pub mod decoders;
 mod machine;
 pub mod op;
+mod suspended;
 pub mod table;
 mod validate;
 
@@ -38,4 +39,5 @@ pub use calls_made::{CallEnd, CallsMade, Earlier, MadeCall};
 pub use command::Command;
 pub use machine::{Outcome, RegionMachine};
 pub use op::{Op, OpOutcome};
+pub use suspended::Suspended;
 pub use validate::{Violation, validate};

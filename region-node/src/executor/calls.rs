@@ -57,6 +57,10 @@ pub struct Caller {
     pub parent: MessageId,
     /// Seed of the turn's random numbers.
     pub seed: u64,
+    /// The message's digest.
+    pub digest: u128,
+    /// The ordinal of the turn's first call or send.
+    pub first_ordinal: u32,
     /// The agents that wait for the turn, outermost first.
     pub chain: Vec<AgentRef>,
     /// Those calls of the chain during which messages of the chain may enter the waiting agent, outermost first.
@@ -100,6 +104,8 @@ struct Inner {
     runs: Mutex<Runs>,
     stops: Notify,
     seed: u64,
+    digest: u128,
+    first_ordinal: u32,
     /// Notified when a promise of the turn is completed.
     completions: Notify,
 }
@@ -181,6 +187,8 @@ impl Calls {
             runs: Mutex::new(runs),
             stops: Notify::new(),
             seed: caller.seed,
+            digest: caller.digest,
+            first_ordinal: caller.first_ordinal,
             completions: Notify::new(),
         };
         Self { inner: Arc::new(inner) }
@@ -198,16 +206,16 @@ impl Calls {
 
     /// Returns the calls of all runs, or `None` if there are none.
     pub fn summary(&self) -> Option<Box<CallSummary>> {
-        let (made, cycles) = {
+        let (made, unrepeated, cycles) = {
             let runs = self.inner.runs();
             if runs.made.is_empty() {
                 return None;
             }
-            (runs.made.clone(), runs.cycles.clone())
+            (runs.made.clone(), runs.made.unrepeated(&runs.repeated), runs.cycles.clone())
         };
         let may_have_effect = made.may_have_effect(|call| self.is_read(call));
         let after_refusal = made.after_refusal(|call| self.is_read(call));
-        Some(Box::new(CallSummary { made, may_have_effect, after_refusal, cycles }))
+        Some(Box::new(CallSummary { made, may_have_effect, after_refusal, unrepeated, cycles }))
     }
 
     /// Returns the result of a run, or an error if the turn was stopped or its handler has omitted a call of an earlier run.
@@ -562,6 +570,8 @@ mod tests {
             tracer: Default::default(),
             lacks_version: false,
             seed: 0,
+            digest: 0,
+            first_ordinal: 0,
         }
     }
 

@@ -54,6 +54,8 @@ pub fn calls_of(agent: &AgentRef) -> Calls {
         tracer: Default::default(),
         lacks_version: false,
         seed: 0,
+        digest: 0,
+        first_ordinal: 0,
     };
     Calls::new(caller, router(), Arc::default(), None)
 }

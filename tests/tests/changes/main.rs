@@ -4,6 +4,7 @@ mod backups;
 mod evolving;
 mod outside;
 mod payment;
+mod resumed;
 mod versions;
 
 mod club {

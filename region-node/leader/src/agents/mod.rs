@@ -219,10 +219,10 @@ impl Agents {
         self.agents.get_mut(agent)?.queue.remove_message(id, true)
     }
 
-    /// Returns the ids of the sends in the queue that the agent has sent to itself, and of its resumed messages.
+    /// Returns the ids of the sends in the queue that the agent has sent to itself.
     pub fn own_sends(&self, agent: &AgentRef) -> Vec<MessageId> {
         let queue = self.agents.get(agent).into_iter().flat_map(|agent| agent.queue.iter());
-        let is_own = |message: &&Message| message.sender() == Some(agent) || message.resumed().is_some();
+        let is_own = |message: &&Message| message.sender() == Some(agent);
         queue.filter(is_own).map(|message| message.id).collect()
     }
 
@@ -461,7 +461,7 @@ impl Agents {
         self.agents
             .values()
             .flat_map(Agent::waiting)
-            .filter(|message| message.resumed().is_none())
+            .filter(|message| message.suspended.is_none())
             .map(|message| message.id)
             .collect()
     }
@@ -529,7 +529,7 @@ impl<'a> AgentView<'a> {
         running.chain(inner).chain(self.0.queue.iter()).any(|message| !message.chain.is_empty())
     }
 
-    /// Returns how a call waits here: `Some(true)` if it has no turn yet, `Some(false)` if its turn runs. Returns `None` if
+    /// Returns how a call waits here: `Some(true)` if it has no turn yet, `Some(false)` if its handler has begun. Returns `None` if
     /// the call does not wait, or may enter although a turn runs.
     pub fn waits(self, call: MessageId) -> Option<bool> {
         if self.0.running.as_ref().is_some_and(|turn| turn.message.id == call) {
@@ -540,6 +540,6 @@ impl<'a> AgentView<'a> {
         if let Some(message) = entering {
             return (!self.0.may_enter(message)).then_some(true);
         }
-        self.0.queue.iter().any(|message| message.id == call).then_some(true)
+        self.0.queue.iter().find(|message| message.id == call).map(|message| message.suspended.is_none())
     }
 }

@@ -241,8 +241,10 @@ impl<R> Leadership<R> {
     fn enter_inbox(&mut self, agent: &AgentRef, send: &AcceptedSend) {
         self.inbox.add(agent.agent_type(), send.request.len());
         self.callers.accepted(send.message_id, &mut self.effects);
-        self.callers.set_stored(send);
-        self.inbox.schedule(send.message_id, send.due_ms);
+        self.callers.set_failures(send.message_id, send.attempts);
+        self.suspensions.insert_stored(agent, send);
+        let is_deleted = self.suspensions.is_deleted(send.message_id);
+        self.inbox.schedule(send.message_id, if is_deleted { self.now.wall_ms() } else { send.due_ms });
     }
 
     /// A message has its result. If it was a send, its place in the inbox is free.

@@ -46,6 +46,7 @@ use crate::{
     program::Program,
     reads::{Read, Reads},
     schedules::Schedules,
+    suspensions::Suspensions,
 };
 use afdg_region_machine::table::{
     inbox::AcceptedSend, outbox::StoredSend, recorded_turns::RecordedTurn, restore::Gap, schedules::Progress,
@@ -69,6 +70,7 @@ pub struct Leadership<R> {
     inbox: Inbox,
     outbox: Outbox,
     schedules: Schedules,
+    suspensions: Suspensions,
     reads: Reads<R>,
     entries: Entries,
     history: History,
@@ -127,6 +129,7 @@ impl<R> Leadership<R> {
             inbox: Inbox::new(backlog.dead_letters),
             outbox: Outbox::new(),
             schedules: Schedules::default(),
+            suspensions: Suspensions::new(),
             reads: Reads::new(),
             entries: Entries::new(term, leadership, now),
             waits: waits::Waits::default(),
@@ -275,7 +278,7 @@ impl<R> Leadership<R> {
                 self.settle_stuck(ticket, agent, retry, turn);
             }
             // The cancellation of a schedule does not interrupt a handler.
-            RowsRead::Send { message_id, ticket: None, .. } if self.callers.was_suspended(message_id) => {}
+            RowsRead::Send { message_id, ticket: None, .. } if self.suspensions.contains(message_id) => {}
             RowsRead::Send { agent, message_id, ticket, send } => {
                 self.cancel_send(agent.clone(), message_id, ticket, send);
                 self.start_next(&agent);
@@ -311,6 +314,7 @@ impl<R> Leadership<R> {
     /// Replies to all that wait for a message.
     fn answer(&mut self, id: MessageId, result: &Result<Bytes, CallError>) {
         self.schedules.message_ended(self.now, id);
+        self.suspensions.remove(id);
         self.callers.answer(id, result, &mut self.effects);
     }
 
@@ -337,7 +341,8 @@ impl<R> Leadership<R> {
         for (agent, send) in &sends {
             self.inbox.add(agent.agent_type(), send.request.len());
             self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
-            self.callers.set_stored(send);
+            self.callers.set_failures(send.message_id, send.attempts);
+            self.suspensions.insert_stored(agent, send);
             states.insert(send.message_id, SendState::new(send));
             if let Some(sender) = send.sender.as_ref().filter(|_| send.attempts > 0) {
                 self.agents.block(agent, sender, send.message_id);

@@ -166,7 +166,10 @@ impl<R> Leadership<R> {
         ticket: Option<Ticket>,
         send: Option<AcceptedSend>,
     ) {
-        if send.as_ref().is_some_and(|send| self.callers.is_outdated(send)) {
+        if send
+            .as_ref()
+            .is_some_and(|send| self.callers.is_outdated(send) || self.suspensions.is_outdated(send))
+        {
             let read = ReadRows::Send { agent, message_id: id, ticket };
             return self.effects.push(Effect::ReadRows(read));
         }

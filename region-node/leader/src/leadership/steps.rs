@@ -2,12 +2,16 @@
 
 use super::Leadership;
 use crate::{
-    agents::RunningTurn, callers::Acceptance, effect::Effect, entries::Then, input::Arrival,
-    overlay::TurnNumber, quota::Amount,
+    agents::RunningTurn,
+    callers::Acceptance,
+    effect::Effect,
+    entries::Then,
+    input::{Arrival, CallSummary},
+    overlay::TurnNumber,
 };
 use afdg_agent::host::Suspension;
 use afdg_region_machine::{
-    Op, OpOutcome,
+    Op, OpOutcome, Suspended,
     op::{CommitTurn, CompletePromise, RecordStep, SuspendTurn},
     table::{
         replies::TurnReply,
@@ -15,7 +19,7 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    AgentError, Code, GridError, MessageId, Reason,
+    AgentError, AgentRef, Code, GridError, MessageId, Reason,
     steps::{Completion, PromiseId, Resumed, StepResult, promise_step},
 };
 use bytes::Bytes;
@@ -24,11 +28,10 @@ impl<R> Leadership<R> {
     pub(super) fn record_step(&mut self, turn: TurnNumber, mut op: RecordStep) {
         let Some(running) = self.agents.running(&op.key.agent, turn) else { return };
         // A suspension can't be refused, because the handler has passed on the promise by then. So the room is checked now.
-        let needs_room =
-            op.step.state == StepState::Open { until_ms: None } && running.message.send.is_none();
+        let needs_room = op.step.state == StepState::Open { until_ms: None };
         let (agent_type, bytes) = (op.key.agent.agent_type(), running.message.bytes());
-        if needs_room && !self.inbox.quota().has_room(agent_type, Amount::new(1, bytes)) {
-            let text = format!("the inbox has no room for more waiting messages of {agent_type}");
+        if needs_room && !self.suspensions.has_room(agent_type, bytes) {
+            let text = format!("the region has no room for more suspended messages of {agent_type}");
             op.step.state =
                 StepState::Failed(AgentError::new(Code::ResourceExhausted, "TOO_MANY_WAITING", text));
         }
@@ -40,15 +43,31 @@ impl<R> Leadership<R> {
         &mut self,
         commit: CommitTurn,
         turn: &RunningTurn,
-        Suspension { wait, journal }: Suspension,
+        Suspension { wait, next_ordinal, journal }: Suspension,
+        calls: Option<&CallSummary>,
     ) {
         let message = &turn.message;
+        let inherited = calls.map(|calls| calls.unrepeated.clone()).filter(|calls| !calls.is_empty());
+        let suspended = Suspended {
+            count: message.suspended.as_ref().map_or(1, |earlier| earlier.count.saturating_add(1)),
+            version: message.version,
+            chain: message.chain.clone(),
+            reentries: message.reentries.clone(),
+            next_ordinal,
+            inherited: inherited.map(|calls| (calls, message.calls_since_ms(turn.now_ms))),
+            journal,
+        };
+        // Fails only because of a defect.
+        let Ok(request) = suspended.encode() else {
+            return self.start_over("a suspended message could not be encoded");
+        };
+        self.suspensions.insert(&commit.agent, message.id, request.len());
         let then = self.after_commit(&commit, message, Some(turn));
         let op = SuspendTurn {
             turn: commit,
             method: Resumed { method: Resumed::original(&message.method), is_call: message.is_call() }
                 .to_string(),
-            request: journal,
+            request,
             promise: wait.promise,
             timeout_ms: wait.timeout_ms,
             now_ms: self.now.wall_ms(),
@@ -56,10 +75,24 @@ impl<R> Leadership<R> {
         self.entries.push(Op::SuspendTurn(Box::new(op)), then);
     }
 
+    /// Ends the suspended messages of an agent that the message `by` has deleted. Each is refused instead of its next turn.
+    pub(super) fn end_suspended(&mut self, agent: &AgentRef, by: MessageId) {
+        for (id, due_ms) in self.suspensions.mark_deleted(agent, by) {
+            self.wake(agent, id, due_ms);
+        }
+    }
+
+    /// Makes a message due now. One that does not wait for its due time is on its way to a turn already.
+    fn wake(&mut self, agent: &AgentRef, id: MessageId, due_ms: u64) {
+        if self.inbox.remove_due(agent, id, due_ms) {
+            self.inbox.schedule(id, self.now.wall_ms());
+        }
+    }
+
     /// Returns the last result of a failed message. Callers must not conclude from it that a suspended message had no effect.
     pub(super) fn final_failure(&self, id: MessageId, failure: TurnReply) -> TurnReply {
         match failure {
-            TurnReply::Failed { reason, message } if self.callers.was_suspended(id) => {
+            TurnReply::Failed { reason, message } if self.suspensions.contains(id) => {
                 let why =
                     if reason == Reason::MessageCancelled { "the message was cancelled" } else { &message };
                 let message = format!(
@@ -119,9 +152,8 @@ impl<R> Leadership<R> {
         if let Some(running) = self.agents.running_of(agent, message_id) {
             self.effects.push(Effect::PromiseCompleted { turn: running.number });
         }
-        // A message that does not wait for its due time is on its way to a turn already.
-        if was_due_ms.is_some_and(|due_ms| self.inbox.remove_due(agent, message_id, due_ms)) {
-            self.inbox.schedule(message_id, self.now.wall_ms());
+        if let Some(due_ms) = was_due_ms {
+            self.wake(agent, message_id, *due_ms);
         }
     }
 }

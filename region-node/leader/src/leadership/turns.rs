@@ -2,6 +2,7 @@
 
 use super::{
     Leadership,
+    operators::cancelled,
     output::{Output, to_change, to_outgoing},
 };
 use crate::{
@@ -19,7 +20,7 @@ use crate::{
 };
 use afdg_agent::host::{Turn, TurnBounds, TurnFailure, TurnOutput, TurnSchedule};
 use afdg_region_machine::{
-    CallsMade, Op,
+    CallsMade, Op, Suspended,
     op::{CommitTurn, FailAttempt, MarkStuck, Next, ReleaseVersion},
     table::{
         recorded_turns::{RecordedTurn, Stuck},
@@ -60,6 +61,10 @@ impl<R> Leadership<R> {
                 self.load.remove(agent.agent_type(), bytes);
                 continue;
             };
+            if self.suspensions.is_deleted(message.id) {
+                self.commit_refusal(agent, &message, cancelled());
+                continue;
+            }
             if let Err(error) = self.check_age(agent, &message) {
                 self.give_up(agent, &message, error);
                 continue;
@@ -113,7 +118,8 @@ impl<R> Leadership<R> {
             }
             None => {
                 let run = (number, self.now.wall_ms(), self.seed_of(number));
-                self.start_turn(agent, message, run, Role::New, CallsMade::default());
+                let calls = message.inherited_calls();
+                self.start_turn(agent, message, run, Role::New, calls);
             }
         }
     }
@@ -155,7 +161,9 @@ impl<R> Leadership<R> {
             true => self.load.handlers(agent_type),
             false => self.load.take_permit(agent_type),
         };
-        let version = self.admission.program().version_for(agent_type, message.version);
+        let suspended = message.suspended.as_deref();
+        let version =
+            self.admission.program().version_for(agent_type, message.version.or_else(|| suspended?.version));
         let lacks_version = message.version.is_some() && message.version != version;
         message.version = message.version.or(version.filter(|_| self.admission.may_record_versions()));
         let turn = Turn {
@@ -163,7 +171,7 @@ impl<R> Leadership<R> {
             method: message.method.clone(),
             message_id: message.id,
             parent: message.parent(),
-            request: message.request.clone(),
+            request: suspended.map_or(&message.request, |suspended| &suspended.journal).clone(),
             now_ms,
             seed,
             read_only: false,
@@ -179,8 +187,10 @@ impl<R> Leadership<R> {
             reentries: message.reentries.clone(),
             past_calls,
             is_send: message.send.is_some(),
+            digest: message.digest,
+            first_ordinal: suspended.map_or(0, |suspended| suspended.next_ordinal),
             lacks_version,
-            age_from_ms: self.gap.skip(now_ms),
+            age_from_ms: self.gap.skip(message.calls_since_ms(now_ms)),
             overlay: self.agents.overlay(agent),
             turn_ms_max: limits.get(TypeLimit::TurnMs),
             handlers,
@@ -285,7 +295,7 @@ impl<R> Leadership<R> {
         }
         let is_unfinished = matches!(output.reply, TurnReply::Failed { .. }) || output.suspension.is_some();
         let is_cancelled = is_unfinished && self.callers.is_being_cancelled(turn.message.id);
-        let is_resumed = turn.message.resumed().is_some();
+        let is_resumed = turn.message.suspended.is_some();
         if is_cancelled && (turn.is_recorded || is_resumed || output.suspension.is_some()) {
             let text = "an administrator has cancelled the turn; what it did to other agents stays";
             output = Output::failed(Reason::TurnAbandoned, text.to_owned());
@@ -342,18 +352,19 @@ impl<R> Leadership<R> {
         let cancelled: Vec<_> =
             commit.schedules.iter().map(name_and_state).filter(|(_, is_set)| !is_set).collect();
         match output.suspension {
-            Some(suspension) => self.suspend(commit, &turn, *suspension),
+            Some(suspension) => self.suspend(commit, &turn, *suspension, calls),
             None => self.commit(commit, &turn.message, Some(&turn)),
         }
         for (name, _) in cancelled {
             // Before the agent's next turn starts, which may be that of one of these messages.
             for id in self.schedules.messages(agent, &name) {
-                if !self.callers.was_suspended(id) {
+                if !self.suspensions.contains(id) {
                     self.cancel_send(agent.clone(), id, None, None);
                 }
             }
         }
         if is_deletion {
+            self.end_suspended(agent, id);
             for id in self.agents.own_sends(agent) {
                 self.cancel_send(agent.clone(), id, None, None);
             }
@@ -559,7 +570,8 @@ pub(super) fn calls_of(turn: &RecordedTurn, send: Option<&SendState>) -> CallsMa
         return stuck.calls.clone();
     }
     let run = send.and_then(|send| send.run.as_ref());
-    let mut calls = run.map(|run| run.calls.clone()).unwrap_or_default();
+    let inherited = || Some(Suspended::of(&turn.method, &turn.request)?.inherited?.0);
+    let mut calls = run.map(|run| run.calls.clone()).or_else(inherited).unwrap_or_default();
     calls.is_partial = true;
     calls
 }

@@ -444,7 +444,13 @@ impl Region {
         }
         let calls = self.calls.remove(&number).map(|made| {
             let (may_have_effect, after_refusal) = (true, made.after_refusal(|_| false));
-            Box::new(CallSummary { made, may_have_effect, after_refusal, cycles: String::new() })
+            Box::new(CallSummary {
+                made,
+                may_have_effect,
+                after_refusal,
+                cycles: String::new(),
+                unrepeated: CallsMade::default(),
+            })
         });
         let end = TurnEnd {
             result: failure.map_or(Ok(output), Err),

@@ -26,11 +26,16 @@ pub struct CompletePromise {
 
 impl CompletePromise {
     pub(crate) fn apply(&self, rows: &mut dyn RowsMut) -> Result<OpOutcome, RowsError> {
-        let Some(StoredStep { course, state: StepState::Open { until_ms } }) = steps::get(rows, &self.key)?
+        let Some(StoredStep { course, digest, state: StepState::Open { until_ms } }) =
+            steps::get(rows, &self.key)?
         else {
             return Ok(OpOutcome::NotCompleted);
         };
-        steps::put(rows, &self.key, &StoredStep { course, state: StepState::Done(self.result.clone()) })?;
+        steps::put(
+            rows,
+            &self.key,
+            &StoredStep { course, digest, state: StepState::Done(self.result.clone()) },
+        )?;
         let reply = Reply {
             slot: Slot::of(&self.key.agent),
             digest: self.digest,

@@ -27,8 +27,8 @@ impl RecordStep {
                 }
                 steps::put(rows, key, step)?;
             }
-            Some(StoredStep { course, state: StepState::Open { .. } }) => {
-                steps::put(rows, key, &StoredStep { course, state: step.state.clone() })?;
+            Some(StoredStep { course, digest, state: StepState::Open { .. } }) => {
+                steps::put(rows, key, &StoredStep { course, digest, state: step.state.clone() })?;
             }
             Some(StoredStep { state: StepState::Done(_), .. }) => {}
         }

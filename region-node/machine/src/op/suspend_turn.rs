@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub struct SuspendTurn {
     /// The effects. The reply is ignored, and the origin is also that of the message's next turn.
     pub turn: CommitTurn,
-    /// Method and request of the next turn: see [`afdg_types::steps::Resumed`].
+    /// Method and request of the next turn: see [`afdg_types::steps::Resumed`] and [`crate::Suspended`].
     pub method: String,
     pub request: Bytes,
     /// Number of the promise.
@@ -76,11 +76,17 @@ impl SuspendTurn {
             message_id: self.turn.message_id,
             name: promise_step(self.promise),
         };
-        let Some(StoredStep { course, state: StepState::Open { until_ms } }) = steps::get(rows, &key)? else {
+        let Some(StoredStep { course, digest, state: StepState::Open { until_ms } }) =
+            steps::get(rows, &key)?
+        else {
             return Ok(self.now_ms);
         };
         let until_ms = until_ms.unwrap_or(self.now_ms.saturating_add(self.timeout_ms));
-        steps::put(rows, &key, &StoredStep { course, state: StepState::Open { until_ms: Some(until_ms) } })?;
+        steps::put(
+            rows,
+            &key,
+            &StoredStep { course, digest, state: StepState::Open { until_ms: Some(until_ms) } },
+        )?;
         Ok(until_ms)
     }
 }

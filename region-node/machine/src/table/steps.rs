@@ -21,6 +21,8 @@ pub struct StoredStep {
     /// Identifies the runs of a turn that have to take the same course. Changes when a send is refused, and when a message
     /// is suspended.
     pub course: u64,
+    /// The message's [digest](super::replies::digest_of). A dead letter can outlive its id, which another request may reuse.
+    pub digest: u128,
     pub state: StepState,
 }
 

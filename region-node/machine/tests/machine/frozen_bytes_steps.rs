@@ -18,7 +18,7 @@ use afdg_types::{
     steps::{PromiseId, action_step, promise_step, timed_out},
 };
 
-const RECORD_STEP: &str = "0103ac02010e1562616e6b2e76312e4163636f756e742f616c696365018bcfe56800700182030405060708090a2470726f6d6973652030070000";
+const RECORD_STEP: &str = "0103ac02010e1562616e6b2e76312e4163636f756e742f616c696365018bcfe56800700182030405060708090a2470726f6d697365203007080000";
 const COMPLETE_PROMISE: &str = "0103ac02010f1562616e6b2e76312e4163636f756e742f616c696365018bcfe56800700182030405060708090a2470726f6d697365203000013114a53817a38c298a5d935dc454a3c69ce90304";
 const SUSPEND_TURN: &str = "0103ac0201101562616e6b2e76312e4163636f756e742f616c696365018bcfe5680070018203040506070809909eb8e8c0e1828589909cb0d080c181820284e9cfaa060000047265737001000000016d016a005a0a";
 const STEP_KEY: &str = "273cf40f62616e6b2e76312e4163636f756e740005616c696365018bcfe56800700182030405060708092470726f6d6973652030";
@@ -28,7 +28,7 @@ fn key() -> StepKey {
 }
 
 fn step(state: StepState) -> Op {
-    Op::RecordStep(RecordStep { key: key(), step: StoredStep { course: 7, state } })
+    Op::RecordStep(RecordStep { key: key(), step: StoredStep { course: 7, digest: 8, state } })
 }
 
 fn create() -> Op {
@@ -76,9 +76,9 @@ fn commands_and_ids() {
 fn a_promise_keeps_its_first_result_until_its_message_ends() {
     let timeout = step(StepState::Done(Err(timed_out())));
     for (ops, due_ms, value) in [
-        (vec![suspend()], 100, "0107000164"),
-        (vec![suspend(), complete(), timeout], 20, "010701000131"),
-        (vec![complete(), suspend()], 10, "010701000131"),
+        (vec![suspend()], 100, "010708000164"),
+        (vec![suspend(), complete(), timeout], 20, "01070801000131"),
+        (vec![complete(), suspend()], 10, "01070801000131"),
     ] {
         let mut region = Region::default();
         region.apply_ops(3, 1, [vec![record(recorded()), create()], ops].concat());

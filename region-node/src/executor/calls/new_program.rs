@@ -20,7 +20,7 @@ impl Calls {
                 return;
             }
             (
-                runs.last_ordinal.map_or(0, |last| last + 1),
+                runs.last_ordinal.map_or(inner.first_ordinal, |last| last + 1),
                 runs.made.calls().iter().map(|call| call.id).collect(),
             )
         };

@@ -175,8 +175,12 @@ impl RunningStep<'_> {
     async fn begin(&self) -> Result<Option<StepState>, TurnFailure> {
         let (inner, StepKey { agent, name, .. }) = (&self.calls.inner, &self.key);
         let _in_progress = inner.start_waiting();
-        inner.record_turn().await;
         let stored = steps::get(self.rows, &self.key).map_err(storage)?;
+        if stored.as_ref().is_some_and(|step| step.digest != inner.digest) {
+            let text = "a dead letter with another request has the same idempotency key; use a new key";
+            return Err(TurnFailure::Step(text.to_owned()));
+        }
+        inner.record_turn().await;
         let stored = stored
             .filter(|step| step.course == inner.course() || !matches!(step.state, StepState::Failed(_)));
         if stored.is_none() {
@@ -205,7 +209,7 @@ impl RunningStep<'_> {
     /// Proposes a state, and returns the one that is committed.
     async fn record(&self, state: StepState) -> Result<StepState, TurnFailure> {
         let _in_progress = self.calls.inner.start_waiting();
-        let step = StoredStep { course: self.calls.inner.course(), state };
+        let step = StoredStep { course: self.calls.inner.course(), digest: self.calls.inner.digest, state };
         self.turn.record(Some(RecordStep { key: self.key.clone(), step })).await;
         self.state()
     }
