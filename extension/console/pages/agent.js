@@ -77,6 +77,14 @@ function activity(state) {
       "Waits for": waitedCalls,
     }),
     messageTable(state.next, "Next in the queue", { Kind: (message) => (message.sent ? "send" : "call") }),
+    table(
+      state.promises,
+      { key: (promise) => promise.id },
+      {
+        "Open promise": (promise) => [json(JSON.stringify(promise.id)), messageId(promise.message_id)],
+        "Times out": ({ until_ms }) => (until_ms === "0" ? muted("not awaited yet") : timeOf(until_ms)),
+      },
+    ),
     messageTable(state.failing, "Failing send", {
       To: (send) => agentLink(send.receiver),
       Attempts: (send) => [send.attempts, send.due_ms !== "0" && detail("next: ", timeOf(send.due_ms))],
