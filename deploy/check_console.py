@@ -227,6 +227,17 @@ def which_messages_are_dead_and_who_settled_them(console):
     shows(console.row("Latest changes", "decided on /front"), "console", "retr")
 
 
+def promises_are_shown_until_they_are_completed(console):
+    for agent in ["checkout.v1.Holding/shop", "checkout.v1.Releasing/shop"]:
+        console.message("send", agent, "Buy", order="o", timeout_ms=600_000)
+        console.open_agent(agent)
+        shows(console.card("Now"), "Open promise")
+        promise = re.search(r'"(p1_[\w-]+)"', console.card("Now").inner_text())[1]
+        console.grid.output("complete", promise, '"approved"')
+        shows(console.card("Entities"), "approved")
+        expect(console.card("Now")).not_to_contain_text("Open promise")
+
+
 def forms_have_every_kind_of_field(console):
     console.open_agent("mirror.v1.Mirror/m")
     console.fill({"large": str(2**64)})
@@ -345,6 +356,8 @@ def access_rules_apply(console):
     )
     assert post(console, "types/relay.v1.Relay/describe", TOKEN) == 403
     assert post(console, "api/afdg.admin.v1.Cluster/ListNodes") == 200
+    # A stranger is refused before the request is read, so the wrong path goes unnoticed.
+    assert post(console, "api/no/method", "wrong") == 403
     console.sign_in("wrong")
     shows(console.card("Health"), "the token is not valid")
     console.press("Sign out")
@@ -385,6 +398,7 @@ STEPS = [
     which_agent_is_the_busiest,
     who_waits_for_whom,
     which_messages_are_dead_and_who_settled_them,
+    promises_are_shown_until_they_are_completed,
     forms_have_every_kind_of_field,
     keys_and_data_are_only_text,
     updates_keep_input_focus_and_selection,

@@ -86,7 +86,7 @@ pub struct DryRunArgs {
         default_value = "",
         hide_default_value = true
     )]
-    reason: String,
+    pub reason: String,
     /// Your name for the audit log [default: user name, or uid-N]
     #[arg(long, env = environment::ACTOR)]
     actor: Option<String>,

@@ -135,6 +135,7 @@ fn an_argument_that_cannot_be_is_told_with_what_can() {
         (&["dead-letter", "drop", "--dry-run"], &["<NAMES|--agent <AGENT>|--type <TYPE>|"]),
         (&["dead-letter", "drop", "--all", "--reason", " "], &["--reason is empty"]),
         (&["dead-letter", "drop", "--all", "--reason", "HANDLER_PANICKED"], &["use --error"]),
+        (&["dead-letter", "drop", "--all", "--dry-run", "--reason", "OVERLOADED"], &["use --error"]),
         (&["schedule", "cancel"], &["--reason <TEXT>", "<TYPE/KEY|--agent <AGENT>|--type <TYPE>|", "--all>"]),
         (
             &["type", "limit", "T", "turn_ms_max=1e3", "--reason", "x"],

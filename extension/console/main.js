@@ -48,7 +48,7 @@ async function showSession() {
   const session = document.querySelector("#session");
   fill(session, token() ? button("Sign out", () => setToken("")) : button("Sign in", signIn));
   const rules = await read("Cluster/ListRules").catch((error) => ({
-    identity: error.isDenial ? "invalid token" : "",
+    identity: error.isDenial ? "no access" : "",
   }));
   session.prepend(muted(rules.identity));
 }

@@ -230,6 +230,11 @@ impl Access {
         if may { Ok(()) } else { Err(self.deny(who, "list agents")) }
     }
 
+    /// Checks whether the caller may do anything at all.
+    pub(crate) fn check_console(&self, who: &Who) -> Result<(), GridError> {
+        if self.rules().may_anything(&who.name) { Ok(()) } else { Err(self.deny(who, "use the console")) }
+    }
+
     pub(crate) fn check_observe(&self, who: &Who) -> Result<(), GridError> {
         if self.rules().may_observe(&who.name) { Ok(()) } else { Err(self.deny(who, "observe the cluster")) }
     }

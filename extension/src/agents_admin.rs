@@ -80,8 +80,19 @@ impl Agents for AgentsAdmin {
         let until = Instant::now() + time_for(request.metadata())?;
         let caller = self.caller.of(request.extensions());
         let agent = readable(&caller, &request.get_ref().agent).map_err(|error| of_grid_error(&error))?;
-        let response = activity::history(&self.router, &agent, until).await;
-        response.map(Response::new).map_err(|error| of_call_error(&error, ""))
+        let mut response = activity::history(&self.router, &agent, until)
+            .await
+            .map_err(|error| of_call_error(&error, ""))?;
+        if !caller.access.may_observe(&caller.who) {
+            // A result may be meant for its caller alone, and a message's id is enough to attach to it.
+            for message in &mut response.messages {
+                (message.response, message.error, message.message_id) = Default::default();
+                if !caller.access.may_see(&caller.who, &message.sender) {
+                    message.sender.clear();
+                }
+            }
+        }
+        Ok(Response::new(response))
     }
 
     async fn get_activity(

@@ -143,6 +143,13 @@ impl Gateway {
         self
     }
 
+    /// Checks whether the client that sends `headers` may use the console.
+    pub(crate) async fn check_console(&self, headers: &http::HeaderMap) -> Result<(), GridError> {
+        let access = &self.main.access;
+        access.ready().await?;
+        access.check_console(&access.identify(&self.who, headers)?)
+    }
+
     /// Returns an agent type, if the client that sends `headers` may know it.
     pub(crate) async fn agent_type(
         &self,

@@ -358,16 +358,17 @@ pub async fn settle(args: SettleArgs, kind: Kind, action: Action, output: &mut O
         return usage("names and filters can't be combined; give only one of them");
     }
     let dry_run = args.change.dry_run;
-    let (actor, reason) = args.change.checked()?;
+    let reason = &args.change.reason;
     // Taken as a text for the audit log, it would select more messages than intended.
     if args.filter.error.is_empty()
-        && reason.contains('_')
+        && !reason.is_empty()
         && reason.chars().all(|c| c.is_ascii_uppercase() || c == '_')
     {
         return usage(format!(
             "--reason is a text for the audit log; to select messages, use --error {reason}"
         ));
     }
+    let (actor, reason) = args.change.checked()?;
     let filter = args.filter.filter()?;
     let client = Client::connect(&args.endpoint).await?;
     let mut letters = Vec::new();

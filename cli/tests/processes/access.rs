@@ -277,7 +277,11 @@ async fn keep_to_its_keys(acme: &Client) -> Result<()> {
     let name: String = "counter".bytes().map(|byte| format!("{byte:02x}")).collect();
     ensure!(!page.next_page_token.is_empty() && !page.next_page_token.contains(&name), "{page:?}");
     let history = |agent: &str| acme.request(ListHistoryRequest { agent: agent.to_owned() });
-    acme.agents().list_history(history(OWN)).await?;
+    let messages = acme.agents().list_history(history(OWN)).await?.into_inner().messages;
+    ensure!(
+        messages.iter().all(|message| message.message_id.is_empty() && message.response.is_none()),
+        "{messages:?}"
+    );
     for error in [
         acme.agents().list_history(history(OTHER)).await.err(),
         acme.agents().get_activity(acme.request(GetActivityRequest::default())).await.err(),

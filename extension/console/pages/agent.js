@@ -136,7 +136,7 @@ async function history(agent) {
   return table(
     rows,
     {
-      key: (row) => row.message_id + row.at_ms,
+      key: (row) => `${row.message_id} ${row.at_ms} ${row.duration_us}`,
       none: ["No recent messages. The region's leader knows none from before ", timeOf(since_ms), "."],
     },
     {
@@ -145,7 +145,7 @@ async function history(agent) {
       Result: (row) =>
         row.reason
           ? failure(row.reason, row.error)
-          : [badge("OK", "good"), row.decoded || muted("response not kept")],
+          : [badge("OK", "good"), row.decoded || muted("response not available")],
     },
   );
 }

@@ -69,6 +69,8 @@ impl Console {
             return Ok(response(media_type, Bytes::from_static(text.as_bytes())));
         }
         guard::check_sender(&head)?;
+        // Before the body is read, so that strangers can't use up the buffers of operators.
+        gateway.check_console(&head.headers).await.map_err(|error| of_grid_error(&error))?;
         let body = tokio::time::timeout(RECEIVE_TIME_MAX, self.receive(body)).await;
         let body =
             body.map_err(|_| error(Reason::DeadlineExceeded, "the request was not received in time"))??;

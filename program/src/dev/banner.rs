@@ -1,6 +1,5 @@
 //! The text that says that the grid is ready, and how to use it.
 
-use super::arguments::LISTEN_DEFAULT;
 use afdg_agent::host::TypeDescription;
 use afdg_dev_grid::DevGrid;
 use std::collections::BTreeSet;
@@ -21,9 +20,8 @@ pub(super) fn banner(grid: &DevGrid, types: &[TypeDescription], example: Option<
     lines.extend(labels.zip(names).map(|(label, name)| field(label, name)));
 
     lines.push("\nIn another terminal:".to_owned());
-    if endpoint != format!("http://{LISTEN_DEFAULT}") {
-        lines.push(format!("  export AFDG_ENDPOINT={endpoint}"));
-    }
+    // Even for the default endpoint, because the user's current context may be a production cluster.
+    lines.push(format!("  export AFDG_ENDPOINT={endpoint}"));
     let call = example.map(str::to_owned).or_else(|| read_only_call(types));
     lines.extend(call.map(|call| format!("  afdg call {call}")));
     lines.extend(types.first().map(|first| format!("  afdg type describe {}", first.name)));

@@ -2,7 +2,11 @@
 //! example agents don't.
 
 use afdg_agent::{AgentError, Context, NativeHost, async_trait};
-use afdg_tests::{alarm::alarm, relay::relay};
+use afdg_tests::{
+    alarm::alarm,
+    checkout::{Ledger, checkouts},
+    relay::relay,
+};
 use std::process::ExitCode;
 use v1::{Everything, MirrorAgent, mirror_agent};
 
@@ -28,5 +32,6 @@ async fn main() -> ExitCode {
         relay(),
         mirror_agent(Mirror),
     ];
-    afdg_region_node::process::run(types.into_iter().fold(NativeHost::new(), NativeHost::with)).await
+    let types = types.into_iter().chain(checkouts(Ledger::default(), "charge"));
+    afdg_region_node::process::run(types.fold(NativeHost::new(), NativeHost::with)).await
 }

@@ -301,6 +301,7 @@ impl Turn {
     ) -> TurnEnd {
         let calls = (!self.made.is_empty()).then(|| {
             Box::new(CallSummary {
+                unrepeated: Default::default(),
                 may_have_effect: self.made.may_have_effect(|_| false),
                 after_refusal: self.made.after_refusal(|_| false),
                 made: self.made,
