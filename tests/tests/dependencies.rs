@@ -14,7 +14,7 @@ type Edges = BTreeMap<String, BTreeSet<String>>;
 
 /// Pure crates, and the external crates that they may use: no runtime, network, storage, clock or randomness.
 const PURE: [&str; 3] = ["afdg-types", "afdg-region-machine", "afdg-catalog-machine"];
-const PURE_MAY_NAME: [&str; 5] = ["bytes", "postcard", "serde", "thiserror", "xxhash-rust"];
+const PURE_MAY_NAME: [&str; 6] = ["bytes", "data-encoding", "postcard", "serde", "thiserror", "xxhash-rust"];
 
 const SERVERS: [&str; 3] = ["afdg-catalog", "afdg-region-node", "afdg-extension"];
 /// Crates that may depend on servers, because they start servers.

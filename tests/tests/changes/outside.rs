@@ -307,13 +307,10 @@ async fn a_suspended_handler_continues_after_a_restore_a_week_later() -> Result<
     let timeout_ms = 30 * 24 * HOUR_MS;
     let completion = shop.begin("order", timeout_ms).await?;
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("backups/format-6");
-    let is_new = !stored.exists();
-    std::fs::create_dir_all(&stored)?; // TEMP
+
     let (fresh, stored) = (Repository::in_memory(), Repository::open(&stored.to_string_lossy(), None)?);
     afdg_backup::create(&Grid::new(shop.client.channel(), None), &fresh, false).await?;
-    if is_new {
-        afdg_backup::create(&Grid::new(shop.client.channel(), None), &stored, false).await?;
-    } // TEMP
+
     grid.stop().await;
 
     for (repository, may_be_late) in [(fresh, false), (stored, true)] {
