@@ -13,7 +13,7 @@ const CONNECTION: &str = "Connection";
 /// The flags that select a grid. [`crate::context::Target`] combines them with variables and contexts.
 #[derive(Args, Clone, Debug)]
 pub struct EndpointArgs {
-    /// Address of an extension [env: AFDG_ENDPOINT] [default: the current context, or 127.0.0.1:7400]
+    /// Address of the grid's gateway [env: AFDG_ENDPOINT] [default: the current context, or 127.0.0.1:7400]
     #[arg(long, value_name = "URL", help_heading = CONNECTION)]
     pub endpoint: Option<String>,
     /// Saved address and credentials; see 'afdg context' [env: AFDG_CONTEXT]

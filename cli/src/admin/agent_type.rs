@@ -50,7 +50,8 @@ enum TypeCommand {
     /// Change limits of an agent type on all nodes
     #[command(
         after_help = "Examples:\n  afdg type limit bank.v1.Account turns_per_second_max=500 --reason overload\n  \
-                      afdg type limit bank.v1.Account turns_per_second_max=default --reason resolved\n\n\
+                      afdg type limit bank.v1.Account turns_per_second_max=default --reason resolved\n  \
+                      afdg type limit bank.v1.Account history_messages_max=0 --reason 'no history'\n\n\
                       'afdg type describe TYPE' shows all limits with their meanings and ranges."
     )]
     Limit(LimitArgs),

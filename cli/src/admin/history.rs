@@ -122,7 +122,9 @@ pub async fn errors(args: ErrorsArgs, output: &mut Output) -> anyhow::Result<u8>
             output.json(&json!({"errors": errors, "silent_regions": found.silent_regions}))?;
         }
         Format::Table if found.regions.is_empty() => {}
-        Format::Table if found.errors.is_empty() => output.line("no recent errors")?,
+        Format::Table if found.errors.is_empty() => {
+            output.line("no recent errors; a region forgets its errors when its leader changes")?
+        }
         Format::Table => {
             let mut table = Table::new(&["TIME", "AGENT", "METHOD", "ERROR"]);
             for error in &found.errors {

@@ -77,7 +77,7 @@ struct SetArgs {
     /// Name of the context, such as prod
     #[arg(value_parser = name)]
     context: String,
-    /// Address of an extension
+    /// Address of the grid's gateway
     #[arg(long, value_name = "URL")]
     endpoint: String,
     /// Folder with certificates for TLS: ca.crt, and tls.crt and tls.key if you have a certificate
