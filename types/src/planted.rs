@@ -98,8 +98,8 @@ bugs! {
     TurnOfWrongVersion = "turn-of-wrong-version";
     /// A backup lacks the recorded replies.
     BackupWithoutReplies = "backup-without-replies";
-    /// A turn that runs again ignores the recorded result of an action.
-    ActionRepeated = "action-repeated";
+    /// A handler continues without recording its action's result.
+    ActionNotRecorded = "action-not-recorded";
 }
 
 /// Whether this build supports planted bugs. True only in the simulator.

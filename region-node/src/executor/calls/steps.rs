@@ -118,7 +118,7 @@ impl RunningStep<'_> {
         action: BoxFuture<'_, Result<StepResult, TurnFailure>>,
     ) -> Result<Option<StepResult>, TurnFailure> {
         let (inner, StepKey { agent, name, .. }) = (&self.calls.inner, &self.key);
-        if let Some(state) = self.begin().await?.filter(|_| !planted(Bug::ActionRepeated)) {
+        if let Some(state) = self.begin().await? {
             return Ok(self.end(state));
         }
         let _shown = self.turn.start_call(STEP_ORDINAL, self.id, agent.clone(), name);
@@ -128,7 +128,7 @@ impl RunningStep<'_> {
         inner.fail_points.reach(Moment::After, fail_points::Step::Action, agent);
         span.end(&result.clone().map_err(CallError::Agent));
         let state = result.map_or_else(StepState::Failed, |value| StepState::Done(Ok(value)));
-        Ok(self.end(self.record(state).await?))
+        Ok(self.end(if planted(Bug::ActionNotRecorded) { state } else { self.record(state).await? }))
     }
 
     async fn create(&self) -> Result<Option<StepResult>, TurnFailure> {
