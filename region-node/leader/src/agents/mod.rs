@@ -529,8 +529,8 @@ impl<'a> AgentView<'a> {
         running.chain(inner).chain(self.0.queue.iter()).any(|message| !message.chain.is_empty())
     }
 
-    /// Returns how a call waits here: `Some(true)` if it has no turn yet, `Some(false)` if its handler has begun. Returns `None` if
-    /// the call does not wait, or may enter although a turn runs.
+    /// Returns how a call waits here: `Some(true)` if it has no turn yet, `Some(false)` if its handler has begun.
+    /// Returns `None` if the call does not wait, or may enter although a turn runs.
     pub fn waits(self, call: MessageId) -> Option<bool> {
         if self.0.running.as_ref().is_some_and(|turn| turn.message.id == call) {
             return Some(false);

@@ -29,7 +29,8 @@ pub struct StoredStep {
 /// Variants are stored by position: add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum StepState {
-    /// A promise without a result. `until_ms` is set once the handler waits: its deadline in milliseconds since the Unix epoch.
+    /// A promise without a result. `until_ms` is set once the handler waits: its deadline in milliseconds
+    /// since the Unix epoch.
     Open { until_ms: Option<u64> },
     /// The final result.
     Done(StepResult),
