@@ -76,7 +76,10 @@ pub async fn run(arena: &mut Arena, case: Case, name: &str) -> Result<bool> {
         (case.point.moment, case.point.step),
         (Moment::After, Step::Action) | (Moment::Before, Step::RecordStep)
     );
+    // The completion is sent as soon as the server has the request, so it can arrive before that record.
+    let may_be_repeated = is_repeated || case.point.step == Step::Complete;
+    let expected = 1 + usize::from(is_repeated)..=1 + usize::from(may_be_repeated);
     let requests = ledger.requests(&order);
-    ensure!(!has_aborted || requests.len() == 1 + usize::from(is_repeated), "the server got {requests:?}");
+    ensure!(!has_aborted || expected.contains(&requests.len()), "the server got {requests:?}");
     Ok(has_aborted)
 }
