@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "afdg/options.proto",
         "afdg/v1/grid.proto",
+        "afdg/v1/topics.proto",
         "afdg/admin/v1/admin.proto",
         "afdg/admin/v1/backups.proto",
         "afdg/internal/v1/region.proto",

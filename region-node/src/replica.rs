@@ -3,7 +3,7 @@
 use crate::cache::{Change, RowCache};
 use afdg_region_machine::{Outcome, RegionMachine};
 use afdg_replication::{Machine, Observer, Position};
-use afdg_types::{ApplyError, RegionId, Rows, RowsError, RowsMut};
+use afdg_types::{ApplyError, RegionId, Rows, RowsError, RowsMut, segments::SegmentId};
 use bytes::Bytes;
 use std::sync::{
     Arc,
@@ -108,6 +108,14 @@ impl RowsMut for TrackedRows<'_> {
     fn delete(&mut self, key: Bytes) {
         self.track(&key);
         self.rows.delete(key);
+    }
+
+    fn write_segment(&mut self, id: SegmentId, position: u64, chunk: Bytes) {
+        self.rows.write_segment(id, position, chunk);
+    }
+
+    fn remove_segment(&mut self, id: SegmentId) {
+        self.rows.remove_segment(id);
     }
 }
 

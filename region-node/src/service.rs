@@ -22,11 +22,11 @@ use afdg_proto::{
         Forwarded, GetActivityRequest, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest,
         ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
         ListDeadLettersResponse, ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse,
-        OfferLeadershipRequest, OfferLeadershipResponse, OutcomeFrame, RestoreRegionRequest,
-        RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterRequest, ScatterResponse,
-        ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
-        SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
-        region_node_server::RegionNode,
+        OfferLeadershipRequest, OfferLeadershipResponse, OutcomeFrame, ReadPartitionsRequest,
+        ReadPartitionsResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
+        SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
+        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
+        TransferLeaderResponse, region_node_server::RegionNode,
     },
     purpose,
     status::of_grid_error,
@@ -347,6 +347,13 @@ impl RegionNode for RegionService {
     ) -> Result<Response<ReadSnapshotResponse>, Status> {
         let snapshots = self.snapshots.clone();
         self.read(move || snapshots.read(request.into_inner())).await
+    }
+
+    async fn read_partitions(
+        &self,
+        _: Request<ReadPartitionsRequest>,
+    ) -> Result<Response<ReadPartitionsResponse>, Status> {
+        Ok(Response::new(ReadPartitionsResponse::default()))
     }
 
     async fn restore_region(

@@ -13,8 +13,20 @@ use std::{
 type Edges = BTreeMap<String, BTreeSet<String>>;
 
 /// Pure crates, and the external crates that they may use: no runtime, network, storage, clock or randomness.
-const PURE: [&str; 3] = ["afdg-types", "afdg-region-machine", "afdg-catalog-machine"];
-const PURE_MAY_NAME: [&str; 6] = ["bytes", "data-encoding", "postcard", "serde", "thiserror", "xxhash-rust"];
+const PURE: [&str; 4] = ["afdg-types", "afdg-records", "afdg-region-machine", "afdg-catalog-machine"];
+const PURE_MAY_NAME: [&str; 11] = [
+    "bytes",
+    "crc32c",
+    "data-encoding",
+    "flate2",
+    "lz4_flex",
+    "postcard",
+    "serde",
+    "snap",
+    "thiserror",
+    "xxhash-rust",
+    "zstd",
+];
 
 const SERVERS: [&str; 3] = ["afdg-catalog", "afdg-region-node", "afdg-extension"];
 /// Crates that may depend on servers, because they start servers.

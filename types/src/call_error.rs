@@ -274,6 +274,20 @@ reasons! {
     NotAuthenticated = "NOT_AUTHENTICATED", Unauthenticated, Never;
     /// No access rule allows this caller's request.
     AccessDenied = "ACCESS_DENIED", PermissionDenied, Never;
+    /// The topic or its partition does not exist.
+    UnknownTopic = "UNKNOWN_TOPIC", NotFound, Never;
+    /// A topic with this name exists.
+    TopicExists = "TOPIC_EXISTS", AlreadyExists, Never;
+    /// The partition has reached its topic's size limit; nothing was published.
+    TopicFull = "TOPIC_FULL", ResourceExhausted, Never;
+    /// The offset is before the partition's first record, or after its end.
+    OffsetOutOfRange = "OFFSET_OUT_OF_RANGE", OutOfRange, Never;
+    /// The batch does not follow its producer's previous batch; nothing was published.
+    SequenceGap = "SEQUENCE_GAP", FailedPrecondition, Never;
+    /// The partition has seen a later epoch of this producer; nothing was published.
+    ProducerFenced = "PRODUCER_FENCED", FailedPrecondition, Never;
+    /// The batch was published before, too long ago for its offset to be known.
+    SequenceRepeated = "SEQUENCE_REPEATED", AlreadyExists, Never;
 }
 
 impl fmt::Display for Reason {

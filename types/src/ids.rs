@@ -35,6 +35,11 @@ number! {
     Term
 }
 
+number! {
+    /// The id of a topic. The catalog assigns ids from 1. A topic that is created again has another id.
+    TopicId
+}
+
 /// The permanent id of a cluster: 32 hexadecimal digits, created when the catalog first forms.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -100,6 +100,12 @@ bugs! {
     BackupWithoutReplies = "backup-without-replies";
     /// A handler continues without recording its action's result.
     ActionNotRecorded = "action-not-recorded";
+    /// A checkpoint counts as durable although a topic's segment is not synced.
+    SegmentNotSynced = "segment-not-synced";
+    /// After a crash, a topic's segment keeps the bytes that were written after the last checkpoint.
+    SegmentNotTruncated = "segment-not-truncated";
+    /// A producer's repeated batch is stored again.
+    BatchCountedTwice = "batch-counted-twice";
 }
 
 /// Whether this build supports planted bugs. True only in the simulator.

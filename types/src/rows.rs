@@ -1,6 +1,6 @@
 //! The storage interface of state machines: ordered rows of bytes.
 
-use crate::encoding::DecodeError;
+use crate::{encoding::DecodeError, segments::SegmentId};
 use bytes::Bytes;
 
 /// Read access to ordered rows. State machines read their state only through this trait.
@@ -19,6 +19,12 @@ pub trait Rows {
 pub trait RowsMut: Rows {
     fn put(&mut self, key: Bytes, value: Bytes);
     fn delete(&mut self, key: Bytes);
+
+    /// Writes to the end of a segment's file, which is at `position`. Only for [`crate::segments::append`].
+    fn write_segment(&mut self, id: SegmentId, position: u64, chunk: Bytes);
+
+    /// Removes a segment's file. Only for [`crate::segments::delete`].
+    fn remove_segment(&mut self, id: SegmentId);
 }
 
 /// The stored rows can't be read. The replica that owns them must stop and be rebuilt.
@@ -85,6 +91,15 @@ impl RowsMut for std::collections::BTreeMap<Bytes, Bytes> {
 
     fn delete(&mut self, key: Bytes) {
         self.remove(&key);
+    }
+
+    fn write_segment(&mut self, id: SegmentId, position: u64, chunk: Bytes) {
+        self.insert(id.chunk_key(position), chunk);
+    }
+
+    fn remove_segment(&mut self, id: SegmentId) {
+        let chunks = id.chunk_key(0)..=id.chunk_key(u64::MAX);
+        self.retain(|key, _| !chunks.contains(key));
     }
 }
 

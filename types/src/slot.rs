@@ -18,12 +18,15 @@ impl Slot {
     pub fn of(agent: &AgentRef) -> Self {
         let (text, key) = (agent.as_str(), agent.key());
         let tag = tag(key);
-        let hash = if tag.len() == key.len() {
-            xxh3_64(text.as_bytes())
-        } else {
-            xxh3_64([agent.agent_type(), "/", tag].concat().as_bytes())
-        };
-        Slot((hash % u64::from(SLOTS)) as u16)
+        if tag.len() == key.len() { Self::of_text(text) } else { Self::of_tag(agent.agent_type(), tag) }
+    }
+
+    pub(crate) fn of_tag(agent_type: &str, tag: &str) -> Self {
+        Self::of_text(&[agent_type, "/", tag].concat())
+    }
+
+    fn of_text(text: &str) -> Self {
+        Slot((xxh3_64(text.as_bytes()) % u64::from(SLOTS)) as u16)
     }
 
     /// Returns the common slot of all agents of a type whose keys begin with `key_prefix`, if the prefix

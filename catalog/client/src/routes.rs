@@ -11,7 +11,7 @@ use afdg_proto::{
 };
 use afdg_types::{
     ClusterId, ClusterSettings, Epoch, NodeId, ProgramVersions, RegionId, SLOTS, Slot, SlotRange, Term,
-    access::AccessRules,
+    access::AccessRules, topics::Topics,
 };
 use std::{
     collections::{BTreeMap, HashMap},
@@ -33,6 +33,7 @@ pub struct Routes {
     pub programs: BTreeMap<NodeId, Arc<ProgramVersions>>,
     pub settings: ClusterSettings,
     pub rules: Arc<AccessRules>,
+    pub topics: Arc<Topics>,
     /// Version of the replicated formats that all servers can read. See [`afdg_types::limits::FORMAT_VERSION`].
     pub format_version: u32,
     /// The region of each slot, by slot; empty until regions are placed. Shared by all tables of an epoch.
@@ -152,6 +153,7 @@ impl Routes {
             programs,
             settings: decode_settings(table.settings),
             rules: self.share_rules(table.rules),
+            topics: Arc::clone(&self.topics),
             format_version: table.format_version,
             slots,
         };

@@ -20,6 +20,7 @@ mod itinerary;
 mod journey;
 mod leaving;
 mod message;
+mod partitions;
 mod questions;
 mod rates;
 mod requests;
@@ -30,5 +31,6 @@ mod verdict;
 
 pub use find::{Found, Whereabouts};
 pub use message::OutgoingMessage;
+pub use partitions::{PartitionData, PartitionRead, ReadLimits, Start};
 pub use questions::ask_leader;
 pub use router::{Router, too_large, unknown_method, unknown_type};

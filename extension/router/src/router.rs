@@ -16,6 +16,7 @@ use afdg_runtime::{Clock, Entropy, World};
 use afdg_types::{
     AgentRef, CallError, GridError, MessageId, NodeId, Purpose, Reason, RegionId, RequestDigest, is_built_in,
     limits::MESSAGE_BYTES_MAX,
+    topics::{check_format_version, is_system_type},
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -258,6 +259,9 @@ impl Inner {
     async fn table_with_type(&self, agent_type: &str, until: Instant) -> Result<Arc<Table>, GridError> {
         let mut table = self.table();
         loop {
+            if is_system_type(agent_type) && table.routes.ready {
+                return check_format_version(table.routes.format_version).map(|()| table);
+            }
             if table.routes.types.contains_key(agent_type) {
                 return Ok(table);
             }

@@ -12,9 +12,10 @@ use afdg_proto::{
         GetActivityRequest, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
         ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
         ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-        OfferLeadershipResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
-        SampleItemsResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
-        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
+        OfferLeadershipResponse, ReadPartitionsRequest, ReadPartitionsResponse, RestoreRegionRequest,
+        RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterStart, SearchAgentsRequest,
+        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
+        TransferLeaderResponse,
     },
     peer_auth::PeerToken,
     status::to_call_error,
@@ -155,6 +156,8 @@ requests! {
     read_snapshot(ReadSnapshotRequest) -> ReadSnapshotResponse;
     /// Carries out one step of a restore. The node must lead the region.
     restore_region(RestoreRegionRequest) -> RestoreRegionResponse;
+    /// Reads partitions of one region. The node must lead the region.
+    read_partitions(ReadPartitionsRequest) -> ReadPartitionsResponse;
 }
 
 impl RegionClient {

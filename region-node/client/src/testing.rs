@@ -9,10 +9,11 @@ use afdg_proto::pb::internal::{
     Forwarded, GetActivityRequest, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest,
     ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
     ListDeadLettersResponse, ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse,
-    OfferLeadershipRequest, OfferLeadershipResponse, Outcome, OutcomeFrame, RestoreRegionRequest,
-    RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterRequest, ScatterResponse,
-    ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
-    SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse, outcome,
+    OfferLeadershipRequest, OfferLeadershipResponse, Outcome, OutcomeFrame, ReadPartitionsRequest,
+    ReadPartitionsResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
+    SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
+    SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
+    TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -275,6 +276,13 @@ impl RegionNode for Service {
         _: Request<ReadSnapshotRequest>,
     ) -> Result<Response<ReadSnapshotResponse>, Status> {
         Ok(Response::new(ReadSnapshotResponse::default()))
+    }
+
+    async fn read_partitions(
+        &self,
+        _: Request<ReadPartitionsRequest>,
+    ) -> Result<Response<ReadPartitionsResponse>, Status> {
+        Ok(Response::new(ReadPartitionsResponse::default()))
     }
 
     async fn restore_region(

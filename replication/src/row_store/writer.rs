@@ -1,7 +1,7 @@
 //! The changes of one call of a machine's `apply`, collected until they are committed as one batch.
 
 use super::{RowStore, table::Table};
-use afdg_types::{Rows, RowsError, RowsMut};
+use afdg_types::{Rows, RowsError, RowsMut, segments::SegmentId};
 use bytes::Bytes;
 
 /// A batch of uncommitted changes. Reads through the writer include them.
@@ -49,4 +49,8 @@ impl RowsMut for RowWriter<'_> {
     fn delete(&mut self, key: Bytes) {
         self.changes.put((key, None));
     }
+
+    fn write_segment(&mut self, _id: SegmentId, _position: u64, _chunk: Bytes) {}
+
+    fn remove_segment(&mut self, _id: SegmentId) {}
 }

@@ -1,0 +1,210 @@
+//! Appends to the partitions of topics, and reads them.
+
+use crate::{OutgoingMessage, Router, ask_leader};
+use afdg_proto::{
+    pb::internal::{self, PartitionResult, ReadPartitionsRequest, partition_read},
+    status::grid_error_from_wire,
+};
+use afdg_records::Batch;
+use afdg_types::{
+    CallError, GridError, Origin, Purpose, Reason, RegionId,
+    topics::{APPEND_METHOD, PartitionId, READ_WAIT_MS_MAX},
+};
+use bytes::{Buf, Bytes};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, timeout_at};
+
+/// Longest wait of one request to a node. A longer wait takes several requests, so that a lost node is noticed.
+const WAIT_AT_NODE_MAX: Duration = Duration::from_secs(1);
+/// Longest time by which a silent region delays the records of other regions.
+const STRAGGLER_WAIT_MAX: Duration = Duration::from_millis(200);
+
+/// The first record of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    Beginning,
+    End,
+    Offset(u64),
+    /// The first record whose time in milliseconds since the Unix epoch is at least this. The end if there is none.
+    Time(i64),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionRead {
+    pub partition: PartitionId,
+    pub start: Start,
+    /// 0 reads only the offsets.
+    pub bytes_max: u32,
+}
+
+/// Limits for all partitions of a read together. The default suits reads of offsets.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadLimits {
+    /// The first batch from each region is returned even if it exceeds this limit or that of its partition.
+    pub bytes_max: u32,
+    /// The wait ends once this many bytes are available, at least 1, or a partition has an error.
+    pub bytes_min: u32,
+    pub wait: Duration,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct PartitionData {
+    /// Complete batches: see [`afdg_records::Batches`]. The first one can begin before `offset`.
+    pub batches: Bytes,
+    /// The offset that the read's [`Start`] stands for.
+    pub offset: u64,
+    /// For [`Start::Time`]: the time of the record at `offset`, if there is one.
+    pub time_ms: Option<i64>,
+    /// Offset of the oldest record.
+    pub first_offset: u64,
+    /// Offset of the next record to be published.
+    pub end_offset: u64,
+    pub stored_bytes: u64,
+}
+
+type Results = Vec<Result<PartitionData, GridError>>;
+
+impl Router {
+    /// Appends a batch that has passed [`Batch::validate`], and returns the offset of its first record. Retries like
+    /// [`Router::call`], which never stores the batch twice.
+    ///
+    /// # Errors
+    /// Those of a call, and `UNKNOWN_TOPIC`, `TOPIC_FULL`, `SEQUENCE_GAP`, `SEQUENCE_REPEATED` and `PRODUCER_FENCED`.
+    pub async fn append(
+        &self,
+        partition: PartitionId,
+        batch: Batch,
+        deadline: Instant,
+    ) -> Result<u64, GridError> {
+        let message = OutgoingMessage {
+            agent: partition.agent().map_err(internal)?,
+            method: APPEND_METHOD.to_owned(),
+            request: batch.bytes().clone(),
+            id: self.new_message_id(),
+            deadline: Some(deadline),
+            chain: Vec::new(),
+            reentries: Vec::new(),
+            purpose: Purpose::Call,
+            origin: Origin::EMPTY,
+        };
+        self.call(message).await.map_err(grid_error)?.try_get_u64().map_err(internal)
+    }
+
+    /// Reads partitions of any regions, and returns one result for each read. `deadline` should be well after the wait.
+    ///
+    /// `OFFSET_OUT_OF_RANGE` has the metadata `first_offset` and `end_offset`. `NO_LEADER` means that a region has not
+    /// answered by the deadline, or soon after the others had enough records.
+    pub fn read_partitions(
+        &self,
+        mut reads: Vec<PartitionRead>,
+        limits: ReadLimits,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Results> {
+        async move {
+            let wait_end =
+                deadline.min(Instant::now() + limits.wait.min(Duration::from_millis(READ_WAIT_MS_MAX)));
+            let regions = self.group_by_region(&reads);
+            let limits =
+                ReadLimits { bytes_max: limits.bytes_max.div_ceil(regions.len().max(1) as u32), ..limits };
+            let ask = |region, reads: &[PartitionRead], wait_end| {
+                let reads = regions[&region].iter().map(|index| to_wire(reads[*index])).collect();
+                self.read_region(region, reads, limits, wait_end, deadline)
+                    .map(move |results| (region, results))
+            };
+            // The result contains the offsets of all regions, so none of several may wait before it has reported them.
+            let first_wait_end = if regions.len() > 1 { Instant::now() } else { wait_end };
+            let mut asked: FuturesUnordered<_> =
+                regions.keys().map(|region| ask(*region, &reads, first_wait_end)).collect();
+
+            let (mut results, mut deadline) = (vec![None; reads.len()], deadline);
+            while let Ok(Some((region, answers))) = timeout_at(deadline, asked.next()).await {
+                for (index, answer) in regions[&region].iter().zip(answers) {
+                    if let (Start::End, Ok(data)) = (reads[*index].start, &answer) {
+                        reads[*index].start = Start::Offset(data.offset);
+                    }
+                    results[*index] = Some(answer);
+                }
+                let known = results.iter().flatten();
+                let bytes: usize = known.clone().flatten().map(|data| data.batches.len()).sum();
+                let has_enough = bytes >= limits.bytes_min.max(1) as usize;
+                if !has_enough && known.clone().all(Result::is_ok) && Instant::now() < wait_end {
+                    asked.push(ask(region, &reads, wait_end));
+                } else if known.count() == reads.len() {
+                    break;
+                } else if bytes > 0 || !limits.wait.is_zero() {
+                    deadline = deadline.min(Instant::now() + STRAGGLER_WAIT_MAX);
+                }
+            }
+            let silent = || {
+                GridError::new(Reason::NoLeader, "the partition's region has not answered in time; try again")
+            };
+            results.into_iter().map(|result| result.unwrap_or_else(|| Err(silent()))).collect()
+        }
+        .boxed()
+    }
+
+    /// Returns the indexes of each region's reads.
+    fn group_by_region(&self, reads: &[PartitionRead]) -> BTreeMap<RegionId, Vec<usize>> {
+        let (routes, mut regions) = (self.routes(), BTreeMap::<_, Vec<_>>::new());
+        for (index, read) in reads.iter().enumerate() {
+            if let Some(region) = routes.region_of(read.partition.slot) {
+                regions.entry(region.id).or_default().push(index);
+            }
+        }
+        regions
+    }
+
+    async fn read_region(
+        &self,
+        region: RegionId,
+        reads: Vec<internal::PartitionRead>,
+        ReadLimits { bytes_max, bytes_min, .. }: ReadLimits,
+        wait_end: Instant,
+        deadline: Instant,
+    ) -> Results {
+        let answer = ask_leader(self, region, deadline, |client, timeout| {
+            let wait = wait_end.saturating_duration_since(Instant::now()).min(WAIT_AT_NODE_MAX);
+            let wait_ms = wait.as_micros().div_ceil(1_000) as u32;
+            let request = ReadPartitionsRequest {
+                region: region.0,
+                reads: reads.clone(),
+                bytes_max,
+                bytes_min,
+                wait_ms,
+            };
+            async move { client.read_partitions(request, timeout).await }
+        });
+        match answer.await {
+            Ok((_, response)) => response.results.into_iter().map(from_wire).collect(),
+            Err(error) => vec![Err(grid_error(error)); reads.len()],
+        }
+    }
+}
+
+fn to_wire(PartitionRead { partition, start, bytes_max }: PartitionRead) -> internal::PartitionRead {
+    let from = match start {
+        Start::Beginning => None,
+        Start::End => Some(partition_read::From::End(true)),
+        Start::Offset(offset) => Some(partition_read::From::Offset(offset)),
+        Start::Time(time_ms) => Some(partition_read::From::TimeMs(time_ms)),
+    };
+    internal::PartitionRead { topic: partition.topic.0, partition: partition.index, from, bytes_max }
+}
+
+fn from_wire(result: PartitionResult) -> Result<PartitionData, GridError> {
+    let PartitionResult { batches, offset, time_ms, first_offset, end_offset, stored_bytes, error } = result;
+    let data = PartitionData { batches, offset, time_ms, first_offset, end_offset, stored_bytes };
+    error.map_or(Ok(data), |error| Err(grid_error_from_wire(error)))
+}
+
+fn grid_error(error: CallError) -> GridError {
+    match error {
+        CallError::Grid(error) => error,
+        CallError::Agent(error) => internal(error),
+    }
+}
+
+fn internal(error: impl ToString) -> GridError {
+    GridError::new(Reason::Internal, error.to_string())
+}

@@ -1,0 +1,240 @@
+//! Topics: named logs of records, divided into partitions that the regions store.
+//!
+//! A partition covers a range of slots, and is stored by the region that owns the first of them. Partitions and consumer
+//! groups receive messages as agents of [system types](is_system_type).
+
+use crate::{AgentRef, AgentRefError, GridError, Reason, SLOTS, Slot, ids::TopicId};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, fmt, sync::LazyLock};
+
+/// The format version that topics and consumer groups need.
+pub const TOPICS_FORMAT_VERSION: u32 = 7;
+/// Longest name of a topic, as in Kafka.
+pub const TOPIC_NAME_BYTES_MAX: usize = 249;
+/// Maximum number of topics.
+pub const TOPICS_MAX: usize = 1_024;
+/// Maximum number of partitions of one topic.
+pub const TOPIC_PARTITIONS_MAX: u32 = 1_024;
+/// Maximum number of partitions that one region stores.
+pub const REGION_PARTITIONS_MAX: usize = 4_096;
+/// Largest record: its key, value and headers together.
+pub const RECORD_BYTES_MAX: usize = 1024 * 1024;
+/// Largest batch as it is stored. Has room for the largest record.
+pub const BATCH_BYTES_MAX: usize = RECORD_BYTES_MAX + 16 * 1024;
+/// Maximum size of the batches that one read of a region returns.
+pub const READ_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Longest wait of one read.
+pub const READ_WAIT_MS_MAX: u64 = 60_000;
+/// Default of [`TopicLimits::retain_ms`].
+pub const RETAIN_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1_000;
+
+/// The agent type of partitions.
+pub const PARTITION_TYPE: &str = "afdg.internal.v1.Partition";
+/// The only method of [`PARTITION_TYPE`]. The request is a batch, and the response its offset (u64, big-endian).
+pub const APPEND_METHOD: &str = "Append";
+/// The agent type of consumer groups. The key is the group's name.
+pub const GROUP_TYPE: &str = "afdg.internal.v1.Group";
+
+/// Returns `true` for the agent types that every region node hosts. The catalog does not list them, and clients can't call
+/// them directly.
+pub fn is_system_type(agent_type: &str) -> bool {
+    [PARTITION_TYPE, GROUP_TYPE].contains(&agent_type)
+}
+
+/// Checks that a cluster with this format version can store topics and consumer groups.
+pub fn check_format_version(version: u32) -> Result<(), GridError> {
+    if version >= TOPICS_FORMAT_VERSION {
+        return Ok(());
+    }
+    let text = format!(
+        "topics need format version {TOPICS_FORMAT_VERSION}, and the cluster has {version}; run `afdg cluster upgrade`"
+    );
+    Err(GridError::new(Reason::InvalidRequest, text))
+}
+
+/// The definition of a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Topic {
+    pub id: TopicId,
+    pub name: String,
+    /// Number of partitions, 1 to [`TOPIC_PARTITIONS_MAX`]. Never changes.
+    pub partitions: u32,
+    pub limits: TopicLimits,
+}
+
+/// Limits for each partition of a topic. `None` means no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicLimits {
+    /// Records are deleted some time after they have been stored for this long.
+    pub retain_ms: Option<u64>,
+    /// The oldest records are deleted as long as this many bytes remain.
+    pub retain_bytes: Option<u64>,
+    /// A partition of this size refuses records with [`Reason::TopicFull`].
+    pub bytes_max: Option<u64>,
+}
+
+impl Topic {
+    /// Returns the partition with this index, or the error [`Reason::UnknownTopic`].
+    pub fn partition(&self, index: u32) -> Result<PartitionId, GridError> {
+        if index >= self.partitions {
+            let last = self.partitions.saturating_sub(1);
+            let text = format!("the topic '{}' has no partition {index}; it has 0 to {last}", self.name);
+            return Err(GridError::new(Reason::UnknownTopic, text));
+        }
+        Ok(self.partition_at(index))
+    }
+
+    /// Returns all partitions in order.
+    pub fn all_partitions(&self) -> impl Iterator<Item = PartitionId> {
+        (0..self.partitions).map(|index| self.partition_at(index))
+    }
+
+    /// Returns the partition that covers `slot`. The ranges are those of [`crate::SlotRange::split_all`].
+    pub fn partition_of(&self, slot: Slot) -> PartitionId {
+        self.partition_at(((u32::from(slot.0) + 1) * self.partitions - 1) / u32::from(SLOTS))
+    }
+
+    fn partition_at(&self, index: u32) -> PartitionId {
+        PartitionId { slot: Slot((index * u32::from(SLOTS) / self.partitions) as u16), topic: self.id, index }
+    }
+}
+
+/// All topics of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Topics {
+    pub by_name: BTreeMap<String, Topic>,
+    /// The highest id assigned so far. Ids are never reused.
+    pub last_id: TopicId,
+}
+
+impl Topics {
+    /// Returns the topic with this name, or the error [`Reason::UnknownTopic`].
+    pub fn get(&self, name: &str) -> Result<&Topic, GridError> {
+        self.by_name.get(name).ok_or_else(|| {
+            let shown =
+                name.chars().take(TOPIC_NAME_BYTES_MAX).collect::<String>().escape_debug().to_string();
+            let text = format!("there is no topic '{shown}'; create it with `afdg topic create`");
+            GridError::new(Reason::UnknownTopic, text)
+                .with("resource_type", "topic")
+                .with("resource_name", shown)
+        })
+    }
+
+    /// Returns the topic with this id.
+    ///
+    /// # Errors
+    /// [`Reason::UnknownTopic`] if it was deleted, and [`Reason::NotReady`] if it is newer than this list.
+    pub fn with_id(&self, id: TopicId) -> Result<&Topic, GridError> {
+        if id > self.last_id {
+            return Err(GridError::new(
+                Reason::NotReady,
+                "the new topic is not known here yet; try again shortly",
+            ));
+        }
+        let topic = self.by_name.values().find(|topic| topic.id == id);
+        topic.ok_or_else(|| GridError::new(Reason::UnknownTopic, "the topic was deleted"))
+    }
+}
+
+/// Checks the name of a topic. The rules are Kafka's.
+pub fn check_topic_name(name: &str) -> Result<(), GridError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if (1..=TOPIC_NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(is_allowed)
+        && ![".", ".."].contains(&name)
+    {
+        return Ok(());
+    }
+    let rule = format!(
+        "a topic's name has 1 to {TOPIC_NAME_BYTES_MAX} letters, digits, '.', '_' or '-', and is not '.' or '..'"
+    );
+    Err(GridError::malformed("topic", rule))
+}
+
+/// Identifies a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct PartitionId {
+    /// The partition's first slot.
+    pub slot: Slot,
+    pub topic: TopicId,
+    pub index: u32,
+}
+
+/// For each slot, the smallest number that places an agent of [`PARTITION_TYPE`] there if it is the tag of its key.
+static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+    let (mut tags, mut missing, mut tag) = (vec![0; usize::from(SLOTS)], SLOTS, 0);
+    while missing > 0 {
+        tag += 1;
+        let known = &mut tags[usize::from(Slot::of_tag(PARTITION_TYPE, &tag.to_string()).0)];
+        if *known == 0 {
+            (*known, missing) = (tag, missing - 1);
+        }
+    }
+    tags
+});
+
+impl PartitionId {
+    /// Length of [`PartitionId::to_bytes`].
+    pub const BYTES: usize = 14;
+
+    /// Returns the agent that receives the partition's messages. It has the partition's slot.
+    pub fn agent(self) -> Result<AgentRef, AgentRefError> {
+        AgentRef::new(PARTITION_TYPE, &format!("{self}{{{}}}", TAGS[usize::from(self.slot.0 % SLOTS)]))
+    }
+
+    /// The inverse of [`PartitionId::agent`].
+    pub fn of_agent(agent: &AgentRef) -> Option<Self> {
+        let (topic, index) = agent.key().split_once('{')?.0.split_once('-')?;
+        let id =
+            Self { slot: Slot::of(agent), topic: TopicId(topic.parse().ok()?), index: index.parse().ok()? };
+        (agent.agent_type() == PARTITION_TYPE).then_some(id)
+    }
+
+    /// Returns the bytes that stand for the partition in the keys of rows: slot, topic and index, all big-endian.
+    pub fn to_bytes(self) -> [u8; Self::BYTES] {
+        let mut bytes = [0; Self::BYTES];
+        bytes[..2].copy_from_slice(&self.slot.0.to_be_bytes());
+        bytes[2..10].copy_from_slice(&self.topic.0.to_be_bytes());
+        bytes[10..].copy_from_slice(&self.index.to_be_bytes());
+        bytes
+    }
+
+    /// Decodes the beginning of `bytes`, and returns the rest too.
+    pub fn from_bytes(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let (slot, rest) = bytes.split_first_chunk()?;
+        let (topic, rest) = rest.split_first_chunk()?;
+        let (index, rest) = rest.split_first_chunk()?;
+        let slot = Some(Slot(u16::from_be_bytes(*slot))).filter(|slot| slot.0 < SLOTS)?;
+        Some((
+            Self { slot, topic: TopicId(u64::from_be_bytes(*topic)), index: u32::from_be_bytes(*index) },
+            rest,
+        ))
+    }
+}
+
+impl fmt::Display for PartitionId {
+    /// Writes the topic's id and the index, such as `3-0`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic, self.index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::SlotRange;
+
+    #[test]
+    fn partitions_cover_the_ranges_of_regions_and_have_agents_in_their_first_slot() {
+        for partitions in [1, 3, 7, 12, 1_000, 1_024] {
+            let topic =
+                Topic { id: TopicId(5), name: "t".into(), partitions, limits: TopicLimits::default() };
+            for (partition, range) in topic.all_partitions().zip(SlotRange::split_all(partitions as u16)) {
+                assert_eq!(partition.slot, range.first);
+                assert_eq!([range.first, range.last].map(|slot| topic.partition_of(slot)), [partition; 2]);
+                assert_eq!(PartitionId::of_agent(&partition.agent().unwrap()), Some(partition));
+                assert_eq!(PartitionId::from_bytes(&partition.to_bytes()), Some((partition, &[][..])));
+            }
+        }
+    }
+}
