@@ -393,6 +393,7 @@ mod tests {
                     | Command::UpgradeCluster(_)
                     | Command::SetNodeVersions(_)
                     | Command::ChangeRules(_)
+                    | Command::ChangeTopics(_)
                     | Command::PreferLeaders(_) => "record".to_owned(),
                     Command::StartMove(start) => {
                         let from = start.from.map_or_else(|| "-".to_owned(), |from| from.to_string());

@@ -26,6 +26,8 @@ pub(crate) fn of_refusal(refusal: &Refusal, state: &CatalogState) -> GridError {
         | Refusal::UnknownServer { .. }
         | Refusal::UnknownRule { .. } => Reason::NotFound,
         Refusal::UnknownType { .. } => Reason::UnknownType,
+        Refusal::UnknownTopic { .. } => Reason::UnknownTopic,
+        Refusal::TopicExists { .. } => Reason::TopicExists,
         Refusal::AlreadyFormed { .. }
         | Refusal::AlreadyPlaced
         | Refusal::NodeStateChanged { .. }

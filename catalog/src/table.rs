@@ -8,35 +8,37 @@ use afdg_proto::{
         TypeMethod,
     },
     rules::rules_to_wire,
+    topics::topics_to_wire,
     versions::versions_to_wire,
 };
-use afdg_types::Epoch;
+use afdg_types::{Epoch, topics::Topics};
 use std::sync::Arc;
 use tokio::sync::watch;
 
 /// One version of the routing table. Slow watchers skip intermediate versions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
-    /// The routing table without agent types.
+    /// The routing table without agent types and topics.
     pub(crate) table: RoutingTable,
     pub(crate) types: Arc<Vec<TypeDescriptor>>,
     pub(crate) programs: Arc<Vec<NodeProgram>>,
     pub(crate) types_epoch: Epoch,
+    topics: Arc<Topics>,
 }
 
 impl Published {
-    /// Returns the table for a watcher. `sent_types` is the epoch of the agent types that the watcher has
-    /// received. The table includes the types unless that is their current epoch.
-    pub(crate) fn for_watcher(&self, sent_types: Option<Epoch>) -> RoutingTable {
-        if sent_types == Some(self.types_epoch) {
-            return self.table.clone();
+    /// Returns the table for a watcher. Leaves out agent types and topics unless they have changed since `sent`.
+    pub(crate) fn for_watcher(&self, sent: Option<&Published>) -> RoutingTable {
+        let mut table = self.table.clone();
+        if sent.is_none_or(|sent| sent.types_epoch != self.types_epoch) {
+            (table.types, table.programs) = (self.types.to_vec(), self.programs.to_vec());
+            table.types_included = true;
         }
-        RoutingTable {
-            types: self.types.to_vec(),
-            programs: self.programs.to_vec(),
-            types_included: true,
-            ..self.table.clone()
+        // Equal topics may have been changed and changed back. The watcher can know the first change from another server.
+        if sent.is_none_or(|sent| !Arc::ptr_eq(&sent.topics, &self.topics)) {
+            table.topics = Some(topics_to_wire(&self.topics));
         }
+        table
     }
 
     /// Returns the routing table for `state` and `hints`. Reuses the agent types of `self` if they are
@@ -49,7 +51,13 @@ impl Published {
             Arc::new(state.types.values().map(|agent_type| describe(agent_type, state)).collect())
         };
         let programs = if same_types { Arc::clone(&self.programs) } else { Arc::new(programs(state)) };
-        Published { table: table(state, hints), types, programs, types_epoch: state.types_epoch }
+        Published {
+            table: table(state, hints),
+            types,
+            programs,
+            types_epoch: state.types_epoch,
+            topics: Arc::clone(&state.topics),
+        }
     }
 }
 
@@ -112,6 +120,7 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
         types: Vec::new(),
         programs: Vec::new(),
         types_included: false,
+        topics: None,
         ready: state.is_ready(),
         settings: state.settings.iter().map(|(setting, value)| (setting.name().to_owned(), *value)).collect(),
         format_version: state.format_version(),
@@ -201,8 +210,18 @@ mod tests {
     fn types_are_sent_first_and_when_they_change() {
         let published = Published::default().updated(&state(), &Hints::new());
         assert!(published.for_watcher(None).types_included);
-        assert!(!published.for_watcher(Some(Epoch(3))).types_included);
+        assert!(!published.for_watcher(Some(&published)).types_included);
         let updated = published.updated(&CatalogState { types_epoch: Epoch(8), ..state() }, &Hints::new());
-        assert!(updated.for_watcher(Some(Epoch(3))).types_included);
+        assert!(updated.for_watcher(Some(&published)).types_included);
+    }
+
+    #[test]
+    fn topics_are_sent_first_and_when_they_change() {
+        let state = state();
+        let first = Published::default().updated(&state, &Hints::new());
+        assert!(first.for_watcher(None).topics.is_some());
+        assert!(first.updated(&state, &Hints::new()).for_watcher(Some(&first)).topics.is_none());
+        let changed_back = CatalogState { topics: Arc::default(), ..state };
+        assert!(first.updated(&changed_back, &Hints::new()).for_watcher(Some(&first)).topics.is_some());
     }
 }

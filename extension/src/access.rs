@@ -7,7 +7,7 @@ use afdg_router::Router;
 use afdg_runtime::LogLimiter;
 use afdg_types::{
     GridError, Identity, RateLimiter, Reason, Remote,
-    access::{ANONYMOUS, Access as Decision, AccessRules, Target},
+    access::{ANONYMOUS, Access as Decision, AccessRules, Target, TopicUse},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use moka::sync::Cache;
@@ -56,6 +56,11 @@ impl Who {
         }
     }
 
+    /// Returns the client that the gateway has identified.
+    pub(crate) fn of_request(extensions: &http::Extensions) -> Self {
+        extensions.get().cloned().unwrap_or_else(Self::nobody)
+    }
+
     pub(crate) fn nobody() -> Self {
         NOBODY.clone()
     }
@@ -72,7 +77,7 @@ impl Who {
 
     /// Replaces the actor of a change by the verified identity. The name that an anonymous caller gives is kept, but can't
     /// look like a verified one.
-    fn sign(&self, actor: &mut String) {
+    pub(crate) fn sign(&self, actor: &mut String) {
         if *self.name != *ANONYMOUS {
             *actor = self.name.to_string();
         } else if VERIFIED.iter().any(|prefix| actor.trim_start().starts_with(prefix)) {
@@ -251,10 +256,43 @@ impl Access {
         match (service, method) {
             ("afdg.admin.v1.Agents", "ListAgents" | "InspectAgent" | "ListHistory") => Ok(()),
             ("afdg.admin.v1.Cluster", "ListTypes" | "ListRules") => Ok(()),
+            ("afdg.admin.v1.Topics", "ListTopics" | "DescribeTopic") => Ok(()),
             _ if service.starts_with("grpc.reflection.") || is_read(method) => self.check_observe(who),
-            _ if rules.may_administer(&who.name) => Ok(()),
-            _ => Err(self.deny(who, "administer the cluster")),
+            _ => self.check_administer(who),
         }
+    }
+
+    pub(crate) fn check_administer(&self, who: &Who) -> Result<(), GridError> {
+        if self.rules().may_administer(&who.name) {
+            Ok(())
+        } else {
+            Err(self.deny(who, "administer the cluster"))
+        }
+    }
+
+    pub(crate) fn check_topic(&self, who: &Who, topic: &str, usage: TopicUse) -> Result<(), GridError> {
+        match usage {
+            _ if self.rules().may_use_topic(&who.name, topic, usage) => Ok(()),
+            TopicUse::Publish => Err(self.deny(who, "publish to this topic")),
+            TopicUse::Read => Err(self.deny(who, "read this topic")),
+        }
+    }
+
+    /// Returns `true` if the caller may publish to the topic or read it.
+    pub(crate) fn may_know_topic(&self, who: &Who, topic: &str) -> bool {
+        let rules = self.rules();
+        [TopicUse::Publish, TopicUse::Read]
+            .into_iter()
+            .any(|usage| rules.may_use_topic(&who.name, topic, usage))
+    }
+
+    #[allow(dead_code)]
+    pub(crate) fn check_group(&self, who: &Who, group: &str) -> Result<(), GridError> {
+        if self.may_use_group(who, group) { Ok(()) } else { Err(self.deny(who, "join this consumer group")) }
+    }
+
+    pub(crate) fn may_use_group(&self, who: &Who, group: &str) -> bool {
+        self.rules().may_use_group(&who.name, group)
     }
 
     /// Returns `true` if the caller may know the agent.
@@ -293,5 +331,5 @@ impl Access {
 
 /// Returns `true` for methods of the administration API that change nothing.
 pub(crate) fn is_read(method: &str) -> bool {
-    ["Get", "List", "Inspect", "Search"].iter().any(|verb| method.starts_with(verb))
+    ["Get", "List", "Inspect", "Search", "Describe"].iter().any(|verb| method.starts_with(verb))
 }

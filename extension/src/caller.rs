@@ -60,8 +60,7 @@ impl Caller {
 
     /// Returns a caller for the client that the gateway has identified.
     pub(crate) fn of(&self, extensions: &http::Extensions) -> Self {
-        let who = extensions.get::<Who>().cloned().unwrap_or_else(Who::nobody);
-        Self { who, ..self.clone() }
+        Self { who: Who::of_request(extensions), ..self.clone() }
     }
 
     /// Returns a caller whose messages carry the client's identity, and the metadata and trace in `headers`.

@@ -38,7 +38,7 @@ pub(crate) fn time_for(metadata: &MetadataMap) -> Result<Duration, Status> {
     Ok(timeout.unwrap_or(ADMIN_TIME_DEFAULT).min(Duration::from_millis(CALL_TIMEOUT_MS_MAX)))
 }
 
-fn reply<T>(result: Result<T, GridError>) -> Result<Response<T>, Status> {
+pub(crate) fn reply<T>(result: Result<T, GridError>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(|error| of_grid_error(&error))
 }
 

@@ -17,6 +17,7 @@ use crate::{
     intake::Intake,
     reflection::Reflection,
     schedules_admin::SchedulesAdmin,
+    topics::TopicDirectory,
 };
 use afdg_catalog_client::TypeInfo;
 use afdg_proto::{
@@ -24,6 +25,7 @@ use afdg_proto::{
         admin::{
             agents_server::AgentsServer, backups_server::BackupsServer, cluster_server::ClusterServer,
             dead_letters_server::DeadLettersServer, schedules_server::SchedulesServer,
+            topics_server::TopicsServer as TopicsAdminServer,
         },
         v1::grid_server::GridServer,
     },
@@ -99,6 +101,7 @@ struct MainServices {
     dead_letters: DeadLettersServer<DeadLettersAdmin>,
     schedules: SchedulesServer<SchedulesAdmin>,
     backups: BackupsServer<BackupsAdmin>,
+    topics_admin: TopicsAdminServer<TopicDirectory>,
     reflection_v1: ReflectionV1<Reflection>,
     reflection_v1alpha: ReflectionV1Alpha<Reflection>,
 }
@@ -108,6 +111,7 @@ impl Gateway {
         caller: Caller,
         grid: Grid,
         cluster: ClusterAdmin,
+        directory: TopicDirectory,
         health: HealthService,
         receiving: Budget,
     ) -> Self {
@@ -130,6 +134,7 @@ impl Gateway {
             // A row can be larger than the largest request, which it contains.
             backups: built_in!(BackupsServer::new(backups), FRAME_BYTES_MAX)
                 .max_encoding_message_size(FRAME_BYTES_MAX),
+            topics_admin: built_in!(TopicsAdminServer::new(directory), ENVELOPED_BYTES_MAX),
             reflection_v1: built_in!(ReflectionV1::new(reflection.clone()), REFLECTION_BYTES_MAX),
             reflection_v1alpha: built_in!(ReflectionV1Alpha::new(reflection), REFLECTION_BYTES_MAX),
         };
@@ -229,6 +234,7 @@ impl MainServices {
             "afdg.admin.v1.DeadLetters" => self.dead_letters.clone().call(request),
             "afdg.admin.v1.Schedules" => self.schedules.clone().call(request),
             "afdg.admin.v1.Backups" => self.backups.clone().call(request),
+            "afdg.admin.v1.Topics" => self.topics_admin.clone().call(request),
             "grpc.reflection.v1.ServerReflection" => self.reflection_v1.clone().call(request),
             "grpc.reflection.v1alpha.ServerReflection" => self.reflection_v1alpha.clone().call(request),
             _ => {

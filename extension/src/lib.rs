@@ -54,6 +54,7 @@ mod schedules_admin;
 mod search;
 mod server;
 mod tokens;
+mod topics;
 mod wire;
 
 pub use config::{ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, SCATTER_PARALLEL_MAX};

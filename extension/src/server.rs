@@ -15,6 +15,7 @@ use crate::{
     page_tokens::PageTokens,
     port::Port,
     tokens::{TokenFileError, Tokens},
+    topics::TopicDirectory,
 };
 use afdg_catalog_client::{CatalogClient, InvalidAddresses};
 use afdg_region_client::RegionClients;
@@ -212,10 +213,11 @@ impl Running {
         let receiving = Budget::new(RECEIVING_BYTES_MAX);
         let metrics = Metrics::new();
         let access = Arc::new(Access::new(self.router.clone(), tokens.0, tokens.1, metrics.clone()));
+        let directory = TopicDirectory::new(catalog.clone(), self.router.clone(), Arc::clone(&access));
         let caller = Caller::new(self.router.clone(), access, world.tracer.clone());
         let grid = Grid::new(caller.clone(), self.serving.clone());
         let cluster = ClusterAdmin { catalog, router: self.router.clone(), clock, caller: caller.clone() };
-        let gateway = Gateway::new(caller, grid, cluster, self.health.service(), receiving);
+        let gateway = Gateway::new(caller, grid, cluster, directory, self.health.service(), receiving);
         let accept = |name, listener, port| {
             let task = self.connections.clone().serve(listener, port, self.serving.draining());
             self.serving.spawn_until_done(name, OnEnd::StopServer, task);

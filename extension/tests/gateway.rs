@@ -11,10 +11,11 @@ use afdg_proto::{
             agents_client::AgentsClient,
         },
         internal::{
-            AnnounceRequest, AnnounceResponse, Forwarded, HeartbeatRequest, HeartbeatResponse,
-            ReadClockRequest, ReadClockResponse, RecordActionRequest, RecordActionResponse,
-            RegisterNodeRequest, RegisterNodeResponse, RouteNode, RouteRegion, RoutingTable, SlotSpan,
-            TypeDescriptor, TypeMethod, WatchRequest,
+            AnnounceRequest, AnnounceResponse, ChangeTopicsRequest, ChangeTopicsResponse, Forwarded,
+            HeartbeatRequest, HeartbeatResponse, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
+            ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
+            RegisterNodeResponse, RouteNode, RouteRegion, RoutingTable, SlotSpan, TypeDescriptor, TypeMethod,
+            WatchRequest,
             catalog_server::{Catalog, CatalogServer},
             outcome,
         },
@@ -89,6 +90,20 @@ impl Catalog for FakeCatalog {
         Err(Status::unimplemented("not in this test"))
     }
 
+    async fn change_topics(
+        &self,
+        _: Request<ChangeTopicsRequest>,
+    ) -> Result<Response<ChangeTopicsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn read_topics(
+        &self,
+        _: Request<ReadTopicsRequest>,
+    ) -> Result<Response<ReadTopicsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
     type WatchStream = Pin<Box<dyn Stream<Item = Result<RoutingTable, Status>> + Send>>;
 
     async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
@@ -131,6 +146,7 @@ fn table(node: &str) -> RoutingTable {
         types_included: true,
         catalog: Vec::new(),
         programs: Vec::new(),
+        topics: None,
     }
 }
 

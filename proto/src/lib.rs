@@ -32,6 +32,7 @@ pub mod peer_auth;
 pub mod purpose;
 pub mod rules;
 pub mod status;
+pub mod topics;
 pub mod versions;
 
 /// Serialized descriptors of the package `afdg.v1`, for server reflection.

@@ -9,10 +9,14 @@ use afdg_types::{
 /// Returns all rules, ordered by number.
 pub fn rules_to_wire(rules: &AccessRules) -> Vec<Rule> {
     let wire = rules.iter().map(|(number, AccessRule { who, allows })| {
-        let rule = Rule { number, who: who.clone(), ..Rule::default() };
+        let names = allows.names().unwrap_or_default().to_owned();
+        let rule = Rule { number, who: who.clone(), names, ..Rule::default() };
         match allows {
             Permission::Administer => Rule { allows: rule::Permission::Administer.into(), ..rule },
             Permission::Observe => Rule { allows: rule::Permission::Observe.into(), ..rule },
+            Permission::Publish(_) => Rule { allows: rule::Permission::Publish.into(), ..rule },
+            Permission::Read(_) => Rule { allows: rule::Permission::Read.into(), ..rule },
+            Permission::Join(_) => Rule { allows: rule::Permission::Join.into(), ..rule },
             Permission::Call { agents, methods, per_second_max } => Rule {
                 allows: rule::Permission::Call.into(),
                 agents: agents.clone(),
@@ -35,8 +39,11 @@ pub fn rule_from_wire(wire: Rule) -> Result<AccessRule, GridError> {
             methods: wire.methods.into_iter().collect(),
             per_second_max: Some(wire.per_second_max).filter(|max| *max > 0),
         },
+        rule::Permission::Publish => Permission::Publish(wire.names),
+        rule::Permission::Read => Permission::Read(wire.names),
+        rule::Permission::Join => Permission::Join(wire.names),
         rule::Permission::Unspecified => {
-            let text = "a rule allows to administer, to observe or to call; this one says nothing known";
+            let text = "the rule's permission is missing, or this server does not know it";
             return Err(GridError::malformed("allows", text));
         }
     };
@@ -63,6 +70,10 @@ mod tests {
         };
         let rules: AccessRules = [(3, Permission::Administer), (4, Permission::Observe), (9, call)]
             .into_iter()
+            .chain(
+                (10..)
+                    .zip([Permission::Publish, Permission::Read, Permission::Join].map(|of| of("t*".into()))),
+            )
             .map(|(number, allows)| (number, AccessRule { who: "cert:x".to_owned(), allows }))
             .collect();
         assert_eq!(rules_from_wire(rules_to_wire(&rules)), rules);

@@ -17,16 +17,17 @@ use afdg_proto::{
     origin,
     pb::admin::{GetActivityResponse, ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse},
     pb::internal::{
-        CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-        ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
-        Forwarded, GetActivityRequest, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest,
-        ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
-        ListDeadLettersResponse, ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse,
-        OfferLeadershipRequest, OfferLeadershipResponse, OutcomeFrame, ReadPartitionsRequest,
-        ReadPartitionsResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
-        SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
-        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-        TransferLeaderResponse, region_node_server::RegionNode,
+        AwaitRoutesRequest, AwaitRoutesResponse, CancelMessagesRequest, CancelMessagesResponse,
+        CancelSchedulesRequest, CancelSchedulesResponse, ChangeSnapshotRequest, ChangeSnapshotResponse,
+        FindMessageRequest, FindMessageResponse, ForwardFrame, Forwarded, GetActivityRequest,
+        InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
+        ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
+        ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
+        OfferLeadershipResponse, OutcomeFrame, ReadPartitionsRequest, ReadPartitionsResponse,
+        RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterRequest,
+        ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
+        SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
+        region_node_server::RegionNode,
     },
     purpose,
     status::of_grid_error,
@@ -184,6 +185,16 @@ impl RegionNode for RegionService {
         let traffic = handle.traffic(request.r#type, request.limit as usize).await;
         let traffic = traffic.ok_or_else(|| of_grid_error(&not_leader()))?;
         Ok(Response::new(history::activity(request.region, traffic)))
+    }
+
+    async fn await_routes(
+        &self,
+        request: Request<AwaitRoutesRequest>,
+    ) -> Result<Response<AwaitRoutesResponse>, Status> {
+        let (epoch, mut routes) = (request.get_ref().epoch, self.node_context.router.watch_routes());
+        let known = routes.wait_for(|routes| routes.epoch.0 >= epoch).await;
+        known.map_err(|_| of_grid_error(&GridError::new(Reason::Draining, "the node is stopping")))?;
+        Ok(Response::new(AwaitRoutesResponse {}))
     }
 
     async fn inspect_agent(

@@ -1,7 +1,8 @@
-//! Access rules: who may call which agents, and who may administer the cluster.
+//! Access rules: who may call which agents, use which topics, and who may administer the cluster.
 //!
 //! Without any rule, everyone may do everything. Once there is a rule, callers may only do what a rule allows.
 
+use crate::topics::check_topic_name;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +33,7 @@ pub struct AccessRule {
 pub enum Permission {
     /// Everything.
     Administer,
-    /// Read the state of the cluster, and the data and activity of all agents.
+    /// Read the state of the cluster, the data and activity of all agents, and all topics.
     Observe,
     /// Call agents and send them messages. With all methods, also read their data.
     Call {
@@ -43,6 +44,29 @@ pub enum Permission {
         /// Maximum number of calls and sends per second, for each caller and extension.
         per_second_max: Option<u32>,
     },
+    /// Publish to the topics whose names fit this pattern.
+    Publish(String),
+    /// Read the topics whose names fit this pattern.
+    Read(String),
+    /// Join the consumer groups whose names fit this pattern, and read and commit their positions.
+    Join(String),
+}
+
+impl Permission {
+    /// Returns the pattern for the names of topics or consumer groups, if the permission is about them.
+    pub fn names(&self) -> Option<&str> {
+        match self {
+            Self::Publish(names) | Self::Read(names) | Self::Join(names) => Some(names),
+            Self::Administer | Self::Observe | Self::Call { .. } => None,
+        }
+    }
+}
+
+/// A way to use a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicUse {
+    Publish,
+    Read,
 }
 
 /// Why a rule is invalid.
@@ -53,6 +77,12 @@ pub struct InvalidRule(String);
 impl AccessRule {
     pub fn check(&self) -> Result<(), InvalidRule> {
         check_pattern("the identity", &self.who)?;
+        self.allows.names().map_or(Ok(()), |names| check_pattern("the name", names))?;
+        if let Permission::Publish(topics) | Permission::Read(topics) = &self.allows
+            && check_topic_name(&topics.replace('*', "x")).is_err()
+        {
+            return invalid(format!("'{topics}' is no topic such as orders or acme-*"));
+        }
         let Permission::Call { agents, methods, per_second_max } = &self.allows else { return Ok(()) };
         check_pattern("the agent", agents)?;
         if agents != "*" && !agents.contains('/') {
@@ -77,6 +107,9 @@ impl fmt::Display for AccessRule {
         let (agents, methods, per_second_max) = match &self.allows {
             Permission::Administer => return f.write_str("administer"),
             Permission::Observe => return f.write_str("observe"),
+            Permission::Publish(topics) => return write!(f, "publish to {topics}"),
+            Permission::Read(topics) => return write!(f, "read {topics}"),
+            Permission::Join(groups) => return write!(f, "join {groups}"),
             Permission::Call { agents, methods, per_second_max } => (agents, methods, per_second_max),
         };
         write!(f, "call {agents}")?;
@@ -222,7 +255,9 @@ impl AccessRules {
         for (rule, allows) in self.of(who) {
             let limit = match allows {
                 Permission::Administer => None,
-                Permission::Observe => continue,
+                Permission::Observe | Permission::Publish(_) | Permission::Read(_) | Permission::Join(_) => {
+                    continue;
+                }
                 Permission::Call { agents, methods, per_second_max } => {
                     let fits = match target {
                         Target::Agent(agent) => fits(agents, agent),
@@ -249,6 +284,7 @@ impl AccessRules {
         let reads = |allows: &Permission| match allows {
             Permission::Administer | Permission::Observe => true,
             Permission::Call { agents, methods, .. } => methods.is_empty() && fits(agents, agent),
+            Permission::Publish(_) | Permission::Read(_) | Permission::Join(_) => false,
         };
         self.is_empty() || self.of(who).any(|(_, allows)| reads(allows))
     }
@@ -258,8 +294,25 @@ impl AccessRules {
         let sees = |allows: &Permission| match allows {
             Permission::Administer | Permission::Observe => true,
             Permission::Call { agents, .. } => fits(agents, agent),
+            Permission::Publish(_) | Permission::Read(_) | Permission::Join(_) => false,
         };
         self.is_empty() || self.of(who).any(|(_, allows)| sees(allows))
+    }
+
+    pub fn may_use_topic(&self, who: &str, topic: &str, usage: TopicUse) -> bool {
+        let uses = |allows: &Permission| match (allows, usage) {
+            (Permission::Administer, _) | (Permission::Observe, TopicUse::Read) => true,
+            (Permission::Publish(topics), TopicUse::Publish) | (Permission::Read(topics), TopicUse::Read) => {
+                fits(topics, topic)
+            }
+            _ => false,
+        };
+        self.is_empty() || self.of(who).any(|(_, allows)| uses(allows))
+    }
+
+    pub fn may_use_group(&self, who: &str, group: &str) -> bool {
+        let joins = |allows: &Permission| matches!(allows, Permission::Join(groups) if fits(groups, group));
+        self.may_administer(who) || self.of(who).any(|(_, allows)| joins(allows))
     }
 
     /// Returns whether a caller may do anything at all.
@@ -276,6 +329,7 @@ impl AccessRules {
         self.of(who).any(|(_, allows)| match allows {
             Permission::Administer | Permission::Observe => true,
             Permission::Call { agents, .. } => fits_some(agents, &start),
+            Permission::Publish(_) | Permission::Read(_) | Permission::Join(_) => false,
         })
     }
 }
@@ -346,6 +400,30 @@ mod tests {
             rules.may_see(audit, audited) && !rules.may_read(audit, audited),
             "the data shows more than GetBalance"
         );
+    }
+
+    #[test]
+    fn topics_and_groups_need_their_own_rules() {
+        let own = || "acme-*".to_owned();
+        for (allows, for_own, for_others) in [
+            (Permission::Administer, [true; 3], [true; 3]),
+            (Permission::Observe, [false, true, false], [false, true, false]),
+            (call("*", &[], None), [false; 3], [false; 3]),
+            (Permission::Publish(own()), [true, false, false], [false; 3]),
+            (Permission::Read(own()), [false, true, false], [false; 3]),
+            (Permission::Join(own()), [false, false, true], [false; 3]),
+        ] {
+            let rules = rules(&[("x", allows.clone())]);
+            let may = |who, name| {
+                let uses = |usage| rules.may_use_topic(who, name, usage);
+                [uses(TopicUse::Publish), uses(TopicUse::Read), rules.may_use_group(who, name)]
+            };
+            assert_eq!(
+                [may("x", "acme-1"), may("x", "acme"), may("y", "acme-1")],
+                [for_own, for_others, [false; 3]]
+            );
+            assert_eq!(rules.may_read("x", "acme-1/a"), allows.names().is_none());
+        }
     }
 
     #[test]

@@ -5,7 +5,11 @@
 
 use crate::{AgentRef, AgentRefError, GridError, Reason, SLOTS, Slot, ids::TopicId};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt, sync::LazyLock};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::LazyLock,
+};
 
 /// The format version that topics and consumer groups need.
 pub const TOPICS_FORMAT_VERSION: u32 = 7;
@@ -100,7 +104,7 @@ impl Topic {
 }
 
 /// All topics of a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topics {
     pub by_name: BTreeMap<String, Topic>,
     /// The highest id assigned so far. Ids are never reused.
@@ -108,6 +112,17 @@ pub struct Topics {
 }
 
 impl Topics {
+    /// Returns `true` if each topic has its own assigned id, and a valid number of partitions.
+    pub fn is_consistent(&self) -> bool {
+        let mut ids = BTreeSet::new();
+        self.by_name.iter().all(|(name, topic)| {
+            *name == topic.name
+                && (1..=self.last_id.0).contains(&topic.id.0)
+                && ids.insert(topic.id)
+                && (1..=TOPIC_PARTITIONS_MAX).contains(&topic.partitions)
+        })
+    }
+
     /// Returns the topic with this name, or the error [`Reason::UnknownTopic`].
     pub fn get(&self, name: &str) -> Result<&Topic, GridError> {
         self.by_name.get(name).ok_or_else(|| {

@@ -9,9 +9,9 @@ use afdg_types::{GridError, limits::FRAME_BYTES_MAX};
 use futures::{FutureExt, future::BoxFuture};
 use std::time::Duration;
 
-const READ_LIMIT: Duration = Duration::from_secs(2);
+pub(crate) const READ_LIMIT: Duration = Duration::from_secs(2);
 /// Timeout of a request for which the catalog commits one entry.
-const WRITE_LIMIT: Duration = Duration::from_secs(5);
+pub(crate) const WRITE_LIMIT: Duration = Duration::from_secs(5);
 /// Timeout of a request for which the catalog commits an entry for each node.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
 /// Longer than the catalog's own timeouts for the region nodes.

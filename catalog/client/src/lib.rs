@@ -10,6 +10,7 @@ mod client;
 mod nodes;
 mod record;
 mod routes;
+mod topics;
 mod types;
 mod watch;
 

@@ -3,10 +3,11 @@
 use crate::TypeInfo;
 use afdg_proto::{
     pb::{
-        admin::{Rule, TypeVersion},
+        admin::{Rule, TopicList, TypeVersion},
         internal,
     },
     rules::rules_from_wire,
+    topics::topics_from_wire,
     versions::versions_from_wire,
 };
 use afdg_types::{
@@ -153,11 +154,18 @@ impl Routes {
             programs,
             settings: decode_settings(table.settings),
             rules: self.share_rules(table.rules),
-            topics: Arc::clone(&self.topics),
+            topics: self.share_topics(table.topics)?,
             format_version: table.format_version,
             slots,
         };
         Ok((next != *self).then_some(next))
+    }
+
+    /// Replaces the topics and their last id together or not at all, because nodes delete the data of unlisted topics.
+    fn share_topics(&self, list: Option<TopicList>) -> Result<Arc<Topics>, TableRefused> {
+        let new =
+            list.map(topics_from_wire).transpose().map_err(|error| TableRefused::Malformed(error.message))?;
+        Ok(new.filter(|new| *new != *self.topics).map_or_else(|| Arc::clone(&self.topics), Arc::new))
     }
 
     fn share_rules(&self, rules: Vec<Rule>) -> Arc<AccessRules> {
@@ -318,7 +326,23 @@ mod tests {
             rules: Vec::new(),
             catalog: Vec::new(),
             programs: Vec::new(),
+            topics: None,
         }
+    }
+
+    #[test]
+    fn only_a_complete_and_current_list_removes_a_topic() {
+        use afdg_proto::pb::admin::Topic;
+        let with =
+            |epoch, topics| RoutingTable { topics: Some(TopicList { topics, last_id: 2 }), ..table(epoch) };
+        let topic = |id, partitions| Topic { id, name: "t".to_owned(), partitions, limits: None };
+        let held = Routes::from_table(with(3, vec![topic(1, 1)])).unwrap();
+        assert!(held.next(table(4)).unwrap().unwrap().topics.get("t").is_ok());
+        assert_eq!(held.next(with(2, vec![])), Ok(None));
+        for invalid in [vec![topic(1, 0)], vec![topic(3, 1)], vec![topic(1, 1), topic(2, 1)]] {
+            assert!(held.next(with(4, invalid)).is_err());
+        }
+        assert!(held.next(with(4, vec![])).unwrap().unwrap().topics.get("t").is_err());
     }
 
     #[test]

@@ -5,8 +5,9 @@
 use afdg_catalog_client::{CatalogClient, NodeReport, Registration};
 use afdg_proto::{
     pb::internal::{
-        AnnounceRequest, AnnounceResponse, CatalogAddress, HeartbeatRequest, HeartbeatResponse,
-        ReadClockRequest, ReadClockResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
+        AnnounceRequest, AnnounceResponse, CatalogAddress, ChangeTopicsRequest, ChangeTopicsResponse,
+        HeartbeatRequest, HeartbeatResponse, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
+        ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
         RegisterNodeResponse, RoutingTable, WatchRequest,
         catalog_server::{Catalog, CatalogServer},
     },
@@ -87,6 +88,20 @@ impl Catalog for Part {
 
     async fn announce(&self, _: Request<AnnounceRequest>) -> Result<Response<AnnounceResponse>, Status> {
         Ok(Response::new(AnnounceResponse::default()))
+    }
+
+    async fn change_topics(
+        &self,
+        _: Request<ChangeTopicsRequest>,
+    ) -> Result<Response<ChangeTopicsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn read_topics(
+        &self,
+        _: Request<ReadTopicsRequest>,
+    ) -> Result<Response<ReadTopicsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<RoutingTable, Status>> + Send>>;

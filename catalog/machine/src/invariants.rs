@@ -39,7 +39,8 @@ impl CatalogState {
             && self.regions == before.regions
             && self.moves == before.moves
             && self.recoveries == before.recoveries;
-        let same_settings = self.settings == before.settings && self.rules == before.rules;
+        let same_settings =
+            self.settings == before.settings && self.rules == before.rules && self.topics == before.topics;
         let same_format = self.format_version() == before.format_version();
         hold!(self.format_version() >= before.format_version(), "the format version has decreased");
         let same =
@@ -49,6 +50,8 @@ impl CatalogState {
         hold!(types_epoch.0 <= types_epoch.1, "types epoch {types_epoch:?}");
         let ids = (before.node_id_last, self.node_id_last);
         hold!(ids.0 <= ids.1, "last node id {ids:?}");
+        let ids = (before.topics.last_id, self.topics.last_id);
+        hold!(ids.0 <= ids.1, "last topic id {ids:?}");
         hold!(before.cluster.is_none() || self.cluster.is_some(), "the cluster is gone");
         Ok(())
     }
@@ -135,6 +138,7 @@ impl CatalogState {
             let right = limits.iter().all(|(limit, value)| limit.check(*value).is_ok());
             hold!(right && !limits.is_empty(), "limits of '{name}': {limits:?}");
         }
+        hold!(self.topics.is_consistent(), "{:?}", self.topics);
         let indexes: Vec<u64> = self.audit.iter().map(|record| record.index).collect();
         hold!(indexes.len() <= AUDIT_RECORDS_MAX, "{} audit records", indexes.len());
         hold!(indexes.is_sorted_by(|a, b| a < b), "audit records out of order: {indexes:?}");

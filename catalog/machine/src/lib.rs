@@ -1,7 +1,7 @@
 //! The catalog's state machine: pure, synchronous, total.
 //!
 //! It owns the data on which all catalog servers agree: the cluster's id, its nodes, its regions with their
-//! slots and replicas, agent types, settings, the addresses of the catalog servers, and the audit log. Data
+//! slots and replicas, agent types, topics, settings, the addresses of the catalog servers, and the audit log. Data
 //! that changes many times a second, such as the leader of a region or the time of a node's last heartbeat,
 //! is deliberately left out. The catalog's leader keeps it in memory, without replication.
 //!
@@ -23,10 +23,11 @@ mod rows;
 mod state;
 
 pub use command::{
-    AdminAction, ChangeRules, Command, DrainNode, EndMove, EndRecovery, FIRST_FORMAT_VERSION, ForgetNode,
-    FormCluster, ManyAction, NoteProgress, PlaceRegions, PreferLeaders, PutServer, RaiseFormat, RecordAction,
-    RecoverRegion, RegionReady, RegisterNode, RemoveServer, RemoveType, RequestedBy, RuleChange,
-    SetClusterSettings, SetNodeState, SetNodeVersions, SetTypeLimits, StartMove, UpgradeCluster,
+    AdminAction, ChangeRules, ChangeTopics, Command, DrainNode, EndMove, EndRecovery, FIRST_FORMAT_VERSION,
+    ForgetNode, FormCluster, ManyAction, NoteProgress, PlaceRegions, PreferLeaders, PutServer, RaiseFormat,
+    RecordAction, RecoverRegion, RegionReady, RegisterNode, RemoveServer, RemoveType, RequestedBy,
+    RuleChange, SetClusterSettings, SetNodeState, SetNodeVersions, SetTypeLimits, StartMove, TopicChange,
+    TopicChanged, UpgradeCluster,
 };
 pub use invariants::InvariantBroken;
 pub use machine::CatalogMachine;

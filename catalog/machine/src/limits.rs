@@ -28,3 +28,5 @@ pub const REASON_BYTES_MAX: usize = 512;
 pub const ACTION_PART_BYTES_MAX: usize = 2_048;
 /// Records in the audit log. The oldest are deleted first.
 pub const AUDIT_RECORDS_MAX: usize = 1_000;
+/// Latest changes of topics whose repeats are recognized.
+pub const TOPIC_CHANGES_MAX: usize = 1_024;

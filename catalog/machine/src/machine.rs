@@ -86,6 +86,7 @@ impl CatalogState {
             Command::ChangeRules(command) => command.apply(&mut next, index),
             Command::SetNodeVersions(command) => command.apply(&mut next),
             Command::UpgradeCluster(command) => command.apply(&mut next, index),
+            Command::ChangeTopics(command) => command.apply(&mut next, index),
         }?;
         let new_types =
             next.types != self.types || next.limits != self.limits || next.versions != self.versions;
@@ -100,6 +101,7 @@ impl CatalogState {
             || next.servers != self.servers
             || next.settings != self.settings
             || next.rules != self.rules
+            || next.topics != self.topics
         {
             next.epoch = Epoch(self.epoch.0 + 1);
         }

@@ -1,7 +1,7 @@
 //! The results of commands.
 
 use crate::NodeState;
-use afdg_types::{ClusterId, NodeId, RegionId};
+use afdg_types::{ClusterId, NodeId, RegionId, topics::Topic};
 
 /// The result of a committed command. A refused command has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub enum Reply {
     FormatRaised { version: u32 },
     LeadersPreferred,
     VersionsSet,
+    TopicChanged(Topic),
+    TopicsRestored,
 }
 
 /// The reason for which a command was refused.
@@ -108,6 +110,10 @@ pub enum Refusal {
         "this would lock you out: you are '{identity}', and no rule would allow you to administer the cluster. First add a rule that does"
     )]
     LocksOut { identity: String },
+    #[error("the topic '{name}' exists already")]
+    TopicExists { name: String },
+    #[error("there is no topic '{name}'")]
+    UnknownTopic { name: String },
     #[error("the catalog holds at most {max} {what}")]
     Full { what: &'static str, max: usize },
 }

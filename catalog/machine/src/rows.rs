@@ -14,6 +14,7 @@
 //! | `versions` | the versions of agent types on each node; absent until first reported |
 //! | `settings` | the cluster settings that were set |
 //! | `rules` | the access rules; absent until the first one |
+//! | `topics` | the topics and their latest changes; absent until the first topic |
 //! | `audit/` and the record's index (u64 BE) | one audit record |
 //!
 //! A value is a byte with the format version, followed by postcard. Agent types and audit records have
@@ -39,6 +40,7 @@ const LIMITS: &[u8] = b"limits/";
 const VERSIONS: &[u8] = b"versions";
 const SETTINGS: &[u8] = b"settings";
 const RULES: &[u8] = b"rules";
+const TOPICS: &[u8] = b"topics";
 const AUDIT: &[u8] = b"audit/";
 const SCAN_ROWS_MAX: usize = 256;
 
@@ -86,6 +88,9 @@ pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsM
     }
     if old.rules != new.rules {
         rows.put(Bytes::from_static(RULES), encode(&new.rules)?);
+    }
+    if old.topics != new.topics || old.topic_changes != new.topic_changes {
+        rows.put(Bytes::from_static(TOPICS), encode(&(&new.topics, &new.topic_changes))?);
     }
     let last = old.audit.back().map(|record| record.index);
     for record in new.audit.iter().filter(|record| Some(record.index) > last) {
@@ -137,6 +142,9 @@ pub(crate) fn load(rows: &dyn Rows) -> Result<CatalogState, RowsError> {
     }
     if let Some(row) = rows.get(RULES)? {
         state.rules = decode(RULES, &row)?;
+    }
+    if let Some(row) = rows.get(TOPICS)? {
+        (state.topics, state.topic_changes) = decode(TOPICS, &row)?;
     }
     scan(rows, AUDIT, |record: AuditRecord| state.audit.push_back(record))?;
     state.validate().map_err(|broken| RowsError(broken.to_string()))?;

@@ -1,9 +1,9 @@
 //! The state that the catalog servers replicate.
 
-use crate::{Refusal, limits::AUDIT_RECORDS_MAX};
+use crate::{Refusal, TopicChanged, limits::AUDIT_RECORDS_MAX};
 use afdg_types::{
     ClusterId, ClusterSetting, Epoch, NodeId, ProgramVersions, RegionId, Slot, SlotRange, TypeLimit,
-    access::AccessRules,
+    access::AccessRules, topics::Topics,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -58,6 +58,11 @@ pub struct CatalogState {
     pub settings: BTreeMap<ClusterSetting, u64>,
     #[serde(skip)]
     pub rules: AccessRules,
+    #[serde(skip)]
+    pub topics: Arc<Topics>,
+    /// Newest first.
+    #[serde(skip)]
+    pub topic_changes: Arc<VecDeque<TopicChanged>>,
     /// Oldest first.
     #[serde(skip)]
     pub audit: VecDeque<AuditRecord>,

@@ -75,6 +75,8 @@ fn render(outcome: Outcome) -> String {
         Outcome::Done(Reply::ProgressNoted) => "noted progress".to_owned(),
         Outcome::Done(Reply::LeadersPreferred) => "preferred leaders".to_owned(),
         Outcome::Done(Reply::VersionsSet) => "versions set".to_owned(),
+        Outcome::Done(Reply::TopicChanged(topic)) => format!("topic {}", topic.id),
+        Outcome::Done(Reply::TopicsRestored) => "topics restored".to_owned(),
         Outcome::Refused(refusal) => format!("REFUSED {refusal}"),
     }
 }

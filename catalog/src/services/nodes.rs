@@ -9,17 +9,17 @@ use crate::{
 use afdg_catalog_machine::{AgentType, Command, Method, RegisterNode, Reply, SetNodeVersions};
 use afdg_proto::{
     pb::internal::{
-        AnnounceRequest, AnnounceResponse, HeartbeatRequest, HeartbeatResponse, ReadClockRequest,
-        ReadClockResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
-        RegisterNodeResponse, RoutingTable, TypeDescriptor, WatchRequest, catalog_server::Catalog,
+        AnnounceRequest, AnnounceResponse, ChangeTopicsRequest, ChangeTopicsResponse, HeartbeatRequest,
+        HeartbeatResponse, ReadClockRequest, ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse,
+        RecordActionRequest, RecordActionResponse, RegisterNodeRequest, RegisterNodeResponse, RoutingTable,
+        TypeDescriptor, WatchRequest, catalog_server::Catalog,
     },
     status::of_grid_error,
     versions::versions_from_wire,
 };
 use afdg_runtime::Clock;
 use afdg_types::{
-    ClusterId, Epoch, GridError, HostedVersions, NodeId, ProgramVersions, Reason, RegionId, Term,
-    check_advertised,
+    ClusterId, GridError, HostedVersions, NodeId, ProgramVersions, Reason, RegionId, Term, check_advertised,
 };
 use futures::Stream;
 use std::{
@@ -249,6 +249,22 @@ impl Catalog for NodesService {
         response.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 
+    async fn change_topics(
+        &self,
+        request: Request<ChangeTopicsRequest>,
+    ) -> Result<Response<ChangeTopicsResponse>, Status> {
+        let response = self.core.change_topics(request.into_inner()).await;
+        response.map(Response::new).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn read_topics(
+        &self,
+        request: Request<ReadTopicsRequest>,
+    ) -> Result<Response<ReadTopicsResponse>, Status> {
+        let response = self.core.read_topics(request.into_inner()).await;
+        response.map(Response::new).map_err(|error| of_grid_error(&error))
+    }
+
     type WatchStream = Pin<Box<dyn Stream<Item = Result<RoutingTable, Status>> + Send>>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
@@ -260,7 +276,7 @@ impl Catalog for NodesService {
         tracing::debug!(watcher = %request.get_ref().watcher.escape_debug(), "a watcher has come");
         let watcher = Watcher {
             published: self.published.clone(),
-            seen_types: None,
+            sent: None,
             core: Arc::clone(&self.core),
             led_at: Instant::now(),
             draining: self.draining.clone(),
@@ -283,8 +299,8 @@ impl Catalog for NodesService {
 /// One stream of the routing table.
 struct Watcher {
     published: watch::Receiver<Arc<Published>>,
-    /// Epoch of the types that were sent last, or `None` before the first table.
-    seen_types: Option<Epoch>,
+    /// The table that was sent last.
+    sent: Option<Arc<Published>>,
     core: Arc<Core>,
     /// Time at which this server last knew a leader.
     led_at: Instant,
@@ -298,7 +314,7 @@ impl Watcher {
     /// Returns the next table: the first one immediately, the others after a change or after [`SEND_EVERY`].
     /// Returns `None` when the server stops.
     async fn next(&mut self) -> Result<Option<RoutingTable>, GridError> {
-        if self.seen_types.is_some() {
+        if self.sent.is_some() {
             tokio::select! {
                 () = self.draining.cancelled() => return Ok(None),
                 changed = self.published.changed() => if changed.is_err() { return Ok(None) },
@@ -318,8 +334,8 @@ impl Watcher {
             let text = "there are access rules, which this server's program does not know: start it with a newer one";
             return Err(GridError::new(Reason::WrongCluster, text));
         }
-        let table = published.for_watcher(self.seen_types);
-        self.seen_types = Some(published.types_epoch);
+        let table = published.for_watcher(self.sent.as_deref());
+        self.sent = Some(published);
         Ok(Some(table))
     }
 }

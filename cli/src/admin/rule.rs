@@ -35,6 +35,8 @@ Examples:
   afdg rule add 'cert:acme-*' call 'bank.v1.Account/acme-*' --reason 'tenant'
   afdg rule add token:report call 'bank.v1.Account/*' --method GetBalance \\
     --per-second 100 --reason 'nightly report'
+  afdg rule add token:billing read 'orders*' --reason 'reads these topics'
+  afdg rule add token:billing join billing --reason 'as this consumer group'
   afdg rule test cert:acme-app bank.v1.Account/acme-1 Deposit")]
 pub struct RuleArgs {
     #[command(subcommand)]
@@ -85,9 +87,9 @@ struct AddArgs {
     /// Permission that the rule grants
     #[arg(value_enum)]
     allow: Allow,
-    /// With 'call': the agents as TYPE/KEY; a final '*' stands for any text
-    #[arg(required_if_eq("allow", "call"), default_value = "", hide_default_value = true)]
-    agents: String,
+    /// The agents as TYPE/KEY, or the topics or consumer groups; a final '*' stands for any text
+    #[arg(required_if_eq_any(["call", "publish", "read", "join"].map(|word| ("allow", word))), default_value = "", hide_default_value = true)]
+    names: String,
     /// With 'call': a method that the callers may use; can be repeated [default: all]
     #[arg(long = "method", value_name = "METHOD")]
     methods: Vec<String>,
@@ -106,10 +108,16 @@ struct AddArgs {
 enum Allow {
     /// Everything
     Admin,
-    /// Read the state of the cluster, and the data and activity of all agents
+    /// Read the state of the cluster, all agents and all topics
     Observe,
     /// Call agents, send them messages, and read their data
     Call,
+    /// Publish to topics
+    Publish,
+    /// Read topics
+    Read,
+    /// Join consumer groups, and read and commit their positions
+    Join,
 }
 
 pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
@@ -132,18 +140,25 @@ pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
                 Allow::Admin => Permission::Administer,
                 Allow::Observe => Permission::Observe,
                 Allow::Call => Permission::Call,
+                Allow::Publish => Permission::Publish,
+                Allow::Read => Permission::Read,
+                Allow::Join => Permission::Join,
             };
             let is_call = allows == Permission::Call;
-            let has_details =
-                !args.agents.is_empty() || !args.methods.is_empty() || args.per_second.is_some();
-            if !is_call && has_details {
-                return usage("agents, --method and --per-second belong to 'call'");
+            if matches!(args.allow, Allow::Admin | Allow::Observe) && !args.names.is_empty() {
+                return usage(format!("'{}' applies to the whole cluster, and takes no names", word(allows)));
             }
+            if !is_call && (!args.methods.is_empty() || args.per_second.is_some()) {
+                return usage("--method and --per-second belong to 'call'");
+            }
+            let (agents, names) =
+                if is_call { (args.names, String::new()) } else { (String::new(), args.names) };
             let rule = Rule {
                 number: 0,
                 who: args.who,
                 allows: allows.into(),
-                agents: args.agents,
+                agents,
+                names,
                 methods: args.methods,
                 per_second_max: args.per_second.unwrap_or(0),
             };
@@ -212,7 +227,7 @@ fn print(rules: &[Rule], format: Format, output: &mut Output) -> anyhow::Result<
             output.line("There are no rules: everyone may do everything.")?
         }
         Format::Table => {
-            let mut table = Table::new(&["#RULE", "WHO", "MAY", "AGENTS", "METHODS", "#PER SECOND"]);
+            let mut table = Table::new(&["#RULE", "WHO", "MAY", "NAMES", "METHODS", "#PER SECOND"]);
             for rule in rules {
                 let methods =
                     if rule.methods.is_empty() { "all".to_owned() } else { rule.methods.join(", ") };
@@ -220,6 +235,7 @@ fn print(rules: &[Rule], format: Format, output: &mut Output) -> anyhow::Result<
                     if rule.per_second_max == 0 { "-".to_owned() } else { rule.per_second_max.to_string() };
                 let (agents, methods, limit) = match rule.allows() {
                     Permission::Call => (rule.agents.clone(), methods, limit),
+                    _ if !rule.names.is_empty() => (rule.names.clone(), "-".to_owned(), "-".to_owned()),
                     _ => ("-".to_owned(), "-".to_owned(), "-".to_owned()),
                 };
                 let may = word(rule.allows()).to_owned();
@@ -236,6 +252,9 @@ fn word(permission: Permission) -> &'static str {
         Permission::Administer => "admin",
         Permission::Observe => "observe",
         Permission::Call => "call",
+        Permission::Publish => "publish",
+        Permission::Read => "read",
+        Permission::Join => "join",
         Permission::Unspecified => "unknown",
     }
 }
@@ -243,6 +262,6 @@ fn word(permission: Permission) -> &'static str {
 fn as_json(rule: &Rule) -> serde_json::Value {
     json!({
         "rule": rule.number, "who": rule.who, "may": word(rule.allows()), "agents": rule.agents,
-        "methods": rule.methods, "per_second_max": rule.per_second_max,
+        "names": rule.names, "methods": rule.methods, "per_second_max": rule.per_second_max,
     })
 }

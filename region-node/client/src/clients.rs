@@ -7,15 +7,15 @@ use crate::{
 use afdg_proto::{
     pb::admin::{GetActivityResponse, ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse},
     pb::internal::{
-        CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-        ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, Forwarded,
-        GetActivityRequest, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
-        ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-        ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-        OfferLeadershipResponse, ReadPartitionsRequest, ReadPartitionsResponse, RestoreRegionRequest,
-        RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterStart, SearchAgentsRequest,
-        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-        TransferLeaderResponse,
+        AwaitRoutesRequest, AwaitRoutesResponse, CancelMessagesRequest, CancelMessagesResponse,
+        CancelSchedulesRequest, CancelSchedulesResponse, ChangeSnapshotRequest, ChangeSnapshotResponse,
+        FindMessageRequest, FindMessageResponse, Forwarded, GetActivityRequest, InspectAgentRequest,
+        InspectAgentResponse, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
+        ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest,
+        ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse,
+        ReadPartitionsRequest, ReadPartitionsResponse, RestoreRegionRequest, RestoreRegionResponse,
+        SampleItemsRequest, SampleItemsResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
+        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
     },
     peer_auth::PeerToken,
     status::to_call_error,
@@ -156,6 +156,8 @@ requests! {
     read_snapshot(ReadSnapshotRequest) -> ReadSnapshotResponse;
     /// Carries out one step of a restore. The node must lead the region.
     restore_region(RestoreRegionRequest) -> RestoreRegionResponse;
+    /// Waits until the node has the routes of an epoch.
+    await_routes(AwaitRoutesRequest) -> AwaitRoutesResponse;
     /// Reads partitions of one region. The node must lead the region.
     read_partitions(ReadPartitionsRequest) -> ReadPartitionsResponse;
 }

@@ -4,16 +4,16 @@ use afdg_proto::pb::admin::{
     GetActivityResponse, ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse,
 };
 use afdg_proto::pb::internal::{
-    CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-    ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
-    Forwarded, GetActivityRequest, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest,
-    ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest,
-    ListDeadLettersResponse, ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse,
-    OfferLeadershipRequest, OfferLeadershipResponse, Outcome, OutcomeFrame, ReadPartitionsRequest,
-    ReadPartitionsResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
-    SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
-    SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-    TransferLeaderResponse, outcome,
+    AwaitRoutesRequest, AwaitRoutesResponse, CancelMessagesRequest, CancelMessagesResponse,
+    CancelSchedulesRequest, CancelSchedulesResponse, ChangeSnapshotRequest, ChangeSnapshotResponse,
+    FindMessageRequest, FindMessageResponse, ForwardFrame, Forwarded, GetActivityRequest,
+    InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
+    ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
+    ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
+    OfferLeadershipResponse, Outcome, OutcomeFrame, ReadPartitionsRequest, ReadPartitionsResponse,
+    RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterRequest,
+    ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
+    SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -185,6 +185,13 @@ impl RegionNode for Service {
         _: Request<GetActivityRequest>,
     ) -> Result<Response<GetActivityResponse>, Status> {
         Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn await_routes(
+        &self,
+        _: Request<AwaitRoutesRequest>,
+    ) -> Result<Response<AwaitRoutesResponse>, Status> {
+        Ok(Response::new(AwaitRoutesResponse {}))
     }
 
     async fn inspect_agent(

@@ -2,7 +2,10 @@
 
 use super::record_action::check_who_and_why;
 use crate::{AuditRecord, CatalogState, Refusal, Reply};
-use afdg_types::access::{AccessRule, InvalidRule};
+use afdg_types::{
+    access::{AccessRule, InvalidRule},
+    topics::TOPICS_FORMAT_VERSION,
+};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +27,13 @@ pub enum RuleChange {
 }
 
 impl ChangeRules {
+    pub(super) fn format_version(&self) -> u32 {
+        match &self.change {
+            RuleChange::Add(rule) if rule.allows.names().is_some() => TOPICS_FORMAT_VERSION,
+            RuleChange::Add(_) | RuleChange::Remove(_) => 3,
+        }
+    }
+
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         state.formed()?;
         check_who_and_why(&self.actor, &self.reason)?;
@@ -73,5 +83,18 @@ mod tests {
             "011403616e6e0377687908636572743a616e6e00012a0205612e422f2a0103476574010580d095ffbc31",
         );
         assert_frozen(of(RuleChange::Remove(7)), "011403616e6e0377687908636572743a616e6e010780d095ffbc31");
+        let names = || "t".to_owned();
+        for (variant, allows) in [
+            (3, Permission::Publish(names())),
+            (4, Permission::Read(names())),
+            (5, Permission::Join(names())),
+        ] {
+            let command = of(RuleChange::Add(AccessRule { who: "*".to_owned(), allows }));
+            assert_eq!(command.format_version(), 7);
+            assert_frozen(
+                command,
+                &format!("011403616e6e0377687908636572743a616e6e00012a0{variant}017480d095ffbc31"),
+            );
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The commands that the catalog's leader proposes, one per file.
 
 mod change_rules;
+mod change_topics;
 mod drain_node;
 mod end_move;
 mod end_recovery;
@@ -25,6 +26,7 @@ mod start_move;
 mod upgrade_cluster;
 
 pub use change_rules::{ChangeRules, RuleChange};
+pub use change_topics::{ChangeTopics, TopicChange, TopicChanged};
 pub use drain_node::DrainNode;
 pub use end_move::EndMove;
 pub use end_recovery::EndRecovery;
@@ -51,6 +53,7 @@ pub use upgrade_cluster::UpgradeCluster;
 use afdg_types::{
     HostedVersions,
     encoding::{self, DecodeError, EncodeError},
+    topics::TOPICS_FORMAT_VERSION,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -87,6 +90,7 @@ pub enum Command {
     ChangeRules(ChangeRules),
     UpgradeCluster(UpgradeCluster),
     SetNodeVersions(SetNodeVersions),
+    ChangeTopics(ChangeTopics),
 }
 
 impl Command {
@@ -112,7 +116,8 @@ impl Command {
             | Command::RecoverRegion(_)
             | Command::EndRecovery(_)
             | Command::RemoveServer(_) => 2,
-            Command::ChangeRules(_) => 3,
+            Command::ChangeRules(command) => command.format_version(),
+            Command::ChangeTopics(_) => TOPICS_FORMAT_VERSION,
             Command::SetNodeVersions(_) => HostedVersions::FORMAT_VERSION,
             Command::RecordAction(command) => command.format_version(),
             // Proposed only after all catalog servers have announced version 4 or later.

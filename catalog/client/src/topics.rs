@@ -1,0 +1,69 @@
+//! Requests about the definitions of topics. Each is retried for up to `within`.
+
+use crate::{
+    CatalogClient,
+    admin::{READ_LIMIT, WRITE_LIMIT},
+    client::Repeat,
+    nodes::stub,
+};
+use afdg_proto::pb::{
+    admin::TopicList,
+    internal::{
+        ChangeTopicsRequest, ChangeTopicsResponse, ReadTopicsRequest, ReadTopicsResponse,
+        change_topics_request::Change,
+    },
+};
+use afdg_types::{Epoch, GridError};
+use futures::{FutureExt, future::BoxFuture};
+use std::time::Duration;
+
+impl CatalogClient {
+    /// Changes a topic. The catalog recognizes repeats by the request's id.
+    pub fn change_topics(
+        &self,
+        request: ChangeTopicsRequest,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<ChangeTopicsResponse, GridError>> {
+        self.ask_leader(within, WRITE_LIMIT, Repeat::Always, move |channel| {
+            let request = request.clone();
+            async move { stub(channel).change_topics(request).await }
+        })
+        .boxed()
+    }
+
+    /// Defines the topics of a backup in a cluster that never had others. Returns the epoch of the routes with them.
+    pub async fn restore_topics(
+        &self,
+        topics: TopicList,
+        actor: String,
+        reason: String,
+        within: Duration,
+    ) -> Result<Epoch, GridError> {
+        let request =
+            ChangeTopicsRequest { actor, reason, request_id: 0, change: Some(Change::Restore(topics)) };
+        Ok(Epoch(self.change_topics(request, within).await?.epoch))
+    }
+
+    /// Returns all topics. Linearizable, unlike the routes.
+    pub async fn read_topics(&self, within: Duration) -> Result<TopicList, GridError> {
+        Ok(self
+            .ask_for_topics(ReadTopicsRequest { epoch_only: false }, within)
+            .await?
+            .topics
+            .unwrap_or_default())
+    }
+
+    /// Returns an epoch whose routes contain all changes of topics so far.
+    pub async fn read_topics_epoch(&self, within: Duration) -> Result<Epoch, GridError> {
+        Ok(Epoch(self.ask_for_topics(ReadTopicsRequest { epoch_only: true }, within).await?.epoch))
+    }
+
+    fn ask_for_topics(
+        &self,
+        request: ReadTopicsRequest,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<ReadTopicsResponse, GridError>> {
+        let ask = move |channel| async move { stub(channel).read_topics(request).await };
+        self.ask_leader(within, READ_LIMIT, Repeat::Always, ask).boxed()
+    }
+}
