@@ -13,11 +13,15 @@ use crate::{
     problems::Problems,
     raft_types::{CommandBytes, Types},
     row_store::RowStore,
+    segments::{SegmentError, SegmentFiles, SegmentsKept},
     standing::Followed,
     state_machine::StateMachine,
 };
 use afdg_proto::pb::internal::PeerKind;
-use afdg_types::planted::{Bug, planted, stragglers};
+use afdg_types::{
+    planted::{Bug, planted, stragglers},
+    segments::SegmentId,
+};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use openraft::{
@@ -67,6 +71,7 @@ pub struct AnyReplica {
     raft: GroupRaft,
     group: u64,
     rows: Arc<RowStore>,
+    segments: Arc<SegmentFiles>,
     log: LogStore,
     checkpointer: Checkpointer,
     lead: watch::Receiver<Lead>,
@@ -87,6 +92,7 @@ impl AnyReplica {
     ) -> BoxFuture<'a, Result<Self, StartError>> {
         async move {
             let (log, rows, known) = host.open_group(group)?;
+            host.reconcile_segments(group, &rows).await?;
             Self::start_on(host, group, machine, (log, rows), known).await
         }
         .boxed()
@@ -123,6 +129,7 @@ impl AnyReplica {
             raft,
             group,
             rows,
+            segments: host.segments(group),
             log,
             checkpointer,
             lead,
@@ -165,6 +172,26 @@ impl AnyReplica {
     /// Committed and applied rows.
     pub fn rows(&self) -> &Arc<RowStore> {
         &self.rows
+    }
+
+    /// Returns exactly this range of a segment's applied bytes. The caller verifies their checksums.
+    pub fn read_segment(
+        &self,
+        id: SegmentId,
+        position: u64,
+        length: usize,
+    ) -> BoxFuture<'_, Result<Bytes, SegmentError>> {
+        self.segments.read(id, position, length).boxed()
+    }
+
+    /// Reports a wrong checksum in a segment. The file is verified in the background, and repaired from a peer.
+    pub fn report_damaged_segment(&self, id: SegmentId) {
+        self.segments.report_damage(id);
+    }
+
+    /// Keeps the segments readable that are deleted from now on, until the guard is dropped.
+    pub fn keep_segments(&self) -> SegmentsKept {
+        self.segments.keep()
     }
 
     /// Returns `true` if this replica belongs to a group that was formed.

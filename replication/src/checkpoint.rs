@@ -5,7 +5,7 @@
 //! damaged can be brought up to date from the previous checkpoint. If the next checkpoint finds nothing to
 //! write, the log is purged up to the last one.
 
-use crate::row_store::{CheckpointStore, Replacement, RowStore};
+use crate::row_store::{Checkpoint, CheckpointStore, Replacement, RowStore};
 use afdg_runtime::{Blocking, blocking};
 use afdg_types::planted::{Bug, planted};
 use bytes::Bytes;
@@ -31,7 +31,21 @@ impl Checkpointer {
     /// was ever applied.
     pub async fn checkpoint(&self, rows: &Arc<RowStore>) -> io::Result<Option<Bytes>> {
         let _turn = self.turn.lock().await;
-        let Some(checkpoint) = rows.begin_checkpoint() else { return Ok(rows.checkpoint_mark()) };
+        let version = rows.version();
+        let mark = match rows.begin_checkpoint() {
+            Some(checkpoint) => self.write(rows, checkpoint).await?,
+            None if rows.mark() == rows.checkpoint_mark() => rows.checkpoint_mark(),
+            None => return Ok(rows.checkpoint_mark()),
+        };
+        if let Some(files) = rows.segments() {
+            files.note_checkpoint(version);
+        }
+        Ok(mark)
+    }
+
+    async fn write(&self, rows: &RowStore, checkpoint: Checkpoint) -> io::Result<Option<Bytes>> {
+        // First, because the store may make written rows durable at any time.
+        sync_segments(rows).await?;
         let written = blocking(&self.threads, move || checkpoint.write().map(|()| checkpoint)).await?;
         let checkpoint = written.map_err(io::Error::other)?;
         let store = Arc::clone(&self.store);
@@ -46,9 +60,18 @@ impl Checkpointer {
         Ok(finished.or_else(|| rows.checkpoint_mark()))
     }
 
-    /// Replaces all rows with a copy of a peer's rows.
+    /// Replaces all rows with a copy of a peer's rows. Their segments must have been copied.
     pub async fn install(&self, replacement: Replacement, mark: Bytes) -> io::Result<()> {
+        let rows = replacement.store();
+        sync_segments(&rows).await?;
         let _turn = self.turn.lock().await;
-        blocking(&self.threads, move || replacement.finish(mark)).await?.map_err(io::Error::other)
+        blocking(&self.threads, move || replacement.finish(mark)).await?.map_err(io::Error::other)?;
+        let Some(files) = rows.segments() else { return Ok(()) };
+        files.adopt(&*rows, rows.version()).await
     }
+}
+
+async fn sync_segments(rows: &RowStore) -> io::Result<()> {
+    let Some(files) = rows.segments() else { return Ok(()) };
+    files.sync().await
 }

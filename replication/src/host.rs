@@ -14,6 +14,7 @@ use crate::{
     },
     problems::Problems,
     row_store::{CheckpointStore, RowStore, SledOptions, SledStore},
+    segments::SegmentStore,
     substitutes::{Substitutes, Witness},
     wal::{RecoveredGroup, Wal, WalError, WalOptions},
 };
@@ -35,7 +36,7 @@ use tokio::time::Instant;
 /// Configuration of a [`ReplicaHost`].
 #[derive(Clone, Debug)]
 pub struct HostConfig {
-    /// Data folder. Contains `wal/`, `rows/` and the file of [`Addresses`].
+    /// Data folder. Contains `wal/`, `rows/`, `topics/` and the file of [`Addresses`].
     pub folder: PathBuf,
     /// This server's id among its peers.
     pub server_id: u64,
@@ -134,6 +135,7 @@ struct Shared {
     /// New location of a damaged store. `None` if the store was intact.
     aside: Option<PathBuf>,
     checkpointer: Checkpointer,
+    segments: SegmentStore,
     addresses: Addresses,
     links: Links,
     problems: Problems,
@@ -211,7 +213,10 @@ impl ReplicaHost {
                 Some(store) => (Arc::clone(store), None),
                 None => open_sled(&world.threads, rows_folder).await?,
             };
-            Self::new(world, tasks, config, addresses, (wal, recovered), store)
+            let look_every = Duration::from_millis(config.checkpoints.look_every_ms);
+            let host = Self::new(world, tasks, config, addresses, (wal, recovered), store)?;
+            host.start_segment_upkeep(look_every).await?;
+            Ok(host)
         }
         .boxed()
     }
@@ -235,6 +240,7 @@ impl ReplicaHost {
                 checkpointer: Checkpointer::new(Arc::clone(&store), Arc::clone(&world.threads)),
                 store,
                 aside,
+                segments: SegmentStore::new(Arc::clone(&world.disk), config.folder.clone()),
                 links: Links::new(
                     Arc::clone(&world.net),
                     config.role,
@@ -342,6 +348,8 @@ impl ReplicaHost {
         put_gauges(registry, "afdg_replica_memory_bytes", help, "of", of);
         let help = "Size of the write-ahead log";
         put_gauge(registry, "afdg_log_bytes", help, self.wal_bytes());
+        let help = "Segment files of topics that wait for a repair from another replica";
+        put_gauge(registry, "afdg_damaged_segments", help, self.shared.segments.damaged_count() as u64);
         let groups = lock(&self.shared.groups);
         let changed = groups.values().filter(|group| group.replica.dirty_bytes() > 0);
         let age = changed.map(|group| group.checkpointed_at.elapsed()).max().unwrap_or_default();
@@ -385,6 +393,10 @@ impl ReplicaHost {
 
     pub(crate) fn checkpointer(&self) -> Checkpointer {
         self.shared.checkpointer.clone()
+    }
+
+    pub(crate) fn segment_store(&self) -> &SegmentStore {
+        &self.shared.segments
     }
 
     pub(crate) fn wal(&self) -> &Wal {

@@ -87,7 +87,7 @@ impl ReplicaHost {
         .boxed()
     }
 
-    /// Deletes the rows and the log entries of a group whose replica has stopped. Keeps the promise.
+    /// Deletes the rows, segments and log entries of a group whose replica has stopped. Keeps the promise.
     pub(crate) async fn delete_group(&self, group: u64, log: &LogStore) -> Result<(), StartError> {
         let failed = |error: &dyn std::fmt::Display| StartError::Group { group, why: error.to_string() };
         // The promise must be durable before the rows are deleted.
@@ -95,6 +95,7 @@ impl ReplicaHost {
         let store = Arc::clone(self.store());
         let dropped = blocking(self.threads(), move || store.drop_tree(group)).await;
         dropped.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+        self.segments(group).clear().await.map_err(|error| failed(&error))?;
         lock(self.recovered()).insert(group, kept);
         self.forget_opened(group);
         tracing::info!(group, "the data of a removed replica is deleted");

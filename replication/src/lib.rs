@@ -12,6 +12,7 @@
 //! | [`Addresses`] | current addresses of the other servers |
 //! | [`wal`] | write-ahead log, one per server: makes entries and votes durable |
 //! | [`row_store`] | a group's rows: changes since the last checkpoint in memory, older rows in sled |
+//! | `segments` | append-only files next to a group's rows, for the records of topics |
 //! | [`peers`] | one connection between two servers, shared by all groups |
 //! | [`codec`] | byte layouts of Raft's data |
 //! | [`DiskSpace`] | free space of the server's disk |
@@ -42,6 +43,7 @@ mod raft_types;
 mod rebuild;
 mod replica;
 pub mod row_store;
+mod segments;
 mod standing;
 mod state_machine;
 mod substitutes;
@@ -59,5 +61,6 @@ pub use membership::{Members, MembersUnchanged};
 pub use peers::PeerEndpoint;
 pub use replica::Replica;
 pub use row_store::{Found, LongSnapshot, ReadCosts, RowSnapshot, RowStore, RowWriter};
+pub use segments::{SegmentError, SegmentsKept, segment_file, segments_folder};
 pub use standing::Follower;
 pub use substitutes::{Substitutes, Witness};

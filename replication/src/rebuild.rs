@@ -104,7 +104,7 @@ impl ReplicaHost {
         async move {
             let (rows, _) = self.stored_rows(group)?;
             let copy = match CopyIn::new(&self.receiving(), group, peer, &rows) {
-                Ok(copy) => copy.complete().await,
+                Ok(copy) => copy.run().await,
                 Err(error) => Err(error),
             };
             let checked = copy.map_err(|error| error.to_string()).and_then(|(meta, replacement)| {
@@ -183,7 +183,7 @@ impl ReplicaHost {
     pub(crate) fn stored_rows(&self, group: u64) -> Result<(Arc<RowStore>, Option<LogId>), StartError> {
         let failed = |error: &dyn std::fmt::Display| StartError::Group { group, why: error.to_string() };
         let tree = self.store().tree(group).map_err(|error| failed(&error))?;
-        let rows = RowStore::open(tree).map_err(|error| failed(&error))?;
+        let rows = RowStore::open(tree).map_err(|error| failed(&error))?.with_segments(self.segments(group));
         let applied = match rows.mark() {
             Some(mark) => codec::decode_mark(&mark).map_err(|error| failed(&error))?.0,
             None => None,

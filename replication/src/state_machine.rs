@@ -141,6 +141,9 @@ impl RaftStateMachine<Types> for StateMachine {
             {
                 continue;
             }
+            if let Some(files) = self.rows.segments() {
+                files.make_room().await?;
+            }
             let (at, began) = (position(Some(&entry.log_id)), Instant::now());
             let outcome = self.apply_one(entry)?;
             self.measurements.applied(began.elapsed());

@@ -4,7 +4,7 @@ use crate::{
     machine::Position,
     row_store::{CheckpointStore, RowStore},
 };
-use afdg_types::limits::FORMAT_VERSION;
+use afdg_types::{limits::FORMAT_VERSION, segments::SegmentId};
 use bytes::Bytes;
 use std::{fmt, sync::Arc};
 
@@ -38,6 +38,8 @@ pub trait Witness: Send + Sync + 'static {
     fn opened(&self, _group: u64, _purged: Position, _entries: &[(Position, Bytes)]) {}
     /// The stored rows end before the log begins, so they must be fetched from a peer.
     fn lacks_rows(&self, _group: u64) {}
+    /// The file of a segment is shorter than its row says, or has another checksum.
+    fn lacks_segment(&self, _group: u64, _id: SegmentId) {}
     /// An entry was appended to the log. `_entry` is its stored form.
     fn appended(&self, _group: u64, _at: Position, _entry: &Bytes) {}
     /// The entries from index `_from` on were truncated.

@@ -1,12 +1,13 @@
 //! File access.
 //!
-//! When a method returns, its changes are durable: the file and its folder are synced. Callers never have to
-//! sync anything themselves. [`RealDisk`] does its work on tokio's blocking threads.
+//! When a method returns, its changes are durable: the file and its folder are synced. The only exception is
+//! [`Disk::write_at`]. [`RealDisk`] does its work on tokio's blocking threads.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
-    fmt, fs, io,
+    fmt, fs,
+    io::{self, Read, Seek},
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -28,6 +29,16 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// The file may end in zeros that were never appended. Truncate these before opening the file again.
     async fn open_append(&self, file: &Path) -> io::Result<Box<dyn AppendFile>>;
+    async fn length(&self, file: &Path) -> io::Result<u64>;
+    /// Reads a range of the file. Returns fewer bytes only if the file ends there.
+    async fn read_at(&self, file: &Path, position: u64, length: usize) -> io::Result<Bytes>;
+    /// Writes the chunks from `position` on. Creates the file if it does not exist. A gap before `position` reads as zeros.
+    ///
+    /// After a crash, the range has unspecified content unless the file was synced. A new file may be missing unless its
+    /// folder was synced.
+    async fn write_at(&self, file: &Path, position: u64, chunks: Vec<Bytes>) -> io::Result<()>;
+    /// Makes the content of a file durable, or the names in a folder. Covers the writes that have returned before the call.
+    async fn sync(&self, path: &Path) -> io::Result<()>;
     /// Truncates the file to `bytes`.
     async fn truncate(&self, file: &Path, bytes: u64) -> io::Result<()>;
     async fn remove(&self, file: &Path) -> io::Result<()>;
@@ -138,6 +149,39 @@ impl Disk for RealDisk {
         })
         .await?;
         Ok(Box::new(RealAppendFile { file: Some(file) }))
+    }
+
+    async fn length(&self, file: &Path) -> io::Result<u64> {
+        let file = file.to_owned();
+        blocking(move || Ok(fs::metadata(&file)?.len())).await
+    }
+
+    async fn read_at(&self, file: &Path, position: u64, length: usize) -> io::Result<Bytes> {
+        let path = file.to_owned();
+        blocking(move || {
+            let (mut file, mut bytes) = (fs::File::open(&path)?, Vec::with_capacity(length));
+            file.seek(io::SeekFrom::Start(position))?;
+            file.take(length as u64).read_to_end(&mut bytes)?;
+            Ok(bytes.into())
+        })
+        .await
+    }
+
+    async fn write_at(&self, file: &Path, position: u64, chunks: Vec<Bytes>) -> io::Result<()> {
+        let path = file.to_owned();
+        blocking(move || {
+            let file = fs::OpenOptions::new().create(true).write(true).truncate(false).open(&path)?;
+            match &chunks[..] {
+                [one] => file.write_all_at(one, position),
+                many => file.write_all_at(&many.concat(), position),
+            }
+        })
+        .await
+    }
+
+    async fn sync(&self, path: &Path) -> io::Result<()> {
+        let path = path.to_owned();
+        blocking(move || fs::File::open(&path)?.sync_all()).await
     }
 
     async fn truncate(&self, file: &Path, bytes: u64) -> io::Result<()> {

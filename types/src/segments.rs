@@ -28,6 +28,13 @@ pub struct Extent {
     pub crc32c: u32,
 }
 
+impl Extent {
+    /// Returns the extent after `chunk` is appended.
+    pub fn extended(self, chunk: &[u8]) -> Self {
+        Self { bytes: self.bytes + chunk.len() as u64, crc32c: crc32c::crc32c_append(self.crc32c, chunk) }
+    }
+}
+
 impl SegmentId {
     /// Returns the key of the segment's row.
     pub fn key(self) -> Bytes {
@@ -76,10 +83,7 @@ pub fn append(
     let mut extent = before;
     for chunk in chunks {
         let position = extent.bytes;
-        extent = Extent {
-            bytes: position + chunk.len() as u64,
-            crc32c: crc32c::crc32c_append(extent.crc32c, &chunk),
-        };
+        extent = extent.extended(&chunk);
         rows.write_segment(id, position, chunk);
     }
     rows.put(

@@ -1,4 +1,4 @@
-//! Receives a copy of another server's rows.
+//! Receives a copy of another server's rows, with their segments.
 
 use super::{copy_out::UNKNOWN_COPY, link::Links, service::OTHER_SERVER};
 use crate::{
@@ -6,10 +6,11 @@ use crate::{
     disk_space::{DiskLevel, DiskSpace},
     raft_types::SnapshotMeta,
     row_store::{CheckpointStore, Replacement, RowStore},
+    segments::SegmentsIn,
 };
 use afdg_proto::pb::internal::{CopiedRows, CopyRowsRequest};
 use afdg_runtime::{Blocking, blocking};
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
@@ -18,6 +19,10 @@ const PART_TIMEOUT: Duration = Duration::from_secs(20);
 /// The copy is given up if no part arrives for this long, in spite of retries.
 const STALLED_MAX: Duration = Duration::from_secs(50);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Attempts to fetch segments before the received rows are discarded.
+const SEGMENT_ATTEMPTS_MAX: u32 = 25;
+/// Duration of one step of [`CopyIn::run`].
+const STEP: Duration = Duration::from_secs(20);
 /// Number of received bytes after which they are made durable, so that the end of the copy does not take long.
 const DURABLE_EVERY_BYTES: usize = 256 * 1024 * 1024;
 
@@ -40,6 +45,7 @@ pub struct CopyIn {
     pub from: u64,
     /// `None` only while rows are being written.
     rows: Option<Replacement>,
+    segments: Option<SegmentsIn>,
     received: u64,
     bytes_not_durable: usize,
     /// Time of the last part.
@@ -70,6 +76,7 @@ impl CopyIn {
         rows: &Arc<RowStore>,
     ) -> Result<Self, CopyFailed> {
         let failed = |why: String| CopyFailed { group, from, why };
+        let segments = SegmentsIn::new(receiving, group, from, rows);
         let rows = rows.begin_replacement().map_err(|error| failed(error.to_string()))?;
         let receiving = receiving.clone();
         Ok(Self {
@@ -77,22 +84,34 @@ impl CopyIn {
             group,
             from,
             rows: Some(rows),
+            segments,
             received: 0,
             bytes_not_durable: 0,
             used_at: Instant::now(),
         })
     }
 
+    /// Receives everything. See [`Self::complete`].
+    pub async fn run(mut self) -> Result<(SnapshotMeta, Replacement), CopyFailed> {
+        while !self.prepare(Instant::now() + STEP).await? {}
+        self.complete().await
+    }
+
     /// Receives all rows except for those that have changed recently. Returns `false` if this is not done by `until`.
     /// Calling this function again continues the copy.
     pub async fn prepare(&mut self, until: Instant) -> Result<bool, CopyFailed> {
-        self.receive(Some(until)).await?;
+        // The segments first: they can be far larger, and rows that change meanwhile would be copied again.
+        self.receive_segments(Some(until)).await?;
+        if Instant::now() < until {
+            self.receive(Some(until)).await?;
+        }
         Ok(Instant::now() < until)
     }
 
     /// Receives the rest. Returns the complete rows, and the position in the log that they correspond to.
     pub async fn complete(mut self) -> Result<(SnapshotMeta, Replacement), CopyFailed> {
         let meta = self.receive(None).await?;
+        self.receive_segments(None).await?;
         match (meta, self.rows.take()) {
             (Some(meta), Some(rows)) => Ok((meta, rows)),
             _ => Err(self.failed("it ended without a position".to_owned())),
@@ -106,6 +125,27 @@ impl CopyIn {
 
     fn failed(&self, why: String) -> CopyFailed {
         CopyFailed { group: self.group, from: self.from, why }
+    }
+
+    /// Like [`Self::receive`], for the segments.
+    async fn receive_segments(&mut self, until: Option<Instant>) -> Result<(), CopyFailed> {
+        let Some(segments) = &mut self.segments else { return Ok(()) };
+        let mut attempts = 0;
+        loop {
+            let received = match until {
+                Some(until) => segments.prepare(until).await,
+                None => segments.complete().await,
+            };
+            self.used_at = Instant::now();
+            attempts += 1;
+            let Err(error) = received else { return Ok(()) };
+            // Before the first rows, a failure loses nothing, and the caller can choose another server.
+            if self.received == 0 || attempts == SEGMENT_ATTEMPTS_MAX || error.kind() != io::ErrorKind::Other
+            {
+                return Err(self.failed(error.to_string()));
+            }
+            sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Receives parts until `until`, and does not complete the copy. `None` completes it.
@@ -182,15 +222,20 @@ impl CopyIn {
         };
         let store = Arc::clone(&self.receiving.store);
         let write = move || {
-            rows.put_range(codec::decode_range(&part.range).map_err(|error| error.to_string())?)
-                .map_err(|error| error.to_string())?;
+            let range = codec::decode_range(&part.range).map_err(|error| error.to_string())?;
+            let of_segments = SegmentsIn::rows_of(&range);
+            rows.put_range(range).map_err(|error| error.to_string())?;
             if is_due {
                 store.make_durable().map_err(|error| error.to_string())?;
             }
-            Ok::<_, String>(rows)
+            Ok::<_, String>((rows, of_segments))
         };
         let written = blocking(&self.receiving.threads, write).await.map_err(|error| failed(&error))?;
-        self.rows = Some(written.map_err(Interrupted::Failed)?);
+        let (rows, of_segments) = written.map_err(Interrupted::Failed)?;
+        self.rows = Some(rows);
+        if let Some(segments) = &mut self.segments {
+            segments.note_rows(of_segments);
+        }
         Ok(())
     }
 }

@@ -102,6 +102,18 @@ impl CopiesOut {
         copies.iter().filter(|((copied, _), _)| *copied == group).any(|(_, copy)| lock(copy).mark.is_some())
     }
 
+    /// Waits until the rate limit allows to send `bytes`.
+    pub async fn pace(&self, bytes: usize) {
+        self.rate.wait(bytes).await;
+    }
+
+    /// Keeps a copy whose receiver is busy with the segments.
+    pub fn prolong(&self, group: u64, receiver: u64) {
+        if let Some(copy) = lock(&self.copies).get(&(group, receiver)) {
+            lock(copy).used_at = Instant::now();
+        }
+    }
+
     /// Discards the copies that nobody continues.
     pub fn discard_idle(&self) {
         lock(&self.copies).retain(|_, copy| {

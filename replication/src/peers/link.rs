@@ -36,7 +36,7 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for one attempt to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-type Client = PeerClient<InterceptedService<Channel, ShowToken>>;
+pub type Client = PeerClient<InterceptedService<Channel, ShowToken>>;
 type Pending = Arc<Mutex<HashMap<u64, oneshot::Sender<Result<Bytes, RequestError>>>>>;
 
 /// Why a request to a peer failed.
@@ -133,6 +133,11 @@ impl Links {
             }
         }
         Err(last)
+    }
+
+    /// Returns a client with a new connection for each address of a peer.
+    pub fn clients(&self, server: u64) -> Vec<Client> {
+        self.addresses.candidates(server).iter().filter_map(|address| self.client(address).ok()).collect()
     }
 
     fn client(&self, address: &str) -> Result<Client, RequestError> {

@@ -8,6 +8,7 @@
 //! | `copy_out` | sends copies of a group's rows |
 //! | `commit_delay` | fewer requests that only report a commit |
 //! | `copy_in` | receives a copy of a group's rows |
+//! | `segments_out` | sends parts of a group's segments |
 //! | `frames` | the combination of waiting messages into frames |
 
 mod commit_delay;
@@ -16,10 +17,11 @@ mod copy_out;
 mod frames;
 mod link;
 mod network;
+mod segments_out;
 mod service;
 
 pub use copy_in::{CopyIn, Receiving};
 pub use copy_out::CopiesOut;
-pub use link::{Links, RequestError};
+pub use link::{Client, Links, RequestError};
 pub(crate) use network::{Acknowledged, PeerNetworks};
 pub use service::{COPIES_ROWS, GroupHandler, PeerEndpoint, PeerService};

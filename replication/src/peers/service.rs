@@ -1,11 +1,12 @@
 //! The receiving side: passes requests of peers to the replicas of their groups.
 
-use super::{copy_out::CopiesOut, frames::frames, link::MEANT_FOR};
+use super::{copy_out::CopiesOut, frames::frames, link::MEANT_FOR, segments_out};
 use crate::{disk_space::DiskSpace, row_store::RowStore};
 use afdg_proto::{
     pb::internal::{
         CopiedRows, CopyRowsRequest, IdentifyRequest, IdentifyResponse, InstallSnapshotRequest,
-        InstallSnapshotResponse, PeerFrame, PeerKind, PeerMessage,
+        InstallSnapshotResponse, ListSegmentsRequest, ListSegmentsResponse, PeerFrame, PeerKind, PeerMessage,
+        ReadSegmentRequest, ReadSegmentResponse,
         peer_server::{Peer, PeerServer},
     },
     peer_auth::{PeerToken, PeersOnly},
@@ -93,7 +94,8 @@ impl PeerService {
         };
     }
 
-    fn group(&self, group: u64) -> Result<Arc<dyn GroupHandler>, String> {
+    /// Returns the running replica of a group, or why there is none.
+    pub fn group(&self, group: u64) -> Result<Arc<dyn GroupHandler>, String> {
         let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
         groups.get(&group).cloned().ok_or_else(|| {
             let not_started = self.not_started.read().unwrap_or_else(PoisonError::into_inner);
@@ -187,6 +189,24 @@ impl Peer for Receiver {
         let handler = self.group(request.to, request.group).map_err(refuse)?;
         let vote = handler.install_snapshot(request).await.map_err(refuse)?;
         Ok(Response::new(InstallSnapshotResponse { vote }))
+    }
+
+    async fn list_segments(
+        &self,
+        request: Request<ListSegmentsRequest>,
+    ) -> Result<Response<ListSegmentsResponse>, Status> {
+        let request = request.into_inner();
+        let rows = self.group(request.to, request.group).map_err(refuse)?.rows();
+        segments_out::list(&rows, request.from).map(Response::new).map_err(refuse)
+    }
+
+    async fn read_segment(
+        &self,
+        request: Request<ReadSegmentRequest>,
+    ) -> Result<Response<ReadSegmentResponse>, Status> {
+        let request = request.into_inner();
+        let rows = self.group(request.to, request.group).map_err(refuse)?.rows();
+        segments_out::read(&rows, &self.groups.copies, request).await.map(Response::new).map_err(refuse)
     }
 
     async fn copy_rows(

@@ -139,6 +139,11 @@ impl Drop for Checkpoint {
 }
 
 impl Replacement {
+    /// Returns the rows that are being replaced.
+    pub(crate) fn store(&self) -> Arc<RowStore> {
+        Arc::clone(&self.store)
+    }
+
     /// Replaces the rows in a range of keys. Blocks.
     pub fn put_range(&mut self, range: CopiedRange) -> Result<(), StoreError> {
         self.tree.put_range(range)

@@ -7,6 +7,7 @@ use super::{
     merge::{self, KeyRange, LastAbove, Overlay, TreeRows, Wanted},
     table::{Layers as Tables, LayersBackwards, Table},
 };
+use crate::segments::SegmentFiles;
 use afdg_types::{Rows, RowsError};
 use bytes::Bytes;
 use std::{
@@ -26,6 +27,8 @@ pub struct RowStore {
     /// Must be locked after `layers`, never before.
     gaps: Mutex<Gaps>,
     costs: Costs,
+    /// `None` for rows that belong to no server.
+    segments: Option<Arc<SegmentFiles>>,
 }
 
 #[derive(Default)]
@@ -115,7 +118,17 @@ impl RowStore {
             }),
             gaps: Mutex::default(),
             costs: Costs::default(),
+            segments: None,
         })
+    }
+
+    /// Attaches the files that contain the segments of these rows.
+    pub(crate) fn with_segments(self, files: Arc<SegmentFiles>) -> Self {
+        Self { segments: Some(files), ..self }
+    }
+
+    pub(crate) fn segments(&self) -> Option<&Arc<SegmentFiles>> {
+        self.segments.as_ref()
     }
 
     /// Returns the mark of the last batch.

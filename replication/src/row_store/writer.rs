@@ -1,6 +1,7 @@
 //! The changes of one call of a machine's `apply`, collected until they are committed as one batch.
 
 use super::{RowStore, table::Table};
+use crate::segments::SegmentChange;
 use afdg_types::{Rows, RowsError, RowsMut, segments::SegmentId};
 use bytes::Bytes;
 
@@ -11,15 +12,19 @@ use bytes::Bytes;
 pub struct RowWriter<'a> {
     store: &'a RowStore,
     changes: Table,
+    segments: Vec<SegmentChange>,
 }
 
 impl<'a> RowWriter<'a> {
     pub fn new(store: &'a RowStore) -> Self {
-        Self { store, changes: Table::default() }
+        Self { store, changes: Table::default(), segments: Vec::new() }
     }
 
     /// Makes all changes visible in one step, and sets the mark.
     pub fn commit(self, mark: Bytes) {
+        if let Some(files) = self.store.segments().filter(|_| !self.segments.is_empty()) {
+            files.apply(self.segments, self.store.version() + 1);
+        }
         self.store.put_all(self.changes, mark);
     }
 }
@@ -50,7 +55,11 @@ impl RowsMut for RowWriter<'_> {
         self.changes.put((key, None));
     }
 
-    fn write_segment(&mut self, _id: SegmentId, _position: u64, _chunk: Bytes) {}
+    fn write_segment(&mut self, id: SegmentId, position: u64, chunk: Bytes) {
+        self.segments.push(SegmentChange::Write { id, position, chunk });
+    }
 
-    fn remove_segment(&mut self, _id: SegmentId) {}
+    fn remove_segment(&mut self, id: SegmentId) {
+        self.segments.push(SegmentChange::Remove(id));
+    }
 }

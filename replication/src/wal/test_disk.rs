@@ -4,7 +4,7 @@ use afdg_runtime::{AppendFile, Disk, FolderLock};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
@@ -18,10 +18,11 @@ pub struct TestDisk {
 #[derive(Clone, Default)]
 pub struct Content {
     pub files: BTreeMap<PathBuf, Vec<u8>>,
+    pub unsynced: BTreeSet<PathBuf>,
     pub appends: usize,
     /// The next append writes this many bytes and then fails.
     pub append_fails_after: Option<usize>,
-    /// A permanently failed disk: `write`, `open_append`, `truncate` and `remove` return errors.
+    /// A permanently failed disk: all changes except appends return errors.
     pub refuses_changes: bool,
 }
 
@@ -90,6 +91,30 @@ impl Disk for TestDisk {
     async fn open_append(&self, file: &Path) -> io::Result<Box<dyn AppendFile>> {
         self.changeable()?.files.entry(file.to_owned()).or_default();
         Ok(Box::new(TestFile { disk: self.clone(), path: file.to_owned() }))
+    }
+
+    async fn length(&self, file: &Path) -> io::Result<u64> {
+        Ok(self.read(file).await?.len() as u64)
+    }
+
+    async fn read_at(&self, file: &Path, position: u64, length: usize) -> io::Result<Bytes> {
+        let all = self.read(file).await?;
+        Ok(all.slice(all.len().min(position as usize)..all.len().min(position as usize + length)))
+    }
+
+    async fn write_at(&self, file: &Path, position: u64, chunks: Vec<Bytes>) -> io::Result<()> {
+        let (mut content, bytes) = (self.changeable()?, chunks.concat());
+        content.unsynced.insert(file.to_owned());
+        let (file, end) =
+            (content.files.entry(file.to_owned()).or_default(), position as usize + bytes.len());
+        file.resize(file.len().max(end), 0);
+        file[position as usize..end].copy_from_slice(&bytes);
+        Ok(())
+    }
+
+    async fn sync(&self, path: &Path) -> io::Result<()> {
+        self.changeable()?.unsynced.remove(path);
+        Ok(())
     }
 
     async fn truncate(&self, file: &Path, bytes: u64) -> io::Result<()> {

@@ -3,6 +3,9 @@
 //! A change is durable once its call has returned. If the host dies during the call, the change may be
 //! complete or missing. An interrupted append may also be partial: the file then has a torn end, possibly
 //! followed by zeros or garbage.
+//!
+//! [`Disk::write_at`] is the exception. Until the file is synced, each such write may be lost, torn or garbled, independently of
+//! the others. Until the folder is synced, a file that it has created may vanish.
 
 use crate::events::Events;
 use afdg_runtime::{AppendFile, Blocking, Disk, FolderLock};
@@ -32,6 +35,12 @@ struct Shared {
     events: Events,
     random: StdRng,
     files: BTreeMap<PathBuf, Vec<u8>>,
+    /// Writes that are not durable yet, oldest first.
+    unsynced: Vec<Unsynced>,
+    /// Number of writes that were ever added to `unsynced`.
+    writes: u64,
+    /// Files whose names are not durable yet, each with the number of the write that created it.
+    unnamed: BTreeMap<PathBuf, u64>,
     folders: BTreeSet<PathBuf>,
     locked: BTreeSet<PathBuf>,
     /// Changes whose calls have not returned yet, by call number.
@@ -49,8 +58,19 @@ struct Shared {
     blown_waker: Option<Waker>,
 }
 
+struct Unsynced {
+    number: u64,
+    path: PathBuf,
+    range: std::ops::Range<usize>,
+    /// The overwritten bytes. Shorter than `range` if the file has grown.
+    before: Vec<u8>,
+}
+
 #[derive(Clone)]
 enum Change {
+    WriteAt(PathBuf, usize, Bytes),
+    /// Covers the writes up to this number.
+    Sync(PathBuf, u64),
     Append(PathBuf, Bytes),
     Write(PathBuf, Bytes),
     Create(PathBuf),
@@ -63,6 +83,8 @@ impl Change {
         match self {
             Self::Append(..) => "append",
             Self::Write(..) => "write",
+            Self::WriteAt(..) => "write at",
+            Self::Sync(..) => "sync",
             Self::Create(..) => "create",
             Self::Truncate(..) => "truncate",
             Self::Remove(..) => "remove",
@@ -77,6 +99,9 @@ impl SimDisk {
             events,
             random: StdRng::seed_from_u64(seed),
             files: BTreeMap::new(),
+            unsynced: Vec::new(),
+            writes: 0,
+            unnamed: BTreeMap::new(),
             folders: BTreeSet::new(),
             locked: BTreeSet::new(),
             under_way: BTreeMap::new(),
@@ -109,6 +134,7 @@ impl SimDisk {
         for (_, change) in std::mem::take(&mut shared.under_way) {
             shared.tear(change);
         }
+        shared.lose_unsynced();
     }
 
     /// Deletes all files. The host must be dead.
@@ -151,6 +177,46 @@ impl SimDisk {
 }
 
 impl Shared {
+    /// Undoes or garbles a random part of the writes that are not durable.
+    fn lose_unsynced(&mut self) {
+        for Unsynced { path, range, before, .. } in std::mem::take(&mut self.unsynced).into_iter().rev() {
+            let Some(file) = self.files.get_mut(&path).filter(|file| file.len() >= range.end) else {
+                continue;
+            };
+            let kept = match self.random.random_range(0..3) {
+                0 => continue,
+                1 => 0,
+                _ => self.random.random_range(0..=range.len()),
+            };
+            self.events.count("unsynced writes lost");
+            let restored = before.get(kept..).unwrap_or_default();
+            let grown = range.start + kept + restored.len()..range.end;
+            file[range.start + kept..grown.start].copy_from_slice(restored);
+            match self.random.random_range(0..3) {
+                0 => self.random.fill_bytes(&mut file[grown]),
+                1 if file.len() == grown.end => file.truncate(grown.start),
+                _ => file[grown].fill(0),
+            }
+        }
+        for path in std::mem::take(&mut self.unnamed).into_keys() {
+            if self.random.random_ratio(1, 2) {
+                self.files.remove(&path);
+            }
+        }
+    }
+
+    fn write_at(&mut self, path: PathBuf, position: usize, bytes: &[u8]) {
+        self.writes += 1;
+        if !self.files.contains_key(&path) {
+            self.unnamed.insert(path.clone(), self.writes);
+        }
+        let (file, range) = (self.files.entry(path.clone()).or_default(), position..position + bytes.len());
+        let before = part_of(file, position, bytes.len()).to_vec();
+        file.resize(file.len().max(range.end), 0);
+        file[range.clone()].copy_from_slice(bytes);
+        self.unsynced.push(Unsynced { number: self.writes, path, range, before });
+    }
+
     /// Applies the part of a change that survives the death of the host.
     fn tear(&mut self, change: Change) {
         match change {
@@ -189,6 +255,11 @@ impl Shared {
             Change::Write(path, bytes) => {
                 self.files.insert(path, bytes.to_vec());
             }
+            Change::WriteAt(path, position, bytes) => self.write_at(path, position, &bytes),
+            Change::Sync(path, upto) => {
+                self.unsynced.retain(|write| write.path != path || write.number > upto);
+                self.unnamed.retain(|file, number| file.parent() != Some(&path) || *number > upto);
+            }
             Change::Create(path) => {
                 self.files.entry(path).or_default();
             }
@@ -198,10 +269,17 @@ impl Shared {
                 }
             }
             Change::Remove(path) => {
+                self.unsynced.retain(|write| write.path != path);
+                self.unnamed.remove(&path);
                 self.files.remove(&path);
             }
         }
     }
+}
+
+/// Returns a range of a file, as far as it exists.
+fn part_of(file: &[u8], position: usize, length: usize) -> &[u8] {
+    &file[file.len().min(position)..file.len().min(position + length)]
 }
 
 struct ProcessDisk {
@@ -334,6 +412,27 @@ impl Disk for ProcessDisk {
         self.change(Change::Create(file.to_owned())).await?;
         let disk = ProcessDisk { disk: self.disk.clone(), life: self.life };
         Ok(Box::new(SimFile { disk, path: file.to_owned() }))
+    }
+
+    async fn length(&self, file: &Path) -> io::Result<u64> {
+        self.pause().await;
+        Ok(self.disk.lock().files.get(file).ok_or(io::ErrorKind::NotFound)?.len() as u64)
+    }
+
+    async fn read_at(&self, file: &Path, position: u64, length: usize) -> io::Result<Bytes> {
+        self.pause().await;
+        let shared = self.disk.lock();
+        let file = shared.files.get(file).ok_or(io::ErrorKind::NotFound)?;
+        Ok(Bytes::copy_from_slice(part_of(file, position as usize, length)))
+    }
+
+    async fn write_at(&self, file: &Path, position: u64, chunks: Vec<Bytes>) -> io::Result<()> {
+        self.change(Change::WriteAt(file.to_owned(), position as usize, chunks.concat().into())).await
+    }
+
+    async fn sync(&self, path: &Path) -> io::Result<()> {
+        let upto = self.disk.lock().writes;
+        self.change(Change::Sync(path.to_owned(), upto)).await
     }
 
     async fn truncate(&self, file: &Path, bytes: u64) -> io::Result<()> {

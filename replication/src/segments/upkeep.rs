@@ -1,0 +1,151 @@
+//! The segment files of all groups of a server, and the tasks that remove and repair them.
+
+use super::{SegmentFiles, fetch::Source, segments_folder};
+use crate::{ReplicaHost, RowStore, StartError, codec, host::lock};
+use afdg_runtime::{Disk, OnEnd};
+use afdg_types::segments::{self, Extent, SegmentId};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::time::sleep;
+
+/// Number of the checkpoint schedule's intervals between two rounds of removals. A file is removed within two rounds.
+const REMOVE_EVERY_LOOKS: u32 = 10;
+
+/// The segment files of a server, by group.
+pub struct SegmentStore {
+    disk: Arc<dyn Disk>,
+    data_folder: PathBuf,
+    groups: Mutex<BTreeMap<u64, Arc<SegmentFiles>>>,
+}
+
+impl SegmentStore {
+    pub fn new(disk: Arc<dyn Disk>, data_folder: PathBuf) -> Self {
+        Self { disk, data_folder, groups: Mutex::default() }
+    }
+
+    /// Returns the number of segments that wait for a repair.
+    pub fn damaged_count(&self) -> usize {
+        self.all().values().map(|files| files.ledger().damaged_count()).sum()
+    }
+
+    fn all(&self) -> BTreeMap<u64, Arc<SegmentFiles>> {
+        lock(&self.groups).clone()
+    }
+}
+
+impl ReplicaHost {
+    /// Returns the segment files of a group.
+    pub(crate) fn segments(&self, group: u64) -> Arc<SegmentFiles> {
+        let SegmentStore { disk, data_folder, groups } = self.segment_store();
+        let open = || {
+            let (folder, tasks) = (segments_folder(data_folder, group), self.tasks().clone());
+            let files = Arc::new(SegmentFiles::new(group, folder, Arc::clone(disk), tasks, self.witness()));
+            let written = Arc::clone(&files);
+            self.tasks().spawn(
+                "write-segments",
+                OnEnd::StopServer,
+                async move { written.run_writes().await },
+            );
+            files
+        };
+        Arc::clone(lock(groups).entry(group).or_insert_with(open))
+    }
+
+    /// Makes a group's files match its rows.
+    pub(crate) async fn reconcile_segments(&self, group: u64, rows: &RowStore) -> Result<(), StartError> {
+        let reconciled = self.segments(group).reconcile(rows).await;
+        reconciled.map_err(|error| StartError::Group { group, why: error.to_string() })
+    }
+
+    /// Spawns the tasks that remove and repair files.
+    pub(crate) async fn start_segment_upkeep(&self, look_every: Duration) -> Result<(), StartError> {
+        // The server may have crashed while it left a group.
+        for group in self.recovered_groups().into_iter().filter(|group| self.has_left(*group)) {
+            self.reconcile_segments(group, &self.stored_rows(group)?.0).await?;
+        }
+        let host = self.clone();
+        self.tasks().spawn("remove-segments", OnEnd::StopServer, async move {
+            loop {
+                sleep(REMOVE_EVERY_LOOKS * look_every).await;
+                for (group, files) in host.segment_store().all() {
+                    if let Err(error) = host.remove_segments(group, &files).await {
+                        return host.tasks().fail(format!("a checkpoint of group {group} failed: {error}"));
+                    }
+                }
+            }
+        });
+        let host = self.clone();
+        self.tasks().spawn("repair-segments", OnEnd::StopServer, async move {
+            loop {
+                sleep(look_every).await;
+                for (group, files) in host.segment_store().all() {
+                    host.repair_segments(group, &files).await;
+                }
+            }
+        });
+        Ok(())
+    }
+
+    async fn remove_segments(&self, group: u64, files: &SegmentFiles) -> io::Result<()> {
+        if files.ledger().is_copy_abandoned() {
+            files.end_copy().await?;
+        }
+        if let Some(rows) = self.running_rows(group).filter(|_| files.ledger().needs_checkpoint()) {
+            // Does not purge the log. Otherwise, retention would make every follower that restarts copy all rows.
+            let made = self.checkpointer().checkpoint(&rows).await;
+            if self.running_rows(group).is_some_and(|now| Arc::ptr_eq(&now, &rows)) {
+                made?;
+            }
+        }
+        // A peer that has just copied the rows still fetches the ends of their segments.
+        if files.is_kept() || self.is_log_needed(group) { Ok(()) } else { files.remove_deleted().await }
+    }
+
+    async fn repair_segments(&self, group: u64, files: &SegmentFiles) {
+        let due = files.ledger().due_repairs();
+        for id in due {
+            if let Err(error) = self.repair_segment(group, files, id).await
+                && files.ledger().note_failed_repair(id)
+            {
+                let file = files.path(id);
+                tracing::warn!(file = %file.display(), %error, "a damaged segment can't be repaired; retrying");
+            }
+        }
+    }
+
+    async fn repair_segment(&self, group: u64, files: &SegmentFiles, id: SegmentId) -> io::Result<()> {
+        let Some(rows) = self.running_rows(group) else { return Ok(()) };
+        let Some(wanted) = segments::get(&*rows, id).map_err(io::Error::other)? else { return Ok(()) };
+        files.flush().await?;
+        if files.measure(id, Extent::default(), wanted.bytes).await == wanted {
+            return files.mark_repaired(id).await;
+        }
+        if !files.ledger().contains(id) {
+            return Ok(());
+        }
+        self.witness().lacks_segment(group, id);
+        let (_, members) = codec::decode_mark(&rows.mark().unwrap_or_default())?;
+        let peers: Vec<u64> =
+            members.nodes().map(|(id, _)| *id).filter(|id| *id != self.server_id()).collect();
+        let mut last = io::Error::other("there is no other replica");
+        for peer in peers {
+            match Source::new(&self.receiving(), group, peer).replace(files, id, wanted, None).await {
+                Ok(()) => {
+                    tracing::info!(file = %files.path(id).display(), peer, "a damaged segment was repaired");
+                    return files.mark_repaired(id).await;
+                }
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    fn running_rows(&self, group: u64) -> Option<Arc<RowStore>> {
+        Some(self.peer_service().group(group).ok()?.rows())
+    }
+}
