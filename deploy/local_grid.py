@@ -34,12 +34,14 @@ def free_addresses(count):
 class LocalGrid:
     """The servers of a grid. They run within a `with` block. `traces` are the extension's settings."""
 
-    def __init__(self, afdg, tls=True, traces=None, servers=SERVERS, regions=3):
+    def __init__(self, afdg, tls=True, traces=None, servers=SERVERS, regions=3, kafka=False):
         self.temporary = tempfile.TemporaryDirectory()
         self.folder, self.afdg = pathlib.Path(self.temporary.name), afdg
         self.tls, self.traces, self.regions = tls, traces, regions
         self.admin = self.folder / "certificates/clients/admin"
-        self.spare_address, *addresses = free_addresses(2 * len(servers) + 1)
+        brokers = [server for server in servers if kafka and server.startswith("extension")]
+        self.spare_address, *addresses = free_addresses(2 * len(servers) + len(brokers) + 1)
+        self.kafka = {server: addresses.pop() for server in brokers}
         self.listen = dict(zip(servers, addresses, strict=False))
         self.health = dict(zip(servers, addresses[len(servers) :], strict=True))
         subprocess.run([afdg, "tls", "init", self.folder / "certificates"], check=True, capture_output=True)
@@ -88,6 +90,9 @@ class LocalGrid:
             settings["drain_delay_ms"] = 0
             settings["tokens"] = "tokens"
             (self.folder / "tokens").write_text(f"someone {64 * '0'}\n")
+        if server in self.kafka:
+            settings["kafka_listen"] = self.kafka[server]
+            settings["kafka_brokers"] = list(self.kafka.values())
         file = self.folder / f"{server}.toml"
         file.write_text("".join(f"{key} = {toml(value)}\n" for key, value in settings.items()))
         return [self.afdg, "server", role, "--config", file]
@@ -101,9 +106,9 @@ class LocalGrid:
 
     def kill(self, *names):
         for name in names:
-            process = self.running.pop(name)
-            process.kill()
-            process.wait()
+            self.running[name].kill()
+        for name in names:
+            self.running.pop(name).wait()
 
     def connect(self):
         """Returns a channel to the extensions, with the administrator's certificate."""
@@ -147,9 +152,9 @@ def toml(value):
     return json.dumps(value)
 
 
-def wait_until(what, condition):
-    give_up = time.monotonic() + SECONDS_MAX
+def wait_until(what, condition, seconds=SECONDS_MAX):
+    give_up = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > give_up:
-            raise TimeoutError(f"not within {SECONDS_MAX} s: {what}")
+            raise TimeoutError(f"not within {seconds} s: {what}")
         time.sleep(0.5)

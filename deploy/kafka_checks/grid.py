@@ -1,0 +1,181 @@
+"""A local grid with Kafka ports, and the client processes that use it."""
+
+import contextlib
+import json
+import pathlib
+import subprocess
+import sys
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+from local_grid import SECONDS_MAX, SERVERS, LocalGrid, wait_until
+
+HERE = pathlib.Path(__file__).resolve().parent
+# The folder that install_kafka_clients.sh has filled.
+INSTALLED = pathlib.Path(sys.prefix)
+# These options shorten the start of short-lived programs.
+JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx768m"]
+REASON = "--reason=test"
+
+
+class KafkaGrid(LocalGrid):
+    """Three region nodes and three extensions. `full` selects the large form of the checks."""
+
+    def __init__(self, afdg, full):
+        super().__init__(afdg, tls=False, servers=[*SERVERS, "extension-2", "extension-3"], kafka=True)
+        self.full, self.broker = full, self.kafka["extension"]
+        self.class_path = f"{INSTALLED}/java-{4 if full else 3}/*:{self.folder}"
+        self.clients = {}
+        # With a short log, the short form also makes nodes catch up from files.
+        for config in [] if full else self.folder.glob("node-*.toml"):
+            with config.open("a") as file:
+                file.write(f"checkpoints.memory_bytes = {16 << 20}\n")
+
+    def __enter__(self):
+        with contextlib.ExitStack() as on_failure:
+            on_failure.push(super().__enter__())
+            self.wait_until_healthy()
+            on_failure.pop_all()
+        return self
+
+    def __exit__(self, *error):
+        self.kill_clients()
+        super().__exit__(*error)
+
+    def end_part(self):
+        self.wait_until_healthy()
+        for name in self.commands:
+            assert "panicked" not in self.log(name), f"{name} has panicked"
+        for name in self.clients:
+            (self.folder / f"{name}.log").unlink()
+        self.kill_clients()
+
+    def kill_clients(self):
+        while self.clients:
+            _, process = self.clients.popitem()
+            process.kill()
+            process.wait()
+
+    def wait(self, what, condition, seconds=SECONDS_MAX):
+        """Waits for a condition, but fails as soon as a server or a client has failed."""
+
+        def check():
+            for name, process in (self.running | self.clients).items():
+                assert not process.poll(), f"{name} has exited with {process.returncode} before: {what}"
+            return condition()
+
+        wait_until(what, check, seconds)
+
+    def wait_until_healthy(self):
+        def is_healthy():
+            status = self.execute("status")
+            return status.returncode == 0 and "cluster upgrade" not in status.stdout
+
+        self.wait("the grid is healthy and has the newest format", is_healthy)
+        self.wait("all extensions are ready", lambda: all(map(self.is_ready, self.kafka)))
+
+    def is_ready(self, extension):
+        command = [self.afdg, "topic", "list", "--endpoint", self.listen[extension]]
+        return subprocess.run(command, capture_output=True).returncode == 0
+
+    def spawn(self, name, command, **options):
+        """Starts a program that runs at most until the end of the part."""
+        with (self.folder / f"{name}.log").open("a") as log:
+            options = {"stdin": subprocess.PIPE, "stdout": log, "stderr": log, "cwd": self.folder} | options
+            self.clients[name] = subprocess.Popen(list(map(str, command)), text=True, **options)
+        return self.clients[name]
+
+    def java(self, *arguments):
+        """Returns a command that runs Java. Native libraries are unpacked into the grid's folder."""
+        return ["java", *JVM_OPTIONS, f"-Djava.io.tmpdir={self.folder}", *arguments]
+
+    def client(self, library, verb, *arguments, through="extension", stdout=subprocess.PIPE):
+        """Starts Client.java or client.py."""
+        program = [sys.executable, "-m", "kafka_checks.client", library]
+        if library == "java":
+            program = self.java("-cp", self.class_path, "Client")
+            if not (self.folder / "Client.class").exists():
+                javac = ["javac", "-proc:none", *(f"-J{option}" for option in JVM_OPTIONS), "-d", self.folder]
+                subprocess.run([*javac, "-cp", self.class_path, HERE / "Client.java"], check=True)
+        name = f"{library}-{verb}-{len(self.clients)}"
+        return self.spawn(
+            name, [*program, verb, self.kafka[through], *arguments], stdout=stdout, cwd=HERE.parent
+        )
+
+    def json(self, *arguments):
+        return json.loads(self.output(*arguments, "-ojson"))
+
+    def create_topic(self, name, *options):
+        self.output("topic", "create", name, *options, REASON)
+
+    def partitions(self, topic):
+        return self.json("topic", "describe", topic)["partitions"]
+
+    def end_offsets(self, topic):
+        return dict(enumerate(partition["end_offset"] for partition in self.partitions(topic)))
+
+    def leader(self, region):
+        """Returns the name of the node that leads a region, once there is one."""
+        found = []
+
+        def find():
+            regions = self.json("region", "list")
+            found.extend(one["leader_name"] for one in regions if one["id"] == region)
+            return found[-1] in self.running
+
+        self.wait(f"region {region} has a leader", find)
+        return found[-1]
+
+    def produce(self, topic, records, settings=None):
+        """Publishes records, which are arguments of librdkafka's `produce`, and returns the errors."""
+        errors = []
+        defaults = {
+            "bootstrap.servers": self.broker,
+            "enable.idempotence": True,
+            "queue.buffering.max.kbytes": 32_768,
+            "on_delivery": lambda error, _: error and errors.append(error),
+        }
+        producer = Producer(defaults | (settings or {}))
+        for record in records:
+            enqueue(producer, topic, record)
+        assert producer.flush(SECONDS_MAX) == 0, f"records for {topic} are not acknowledged"
+        return errors
+
+    def records(self, topic):
+        """Yields all records of a topic, as librdkafka reads them."""
+        settings = {
+            "bootstrap.servers": self.broker,
+            "group.id": "unused",
+            "enable.auto.commit": False,
+            "enable.partition.eof": True,
+            "auto.offset.reset": "error",
+            "check.crcs": True,
+            "fetch.wait.max.ms": 20,
+            "fetch.queue.backoff.ms": 10,
+        }
+        with contextlib.closing(Consumer(settings)) as consumer:
+            unfinished = set(consumer.list_topics(topic, SECONDS_MAX).topics[topic].partitions)
+            consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in unfinished])
+            while unfinished:
+                record = consumer.poll(SECONDS_MAX)
+                assert record is not None, f"no answer for the partitions {unfinished} of {topic}"
+                if record.error():
+                    assert record.error().code() == KafkaError._PARTITION_EOF, record.error()
+                    unfinished.discard(record.partition())
+                else:
+                    yield record
+
+
+def enqueue(producer, topic, record):
+    """Hands a record to librdkafka, and waits while its queue is full."""
+    while True:
+        try:
+            return producer.produce(topic, **record)
+        except BufferError:
+            producer.poll(0.05)
+
+
+def finish(client, seconds=SECONDS_MAX):
+    """Closes the input of a client, which must then succeed, and returns its output."""
+    output, _ = client.communicate(timeout=seconds)
+    assert client.returncode == 0, f"{client.args} has exited with {client.returncode}"
+    return output

@@ -1,0 +1,75 @@
+"""The example in examples/order, on a development grid."""
+
+import collections
+import csv
+import decimal
+import json
+import subprocess
+import sys
+
+from kafka_checks.agents import call_all
+from kafka_checks.grid import HERE
+
+ROOT = HERE.parents[1]
+CDNOW = ROOT.parent / "shared/data/cdnow.csv"
+
+
+def load_purchases(full):
+    """Returns the name of the data, and the customer and cents of each purchase."""
+    if not (full and CDNOW.exists()):
+        return "made-up", [(f"c{number % 7}", 199 * (number % 11)) for number in range(100)]
+    with CDNOW.open() as file:
+        return "CDNOW", [
+            (row["ID"], int(100 * decimal.Decimal(row["Amount"]))) for row in csv.DictReader(file)
+        ]
+
+
+def check(grid):
+    """Orders publish their events, and report.py adds them up."""
+    ready_file = grid.folder / "ready.json"
+    ports = ["--listen=127.0.0.1:0", "--kafka-listen=127.0.0.1:0"]
+    grid.spawn("dev", [grid.afdg, "dev", *ports, "--data=dev", "--ready-file", ready_file])
+    grid.wait("the development grid is ready", lambda: ready_file.exists() and ready_file.read_text())
+    ready = json.loads(ready_file.read_text())
+    address = ready["endpoint"].removeprefix("http://")
+    subprocess.check_output([grid.afdg, "topic", "create", "orders", "--endpoint", address])
+
+    source, purchases = load_purchases(grid.full)
+    spent = collections.Counter()
+    for customer, cents in purchases:
+        spent[customer] += cents
+    place_orders(address, purchases, spent)
+
+    report = subprocess.check_output([sys.executable, ROOT / "examples/order/report.py", ready["kafka"]])
+    rows = {row[0]: row[1:] for row in map(str.split, report.decode().splitlines()) if row}
+    [(best, most)] = spent.most_common(1)
+    assert rows["PAID"] == [f"{len(purchases):,}", f"{spent.total() / 100:,.2f}"], rows
+    assert rows[best][1] == f"{most / 100:,.2f}", rows
+    assert rows["REJECTED"] == ["1", "0.00"] and "AWAITING_PAYMENT" not in rows, rows
+    return (
+        f"{rows['PAID'][0]} {source} orders of {rows['PAID'][1]}, best customer {best} with {rows[best][1]}"
+    )
+
+
+def place_orders(address, purchases, spent):
+    """Turns each purchase into an order. Every tenth is paid separately. One more finds no stock."""
+
+    def call(method, requests):
+        list(call_all(address, f"/order.v1.{method}", requests))
+
+    def order(number, customer, cents):
+        return {
+            1: f"o{number}",
+            2: customer,
+            3: customer,
+            4: {1: f"p{cents}", 2: 1},
+            5: number % 10 > 0,
+            7: 1,
+        }
+
+    prices = collections.Counter(cents for _, cents in purchases)
+    call("Product/Restock", ({1: f"p{cents}", 2: units, 3: cents} for cents, units in prices.items()))
+    call("Account/Deposit", ({1: customer, 2: cents} for customer, cents in spent.items()))
+    call("Order/Place", (order(number, *purchase) for number, purchase in enumerate(purchases)))
+    call("Order/Pay", ({1: f"o{number}"} for number in range(0, len(purchases), 10)))
+    call("Order/Place", [order(len(purchases), *purchases[0])])
