@@ -38,6 +38,8 @@ mod encodings;
 mod gateway;
 mod gathered_writes;
 mod grid;
+#[allow(dead_code, unused_imports)]
+mod groups;
 mod headers;
 mod health;
 mod intake;

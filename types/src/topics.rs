@@ -36,7 +36,7 @@ pub const RETAIN_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1_000;
 pub const PARTITION_TYPE: &str = "afdg.internal.v1.Partition";
 /// The only method of [`PARTITION_TYPE`]. The request is a batch, and the response its offset (u64, big-endian).
 pub const APPEND_METHOD: &str = "Append";
-/// The agent type of consumer groups. The key is the group's name.
+/// The agent type of consumer groups. The crate `afdg-groups` defines its keys.
 pub const GROUP_TYPE: &str = "afdg.internal.v1.Group";
 
 /// Returns `true` for the agent types that every region node hosts. The catalog does not list them, and clients can't call

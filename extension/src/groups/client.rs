@@ -1,0 +1,269 @@
+//! Sends requests to the agents of groups, and waits for rebalances.
+
+use crate::region_questions::listing;
+use afdg_groups::{
+    CommitRequest, Description, GroupError, JoinRequest, Joined, MemberRef, Offsets, Pause, SyncRequest,
+    Synced,
+    wire::{self, CHANGE_METHOD, Change, Positions, Progress, QUERY_METHOD, Query},
+};
+use afdg_proto::pb::internal::ListAgentsRequest;
+use afdg_region_client::RegionClient;
+use afdg_router::{OutgoingMessage, Router};
+use afdg_types::{
+    Backoff, CallError, GridError, Origin, Purpose, Reason, RegionId, TopicId,
+    limits::LIST_AGENTS_MAX,
+    topics::{GROUP_TYPE, PartitionId},
+};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Timeout of one message to a group, unless the caller has a deadline. Outlasts a change of the region's leader.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// First interval between the queries of a waiting request. Doubles after each query.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+/// Longest interval between these queries in a small group.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
+/// Added to the longest interval for each member, which limits the rate of queries to a large group.
+const POLL_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(2);
+/// Maximum number of groups that [`Groups::list`] returns.
+const LISTED_GROUPS_MAX: usize = 10_000;
+/// Maximum number of groups that one listing queries at the same time.
+pub(super) const GROUPS_AT_ONCE: usize = 16;
+
+/// The client of all groups. Cheap to clone. Callers check the access rules, and may drop any future.
+#[derive(Clone)]
+pub(crate) struct Groups {
+    router: Router,
+    deadline: Option<Instant>,
+}
+
+/// The position of a group in one partition.
+pub(crate) struct Position {
+    pub(crate) offset: Option<u64>,
+    pub(crate) is_paused: bool,
+}
+
+impl Groups {
+    pub(crate) fn new(router: Router) -> Self {
+        Self { router, deadline: None }
+    }
+
+    /// Returns a client whose requests end at `deadline`.
+    pub(crate) fn until(&self, deadline: Instant) -> Self {
+        Self { router: self.router.clone(), deadline: Some(deadline) }
+    }
+
+    /// Joins a group, and waits for the other members up to their rebalance timeout.
+    pub(crate) async fn join(&self, group: &str, request: JoinRequest) -> Result<Joined, GroupError> {
+        let ticket = self.change(group, &Change::Join(request)).await?;
+        self.wait(group, Query::Joined(ticket)).await
+    }
+
+    /// Waits for the member's assignment.
+    pub(crate) async fn sync(&self, group: &str, request: SyncRequest) -> Result<Synced, GroupError> {
+        let query = Query::Synced { member: request.member.clone(), generation: request.generation };
+        self.change::<()>(group, &Change::Sync(request)).await?;
+        self.wait(group, query).await
+    }
+
+    pub(crate) async fn heartbeat(
+        &self,
+        group: &str,
+        member: MemberRef,
+        generation: i32,
+    ) -> Result<(), GroupError> {
+        self.change(group, &Change::Heartbeat { member, generation }).await
+    }
+
+    /// Removes members, and returns a result for each.
+    pub(crate) async fn leave(
+        &self,
+        group: &str,
+        members: Vec<MemberRef>,
+    ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
+        self.change(group, &Change::Leave(members)).await
+    }
+
+    /// Stores all offsets or none. The caller has checked that their partitions exist.
+    pub(crate) async fn commit(&self, group: &str, request: CommitRequest) -> Result<(), GroupError> {
+        let commit = Change::Commit(request);
+        match self.change(group, &commit).await {
+            Err(GroupError::TooManyOffsets) => {
+                // Reading removes the offsets of deleted topics, which may make room.
+                self.positions(group, None).await?;
+                self.change(group, &commit).await
+            }
+            result => result,
+        }
+    }
+
+    /// Returns all offsets. An unknown group has none.
+    pub(crate) async fn offsets(&self, group: &str) -> Result<Offsets, GroupError> {
+        Ok(self.positions(group, None).await?.offsets)
+    }
+
+    /// Returns the position for a reader, and keeps the group from expiring.
+    pub(crate) async fn position(&self, group: &str, partition: PartitionId) -> Result<Position, GroupError> {
+        let positions = self.positions(group, Some(partition.topic)).await?;
+        if positions.needs_touch {
+            self.maintain(group, Change::Touch).await;
+        }
+        let committed = positions.offsets.get(&(partition.topic, partition.index));
+        Ok(Position { offset: committed.map(|committed| committed.offset), is_paused: positions.is_paused })
+    }
+
+    /// Describes a group, or returns [`GroupError::NotFound`].
+    pub(crate) async fn describe(&self, group: &str) -> Result<Description, GroupError> {
+        self.query(group, &Query::Describe).await
+    }
+
+    /// Returns up to [`LISTED_GROUPS_MAX`] groups by name, without their members.
+    pub(crate) async fn list(&self) -> Result<Vec<(String, Description)>, GroupError> {
+        let described = stream::iter(self.names().await?).map(|name| async move {
+            match self.describe(&name).await {
+                Ok(description) => Ok(Some((name, Description { members: Vec::new(), ..description }))),
+                Err(GroupError::NotFound) => Ok(None),
+                Err(error) => Err(error),
+            }
+        });
+        let described: Vec<_> = described.buffered(GROUPS_AT_ONCE).try_collect().await?;
+        Ok(described.into_iter().flatten().collect())
+    }
+
+    /// Deletes a group without members.
+    pub(crate) async fn delete(&self, group: &str) -> Result<(), GroupError> {
+        self.change(group, &Change::Delete).await
+    }
+
+    pub(super) async fn seek(&self, group: &str, offsets: Offsets) -> Result<(), GroupError> {
+        let seek = Change::Seek(offsets);
+        loop {
+            match self.change(group, &seek).await {
+                // Members with a cooperative assignor rebalance once more after they have released their partitions.
+                Err(GroupError::StillPausing) => self.describe_settled(group).await?.seek?,
+                result => return result,
+            }
+        }
+    }
+
+    pub(super) async fn set_paused(&self, group: &str, is_paused: bool) -> Result<(), GroupError> {
+        self.change(group, &Change::SetPaused(is_paused)).await
+    }
+
+    /// Describes a group once it is not [`Pause::Pausing`], or after half of the remaining time.
+    pub(super) async fn describe_settled(&self, group: &str) -> Result<Description, GroupError> {
+        let end = Instant::now() + self.deadline().saturating_duration_since(Instant::now()) / 2;
+        loop {
+            let description = self.describe(group).await?;
+            if description.pause != Pause::Pausing || Instant::now() >= end {
+                return Ok(description);
+            }
+            sleep(POLL_INTERVAL_MAX).await;
+        }
+    }
+
+    /// Returns the sorted names of up to [`LISTED_GROUPS_MAX`] groups.
+    pub(super) async fn names(&self) -> Result<Vec<String>, GridError> {
+        let (mut names, mut token) = self.page_of_names("", LIST_AGENTS_MAX).await?;
+        while !token.is_empty() && names.len() < LISTED_GROUPS_MAX {
+            let (more, next) = self.page_of_names(&token, LIST_AGENTS_MAX).await?;
+            names.extend(more);
+            token = next;
+        }
+        names.sort_unstable();
+        names.truncate(LISTED_GROUPS_MAX);
+        Ok(names)
+    }
+
+    /// Returns a page of names, and the token of the next page.
+    pub(super) async fn page_of_names(
+        &self,
+        token: &str,
+        wanted: u32,
+    ) -> Result<(Vec<String>, String), GridError> {
+        let ask = |node: RegionClient, time, region: RegionId, after, limit| async move {
+            let request = ListAgentsRequest { region: region.0, r#type: GROUP_TYPE.to_owned(), after, limit };
+            let page = node.list_agents(request, time).await?;
+            let names = page.agents.iter().filter_map(|agent| afdg_groups::name_of(agent));
+            Ok((names.map(str::to_owned).collect(), page.last))
+        };
+        listing(&self.router, token, wanted, self.deadline(), ask).await.map_err(grid_error)
+    }
+
+    pub(super) fn router(&self) -> &Router {
+        &self.router
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        self.deadline.unwrap_or_else(|| Instant::now() + MESSAGE_TIMEOUT)
+    }
+
+    /// Reads positions, and removes those of deleted topics. The agent does not know which topics exist.
+    async fn positions(&self, group: &str, topic: Option<TopicId>) -> Result<Positions, GroupError> {
+        let mut positions: Positions = self.query(group, &Query::Positions(topic)).await?;
+        let routes = self.router.routes();
+        let is_deleted = |id: &TopicId| {
+            routes.topics.with_id(*id).is_err_and(|error| error.reason == Reason::UnknownTopic)
+        };
+        let deleted: Vec<_> = positions.topics.iter().copied().filter(is_deleted).collect();
+        if !deleted.is_empty() {
+            positions.offsets.retain(|(topic, _), _| !deleted.contains(topic));
+            self.maintain(group, Change::Forget(deleted)).await;
+        }
+        Ok(positions)
+    }
+
+    /// Makes a change that the next read repeats if it fails.
+    async fn maintain(&self, group: &str, change: Change) {
+        if let Err(error) = self.change::<()>(group, &change).await {
+            tracing::debug!(group, %error, "the maintenance of a consumer group has failed");
+        }
+    }
+
+    /// Repeats a query until it has a result. The group's timeouts limit the wait.
+    async fn wait<T: DeserializeOwned + Send>(&self, group: &str, query: Query) -> Result<T, GroupError> {
+        let (mut queries, mut members) = (0, 0);
+        loop {
+            match self.query(group, &query).await? {
+                Progress::Done(result) => return Ok(result),
+                Progress::Waiting { members: count } => (queries, members) = (queries + 1, count),
+                Progress::TickDue => self.change::<()>(group, &Change::Tick).await?,
+            }
+            let interval_max = POLL_INTERVAL_MAX + POLL_INTERVAL_PER_MEMBER * members;
+            sleep(Backoff::new(POLL_INTERVAL_MIN, interval_max).pause(queries)).await;
+        }
+    }
+
+    async fn change<T: DeserializeOwned>(&self, group: &str, change: &Change) -> Result<T, GroupError> {
+        wire::decode(self.call(group, CHANGE_METHOD, wire::encode(change)?).await?)?
+    }
+
+    async fn query<T: DeserializeOwned>(&self, group: &str, query: &Query) -> Result<T, GroupError> {
+        wire::decode(self.call(group, QUERY_METHOD, wire::encode(query)?).await?)?
+    }
+
+    async fn call(&self, group: &str, method: &str, request: Bytes) -> Result<Bytes, GroupError> {
+        let message = OutgoingMessage {
+            agent: afdg_groups::agent_of(group)?,
+            method: method.to_owned(),
+            request,
+            id: self.router.new_message_id(),
+            deadline: Some(self.deadline()),
+            chain: Vec::new(),
+            reentries: Vec::new(),
+            purpose: Purpose::Call,
+            origin: Origin::EMPTY,
+        };
+        Ok(self.router.call(message).await.map_err(grid_error)?)
+    }
+}
+
+fn grid_error(error: CallError) -> GridError {
+    match error {
+        CallError::Grid(error) => error,
+        CallError::Agent(error) => GridError::new(Reason::Internal, error.to_string()),
+    }
+}
