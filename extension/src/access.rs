@@ -256,6 +256,7 @@ impl Access {
         match (service, method) {
             ("afdg.admin.v1.Agents", "ListAgents" | "InspectAgent" | "ListHistory") => Ok(()),
             ("afdg.admin.v1.Cluster", "ListTypes" | "ListRules") => Ok(()),
+            ("afdg.admin.v1.Groups", "ListGroups" | "DescribeGroup") => Ok(()),
             ("afdg.admin.v1.Topics", "ListTopics" | "DescribeTopic") => Ok(()),
             _ if service.starts_with("grpc.reflection.") || is_read(method) => self.check_observe(who),
             _ => self.check_administer(who),
@@ -286,9 +287,8 @@ impl Access {
             .any(|usage| rules.may_use_topic(&who.name, topic, usage))
     }
 
-    #[allow(dead_code)]
     pub(crate) fn check_group(&self, who: &Who, group: &str) -> Result<(), GridError> {
-        if self.may_use_group(who, group) { Ok(()) } else { Err(self.deny(who, "join this consumer group")) }
+        if self.may_use_group(who, group) { Ok(()) } else { Err(self.deny(who, "use this consumer group")) }
     }
 
     pub(crate) fn may_use_group(&self, who: &Who, group: &str) -> bool {

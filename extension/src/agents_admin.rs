@@ -24,11 +24,12 @@ use afdg_proto::{
     status::{of_call_error, of_grid_error},
 };
 use afdg_region_client::RegionClient;
-use afdg_router::{OutgoingMessage, Router};
+use afdg_router::{OutgoingMessage, Router, unknown_type};
 use afdg_types::{
     AgentRef, CallError, DELETE_METHOD, GridError, MessageId, MessageIdError, Origin, Purpose, Reason,
     RegionId, Slot,
     limits::{CANCEL_MESSAGES_MAX, INSPECT_ITEMS_MAX, LIST_AGENTS_MAX},
+    topics::is_system_type,
 };
 use bytes::Bytes;
 use futures::StreamExt;
@@ -162,6 +163,9 @@ impl AgentsAdmin {
         until: Instant,
     ) -> Result<ListAgentsResponse, CallError> {
         caller.access.check_any(&caller.who, &request.r#type)?;
+        if is_system_type(&request.r#type) {
+            return Err(unknown_type(&request.r#type).into());
+        }
         let page_token = caller.access.page_tokens.open(&request.page_token)?;
         let wanted = bounded("page_size", request.page_size, PAGE_SIZE_DEFAULT, LIST_AGENTS_MAX)?;
         let r#type = request.r#type;
@@ -338,6 +342,9 @@ pub(crate) async fn call_each(
     until: Instant,
 ) -> Vec<(String, String)> {
     let calls = requests.into_iter().map(|(agent, request)| async move {
+        if is_system_type(agent.agent_type()) {
+            return Some((agent.to_string(), "use `afdg group` or `afdg topic` for this agent".to_owned()));
+        }
         let message = OutgoingMessage {
             agent: agent.clone(),
             method: method.to_owned(),

@@ -13,6 +13,7 @@ use crate::{
     dead_letters_admin::DeadLettersAdmin,
     encodings::{self, ACCEPT_ENCODING, ENCODINGS},
     grid::Grid,
+    groups::{Groups, GroupsAdmin},
     health::HealthService,
     intake::Intake,
     reflection::Reflection,
@@ -24,8 +25,8 @@ use afdg_proto::{
     pb::{
         admin::{
             agents_server::AgentsServer, backups_server::BackupsServer, cluster_server::ClusterServer,
-            dead_letters_server::DeadLettersServer, schedules_server::SchedulesServer,
-            topics_server::TopicsServer as TopicsAdminServer,
+            dead_letters_server::DeadLettersServer, groups_server::GroupsServer,
+            schedules_server::SchedulesServer, topics_server::TopicsServer as TopicsAdminServer,
         },
         v1::grid_server::GridServer,
     },
@@ -99,6 +100,7 @@ struct MainServices {
     cluster: ClusterServer<ClusterAdmin>,
     agents: AgentsServer<AgentsAdmin>,
     dead_letters: DeadLettersServer<DeadLettersAdmin>,
+    groups: GroupsServer<GroupsAdmin>,
     schedules: SchedulesServer<SchedulesAdmin>,
     backups: BackupsServer<BackupsAdmin>,
     topics_admin: TopicsAdminServer<TopicDirectory>,
@@ -119,6 +121,12 @@ impl Gateway {
         let reflection = Reflection::new(router.clone());
         let access = Arc::clone(&caller.access);
         let letters = DeadLettersAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
+        let groups = GroupsAdmin {
+            groups: Groups::new(router.clone()),
+            catalog: cluster.catalog.clone(),
+            directory: directory.clone(),
+            access: Arc::clone(&access),
+        };
         let schedules = SchedulesAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let agents =
             AgentsAdmin { catalog: cluster.catalog.clone(), router: router.clone(), caller: caller.clone() };
@@ -130,6 +138,7 @@ impl Gateway {
             cluster: built_in!(ClusterServer::new(cluster), ENVELOPED_BYTES_MAX),
             agents: built_in!(AgentsServer::new(agents), ENVELOPED_BYTES_MAX),
             dead_letters: built_in!(DeadLettersServer::new(letters), ENVELOPED_BYTES_MAX),
+            groups: built_in!(GroupsServer::new(groups), ENVELOPED_BYTES_MAX),
             schedules: built_in!(SchedulesServer::new(schedules), ENVELOPED_BYTES_MAX),
             // A row can be larger than the largest request, which it contains.
             backups: built_in!(BackupsServer::new(backups), FRAME_BYTES_MAX)
@@ -232,6 +241,7 @@ impl MainServices {
             "afdg.admin.v1.Cluster" => self.cluster.clone().call(request),
             "afdg.admin.v1.Agents" => self.agents.clone().call(request),
             "afdg.admin.v1.DeadLetters" => self.dead_letters.clone().call(request),
+            "afdg.admin.v1.Groups" => self.groups.clone().call(request),
             "afdg.admin.v1.Schedules" => self.schedules.clone().call(request),
             "afdg.admin.v1.Backups" => self.backups.clone().call(request),
             "afdg.admin.v1.Topics" => self.topics_admin.clone().call(request),

@@ -38,7 +38,7 @@ mod encodings;
 mod gateway;
 mod gathered_writes;
 mod grid;
-#[allow(dead_code, unused_imports)]
+#[allow(dead_code)]
 mod groups;
 mod headers;
 mod health;

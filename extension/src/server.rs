@@ -10,6 +10,7 @@ use crate::{
     console::Console,
     gateway::Gateway,
     grid::Grid,
+    groups::{Groups, measure_lag},
     health::Health,
     metrics::Metrics,
     page_tokens::PageTokens,
@@ -229,6 +230,7 @@ impl Running {
         if let Some(listener) = listeners.health {
             let connections = self.connections.clone();
             let measure = metrics.measure(self.router.clone(), world, move || connections.count());
+            let measure = measure_lag(measure, Groups::new(self.router.clone()), &self.serving);
             // Prometheus uses HTTP/1.1.
             let mut server = Http2Limits::PEERS.server().accept_http1(true);
             let router = server.add_routes(probe_routes(self.health.server(), measure));

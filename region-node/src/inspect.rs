@@ -29,8 +29,9 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows, limits, prefix_end,
+    AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows, Slot, limits, prefix_end,
     steps::{PromiseId, Resumed, promise_number},
+    topics::{GROUP_TYPE, is_system_type},
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
@@ -64,6 +65,11 @@ pub fn not_leader() -> GridError {
     GridError::new(Reason::NotLeader, "this replica could not make sure that it leads")
 }
 
+/// Returns `true` if the agent has this type. An empty type selects all but the system types.
+pub fn is_selected(agent: &AgentRef, agent_type: &str) -> bool {
+    if agent_type.is_empty() { !is_system_type(agent.agent_type()) } else { agent.agent_type() == agent_type }
+}
+
 /// Lists agents that have data, in the order of their rows. Reads one row per agent.
 pub fn list_agents(
     handle: &RegionHandle,
@@ -81,6 +87,7 @@ pub fn list_agents(
         return Err(error.with("field", "page_token"));
     };
     let mut agents = Vec::new();
+    let group_slots = (request.r#type == GROUP_TYPE).then(afdg_groups::slots);
     for _ in 0..LOOKED_AT_MAX {
         let Some((key, _)) = rows.scan(&from, Some(entities::END), 1).map_err(storage)?.pop() else {
             return Ok(ListAgentsResponse { agents, last: Bytes::new() });
@@ -89,8 +96,16 @@ pub fn list_agents(
             entities::parse(&key).ok_or_else(|| storage(format!("the key {key:?} is of no agent")))?;
         // Skip the other rows of this agent.
         from = prefix_end(&entities::prefix(&agent)).unwrap_or_else(|| entities::END.to_vec());
-        if request.r#type.is_empty() || agent.agent_type() == request.r#type {
+        if is_selected(&agent, &request.r#type) {
             agents.push(agent.to_string());
+        } else if let Some(slots) = &group_slots {
+            // Groups are listed for metrics, which must not take longer with more agents.
+            let mut starts =
+                slots.range(Slot::of(&agent)..).map(|slot| entities::of_type(*slot, GROUP_TYPE, 0, ""));
+            let Some(start) = starts.find(|start| key < *start) else {
+                return Ok(ListAgentsResponse { agents, last: Bytes::new() });
+            };
+            from = start;
         }
         if agents.len() == limit {
             break;

@@ -1,6 +1,9 @@
 //! Lists and cancels schedules for operators.
 
-use crate::{inspect::storage, region::RegionHandle};
+use crate::{
+    inspect::{is_selected, storage},
+    region::RegionHandle,
+};
 use afdg_proto::pb::internal::{
     CancelSchedulesRequest, CancelSchedulesResponse, ListSchedulesRequest, ListSchedulesResponse, Schedule,
 };
@@ -50,9 +53,8 @@ pub fn list(
 }
 
 fn fits(request: &ListSchedulesRequest, stored: &StoredSchedule) -> bool {
-    let fit = |wanted: &str, found: &str| wanted.is_empty() || wanted == found;
-    fit(&request.agent, stored.agent.as_str())
-        && fit(&request.r#type, stored.agent.agent_type())
+    (request.agent.is_empty() || request.agent == stored.agent.as_str())
+        && is_selected(&stored.agent, &request.r#type)
         && stored.name.starts_with(&request.name_prefix)
 }
 

@@ -19,6 +19,10 @@ impl Core {
             Action::DeleteAgents => ManyAction::DeleteAgents,
             Action::ImportAgents => ManyAction::ImportAgents,
             Action::RestoreBackup => ManyAction::RestoreBackup,
+            Action::SeekGroup => ManyAction::SeekGroup,
+            Action::PauseGroup => ManyAction::PauseGroup,
+            Action::ResumeGroup => ManyAction::ResumeGroup,
+            Action::DeleteGroup => ManyAction::DeleteGroup,
             Action::Unspecified => {
                 let text = "the action to be recorded is missing, or this catalog is too old to know it";
                 return Err(GridError::new(Reason::InvalidRequest, text).with("field", "action"));

@@ -2,6 +2,11 @@
 //!
 //! All state is in the agent of each group (`afdg-groups`), so any extension serves any member.
 
+mod admin;
 mod client;
+mod lag;
+mod report;
 
+pub(crate) use admin::GroupsAdmin;
 pub(crate) use client::Groups;
+pub(crate) use lag::measure_lag;

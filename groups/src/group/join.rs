@@ -152,8 +152,8 @@ impl Group {
             return Err(GroupError::InconsistentProtocol);
         }
         let protocols: Vec<_> = request.protocols.iter().map(|protocol| protocol.name.clone()).collect();
-        let mut names = protocols.iter().chain(&request.member.instance).chain([&request.protocol_type]);
-        if names.any(|name| name.len() > NAME_BYTES_MAX) {
+        let names = protocols.iter().chain(&request.member.instance).chain([&request.protocol_type]);
+        if names.map(String::len).any(|bytes| bytes > NAME_BYTES_MAX) {
             return Err(GroupError::MemberTooLarge);
         }
         let rebalance_ms = u64::try_from(request.rebalance_timeout_ms).ok().filter(|ms| *ms > 0);

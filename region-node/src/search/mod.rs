@@ -7,7 +7,7 @@ mod condition;
 #[cfg(test)]
 mod tests;
 
-use crate::inspect::storage;
+use crate::inspect::{is_selected, storage};
 use afdg_agent::{
     inspect::item_to_json,
     row::{EntityKey, Row, head_key, page_key},
@@ -55,7 +55,7 @@ pub fn page(rows: &dyn Rows, request: SearchAgentsRequest) -> Result<SearchAgent
         }
         let Some(agent) = reader.agent_at(&position)? else { break };
         let end = prefix_end(&entities::prefix(&agent)).unwrap_or_else(|| entities::END.to_vec());
-        if r#type.is_empty() || agent.agent_type() == r#type {
+        if is_selected(&agent, &r#type) {
             let values = reader.values(&agent, &conditions)?;
             let all = |test: fn(&Condition, &Value) -> bool| {
                 values.len() == conditions.len()

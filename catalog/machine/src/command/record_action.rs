@@ -7,7 +7,7 @@ use crate::{
     AuditRecord, CatalogState, Refusal, Reply,
     limits::{ACTION_PART_BYTES_MAX, ACTOR_BYTES_MAX, REASON_BYTES_MAX},
 };
-use afdg_types::{NodeId, RegionId, limits::RESTORE_FORMAT_VERSION};
+use afdg_types::{NodeId, RegionId, limits::RESTORE_FORMAT_VERSION, topics::TOPICS_FORMAT_VERSION};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -44,6 +44,10 @@ pub enum ManyAction {
     DeleteAgents,
     ImportAgents,
     RestoreBackup,
+    SeekGroup,
+    PauseGroup,
+    ResumeGroup,
+    DeleteGroup,
 }
 
 impl ManyAction {
@@ -59,6 +63,10 @@ impl ManyAction {
             Self::DeleteAgents => ["delete", "agent", "agents"],
             Self::ImportAgents => ["import", "agent", "agents"],
             Self::RestoreBackup => ["restore", "backup", "backups"],
+            Self::SeekGroup => ["seek", "group", "groups"],
+            Self::PauseGroup => ["pause", "group", "groups"],
+            Self::ResumeGroup => ["resume", "group", "groups"],
+            Self::DeleteGroup => ["delete", "group", "groups"],
         }
     }
 }
@@ -86,6 +94,14 @@ impl RecordAction {
             AdminAction::Many { kind: ManyAction::ImportAgents | ManyAction::RestoreBackup, .. } => {
                 RESTORE_FORMAT_VERSION
             }
+            AdminAction::Many {
+                kind:
+                    ManyAction::SeekGroup
+                    | ManyAction::PauseGroup
+                    | ManyAction::ResumeGroup
+                    | ManyAction::DeleteGroup,
+                ..
+            } => TOPICS_FORMAT_VERSION,
             AdminAction::Many { .. } | AdminAction::TransferLeader { .. } => 1,
         }
     }
