@@ -1,6 +1,7 @@
 //! The interface between a handler and the grid.
 
 mod outside;
+mod publish;
 
 pub use outside::Promise;
 
@@ -9,7 +10,7 @@ use crate::{
     due_times::DueTimes,
     entity::Entity,
     error::{CallError, refusal_of},
-    host::{Turn, TurnFailure, TurnOutput, TurnSchedule, TurnSend, TurnView},
+    host::{Turn, TurnFailure, TurnOutput, TurnRecord, TurnSchedule, TurnSend, TurnView},
     list,
     schedule::{Schedule, ScheduleError, check_name},
     store::Store,
@@ -64,7 +65,8 @@ pub struct Context {
     messages: u32,
     sends: Vec<TurnSend>,
     schedules: Vec<TurnSchedule>,
-    /// Bytes of sends and schedule changes so far.
+    records: Vec<TurnRecord>,
+    /// Bytes of sends, schedule changes and records so far.
     send_bytes: usize,
     failure: Option<TurnFailure>,
     /// Failures that the handler may handle, each with the error that the handler got for it. Only the last
@@ -89,6 +91,7 @@ impl Context {
             messages: 0,
             sends: Vec::new(),
             schedules: Vec::new(),
+            records: Vec::new(),
             send_bytes: 0,
             failure: None,
             recoverable: VecDeque::new(),
@@ -309,7 +312,7 @@ impl Context {
         self.send_bytes += bytes;
         let max = self.store.bounds().effect_bytes_max;
         if self.send_bytes > max {
-            let text = format!("the turn sends more than {max} bytes of messages");
+            let text = format!("the turn sends more than {max} bytes of messages and records");
             return Err(CallError::Agent(self.fail(TurnFailure::TooLarge(text))));
         }
         Ok(())
@@ -478,11 +481,25 @@ impl Context {
             ))),
             Ok(response) => {
                 let (writes, sends, schedules) = (self.store.into_writes(), self.sends, self.schedules);
-                Ok(TurnOutput { reply: Ok(response), writes, sends, schedules, suspension: None })
+                Ok(TurnOutput {
+                    reply: Ok(response),
+                    writes,
+                    sends,
+                    schedules,
+                    records: self.records,
+                    suspension: None,
+                })
             }
             Err(refusal) => {
                 let (writes, sends, schedules) = (Vec::new(), Vec::new(), Vec::new());
-                Ok(TurnOutput { reply: Err(truncated(refusal)), writes, sends, schedules, suspension: None })
+                Ok(TurnOutput {
+                    reply: Err(truncated(refusal)),
+                    writes,
+                    sends,
+                    schedules,
+                    records: Vec::new(),
+                    suspension: None,
+                })
             }
         }
     }

@@ -176,7 +176,7 @@ pub struct TurnBounds {
     /// Maximum total bytes of the items that the handler reads, the responses to its calls, and the
     /// rows that it writes.
     pub memory_bytes_max: usize,
-    /// Maximum total bytes of the rows that the turn writes. Its sends and schedules have a separate budget
+    /// Maximum total bytes of the rows that the turn writes. Its sends, schedules and records have a separate budget
     /// of the same size.
     pub effect_bytes_max: usize,
 }
@@ -282,7 +282,7 @@ pub struct Suspension {
 /// The reply and the effects of a turn.
 #[derive(Clone, Debug)]
 pub struct TurnOutput {
-    /// The response message or the handler's refusal. A turn that refuses has no writes, sends or schedules.
+    /// The response message or the handler's refusal. A turn that refuses has no other effects.
     pub reply: Result<Bytes, AgentError>,
     /// Changes to the agent's rows.
     pub writes: Vec<RowWrite>,
@@ -290,6 +290,8 @@ pub struct TurnOutput {
     pub sends: Vec<TurnSend>,
     /// Schedules of the agent to set or cancel, in this order.
     pub schedules: Vec<TurnSchedule>,
+    /// Records to publish, in this order.
+    pub records: Vec<TurnRecord>,
     /// Present if the handler has not ended. The effects are committed, and the reply is ignored.
     pub suspension: Option<Box<Suspension>>,
 }
@@ -358,6 +360,19 @@ impl TurnSend {
         const OVERHEAD: usize = 64;
         OVERHEAD + self.agent.as_str().len() + self.method.len() + self.request.len()
     }
+}
+
+/// A record for a topic. Its key is the agent's key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TurnRecord {
+    /// Position among the turn's calls and sends, because a record for another region travels as a send.
+    pub ordinal: u32,
+    /// The topic's name.
+    pub topic: String,
+    /// Full name of the value's protobuf message. Empty for other values.
+    pub message: String,
+    /// The encoded value.
+    pub value: Bytes,
 }
 
 /// A change to an agent's rows.

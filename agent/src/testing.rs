@@ -93,6 +93,8 @@ struct State {
     schedules: Schedules,
     promises: Promises,
     failed_sends: Vec<FailedSend>,
+    /// Keys and values, by topic.
+    published: BTreeMap<String, Vec<(String, Bytes)>>,
 }
 
 /// A send whose turn failed or refused.
@@ -130,6 +132,7 @@ impl TestGrid {
             schedules: Schedules::default(),
             promises: Promises::default(),
             failed_sends: Vec::new(),
+            published: BTreeMap::new(),
         };
         Self {
             types: types.into(),
@@ -197,6 +200,12 @@ impl TestGrid {
     /// since the Unix epoch.
     pub fn schedules(&self, agent: &AgentRef) -> Vec<(String, u64)> {
         self.state().schedules.of(agent)
+    }
+
+    /// Returns the keys and values of the records that handlers have published to a topic, in order. Topics need not be
+    /// created.
+    pub fn published(&self, topic: &str) -> Vec<(String, Bytes)> {
+        self.state().published.get(topic).cloned().unwrap_or_default()
     }
 
     /// Removes and returns the failed sends, in the order in which they failed.
@@ -328,6 +337,9 @@ impl TestGrid {
         }
         let changed = state.schedules.change(&agent, output.schedules, &origin, now_ms);
         changed.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
+        for record in output.records {
+            state.published.entry(record.topic).or_default().push((agent.key().to_owned(), record.value));
+        }
         let rows = state.agents.entry(agent).or_default();
         let bytes = apply(Arc::make_mut(rows), output.writes);
         if let Some(outer) = outer {

@@ -5,6 +5,7 @@ mod entities;
 mod host;
 mod limits;
 mod outside;
+mod publish;
 
 use crate::{
     Context,

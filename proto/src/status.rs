@@ -285,13 +285,20 @@ pub fn to_wire(error: CallError, leader_hint: u64) -> internal::outcome::Result 
             message: error.message,
             metadata: error.metadata.into_iter().collect(),
         }),
-        CallError::Grid(error) => internal::outcome::Result::GridError(internal::GridError {
-            reason: error.reason.as_str().to_owned(),
-            message: error.message,
-            metadata: error.metadata.into_iter().collect(),
-            retry_after_ms: error.retry_after_ms.unwrap_or(0),
-            leader_hint,
-        }),
+        CallError::Grid(error) => {
+            internal::outcome::Result::GridError(grid_error_to_wire(error, leader_hint))
+        }
+    }
+}
+
+/// The inverse of [`grid_error_from_wire`].
+pub fn grid_error_to_wire(error: GridError, leader_hint: u64) -> internal::GridError {
+    internal::GridError {
+        reason: error.reason.as_str().to_owned(),
+        message: error.message,
+        metadata: error.metadata.into_iter().collect(),
+        retry_after_ms: error.retry_after_ms.unwrap_or(0),
+        leader_hint,
     }
 }
 

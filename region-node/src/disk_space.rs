@@ -7,7 +7,7 @@ use afdg_agent::host::{RowWrite, TurnOutput};
 use afdg_catalog_client::DiskReport;
 use afdg_region_machine::table::entities;
 use afdg_replication::DiskSpace;
-use afdg_types::{AgentRef, GridError, Reason, Rows};
+use afdg_types::{AgentRef, GridError, Reason, Rows, topics::PARTITION_TYPE};
 
 /// Delay before a refused message is retried.
 pub const RETRY_AFTER_MS: u64 = 5_000;
@@ -42,7 +42,11 @@ pub fn refusal(space: &DiskSpace) -> GridError {
 /// Returns `true` if a turn writes and does not reduce the size of the agent's data. Reads the previous rows
 /// to compare their size, so it is called only while disks are nearly full.
 pub fn needs_space(rows: &dyn Rows, agent: &AgentRef, output: &TurnOutput) -> bool {
-    let (mut found, mut left) = (0, 0);
+    // Its request is stored.
+    if agent.agent_type() == PARTITION_TYPE {
+        return true;
+    }
+    let (mut found, mut left) = (0, output.records.iter().map(|record| record.value.len()).sum::<usize>());
     for write in &output.writes {
         let (RowWrite::Put(key, _) | RowWrite::Delete(key) | RowWrite::DropPrefix { prefix: key, .. }) =
             write;
@@ -55,6 +59,6 @@ pub fn needs_space(rows: &dyn Rows, agent: &AgentRef, output: &TurnOutput) -> bo
             RowWrite::DropPrefix { .. } => found += PAGE_BYTES,
         }
     }
-    let writes = output.writes.len() + output.sends.len() + output.schedules.len();
+    let writes = output.writes.len() + output.sends.len() + output.schedules.len() + output.records.len();
     writes > 0 && left >= found
 }

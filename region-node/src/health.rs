@@ -10,6 +10,7 @@ use crate::{
     server::{self, RegionNodeError, listen_error},
 };
 use afdg_replication::{DiskSpace, ReplicaHost};
+use afdg_router::Router;
 use afdg_runtime::{Audience, Http2Limits, OnEnd, Tasks, World, close_silent, probe_routes};
 use std::{
     net::SocketAddr,
@@ -35,6 +36,7 @@ pub struct Health<S> {
     /// `None` if no separate port is configured.
     pub address: Option<SocketAddr>,
     replica_host: Arc<OnceLock<ReplicaHost>>,
+    router: Arc<OnceLock<Router>>,
 }
 
 /// Serves health checks and metrics on the port for them. Called before the node's data is opened, which takes long if there
@@ -50,6 +52,7 @@ pub async fn start(
     begin(&reporter).await;
     tasks.spawn("health", OnEnd::StopServer, follow(reporter, regions.clone()));
     let replica_host = Arc::<OnceLock<ReplicaHost>>::default();
+    let node_router = Arc::default();
     let address = match &config.health_listen {
         None => None,
         Some(address) => {
@@ -58,6 +61,7 @@ pub async fn start(
             let measured = Measured {
                 regions: regions.clone(),
                 replica_host: Arc::clone(&replica_host),
+                router: Arc::clone(&node_router),
                 cache: Arc::clone(cache),
                 disk_space: disk_space.clone(),
                 world: world.clone(),
@@ -70,10 +74,15 @@ pub async fn start(
             Some(bound)
         }
     };
-    Ok(Health { service, address, replica_host })
+    Ok(Health { service, address, replica_host, router: node_router })
 }
 
 impl<S> Health<S> {
+    /// Provides the routes, from which the metrics take the names of topics.
+    pub fn set_router(&self, router: &Router) {
+        self.router.get_or_init(|| router.clone());
+    }
+
     /// The node's data is open, so the metrics can include it.
     pub fn opened(&self, replica_host: &ReplicaHost) {
         // Called once.

@@ -18,6 +18,7 @@ mod inspect;
 mod messages;
 mod metrics;
 mod node_file;
+mod partitions;
 pub mod process;
 mod region;
 mod regions;
@@ -30,6 +31,7 @@ mod server;
 mod service;
 mod snapshots;
 mod steps;
+mod system_types;
 pub mod type_check;
 
 pub use config::{CACHE_BYTES_DEFAULT, RegionNodeConfig};

@@ -1,12 +1,13 @@
 //! The node's metrics for Prometheus, at `/metrics` on the health port.
 //!
-//! This file and `hops.rs` define the names of the node's own metrics.
+//! This file, `hops.rs` and `partitions/metrics.rs` define the names of the node's own metrics.
 //! Each name contains its unit. Agents' keys are never used as
 //! labels, because the number of time series must not grow with the number of agents.
 
-use crate::{cache::RowCache, hops::Hops, regions::Regions};
+use crate::{cache::RowCache, hops::Hops, partitions, regions::Regions};
 use afdg_region_leader::Measures;
 use afdg_replication::{DiskSpace, Follower, ReplicaHost};
+use afdg_router::Router;
 use afdg_runtime::{Measure, World, put_gauge, put_gauges, put_security};
 use afdg_types::RegionId;
 use prometheus_client::{
@@ -67,6 +68,7 @@ pub struct Measured {
     pub regions: Regions,
     /// Set once the node's data is open.
     pub replica_host: Arc<OnceLock<ReplicaHost>>,
+    pub router: Arc<OnceLock<Router>>,
     pub cache: Arc<RowCache>,
     pub hops: Arc<Hops>,
     pub disk_space: DiskSpace,
@@ -111,6 +113,10 @@ impl Measured {
             lags.collect::<Vec<_>>(),
         );
         let led = handles.into_iter().filter(|(_, handle)| handle.replica.leads_for_sure());
+        if let Some(router) = self.router.get() {
+            let rows = led.clone().map(|(_, handle)| Arc::clone(handle.replica.rows())).collect();
+            partitions::put_metrics(&mut registry, &self.world, &router.routes().topics, rows).await;
+        }
         let measured = led.map(async |(region, handle)| {
             let measures = tokio::time::timeout(MEASURED_WITHIN, handle.measures()).await.ok().flatten();
             measures.map(|measures| (region, measures))

@@ -274,7 +274,8 @@ async fn recover(regions: &Regions, node_context: &NodeContext, route: &RouteReg
     tracing::warn!(region = %route.id, "this node's replica continues without the others, which are lost");
     regions.remove(route.id);
     let machine =
-        CachedRegionMachine::new(route.id, Arc::clone(&node_context.cache), node_context.format_version);
+        CachedRegionMachine::new(route.id, Arc::clone(&node_context.cache), node_context.format_version)
+            .with_readers(&node_context.readers);
     let is_restoring = machine.is_restoring();
     match handle.replica.continue_alone(machine, Box::new(NoObserver)).await {
         Ok(replica) => {
@@ -333,7 +334,8 @@ async fn start_replica(
     region: RegionId,
 ) {
     let machine =
-        CachedRegionMachine::new(region, Arc::clone(&node_context.cache), node_context.format_version);
+        CachedRegionMachine::new(region, Arc::clone(&node_context.cache), node_context.format_version)
+            .with_readers(&node_context.readers);
     let is_restoring = machine.is_restoring();
     match afdg_replication::Replica::start(replica_host, region.0, machine, Box::new(NoObserver)).await {
         Ok(replica) => {

@@ -1,13 +1,19 @@
 //! The region's state machine as it runs on this node's replicas. Removes changed rows from the node's cache.
 
-use crate::cache::{Change, RowCache};
+use crate::{
+    cache::{Change, RowCache},
+    partitions::Readers,
+};
 use afdg_region_machine::{Outcome, RegionMachine};
 use afdg_replication::{Machine, Observer, Position};
-use afdg_types::{ApplyError, RegionId, Rows, RowsError, RowsMut, segments::SegmentId};
+use afdg_types::{ApplyError, RegionId, Rows, RowsError, RowsMut, segments::SegmentId, topics::PartitionId};
 use bytes::Bytes;
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 /// A replica of a region.
@@ -19,6 +25,9 @@ pub struct CachedRegionMachine {
     cache: Arc<RowCache>,
     change: Option<Change>,
     is_restoring: IsRestoring,
+    readers: Arc<Readers>,
+    /// Bytes that the last entry has appended to partitions.
+    appended: BTreeMap<PartitionId, usize>,
 }
 
 /// Whether a backup is being restored into a replica's rows. Cheap to clone.
@@ -34,7 +43,20 @@ impl IsRestoring {
 impl CachedRegionMachine {
     pub fn new(region: RegionId, cache: Arc<RowCache>, format_version: u32) -> Self {
         let machine = RegionMachine::with_format_version(format_version);
-        Self { region, machine, cache, change: None, is_restoring: IsRestoring::default() }
+        Self {
+            region,
+            machine,
+            cache,
+            change: None,
+            is_restoring: IsRestoring::default(),
+            readers: Arc::default(),
+            appended: BTreeMap::new(),
+        }
+    }
+
+    /// Makes the machine wake these readers when it appends to their partitions.
+    pub fn with_readers(self, readers: &Arc<Readers>) -> Self {
+        Self { readers: Arc::clone(readers), ..self }
     }
 
     pub fn is_restoring(&self) -> IsRestoring {
@@ -57,7 +79,7 @@ impl Machine for CachedRegionMachine {
     }
 
     fn apply(&mut self, at: Position, command: Bytes, rows: &mut dyn RowsMut) -> Result<Outcome, ApplyError> {
-        let mut tracked = TrackedRows { rows, changed: Vec::new() };
+        let mut tracked = TrackedRows { rows, changed: Vec::new(), appended: &mut self.appended };
         let outcome = self.machine.apply(at.term, &command, &mut tracked)?;
         self.change = Some(self.cache.change(self.region, &tracked.changed));
         Ok(outcome)
@@ -65,14 +87,18 @@ impl Machine for CachedRegionMachine {
 
     fn visible(&mut self) {
         self.change = None;
+        for (partition, bytes) in std::mem::take(&mut self.appended) {
+            self.readers.notify(partition, bytes);
+        }
         self.publish();
     }
 }
 
-/// Records the keys of the entity rows that are changed.
+/// Records the keys of the entity rows that are changed, and the partitions that grow.
 struct TrackedRows<'a> {
     rows: &'a mut dyn RowsMut,
     changed: Vec<Bytes>,
+    appended: &'a mut BTreeMap<PartitionId, usize>,
 }
 
 impl TrackedRows<'_> {
@@ -111,6 +137,7 @@ impl RowsMut for TrackedRows<'_> {
     }
 
     fn write_segment(&mut self, id: SegmentId, position: u64, chunk: Bytes) {
+        *self.appended.entry(id.partition).or_default() += chunk.len();
         self.rows.write_segment(id, position, chunk);
     }
 
@@ -158,6 +185,7 @@ mod tests {
             sends: Vec::new(),
             schedules: Vec::new(),
             origin: Default::default(),
+            publications: Vec::new(),
         };
         Command { term: 1, sequence: number, ops: vec![Op::CommitTurn(turn)] }.encode().unwrap()
     }
@@ -202,7 +230,8 @@ mod tests {
     #[test]
     fn only_entity_rows_are_followed() {
         let mut rows = BTreeMap::new();
-        let mut tracked = TrackedRows { rows: &mut rows, changed: Vec::new() };
+        let mut tracked =
+            TrackedRows { rows: &mut rows, changed: Vec::new(), appended: &mut BTreeMap::new() };
         let entity = entities::key(&alice(), b"a");
         for key in [own("\x01"), own("\x0f\x7f"), own("\x11"), own("\x30"), own("\x40\x10")] {
             tracked.put(key.clone(), Bytes::new());

@@ -14,6 +14,7 @@ use crate::{
     search,
     service::RegionService,
     snapshots::Snapshots,
+    system_types::WithSystemTypes,
     type_check,
 };
 use afdg_agent::host::AgentHost;
@@ -221,6 +222,8 @@ async fn start(
     let following = regions::follow_addresses(routes.clone(), replica_host.addresses().clone());
     tasks.spawn("follow addresses", OnEnd::StopServer, following);
     let clients = RegionClients::new(Arc::clone(&world.net), config.peer_token.clone(), tasks.clone());
+    let host = Arc::new(WithSystemTypes::new(host));
+    let types = host.types();
     let node_context = NodeContext {
         node: registered.node,
         router: Arc::new(Router::new(routes.clone(), clients, &world)),
@@ -233,12 +236,17 @@ async fn start(
         routes,
         cache,
         load: NodeLoad::default(),
+        readers: Arc::default(),
         hops,
         fail_points: config.fail_points,
-        handler_threads: HandlerThreads::new(Arc::clone(&world.serving), versions.keys().map(String::as_str)),
+        handler_threads: HandlerThreads::new(
+            Arc::clone(&world.serving),
+            types.iter().map(|hosted| hosted.name.as_str()),
+        ),
         tasks: tasks.clone(),
         disk_space: disk_space.clone(),
     };
+    health.set_router(&node_context.router);
     let heard = CatalogHeard::default();
     tasks.spawn(
         "reconcile-regions",

@@ -4,7 +4,7 @@
 use crate::{
     dead_letters, history,
     inspect::{self, not_leader},
-    messages,
+    messages, partitions,
     region::{NodeContext, Outgoing, RegionHandle, ReplyTo},
     regions::Regions,
     restore,
@@ -362,9 +362,14 @@ impl RegionNode for RegionService {
 
     async fn read_partitions(
         &self,
-        _: Request<ReadPartitionsRequest>,
+        request: Request<ReadPartitionsRequest>,
     ) -> Result<Response<ReadPartitionsResponse>, Status> {
-        Ok(Response::new(ReadPartitionsResponse::default()))
+        let request = request.into_inner();
+        let handle = self.serving(request.region).map_err(|status| *status)?;
+        // A deposed leader would take an offset of its successor for one that is out of range.
+        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
+        let response = partitions::read(&self.node_context, &handle.replica, request).await;
+        response.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 
     async fn restore_region(

@@ -43,6 +43,7 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         | Op::ForgetIds(_)
         | Op::CollectGarbage(_)
         | Op::Restore(_)
+        | Op::TrimPartition(_)
         | Op::ReleaseVersion(_) => {
             return None;
         }
@@ -75,6 +76,7 @@ pub fn is_done(outcome: &OpOutcome) -> bool {
         | OpOutcome::NotCompleted
         | OpOutcome::NotRestored => false,
         OpOutcome::Committed { .. }
+        | OpOutcome::Appended { .. }
         | OpOutcome::Recorded
         | OpOutcome::Suspended { .. }
         | OpOutcome::Completed { .. }

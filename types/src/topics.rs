@@ -32,6 +32,11 @@ pub const READ_WAIT_MS_MAX: u64 = 60_000;
 /// Default of [`TopicLimits::retain_ms`].
 pub const RETAIN_MS_DEFAULT: u64 = 7 * 24 * 60 * 60 * 1_000;
 
+/// The header in which a handler's record names the agent's type.
+pub const AGENT_TYPE_HEADER: &str = "afdg-agent-type";
+/// The header with the full name of the protobuf message in a record's value.
+pub const MESSAGE_HEADER: &str = "afdg-message";
+
 /// The agent type of partitions.
 pub const PARTITION_TYPE: &str = "afdg.internal.v1.Partition";
 /// The only method of [`PARTITION_TYPE`]. The request is a batch, and the response its offset (u64, big-endian).
@@ -147,8 +152,23 @@ impl Topics {
             ));
         }
         let topic = self.by_name.values().find(|topic| topic.id == id);
-        topic.ok_or_else(|| GridError::new(Reason::UnknownTopic, "the topic was deleted"))
+        topic.ok_or_else(topic_deleted)
     }
+}
+
+/// Returns the error for a topic that was deleted during a request. Replicas store its text, which must not change.
+pub fn topic_deleted() -> GridError {
+    GridError::new(Reason::UnknownTopic, "the topic was deleted")
+}
+
+/// Returns the error for a partition that has reached `bytes_max`. Replicas store its text, which must not change.
+pub fn topic_full(partition: PartitionId, bytes_max: u64) -> GridError {
+    let text = format!(
+        "the topic is full: partition {} has reached {bytes_max} bytes; wait for records to expire, or raise the limit \
+         with `afdg topic update`",
+        partition.index
+    );
+    GridError::new(Reason::TopicFull, text)
 }
 
 /// Checks the name of a topic. The rules are Kafka's.
@@ -199,10 +219,11 @@ impl PartitionId {
 
     /// The inverse of [`PartitionId::agent`].
     pub fn of_agent(agent: &AgentRef) -> Option<Self> {
+        if agent.agent_type() != PARTITION_TYPE {
+            return None;
+        }
         let (topic, index) = agent.key().split_once('{')?.0.split_once('-')?;
-        let id =
-            Self { slot: Slot::of(agent), topic: TopicId(topic.parse().ok()?), index: index.parse().ok()? };
-        (agent.agent_type() == PARTITION_TYPE).then_some(id)
+        Some(Self { slot: Slot::of(agent), topic: TopicId(topic.parse().ok()?), index: index.parse().ok()? })
     }
 
     /// Returns the bytes that stand for the partition in the keys of rows: slot, topic and index, all big-endian.

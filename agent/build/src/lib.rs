@@ -183,6 +183,8 @@ impl Builder {
         // For messages with an ordered map, the `Debug` derived by prost refers to the crate `prost`, on
         // which an agent crate need not depend.
         config.skip_debug(&with_maps);
+        // `Context::publish` names the message in a header.
+        config.enable_type_names();
         for message in with_maps {
             config.type_attribute(message, "#[derive(::core::fmt::Debug)]");
         }

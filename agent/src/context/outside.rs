@@ -218,6 +218,7 @@ impl Context {
     fn begin(&mut self, Start { parent, now_ms, seed, messages }: Start) {
         (self.parent, self.now_ms, self.random, self.messages) = (parent, now_ms, seed, messages);
         (self.sends, self.schedules, self.send_bytes) = (Vec::new(), Vec::new(), 0);
+        self.records.clear();
         self.store = Store::new(Arc::clone(self.store.view()), self.store.bounds());
     }
 

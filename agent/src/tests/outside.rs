@@ -37,6 +37,7 @@ impl Cases {
                 for promise in [ctx.promise().await?, ctx.promise().await?] {
                     ctx.entity("list").push(&0).await?;
                     let length = ctx.entity("list").len().await?;
+                    ctx.publish_json("lengths", &length)?;
                     let outside = ctx.run(promise.id(), async { Ok(next()) }).await?;
                     let value = ctx.wait::<u8>(promise, MINUTE).await.ok();
                     seen.push((length, outside, value, ctx.now_ms() - start_ms));
@@ -109,6 +110,7 @@ async fn a_handler_keeps_its_variables_through_waits_and_sees_other_turns_only_i
         grid.advance(10 * MINUTE).await;
         assert_eq!(started.result().unwrap(), seen);
         assert_eq!(grid.items(&"t.T/a".parse().unwrap(), "list").await.unwrap().len(), 3);
+        assert_eq!(grid.published("lengths").len(), 2, "a replay publishes nothing again");
         assert!(grid.reject(&promises[0], "too late").await.is_err());
     }
 }

@@ -117,8 +117,8 @@ impl Router {
             let mut asked: FuturesUnordered<_> =
                 regions.keys().map(|region| ask(*region, &reads, first_wait_end)).collect();
 
-            let (mut results, mut deadline) = (vec![None; reads.len()], deadline);
-            while let Ok(Some((region, answers))) = timeout_at(deadline, asked.next()).await {
+            let (mut results, mut deadline, mut has_enough) = (vec![None; reads.len()], deadline, false);
+            while let Ok(Some((region, (answers, has_more)))) = timeout_at(deadline, asked.next()).await {
                 for (index, answer) in regions[&region].iter().zip(answers) {
                     if let (Start::End, Ok(data)) = (reads[*index].start, &answer) {
                         reads[*index].start = Start::Offset(data.offset);
@@ -127,7 +127,7 @@ impl Router {
                 }
                 let known = results.iter().flatten();
                 let bytes: usize = known.clone().flatten().map(|data| data.batches.len()).sum();
-                let has_enough = bytes >= limits.bytes_min.max(1) as usize;
+                has_enough |= has_more || bytes >= limits.bytes_min.max(1) as usize;
                 if !has_enough && known.clone().all(Result::is_ok) && Instant::now() < wait_end {
                     asked.push(ask(region, &reads, wait_end));
                 } else if known.count() == reads.len() {
@@ -155,6 +155,7 @@ impl Router {
         regions
     }
 
+    /// Also returns whether a limit has left out batches.
     async fn read_region(
         &self,
         region: RegionId,
@@ -162,7 +163,7 @@ impl Router {
         ReadLimits { bytes_max, bytes_min, .. }: ReadLimits,
         wait_end: Instant,
         deadline: Instant,
-    ) -> Results {
+    ) -> (Results, bool) {
         let answer = ask_leader(self, region, deadline, |client, timeout| {
             let wait = wait_end.saturating_duration_since(Instant::now()).min(WAIT_AT_NODE_MAX);
             let wait_ms = wait.as_micros().div_ceil(1_000) as u32;
@@ -176,8 +177,8 @@ impl Router {
             async move { client.read_partitions(request, timeout).await }
         });
         match answer.await {
-            Ok((_, response)) => response.results.into_iter().map(from_wire).collect(),
-            Err(error) => vec![Err(grid_error(error)); reads.len()],
+            Ok((_, response)) => (response.results.into_iter().map(from_wire).collect(), response.has_more),
+            Err(error) => (vec![Err(grid_error(error)); reads.len()], false),
         }
     }
 }

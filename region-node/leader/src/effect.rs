@@ -5,6 +5,7 @@ use crate::{
     lane::LaneKey,
     overlay::{Overlay, TurnNumber},
     pace::RunningHandlers,
+    partitions::Review,
 };
 use afdg_agent::host::Turn;
 use afdg_region_machine::{
@@ -170,6 +171,7 @@ pub enum ReadRows {
         agent: AgentRef,
     },
     Housekeeping(ForgetIds),
+    Partitions(Review),
 }
 
 /// The agent's slot and the digest of a message that the region has received.

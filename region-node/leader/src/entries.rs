@@ -6,7 +6,7 @@
 use crate::{history::Handled, input::Ticket, lane::LaneKey, now::Now, overlay::TurnNumber, window::Window};
 use afdg_region_machine::{
     Command, Op,
-    op::{CommitTurn, ForgetIds, Next, RowChange, ScheduleChange},
+    op::{CommitTurn, ForgetIds, Next, RowChange, ScheduleChange, TrimPartition},
     table::{fence::Fence, replies::TurnReply, schedules::Schedule, steps::StepState},
 };
 use afdg_types::{
@@ -83,6 +83,7 @@ pub(crate) enum Then {
     },
     IdsForgotten(ForgetIds),
     GarbageCollected,
+    PartitionTrimmed(TrimPartition),
 }
 
 /// A turn whose effects are in the log.
@@ -197,7 +198,9 @@ fn agent_of(op: &Op) -> Option<&AgentRef> {
         Op::SettleDeadLetter(op) => Some(&op.agent),
         Op::FireSchedule(op) => Some(&op.agent),
         Op::CancelSchedule(op) => Some(&op.agent),
-        Op::KeepId(_) | Op::ForgetIds(_) | Op::CollectGarbage(_) | Op::Restore(_) => None,
+        Op::KeepId(_) | Op::ForgetIds(_) | Op::CollectGarbage(_) | Op::TrimPartition(_) | Op::Restore(_) => {
+            None
+        }
     }
 }
 
@@ -235,6 +238,7 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         | Op::ForgetIds(_)
         | Op::CollectGarbage(_)
         | Op::Restore(_)
+        | Op::TrimPartition(_)
         | Op::ReleaseVersion(_) => 0,
     };
     OP_BYTES + large + op.origin().map_or(0, Origin::bytes)
@@ -252,7 +256,8 @@ fn turn_bytes(op: &CommitTurn) -> usize {
         ScheduleChange::Set(new) => limits::SCHEDULE_CRON_BYTES_MAX + new.request.len() + origin,
         ScheduleChange::Cancel { .. } => 0,
     });
-    rows.chain(sends).chain(schedules).sum::<usize>() + op.reply.bytes()
+    let publications = op.publications.iter().map(|publication| 64 + publication.bytes());
+    rows.chain(sends).chain(schedules).chain(publications).sum::<usize>() + op.reply.bytes()
 }
 
 fn result_bytes(result: StepResult) -> usize {

@@ -1,6 +1,6 @@
 //! Inputs: the events that the region's task reports to the leader.
 
-use crate::{lane::LaneKey, overlay::TurnNumber};
+use crate::{lane::LaneKey, overlay::TurnNumber, partitions::Reviewed};
 use afdg_agent::host::{TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, OpOutcome,
@@ -15,7 +15,7 @@ use afdg_region_machine::{
 };
 use afdg_types::{
     AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, Origin, Probe, Sending, SlotRange,
-    TraceContext, TypeLimits,
+    TraceContext, TypeLimits, topics::Topics,
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -286,6 +286,7 @@ pub enum RowsRead {
         has_expired_ids: bool,
         has_garbage: bool,
     },
+    Partitions(Vec<Reviewed>),
 }
 
 /// The result of sending a lane's first messages.
@@ -336,6 +337,7 @@ pub struct Cluster {
     /// The version of each type that should handle new messages: see [`afdg_types::RegionPrograms::current`].
     pub versions: BTreeMap<String, u32>,
     pub format_version: u32,
+    pub topics: Arc<Topics>,
 }
 
 /// The state of this node, and of the disks of the region's other nodes.

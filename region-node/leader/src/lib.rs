@@ -16,6 +16,7 @@
 //! | `agents` | queues, running turns, uncommitted rows |
 //! | `inbox`, `outbox`, `schedules` | sends on both sides, and messages that are sent at set times |
 //! | `suspensions` | messages whose handlers have released their agents |
+//! | `partitions` | sizes and retention of topics' partitions |
 //! | `reads` | read-only calls |
 //! | `entries`, `window` | operations on their way into the log |
 //! | `history` | recent messages, errors and rates, for operators |
@@ -40,6 +41,7 @@ mod now;
 mod outbox;
 mod overlay;
 mod pace;
+mod partitions;
 mod program;
 mod quota;
 mod reads;
@@ -66,4 +68,5 @@ pub use now::Now;
 pub use outbox::{UndeliveredSend, maybe_accepted};
 pub use overlay::{Overlay, TurnNumber};
 pub use pace::{RunningHandler, RunningHandlers};
+pub use partitions::{Review, Reviewed};
 pub use program::Program;

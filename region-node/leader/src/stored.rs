@@ -2,11 +2,11 @@
 //!
 //! Another thread may apply entries between two reads. So a row that another row refers to may be missing.
 
-use crate::{Backlog, ReadRows, RowsRead};
+use crate::{Backlog, ReadRows, RowsRead, partitions::PARTITIONS_PER_REVIEW};
 use afdg_region_machine::table::{
     dead_letters, garbage,
     inbox::{self, AcceptedSend},
-    outbox, recorded_turns, replies, restore, schedules,
+    outbox, partitions, recorded_turns, replies, restore, schedules,
 };
 use afdg_types::{
     MessageId, Rows, RowsError,
@@ -22,6 +22,7 @@ impl ReadRows {
         match self {
             Self::DueSends(ids) => 2 * ids.len(),
             Self::ParkedSends(sends) => 2 * sends.len(),
+            Self::Partitions(_) => 2 * PARTITIONS_PER_REVIEW,
             _ => 2,
         }
     }
@@ -78,6 +79,7 @@ impl ReadRows {
                 sends.retain(|send| send.sender.as_ref() == Some(&agent));
                 RowsRead::OwnSends { agent, sends }
             }
+            Self::Partitions(review) => RowsRead::Partitions(review.read(rows)?),
             Self::Housekeeping(forget) => RowsRead::Housekeeping {
                 has_expired_ids: replies::any_expired(rows, &forget)?,
                 has_garbage: garbage::any(rows)?,
@@ -99,6 +101,7 @@ impl Backlog {
             inbox: inbox::all(rows)?,
             outbox: outbox::all(rows)?,
             schedules: schedules::all(rows)?,
+            partitions: partitions::heads(rows, None, usize::MAX)?,
             dead_letters: dead_letters::count(rows)?,
             ids_forgotten_until_ms: replies::routers_forgotten_until_ms(rows)?,
             gap: restore::get(rows)?.map(|state| state.gap).unwrap_or_default(),

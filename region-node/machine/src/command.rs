@@ -1,6 +1,6 @@
 //! The content of a region's log entries.
 
-use crate::op::Op;
+use crate::op::{Op, Publication};
 use afdg_types::{
     Origin,
     encoding::{self, DecodeError, EncodeError},
@@ -15,6 +15,11 @@ const VERSION: u8 = 1;
 const VERSION_WITH_ORIGINS: u8 = 2;
 /// Version 2, followed by the agent type's version for all operations that can have one. Used only if one of them has.
 const VERSION_WITH_TYPE_VERSIONS: u8 = 3;
+/// Version 3, followed by the publications of all turns. Used only if there are any.
+const VERSION_WITH_PUBLICATIONS: u8 = 4;
+
+/// The parts of the newest version.
+type Parts = (((Command, Vec<Origin>), Vec<Option<u32>>), Vec<Vec<Publication>>);
 
 /// The content of one entry of a region's log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -30,6 +35,12 @@ impl Command {
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
         let origins = self.ops.iter().filter_map(Op::origin);
         let versions = self.ops.iter().filter_map(Op::version);
+        let publications = self.ops.iter().filter_map(Op::turn).map(|turn| &turn.publications);
+        if publications.clone().any(|publications| !publications.is_empty()) {
+            let parts: (Vec<_>, Vec<_>, Vec<_>) =
+                (origins.collect(), versions.collect(), publications.collect());
+            return encoding::encode(VERSION_WITH_PUBLICATIONS, &(self, parts));
+        }
         if versions.clone().any(|version| version.is_some()) {
             let (origins, versions): (Vec<_>, Vec<_>) = (origins.collect(), versions.collect());
             return encoding::encode(VERSION_WITH_TYPE_VERSIONS, &(self, origins, versions));
@@ -45,11 +56,18 @@ impl Command {
         if bytes.first() == Some(&VERSION) {
             return encoding::decode(VERSION, what, bytes);
         }
-        let ((mut command, origins), versions): ((Self, Vec<Origin>), Vec<Option<u32>>) = match bytes.first()
-        {
-            Some(&VERSION_WITH_ORIGINS) => (encoding::decode(VERSION_WITH_ORIGINS, what, bytes)?, Vec::new()),
-            _ => encoding::decode(VERSION_WITH_TYPE_VERSIONS, what, bytes)?,
+        let (((mut command, origins), versions), publications): Parts = match bytes.first() {
+            Some(&VERSION_WITH_ORIGINS) => {
+                ((encoding::decode(VERSION_WITH_ORIGINS, what, bytes)?, Vec::new()), Vec::new())
+            }
+            Some(&VERSION_WITH_TYPE_VERSIONS) => {
+                (encoding::decode(VERSION_WITH_TYPE_VERSIONS, what, bytes)?, Vec::new())
+            }
+            _ => encoding::decode(VERSION_WITH_PUBLICATIONS, what, bytes)?,
         };
+        for (turn, publications) in command.ops.iter_mut().filter_map(Op::turn_mut).zip(publications) {
+            turn.publications = publications;
+        }
         for (field, version) in command.ops.iter_mut().filter_map(Op::version_mut).zip(versions) {
             *field = version;
         }

@@ -4,17 +4,21 @@
 use crate::{
     CallsMade, Command, Op, RegionMachine,
     op::{
-        CollectGarbage, CommitTurn, FireSchedule, ForgetIds, MarkStuck, NewSchedule, RecordTurn, RowChange,
-        ScheduleChange,
+        CollectGarbage, CommitTurn, Content, Event, FireSchedule, ForgetIds, MarkStuck, NewSchedule,
+        Publication, RecordTurn, RowChange, ScheduleChange, TrimPartition,
     },
     table::{
         entities,
+        partitions::Rollover,
         recorded_turns::{RecordedTurn, Stuck},
         replies::TurnReply,
     },
     validate,
 };
-use afdg_types::{AgentRef, MessageId, Missed, Origin, Reason, Timing, When};
+use afdg_records::{BatchBuilder, Producer, Record};
+use afdg_types::{
+    AgentRef, MessageId, Missed, Origin, Reason, Slot, Timing, TopicId, When, topics::PartitionId,
+};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -58,6 +62,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         sends: Vec::new(),
         schedules: Vec::new(),
         origin: Origin::EMPTY,
+        publications: Vec::new(),
     };
     let schedule = NewSchedule {
         name: "rent".to_owned(),
@@ -117,7 +122,29 @@ pub fn commands() -> Vec<Vec<u8>> {
     let mut with_origins = command.clone();
     let origin = Origin::new(Some("cert:ann".into()), [("a".into(), "b".into())].into()).unwrap_or_default();
     with_origins.ops.iter_mut().filter_map(Op::origin_mut).for_each(|field| *field = origin.clone());
-    [command, with_origins].iter().flat_map(Command::encode).map(|bytes| bytes.to_vec()).collect()
+    let mut with_records = command.clone();
+    let partition = PartitionId { slot: Slot(1), topic: TopicId(2), index: 3 };
+    let event = Event { time_ms: 4, message: "m.M".into(), value: "value".into() };
+    let mut batch = BatchBuilder::default();
+    batch.push(&Record::default());
+    let batch = batch.finish(Some(Producer { id: 1, epoch: 2, sequence: 3 }));
+    let contents =
+        batch.map(|batch| Content::Batch { batch: batch.bytes().clone(), bytes_max: Some(9) }).into_iter();
+    for (turn, content) in
+        with_records.ops.iter_mut().filter_map(Op::turn_mut).zip(contents.chain([Content::Event(event)]))
+    {
+        turn.publications.push(Publication {
+            partition,
+            rollover: Rollover { now_ms: 5, after_bytes: 6, after_ms: None },
+            content,
+        });
+    }
+    with_records.ops.push(Op::TrimPartition(TrimPartition { partition, keep_from: Some(1) }));
+    [command, with_origins, with_records]
+        .iter()
+        .flat_map(Command::encode)
+        .map(|bytes| bytes.to_vec())
+        .collect()
 }
 
 pub fn entity_key(data: &[u8]) {

@@ -20,6 +20,8 @@
 //! | schedules | [`table::schedules`] | the schedules of agents, and the progress of each |
 //! | replies | [`table::replies`] | the ids of answered messages, with the replies and their expiry |
 //! | garbage | [`table::garbage`] | prefixes of entity rows that are never read again |
+//! | partitions | [`table::partitions`] | the offsets, segments and index of each partition of a topic |
+//! | producers | [`table::producers`] | the last batches of each partition's producers |
 //! | refusals | [`table::refusals`] | agents whose turn was refused in this leadership |
 //!
 //! Leadership, queues and caches are deliberately left out. They belong to the region's owner task.

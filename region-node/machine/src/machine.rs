@@ -2,7 +2,7 @@
 
 use crate::{
     command::Command,
-    op::{Op, OpOutcome},
+    op::{EventBatches, Op, OpOutcome},
     table::{
         fence::{self, Fence},
         numbers::Numbers,
@@ -99,8 +99,18 @@ impl RegionMachine {
         }
         self.fence = Fence { term, sequence: command.sequence };
         fence::put(rows, self.fence)?;
-        let outcomes: Result<Vec<_>, _> = command.ops.iter().map(|op| self.apply_op(op, rows)).collect();
-        Ok(Outcome::Applied(outcomes?))
+        let (mut outcomes, mut events) = (Vec::with_capacity(command.ops.len()), EventBatches::default());
+        for op in &command.ops {
+            let outcome = self.apply_op(op, rows)?;
+            if let (Some(turn), OpOutcome::Committed { .. } | OpOutcome::Suspended { .. }) =
+                (op.turn(), &outcome)
+            {
+                events.add(&turn.agent, &turn.publications);
+            }
+            outcomes.push(outcome);
+        }
+        events.append(rows)?;
+        Ok(Outcome::Applied(outcomes))
     }
 
     fn apply_op(&mut self, op: &Op, rows: &mut dyn RowsMut) -> Result<OpOutcome, RowsError> {
@@ -111,7 +121,7 @@ impl RegionMachine {
                 let outcome = op.apply(term, has_refusals, numbers, rows)?;
                 if self.has_steps
                     && (op.recorded || op.accepted)
-                    && matches!(outcome, OpOutcome::Committed { .. })
+                    && matches!(outcome, OpOutcome::Committed { .. } | OpOutcome::Appended { .. })
                 {
                     steps::delete(rows, &op.agent, op.message_id)?;
                 }
@@ -135,6 +145,7 @@ impl RegionMachine {
             Op::ForgetIds(op) => op.apply(rows)?,
             Op::CollectGarbage(op) => op.apply(rows)?,
             Op::ReleaseVersion(op) => op.apply(rows)?,
+            Op::TrimPartition(op) => op.apply(rows)?,
             Op::Restore(op) => {
                 let outcome = op.apply(numbers, rows)?;
                 self.is_restoring = restore::is_running(rows)?;
@@ -145,6 +156,7 @@ impl RegionMachine {
         match outcome {
             OpOutcome::Duplicate { .. } | OpOutcome::RefusedOccupied => self.has_refusals = true,
             OpOutcome::Committed { .. }
+            | OpOutcome::Appended { .. }
             | OpOutcome::RefusedBase
             | OpOutcome::RefusedGone
             | OpOutcome::Recorded

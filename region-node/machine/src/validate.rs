@@ -1,6 +1,8 @@
 //! The invariants of a region's rows, which hold after every entry.
 
-use crate::table::{dead_letters, entities, inbox, recorded_turns, replies, restore, schedules, steps};
+use crate::table::{
+    dead_letters, entities, inbox, partitions, recorded_turns, replies, restore, schedules, steps,
+};
 use afdg_types::{Rows, RowsError, Slot, limits::STUCK_ERROR_BYTES_MAX};
 
 /// A violated invariant. The message contains the values.
@@ -18,6 +20,8 @@ pub enum Violation {
     AnsweredSendInInbox { agent: String, id: String },
     #[error("schedules and how far they are don't match: {0}")]
     UnmatchedSchedules(String),
+    #[error("partitions and their segments don't match: {0}")]
+    UnmatchedSegments(String),
     #[error("a step has outlived its message: {0}")]
     OrphanedStep(String),
     #[error("an entity row's key can't be read or lies in a wrong slot: {0}")]
@@ -67,6 +71,7 @@ pub fn validate(rows: &dyn Rows) -> Result<(), Violation> {
     }
     if !restore::is_running(rows)? {
         validate_steps(rows)?;
+        partitions::unmatched(rows)?.map_or(Ok(()), |what| Err(Violation::UnmatchedSegments(what)))?;
     }
     for (key, _) in rows.scan(entities::START, Some(entities::END), usize::MAX)? {
         let in_slot = entities::parse(&key)

@@ -150,6 +150,14 @@ enum NotSent {
 }
 
 impl Calls {
+    /// Waits for this node's first routes. Without them, a turn that publishes would fail although its topic exists.
+    pub async fn wait_for_topics(&self) {
+        if self.inner.router.routes().cluster_id.is_none() {
+            let _in_progress = self.inner.start_waiting();
+            let _ = self.inner.router.watch_routes().wait_for(|routes| routes.cluster_id.is_some()).await;
+        }
+    }
+
     pub fn new(caller: Caller, router: Arc<Router>, program: Arc<Program>, turn: Option<TurnHandle>) -> Self {
         let Caller { agent, message_id, parent, mut chain, reentries, is_inner, fail_points, .. } = caller;
         let Caller { is_recorded, turn_ms, past, origin, tracer, .. } = caller;

@@ -48,6 +48,7 @@ impl AgentHost for Host {
                     sends: Vec::new(),
                     schedules: Vec::new(),
                     suspension: None,
+                    records: Vec::new(),
                 })
             }
         }

@@ -1,6 +1,9 @@
 //! What a region needs from its node.
 
-use crate::{cache::RowCache, executor::threads::HandlerThreads, fail_points::FailPoints, hops::Hops};
+use crate::{
+    cache::RowCache, executor::threads::HandlerThreads, fail_points::FailPoints, hops::Hops,
+    partitions::Readers,
+};
 use afdg_agent::host::AgentHost;
 use afdg_catalog_client::Routes;
 use afdg_region_leader::{NodeLoad, Now, Program};
@@ -27,6 +30,7 @@ pub struct NodeContext {
     pub routes: watch::Receiver<Arc<Routes>>,
     pub cache: Arc<RowCache>,
     pub load: NodeLoad,
+    pub readers: Arc<Readers>,
     pub hops: Arc<Hops>,
     pub handler_threads: HandlerThreads,
     pub fail_points: FailPoints,

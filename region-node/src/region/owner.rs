@@ -164,10 +164,7 @@ impl Owner {
             };
             self.now = self.here.now();
             arrivals.gather();
-            // If the catalog client is gone, the routes remain as they are.
-            if self.here.routes.has_changed().unwrap_or(false) {
-                self.follow_routes();
-            }
+            self.follow_changed_routes();
             let gathers = matches!(happened, Happened::Turn(_) | Happened::Arrived);
             match happened {
                 Happened::Lead => {
@@ -299,6 +296,8 @@ impl Owner {
     }
 
     fn turn_event(&mut self, event: TurnEvent) {
+        // The turn may have waited for the routes.
+        self.follow_changed_routes();
         let Role::Leading(leading) = &mut self.role else { return };
         if event.leadership == leading.leadership {
             let input = leading.runner.turn_event(event, self.condition.disk_full.is_some());
@@ -456,12 +455,20 @@ impl Owner {
         }
     }
 
+    fn follow_changed_routes(&mut self) {
+        // If the catalog client is gone, the routes remain as they are.
+        if self.here.routes.has_changed().unwrap_or(false) {
+            self.follow_routes();
+        }
+    }
+
     /// Reads the parts of the routing table on which the leader depends.
     fn follow_routes(&mut self) {
         {
             let routes = self.here.routes.borrow_and_update();
             self.cluster.settings = routes.settings;
             self.cluster.format_version = routes.format_version;
+            self.cluster.topics = Arc::clone(&routes.topics);
             if let Some(region) = routes.regions.get(&self.region) {
                 self.cluster.slots.clone_from(&region.slots);
             }

@@ -246,6 +246,9 @@ async fn run_turn(
         if result.is_ok() {
             calls.check_unlisted().await;
         }
+        if result.as_ref().is_ok_and(|output| !output.records.is_empty()) {
+            calls.wait_for_topics().await;
+        }
         let result = result.and_then(|output| view.check_steps().map(|()| output).map_err(RunFailure::Turn));
         // The handler may have ended without a response that it can't get.
         let result = calls.check(result);

@@ -101,6 +101,7 @@ impl AgentHost for Host {
                 writes: Vec::new(),
                 sends: Vec::new(),
                 schedules: Vec::new(),
+                records: Vec::new(),
                 suspension: None,
             }),
             Some(Kind::Forgets) if forgets => Ok(output),

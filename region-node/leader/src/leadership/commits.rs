@@ -35,6 +35,9 @@ impl<R> Leadership<R> {
         message: &Message,
         turn: Option<&RunningTurn>,
     ) -> Then {
+        for publication in &commit.publications {
+            self.partitions.add_bytes(publication.partition, publication.bytes());
+        }
         Then::TurnCommitted(CommittedTurn {
             agent: commit.agent.clone(),
             handled: self.describe(message, turn),
@@ -132,6 +135,13 @@ impl<R> Leadership<R> {
             }
             (Then::TurnCommitted(turn), OpOutcome::Suspended { first_send, send }) => {
                 self.turn_committed(turn, first_send, Some(send));
+            }
+            (Then::TurnCommitted(turn), OpOutcome::Appended { reply }) => {
+                self.turn_committed(CommittedTurn { reply, ..turn }, None, None);
+            }
+            (Then::PartitionTrimmed(trim), OpOutcome::Done { more }) => {
+                self.partitions.end_trim(trim, more);
+                self.trim_next();
             }
             (Then::PromiseCompleted { promise, bytes }, outcome) => {
                 self.promise_completed(&promise, bytes, &outcome)

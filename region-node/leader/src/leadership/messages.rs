@@ -111,7 +111,8 @@ impl<R> Leadership<R> {
 
     /// Returns `true` if the message is in flight now.
     fn admit_new(&mut self, arrival: Arrival<R>, is_previous_known: bool) -> bool {
-        let admitted = match self.admission.check_new(self.now, &arrival, is_previous_known) {
+        let checked = self.admission.check_new(self.now, &arrival, is_previous_known);
+        let admitted = match checked.and_then(|()| self.check_append(&arrival)) {
             Err(error) => Err((arrival, error)),
             Ok(()) if arrival.method == COMPLETE_METHOD => return self.complete_promise(arrival),
             Ok(()) if arrival.send.is_some() => return self.accept_send(arrival),

@@ -4,6 +4,8 @@
 //! | --- | --- |
 //! | `messages` | a message is admitted, looked up, and enters its agent's queue or the inbox |
 //! | `turns` | turns start and end |
+//! | `stuck` | recorded turns that can't finish block their agents |
+//! | `topics` | records are placed in partitions, and old ones are deleted |
 //! | `steps` | actions and promises are recorded, and messages are suspended |
 //! | `commits` | operations are applied: replies are sent, and sends leave |
 //! | `due` | what happens at a set time: delayed sends, retries, deliveries, schedules |
@@ -20,6 +22,8 @@ mod operators;
 mod output;
 mod requests;
 mod steps;
+mod stuck;
+mod topics;
 mod turns;
 mod views;
 mod waits;
@@ -43,15 +47,17 @@ use crate::{
     message::{Message, SendState},
     now::Now,
     outbox::Outbox,
+    partitions::Partitions,
     program::Program,
     reads::{Read, Reads},
     schedules::Schedules,
     suspensions::Suspensions,
 };
 use afdg_region_machine::table::{
-    inbox::AcceptedSend, outbox::StoredSend, recorded_turns::RecordedTurn, restore::Gap, schedules::Progress,
+    inbox::AcceptedSend, outbox::StoredSend, partitions::Head, recorded_turns::RecordedTurn, restore::Gap,
+    schedules::Progress,
 };
-use afdg_types::{AgentRef, CallError, GridError, MessageId, NodeId, Reason, RegionId};
+use afdg_types::{AgentRef, CallError, GridError, MessageId, NodeId, Reason, RegionId, topics::PartitionId};
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -71,6 +77,7 @@ pub struct Leadership<R> {
     outbox: Outbox,
     schedules: Schedules,
     suspensions: Suspensions,
+    partitions: Partitions,
     reads: Reads<R>,
     entries: Entries,
     history: History,
@@ -102,6 +109,7 @@ pub struct Backlog {
     pub inbox: Vec<(AgentRef, AcceptedSend)>,
     pub outbox: Vec<StoredSend>,
     pub schedules: Vec<(AgentRef, String, Progress)>,
+    pub partitions: Vec<(PartitionId, Head)>,
     pub dead_letters: usize,
     /// Ids that routers created before this time may be forgotten, milliseconds since the Unix epoch.
     pub ids_forgotten_until_ms: u64,
@@ -130,6 +138,7 @@ impl<R> Leadership<R> {
             outbox: Outbox::new(),
             schedules: Schedules::default(),
             suspensions: Suspensions::new(),
+            partitions: Partitions::new(&backlog),
             reads: Reads::new(),
             entries: Entries::new(term, leadership, now),
             waits: waits::Waits::default(),
@@ -288,6 +297,10 @@ impl<R> Leadership<R> {
                     self.cancel_send(agent.clone(), send.message_id, None, Some(send));
                 }
                 self.start_next(&agent);
+            }
+            RowsRead::Partitions(results) => {
+                self.partitions.end_review(results);
+                self.trim_next();
             }
             RowsRead::Housekeeping { has_expired_ids, has_garbage } => {
                 self.start_housekeeping(has_expired_ids, has_garbage);

@@ -139,6 +139,7 @@ impl<R> Leadership<R> {
             sends: Vec::new(),
             schedules: Vec::new(),
             origin: Origin::EMPTY,
+            publications: Vec::new(),
         };
         self.commit(commit, &message, None);
     }

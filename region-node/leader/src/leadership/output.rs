@@ -1,9 +1,9 @@
 //! The effects of an ended turn, and their conversion to the types of the log.
 
 use crate::input::RunFailure;
-use afdg_agent::host::{RowWrite, Suspension, TurnFailure, TurnOutput, TurnSchedule, TurnSend};
+use afdg_agent::host::{RowWrite, Suspension, TurnFailure, TurnOutput, TurnRecord, TurnSchedule, TurnSend};
 use afdg_region_machine::{
-    op::RowChange,
+    op::{Publication, RowChange},
     table::{outbox::OutgoingSend, replies::TurnReply},
 };
 use afdg_types::{GridError, MessageId, Reason};
@@ -14,6 +14,9 @@ pub(super) struct Output {
     pub writes: Vec<RowWrite>,
     pub sends: Vec<TurnSend>,
     pub schedules: Vec<TurnSchedule>,
+    /// The handler's records, until they have become publications or sends.
+    pub records: Vec<TurnRecord>,
+    pub publications: Vec<Publication>,
     pub suspension: Option<Box<Suspension>>,
 }
 
@@ -21,12 +24,14 @@ impl Output {
     /// Fails if this node's storage can't be read.
     pub fn of(result: Result<TurnOutput, RunFailure>) -> Result<Self, String> {
         let failure = match result {
-            Ok(TurnOutput { reply: Ok(response), writes, sends, schedules, suspension }) => {
+            Ok(TurnOutput { reply: Ok(response), writes, sends, schedules, records, suspension }) => {
                 return Ok(Self {
                     reply: TurnReply::Response(response),
                     writes,
                     sends,
                     schedules,
+                    records,
+                    publications: Vec::new(),
                     suspension,
                 });
             }
@@ -38,7 +43,15 @@ impl Output {
     }
 
     fn only(reply: TurnReply) -> Self {
-        Self { reply, writes: Vec::new(), sends: Vec::new(), schedules: Vec::new(), suspension: None }
+        Self {
+            reply,
+            writes: Vec::new(),
+            sends: Vec::new(),
+            schedules: Vec::new(),
+            records: Vec::new(),
+            publications: Vec::new(),
+            suspension: None,
+        }
     }
 
     pub fn failed(reason: Reason, message: String) -> Self {
@@ -53,7 +66,9 @@ impl Output {
         let sends = self.sends.iter().map(TurnSend::bytes);
         let schedules = self.schedules.iter().map(TurnSchedule::bytes);
         let journal = self.suspension.as_ref().map(|suspension| suspension.journal.len());
-        rows.chain(sends).chain(schedules).chain(journal).sum::<usize>() + self.reply.bytes()
+        let publications = self.publications.iter().map(Publication::bytes);
+        rows.chain(sends).chain(schedules).chain(publications).chain(journal).sum::<usize>()
+            + self.reply.bytes()
     }
 }
 

@@ -216,13 +216,15 @@ impl<R> Leadership<R> {
 
     // --- housekeeping ---
 
-    /// Checks whether old ids and deleted rows have to be removed.
+    /// Checks whether old ids, old records and deleted rows have to be removed.
     pub(super) fn keep_house(&mut self, retained_ms: Option<u64>) {
         self.admission.set_retained_ms(retained_ms);
         self.callers.remove_expired(self.now.elapsed());
         self.history.adjust_share();
         // Until the cluster's time is known, this node's clock can be wrong by any amount.
         let retained_ms = retained_ms.unwrap_or(0);
+        let review = self.partitions.next_review(&self.admission.cluster().topics, retained_ms, self.gap);
+        self.effects.extend(review.map(|review| Effect::ReadRows(ReadRows::Partitions(review))));
         let kept_ms =
             self.admission.settings().id_kept_ms(MessageIdKind::Router) + 2 * limits::CLOCK_SKEW_MS_MAX;
         let routers_until_ms = retained_ms.saturating_sub(kept_ms);

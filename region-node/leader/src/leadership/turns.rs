@@ -6,7 +6,7 @@ use super::{
     output::{Output, to_change, to_outgoing},
 };
 use crate::{
-    agents::{Ended, Readiness, RunningTurn, StuckTurn},
+    agents::{Ended, Readiness, RunningTurn},
     callers::Acceptance,
     effect::{Effect, ReadRows, Role, StartTurn},
     entries::Then,
@@ -21,14 +21,11 @@ use crate::{
 use afdg_agent::host::{Turn, TurnBounds, TurnFailure, TurnOutput, TurnSchedule};
 use afdg_region_machine::{
     CallsMade, Op, Suspended,
-    op::{CommitTurn, FailAttempt, MarkStuck, Next, ReleaseVersion},
-    table::{
-        recorded_turns::{RecordedTurn, Stuck},
-        replies::TurnReply,
-    },
+    op::{CommitTurn, FailAttempt, Next},
+    table::{recorded_turns::RecordedTurn, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, CHANGED_OTHERS, GridError, MessageId, MessageIdKind, Origin, Reason, TypeLimit, TypeLimits,
+    AgentRef, CHANGED_OTHERS, GridError, MessageId, Origin, Reason, TypeLimit, TypeLimits,
     import::IMPORT_METHOD, limits,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -293,6 +290,9 @@ impl<R> Leadership<R> {
         if let Some(entity) = conflict {
             output = Output::failed(Reason::ReentrantConflict, conflict_text(agent, &entity));
         }
+        if let Err(error) = self.place_records(agent, &turn, &mut output) {
+            output = Output::failed(error.reason, error.message);
+        }
         let is_unfinished = matches!(output.reply, TurnReply::Failed { .. }) || output.suspension.is_some();
         let is_cancelled = is_unfinished && self.callers.is_being_cancelled(turn.message.id);
         let is_resumed = turn.message.suspended.is_some();
@@ -348,6 +348,7 @@ impl<R> Leadership<R> {
             sends,
             schedules,
             origin,
+            publications: output.publications,
         };
         let cancelled: Vec<_> =
             commit.schedules.iter().map(name_and_state).filter(|(_, is_set)| !is_set).collect();
@@ -387,6 +388,7 @@ impl<R> Leadership<R> {
             sends: Vec::new(),
             schedules: Vec::new(),
             origin: Origin::EMPTY,
+            publications: Vec::new(),
         };
         self.commit(commit, message, None);
     }
@@ -485,55 +487,6 @@ impl<R> Leadership<R> {
     pub(super) fn unblock(&mut self, agent: &AgentRef, sender: Option<&AgentRef>, id: MessageId) {
         for bytes in self.agents.unblock(agent, sender, id) {
             self.load.add(agent.agent_type(), bytes);
-        }
-    }
-
-    // --- stuck turns, see `agents::stuck` ---
-
-    fn set_stuck(
-        &mut self,
-        agent: &AgentRef,
-        turn: &RunningTurn,
-        reason: Reason,
-        error: String,
-        calls: Option<&CallSummary>,
-    ) {
-        let message = &turn.message;
-        let calls = calls.map(|calls| calls.made.clone()).unwrap_or_default();
-        let stuck = Stuck { reason, error, since_ms: self.now.wall_ms(), calls }.bounded();
-        tracing::error!(
-            %agent, id = %message.id, method = message.method, %reason, error = stuck.error,
-            "a turn that has called others is stuck"
-        );
-        let failure = TurnReply::Failed { reason: Reason::TurnStuck, message: stuck.error.clone() };
-        let handled = self.describe(message, Some(turn));
-        self.history.add_turn(agent, handled, &failure, self.now);
-        self.agents.set_stuck(agent, StuckTurn::new(agent, message, &stuck));
-        self.load.remove(agent.agent_type(), message.bytes());
-        // Otherwise, a faulty version would keep the turn, and with it the leadership, during its rollback.
-        if message.version.is_some() && !turn.lacks_version {
-            let release = ReleaseVersion { agent: agent.clone(), message_id: message.id };
-            self.entries.push(Op::ReleaseVersion(release), Then::Nothing);
-        }
-        let mark = MarkStuck { agent: agent.clone(), message_id: message.id, stuck };
-        let then = Then::StuckMarked { agent: agent.clone(), message_id: message.id };
-        self.entries.push(Op::MarkStuck(mark), then);
-    }
-
-    /// Refuses calls to a stuck agent. Sends wait behind the stuck turn.
-    fn clear_queue_of_stuck(&mut self, agent: &AgentRef) {
-        let (sends, calls) = self.agents.clear_queue_of_stuck(agent);
-        let Some(stuck) = self.agents.stuck(agent) else { return };
-        let (outcome, refusal) = (stuck.outcome().clone(), stuck.refusal().clone());
-        sends.into_iter().for_each(|bytes| self.load.remove(agent.agent_type(), bytes));
-        for call in calls {
-            let is_own_chain = call.chain.contains(agent);
-            if call.id.kind() == MessageIdKind::Derived && !is_own_chain {
-                self.commit_refusal(agent, &call, refusal.clone());
-                continue;
-            }
-            let error = if is_own_chain { &outcome } else { &refusal };
-            self.reject(agent, &call, error.clone());
         }
     }
 }

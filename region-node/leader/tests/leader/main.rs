@@ -9,4 +9,5 @@ mod operators;
 mod schedules;
 mod script;
 mod sends;
+mod topics;
 mod waits;

@@ -13,7 +13,7 @@
 //! | `record AGENT ID` | the turn of message `ID` wants to make its first call |
 //! | `ask AGENT ID CALLEE` | the turn has sent a call, whose id is `ID.0`, `ID.1` and so on |
 //! | `answer AGENT ID N` | the turn has the response to its call number `N` |
-//! | `end AGENT ID [refused\|panic\|stopped\|unknown] [a=1] [send:AGENT] [every:MS:AGENT[:all]] [unset] [delete] [called]` | the turn has ended |
+//! | `end AGENT ID [refused\|panic\|stopped\|unknown] [a=1] [send:AGENT] [every:MS:AGENT[:all]] [unset] [delete] [publish] [called]` | the turn has ended |
 //! | `read CALLER` | a read-only turn has ended |
 //! | `delivered SENDER RECEIVER [N...] [REASON:N]` | sends were accepted, or one was refused |
 //! | `ended AGENT ID [unknown]` | the message to another agent has its result |
@@ -23,6 +23,7 @@
 //! | `signals` | all probes and cancellations arrive |
 //! | `check`, `house` | the regular checks of waiting turns, and of old rows |
 //! | `limit NAME VALUE` | changes a limit of the type |
+//! | `topic here\|away\|gone [LIMIT:VALUE]...` | the place and the limits of the topic's only partition |
 //! | `drain` | the node is stopping |
 //! | `slow`, `rows` | rows are read from now on without being handed over, or are handed over |
 //! | `disk full`, `disk free` | the region's disks are nearly full, or no longer |
@@ -34,28 +35,31 @@
 //! | `history AGENT` | shows the agent's history |
 //! | `lead` | begins the leadership of the next term |
 //!
-//! `ID` is any text. `AGENT` is the key of an agent. Those whose key begins with `re` have a re-entrant type.
+//! `ID` is any text. `AGENT` is the key of an agent. Those whose key begins with `re` have a re-entrant type. A key with a tag
+//! is that of a partition.
+
+mod render;
 
 use afdg_agent::{
     host::{
-        MethodDescription, Reentrancy, RowWrite, SendRetry, TurnFailure, TurnOutput, TurnSchedule, TurnSend,
-        TypeDescription,
+        MethodDescription, Reentrancy, RowWrite, SendRetry, TurnFailure, TurnOutput, TurnRecord,
+        TurnSchedule, TurnSend, TypeDescription,
     },
     row::{Head, Row},
 };
 use afdg_region_leader::{
-    Arrival, Attach, Backlog, CallSummary, Caller, Cluster, Condition, Delivery, Effect, FailedDelivery,
-    Input, LaneKey, Leadership, NodeLoad, Now, OperatorCommand, Program, Role, RowsRead, RunFailure, Signal,
-    Start, StartRead, StartTurn, TurnEnd, TurnNumber, WaitingCall,
+    Arrival, Attach, Backlog, CallSummary, Caller, Cluster, Condition, Delivery, FailedDelivery, Input,
+    LaneKey, Leadership, NodeLoad, Now, OperatorCommand, Program, RowsRead, RunFailure, Signal, Start,
+    StartRead, StartTurn, TurnEnd, TurnNumber, WaitingCall,
 };
 use afdg_region_machine::{
-    CallEnd, CallsMade, Command, MadeCall, Op, Outcome, RegionMachine,
-    op::{CancelSchedule, Next},
+    CallEnd, CallsMade, Command, MadeCall, Outcome, RegionMachine,
+    op::CancelSchedule,
     table::{fence::Fence, replies, schedules},
 };
 use afdg_types::{
-    AgentError, AgentRef, CallError, Cancel, GridError, MessageId, Missed, NodeId, Origin, Reason, RegionId,
-    Sending, Timing, TypeLimit, TypeLimits, When,
+    AgentError, AgentRef, Cancel, GridError, MessageId, Missed, NodeId, Origin, Reason, RegionId, Sending,
+    Timing, TypeLimit, TypeLimits, When, topics::PARTITION_TYPE,
 };
 use bytes::Bytes;
 use std::{
@@ -103,7 +107,17 @@ struct Region {
 }
 
 fn agent(key: &str) -> AgentRef {
-    AgentRef::new(if key.starts_with("re") { "t.Re" } else { "t.T" }, key).unwrap()
+    AgentRef::new(
+        if key.contains('{') {
+            PARTITION_TYPE
+        } else if key.starts_with("re") {
+            "t.Re"
+        } else {
+            "t.T"
+        },
+        key,
+    )
+    .unwrap()
 }
 
 fn program() -> Arc<Program> {
@@ -114,7 +128,8 @@ fn program() -> Arc<Program> {
         request: String::new(),
         response: String::new(),
     };
-    let hosted = [("t.T", Reentrancy::None), ("t.Re", Reentrancy::CallChain)];
+    let hosted =
+        [("t.T", Reentrancy::None), ("t.Re", Reentrancy::CallChain), (PARTITION_TYPE, Reentrancy::None)];
     Arc::new(Program::new(&hosted.map(|(name, reentrancy)| TypeDescription {
         name: name.to_owned(),
         descriptors: Bytes::new(),
@@ -222,6 +237,10 @@ impl Region {
                     *TypeLimit::ALL.iter().find(|limit| limit.to_string() == *name).expect("no such limit");
                 let limits = TypeLimits::of(&[(limit, value.parse().unwrap())].into());
                 self.cluster.limits.insert("t.T".to_owned(), limits);
+                self.handle(Input::ClusterChanged(self.cluster.clone()));
+            }
+            ["topic", place, limits @ ..] => {
+                crate::topics::define(&mut self.cluster, place, limits);
                 self.handle(Input::ClusterChanged(self.cluster.clone()));
             }
             ["drain"] => {
@@ -398,6 +417,7 @@ impl Region {
             sends: Vec::new(),
             schedules: Vec::new(),
             suspension: None,
+            records: Vec::new(),
         };
         let mut failure = None;
         for (ordinal, part) in (0..).zip(rest) {
@@ -430,6 +450,10 @@ impl Region {
                         method: "Do".to_owned(),
                         request: Bytes::from("tick"),
                     });
+                }
+                ["publish"] => {
+                    let (topic, value) = ("t".to_owned(), vec![0; 5_000].into());
+                    output.records.push(TurnRecord { ordinal, topic, message: String::new(), value });
                 }
                 ["delete"] => output.schedules.push(TurnSchedule::CancelAll),
                 ["unset"] => output.schedules.push(TurnSchedule::Cancel { name: "tick".to_owned() }),
@@ -480,140 +504,11 @@ impl Region {
         }
         self.handle(Input::Delivered { lane, delivery });
     }
-
-    // --- effects ---
-
-    /// Returns the name of an id. The messages of schedules are called `m1`, `m2` and so on.
-    fn name(&mut self, id: MessageId) -> String {
-        let unnamed = self.names.values().filter(|name| name.starts_with('m')).count() + 1;
-        self.names.entry(id).or_insert_with(|| format!("m{unnamed}")).clone()
-    }
-
-    fn render(&mut self, effects: Vec<Effect<Client>>) {
-        let mut effects = VecDeque::from(effects);
-        while let Some(effect) = effects.pop_front() {
-            let line = match effect {
-                Effect::ReadRows(request) => {
-                    let (rows, mut more) = (request.read(&self.rows).unwrap(), Vec::new());
-                    if let Some(slow) = &mut self.slow_rows {
-                        slow.push(rows);
-                        continue;
-                    }
-                    self.leader.handle(Input::RowsRead(rows), self.now(), &mut more);
-                    effects.extend(more);
-                    continue;
-                }
-                // The reply to a signal.
-                Effect::Reply { to, .. } if to.is_empty() => continue,
-                Effect::Reply { to, result } => format!("reply {to} {}", render_result(&result)),
-                Effect::StartTurn(start) => {
-                    let (key, id) = (start.turn.agent.key().to_owned(), self.name(start.turn.message_id));
-                    let role = match start.role {
-                        Role::New => "",
-                        Role::Recorded => " again",
-                        Role::Inner { .. } => " inside",
-                    };
-                    let line = format!("start {key} {id}{role}");
-                    self.turns.insert((key, id), (start.number, start));
-                    line
-                }
-                Effect::StartRead(start) => {
-                    let line =
-                        format!("start {} for {}", start.turn.agent.key(), start.message.caller.reply_to);
-                    self.reads.insert(start.message.caller.reply_to.clone(), start);
-                    line
-                }
-                Effect::TurnRecorded { .. } => "recorded".to_owned(),
-                Effect::AbortTurn { .. } => "abort".to_owned(),
-                Effect::StopTurn { turn, .. } => {
-                    let stopped = self.turns.iter().find(|(_, (number, _))| *number == turn);
-                    let ((key, id), _) = stopped.expect("there is no such turn");
-                    format!("stop {key} {id}")
-                }
-                Effect::InnerTurnsCommitted { .. } => "inner turns committed".to_owned(),
-                Effect::Propose(command) => {
-                    let ops: Vec<_> = command.ops.iter().map(|op| self.render_op(op)).collect();
-                    self.entries.push_back(command);
-                    format!("propose {}", ops.join("; "))
-                }
-                Effect::Deliver { lane, numbers, .. } => {
-                    let numbers: Vec<_> = numbers.iter().map(u64::to_string).collect();
-                    format!("deliver {} {} {}", lane.sender.key(), lane.receiver.key(), numbers.join(" "))
-                }
-                Effect::Signal { agent, message_id, signal } => {
-                    let what = match &signal {
-                        Signal::Probe(probe) => format!("probe {:?}", probe.stage),
-                        Signal::Cancel(_) => "cancel".to_owned(),
-                    };
-                    let line = format!("{what} {} {}", agent.key(), self.name(message_id));
-                    self.signals.push((agent, message_id, signal));
-                    line
-                }
-                Effect::AwaitEnd { agent, message_id } => {
-                    format!("await {} {}", agent.key(), self.name(message_id))
-                }
-                Effect::ConfirmLead => "confirm?".to_owned(),
-                Effect::OperatorDone { is_done, .. } => format!("operator {is_done}"),
-                Effect::Found { known, .. } => format!("found {}", known.is_some()),
-                Effect::StorageFailed { why } => format!("storage failed: {why}"),
-                Effect::PromiseCompleted { turn } => format!("wake turn {turn}"),
-                Effect::StartOver { why } => format!("start over: {why}"),
-            };
-            self.rendered.push(line);
-        }
-    }
-
-    fn render_op(&mut self, op: &Op) -> String {
-        match op {
-            Op::CommitTurn(op) => {
-                let reply = render_result(&op.reply.clone().into_result());
-                format!("turn {} {} {reply}", op.agent.key(), self.name(op.message_id))
-            }
-            Op::RecordTurn(op) => format!("record {} {}", op.agent.key(), self.name(op.turn.message_id)),
-            Op::MarkStuck(op) => format!("stuck {} {}", op.agent.key(), self.name(op.message_id)),
-            Op::AcceptSend(op) => format!("accept {} {}", op.agent.key(), self.name(op.send.message_id)),
-            Op::FailAttempt(op) => {
-                let next = match op.next {
-                    Next::TryAgain { due_ms } => format!("again at {}", due_ms - START_MS),
-                    Next::GiveUp { .. } => "given up".to_owned(),
-                };
-                format!("fail {} {}, {next}", op.agent.key(), self.name(op.message_id))
-            }
-            Op::SettleSends(op) => {
-                let given_up = op
-                    .given_up
-                    .as_ref()
-                    .map_or(String::new(), |given_up| format!(" dead {}", given_up.number));
-                format!("settle {} {:?}{given_up}", op.sender.key(), op.accepted)
-            }
-            Op::SettleDeadLetter(op) => format!("letter {} {}", op.agent.key(), op.number),
-            Op::FireSchedule(op) => format!("fire {} {} times {}", op.agent.key(), op.name, op.firings.len()),
-            Op::CancelSchedule(op) => format!("cancel {} {}", op.agent.key(), op.name),
-            Op::KeepId(op) => format!("keep {}", self.name(op.message_id)),
-            Op::ForgetIds(_) => "forget".to_owned(),
-            Op::CollectGarbage(_) => "collect".to_owned(),
-            Op::Restore(_) => "restore".to_owned(),
-            Op::RecordStep(_) | Op::CompletePromise(_) | Op::SuspendTurn(_) => format!("{op:?}"),
-            Op::ReleaseVersion(_) => "release version".to_owned(),
-        }
-    }
 }
 
 /// Clients are named `c1`, `c2` and so on.
 fn number(client: &str) -> u64 {
     client.trim_start_matches(|letter: char| !letter.is_ascii_digit()).parse().unwrap_or(0)
-}
-
-fn render_result(result: &Result<Bytes, CallError>) -> String {
-    match result {
-        Ok(response) if response.is_empty() => "accepted".to_owned(),
-        Ok(_) => "ok".to_owned(),
-        Err(CallError::Agent(error)) => error.reason.clone(),
-        Err(CallError::Grid(error)) => match error.metadata.get("limit") {
-            Some(limit) => format!("{} {limit}", error.reason),
-            None => error.reason.to_string(),
-        },
-    }
 }
 
 fn start(term: u64, cluster: Cluster, backlog: Backlog) -> Start {

@@ -1,6 +1,6 @@
 //! Commits the effects of one turn: all or nothing.
 
-use super::{OpOutcome, ScheduleChange};
+use super::{OpOutcome, Publication, ScheduleChange};
 use crate::table::{
     entities, garbage, inbox,
     numbers::Numbers,
@@ -37,6 +37,9 @@ pub struct CommitTurn {
     /// The origin of all sends and schedules. Encoded by [`crate::Command`].
     #[serde(skip)]
     pub origin: Origin,
+    /// Records for partitions of this region, in order. Encoded by [`crate::Command`].
+    #[serde(skip)]
+    pub publications: Vec<Publication>,
 }
 
 /// One change of an agent's rows. Keys are relative to the agent.
@@ -81,18 +84,23 @@ impl CommitTurn {
             leave_inbox(rows);
             return Ok(OpOutcome::Duplicate { digest: known.digest, reply: known.reply });
         }
+        let appended = self.publications.first().map_or(Ok(None), |first| first.append_batch(rows))?;
+        let appended = appended.map(|offset| {
+            TurnReply::of(offset.map(|offset| offset.to_be_bytes().to_vec().into()).map_err(Into::into))
+        });
         let reply = Reply {
             slot: Slot::of(&self.agent),
             digest: self.digest,
             expires_at_s: self.expires_at_s,
-            reply: self.reply.clone(),
+            reply: appended.as_ref().unwrap_or(&self.reply).clone(),
         };
         replies::put(rows, self.message_id, reply)?;
         leave_inbox(rows);
-        Ok(OpOutcome::Committed { first_send: self.put_effects(numbers, rows)? })
+        let first_send = self.put_effects(numbers, rows)?;
+        Ok(appended.map_or(OpOutcome::Committed { first_send }, |reply| OpOutcome::Appended { reply }))
     }
 
-    /// Writes everything but the reply, and returns the number of the first send.
+    /// Writes everything but the reply and the publications, and returns the number of the first send.
     pub(super) fn put_effects(
         &self,
         numbers: &mut Numbers,

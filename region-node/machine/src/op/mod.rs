@@ -19,6 +19,7 @@ mod fire_schedule;
 mod forget_ids;
 mod keep_id;
 mod mark_stuck;
+mod publication;
 mod record_step;
 mod record_turn;
 mod release_version;
@@ -27,6 +28,7 @@ mod schedule_change;
 mod settle_dead_letter;
 mod settle_sends;
 mod suspend_turn;
+mod trim_partition;
 
 pub use accept_send::AcceptSend;
 pub use cancel_schedule::CancelSchedule;
@@ -38,6 +40,8 @@ pub use fire_schedule::{FireSchedule, Placed};
 pub use forget_ids::{FORGET_IDS_PER_OP, ForgetIds};
 pub use keep_id::KeepId;
 pub use mark_stuck::MarkStuck;
+pub(crate) use publication::EventBatches;
+pub use publication::{Content, Event, Publication};
 pub use record_step::RecordStep;
 pub use record_turn::RecordTurn;
 pub use release_version::ReleaseVersion;
@@ -46,11 +50,13 @@ pub use schedule_change::{NewSchedule, ScheduleChange};
 pub use settle_dead_letter::{LetterVerdict, SettleDeadLetter};
 pub use settle_sends::{GivenUp, SettleSends};
 pub use suspend_turn::SuspendTurn;
+pub use trim_partition::TrimPartition;
 
 use crate::table::{inbox::AcceptedSend, replies::TurnReply};
 use afdg_types::{
     AgentRef, HostedVersions, MessageId, Origin,
     limits::{RESTORE_FORMAT_VERSION, STEPS_FORMAT_VERSION},
+    topics::TOPICS_FORMAT_VERSION,
 };
 use serde::{Deserialize, Serialize};
 
@@ -77,12 +83,15 @@ pub enum Op {
     RecordStep(RecordStep),
     CompletePromise(CompletePromise),
     SuspendTurn(Box<SuspendTurn>),
+    TrimPartition(TrimPartition),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::TrimPartition(_) => TOPICS_FORMAT_VERSION,
+            op if op.turn().is_some_and(|turn| !turn.publications.is_empty()) => TOPICS_FORMAT_VERSION,
             Self::RecordStep(_) | Self::CompletePromise(_) | Self::SuspendTurn(_) => STEPS_FORMAT_VERSION,
             Self::Restore(_) => RESTORE_FORMAT_VERSION,
             Self::ReleaseVersion(_) => HostedVersions::FORMAT_VERSION,
@@ -103,6 +112,21 @@ impl Op {
         }
     }
 
+    /// Returns the effects of a turn, if the operation commits them.
+    pub(crate) fn turn(&self) -> Option<&CommitTurn> {
+        if let Self::SuspendTurn(op) = self {
+            return Some(&op.turn);
+        }
+        if let Self::CommitTurn(turn) = self { Some(turn) } else { None }
+    }
+
+    pub(crate) fn turn_mut(&mut self) -> Option<&mut CommitTurn> {
+        if let Self::SuspendTurn(op) = self {
+            return Some(&mut op.turn);
+        }
+        if let Self::CommitTurn(turn) = self { Some(turn) } else { None }
+    }
+
     /// Returns the operation's field for the version of an agent type, if it has one.
     pub(crate) fn version(&self) -> Option<&Option<u32>> {
         match self {
@@ -120,6 +144,7 @@ impl Op {
             | Self::CollectGarbage(_)
             | Self::Restore(_)
             | Self::ReleaseVersion(_)
+            | Self::TrimPartition(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -142,6 +167,7 @@ impl Op {
             | Self::CollectGarbage(_)
             | Self::Restore(_)
             | Self::ReleaseVersion(_)
+            | Self::TrimPartition(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -166,6 +192,7 @@ impl Op {
             | Self::CollectGarbage(_)
             | Self::Restore(_)
             | Self::ReleaseVersion(_)
+            | Self::TrimPartition(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -188,6 +215,7 @@ impl Op {
             | Self::CollectGarbage(_)
             | Self::Restore(_)
             | Self::ReleaseVersion(_)
+            | Self::TrimPartition(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -200,6 +228,8 @@ pub enum OpOutcome {
     /// The turn's effects are committed. Its sends have consecutive numbers, starting with `first_send`, which
     /// is `None` if the turn has no sends.
     Committed { first_send: Option<u64> },
+    /// The turn of a partition's agent is committed. `reply` is the offset of its batch, or the refusal.
+    Appended { reply: TurnReply },
     /// Like `Committed`, but the message waits in the inbox as `send`.
     Suspended { first_send: Option<u64>, send: Box<AcceptedSend> },
     /// The promise has its result. If its message has become due, `was_due_ms` is the previous due time.

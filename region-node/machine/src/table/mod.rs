@@ -2,7 +2,7 @@
 //! reused for another one.
 //!
 //! In [`entities`], [`recorded_turns`], [`inbox`], [`outbox`], [`dead_letters`], [`schedules`], [`steps`] and
-//! [`refusals`], the agent's slot comes next in the key, so that the rows of a slot are one range. Rows in
+//! [`refusals`], the agent's slot comes next in the key, and in [`partitions`] and [`producers`] the partition's, so that the rows of a slot are one range. Rows in
 //! [`garbage`] contain prefixes of entity keys. Replies and the index of accepted sends have keys with the
 //! message id, and their values contain the slot or the agent.
 
@@ -14,6 +14,8 @@ pub mod garbage;
 pub mod inbox;
 pub mod numbers;
 pub mod outbox;
+pub mod partitions;
+pub mod producers;
 pub mod recorded_turns;
 pub mod refusals;
 pub mod replies;
@@ -43,6 +45,12 @@ const EXPIRIES: u8 = 0x32;
 const ROUTER_IDS_FORGOTTEN: u8 = 0x33;
 const GARBAGE: u8 = 0x40;
 const REFUSALS: u8 = 0x50;
+const PARTITION_HEADS: u8 = 0x60;
+const SEGMENT_SUMMARIES: u8 = 0x61;
+const BATCH_INDEX: u8 = 0x62;
+const PRODUCERS: u8 = 0x63;
+const PRODUCERS_BY_USE: u8 = 0x64;
+const DELETED_PARTITIONS: u8 = 0x65;
 
 /// First byte of every value that [`encode_value`] writes.
 const VALUE_VERSION: u8 = 1;

@@ -77,6 +77,7 @@ pub fn turn(reply: TurnReply, changes: Vec<RowChange>) -> CommitTurn {
         sends: Vec::new(),
         schedules: Vec::new(),
         origin: Origin::EMPTY,
+        publications: Vec::new(),
     }
 }
 

@@ -6,6 +6,7 @@ mod frozen_bytes;
 mod frozen_bytes_schedules;
 mod frozen_bytes_sends;
 mod frozen_bytes_steps;
+mod partitions;
 mod random;
 mod random_schedules;
 mod random_sends;

@@ -322,6 +322,7 @@ pub fn commit(agent: AgentRef, number: u64) -> CommitTurn {
         sends: Vec::new(),
         schedules: Vec::new(),
         origin: Origin::EMPTY,
+        publications: Vec::new(),
     }
 }
 
@@ -356,6 +357,7 @@ fn render_op(outcome: &OpOutcome) -> String {
         OpOutcome::Suspended { .. } | OpOutcome::Completed { .. } | OpOutcome::NotCompleted => {
             format!("{outcome:?}")
         }
+        OpOutcome::Appended { reply } => format!("{reply:?}"),
         OpOutcome::Done { more } => if *more { "more" } else { "done" }.to_owned(),
     }
 }

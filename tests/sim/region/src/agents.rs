@@ -182,7 +182,14 @@ impl Turn {
             _ if fails => Err(RunFailure::Turn(TurnFailure::Panicked("by chance".to_owned()))),
             Some(error) => {
                 let (writes, sends, schedules) = (Vec::new(), Vec::new(), Vec::new());
-                Ok(TurnOutput { reply: Err(error), writes, sends, schedules, suspension: None })
+                Ok(TurnOutput {
+                    reply: Err(error),
+                    writes,
+                    sends,
+                    schedules,
+                    records: Vec::new(),
+                    suspension: None,
+                })
             }
             None => Ok(self.finish(&task, rows)?),
         };
@@ -349,6 +356,7 @@ fn reply(count: u32) -> TurnOutput {
         writes: Vec::new(),
         sends: Vec::new(),
         schedules: Vec::new(),
+        records: Vec::new(),
         suspension: None,
     }
 }

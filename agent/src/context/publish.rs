@@ -1,0 +1,75 @@
+//! The methods of [`Context`] that publish records to topics.
+
+use super::Context;
+use crate::{
+    error::refusal_of,
+    host::{TurnFailure, TurnRecord},
+};
+use afdg_types::{
+    AgentError,
+    topics::{AGENT_TYPE_HEADER, MESSAGE_HEADER, RECORD_BYTES_MAX, check_topic_name},
+};
+use bytes::Bytes;
+use serde::Serialize;
+
+/// Bytes that count for each record besides its content. Covers the batch and the send that may carry it.
+const RECORD_OVERHEAD_BYTES: usize = 256;
+
+impl Context {
+    /// Publishes a protobuf message to a topic, with this agent's key as the record's key.
+    ///
+    /// The record is committed together with the turn's other effects, or not at all. An agent's records keep their order
+    /// in the topic. Their time is [`Context::now`].
+    ///
+    /// ```
+    /// # use afdg_agent::{AgentError, Context};
+    /// # use afdg_example_bank::v1::Balance;
+    /// async fn set_balance(ctx: &mut Context, cents: i64) -> Result<(), AgentError> {
+    ///     ctx.entity("balance").set_value(&cents).await?;
+    ///     ctx.publish("balances", &Balance { cents })
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `topic` is not a valid name. The turn fails if the method is read-only, or if the record has more
+    /// than [`RECORD_BYTES_MAX`] bytes. Records count towards the limits of [`Context::send`].
+    ///
+    /// The topic is looked up when the handler has ended. The turn then fails with `UNKNOWN_TOPIC` or `TOPIC_FULL`.
+    pub fn publish<M: prost::Name>(&mut self, topic: &str, event: &M) -> Result<(), AgentError> {
+        self.add_record(topic, M::full_name(), event.encode_to_vec().into())
+    }
+
+    /// [`Context::publish`] for a value that is encoded as JSON. The turn fails if it can't be encoded.
+    pub fn publish_json<T: Serialize + ?Sized>(&mut self, topic: &str, event: &T) -> Result<(), AgentError> {
+        let value = serde_json::to_vec(event).map_err(|error| {
+            self.fail(TurnFailure::ItemUnwritable(format!("a record can't be encoded as JSON: {error}")))
+        })?;
+        self.publish_bytes(topic, value)
+    }
+
+    /// [`Context::publish`] for a value in any encoding.
+    pub fn publish_bytes(&mut self, topic: &str, value: impl Into<Bytes>) -> Result<(), AgentError> {
+        self.add_record(topic, String::new(), value.into())
+    }
+
+    fn add_record(&mut self, topic: &str, message: String, value: Bytes) -> Result<(), AgentError> {
+        check_topic_name(topic).map_err(refusal_of)?;
+        self.check_writable()?;
+        let bytes = self.agent.as_str().len()
+            + AGENT_TYPE_HEADER.len()
+            + MESSAGE_HEADER.len()
+            + message.len()
+            + value.len();
+        if bytes > RECORD_BYTES_MAX {
+            let text = format!(
+                "a record for '{topic}' has {bytes} bytes with its key and headers; at most {RECORD_BYTES_MAX}"
+            );
+            return Err(self.fail(TurnFailure::TooLarge(text)));
+        }
+        let ordinal = self.number_messages(1).ok_or_else(|| self.failure_error())?;
+        self.count_bytes(RECORD_OVERHEAD_BYTES + bytes)?;
+        self.records.push(TurnRecord { ordinal, topic: topic.to_owned(), message, value });
+        Ok(())
+    }
+}

@@ -1,0 +1,40 @@
+//! The rules for publishing records.
+
+use super::{Stored, turn};
+use crate::{AgentError, Context, host::TurnFailure};
+use afdg_types::topics::RECORD_BYTES_MAX;
+use bytes::Bytes;
+
+#[test]
+fn records_leave_only_with_a_response() {
+    let publish = |reply| {
+        let mut ctx = Stored::default().turn();
+        ctx.publish("t", &prost_types::Duration { seconds: 1, nanos: 0 }).unwrap();
+        assert_eq!(ctx.publish_bytes("no name", "").unwrap_err().reason, "REQUEST_MALFORMED");
+        ctx.publish_json("t", &[1]).unwrap();
+        ctx.finish(reply)
+            .unwrap()
+            .records
+            .into_iter()
+            .map(|record| (record.ordinal, record.message, record.value))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        publish(Ok(Bytes::new())),
+        [(0, "google.protobuf.Duration".into(), "\x08\x01".into()), (1, String::new(), "[1]".into())]
+    );
+    assert_eq!(publish(Err(AgentError::refused("NO", "no"))), []);
+}
+
+#[test]
+fn an_exceeded_limit_fails_the_turn_even_if_the_handler_ignores_it() {
+    let failure = |read_only, count, bytes| {
+        let mut ctx = Context::new(&turn("Test", read_only), Stored::default().view());
+        (0..count).for_each(|_| drop(ctx.publish_bytes("t", vec![0; bytes])));
+        ctx.finish(Ok(Bytes::new())).unwrap_err()
+    };
+    assert!(matches!(failure(true, 1, 1), TurnFailure::ReadOnly(_)));
+    for (count, bytes) in [(1, RECORD_BYTES_MAX), (9, 1_000_000), (10_001, 0)] {
+        assert!(matches!(failure(false, count, bytes), TurnFailure::TooLarge(_)));
+    }
+}

@@ -1,0 +1,164 @@
+//! The sizes of the region's partitions, and their retention.
+
+use crate::Backlog;
+use afdg_region_machine::{
+    op::TrimPartition,
+    table::{
+        partitions::{self, Head},
+        restore::Gap,
+    },
+};
+use afdg_types::{
+    AgentRef, GridError, Reason, Rows, RowsError,
+    topics::{PartitionId, TopicLimits, Topics, topic_full},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// Partitions that one [`Review`] covers. There is a review every second.
+pub(crate) const PARTITIONS_PER_REVIEW: usize = 256;
+/// Segments that one review selects for deletion in each partition.
+const SEGMENTS_PER_REVIEW: usize = 1_024;
+
+#[derive(Debug, Default)]
+pub(crate) struct Partitions {
+    /// The size at the last review, plus the size of the values that were published since.
+    sizes: BTreeMap<PartitionId, u64>,
+    /// The next review begins after this partition.
+    reviewed: Option<PartitionId>,
+    /// Unfinished operations. They are proposed one at a time, so that turns are not delayed.
+    trims: BTreeMap<PartitionId, TrimPartition>,
+    /// The partition of the last proposed operation.
+    trimmed: Option<PartitionId>,
+    is_trimming: bool,
+    /// Agents whose events were on their way to a partition when the leadership began.
+    senders: BTreeMap<PartitionId, BTreeSet<AgentRef>>,
+}
+
+/// A request to compare some partitions with their topics' limits.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Review {
+    after: Option<PartitionId>,
+    topics: Arc<Topics>,
+    /// The time by which records expire, milliseconds since the Unix epoch.
+    now_ms: u64,
+    gap: Gap,
+}
+
+/// The result of a [`Review`] for one partition.
+#[derive(Debug)]
+pub struct Reviewed {
+    partition: PartitionId,
+    bytes: u64,
+    trim: Option<TrimPartition>,
+}
+
+impl Partitions {
+    pub fn new(backlog: &Backlog) -> Self {
+        let sizes = backlog.partitions.iter().map(|(partition, head)| (*partition, head.bytes)).collect();
+        let mut this = Self { sizes, ..Self::default() };
+        let accepted = backlog.inbox.iter().filter_map(|(to, send)| Some((send.sender.as_ref()?, to)));
+        for (sender, to) in backlog.outbox.iter().map(|send| (&send.sender, &send.to)).chain(accepted) {
+            if let Some(partition) = PartitionId::of_agent(to) {
+                this.senders.entry(partition).or_default().insert(sender.clone());
+            }
+        }
+        this
+    }
+
+    /// Returns `true` if the agent's events have to follow earlier ones through the outbox. This happens within a region
+    /// if a restore has brought the agent and the partition together.
+    pub fn has_sent(&self, agent: &AgentRef, partition: PartitionId) -> bool {
+        self.senders.get(&partition).is_some_and(|senders| senders.contains(agent))
+    }
+
+    pub fn check_room(&self, partition: PartitionId, limits: TopicLimits) -> Result<(), GridError> {
+        let reached =
+            limits.bytes_max.filter(|max| self.sizes.get(&partition).is_some_and(|size| size >= max));
+        reached.map_or(Ok(()), |bytes_max| Err(topic_full(partition, bytes_max)))
+    }
+
+    pub fn add_bytes(&mut self, partition: PartitionId, bytes: usize) {
+        *self.sizes.entry(partition).or_default() += bytes as u64;
+    }
+
+    /// Returns the next review, if the region has partitions.
+    pub fn next_review(&self, topics: &Arc<Topics>, now_ms: u64, gap: Gap) -> Option<Review> {
+        (!self.sizes.is_empty()).then(|| Review {
+            after: self.reviewed,
+            topics: Arc::clone(topics),
+            now_ms,
+            gap,
+        })
+    }
+
+    pub fn end_review(&mut self, results: Vec<Reviewed>) {
+        self.reviewed = results.get(PARTITIONS_PER_REVIEW - 1).map(|last| last.partition);
+        for Reviewed { partition, bytes, trim } in results {
+            self.sizes.insert(partition, bytes);
+            self.trims.extend(trim.map(|trim| (partition, trim)));
+        }
+    }
+
+    /// Returns the operation to propose now. Partitions take turns.
+    pub fn start_trim(&mut self) -> Option<TrimPartition> {
+        let mut waiting = self.trims.keys().filter(|_| !self.is_trimming);
+        let partition =
+            *waiting.clone().find(|partition| Some(**partition) > self.trimmed).or_else(|| waiting.next())?;
+        (self.trimmed, self.is_trimming) = (Some(partition), true);
+        self.trims.remove(&partition)
+    }
+
+    pub fn end_trim(&mut self, trim: TrimPartition, has_more: bool) {
+        self.is_trimming = false;
+        if has_more {
+            self.trims.entry(trim.partition).or_insert(trim);
+        } else if trim.keep_from.is_none() {
+            self.sizes.remove(&trim.partition);
+        }
+    }
+}
+
+impl Review {
+    pub(crate) fn read(&self, rows: &dyn Rows) -> Result<Vec<Reviewed>, RowsError> {
+        let review = |(partition, head): (PartitionId, Head)| {
+            let trim = match self.topics.with_id(partition.topic) {
+                Ok(topic) => {
+                    let offset = self.first_retained(rows, partition, head, topic.limits)?;
+                    (offset > head.first_offset)
+                        .then_some(TrimPartition { partition, keep_from: Some(offset) })
+                }
+                Err(error) => (error.reason == Reason::UnknownTopic)
+                    .then_some(TrimPartition { partition, keep_from: None }),
+            };
+            Ok(Reviewed { partition, bytes: head.bytes, trim })
+        };
+        partitions::heads(rows, self.after, PARTITIONS_PER_REVIEW)?.into_iter().map(review).collect()
+    }
+
+    /// Returns the offset of the first record that the limits retain.
+    fn first_retained(
+        &self,
+        rows: &dyn Rows,
+        partition: PartitionId,
+        head: Head,
+        limits: TopicLimits,
+    ) -> Result<u64, RowsError> {
+        let (mut offset, mut bytes) = (head.first_offset, head.bytes);
+        for _ in 0..SEGMENTS_PER_REVIEW {
+            let Some(first) = partitions::summary(rows, partition, offset)? else { break };
+            bytes = bytes.saturating_sub(first.bytes);
+            // Records don't age in a backup.
+            let age_ms = self.now_ms.saturating_sub(self.gap.skip(first.changed_ms));
+            if limits.retain_ms.is_none_or(|ms| age_ms < ms)
+                && limits.retain_bytes.is_none_or(|min| bytes < min)
+            {
+                break;
+            }
+            offset = first.end_offset;
+        }
+        Ok(offset)
+    }
+}

@@ -1,0 +1,141 @@
+//! Renders the leader's effects as lines of a script.
+
+use super::{Client, Region, START_MS};
+use afdg_region_leader::{Effect, Input, Role, Signal};
+use afdg_region_machine::{Op, op::Next};
+use afdg_types::{CallError, MessageId};
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+impl Region {
+    /// Returns the name of an id. The messages of schedules are called `m1`, `m2` and so on.
+    pub(super) fn name(&mut self, id: MessageId) -> String {
+        let unnamed = self.names.values().filter(|name| name.starts_with('m')).count() + 1;
+        self.names.entry(id).or_insert_with(|| format!("m{unnamed}")).clone()
+    }
+
+    pub(super) fn render(&mut self, effects: Vec<Effect<Client>>) {
+        let mut effects = VecDeque::from(effects);
+        while let Some(effect) = effects.pop_front() {
+            let line = match effect {
+                Effect::ReadRows(request) => {
+                    let (rows, mut more) = (request.read(&self.rows).unwrap(), Vec::new());
+                    if let Some(slow) = &mut self.slow_rows {
+                        slow.push(rows);
+                        continue;
+                    }
+                    self.leader.handle(Input::RowsRead(rows), self.now(), &mut more);
+                    effects.extend(more);
+                    continue;
+                }
+                // The reply to a signal.
+                Effect::Reply { to, .. } if to.is_empty() => continue,
+                Effect::Reply { to, result } => format!("reply {to} {}", render_result(&result)),
+                Effect::StartTurn(start) => {
+                    let (key, id) = (start.turn.agent.key().to_owned(), self.name(start.turn.message_id));
+                    let role = match start.role {
+                        Role::New => "",
+                        Role::Recorded => " again",
+                        Role::Inner { .. } => " inside",
+                    };
+                    let line = format!("start {key} {id}{role}");
+                    self.turns.insert((key, id), (start.number, start));
+                    line
+                }
+                Effect::StartRead(start) => {
+                    let line =
+                        format!("start {} for {}", start.turn.agent.key(), start.message.caller.reply_to);
+                    self.reads.insert(start.message.caller.reply_to.clone(), start);
+                    line
+                }
+                Effect::TurnRecorded { .. } => "recorded".to_owned(),
+                Effect::AbortTurn { .. } => "abort".to_owned(),
+                Effect::StopTurn { turn, .. } => {
+                    let stopped = self.turns.iter().find(|(_, (number, _))| *number == turn);
+                    let ((key, id), _) = stopped.expect("there is no such turn");
+                    format!("stop {key} {id}")
+                }
+                Effect::InnerTurnsCommitted { .. } => "inner turns committed".to_owned(),
+                Effect::Propose(command) => {
+                    let ops: Vec<_> = command.ops.iter().map(|op| self.render_op(op)).collect();
+                    self.entries.push_back(command);
+                    format!("propose {}", ops.join("; "))
+                }
+                Effect::Deliver { lane, numbers, .. } => {
+                    let numbers: Vec<_> = numbers.iter().map(u64::to_string).collect();
+                    format!("deliver {} {} {}", lane.sender.key(), lane.receiver.key(), numbers.join(" "))
+                }
+                Effect::Signal { agent, message_id, signal } => {
+                    let what = match &signal {
+                        Signal::Probe(probe) => format!("probe {:?}", probe.stage),
+                        Signal::Cancel(_) => "cancel".to_owned(),
+                    };
+                    let line = format!("{what} {} {}", agent.key(), self.name(message_id));
+                    self.signals.push((agent, message_id, signal));
+                    line
+                }
+                Effect::AwaitEnd { agent, message_id } => {
+                    format!("await {} {}", agent.key(), self.name(message_id))
+                }
+                Effect::ConfirmLead => "confirm?".to_owned(),
+                Effect::OperatorDone { is_done, .. } => format!("operator {is_done}"),
+                Effect::Found { known, .. } => format!("found {}", known.is_some()),
+                Effect::StorageFailed { why } => format!("storage failed: {why}"),
+                Effect::PromiseCompleted { turn } => format!("wake turn {turn}"),
+                Effect::StartOver { why } => format!("start over: {why}"),
+            };
+            self.rendered.push(line);
+        }
+    }
+
+    fn render_op(&mut self, op: &Op) -> String {
+        match op {
+            Op::CommitTurn(op) => {
+                let reply = render_result(&op.reply.clone().into_result());
+                let records = " +record".repeat(op.publications.len());
+                format!("turn {} {} {reply}{records}", op.agent.key(), self.name(op.message_id))
+            }
+            Op::RecordTurn(op) => format!("record {} {}", op.agent.key(), self.name(op.turn.message_id)),
+            Op::MarkStuck(op) => format!("stuck {} {}", op.agent.key(), self.name(op.message_id)),
+            Op::AcceptSend(op) => format!("accept {} {}", op.agent.key(), self.name(op.send.message_id)),
+            Op::FailAttempt(op) => {
+                let next = match op.next {
+                    Next::TryAgain { due_ms } => format!("again at {}", due_ms - START_MS),
+                    Next::GiveUp { .. } => "given up".to_owned(),
+                };
+                format!("fail {} {}, {next}", op.agent.key(), self.name(op.message_id))
+            }
+            Op::SettleSends(op) => {
+                let given_up = op
+                    .given_up
+                    .as_ref()
+                    .map_or(String::new(), |given_up| format!(" dead {}", given_up.number));
+                format!("settle {} {:?}{given_up}", op.sender.key(), op.accepted)
+            }
+            Op::SettleDeadLetter(op) => format!("letter {} {}", op.agent.key(), op.number),
+            Op::FireSchedule(op) => format!("fire {} {} times {}", op.agent.key(), op.name, op.firings.len()),
+            Op::CancelSchedule(op) => format!("cancel {} {}", op.agent.key(), op.name),
+            Op::KeepId(op) => format!("keep {}", self.name(op.message_id)),
+            Op::ForgetIds(_) => "forget".to_owned(),
+            Op::CollectGarbage(_) => "collect".to_owned(),
+            Op::Restore(_) => "restore".to_owned(),
+            Op::RecordStep(_) | Op::CompletePromise(_) | Op::SuspendTurn(_) => format!("{op:?}"),
+            Op::ReleaseVersion(_) => "release version".to_owned(),
+            Op::TrimPartition(op) => {
+                op.keep_from.map_or("delete partition".to_owned(), |offset| format!("trim to {offset}"))
+            }
+        }
+    }
+}
+
+fn render_result(result: &Result<Bytes, CallError>) -> String {
+    match result {
+        Ok(response) if response.is_empty() => "accepted".to_owned(),
+        Ok(_) => "ok".to_owned(),
+        Err(CallError::Agent(error)) => error.reason.clone(),
+        Err(CallError::Grid(error)) => match error.metadata.get("limit") {
+            Some(limit) => format!("{} {limit}", error.reason),
+            None => error.reason.to_string(),
+        },
+    }
+}

@@ -1,0 +1,174 @@
+//! Publishing from turns, full topics and retention. Each record has 5,000 bytes.
+
+use crate::script;
+use afdg_region_leader::Cluster;
+use afdg_types::{
+    SLOTS, Slot, SlotRange, TopicId,
+    topics::{PartitionId, TOPICS_FORMAT_VERSION, Topic, TopicLimits, Topics},
+};
+
+/// Defines the topic `t`, with one partition in slot 0.
+pub fn define(cluster: &mut Cluster, place: &str, limits: &[&str]) {
+    let limit = |name| limits.iter().find_map(|limit| limit.strip_prefix(name)?.parse().ok());
+    let limits = TopicLimits {
+        retain_ms: limit("retain_ms:"),
+        retain_bytes: limit("retain_bytes:"),
+        bytes_max: limit("bytes_max:"),
+    };
+    let topic = (place != "gone")
+        .then(|| ("t".into(), Topic { id: TopicId(1), name: "t".into(), partitions: 1, limits }));
+    cluster.topics = Topics { by_name: topic.into_iter().collect(), last_id: TopicId(1) }.into();
+    cluster.slots = vec![SlotRange { first: Slot((place == "away").into()), last: Slot(SLOTS - 1) }];
+    cluster.format_version = TOPICS_FORMAT_VERSION;
+}
+
+/// Checks a script in which `PART` stands for the partition's agent.
+fn check(script: &str) {
+    let partition = PartitionId { slot: Slot(0), topic: TopicId(1), index: 0 };
+    script::check(&script.replace("PART", partition.agent().unwrap().key()));
+}
+
+#[test]
+fn a_turn_needs_the_format_version_and_the_topic() {
+    check(
+        "
+        call a 1 c1
+        > start a 1
+        end a 1 publish
+        > propose turn a 1 INVALID_REQUEST
+        commit
+        > reply c1 INVALID_REQUEST
+        call PART 9 c9
+        > reply c9 NOT_READY
+        topic here
+        call a 2 c2
+        > start a 2
+        end a 2 publish
+        > propose turn a 2 ok +record
+        commit
+        > reply c2 ok
+        topic gone
+        call a 3 c3
+        > start a 3
+        end a 3 publish
+        > propose turn a 3 UNKNOWN_TOPIC
+        commit
+        > reply c3 UNKNOWN_TOPIC
+        call PART 9 c9
+        > reply c9 UNKNOWN_TOPIC
+        house
+        > propose delete partition
+        house
+        commit
+        > propose delete partition
+        commit
+        house
+        ",
+    );
+}
+
+#[test]
+fn a_full_partition_takes_only_the_records_of_recorded_turns() {
+    check(
+        "
+        topic here bytes_max:4000
+        call a 1 c1
+        > start a 1
+        end a 1 publish
+        > propose turn a 1 ok +record
+        commit
+        > reply c1 ok
+        call a 2 c2
+        > start a 2
+        end a 2 publish
+        > propose turn a 2 TOPIC_FULL
+        commit
+        > reply c2 TOPIC_FULL
+        lead
+        call a 3 c3
+        > start a 3
+        end a 3 publish
+        > propose turn a 3 TOPIC_FULL
+        commit
+        > reply c3 TOPIC_FULL
+        send PART 4 c4 from:b
+        > reply c4 OVERLOADED
+        call a 5 c5
+        > start a 5
+        record a 5
+        > propose record a 5
+        commit
+        > recorded
+        end a 5 publish
+        > propose turn a 5 ok +record
+        ",
+    );
+}
+
+#[test]
+fn retention_keeps_at_least_its_bytes_until_they_are_old() {
+    check(
+        "
+        topic here retain_bytes:6000 retain_ms:1000
+        call a 1 c1
+        > start a 1
+        end a 1 publish
+        > propose turn a 1 ok +record
+        commit
+        > reply c1 ok
+        call a 2 c2
+        > start a 2
+        end a 2 publish
+        > propose turn a 2 ok +record
+        commit
+        > reply c2 ok
+        house
+        wait 500
+        call a 3 c3
+        > start a 3
+        end a 3 publish
+        > propose turn a 3 ok +record
+        commit
+        > reply c3 ok
+        house
+        > propose trim to 1
+        commit
+        wait 499
+        house
+        wait 1
+        house
+        > propose trim to 2
+        commit
+        wait 500
+        house
+        > propose trim to 3
+        ",
+    );
+}
+
+#[test]
+fn records_for_another_region_are_sent_and_not_overtaken_after_a_restore() {
+    check(
+        "
+        topic away
+        call a 1 c1
+        > start a 1
+        end a 1 publish
+        > propose turn a 1 ok
+        commit
+        > reply c1 ok
+        > deliver a PART 0
+        topic here
+        lead
+        > deliver a PART 0
+        call a 2 c2
+        > start a 2
+        end a 2 publish
+        > propose turn a 2 ok
+        call b 3 c3
+        > start b 3
+        end b 3 publish
+        > propose turn b 3 ok +record
+        ",
+    );
+}

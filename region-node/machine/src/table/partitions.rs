@@ -1,0 +1,331 @@
+//! The partitions of topics. Their batches are stored in [segments](afdg_types::segments), which these rows describe.
+//!
+//! | key | value |
+//! | --- | --- |
+//! | `0x60`, partition | [`Head`] |
+//! | `0x61`, partition, a segment's base offset | [`Summary`] |
+//! | `0x62`, partition, a batch's base offset | [`IndexEntry`] |
+//! | `0x65`, partition | empty: the partition is deleted |
+//!
+//! Offsets in keys are u64 BE. The row of a deleted partition stays, so that a leader with old routes can't create the
+//! partition and its segments again.
+
+use super::{
+    BATCH_INDEX, DELETED_PARTITIONS, PARTITION_HEADS, SEGMENT_SUMMARIES, decode_value, encode_value,
+    producers,
+};
+use afdg_records::Batch;
+use afdg_types::{
+    Rows, RowsError, RowsMut,
+    segments::{self, SegmentId},
+    topics::{PartitionId, TopicLimits},
+};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::ops::Range;
+
+/// A batch gets an index entry if it is the first of its segment, or begins at least this far after the last indexed one.
+pub const INDEX_INTERVAL_BYTES: u64 = 64 * 1024;
+const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
+const SEGMENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Retention deletes whole segments, so each covers only this fraction of a topic's limits.
+const SEGMENTS_PER_LIMIT: u64 = 4;
+/// Rows per read.
+const ROWS_AT_ONCE: usize = 256;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    /// Offset of the oldest record.
+    pub first_offset: u64,
+    /// Offset of the next record.
+    pub end_offset: u64,
+    /// Total size of the segments.
+    pub bytes: u64,
+    /// Base offset of the last segment, which retention may have deleted.
+    pub last_segment: u64,
+    /// Number of [`producers`].
+    pub producers: u32,
+}
+
+/// Describes one segment. Times are milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// The offset after the last record.
+    pub end_offset: u64,
+    pub bytes: u64,
+    /// The latest time of any record, as its producer has set it.
+    pub max_time_ms: i64,
+    /// The leader's time at the first append, and at the last one.
+    pub created_ms: u64,
+    pub changed_ms: u64,
+    /// Base offset and position of the last batch.
+    last_batch: (u64, u64),
+    /// Position of the last batch with an index entry.
+    last_indexed: u64,
+}
+
+/// The place of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexEntry {
+    /// Base offset of the segment.
+    segment: u64,
+    position: u64,
+    /// The latest time of the segment's earlier records.
+    max_time_before_ms: i64,
+}
+
+/// Decides when a partition begins a new segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollover {
+    /// The leader's time, milliseconds since the Unix epoch.
+    pub now_ms: u64,
+    pub after_bytes: u64,
+    pub after_ms: Option<u64>,
+}
+
+impl Rollover {
+    pub fn new(limits: TopicLimits, now_ms: u64) -> Self {
+        let bytes = limits.retain_bytes.into_iter().chain(limits.bytes_max).min().unwrap_or(u64::MAX);
+        let after_bytes = (bytes / SEGMENTS_PER_LIMIT).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        Self { now_ms, after_bytes, after_ms: limits.retain_ms.map(|ms| ms / SEGMENTS_PER_LIMIT) }
+    }
+
+    fn is_due(self, last: &Summary) -> bool {
+        last.bytes >= self.after_bytes
+            || self.after_ms.is_some_and(|ms| self.now_ms.saturating_sub(last.created_ms) >= ms)
+    }
+}
+
+/// The beginning of a batch in a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Location {
+    pub segment: SegmentId,
+    pub segment_bytes: u64,
+    pub position: u64,
+    /// The batch's base offset.
+    pub offset: u64,
+}
+
+/// Returns the head of a partition, or `None` if the partition is deleted.
+pub fn head(rows: &dyn Rows, partition: PartitionId) -> Result<Option<Head>, RowsError> {
+    match get(rows, &prefix(PARTITION_HEADS, partition))? {
+        None => Ok(rows.get(&prefix(DELETED_PARTITIONS, partition))?.is_none().then(Head::default)),
+        head => Ok(head),
+    }
+}
+
+/// Returns at most `limit` partitions that have had records, in order, from the one that follows `after`.
+pub fn heads(
+    rows: &dyn Rows,
+    after: Option<PartitionId>,
+    limit: usize,
+) -> Result<Vec<(PartitionId, Head)>, RowsError> {
+    let from = after.map_or(Bytes::from_static(&[PARTITION_HEADS]), |after| key(PARTITION_HEADS, after, 0));
+    let found = rows.scan(&from, Some(&[PARTITION_HEADS + 1]), limit)?;
+    let decode = |(key, value): &(Bytes, Bytes)| {
+        let (partition, _) = PartitionId::from_bytes(&key[1..]).ok_or_else(|| malformed(key))?;
+        Ok((partition, decode_value("head of a partition", value)?))
+    };
+    found.iter().map(decode).collect()
+}
+
+/// Returns the summary of the segment that begins at `base_offset`.
+pub fn summary(
+    rows: &dyn Rows,
+    partition: PartitionId,
+    base_offset: u64,
+) -> Result<Option<Summary>, RowsError> {
+    get(rows, &key(SEGMENT_SUMMARIES, partition, base_offset))
+}
+
+/// Returns the batch that contains `offset`, or one that begins less than [`INDEX_INTERVAL_BYTES`] before it. Returns
+/// `None` if the partition does not contain the offset.
+pub fn locate(rows: &dyn Rows, partition: PartitionId, offset: u64) -> Result<Option<Location>, RowsError> {
+    let Some((indexed, entry)) = index_entry(rows, partition, offset)? else { return Ok(None) };
+    let summary = summary(rows, partition, entry.segment)?.filter(|summary| offset < summary.end_offset);
+    Ok(summary.map(|summary| {
+        // Readers that keep up want the last batch.
+        let (offset, position) =
+            if offset >= summary.last_batch.0 { summary.last_batch } else { (indexed, entry.position) };
+        let segment = SegmentId { partition, base_offset: entry.segment };
+        Location { segment, segment_bytes: summary.bytes, position, offset }
+    }))
+}
+
+/// Returns the offset of the last indexed batch before which no record has a time of at least `time_ms`. Returns `None` if
+/// no record has such a time.
+pub fn find_time(rows: &dyn Rows, partition: PartitionId, time_ms: i64) -> Result<Option<u64>, RowsError> {
+    let mut from = 0;
+    let (mut low, mut high) = loop {
+        let page: Vec<(u64, Summary)> =
+            scan(rows, SEGMENT_SUMMARIES, partition, from..u64::MAX, ROWS_AT_ONCE)?;
+        if let Some((base_offset, summary)) = page.iter().find(|(_, summary)| summary.max_time_ms >= time_ms)
+        {
+            break (*base_offset, summary.end_offset);
+        }
+        let Some((last, _)) = page.last() else { return Ok(None) };
+        from = last + 1;
+    };
+    let mut found = low;
+    while low < high {
+        let middle = low.midpoint(high);
+        match index_entry(rows, partition, middle)? {
+            Some((offset, entry)) if entry.max_time_before_ms < time_ms => {
+                (found, low) = (offset, middle + 1)
+            }
+            Some((offset, _)) => high = offset,
+            // Retention has deleted the segment meanwhile.
+            None => break,
+        }
+    }
+    Ok(Some(found))
+}
+
+fn index_entry(
+    rows: &dyn Rows,
+    partition: PartitionId,
+    offset: u64,
+) -> Result<Option<(u64, IndexEntry)>, RowsError> {
+    let found =
+        rows.last_at_or_before(&prefix(BATCH_INDEX, partition), &key(BATCH_INDEX, partition, offset))?;
+    found.as_ref().map(decode_numbered).transpose()
+}
+
+/// Stores a batch at the end of the partition with this head.
+pub(crate) fn append(
+    rows: &mut dyn RowsMut,
+    partition: PartitionId,
+    mut head: Head,
+    batch: &Batch,
+    rollover: Rollover,
+) -> Result<(), RowsError> {
+    let (offset, bytes) = (head.end_offset, batch.bytes().len() as u64);
+    let last = summary(rows, partition, head.last_segment)?.filter(|last| !rollover.is_due(last));
+    let mut last = last.unwrap_or_else(|| {
+        head.last_segment = offset;
+        Summary { max_time_ms: i64::MIN, created_ms: rollover.now_ms, ..Summary::default() }
+    });
+    let segment = head.last_segment;
+    let position =
+        segments::append(rows, SegmentId { partition, base_offset: segment }, batch.placed_at(offset))?;
+    if position == 0 || position.saturating_sub(last.last_indexed) >= INDEX_INTERVAL_BYTES {
+        let entry = IndexEntry { segment, position, max_time_before_ms: last.max_time_ms };
+        rows.put(key(BATCH_INDEX, partition, offset), encode_value(&entry)?);
+        last.last_indexed = position;
+    }
+    head.end_offset += u64::from(batch.count());
+    head.bytes += bytes;
+    let last = Summary {
+        end_offset: head.end_offset,
+        bytes: position + bytes,
+        max_time_ms: last.max_time_ms.max(batch.max_time_ms()),
+        changed_ms: last.changed_ms.max(rollover.now_ms),
+        last_batch: (offset, position),
+        ..last
+    };
+    rows.put(key(SEGMENT_SUMMARIES, partition, segment), encode_value(&last)?);
+    put_head(rows, partition, head)
+}
+
+/// Deletes the partition's first segment, whose summary is `first`, and returns the number of deleted index entries.
+pub(crate) fn delete_first(
+    rows: &mut dyn RowsMut,
+    partition: PartitionId,
+    head: &mut Head,
+    first: Summary,
+) -> Result<usize, RowsError> {
+    let base_offset = head.first_offset;
+    let index: Vec<(u64, IndexEntry)> =
+        scan(rows, BATCH_INDEX, partition, base_offset..first.end_offset, usize::MAX)?;
+    index.iter().for_each(|(offset, _)| rows.delete(key(BATCH_INDEX, partition, *offset)));
+    rows.delete(key(SEGMENT_SUMMARIES, partition, base_offset));
+    segments::delete(rows, SegmentId { partition, base_offset });
+    (head.first_offset, head.bytes) = (first.end_offset, head.bytes.saturating_sub(first.bytes));
+    put_head(rows, partition, *head)?;
+    Ok(index.len())
+}
+
+/// Deletes a partition that has no segments.
+pub(crate) fn delete(rows: &mut dyn RowsMut, partition: PartitionId) -> Result<(), RowsError> {
+    rows.delete(prefix(PARTITION_HEADS, partition));
+    rows.put(prefix(DELETED_PARTITIONS, partition), Bytes::new());
+    producers::forget_oldest(rows, partition, usize::MAX)
+}
+
+fn put_head(rows: &mut dyn RowsMut, partition: PartitionId, head: Head) -> Result<(), RowsError> {
+    rows.put(prefix(PARTITION_HEADS, partition), encode_value(&head)?);
+    Ok(())
+}
+
+/// Returns the partition of an untrusted row, if it is a valid row of these tables or of [`producers`].
+pub fn check_row(key: &[u8], value: &[u8]) -> Option<PartitionId> {
+    let (partition, rest) = PartitionId::from_bytes(key.get(1..)?)?;
+    // Leaves room for counting on.
+    let has_room = |head: Head| head.end_offset.max(head.bytes) < u64::MAX / 4;
+    let is_valid = match (key[0], rest.len()) {
+        (PARTITION_HEADS, 0) => decode_value("head", value).is_ok_and(has_room),
+        (DELETED_PARTITIONS, 0) => value.is_empty(),
+        (SEGMENT_SUMMARIES, 8) => decode_value::<Summary>("summary", value).is_ok(),
+        (BATCH_INDEX, 8) => decode_value::<IndexEntry>("index entry", value).is_ok(),
+        (table, length) => length == 8 && producers::is_valid_row(table, value),
+    };
+    is_valid.then_some(partition)
+}
+
+/// Describes a partition whose rows contradict each other, if there is one. Reads the rows of all segments.
+pub(crate) fn unmatched(rows: &dyn Rows) -> Result<Option<String>, RowsError> {
+    let mut expected = Vec::new();
+    for (partition, head) in heads(rows, None, usize::MAX)? {
+        let (mut offset, mut bytes) = (head.first_offset, 0);
+        for (base_offset, summary) in
+            scan::<Summary>(rows, SEGMENT_SUMMARIES, partition, 0..u64::MAX, usize::MAX)?
+        {
+            if base_offset != offset
+                || locate(rows, partition, offset)?.is_none_or(|first| first.position != 0)
+            {
+                return Ok(Some(format!("{partition} has no indexed segment at offset {offset}")));
+            }
+            expected.push((SegmentId { partition, base_offset }, summary.bytes));
+            (offset, bytes) = (summary.end_offset, bytes + summary.bytes);
+        }
+        if (offset, bytes) != (head.end_offset, head.bytes) {
+            return Ok(Some(format!("{partition} has {head:?}, and {bytes} bytes up to offset {offset}")));
+        }
+    }
+    let stored: Vec<_> =
+        segments::list(rows, None, usize::MAX)?.into_iter().map(|(id, extent)| (id, extent.bytes)).collect();
+    Ok((stored != expected).then(|| format!("the segments are {stored:?} instead of {expected:?}")))
+}
+
+fn prefix(table: u8, partition: PartitionId) -> Bytes {
+    [&[table][..], &partition.to_bytes()].concat().into()
+}
+
+pub(super) fn key(table: u8, partition: PartitionId, number: u64) -> Bytes {
+    [&[table][..], &partition.to_bytes(), &number.to_be_bytes()].concat().into()
+}
+
+pub(super) fn get<T: DeserializeOwned>(rows: &dyn Rows, key: &[u8]) -> Result<Option<T>, RowsError> {
+    rows.get(key)?.map(|value| decode_value("row of a partition", &value)).transpose()
+}
+
+/// Returns at most `limit` rows of a partition whose keys end with one of `numbers`.
+pub(super) fn scan<T: DeserializeOwned>(
+    rows: &dyn Rows,
+    table: u8,
+    partition: PartitionId,
+    numbers: Range<u64>,
+    limit: usize,
+) -> Result<Vec<(u64, T)>, RowsError> {
+    let (from, to) = (key(table, partition, numbers.start), key(table, partition, numbers.end));
+    rows.scan(&from, Some(&to), limit)?.iter().map(decode_numbered).collect()
+}
+
+fn decode_numbered<T: DeserializeOwned>((key, value): &(Bytes, Bytes)) -> Result<(u64, T), RowsError> {
+    let number = key.last_chunk().ok_or_else(|| malformed(key))?;
+    Ok((u64::from_be_bytes(*number), decode_value("row of a partition", value)?))
+}
+
+fn malformed(key: &[u8]) -> RowsError {
+    RowsError(format!("the key of a partition's row can't be read: {key:?}"))
+}

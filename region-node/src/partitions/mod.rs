@@ -1,0 +1,168 @@
+//! Serves reads of topics' partitions. They run beside the region's owner, so readers don't delay turns.
+
+mod metrics;
+mod readers;
+mod stored;
+
+pub use metrics::put_metrics;
+pub use readers::Readers;
+
+use crate::region::NodeContext;
+use afdg_catalog_client::Routes;
+use afdg_proto::{
+    pb::internal::{
+        PartitionRead, PartitionResult, ReadPartitionsRequest, ReadPartitionsResponse, partition_read::From,
+    },
+    status::grid_error_to_wire,
+};
+use afdg_region_machine::table::partitions::{self, Head};
+use afdg_replication::AnyReplica;
+use afdg_types::{
+    GridError, Reason, TopicId,
+    topics::{PartitionId, READ_BYTES_MAX, READ_WAIT_MS_MAX, REGION_PARTITIONS_MAX, topic_deleted},
+};
+use std::time::Duration;
+use stored::{Budget, LoadError, StoredPartition};
+
+/// Attempts to read a partition whose first records are deleted meanwhile.
+const ATTEMPTS_MAX: usize = 4;
+
+/// Reads partitions. If they have too few records, waits for more and reads again.
+pub async fn read(
+    here: &NodeContext,
+    replica: &AnyReplica,
+    mut request: ReadPartitionsRequest,
+) -> Result<ReadPartitionsResponse, GridError> {
+    if request.reads.len() > REGION_PARTITIONS_MAX {
+        return Err(GridError::malformed(
+            "reads",
+            format!("a request reads at most {REGION_PARTITIONS_MAX} partitions of a region"),
+        ));
+    }
+    let routes = here.router.routes();
+    let ids: Vec<_> = request.reads.iter().map(|read| resolve(&routes, request.region, read)).collect();
+    // The sender repeats the request until this node's routes are as new as its own.
+    if let Some(error) =
+        ids.iter().filter_map(|id| id.as_ref().err()).find(|error| error.reason != Reason::UnknownTopic)
+    {
+        return Err(error.clone());
+    }
+    if request.wait_ms == 0 {
+        return Ok(read_now(here, replica, &request, &ids).await);
+    }
+    let mut watch = here.readers.watch(ids.iter().flatten().copied().collect())?;
+    let first = read_now(here, replica, &request, &ids).await;
+    let bytes = first.results.iter().map(|result| result.batches.len()).sum();
+    let missing = (request.bytes_min.max(1) as usize).saturating_sub(bytes);
+    if missing == 0 || first.has_more || first.results.iter().any(|result| result.error.is_some()) {
+        return Ok(first);
+    }
+    for (read, result) in request.reads.iter_mut().zip(first.results) {
+        if let Some(From::End(_)) = read.from {
+            read.from = Some(From::Offset(result.offset));
+        }
+    }
+    let wait = Duration::from_millis(READ_WAIT_MS_MAX.min(request.wait_ms.into()));
+    let _ = tokio::time::timeout(wait, watch.appended.wait_for(|appended| *appended >= missing)).await;
+    Ok(read_now(here, replica, &request, &ids).await)
+}
+
+fn resolve(routes: &Routes, region: u64, read: &PartitionRead) -> Result<PartitionId, GridError> {
+    let id = routes.topics.with_id(TopicId(read.topic))?.partition(read.partition)?;
+    if routes.region_of(id.slot).is_none_or(|owner| owner.id.0 != region) {
+        return Err(GridError::new(Reason::StaleRoute, format!("partition {id} is not in region {region}")));
+    }
+    Ok(id)
+}
+
+async fn read_now(
+    here: &NodeContext,
+    replica: &AnyReplica,
+    request: &ReadPartitionsRequest,
+    ids: &[Result<PartitionId, GridError>],
+) -> ReadPartitionsResponse {
+    let _permit = here.readers.loading.acquire().await;
+    let (mut response, mut bytes) = (ReadPartitionsResponse::default(), 0);
+    for (read, id) in request.reads.iter().zip(ids) {
+        let left = READ_BYTES_MAX.min(request.bytes_max as usize).saturating_sub(bytes);
+        let budget =
+            Budget { bytes: left.min(read.bytes_max as usize), needs_one: bytes == 0 && read.bytes_max > 0 };
+        let result = async { read_partition(here, replica, id.clone()?, read.from, budget).await };
+        response.results.push(match result.await {
+            Ok((result, next_offset)) => {
+                bytes += result.batches.len();
+                response.has_more |= read.bytes_max > 0 && next_offset < result.end_offset;
+                result
+            }
+            Err(error) => {
+                PartitionResult { error: Some(grid_error_to_wire(error, 0)), ..PartitionResult::default() }
+            }
+        });
+    }
+    response
+}
+
+/// Returns the result for one partition, and the offset after its batches.
+async fn read_partition(
+    here: &NodeContext,
+    replica: &AnyReplica,
+    id: PartitionId,
+    from: Option<From>,
+    budget: Budget,
+) -> Result<(PartitionResult, u64), GridError> {
+    for _ in 0..ATTEMPTS_MAX {
+        match try_read(here, replica, id, from, budget).await {
+            Ok(result) => return Ok(result),
+            Err(LoadError::Failed(error)) => return Err(error),
+            Err(LoadError::Trimmed) => {}
+        }
+    }
+    Err(GridError::new(
+        Reason::NotReady,
+        "retention deletes the partition's first records at the moment; try again",
+    ))
+}
+
+async fn try_read(
+    here: &NodeContext,
+    replica: &AnyReplica,
+    id: PartitionId,
+    from: Option<From>,
+    budget: Budget,
+) -> Result<(PartitionResult, u64), LoadError> {
+    let head =
+        partitions::head(replica.rows().as_ref(), id)?.ok_or_else(|| LoadError::Failed(topic_deleted()))?;
+    let (partition, Head { first_offset, end_offset, .. }) = (StoredPartition { replica, id, head }, head);
+    let (offset, time_ms) = match from {
+        None => (first_offset, None),
+        Some(From::End(_)) => (end_offset, None),
+        Some(From::Offset(offset)) => (offset, None),
+        Some(From::TimeMs(time_ms)) => {
+            let found = partition.find_time(&here.world, time_ms).await?;
+            found.map_or((end_offset, None), |(offset, time_ms)| (offset, Some(time_ms)))
+        }
+    };
+    if !(first_offset..=end_offset).contains(&offset) {
+        let text = format!(
+            "partition {} has no offset {offset}; read from {first_offset} to {end_offset}",
+            id.index
+        );
+        let error = GridError::new(Reason::OffsetOutOfRange, text);
+        return Err(LoadError::Failed(
+            error.with("first_offset", first_offset).with("end_offset", end_offset),
+        ));
+    }
+    let (batches, next_offset) = partition.load(offset, budget).await?;
+    Ok((
+        PartitionResult {
+            batches,
+            offset,
+            time_ms,
+            first_offset,
+            end_offset,
+            stored_bytes: head.bytes,
+            error: None,
+        },
+        next_offset,
+    ))
+}

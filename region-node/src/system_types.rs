@@ -1,0 +1,80 @@
+//! The [agent types that every node hosts](is_system_type) besides those of its program.
+
+use afdg_agent::{
+    AgentType, Context, NativeHost, async_trait,
+    host::{AgentHost, MethodDescription, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
+    native::{Handlers, Reply},
+};
+use afdg_records::Batch;
+use afdg_types::topics::{APPEND_METHOD, PARTITION_TYPE, is_system_type};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use std::sync::Arc;
+
+/// Runs the turns of a program's types and of the system types.
+pub struct WithSystemTypes {
+    program: Arc<dyn AgentHost>,
+    system: NativeHost,
+}
+
+impl WithSystemTypes {
+    pub fn new(program: Arc<dyn AgentHost>) -> Self {
+        Self { program, system: NativeHost::new().with(partition_type()).with(afdg_groups::group_type()) }
+    }
+}
+
+impl AgentHost for WithSystemTypes {
+    fn types(&self) -> Vec<TypeDescription> {
+        [self.program.types(), self.system.types()].concat()
+    }
+
+    // Not an `async fn`, which would allocate a second future for each turn.
+    fn run<'host: 'turn, 'turn>(
+        &'host self,
+        turn: Turn,
+        view: Arc<dyn TurnView>,
+    ) -> BoxFuture<'turn, Result<TurnOutput, TurnFailure>> {
+        if is_system_type(turn.agent.agent_type()) {
+            self.system.run(turn, view)
+        } else {
+            self.program.run(turn, view)
+        }
+    }
+}
+
+fn partition_type() -> AgentType {
+    let (request, response) = (String::new(), String::new());
+    let append = MethodDescription {
+        name: APPEND_METHOD.to_owned(),
+        read_only: false,
+        key_field: None,
+        request,
+        response,
+    };
+    let description = TypeDescription {
+        name: PARTITION_TYPE.to_owned(),
+        descriptors: Bytes::new(),
+        methods: vec![append],
+        send_retry: Default::default(),
+        reentrancy: Default::default(),
+        version: 1,
+        is_eager: false,
+    };
+    AgentType::new(description, CheckBatch)
+}
+
+/// Only checks that a batch has arrived intact. The leader adds it to the turn's effects.
+struct CheckBatch;
+
+#[async_trait]
+impl Handlers for CheckBatch {
+    async fn handle(&self, _: &mut Context, _method: &str, request: Bytes) -> Result<Reply, TurnFailure> {
+        match Batch::new(request).and_then(|batch| batch.verify_checksum()) {
+            Ok(()) => Ok(Ok(Bytes::new())),
+            Err(error) => Err(TurnFailure::RequestMalformed {
+                message: "record batch".to_owned(),
+                error: error.to_string(),
+            }),
+        }
+    }
+}
