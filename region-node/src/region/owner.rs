@@ -1,10 +1,11 @@
 //! The task that owns a region: it receives inputs, hands them to the region's leader, and has the leader's effects carried
 //! out. It handles one input at a time, so the leader's state needs no locks.
 
+mod leadership;
+
 use super::{
     NodeContext, RegionHandle, ReplyTo,
     arrivals::Arrivals,
-    begin::{BeginError, Begun, RestoreRequest, begin},
     effects::{After, EffectRunner},
     event::{Event, Hold, Question, RegionStatus},
     handle::caller,
@@ -18,7 +19,7 @@ use crate::{
     replica::{IsRestoring, RegionReplica},
     restore,
 };
-use afdg_region_leader::{Arrival, Cluster, Condition, Effect, Input, Leadership, Now, Start, check_region};
+use afdg_region_leader::{Arrival, Cluster, Condition, Effect, Input, Leadership, Now, check_region};
 use afdg_region_machine::Outcome;
 use afdg_replication::{Lead, WriteError};
 use afdg_runtime::{OnEnd, gather};
@@ -31,8 +32,6 @@ use tokio::{
 
 /// Maximum number of inputs before their effects are proposed.
 const INPUTS_AT_ONCE: usize = 256;
-/// Pause before a leadership begins again that could not begin.
-const BEGIN_AGAIN: Duration = Duration::from_millis(20);
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_WAITS_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -505,139 +504,6 @@ impl Owner {
     /// Returns the region's leader if it is known and another node.
     fn leader_elsewhere(&self) -> Option<NodeId> {
         self.replica.current_lead().leader.map(NodeId).filter(|leader| *leader != self.here.node)
-    }
-
-    // --- leadership ---
-
-    /// Returns the term in which this replica leads.
-    fn term_led(&self) -> Option<u64> {
-        match &self.role {
-            Role::Following => None,
-            Role::Starting(starting) => Some(starting.term),
-            Role::Leading(leading) => Some(leading.term),
-            Role::Restoring { term } => Some(*term),
-        }
-    }
-
-    fn follow_lead(&mut self, lead: Lead) {
-        if lead.is_mine && self.term_led() == Some(lead.term) {
-            return;
-        }
-        self.stop_leading("another node now leads the region");
-        if lead.is_mine {
-            self.begin(lead.term, Vec::new(), None);
-        }
-    }
-
-    /// Begins a leadership in `term`. `early` are messages that wait for it.
-    fn begin(&mut self, term: u64, early: Vec<Input<ReplyTo>>, restore: Option<RestoreRequest>) {
-        self.last_leadership += 1;
-        let leadership = self.last_leadership;
-        tracing::debug!(region = %self.region, term, leadership, "this node begins to lead");
-        self.role = Role::Starting(Starting::new(term, leadership, early));
-        let (here, region, replica, events) =
-            (self.here.clone(), self.region, self.replica.clone(), self.events.clone());
-        self.here.tasks.spawn("begin-lead", OnEnd::PanicStopsServer, async move {
-            let result = begin(&here, region, &replica, (term, leadership), restore).await;
-            if result.is_err() {
-                tokio::time::sleep(BEGIN_AGAIN).await;
-            }
-            let _ = events.send(Event::Begun { leadership, result });
-        });
-    }
-
-    fn begun(&mut self, leadership: u64, result: Result<Begun, BeginError>) {
-        let Role::Starting(starting) = &mut self.role else { return };
-        if starting.leadership != leadership {
-            return;
-        }
-        let (term, early) = (starting.term, std::mem::take(&mut starting.early));
-        let backlog = match result {
-            Ok(Begun::Ready(backlog)) => backlog,
-            Ok(Begun::Restoring) => {
-                self.role = Role::Restoring { term };
-                return early.into_iter().for_each(|input| self.handle(input));
-            }
-            Err(BeginError::Rows(error)) => {
-                starting.early = early;
-                return self.storage_failed(&error.to_string());
-            }
-            Err(BeginError::Write(error)) => {
-                // A quorum did not respond in time. Ask again while this replica is considered the leader.
-                let lead = self.replica.current_lead();
-                if !matches!(error, WriteError::Stopped(_)) && lead.is_mine && lead.term == term {
-                    return self.begin(term, early, None);
-                }
-                starting.early = early;
-                return self.stop_leading("another node now leads the region");
-            }
-        };
-        let start = Start {
-            region: self.region,
-            node: self.here.node,
-            term,
-            leadership,
-            seed: self.here.world.entropy.random_u64(),
-            program: Arc::clone(&self.here.program),
-            node_load: self.here.load.clone(),
-            cluster: self.cluster.clone(),
-            condition: self.condition.clone(),
-            backlog,
-        };
-        let mut effects = Vec::new();
-        let leader = Leadership::start(start, self.now, &mut effects);
-        let runner = EffectRunner::new(
-            self.region,
-            (term, leadership),
-            self.replica.clone(),
-            self.here.clone(),
-            self.events.clone(),
-            self.turn_events.clone(),
-        );
-        self.role = Role::Leading(Box::new(Leading { term, leadership, leader, runner }));
-        self.carry_out(effects);
-        early.into_iter().for_each(|input| self.handle(input));
-    }
-
-    /// Ends the leadership. Its uncommitted state is lost.
-    fn stop_leading(&mut self, why: &str) {
-        let leader = self.leader_elsewhere();
-        match std::mem::replace(&mut self.role, Role::Following) {
-            Role::Following | Role::Restoring { .. } => {}
-            Role::Starting(starting) => {
-                for input in starting.early {
-                    refuse(input, GridError::new(Reason::NotLeader, why), leader);
-                }
-            }
-            Role::Leading(leading) => {
-                tracing::debug!(region = %self.region, term = leading.term, why, "this node stops leading");
-                let mut effects = Vec::new();
-                leading.leader.end(why, &mut effects);
-                for effect in effects {
-                    if let Effect::Reply { to, result } = effect {
-                        to.reply(result, leader);
-                    }
-                }
-            }
-        }
-    }
-
-    /// Begins a new leadership in the same term, because the state of this one can't be relied on.
-    fn start_over(&mut self, why: &str) {
-        let Role::Leading(leading) = &self.role else { return };
-        let term = leading.term;
-        self.stop_leading(why);
-        let lead = self.replica.current_lead();
-        if lead.is_mine && lead.term == term {
-            self.begin(term, Vec::new(), None);
-        }
-    }
-
-    /// The replica's rows can't be read, so this node must stop.
-    fn storage_failed(&mut self, why: &str) {
-        tracing::error!(region = %self.region, why, "stored rows can't be read");
-        self.here.tasks.fail(format!("region {}: {why}", self.region));
-        self.stop_leading("this node's storage failed");
     }
 }
 
