@@ -6,7 +6,7 @@ use crate::{
 };
 use afdg_agent::host::AgentHost;
 use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer};
-use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer};
+use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer, KafkaConfig};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_region_node::{
     CACHE_BYTES_DEFAULT, RegionNodeConfig, RegionNodeError, RegionNodeServer, RunningRegionNode,
@@ -123,6 +123,12 @@ impl DevGrid {
                 listen: options.listen.clone(),
                 health_listen: None,
                 console: options.console.clone().map(|listen| ConsoleConfig { listen, hosts: Vec::new() }),
+                kafka: options.kafka.clone().map(|listen| KafkaConfig {
+                    listen,
+                    advertise: None,
+                    brokers: Vec::new(),
+                    create_topics: true,
+                }),
                 catalog_addresses: layout.catalogs.clone(),
                 peer_token: token.clone(),
                 tokens: options.tokens.clone(),
@@ -182,6 +188,11 @@ impl DevGrid {
     /// Returns the address for clients, as `http://host:port`.
     pub fn endpoint(&self) -> String {
         format!("http://{}", self.extension.local_address())
+    }
+
+    /// Returns `host:port` of the Kafka port, if it is enabled.
+    pub fn kafka_address(&self) -> Option<String> {
+        self.extension.kafka_address().map(|address| address.to_string())
     }
 
     /// Returns the URL of the web console, if it is enabled.

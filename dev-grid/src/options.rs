@@ -14,6 +14,8 @@ pub struct DevGridOptions {
     pub listen: String,
     /// `host:port` for the web console. `None` disables it.
     pub console: Option<String>,
+    /// `host:port` for Kafka clients, which create topics by using them. `None` disables the port.
+    pub kafka: Option<String>,
     pub size: Size,
     /// The data folder. If it has the data of an earlier grid, the new grid continues with it. `None` creates
     /// a temporary folder.
@@ -45,6 +47,7 @@ impl DevGridOptions {
         Self {
             listen: "127.0.0.1:0".to_owned(),
             console: None,
+            kafka: None,
             size: Size::default(),
             data: None,
             peer_token: None,

@@ -237,7 +237,7 @@ impl Access {
 
     /// Checks whether the caller may do anything at all.
     pub(crate) fn check_console(&self, who: &Who) -> Result<(), GridError> {
-        if self.rules().may_anything(&who.name) { Ok(()) } else { Err(self.deny(who, "use the console")) }
+        if self.may_anything(who) { Ok(()) } else { Err(self.deny(who, "use the console")) }
     }
 
     pub(crate) fn check_observe(&self, who: &Who) -> Result<(), GridError> {
@@ -308,6 +308,10 @@ impl Access {
 
     pub(crate) fn may_know(&self, who: &Who, agent_type: &str) -> bool {
         self.rules().may_know(&who.name, agent_type)
+    }
+
+    pub(crate) fn may_anything(&self, who: &Who) -> bool {
+        self.rules().may_anything(&who.name)
     }
 
     pub(crate) fn may_observe(&self, who: &Who) -> bool {

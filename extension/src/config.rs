@@ -16,6 +16,8 @@ pub struct ExtensionConfig {
     pub health_listen: Option<String>,
     /// `None` disables the web console.
     pub console: Option<ConsoleConfig>,
+    /// `None` disables the Kafka port.
+    pub kafka: Option<KafkaConfig>,
     /// Addresses of the catalog's servers, each as `host:port`.
     pub catalog_addresses: Vec<String>,
     pub peer_token: PeerToken,
@@ -33,6 +35,19 @@ pub struct ConsoleConfig {
     pub listen: String,
     /// Host names under which browsers may open the console, besides `localhost` and IP addresses.
     pub hosts: Vec<String>,
+}
+
+/// The configuration of the Kafka port.
+#[derive(Clone, Debug)]
+pub struct KafkaConfig {
+    /// `host:port` for Kafka clients, with the same TLS as for other clients. Port 0 selects a free port.
+    pub listen: String,
+    /// `host:port` at which clients reach this extension or its load balancer. The default is `listen`.
+    pub advertise: Option<String>,
+    /// The advertised addresses of all extensions. Clients turn to them if this extension fails.
+    pub brokers: Vec<String>,
+    /// Creates a missing topic when a client that may create topics asks for it.
+    pub create_topics: bool,
 }
 
 /// Default of [`ExtensionConfig::drain_delay`].

@@ -6,10 +6,11 @@
 use crate::{
     config::{CONNECTIONS_MAX, DRAIN_TIME_MAX, GREETING_TIME_MAX},
     gathered_writes::GatheredWrites,
+    kafka::{self, KafkaPort},
     port::Port,
 };
 use afdg_runtime::{BoxIo, Http2Limits, Incoming, Listener};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto::Builder,
@@ -46,6 +47,33 @@ impl Connections {
     /// Accepts connections until the drain begins. Then connections accept no new requests, and close after
     /// the last response.
     pub(crate) async fn serve(self, listener: Box<dyn Listener>, port: Port, draining: CancellationToken) {
+        let serve = |connection: BoxIo, closing| {
+            let port = port.clone().of_connection(connection.remote(), &closing);
+            serve_one(connection, port, closing, self.cut.clone())
+        };
+        self.accept(listener, draining, serve).await;
+    }
+
+    /// Like [`Connections::serve`], for Kafka clients.
+    pub(crate) async fn serve_kafka(
+        self,
+        listener: Box<dyn Listener>,
+        port: Arc<KafkaPort>,
+        draining: CancellationToken,
+    ) {
+        let serve = |connection, closing| {
+            let served = kafka::serve(Arc::clone(&port), connection, closing);
+            self.cut.clone().run_until_cancelled_owned(served).map(drop)
+        };
+        self.accept(listener, draining, serve).await;
+    }
+
+    async fn accept<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        listener: Box<dyn Listener>,
+        draining: CancellationToken,
+        serve: impl Fn(BoxIo, CancellationToken) -> F,
+    ) {
         let mut incoming = Incoming::new(listener);
         loop {
             let accepted = tokio::select! {
@@ -59,10 +87,7 @@ impl Connections {
                     tracing::debug!(CONNECTIONS_MAX, "a connection was closed: there are as many as allowed");
                 }
                 Some(Ok(connection)) => {
-                    let closing = draining.child_token();
-                    let port = port.clone().of_connection(connection.remote(), &closing);
-                    let task = serve_one(connection, port, closing, self.cut.clone());
-                    self.tracker.spawn(task);
+                    self.tracker.spawn(serve(connection, draining.child_token()));
                 }
             }
         }

@@ -9,7 +9,7 @@
 //!   to region nodes.
 //! - Server reflection and health.
 //!
-//! An optional second port serves the web console.
+//! Optional ports serve the web console and the Kafka protocol.
 //!
 //! This crate protects the system from its clients. It limits the size and the duration of each request,
 //! validates all input once, and reports errors as a status that says what was wrong. No input can cause a
@@ -43,6 +43,7 @@ mod groups;
 mod headers;
 mod health;
 mod intake;
+mod kafka;
 mod key_field;
 mod metrics;
 mod page_tokens;
@@ -59,6 +60,6 @@ mod tokens;
 mod topics;
 mod wire;
 
-pub use config::{ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, SCATTER_PARALLEL_MAX};
+pub use config::{ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, KafkaConfig, SCATTER_PARALLEL_MAX};
 pub use server::{ExtensionServer, Running, StartError};
 pub use tokens::{JwtSettings, TokenFileError, TokenFiles, token_line};

@@ -1,5 +1,6 @@
 //! The metrics of an extension for Prometheus.
 
+use crate::kafka::KafkaMetrics;
 use afdg_router::Router;
 use afdg_runtime::{Measure, World, durations, put_gauge, put_security};
 use afdg_types::{CallError, Reason};
@@ -23,6 +24,7 @@ pub(crate) struct Metrics {
     by_type: Arc<RwLock<HashMap<String, Histogram>>>,
     errors: Family<Labels, Counter>,
     refusals: Family<Labels, Counter>,
+    pub(crate) kafka: KafkaMetrics,
 }
 
 impl Metrics {
@@ -37,6 +39,7 @@ impl Metrics {
             by_type: Arc::default(),
             errors: Family::default(),
             refusals,
+            kafka: KafkaMetrics::new(),
         }
     }
 
@@ -70,6 +73,7 @@ impl Metrics {
         Arc::new(move || {
             let mut registry = Registry::default();
             put_security(&mut registry, &world);
+            self.kafka.register(&mut registry);
             let help = "Time from the receipt of a message to an agent until its response";
             registry.register("afdg_extension_message_seconds", help, self.durations.clone());
             let help = "Messages to agents that ended with an error. The reason AGENT stands for all errors of handlers";

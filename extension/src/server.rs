@@ -5,13 +5,14 @@ use crate::{
     budget::Budget,
     caller::Caller,
     cluster_admin::ClusterAdmin,
-    config::{DRAIN_QUIET_TIME, DRAIN_TIME_MAX, ExtensionConfig, RECEIVING_BYTES_MAX},
+    config::{DRAIN_QUIET_TIME, DRAIN_TIME_MAX, ExtensionConfig, KafkaConfig, RECEIVING_BYTES_MAX},
     connections::Connections,
     console::Console,
     gateway::Gateway,
     grid::Grid,
     groups::{Groups, measure_lag},
     health::Health,
+    kafka::{Brokers, KafkaPort},
     metrics::Metrics,
     page_tokens::PageTokens,
     port::Port,
@@ -39,6 +40,7 @@ pub struct Running {
     local_address: SocketAddr,
     health_address: Option<SocketAddr>,
     console_address: Option<SocketAddr>,
+    kafka_address: Option<SocketAddr>,
     router: Router,
     health: Health,
     connections: Connections,
@@ -53,6 +55,7 @@ struct Listeners {
     clients: Box<dyn Listener>,
     health: Option<Box<dyn Listener>>,
     console: Option<(Box<dyn Listener>, Console)>,
+    kafka: Option<(Box<dyn Listener>, KafkaConfig)>,
 }
 
 /// Why an extension could not start.
@@ -102,6 +105,13 @@ impl ExtensionServer {
                 }
                 None => (None, None),
             };
+            let (kafka, kafka_address) = match config.kafka {
+                Some(kafka) => {
+                    let (listener, address) = bind(&world, &kafka.listen, Audience::Clients).await?;
+                    (Some((listener, kafka)), Some(address))
+                }
+                None => (None, None),
+            };
             let clock = ClusterClock::new(Arc::clone(&world.clock));
             let world = World { clock: clock.clone(), ..world };
             let routes = catalog.watch_routes(&tasks, &config.name, &clock);
@@ -111,6 +121,7 @@ impl ExtensionServer {
                 local_address,
                 health_address: health_listener.as_ref().map(|(_, address)| *address),
                 console_address,
+                kafka_address,
                 health: Health::new(&router),
                 router,
                 connections: Connections::new(),
@@ -119,9 +130,15 @@ impl ExtensionServer {
                 tasks,
             };
             let health = health_listener.map(|(listener, _)| listener);
-            running.serve(Listeners { clients: listener, health, console }, catalog, clock, tokens, world);
-            let console = console_address.map(tracing::field::display);
-            tracing::info!(name = config.name, address = %local_address, console, "the extension serves");
+            running.serve(
+                Listeners { clients: listener, health, console, kafka },
+                catalog,
+                clock,
+                tokens,
+                world,
+            );
+            let [console, kafka] = [console_address, kafka_address].map(|at| at.map(tracing::field::display));
+            tracing::info!(name = config.name, address = %local_address, console, kafka, "the extension serves");
             Ok(running)
         })
     }
@@ -152,6 +169,11 @@ impl Running {
     /// Returns the address of the web console, if it is enabled.
     pub fn console_address(&self) -> Option<SocketAddr> {
         self.console_address
+    }
+
+    /// Returns the address of the Kafka port, if it is enabled.
+    pub fn kafka_address(&self) -> Option<SocketAddr> {
+        self.kafka_address
     }
 
     /// Waits until calls can succeed. Returns `false` if that is not the case by `until`.
@@ -216,6 +238,13 @@ impl Running {
         let access = Arc::new(Access::new(self.router.clone(), tokens.0, tokens.1, metrics.clone()));
         let directory = TopicDirectory::new(catalog.clone(), self.router.clone(), Arc::clone(&access));
         let caller = Caller::new(self.router.clone(), access, world.tracer.clone());
+        if let Some(((listener, config), address)) = listeners.kafka.zip(self.kafka_address) {
+            let (brokers, threads) = (Brokers::new(&config, address), Arc::clone(&world.threads));
+            let port = KafkaPort::new(brokers, config.create_topics, &caller, directory.clone(), threads);
+            let task =
+                self.connections.clone().serve_kafka(listener, Arc::new(port), self.serving.draining());
+            self.serving.spawn_until_done("accept Kafka clients", OnEnd::StopServer, task);
+        }
         let grid = Grid::new(caller.clone(), self.serving.clone());
         let cluster = ClusterAdmin { catalog, router: self.router.clone(), clock, caller: caller.clone() };
         let gateway = Gateway::new(caller, grid, cluster, directory, self.health.service(), receiving);

@@ -174,6 +174,7 @@ async fn grid() -> Grid {
         name: "extension-1".to_owned(),
         listen: "127.0.0.1:0".to_owned(),
         health_listen: Some("127.0.0.1:0".to_owned()),
+        kafka: None,
         console: Some(ConsoleConfig {
             listen: "127.0.0.1:0".to_owned(),
             hosts: vec!["console.example".to_owned()],

@@ -11,6 +11,10 @@ pub const LISTEN: &str = "AFDG_LISTEN";
 pub const HEALTH_LISTEN: &str = "AFDG_HEALTH_LISTEN";
 /// `host:port` of an extension's web console.
 pub const CONSOLE_LISTEN: &str = "AFDG_CONSOLE_LISTEN";
+/// `host:port` of an extension's Kafka port.
+pub const KAFKA_LISTEN: &str = "AFDG_KAFKA_LISTEN";
+/// `host:port` at which Kafka clients reach an extension.
+pub const KAFKA_ADVERTISE: &str = "AFDG_KAFKA_ADVERTISE";
 /// The server's data folder.
 pub const DATA: &str = "AFDG_DATA";
 /// The secret that the servers of a cluster share.
@@ -57,12 +61,14 @@ pub const CARGO_MANIFEST_DIR: &str = "CARGO_MANIFEST_DIR";
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";
 /// The variables above, and those that commands read (`cli/src/environment.rs`).
-const KNOWN: [&str; 30] = [
+const KNOWN: [&str; 32] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
     HEALTH_LISTEN,
     CONSOLE_LISTEN,
+    KAFKA_LISTEN,
+    KAFKA_ADVERTISE,
     DATA,
     PEER_TOKEN,
     PEER_TOKEN_ACCEPTED,

@@ -13,7 +13,8 @@ use std::{
 type Edges = BTreeMap<String, BTreeSet<String>>;
 
 /// Pure crates, and the external crates that they may use: no runtime, network, storage, clock or randomness.
-const PURE: [&str; 4] = ["afdg-types", "afdg-records", "afdg-region-machine", "afdg-catalog-machine"];
+const PURE: [&str; 5] =
+    ["afdg-types", "afdg-records", "afdg-kafka-wire", "afdg-region-machine", "afdg-catalog-machine"];
 const PURE_MAY_NAME: [&str; 11] = [
     "bytes",
     "crc32c",

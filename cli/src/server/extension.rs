@@ -1,13 +1,15 @@
 //! Settings of an extension.
 
-use afdg_extension::{ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, JwtSettings, TokenFiles};
+use afdg_extension::{
+    ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, JwtSettings, KafkaConfig, TokenFiles,
+};
 use afdg_process::{
     ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TracesFile, environment,
     peer_token,
 };
 use afdg_types::Role;
 use serde::Deserialize;
-use std::{path::PathBuf, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 const DRAIN_DELAY_MS_MAX: u64 = 60_000;
 
@@ -20,6 +22,10 @@ pub struct File {
     health_listen: Option<String>,
     console_listen: Option<String>,
     console_hosts: Option<Vec<String>>,
+    kafka_listen: Option<String>,
+    kafka_advertise: Option<String>,
+    kafka_brokers: Option<Vec<String>>,
+    kafka_create_topics: Option<bool>,
     catalog: Option<Vec<String>>,
     peer_token: Option<String>,
     peer_token_accepted: Option<String>,
@@ -76,6 +82,40 @@ fn console(
     Ok(Some(ConsoleConfig { listen, hosts }))
 }
 
+fn kafka(
+    listen: Option<String>,
+    advertise: Option<String>,
+    brokers: Option<Vec<String>>,
+    create_topics: Option<bool>,
+    process: &ProcessSettings,
+    settings: &mut Settings<'_>,
+) -> Result<Option<KafkaConfig>, SettingsError> {
+    let listen = settings.optional("kafka_listen", listen, Some(environment::KAFKA_LISTEN), None)?;
+    let advertise =
+        settings.optional("kafka_advertise", advertise, Some(environment::KAFKA_ADVERTISE), None)?;
+    let brokers = settings.optional("kafka_brokers", brokers, None, None)?.unwrap_or_default();
+    let create_topics = settings.value("kafka_create_topics", create_topics, None, Some(false))?;
+    let Some(listen) = listen else { return Ok(None) };
+    settings.check_address("kafka_listen", &listen)?;
+    process.protection.check_listen("kafka_listen", &listen, settings)?;
+    let own = advertise.as_ref().unwrap_or(&listen);
+    let others = brokers.iter().map(|address| ("kafka_brokers", address));
+    for (name, address) in std::iter::once(("kafka_advertise", own)).chain(others) {
+        settings.check_address(name, address)?;
+        if address.contains(['/', ','])
+            || address.parse().is_ok_and(|at: SocketAddr| at.ip().is_unspecified())
+        {
+            return settings
+                .invalid(name, format!("needs a host:port that clients can connect to; {address} is none"));
+        }
+    }
+    if !brokers.is_empty() && !brokers.contains(own) {
+        return settings
+            .invalid("kafka_brokers", format!("must contain this extension's address too, {own}"));
+    }
+    Ok(Some(KafkaConfig { listen, advertise, brokers, create_topics }))
+}
+
 pub fn resolve(
     file: File,
     settings: &mut Settings<'_>,
@@ -102,6 +142,14 @@ pub fn resolve(
         listen,
         health_listen: process.health_listen.clone(),
         console: console(file.console_listen, file.console_hosts, &process, settings)?,
+        kafka: kafka(
+            file.kafka_listen,
+            file.kafka_advertise,
+            file.kafka_brokers,
+            file.kafka_create_topics,
+            &process,
+            settings,
+        )?,
         catalog_addresses: settings.value("catalog", file.catalog, Some(environment::CATALOG), None)?,
         tokens: tokens(file.tokens, file.jwt, settings)?,
         peer_token: peer_token(file.peer_token, file.peer_token_accepted, settings)?,

@@ -118,12 +118,14 @@ impl Sequence for String {
         if length > STRING_BYTES_MAX {
             return Err(DecodeError::Malformed("a string is too long"));
         }
-        Self::from_utf8(reader.bytes(length)?.to_vec()).map_err(|_| DecodeError::Malformed("a string is not UTF-8"))
+        Self::from_utf8(reader.bytes(length)?.to_vec())
+            .map_err(|_| DecodeError::Malformed("a string is not UTF-8"))
     }
 
     /// Truncates a string that is too long, such as an error message that quotes a request.
     fn write_with_length(&self, writer: &mut Writer) {
-        let text = (0..=self.len().min(STRING_BYTES_MAX)).rev().find_map(|end| self.get(..end)).unwrap_or_default();
+        let text =
+            (0..=self.len().min(STRING_BYTES_MAX)).rev().find_map(|end| self.get(..end)).unwrap_or_default();
         writer.length(Self::WIDTH, Some(text.len()));
         writer.copy(text.as_bytes());
     }

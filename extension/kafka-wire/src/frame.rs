@@ -36,7 +36,11 @@ impl Request {
         reader.format = api.format(version);
         reader.skip_tags()?;
         let request = Self::read(api, reader)?;
-        Ok(Decoded { header: Header { api, version, correlation_id, client_id }, request, elements: reader.elements() })
+        Ok(Decoded {
+            header: Header { api, version, correlation_id, client_id },
+            request,
+            elements: reader.elements(),
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use std::{net::TcpListener, path::PathBuf, sync::Arc};
 
 pub(super) const LISTEN_DEFAULT: &str = "127.0.0.1:7400";
 const CONSOLE_DEFAULT: &str = "127.0.0.1:7480";
+const KAFKA_DEFAULT: &str = "127.0.0.1:9092";
 /// The extension starts before the catalog, so its warnings about a missing routing table are expected.
 const LOG_DEFAULT: &str = "warn,openraft=off,afdg_catalog_client::watch=error";
 
@@ -26,6 +27,13 @@ pub struct DevArgs {
         value_parser = address,
     )]
     console_listen: Option<String>,
+    #[arg(
+        long,
+        help = format!("Address for Kafka clients [default: {KAFKA_DEFAULT}, or a free port]"),
+        value_name = "HOST:PORT",
+        value_parser = address,
+    )]
+    kafka_listen: Option<String>,
     #[arg(
         long,
         help = format!("Number of region nodes, up to 16 [default: {}]", Size::NODES),
@@ -68,7 +76,8 @@ impl DevArgs {
     pub(super) fn options(&self, agents: Arc<dyn AgentHost>) -> DevGridOptions {
         DevGridOptions {
             listen: self.listen.clone(),
-            console: Some(self.console_address().to_owned()),
+            console: Some(self.console_listen.clone().unwrap_or_else(|| self.if_free(CONSOLE_DEFAULT))),
+            kafka: Some(self.kafka_listen.clone().unwrap_or_else(|| self.if_free(KAFKA_DEFAULT))),
             size: Size { catalogs: self.catalogs, nodes: self.nodes, regions: self.regions },
             data: self.data.clone(),
             peer_token: self.peer_token.clone(),
@@ -78,15 +87,11 @@ impl DevArgs {
         }
     }
 
-    fn console_address(&self) -> &str {
-        match &self.console_listen {
-            Some(address) => address,
-            // Grids on port 0 may start at the same time, and would race for the default.
-            None if !self.listen.ends_with(":0") && TcpListener::bind(CONSOLE_DEFAULT).is_ok() => {
-                CONSOLE_DEFAULT
-            }
-            None => "127.0.0.1:0",
-        }
+    /// Returns `default` if its port is free, or else an address that selects a free port.
+    fn if_free(&self, default: &str) -> String {
+        // Grids on port 0 may start at the same time, and would race for the default.
+        let is_free = !self.listen.ends_with(":0") && TcpListener::bind(default).is_ok();
+        if is_free { default } else { "127.0.0.1:0" }.to_owned()
     }
 }
 

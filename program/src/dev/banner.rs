@@ -14,6 +14,7 @@ pub(super) fn banner(grid: &DevGrid, types: &[TypeDescription], example: Option<
     let mut lines = vec![format!("The grid is ready: {}\n", grid.size())];
     lines.extend(grid.console_url().map(|url| field("console", &url)));
     lines.push(field("endpoint", &format!("{endpoint}   (gRPC, with reflection)")));
+    lines.extend(grid.kafka_address().map(|at| field("kafka", &format!("{at}   (bootstrap server)"))));
     lines.push(field("data", &format!("{}   ({kept})", folder.display())));
     let names: BTreeSet<_> = types.iter().map(|hosted| &hosted.name).collect();
     let labels = std::iter::once("agents").chain(std::iter::repeat(""));

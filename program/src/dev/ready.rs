@@ -12,6 +12,8 @@ pub struct Ready {
     pub endpoint: String,
     /// URL of the web console.
     pub console: Option<String>,
+    /// `host:port` for Kafka clients.
+    pub kafka: Option<String>,
     /// Process id, for signals and measurements.
     pub pid: u32,
     /// The catalog servers.
@@ -42,6 +44,7 @@ impl Ready {
         Self {
             endpoint: grid.endpoint(),
             console: grid.console_url(),
+            kafka: grid.kafka_address(),
             pid: std::process::id(),
             catalogs: named("catalog", &layout.catalogs),
             nodes: named("node", &layout.nodes),

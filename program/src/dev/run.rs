@@ -60,7 +60,7 @@ pub fn failure(error: DevGridError) -> ProcessError {
         | DevGridError::InUse(_)
         | DevGridError::Folder(_) => SettingsError(error.to_string()).into(),
         DevGridError::Extension(_) => ProcessError::Server(format!(
-            "{error}\nIf another grid is running, stop it, or choose other ports with --listen\nand --console-listen."
+            "{error}\nIf another grid is running, stop it, or choose other ports with --listen,\n--console-listen and --kafka-listen."
         )),
         error => ProcessError::server(error),
     }

@@ -1,0 +1,28 @@
+//! The Kafka port: topics and consumer groups for unmodified Kafka clients. See `docs/kafka.md`.
+//!
+//! The port has no state beyond its connections, so any extension serves any client. `connection` receives requests
+//! and sends responses, `session` passes each request to its handler, and `afdg-kafka-wire` encodes the messages.
+
+mod brokers;
+mod configs;
+mod connection;
+mod errors;
+mod fetch;
+mod groups;
+mod limits;
+mod lookup;
+mod memory;
+mod metadata;
+mod metrics;
+mod offsets;
+mod port;
+mod produce;
+mod sasl;
+mod session;
+mod socket;
+mod topics;
+
+pub(crate) use brokers::Brokers;
+pub(crate) use connection::serve;
+pub(crate) use metrics::KafkaMetrics;
+pub(crate) use port::KafkaPort;

@@ -1,0 +1,95 @@
+//! The services and resources that all Kafka connections share.
+
+use super::{
+    Brokers, KafkaMetrics,
+    errors::{Closed, Refusal},
+    limits::{
+        DECOMPRESSIONS_MAX, INCOMING_BYTES_MAX, OUTGOING_BYTES_MAX, UNCOUNTED_BYTES_MAX, WORKING_BYTES_MAX,
+    },
+    memory::Memory,
+};
+use crate::{
+    access::Access,
+    budget::{Budget, Share},
+    caller::Caller,
+    groups::Groups,
+    topics::TopicDirectory,
+};
+use afdg_kafka_wire::ErrorCode;
+use afdg_records::Batch;
+use afdg_router::Router;
+use afdg_runtime::{Blocking, LogLimiter, blocking};
+use afdg_types::Remote;
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Uncompressed batches up to this size are validated faster than another thread wakes up.
+const INLINE_BATCH_BYTES_MAX: usize = 64 * 1024;
+
+pub(crate) struct KafkaPort {
+    pub(super) router: Router,
+    pub(super) access: Arc<Access>,
+    pub(super) directory: TopicDirectory,
+    pub(super) groups: Groups,
+    pub(super) brokers: Brokers,
+    pub(super) creates_topics: bool,
+    pub(super) metrics: KafkaMetrics,
+    pub(super) incoming: Memory,
+    pub(super) outgoing: Memory,
+    working: Budget,
+    threads: Arc<dyn Blocking>,
+    decompressions: Semaphore,
+    problems: LogLimiter,
+}
+
+impl KafkaPort {
+    pub(crate) fn new(
+        brokers: Brokers,
+        creates_topics: bool,
+        caller: &Caller,
+        directory: TopicDirectory,
+        threads: Arc<dyn Blocking>,
+    ) -> Self {
+        Self {
+            router: caller.router.clone(),
+            access: Arc::clone(&caller.access),
+            directory,
+            groups: Groups::new(caller.router.clone()),
+            brokers,
+            creates_topics,
+            metrics: caller.access.metrics.kafka.clone(),
+            incoming: Memory::new(INCOMING_BYTES_MAX),
+            outgoing: Memory::new(OUTGOING_BYTES_MAX),
+            working: Budget::new(WORKING_BYTES_MAX),
+            threads,
+            decompressions: Semaphore::new(DECOMPRESSIONS_MAX),
+            problems: LogLimiter::default(),
+        }
+    }
+
+    /// Accounts for a decoded request or a response.
+    pub(super) fn charge(&self, bytes: usize) -> Result<Share, Closed> {
+        let mut share = self.working.share();
+        if bytes <= UNCOUNTED_BYTES_MAX || share.grow(bytes) { Ok(share) } else { Err(Closed::Unavailable) }
+    }
+
+    /// Validates a producer's batch without delaying other tasks.
+    pub(super) async fn validate(&self, bytes: Bytes) -> Result<Batch, Refusal> {
+        if !Batch::new(bytes.clone())?.is_compressed() && bytes.len() <= INLINE_BATCH_BYTES_MAX {
+            return Ok(Batch::validate(bytes)?);
+        }
+        let _permit = self.decompressions.acquire().await;
+        let validated = blocking(&self.threads, move || Batch::validate(bytes)).await;
+        Ok(validated.map_err(|error| Refusal::new(ErrorCode::UNKNOWN_SERVER_ERROR, error.to_string()))??)
+    }
+
+    /// Tells operators about a problem, since the client sees only that its connection is closed.
+    pub(super) fn report(&self, remote: &Remote, why: &Closed) {
+        let Some(label) = why.label() else { return };
+        self.metrics.count_closed(label);
+        if self.problems.may_log() {
+            tracing::warn!(%remote, %why, "closing the connection of a Kafka client");
+        }
+    }
+}

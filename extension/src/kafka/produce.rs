@@ -1,0 +1,246 @@
+//! `Produce` and `InitProducerId`.
+//!
+//! The pipelined requests of a connection form a *round*. Its partitions are written concurrently. Three rules keep the
+//! batches of one partition in order:
+//!
+//! - A batch is appended after the previous one has a result.
+//! - As an exception, the batches of an idempotent producer that the partition knows are sent together. The partition
+//!   refuses a batch that has overtaken another, and that batch is sent again. An unknown producer may begin at any
+//!   sequence number, so its first batch is sent alone.
+//! - After a transient error, the later batches fail too, and the connection is closed. The client then repeats all
+//!   unacknowledged batches in order.
+
+use super::{
+    KafkaPort,
+    errors::{Closed, Refusal},
+    limits::{APPENDING_PARTITIONS_MAX, deadline},
+    lookup::{Lookup, names},
+};
+use crate::access::Who;
+use afdg_kafka_wire::{Api, ErrorCode, messages::*};
+use afdg_records::Batch;
+use afdg_types::{Reason, access::TopicUse, topics::PartitionId};
+use bytes::Bytes;
+use futures::{StreamExt, future::join_all, stream};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, sleep_until};
+
+/// Time for which a partition is assumed to know a producer after it has stored a batch of it.
+const KNOWN_TIME_MAX: Duration = Duration::from_millis(100);
+/// Maximum number of batches in flight to one partition, as for idempotent producers.
+const TOGETHER_MAX: usize = 5;
+/// Pause before a batch is sent to an overloaded region again.
+const OVERLOAD_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The response to each request that expects one, and whether the connection stays open.
+pub(super) type Responses = (Vec<Option<ProduceResponse>>, Result<(), Closed>);
+/// The id and the epoch.
+type ProducerId = (u64, u16);
+/// The offset of a batch.
+type Appended = Result<u64, Refusal>;
+
+/// Appends the batches of one connection.
+#[derive(Default)]
+pub(super) struct Appender {
+    /// The producers whose batches the previous round has stored.
+    known: BTreeMap<PartitionId, ProducerId>,
+    known_until: Option<Instant>,
+}
+
+impl Appender {
+    pub(super) async fn produce(
+        &mut self,
+        port: &KafkaPort,
+        who: &Who,
+        requests: Vec<ProduceRequest>,
+    ) -> Responses {
+        let deadline = deadline(requests.first().map_or(0, |request| request.timeout_ms));
+        let topics = requests.iter().flat_map(|request| names(&request.topics)).collect();
+        let lookup = Lookup::new(port, who, topics).await;
+
+        let mut batches = BTreeMap::<PartitionId, Vec<Bytes>>::new();
+        let enqueue = |request: &ProduceRequest| {
+            ByTopic::map_all(&request.topics, |name, ProducePartition { index, records }| {
+                let partition =
+                    check(request).and_then(|()| lookup.partition(name, *index, TopicUse::Publish));
+                let position = partition.map(|partition| {
+                    let queue = batches.entry(partition).or_default();
+                    queue.push(records.clone().unwrap_or_default());
+                    (partition, queue.len() - 1)
+                });
+                (*index, position)
+            })
+        };
+        let positions: Vec<_> = requests.iter().map(enqueue).collect();
+        let results = self.append(port, batches, deadline).await;
+
+        let mut outcome = Ok(());
+        let responses = requests.iter().zip(positions).map(|(request, positions)| {
+            let topics = ByTopic::map_all(&positions, |_, (index, position)| {
+                let produced = Produced { index: *index, ..Default::default() };
+                match position.clone().and_then(|(partition, at)| results[&partition][at].clone()) {
+                    Ok(offset) => Produced { base_offset: offset.cast_signed(), ..produced },
+                    Err(refusal) => {
+                        port.metrics.count_error(Api::Produce, refusal.code);
+                        // Without a response, only a closed connection tells the client about the error.
+                        if refusal.is_transient() || request.acks == 0 {
+                            outcome = Err(Closed::AppendFailed(refusal.message.clone().unwrap_or_default()));
+                        }
+                        Produced { error: refusal.code, error_message: refusal.message, ..produced }
+                    }
+                }
+            });
+            (request.acks != 0).then_some(ProduceResponse { topics, throttle_time_ms: 0 })
+        });
+        (responses.collect(), outcome)
+    }
+
+    /// Returns a result for each batch.
+    async fn append(
+        &mut self,
+        port: &KafkaPort,
+        batches: BTreeMap<PartitionId, Vec<Bytes>>,
+        deadline: Instant,
+    ) -> BTreeMap<PartitionId, Vec<Appended>> {
+        let (previous, now) = (std::mem::take(&mut self.known), Instant::now());
+        let is_recent = self.known_until.replace(now + KNOWN_TIME_MAX) > Some(now);
+        let appends = stream::iter(batches).map(|(partition, encoded)| {
+            let mut known = previous.get(&partition).copied().filter(|_| is_recent);
+            async move {
+                let mut batches = Vec::new();
+                for bytes in encoded {
+                    batches.push(port.validate(bytes).await);
+                }
+                let append = |batch| append_one(port, partition, batch, deadline);
+                (partition, append_in_order(&batches, &mut known, append).await, known)
+            }
+        });
+        let (mut appends, mut results) =
+            (appends.buffer_unordered(APPENDING_PARTITIONS_MAX), BTreeMap::new());
+        while let Some((partition, appended, known)) = appends.next().await {
+            self.known.extend(known.map(|producer| (partition, producer)));
+            results.insert(partition, appended);
+        }
+        results
+    }
+}
+
+/// Returns a random id. Without transactions, a producer needs no state outside its partitions.
+pub(super) fn init_producer_id(port: &KafkaPort, request: &InitProducerIdRequest) -> InitProducerIdResponse {
+    match request.transactional_id {
+        Some(_) => InitProducerIdResponse { error: Refusal::of_transaction().code, ..Default::default() },
+        None => InitProducerIdResponse {
+            producer_id: (port.router.random_u64() >> 1).cast_signed(),
+            ..Default::default()
+        },
+    }
+}
+
+fn check(request: &ProduceRequest) -> Result<(), Refusal> {
+    match request.acks {
+        _ if request.transactional_id.is_some() => Err(Refusal::of_transaction()),
+        -1..=1 => Ok(()),
+        _ => Err(Refusal::new(ErrorCode::INVALID_REQUIRED_ACKS, "'acks' must be 0, 1 or all")),
+    }
+}
+
+/// Appends the batches of one partition by the rules above. `known` is the producer of the last stored batch.
+async fn append_in_order<F: Future<Output = Appended>>(
+    batches: &[Result<Batch, Refusal>],
+    known: &mut Option<ProducerId>,
+    append: impl Fn(Batch) -> F,
+) -> Vec<Appended> {
+    let producer_of = |batch: &Batch| batch.producer().map(|producer| (producer.id, producer.epoch));
+    let mut results = Vec::new();
+    while let Some(next) = batches.get(results.len()) {
+        if let Err(refusal) = next {
+            results.push(Err(refusal.clone()));
+            continue;
+        }
+        let valid: Vec<_> = batches[results.len()..]
+            .iter()
+            .map_while(|batch| batch.as_ref().ok())
+            .take(TOGETHER_MAX)
+            .collect();
+        let together =
+            valid.iter().take_while(|batch| known.is_some() && producer_of(batch) == *known).count();
+        let sent: Vec<_> = valid[..together.max(1)].iter().map(|batch| append((*batch).clone())).collect();
+        for (index, (batch, mut result)) in valid.into_iter().zip(join_all(sent).await).enumerate() {
+            if index > 0
+                && result
+                    .as_ref()
+                    .is_err_and(|refusal| refusal.code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)
+            {
+                result = append(batch.clone()).await;
+            }
+            *known = producer_of(batch).filter(|_| result.is_ok());
+            if result.as_ref().is_err_and(Refusal::is_transient) {
+                results.resize(batches.len(), result);
+                break;
+            }
+            results.push(result);
+        }
+    }
+    results
+}
+
+/// Appends a batch. An overload delays the response, which slows the producer down.
+async fn append_one(port: &KafkaPort, partition: PartitionId, batch: Batch, deadline: Instant) -> Appended {
+    loop {
+        let result = port.router.append(partition, batch.clone(), deadline).await;
+        let retry_at = Instant::now() + OVERLOAD_BACKOFF;
+        match result {
+            Ok(offset) => {
+                port.metrics.count_bytes(Api::Produce, batch.bytes().len());
+                return Ok(offset);
+            }
+            Err(error) if error.reason == Reason::Overloaded && retry_at < deadline => {
+                sleep_until(retry_at).await
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_records::{BatchBuilder, Producer, Record};
+    use std::cell::RefCell;
+
+    /// Appends five batches to a partition at which later batches overtake earlier ones, and at which the batch `failing`
+    /// times out. Returns the numbers of the stored batches, and the error codes.
+    async fn round(is_idempotent: bool, failing: Option<i64>) -> (Vec<i64>, Vec<i16>) {
+        let batches = [0, 1, 2, 3, 4].map(|sequence| {
+            let mut builder = BatchBuilder::default();
+            builder.push(&Record { time_ms: sequence.into(), ..Record::default() });
+            Ok(builder.finish(is_idempotent.then_some(Producer { id: 1, epoch: 0, sequence })).unwrap())
+        });
+        let stored = &RefCell::new(Vec::new());
+        let append = |batch: Batch| async move {
+            let number = batch.max_time_ms();
+            for _ in number..5 {
+                tokio::task::yield_now().await;
+            }
+            if failing == Some(number) {
+                return Err(Refusal::new(ErrorCode::REQUEST_TIMED_OUT, ""));
+            }
+            if is_idempotent && stored.borrow().last().is_some_and(|last| last + 1 != number) {
+                return Err(Refusal::new(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ""));
+            }
+            stored.borrow_mut().push(number);
+            Ok(0)
+        };
+        let results = append_in_order(&batches, &mut None, append).await;
+        (stored.take(), results.into_iter().map(|result| result.err().unwrap_or_default().code.0).collect())
+    }
+
+    #[tokio::test]
+    async fn no_batch_overtakes_a_slow_or_failed_one() {
+        for is_idempotent in [false, true] {
+            assert_eq!(round(is_idempotent, None).await, (vec![0, 1, 2, 3, 4], vec![0; 5]));
+            assert_eq!(round(is_idempotent, Some(0)).await, (vec![], vec![7; 5]));
+            assert_eq!(round(is_idempotent, Some(2)).await, (vec![0, 1], vec![0, 0, 7, 7, 7]));
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! SASL, by which a client presents one of the grid's tokens. It is optional, as tokens are for gRPC.
+
+use super::errors::Refusal;
+use crate::access::{Access, Who};
+use afdg_kafka_wire::{
+    ErrorCode,
+    messages::{SaslAuthenticateResponse, SaslHandshakeResponse},
+};
+use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
+
+/// Extracts the token from a client's message.
+type Mechanism = fn(&str) -> Option<&str>;
+
+const MECHANISMS: [(&str, Mechanism); 2] = [("PLAIN", plain), ("OAUTHBEARER", oauth_bearer)];
+
+#[derive(Default)]
+pub(super) enum Sasl {
+    #[default]
+    Idle,
+    Begun {
+        mechanism: Mechanism,
+        version: i16,
+    },
+    Failed,
+}
+
+impl Sasl {
+    pub(super) fn begin(&mut self, name: &str, version: i16) -> SaslHandshakeResponse {
+        let known = MECHANISMS.into_iter().find(|(known, _)| *known == name);
+        *self = known.map_or(Self::Failed, |(_, mechanism)| Self::Begun { mechanism, version });
+        SaslHandshakeResponse {
+            error: if self.has_failed() { ErrorCode::UNSUPPORTED_SASL_MECHANISM } else { ErrorCode::NONE },
+            mechanisms: MECHANISMS.map(|(name, _)| name.to_owned()).into(),
+        }
+    }
+
+    /// Replaces `who` by the holder of the token in `message`.
+    pub(super) fn authenticate(
+        &mut self,
+        access: &Access,
+        who: &mut Who,
+        message: &[u8],
+    ) -> SaslAuthenticateResponse {
+        let result = self.identify(access, who, message).map(|holder| *who = holder);
+        *self = if result.is_ok() { Self::Idle } else { Self::Failed };
+        let Refusal { code, message } = result.err().unwrap_or_default();
+        SaslAuthenticateResponse { error: code, error_message: message, ..Default::default() }
+    }
+
+    pub(super) fn expects_bare_token(&self) -> bool {
+        matches!(self, Self::Begun { version: 0, .. })
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self, Self::Failed)
+    }
+
+    fn identify(&self, access: &Access, who: &Who, message: &[u8]) -> Result<Who, Refusal> {
+        let Self::Begun { mechanism, .. } = self else {
+            return Err(Refusal::new(ErrorCode::ILLEGAL_SASL_STATE, "send SaslHandshake first"));
+        };
+        let failed = |text: &str| Refusal::new(ErrorCode::SASL_AUTHENTICATION_FAILED, text);
+        let token = str::from_utf8(message).ok().and_then(mechanism);
+        let value = token.and_then(|token| HeaderValue::try_from(format!("Bearer {}", token.trim())).ok());
+        let value = value.ok_or_else(|| failed("the SASL message contains no token"))?;
+        access
+            .identify(who, &HeaderMap::from_iter([(AUTHORIZATION, value)]))
+            .map_err(|error| failed(&error.message))
+    }
+}
+
+/// Returns the password (RFC 4616). The two names before it are ignored, since the token determines the identity.
+fn plain(message: &str) -> Option<&str> {
+    message.splitn(3, '\0').nth(2)
+}
+
+/// Returns the bearer token (RFC 7628).
+fn oauth_bearer(message: &str) -> Option<&str> {
+    let (scheme, token) =
+        message.split('\x01').find_map(|pair| pair.strip_prefix("auth="))?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(token)
+}
