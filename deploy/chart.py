@@ -76,6 +76,7 @@ EVERYTHING = {
             "traces": {"endpoint": "http://collector:4317", "sample_ratio": 0.5},
         },
         "console": {"enabled": True, "hosts": ["console.example.com"]},
+        "kafka": {"enabled": True, "createTopics": True},
         "service": {
             "type": "LoadBalancer",
             "annotations": {"example.com/internal": "true"},

@@ -61,6 +61,16 @@ fn a_closed_pipe_ends_no_command_in_panic() {
 }
 
 #[test]
+fn the_kafka_port_needs_tls_and_a_reachable_address_for_other_machines() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/node/config/extension.toml");
+    let mut command = show("extension", &file);
+    let mut add = |name, value| command.env(name, value).output().unwrap();
+    assert!(stderr(&add("AFDG_KAFKA_LISTEN", "0.0.0.0:9092")).contains("without TLS"));
+    assert!(stderr(&add("AFDG_PLAINTEXT", "true")).contains("kafka_advertise"));
+    assert_eq!(add("AFDG_KAFKA_ADVERTISE", "grid.example.com:9092").status.code(), Some(OK));
+}
+
+#[test]
 fn the_console_needs_tls_for_other_machines() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/node/config/extension.toml");
     let with = |listen| show("extension", &file).env("AFDG_CONSOLE_LISTEN", listen).output().unwrap();

@@ -123,6 +123,14 @@ extension:
     enabled: false
     # Host names under which browsers may open it, besides localhost and IP addresses.
     hosts: []
+  # The Kafka protocol, on port 9092 of the service for clients: see docs/kafka.md.
+  kafka:
+    enabled: false
+    # host:port at which Kafka clients reach the service. The default works only inside the cluster. With TLS, add the
+    # host to tls.hosts.
+    advertise: ""
+    # Creates a topic when a client first asks for it.
+    createTopics: false
   # An ingress for gRPC. Most controllers need an annotation for it: see "Access from outside" in the README.
   ingress:
     enabled: false

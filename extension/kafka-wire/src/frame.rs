@@ -88,3 +88,46 @@ impl Header {
         self.api != Api::ApiVersions
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ELEMENTS_MAX, messages::*};
+
+    fn encode(api: Api, version: i16, request: &Request) -> Vec<Bytes> {
+        Header { api, version, correlation_id: 1, client_id: "test".to_owned() }
+            .encode_request(request)
+            .split_off(1)
+    }
+
+    #[test]
+    fn every_truncation_of_every_version_is_refused() {
+        for (api, version) in Api::ALL.iter().flat_map(|api| api.versions().map(|version| (*api, version))) {
+            let frame = Bytes::from(encode(api, version, &api.default_request()).concat());
+            assert_eq!(Request::decode(frame.clone()).unwrap().request, api.default_request());
+            for end in 0..frame.len() {
+                assert_eq!(Request::decode(frame.slice(..end)).unwrap_err(), DecodeError::Truncated);
+            }
+        }
+    }
+
+    #[test]
+    fn nested_arrays_share_one_limit() {
+        let decode = |partitions| {
+            let topics = Some(vec![ByTopic { name: String::new(), partitions: vec![0; partitions] }; 2]);
+            let request = OffsetFetchRequest { topics, ..Default::default() }.into();
+            Request::decode(encode(Api::OffsetFetch, 7, &request).concat().into())
+                .map(|decoded| decoded.elements)
+        };
+        assert_eq!(decode(ELEMENTS_MAX / 2 - 1), Ok(ELEMENTS_MAX));
+        assert_eq!(decode(ELEMENTS_MAX / 2), Err(DecodeError::TooManyElements));
+    }
+
+    #[test]
+    fn large_byte_strings_are_not_copied() {
+        let request = SaslAuthenticateRequest { message: vec![7; 100_000].into() }.into();
+        let frame = Bytes::from(encode(Api::SaslAuthenticate, 2, &request).concat());
+        let chunks = encode(Api::SaslAuthenticate, 2, &Request::decode(frame.clone()).unwrap().request);
+        assert!(frame.as_ptr_range().contains(&chunks[1].as_ptr()));
+    }
+}

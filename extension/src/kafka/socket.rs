@@ -105,3 +105,40 @@ async fn transfer(reservation: &Reservation, io: impl Future<Output = io::Result
         () = reservation.evicted() => Err(Closed::Slow),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::limits::CONTENDED_TRANSFER_TIME_MAX;
+    use tokio::{io::DuplexStream, time::Instant};
+
+    const BYTES: usize = 4 * SMALL_FRAME_BYTES_MAX;
+
+    fn connect() -> (Socket, DuplexStream) {
+        let (server, client) = tokio::io::duplex(BYTES / 2);
+        (Socket::new(BoxIo::new(server, afdg_types::Remote::default())), client)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_does_not_read_loses_its_memory_early_only_if_another_needs_it() {
+        for (wanted, limit) in [(0, TRANSFER_TIME_MAX), (1, CONTENDED_TRANSFER_TIME_MAX)] {
+            let ((mut socket, _client), memory, began) = (connect(), Memory::new(BYTES), Instant::now());
+            let reservation = memory.reserve(BYTES).await;
+            let stalled = async move { socket.send(vec![vec![0; BYTES].into()], &reservation).await };
+            assert!(matches!(tokio::join!(stalled, memory.reserve(wanted)).0, Err(Closed::Slow)));
+            assert_eq!(began.elapsed().as_secs(), limit.as_secs());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn half_a_request_does_not_keep_memory_from_others() {
+        let ((mut socket, mut client), memory, began) = (connect(), Memory::new(BYTES), Instant::now());
+        let other = async {
+            client.write_u32(BYTES as u32).await.unwrap();
+            client.write_all(&vec![0; BYTES - 1]).await.unwrap();
+            memory.reserve(1).await
+        };
+        assert!(matches!(tokio::join!(socket.receive(BYTES, &memory), other).0, Err(Closed::Slow)));
+        assert_eq!(began.elapsed().as_secs(), CONTENDED_TRANSFER_TIME_MAX.as_secs());
+    }
+}

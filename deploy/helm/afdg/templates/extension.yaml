@@ -24,6 +24,12 @@ spec:
       port: 7400
       targetPort: grpc
       appProtocol: {{ if include "afdg.clientsUseTls" . }}https{{ else }}kubernetes.io/h2c{{ end }}
+    {{- if (.Values.extension.kafka).enabled }}
+    - name: kafka
+      port: 9092
+      targetPort: kafka
+      appProtocol: tcp
+    {{- end }}
 ---
 # For clients that balance calls themselves: its DNS name has the addresses of all extensions that are ready.
 apiVersion: v1
@@ -137,6 +143,12 @@ health_listen = "0.0.0.0:7500"
 console_listen = "0.0.0.0:7480"
 console_hosts = {{ toJson (.Values.extension.console.hosts | default list) }}
 {{- end }}
+{{- if (.Values.extension.kafka).enabled }}
+{{- $service := printf "%s-extension.%s.svc:9092" (include "afdg.fullname" .) .Release.Namespace }}
+kafka_listen = "0.0.0.0:9092"
+kafka_advertise = {{ .Values.extension.kafka.advertise | default $service | quote }}
+kafka_create_topics = {{ .Values.extension.kafka.createTopics | default false }}
+{{- end }}
 catalog = [
 {{- include "afdg.catalogAddresses" . }}
 ]
@@ -175,6 +187,10 @@ spec:
         {{- if (.Values.extension.console).enabled }}
         - name: console
           containerPort: 7480
+        {{- end }}
+        {{- if (.Values.extension.kafka).enabled }}
+        - name: kafka
+          containerPort: 9092
         {{- end }}
       {{- include "afdg.probes" (dict "startupSeconds" 60) | nindent 6 }}
       resources:

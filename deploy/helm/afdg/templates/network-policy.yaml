@@ -54,6 +54,9 @@ spec:
         {{- if ($.Values.extension.console).enabled }}
         - port: console
         {{- end }}
+        {{- if ($.Values.extension.kafka).enabled }}
+        - port: kafka
+        {{- end }}
     - ports:
         - port: health
 {{- end }}
