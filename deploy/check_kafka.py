@@ -5,11 +5,26 @@ import sys
 import time
 import traceback
 
-from kafka_checks import admin, catch_up, connect, deposits, failover, limits, report, seek
+from kafka_checks import (
+    admin,
+    catch_up,
+    connect,
+    deposits,
+    failover,
+    hostile,
+    limits,
+    protocol,
+    report,
+    security,
+    seek,
+)
 from kafka_checks.grid import KafkaGrid
 from local_grid import argument_parser
 
 PARTS = {
+    "protocol": protocol.check,
+    "hostile": hostile.check,
+    "security": security.check,
     "admin": admin.check,
     "seek": seek.check,
     "full-topic": limits.check_full_topic,
@@ -27,8 +42,12 @@ SHORT_SECONDS_MAX, FULL_SECONDS_MAX = 400, 3_000
 
 def parse_arguments():
     parser = argument_parser(__doc__)
-    parser.epilog = "parts:\n" + "\n".join(f"  {name:11}{part.__doc__}" for name, part in PARTS.items())
-    parser.add_argument("--full", action="store_true", help="use large sizes, and the Java client 4")
+    parser.epilog = "parts:\n" + "\n".join(
+        f"  {name:11}{part.__doc__}" for name, part in PARTS.items()
+    )
+    parser.add_argument(
+        "--full", action="store_true", help="use large sizes, and the Java client 4"
+    )
     parser.add_argument("parts", nargs="*", metavar="PART", help="default: all")
     arguments = parser.parse_intermixed_args()
     for unknown in set(arguments.parts) - PARTS.keys():

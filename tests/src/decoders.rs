@@ -1,6 +1,8 @@
 //! All decoders of bytes from clients, peers and the disk, for property tests (`tests/tests/decoders.rs`) and
 //! the fuzzer (`tests/fuzz`). The checks are next to the decoders, behind their crates' feature `fuzzing`.
 
+use crate::kafka_decoders;
+
 /// The decoder's name, a check that must not panic for any bytes, and examples of valid bytes.
 pub type Decoder = (&'static str, fn(&[u8]), fn() -> Vec<Vec<u8>>);
 
@@ -19,6 +21,8 @@ pub fn all() -> Vec<Decoder> {
     all.push(("message_id", message_id, none));
     all.push(("agent_ref", agent_ref, none));
     all.push(("status", status, none));
+    all.push(("kafka_frame", kafka_decoders::frame, kafka_decoders::frames));
+    all.push(("record_batch", kafka_decoders::batch, kafka_decoders::batches));
     all
 }
 

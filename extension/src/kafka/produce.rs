@@ -216,7 +216,7 @@ mod tests {
             builder.push(&Record { time_ms: sequence.into(), ..Record::default() });
             Ok(builder.finish(is_idempotent.then_some(Producer { id: 1, epoch: 0, sequence })).unwrap())
         });
-        let stored = &RefCell::new(Vec::new());
+        let stored = &RefCell::new(Vec::<i64>::new());
         let append = |batch: Batch| async move {
             let number = batch.max_time_ms();
             for _ in number..5 {
