@@ -269,7 +269,7 @@ impl SegmentFiles {
     }
 
     /// Removes the files that no checkpoint needs any more.
-    pub(super) async fn remove_deleted(&self) -> io::Result<()> {
+    pub async fn remove_deleted(&self) -> io::Result<()> {
         let removable = self.ledger().removable();
         for id in removable {
             let _locks = (self.syncing.lock().await, self.writing.lock().await);

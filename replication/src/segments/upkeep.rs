@@ -15,6 +15,8 @@ use tokio::time::sleep;
 
 /// Number of the checkpoint schedule's intervals between two rounds of removals. A file is removed within two rounds.
 const REMOVE_EVERY_LOOKS: u32 = 10;
+/// Delay of a repair. Without it, a leader would always ask for bytes of a busy segment that its followers have not applied.
+const PEERS_APPLY_WITHIN: Duration = Duration::from_millis(250);
 
 /// The segment files of a server, by group.
 pub struct SegmentStore {
@@ -84,7 +86,9 @@ impl ReplicaHost {
             loop {
                 sleep(look_every).await;
                 for (group, files) in host.segment_store().all() {
-                    host.repair_segments(group, &files).await;
+                    if let Err(error) = host.repair_segments(group, &files).await {
+                        return host.tasks().fail(format!("a repair in group {group} failed: {error}"));
+                    }
                 }
             }
         });
@@ -106,22 +110,38 @@ impl ReplicaHost {
         if files.is_kept() || self.is_log_needed(group) { Ok(()) } else { files.remove_deleted().await }
     }
 
-    async fn repair_segments(&self, group: u64, files: &SegmentFiles) {
-        let due = files.ledger().due_repairs();
+    async fn repair_segments(&self, group: u64, files: &SegmentFiles) -> io::Result<()> {
+        let Some(rows) = self.running_rows(group) else { return Ok(()) };
+        let (due, mut wanted) = (files.ledger().due_repairs(), Vec::new());
         for id in due {
-            if let Err(error) = self.repair_segment(group, files, id).await
+            wanted.extend(segments::get(&*rows, id).map_err(io::Error::other)?.map(|extent| (id, extent)));
+        }
+        let Some(mark) = rows.mark().filter(|_| !wanted.is_empty()) else { return Ok(()) };
+        drop(rows);
+        let (_, members) = codec::decode_mark(&mark)?;
+        let peers = members.nodes().map(|(id, _)| *id).filter(|id| *id != self.server_id());
+        let mut sources: Vec<_> = peers.map(|peer| Source::new(&self.receiving(), group, peer)).collect();
+        sleep(PEERS_APPLY_WITHIN).await;
+        files.flush().await?;
+        for (id, extent) in wanted {
+            if let Err(error) = self.repair_segment(group, &mut sources, id, extent).await
                 && files.ledger().note_failed_repair(id)
             {
                 let file = files.path(id);
                 tracing::warn!(file = %file.display(), %error, "a damaged segment can't be repaired; retrying");
             }
         }
+        Ok(())
     }
 
-    async fn repair_segment(&self, group: u64, files: &SegmentFiles, id: SegmentId) -> io::Result<()> {
-        let Some(rows) = self.running_rows(group) else { return Ok(()) };
-        let Some(wanted) = segments::get(&*rows, id).map_err(io::Error::other)? else { return Ok(()) };
-        files.flush().await?;
+    async fn repair_segment(
+        &self,
+        group: u64,
+        sources: &mut [Source],
+        id: SegmentId,
+        wanted: Extent,
+    ) -> io::Result<()> {
+        let files = self.segments(group);
         if files.measure(id, Extent::default(), wanted.bytes).await == wanted {
             return files.mark_repaired(id).await;
         }
@@ -129,18 +149,15 @@ impl ReplicaHost {
             return Ok(());
         }
         self.witness().lacks_segment(group, id);
-        let (_, members) = codec::decode_mark(&rows.mark().unwrap_or_default())?;
-        let peers: Vec<u64> =
-            members.nodes().map(|(id, _)| *id).filter(|id| *id != self.server_id()).collect();
         let mut last = io::Error::other("there is no other replica");
-        for peer in peers {
-            match Source::new(&self.receiving(), group, peer).replace(files, id, wanted, None).await {
-                Ok(()) => {
-                    tracing::info!(file = %files.path(id).display(), peer, "a damaged segment was repaired");
-                    return files.mark_repaired(id).await;
-                }
-                Err(error) => last = error,
-            }
+        for _ in 0..sources.len() {
+            let Err(error) = sources[0].replace(&files, id, wanted, None).await else {
+                tracing::info!(file = %files.path(id).display(), "a damaged segment was repaired");
+                return files.mark_repaired(id).await;
+            };
+            last = error;
+            // Also for the next segments, so that they don't all wait for a peer that is down.
+            sources.rotate_left(1);
         }
         Err(last)
     }

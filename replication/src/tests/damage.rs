@@ -31,11 +31,11 @@ use std::{
 };
 use tokio::time::Instant;
 
-const GROUP: u64 = 7;
-const LIMIT: Duration = Duration::from_secs(30);
+pub const GROUP: u64 = 7;
+pub const LIMIT: Duration = Duration::from_secs(30);
 
-/// A machine with two commands: `key=value` puts a row, and `key=` deletes it.
-struct Keeping;
+/// A machine with these commands: `key=value` puts a row, `key=` deletes it, and `#` changes a segment.
+pub struct Keeping;
 
 impl Machine for Keeping {
     type Outcome = ();
@@ -45,6 +45,9 @@ impl Machine for Keeping {
     }
 
     fn apply(&mut self, _: Position, command: Bytes, rows: &mut dyn RowsMut) -> Result<(), ApplyError> {
+        if let [b'#', number, ..] = command[..] {
+            return Ok(super::segment_copies::apply(number, command.slice(2..), rows)?);
+        }
         let Some(at) = command.iter().position(|&byte| byte == b'=') else {
             return Err(encoding::decode::<u8>(1, "a command of a newer program", &command)
                 .unwrap_err()
@@ -97,15 +100,15 @@ impl Witness for Slow {
     }
 }
 
-struct Server {
+pub struct Server {
     disk_space: DiskSpace,
-    host: ReplicaHost,
-    replica: Replica<Keeping>,
+    pub host: ReplicaHost,
+    pub replica: Replica<Keeping>,
     tasks: Tasks,
 }
 
 /// Returns the configuration of a server that makes many checkpoints.
-fn config(folder: &Path, id: u64, addresses: &BTreeMap<u64, String>) -> HostConfig {
+pub fn config(folder: &Path, id: u64, addresses: &BTreeMap<u64, String>) -> HostConfig {
     HostConfig {
         folder: folder.to_owned(),
         server_id: id,
@@ -134,7 +137,11 @@ async fn config_alone(folder: &Path) -> HostConfig {
 }
 
 impl Server {
-    async fn start(folder: &Path, id: u64, addresses: &BTreeMap<u64, String>) -> Result<Server, StartError> {
+    pub async fn start(
+        folder: &Path,
+        id: u64,
+        addresses: &BTreeMap<u64, String>,
+    ) -> Result<Server, StartError> {
         Self::start_with(config(folder, id, addresses)).await
     }
 
@@ -169,7 +176,7 @@ impl Server {
         Ok(Server { disk_space, host, replica, tasks: tasks.clone() })
     }
 
-    async fn stop(self) {
+    pub async fn stop(self) {
         self.replica.shutdown().await;
         self.tasks.drain(LIMIT).await;
         self.host.close().await;
@@ -180,7 +187,7 @@ impl Server {
     }
 
     /// Waits until all entries that `with` has applied are applied here. Returns `None` if this server fails.
-    async fn caught_up(&self, with: &Server) -> Option<()> {
+    pub async fn caught_up(&self, with: &Server) -> Option<()> {
         self.applied(with.replica.applied()).await
     }
 
@@ -199,7 +206,7 @@ impl Server {
 }
 
 /// Writes a command to the replica that leads. Waits until one of them does.
-async fn write_to(replicas: impl Iterator<Item = &Replica<Keeping>> + Clone, command: Bytes) {
+pub async fn write_to(replicas: impl Iterator<Item = &Replica<Keeping>> + Clone, command: Bytes) {
     let give_up = Instant::now() + LIMIT;
     for replica in replicas.cycle() {
         match replica.write(command.clone()).await {
@@ -216,18 +223,18 @@ fn large_command(bytes: usize) -> Bytes {
 }
 
 /// A group of three servers, one of which is down.
-struct Group {
+pub struct Group {
     folder: tempfile::TempDir,
-    addresses: BTreeMap<u64, String>,
-    up: Vec<Server>,
+    pub addresses: BTreeMap<u64, String>,
+    pub up: Vec<Server>,
 }
 
-const DOWN: u64 = 3;
+pub const DOWN: u64 = 3;
 
 impl Group {
     /// Starts a group and writes until all logs have been purged. Then stops one server and writes a few more
     /// entries.
-    async fn start() -> Group {
+    pub async fn start() -> Group {
         let folder = tempfile::tempdir().unwrap();
         let mut addresses = BTreeMap::new();
         for id in 1..=3 {
@@ -248,7 +255,7 @@ impl Group {
         group
     }
 
-    async fn write(&self, numbers: std::ops::Range<u64>) {
+    pub async fn write(&self, numbers: std::ops::Range<u64>) {
         let write = async |number: u64| {
             let value = if number % 7 == 3 { String::new() } else { format!("{number:0>40}") };
             let command = Bytes::from(format!("key-{:03}={value}", number * 31 % 500));
@@ -295,7 +302,7 @@ impl Group {
         }
     }
 
-    fn folder_of(&self, id: u64) -> PathBuf {
+    pub fn folder_of(&self, id: u64) -> PathBuf {
         self.folder.path().join(id.to_string())
     }
 }

@@ -7,5 +7,7 @@ mod log_store;
 mod openraft_suite;
 mod order;
 mod random;
+mod segment_copies;
+mod segment_files;
 mod server;
 mod state_machine;

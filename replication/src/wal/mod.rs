@@ -18,7 +18,7 @@ mod record;
 mod recovery;
 mod segment;
 #[cfg(test)]
-mod test_disk;
+pub(crate) mod test_disk;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
