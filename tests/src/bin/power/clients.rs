@@ -1,6 +1,7 @@
-//! Clients that add to counters and record purchases, one call at a time. For each acknowledgement, they
+//! Clients that add to counters, record purchases and publish records, one call at a time. For each acknowledgement, they
 //! remember how long the recording of the disks was at that moment.
 
+use crate::records::Records;
 use afdg_example_counter::v1::{AddRequest, Count, GetRequest};
 use afdg_example_shop::v1::{GetSummaryRequest, RecordPurchaseRequest, RecordPurchaseResponse, Summary};
 use afdg_tests::persistent::Persistent;
@@ -11,8 +12,9 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-/// Number of agents per client. Half are counters, half are customers.
-const AGENTS: usize = 6;
+/// Number of agents per client. Counters and customers alternate, and the last one is a partition of a topic.
+const AGENTS: usize = 7;
+const PARTITION: usize = AGENTS - 1;
 /// Number of additions per agent that are repeated under their idempotency keys after each power failure.
 const REPEATED: u64 = 3;
 
@@ -95,6 +97,7 @@ impl Clients {
         for client in &self.clients {
             let client = client.clone();
             checks.spawn(async move {
+                client.records().create().await?;
                 for agent in 0..AGENTS {
                     client.check(agent).await.with_context(|| client.name(agent))?;
                 }
@@ -113,11 +116,16 @@ impl Client {
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn records(&self) -> Records<'_> {
+        Records { grid: &self.grid, client: self.number as u32 }
+    }
+
     fn name(&self, agent: usize) -> String {
         format!("client-{}-{agent}", self.number)
     }
 
     async fn run(self: Arc<Self>) -> anyhow::Result<()> {
+        self.records().create().await?;
         for agent in (0..AGENTS).cycle() {
             let next = {
                 let agent = &mut self.agents()[agent];
@@ -135,7 +143,9 @@ impl Client {
 
     async fn add(&self, agent: usize, number: u64) -> anyhow::Result<()> {
         let key = format!("{}-{number}", self.name(agent));
-        let made = if agent.is_multiple_of(2) {
+        let made = if agent == PARTITION {
+            self.records().add(number).await?
+        } else if agent.is_multiple_of(2) {
             let request = AddRequest { counter: self.name(agent), delta: 1 };
             let answer: Count = self.grid.call("/counter.v1.Counter/Add", request, &key).await?;
             u64::try_from(answer.value)?
@@ -155,6 +165,9 @@ impl Client {
     }
 
     async fn read(&self, agent: usize) -> anyhow::Result<u64> {
+        if agent == PARTITION {
+            return self.records().count().await;
+        }
         if agent.is_multiple_of(2) {
             let request = GetRequest { counter: self.name(agent) };
             let answer: Count = self.grid.read("/counter.v1.Counter/Get", request).await?;

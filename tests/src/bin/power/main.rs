@@ -14,6 +14,7 @@
 
 mod clients;
 mod disk;
+mod records;
 
 use afdg_runtime::process::EXIT_SERVER_FAILED;
 use afdg_tests::{
@@ -236,6 +237,11 @@ impl Run {
     /// Counts the servers that replaced damaged rows with those of a peer. Removes the damaged files.
     fn count_damaged(&mut self) -> anyhow::Result<()> {
         for name in self.grid.names().iter().filter(|name| is_data(name)) {
+            // A repair from a peer would hide this from the clients.
+            ensure!(
+                !self.grid.log(name).contains("a segment is too short"),
+                "{name} has lost synced records"
+            );
             let folder = self.grid.folder().join(name);
             for entry in fs::read_dir(&folder)? {
                 let file = entry?.file_name();
