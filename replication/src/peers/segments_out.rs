@@ -14,12 +14,13 @@ const PAGE_ROWS_MAX: usize = if cfg!(test) { 3 } else { 1_024 };
 
 /// Returns the rows of the segments from a key on.
 pub fn list(rows: &RowStore, from: Bytes) -> Result<ListSegmentsResponse, String> {
+    let meta = rows.mark().unwrap_or_default();
     let from = from.max(Bytes::from_static(&[SEGMENTS]));
     let mut rows =
         rows.scan(&from, Some(&[SEGMENTS + 1]), PAGE_ROWS_MAX + 1).map_err(|error| error.to_string())?;
     let to = rows.get(PAGE_ROWS_MAX).map(|(key, _)| key.clone());
     rows.truncate(PAGE_ROWS_MAX);
-    Ok(ListSegmentsResponse { range: codec::encode_range(&CopiedRange { from, to, rows }) })
+    Ok(ListSegmentsResponse { meta, range: codec::encode_range(&CopiedRange { from, to, rows }) })
 }
 
 /// Returns a part of a segment.

@@ -8,6 +8,7 @@ use super::{SegmentError, SegmentFiles, files::PART_BYTES, segment_file};
 use crate::{
     DiskLevel, RowStore, codec,
     peers::{Client, Receiving},
+    raft_types::LogId,
     row_store::CopiedRange,
 };
 use afdg_proto::pb::internal::{ListSegmentsRequest, ReadSegmentRequest, ReadSegmentResponse};
@@ -101,8 +102,24 @@ impl SegmentsIn {
         self.fetch_all(&listed.into_iter().collect(), None).await
     }
 
+    /// Frees the segments that the peer has deleted, although this replica's rows still have them.
+    ///
+    /// A replica with a full disk accepts neither entries nor copies, so retention would never reach it.
+    pub async fn discard_deleted(&self) -> io::Result<()> {
+        let own = segments::list(&*self.own_rows, None, usize::MAX).map_err(io::Error::other)?;
+        let own_applied = applied_in(&self.own_rows.mark().unwrap_or_default())?;
+        let (listed, applied) = self.source.list().await?;
+        // A peer that is behind may not have created a segment yet.
+        if applied >= own_applied {
+            let mut ledger = self.files.ledger();
+            ledger.retain_copied(&listed);
+            own.into_iter().filter(|(id, _)| !listed.contains_key(id)).for_each(|(id, _)| ledger.discard(id));
+        }
+        Ok(())
+    }
+
     async fn begin_round(&self) -> io::Result<(Extents, u64)> {
-        let listed = self.source.list().await?;
+        let (listed, _) = self.source.list().await?;
         self.files.ledger().retain_copied(&listed);
         let mut lacking = 0u64;
         for (id, wanted) in &listed {
@@ -170,6 +187,11 @@ impl SegmentsIn {
     }
 }
 
+/// Returns the last entry that rows with this mark include.
+fn applied_in(mark: &Bytes) -> io::Result<Option<LogId>> {
+    Ok(if mark.is_empty() { None } else { codec::decode_mark(mark)?.0 })
+}
+
 /// A peer's replica of a group.
 pub(super) struct Source {
     receiving: Receiving,
@@ -223,7 +245,9 @@ impl Source {
         Ok(())
     }
 
-    async fn list(&self) -> io::Result<Extents> {
+    /// Returns the peer's segments, and an entry that all pages of the list include.
+    async fn list(&self) -> io::Result<(Extents, Option<LogId>)> {
+        let mut applied = Vec::new();
         let (mut listed, mut next) = (Extents::new(), Some(Bytes::new()));
         while let Some(from) = next {
             let request = ListSegmentsRequest { group: self.group, to: self.server, from };
@@ -232,14 +256,16 @@ impl Source {
             let page = match page.await {
                 // A program without topics.
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => break,
-                page => codec::decode_range(&page?.range)?,
+                page => page?,
             };
+            applied.push(applied_in(&page.meta)?);
+            let page = codec::decode_range(&page.range)?;
             for (key, value) in &page.rows {
                 listed.extend([segments::decode(key, value).map_err(io::Error::other)?]);
             }
             next = page.to;
         }
-        Ok(listed)
+        Ok((listed, applied.into_iter().min().flatten()))
     }
 
     /// Returns the first part of a range. Fails with `NotFound` if the segment was deleted.

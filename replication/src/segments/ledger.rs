@@ -216,6 +216,13 @@ impl Ledger {
     pub fn retain_copied(&mut self, listed: &BTreeMap<SegmentId, Extent>) {
         let gone = self.strays.iter().filter(|id| !listed.contains_key(id) && self.copied(**id).is_some());
         for id in gone.copied().collect::<Vec<_>>() {
+            self.discard(id);
+        }
+    }
+
+    /// Deletes a segment without waiting for checkpoints.
+    pub fn discard(&mut self, id: SegmentId) {
+        if self.contains(id) {
             self.strays.remove(&id);
             self.deleted.insert(id, 0);
         }

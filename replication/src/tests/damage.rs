@@ -145,7 +145,7 @@ impl Server {
         Self::start_with(config(folder, id, addresses)).await
     }
 
-    async fn start_with(config: HostConfig) -> Result<Server, StartError> {
+    pub async fn start_with(config: HostConfig) -> Result<Server, StartError> {
         let tasks = Tasks::new();
         let started = Self::start_in(&tasks, config).await;
         if started.is_err() {
@@ -234,7 +234,12 @@ pub const DOWN: u64 = 3;
 impl Group {
     /// Starts a group and writes until all logs have been purged. Then stops one server and writes a few more
     /// entries.
-    pub async fn start() -> Group {
+    async fn start() -> Group {
+        Self::start_after(2_000).await
+    }
+
+    /// Like [`Self::start`], with this number of writes before the server stops.
+    pub async fn start_after(writes: u64) -> Group {
         let folder = tempfile::tempdir().unwrap();
         let mut addresses = BTreeMap::new();
         for id in 1..=3 {
@@ -247,7 +252,7 @@ impl Group {
         }
         up[0].replica.initialize(addresses.keys().copied().collect()).await.unwrap();
         let mut group = Group { folder, addresses, up };
-        group.write(0..2_000).await;
+        group.write(0..writes).await;
         let down = group.up.pop().unwrap();
         down.caught_up(&group.up[0]).await.unwrap();
         down.stop().await;
@@ -307,7 +312,7 @@ impl Group {
     }
 }
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

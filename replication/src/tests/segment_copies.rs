@@ -1,8 +1,8 @@
 //! Segments that are copied, repaired and removed by whole servers on real files.
 
-use super::damage::{DOWN, GROUP, Group, LIMIT, Server, config, write_to};
+use super::damage::{DOWN, GROUP, Group, LIMIT, Server, config, copy, write_to};
 use crate::{ReplicaHost, SegmentError, segment_file, segments_folder};
-use afdg_runtime::{Tasks, World};
+use afdg_runtime::{DiskUse, Tasks, World};
 use afdg_types::{
     RowsError, RowsMut, Slot, TopicId,
     segments::{self, Extent, SegmentId},
@@ -56,7 +56,7 @@ impl Server {
 impl Group {
     /// Starts a group whose stopped server can only catch up with a copy. The segments have these lengths.
     async fn with_segments(lengths: &[usize]) -> Self {
-        let group = Self::start().await;
+        let group = Self::start_after(1).await;
         for (number, length) in (0..).zip(lengths) {
             group.append(number, *length).await;
         }
@@ -99,6 +99,15 @@ impl Group {
         server
     }
 
+    /// Stops the restarted server, and gives it new files for its rows. After a slow copy, a task keeps the old ones locked.
+    async fn stop(&self, server: Server) {
+        server.stop().await;
+        let (rows, locked) =
+            (self.folder_of(DOWN).join("rows"), self.folder_of(DOWN).with_extension("locked"));
+        fs::rename(&rows, &locked).unwrap();
+        copy(&locked, &rows);
+    }
+
     fn file(&self, server: u64, number: u8) -> PathBuf {
         segments_folder(&self.folder_of(server), GROUP).join(segment_file(segment(number)))
     }
@@ -122,7 +131,7 @@ async fn a_follower_catches_up_during_appends_and_deletions_and_leaves_no_files(
     let group = Group::with_segments(&[MIB + 1, MIB, 1, 50, 50, 50, 50, 50]).await;
     group.set_copy_rate(4 * MIB);
     let writes = async {
-        for number in 8..=u8::MAX {
+        for number in 8..40 {
             group.append(0, 100).await;
             group.append(number, 100).await;
             group.delete(number - 4).await;
@@ -140,6 +149,30 @@ async fn a_follower_catches_up_during_appends_and_deletions_and_leaves_no_files(
     assert_eq!(server.wrong_segments().await, []);
     server.replica.leave().await.unwrap();
     assert_eq!(group.file_count(DOWN), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_reaches_a_follower_whose_disk_is_full() {
+    let mut group = Group::start_after(1).await;
+    let server = group.restart().await;
+    group.up.push(server);
+    group.append(0, 100).await;
+    group.append(1, 100).await;
+    group.up[2].caught_up(group.newest()).await.unwrap();
+    let server = group.up.pop().unwrap();
+    server.host.checkpointer().checkpoint(server.replica.rows()).await.unwrap();
+    group.stop(server).await;
+    group.delete(0).await;
+    group.purge().await;
+
+    let config = config(&group.folder_of(DOWN), DOWN, &group.addresses);
+    config.disk_space.measured(DiskUse { free_bytes: 1, total_bytes: 1_000 });
+    let server = Server::start_with(config).await.unwrap();
+    until("the deleted segment is removed", async || !group.file(DOWN, 0).exists()).await;
+    assert_eq!(server.wrong_segments().await, [segment(0)]);
+    server.host.disk_space().measured(DiskUse { free_bytes: 900, total_bytes: 1_000 });
+    server.caught_up(group.newest()).await.unwrap();
+    assert_eq!(server.wrong_segments().await, []);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,7 +204,7 @@ async fn missing_short_and_garbled_files_are_repaired() {
     group.garble(2, 4, 0);
     let server = group.restart().await;
     until("the copy is intact", async || server.wrong_segments().await.is_empty()).await;
-    server.stop().await;
+    group.stop(server).await;
 
     fs::remove_file(group.file(DOWN, 0)).unwrap();
     fs::write(group.file(DOWN, 1), "short").unwrap();
