@@ -6,6 +6,7 @@ fn main() -> Result<(), afdg_agent_build::Error> {
             "proto/mirror/v1/mirror.proto",
             "proto/alarm/v1/alarm.proto",
             "proto/relay/v1/relay.proto",
+            "proto/ticker/v1/ticker.proto",
             "proto/visit/v1/visit.proto",
             "proto/shelf/v1/shelf.proto",
             "proto/names/v1/names.proto",

@@ -20,6 +20,7 @@ pub mod register;
 pub mod relay;
 pub mod shelf;
 pub mod stalls;
+pub mod ticker;
 pub mod usage;
 pub mod visit;
 

@@ -6,7 +6,6 @@ use crate::{
     net::Network,
     referee::Referee,
     versions::{PROGRAMS, Versions},
-    witness::HostWitness,
 };
 use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer};
 use afdg_extension::{ExtensionConfig, ExtensionServer};
@@ -98,10 +97,9 @@ pub fn hosts(
     let directory = Directory(ports.collect());
     let mut hosts = Vec::new();
     let mut add = |name: String, program: Program| {
-        let witness = Arc::new(HostWitness { host: name.clone(), referee: referee.clone() });
         let own_seed = seed.wrapping_add((hosts.len() as u64 + 1) << 32);
         let port = directory.0[hosts.len()].clone();
-        hosts.push(Host::new(&name, network, events, origin, own_seed, witness, (port, program)));
+        hosts.push(Host::new(&name, network, events, origin, own_seed, referee, (port, program)));
     };
     for id in 1..=CATALOGS as u64 {
         add(format!("catalog-{id}"), catalog(id, directory.clone(), shape));

@@ -137,6 +137,12 @@ impl SimDisk {
         shared.lose_unsynced();
     }
 
+    /// Returns the content of a folder's files by name.
+    pub fn files_in(&self, folder: &Path) -> BTreeMap<String, Vec<u8>> {
+        let name = |path: &Path| Some(path.strip_prefix(folder).ok()?.to_string_lossy().into_owned());
+        self.lock().files.iter().filter_map(|(path, file)| Some((name(path)?, file.clone()))).collect()
+    }
+
     /// Deletes all files. The host must be dead.
     pub fn lose(&self) {
         let mut shared = self.lock();

@@ -10,6 +10,7 @@ use crate::{
     disk::{SimDisk, SimThreads},
     events::Events,
     net::{HostId, Network},
+    referee::Referee,
     store::SimStore,
     witness::HostWitness,
 };
@@ -123,13 +124,16 @@ impl Host {
         events: &Events,
         origin: Instant,
         seed: u64,
-        witness: Arc<HostWitness>,
+        referee: &Referee,
         (port, program): (Port, Program),
     ) -> Self {
+        let disk = SimDisk::new(name, seed ^ DISK_SEED, events.clone());
+        let witness =
+            Arc::new(HostWitness { host: name.to_owned(), referee: referee.clone(), disk: disk.clone() });
         Self {
             name: name.to_owned(),
             id: network.add_host(),
-            disk: SimDisk::new(name, seed ^ DISK_SEED, events.clone()),
+            disk,
             store: SimStore::new(name, seed ^ STORE_SEED, events.clone()),
             clock: HostClock::new(origin),
             port,

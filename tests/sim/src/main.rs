@@ -15,6 +15,7 @@ mod host;
 mod invariants;
 mod letters;
 mod net;
+mod records;
 mod referee;
 mod runner;
 mod simulation;

@@ -4,13 +4,17 @@
 //! entries.
 
 use crate::{
+    disk::SimDisk,
     events::Events,
     invariants::{
         election_safety::ElectionSafety, leader_completeness, log_matching::LogMatching, read_costs,
-        second_machine::SecondMachine, state_machine_safety::StateMachineSafety,
+        second_machine::SecondMachine, segment_files::Files, state_machine_safety::StateMachineSafety,
     },
 };
+use afdg_catalog_machine::CatalogState;
 use afdg_replication::{Position, RowStore};
+use afdg_types::{RegionId, Rows, segments::SegmentId};
+use anyhow::Context;
 use bytes::Bytes;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -115,6 +119,32 @@ impl Referee {
         }
     }
 
+    pub fn lacks_segment(&self, host: &str, group: u64, id: SegmentId) {
+        self.lock()
+            .events
+            .violation("segments", format_args!("{host} has lost bytes of {id:?} in group {group}"));
+    }
+
+    /// Checks that a host has exactly the segments of its replicas. Holds only in an idle grid.
+    pub fn check_files(&self, host: &str, disk: &SimDisk) -> anyhow::Result<()> {
+        let shared = self.lock();
+        let catalog = shared.catalog().context("there is no catalog")?;
+        let Some((node, _)) = catalog.nodes_live().find(|(_, node)| node.name == host) else { return Ok(()) };
+        for (&group, known) in &shared.groups {
+            let rows: &dyn Rows = if catalog.has_replica(RegionId(group), node) {
+                known.machine.rows()
+            } else {
+                &BTreeMap::new()
+            };
+            let files = Files::read(host, group, disk);
+            files
+                .check_complete(rows)
+                .and_then(|()| files.check_nothing_else(rows))
+                .with_context(|| format!("{host}, group {group}"))?;
+        }
+        Ok(())
+    }
+
     pub fn appended(&self, host: &str, group: u64, at: Position, entry: &Bytes) {
         let mut shared = self.lock();
         shared.events.note(host, format_args!("appends to group {group}: {at:?}"));
@@ -144,7 +174,7 @@ impl Referee {
 
     /// Returns the cluster's format version, as far as any catalog server has applied its log.
     pub fn format_version(&self) -> u32 {
-        self.lock().groups.get(&0).and_then(|catalog| catalog.machine.format_version()).unwrap_or(0)
+        self.lock().catalog().map_or(0, CatalogState::format_version)
     }
 
     /// Returns the last known leader of each region.
@@ -173,7 +203,7 @@ impl Referee {
         read_costs::check(host, group, at.index, rows, &shared.events);
     }
 
-    pub fn restored(&self, host: &str, group: u64, at: Position, rows: &RowStore) {
+    pub fn restored(&self, host: &str, group: u64, at: Position, rows: &RowStore, disk: &SimDisk) {
         let mut shared = self.lock();
         let shared = &mut *shared;
         shared.events.note(host, format_args!("restores group {group} up to {at:?}"));
@@ -182,6 +212,11 @@ impl Referee {
             shared.events.count("snapshots installed");
         }
         known.machine.restored(host, group, at, rows, &shared.events);
+        if let Err(error) = Files::read(host, group, disk).check_complete(rows) {
+            shared
+                .events
+                .violation("segments", format_args!("{host} restores group {group} to {at:?}: {error}"));
+        }
         // The snapshot replaces the log up to this entry.
         let log = shared.logs.entry((host.to_owned(), group)).or_default();
         if log.purged < at {
@@ -191,6 +226,10 @@ impl Referee {
 }
 
 impl Shared {
+    fn catalog(&self) -> Option<&CatalogState> {
+        self.groups.get(&0)?.machine.catalog()
+    }
+
     fn log(&mut self, host: &str, group: u64) -> &mut MirroredLog {
         self.logs.entry((host.to_owned(), group)).or_default()
     }

@@ -5,14 +5,13 @@ use crate::{
     cluster::{self, Change, Port, Shape},
     events::Events,
     faults::Faults,
-    host::{Ended, Host, Main, Process},
+    host::{Ended, Host, Main, Phase, Process},
     invariants::answers,
     net::{LATENCY_NS_MIN, Network},
     referee::Referee,
-    witness::HostWitness,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 use tokio::time::Instant;
 
 const SECOND: u64 = 1_000_000_000;
@@ -25,6 +24,7 @@ pub struct Simulation {
     network: Network,
     hosts: Vec<Host>,
     faults: Faults,
+    referee: Referee,
     board: Board,
     origin: Instant,
     now_ns: u64,
@@ -53,8 +53,8 @@ impl Simulation {
             cluster::hosts(&network, &events, &referee, origin, random.random(), shape, &board.ledger);
 
         hosts.push(clients_host(&network, &events, &referee, origin, random.random(), &board, shape));
-        let faults = Faults::new(StdRng::seed_from_u64(random.random()), referee);
-        Self { events, network, hosts, faults, board, origin, now_ns, seed }
+        let faults = Faults::new(StdRng::seed_from_u64(random.random()), referee.clone());
+        Self { events, network, hosts, faults, referee, board, origin, now_ns, seed }
     }
 
     pub fn run(&mut self) {
@@ -74,6 +74,7 @@ impl Simulation {
         }
         self.check_money();
         answers::check(&self.board.history(), &self.events);
+        self.check_files();
         if self.board.has_backup() && !self.events.has_violation() {
             self.restore();
         }
@@ -113,6 +114,20 @@ impl Simulation {
         if balances.iter().sum::<i64>() != Board::money() {
             let what = format_args!("{balances:?} are not {} in all", Board::money());
             self.events.violation("money is neither made nor lost", what);
+        }
+    }
+
+    /// Waits until the nodes have written all records, and removed the files that they no longer need.
+    fn check_files(&mut self) {
+        let check = |simulation: &Self| {
+            let mut running = simulation.hosts.iter().filter(|host| host.phase() == Some(Phase::Running));
+            running.try_for_each(|host| simulation.referee.check_files(&host.name, &host.disk))
+        };
+        if !self.until(SETTLE_LIMIT, |simulation| {
+            simulation.now_ns.is_multiple_of(SECOND / 10) && check(simulation).is_ok()
+        }) && let Err(error) = check(self)
+        {
+            self.events.violation("segments", format_args!("{error:#}"));
         }
     }
 
@@ -181,7 +196,6 @@ fn clients_host(
     board: &Board,
     shape: Shape,
 ) -> Host {
-    let witness = Arc::new(HostWitness { host: "clients".to_owned(), referee: referee.clone() });
     let board = board.clone();
     let program = Box::new(move |Process { world, .. }| -> Main {
         let board = board.clone();
@@ -198,5 +212,5 @@ fn clients_host(
             std::future::pending::<Ended>().await
         })
     });
-    Host::new("clients", network, events, origin, seed, witness, (Port::default(), program))
+    Host::new("clients", network, events, origin, seed, referee, (Port::default(), program))
 }

@@ -40,6 +40,7 @@ impl Versions {
             .with(afdg_example_counter::counter())
             .with(afdg_example_shop::customer())
             .with(afdg_tests::mail::mail_box())
+            .with(afdg_tests::ticker::ticker())
             .with(afdg_tests::alarm::alarm());
         Arc::new(Program { agents, hosted, versions: self.clone() })
     }

@@ -1,13 +1,15 @@
 //! Forwards the events of one host's replicas to the [`Referee`].
 
-use crate::referee::Referee;
+use crate::{disk::SimDisk, referee::Referee};
 use afdg_replication::{Position, RowStore, Witness};
+use afdg_types::segments::SegmentId;
 use bytes::Bytes;
 use std::fmt;
 
 pub struct HostWitness {
     pub host: String,
     pub referee: Referee,
+    pub disk: SimDisk,
 }
 
 impl HostWitness {
@@ -24,6 +26,10 @@ impl Witness for HostWitness {
 
     fn lacks_rows(&self, group: u64) {
         self.referee.lacks_rows(&self.host, group);
+    }
+
+    fn lacks_segment(&self, group: u64, id: SegmentId) {
+        self.referee.lacks_segment(&self.host, group, id);
     }
 
     fn appended(&self, group: u64, at: Position, entry: &Bytes) {
@@ -50,6 +56,6 @@ impl Witness for HostWitness {
     }
 
     fn restored(&self, group: u64, at: Position, rows: &RowStore) {
-        self.referee.restored(&self.host, group, at, rows);
+        self.referee.restored(&self.host, group, at, rows, &self.disk);
     }
 }

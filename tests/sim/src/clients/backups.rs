@@ -1,6 +1,6 @@
-//! Takes backups while the clients work. Restores the last one, and checks money, replies and schedules.
+//! Takes backups while the clients work. Restores the last one, and checks money, replies, schedules and topics.
 
-use super::{Board, CLIENTS, Client, LAST_DEPOSIT, PARTIES, Question, Reply, Stage};
+use super::{Board, CLIENTS, Client, LAST_DEPOSIT, PARTIES, Question, Reply, Stage, topics::Published};
 use crate::alarms;
 use afdg_backup::{Actor, Error, Grid, Manifest, Repository, RestoreOptions};
 use afdg_runtime::{World, channel_to};
@@ -14,6 +14,7 @@ pub(super) struct Backup {
     manifest: Manifest,
     kept: Vec<(Question, Reply)>,
     alarms: Vec<alarms::Set>,
+    published: Published,
 }
 
 impl Board {
@@ -26,9 +27,9 @@ pub async fn take(world: World, endpoints: Vec<String>, board: Board) {
     let (grid, repository) = (connect(&world, &endpoints[1]), Arc::new(Repository::in_memory()));
     while matches!(board.stage(), Stage::Open | Stage::Load) {
         sleep(Duration::from_millis(world.entropy.random_u64() % 1_000)).await;
-        let (kept, alarms) = {
+        let (kept, alarms, published) = {
             let shared = board.lock();
-            (shared.kept.clone(), shared.alarms.clone())
+            (shared.kept.clone(), shared.alarms.clone(), shared.published.clone())
         };
         if board.stage() == Stage::Load
             && let Ok(manifest) = afdg_backup::create(&grid, &repository, false).await
@@ -36,14 +37,16 @@ pub async fn take(world: World, endpoints: Vec<String>, board: Board) {
         {
             board.events.count("backups");
             board.lock().backup =
-                Some(Backup { repository: Arc::clone(&repository), manifest, kept, alarms });
+                Some(Backup { repository: Arc::clone(&repository), manifest, kept, alarms, published });
         }
     }
 }
 
 /// Takes the place of all clients in a new grid.
 pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
-    let Some(Backup { repository, manifest, kept, alarms }) = board.lock().backup.take() else { return };
+    let Some(Backup { repository, manifest, kept, alarms, published }) = board.lock().backup.take() else {
+        return;
+    };
     let grid = connect(&world, &endpoints[0]);
     let actor = Actor { actor: "the simulator".to_owned(), reason: "a test".to_owned() };
     let options = RestoreOptions { actor, allow_missing_types: true, ..RestoreOptions::default() };
@@ -66,7 +69,9 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
     {
         let mut shared = board.lock();
         (shared.kept, shared.alarms, shared.is_restored, shared.stage) = (kept, alarms, true, Stage::Settle);
+        shared.published = published;
     }
+    client.audit_topics().await;
     for number in 0..CLIENTS {
         Client { number, ..client.clone() }.ask_again().await;
     }

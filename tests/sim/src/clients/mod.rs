@@ -8,6 +8,7 @@ pub mod backups;
 mod operator;
 mod posting;
 mod shopping;
+mod topics;
 
 use crate::{
     alarms,
@@ -19,7 +20,7 @@ use afdg_example_bank::v1 as bank;
 use afdg_example_counter::v1 as counter;
 use afdg_example_shop::v1 as shop;
 use afdg_proto::{
-    pb::v1::{CallRequest, grid_client::GridClient},
+    pb::v1::{CallRequest, grid_client::GridClient, topics_client::TopicsClient},
     status::to_call_error,
 };
 use afdg_runtime::{Net, World, channel_to};
@@ -34,8 +35,8 @@ use std::{
 use tonic::transport::Channel;
 
 const CLIENTS: usize = 6;
-/// The clients, the operator, and the shoppers together.
-const PARTIES: usize = CLIENTS + 2;
+/// The clients, the operator, the shoppers together, and the clients of topics together.
+const PARTIES: usize = CLIENTS + 3;
 const COUNTERS: u64 = 4;
 const CUSTOMERS: u64 = 3;
 const ACCOUNTS: u64 = 4;
@@ -81,6 +82,7 @@ struct Shared {
     balances: Vec<i64>,
     letters: letters::Sent,
     alarms: Vec<alarms::Set>,
+    published: topics::Published,
     /// The last complete backup.
     backup: Option<backups::Backup>,
     /// The clients call a restored grid, which may also contain messages that were acknowledged during the backup.
@@ -202,13 +204,14 @@ pub async fn run(world: World, endpoints: Vec<String>, board: Board) {
         let client = Client::new(number, &world, &endpoints, board.clone());
         tokio::spawn(client.run())
     });
-    let operator = Operator::new(&world, &endpoints[0], board.clone());
-    let shoppers = Client::new(CLIENTS, &world, &endpoints, board.clone()).shop(Operator::new(
-        &world,
-        &endpoints[1],
-        board.clone(),
-    ));
-    let clients: Vec<_> = clients.chain([tokio::spawn(operator.run()), tokio::spawn(shoppers)]).collect();
+    let operator = |extension: usize| Operator::new(&world, &endpoints[extension], board.clone());
+    let client = Client::new(CLIENTS, &world, &endpoints, board.clone());
+    let others = [
+        tokio::spawn(operator(0).run()),
+        tokio::spawn(client.clone().shop(operator(1))),
+        tokio::spawn(client.use_topics(operator(0))),
+    ];
+    let clients: Vec<_> = clients.chain(others).collect();
     for client in clients {
         if let Err(error) = client.await {
             board.events.violation("clients", format_args!("a client panicked: {error}"));
@@ -221,6 +224,7 @@ struct Client {
     number: usize,
     world: World,
     grids: Vec<GridClient<Channel>>,
+    topics: Vec<TopicsClient<Channel>>,
     board: Board,
     messages: u64,
 }
@@ -235,12 +239,13 @@ enum Sent {
 impl Client {
     fn new(number: usize, world: &World, endpoints: &[String], board: Board) -> Self {
         let net: &Arc<dyn Net> = &world.net;
-        let grid = |endpoint: &String| {
+        let connect = |endpoint: &String| {
             let channel = channel_to(net, Role::Extension, endpoint, Duration::from_secs(2));
-            GridClient::new(channel.expect("the address is well formed"))
+            let channel = channel.expect("the address is well formed");
+            (GridClient::new(channel.clone()), TopicsClient::new(channel))
         };
-        let grids = endpoints.iter().map(grid).collect();
-        Self { number, world: world.clone(), grids, board, messages: 0 }
+        let (grids, topics) = endpoints.iter().map(connect).unzip();
+        Self { number, world: world.clone(), grids, topics, board, messages: 0 }
     }
 
     fn random(&self, below: u64) -> u64 {

@@ -2,14 +2,14 @@
 
 use super::{Board, Stage};
 use afdg_proto::pb::admin::{
-    DrainNodesRequest, ForgetNodeRequest, GetStatusRequest, ListNodesRequest, ListRegionsRequest,
-    MoveReplicaRequest, Node, Region, SetSettingsRequest, UpgradeClusterRequest,
-    cluster_client::ClusterClient,
+    CreateTopicRequest, DeleteTopicRequest, DrainNodesRequest, ForgetNodeRequest, GetStatusRequest,
+    ListNodesRequest, ListRegionsRequest, MoveReplicaRequest, Node, Region, SetSettingsRequest, TopicLimits,
+    UpgradeClusterRequest, cluster_client::ClusterClient, topics_client::TopicsClient,
 };
 use afdg_runtime::{World, channel_to};
 use afdg_types::Role;
 use std::time::Duration;
-use tonic::{Request, transport::Channel};
+use tonic::{Code, Request, transport::Channel};
 
 const REPLICAS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -17,14 +17,16 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Operator {
     world: World,
     cluster: ClusterClient<Channel>,
+    topics: TopicsClient<Channel>,
     board: Board,
 }
 
 impl Operator {
     pub fn new(world: &World, endpoint: &str, board: Board) -> Self {
         let channel = channel_to(&world.net, Role::Extension, endpoint, Duration::from_secs(2));
-        let cluster = ClusterClient::new(channel.expect("the address is well formed"));
-        Self { world: world.clone(), cluster, board }
+        let channel = channel.expect("the address is well formed");
+        let (cluster, topics) = (ClusterClient::new(channel.clone()), TopicsClient::new(channel));
+        Self { world: world.clone(), cluster, topics, board }
     }
 
     fn random(&self, below: usize) -> usize {
@@ -63,6 +65,25 @@ impl Operator {
 
     pub async fn format_version(&mut self) -> Option<u32> {
         Some(self.cluster.get_status(limited(GetStatusRequest {})).await.ok()?.into_inner().format_version)
+    }
+
+    pub async fn create_topic(
+        &mut self,
+        name: &str,
+        partitions: u32,
+        retain_bytes: Option<u64>,
+    ) -> Result<(), Code> {
+        let (name, limits) = (name.to_owned(), Some(TopicLimits { retain_bytes, ..Default::default() }));
+        let request =
+            CreateTopicRequest { name, partitions, limits, actor: actor(), reason: actor(), request_id: 0 };
+        self.topics.create_topic(limited(request)).await.map(drop).map_err(|status| status.code())
+    }
+
+    pub async fn delete_topic(&mut self, name: &str) {
+        let request =
+            DeleteTopicRequest { name: name.to_owned(), actor: actor(), reason: actor(), request_id: 0 };
+        let is_deleted = self.topics.delete_topic(limited(request)).await.is_ok();
+        self.board.events.add("topics deleted", is_deleted.into());
     }
 
     async fn nodes(&mut self) -> Option<Vec<Node>> {

@@ -11,4 +11,5 @@ pub mod leader_completeness;
 pub mod log_matching;
 pub mod read_costs;
 pub mod second_machine;
+pub mod segment_files;
 pub mod state_machine_safety;

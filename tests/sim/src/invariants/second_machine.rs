@@ -5,10 +5,10 @@
 //! proposed in another term.
 
 use crate::events::Events;
-use afdg_catalog_machine::CatalogMachine;
+use afdg_catalog_machine::{CatalogMachine, CatalogState};
 use afdg_region_machine::{Command, Outcome, RegionMachine, validate};
 use afdg_replication::{Position, RowStore};
-use afdg_types::Rows;
+use afdg_types::{Rows, segments::CHUNKS};
 use bytes::Bytes;
 use std::{collections::BTreeMap, fmt};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
@@ -74,12 +74,17 @@ impl SecondMachine {
         }
     }
 
-    /// Returns the cluster's format version if this is the catalog's machine.
-    pub fn format_version(&self) -> Option<u32> {
+    /// Returns the state if this is the catalog's machine.
+    pub fn catalog(&self) -> Option<&CatalogState> {
         match &self.machine {
-            Machine::Catalog(machine) => Some(machine.state().format_version()),
+            Machine::Catalog(machine) => Some(machine.state()),
             Machine::Region(_) => None,
         }
+    }
+
+    /// Returns the rows after the last entry that any replica has applied.
+    pub fn rows(&self) -> &dyn Rows {
+        &self.rows
     }
 
     #[allow(clippy::too_many_arguments)]
@@ -150,7 +155,8 @@ impl SecondMachine {
 
 fn digest(rows: &dyn Rows) -> u64 {
     let mut hash = Xxh3::new();
-    match rows.scan(b"", None, usize::MAX) {
+    // Replicas keep the chunks in files. The rows contain their checksums.
+    match rows.scan(b"", Some(&[CHUNKS]), usize::MAX) {
         Ok(all) => {
             for (key, value) in all {
                 hash.update(&(key.len() as u64).to_le_bytes());
