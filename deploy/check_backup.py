@@ -128,6 +128,8 @@ def fill(grid):
     refused(grid, "--replace", "agent", "import", lines(grid, [account(0, 5)]), REASON)
     grid.output("agent", "import", lines(grid, [LARGE]), "--replace", REASON)
     assert export(grid, LARGE["agent"]) == [LARGE]
+    grid.output("topic", "create", "events", REASON)
+    grid.output("topic", "publish", "events", "saved")
     grid.output("cluster", "set", "moves_max=7", REASON)
     grid.output("type", "limit", "bank.v1.Account", "turn_ms_max=5000", REASON)
     grid.output("rule", "add", "cert:admin", "admin", REASON)
@@ -196,7 +198,8 @@ def check_restore(old, new, reply):
     balances = [agent["entities"]["balance"][0] for agent in export(new, "--type=bank.v1.Account")]
     assert (len(balances), sum(balances)) == (ACCOUNTS, ACCOUNTS * CENTS)
     assert export(new, LARGE["agent"]) == export(new, LARGE["agent"], "--location", BUCKET) == [LARGE]
-    for command in [["cluster", "settings"], ["rule", "list"]]:
+    assert "saved" in new.output("topic", "read", "events")
+    for command in [["cluster", "settings"], ["rule", "list"], ["topic", "list"]]:
         assert new.output(*command) == old.output(*command)
     assert "turn_ms_max = 5000" in new.output("audit", "list", "-ojson")
 

@@ -19,6 +19,7 @@ from local_grid import SERVERS, LocalGrid, argument_parser, field, wait_until
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 UPGRADE = ["cluster", "upgrade", "--reason=test"]
+CREATE_TOPIC = ["topic", "create", "events", "--reason=test"]
 CLIENTS = 4
 # Time for which each mixture of programs serves the clients, in seconds.
 MIXTURE_SECONDS = 0.3
@@ -89,9 +90,14 @@ def change_versions(grid, earlier, current):
         roll(grid, binary)
     assert "afdg cluster upgrade" in grid.output("status"), "the earlier program needs a lower format version"
     grid.output("backup", "create", grid.folder / "backups")
+    refused = grid.execute(*CREATE_TOPIC)
+    assert refused.returncode != 0 and "cluster upgrade" in " ".join(refused.stderr.split()), refused
     print(grid.output(*UPGRADE), end="")
+    grid.output(*CREATE_TOPIC)
+    grid.output("topic", "publish", "events", "upgraded")
     # The servers now read logs and rows with both format versions.
     roll(grid, current)
+    assert grid.output("topic", "read", "events").count("upgraded") == 1
 
 
 def main():

@@ -5,12 +5,16 @@ use crate::{
     error::unless_damaged,
     parts::{Part, PartWriter},
     repository::manifest_name,
+    segments::SegmentCheck,
 };
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use std::time::Duration;
 
 /// Number of snapshots that are tried. A snapshot is lost when one of its nodes stops.
 const ATTEMPTS: u32 = 3;
+/// Pause before another attempt, in which a node can repair a damaged segment.
+const PAUSE: Duration = Duration::from_secs(2);
 
 /// Takes a snapshot of the grid and stores it. Unless `is_full`, stores only what differs from the cluster's last backup.
 ///
@@ -29,6 +33,7 @@ pub fn create<'a>(
                 Err(Error::Grid(_) | Error::BaseDeleted) if attempt < ATTEMPTS => attempt += 1,
                 result => return result,
             }
+            tokio::time::sleep(PAUSE).await;
         }
     }
     .boxed()
@@ -69,14 +74,16 @@ async fn store_region(
     region: u64,
     mut writer: PartWriter<'_>,
 ) -> Result<(u64, Vec<Part>), Error> {
-    let mut next = Some(Bytes::new());
+    let (mut next, mut segments) = (Some(Bytes::new()), SegmentCheck::new(manifest));
     while let Some(from) = next {
         let page = grid.read_snapshot(&manifest.snapshot, region, from, None).await?;
         for row in page.rows {
+            segments.push(&row)?;
             writer.push(row).await?;
         }
         next = page.next;
     }
+    segments.finish()?;
     grid.release_region(&manifest.snapshot, region).await;
     Ok((region, writer.finish().await?))
 }

@@ -8,7 +8,10 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
-use afdg_types::{AgentRef, Backoff, CallError, Retry, limits::FRAME_BYTES_MAX};
+use afdg_types::{
+    AgentRef, Backoff, CallError, Retry,
+    limits::{FORMAT_VERSION, FRAME_BYTES_MAX},
+};
 use bytes::Bytes;
 use futures::future::{Either, select};
 use std::{collections::HashMap, pin::pin, time::Duration};
@@ -82,7 +85,10 @@ impl Grid {
 
     /// Takes a snapshot of the regions of `agents`. Without agents, takes one of all regions.
     pub(crate) async fn take_snapshot(&self, agents: &[AgentRef]) -> Result<Snapshot, Error> {
-        let request = CreateSnapshotRequest { agents: agents.iter().map(ToString::to_string).collect() };
+        let request = CreateSnapshotRequest {
+            agents: agents.iter().map(ToString::to_string).collect(),
+            format_version: FORMAT_VERSION,
+        };
         let taken =
             self.ask(request, |request| async { self.backups().create_snapshot(request).await }).await?;
         taken.snapshot.ok_or_else(|| Error::Invalid("the grid has returned no snapshot".to_owned()))

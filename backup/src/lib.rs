@@ -9,6 +9,7 @@
 //! | `repository` | the objects in a folder or bucket |
 //! | `manifest` | the description of one backup |
 //! | `parts` | stores a region's rows as differences from an earlier backup |
+//! | `segments` | checks the records of topics |
 //! | `create`, `restore`, `prune` | the operations on backups |
 //! | `agents` | export and import as JSON lines |
 
@@ -22,6 +23,7 @@ mod parts;
 mod prune;
 mod repository;
 mod restore;
+mod segments;
 #[cfg(test)]
 mod tests;
 

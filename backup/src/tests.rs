@@ -6,7 +6,8 @@ use crate::{
     parts::{PartWriter, Rows},
     *,
 };
-use afdg_proto::pb::admin::{Row, Snapshot};
+use afdg_proto::pb::admin::{Row, Snapshot, TopicList};
+use afdg_types::{Slot, TopicId, segments::SegmentId, topics::PartitionId};
 use bytes::Bytes;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
@@ -94,6 +95,29 @@ async fn a_prune_leaves_no_incomplete_backup() {
     let pruned = prune(&repository, &Retention::KeepNewest(1), false, 3 * DAY_MS).await.unwrap();
     assert_eq!(pruned, Pruned { backups: Vec::new(), bytes: interrupted.bytes() });
     assert_eq!(read(&repository, &full.id).await.unwrap(), rows);
+}
+
+#[tokio::test]
+async fn a_segment_needs_its_topic_and_all_its_bytes() {
+    let is_intact = async |rows: &Rows, last_id| {
+        let repository = Repository::in_memory();
+        let mut manifest = write(&repository, 0, rows, None).await;
+        manifest.snapshot.topics = Some(TopicList { topics: Vec::new(), last_id });
+        error::unless_damaged(verify(&repository, &manifest).await).unwrap().is_some()
+    };
+    let id =
+        SegmentId { partition: PartitionId { slot: Slot(0), topic: TopicId(2), index: 0 }, base_offset: 0 };
+    let mut rows = Rows::new();
+    afdg_types::segments::append(&mut rows, id, [1, 2, 3].map(|byte| vec![byte; 1_500].into())).unwrap();
+    assert!(is_intact(&rows, 2).await);
+    assert!(!is_intact(&rows, 1).await);
+    for key in rows.keys() {
+        let mut damaged = rows.clone();
+        damaged.insert(key.clone(), vec![0; 1_500].into());
+        assert!(!is_intact(&damaged, 2).await);
+        damaged.remove(key);
+        assert!(!is_intact(&damaged, 2).await);
+    }
 }
 
 #[test]

@@ -67,7 +67,7 @@ pub async fn carry_out(
     if let Some(step) = step.filter(|_| state.is_none_or(|state| !state.is_finished)) {
         match handle.restore(Restore { backup: request.backup, step }).await {
             Some(true) => {}
-            Some(false) => return Err(refused("has not begun to restore this backup")),
+            Some(false) => return Err(refused("has not got the earlier steps of this restore")),
             None => return Err(GridError::new(Reason::OutcomeUnknown, "the region's leader has changed")),
         }
     }
@@ -113,6 +113,10 @@ fn check_row(row: admin::Row, region: u64, routes: &Routes) -> Result<(Bytes, By
         RowKey::parse(key)
             .and_then(|_| Row::decode(value))
             .map_err(|error| GridError::malformed("rows", error))?;
+    }
+    // Topics exist only in clusters with their format version, so this checks that too.
+    if decoded.partition().is_some_and(|partition| partition.topic > routes.topics.last_id) {
+        return Err(GridError::new(Reason::NotReady, "this node does not know the backup's topics yet"));
     }
     match decoded.slot().filter(|slot| routes.region_of(*slot).is_none_or(|owner| owner.id.0 != region)) {
         Some(slot) => Err(GridError::malformed("rows", format!("slot {slot} is not in region {region}"))),

@@ -356,8 +356,8 @@ impl RegionNode for RegionService {
         &self,
         request: Request<ReadSnapshotRequest>,
     ) -> Result<Response<ReadSnapshotResponse>, Status> {
-        let snapshots = self.snapshots.clone();
-        self.read(move || snapshots.read(request.into_inner())).await
+        let page = self.snapshots.read(&self.node_context.world.threads, request.into_inner()).await;
+        page.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 
     async fn read_partitions(

@@ -149,6 +149,9 @@ impl<'a> LineWriter<'a> {
             | BackupRow::DeadLetter { .. }
             | BackupRow::Reply { .. }
             | BackupRow::Step { .. }
+            | BackupRow::Partition { .. }
+            | BackupRow::Segment { .. }
+            | BackupRow::Chunk { .. }
             | BackupRow::Garbage { .. } => {}
         }
         Ok(())

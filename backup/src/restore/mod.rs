@@ -2,7 +2,7 @@
 
 mod catalog;
 
-use crate::{Actor, Error, Grid, Manifest, REGIONS_AT_ONCE, Repository, parts::Part};
+use crate::{Actor, Error, Grid, Manifest, REGIONS_AT_ONCE, Repository, parts::Part, segments::SegmentCheck};
 use afdg_proto::pb::admin::{
     BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestoreRowsRequest, Row,
 };
@@ -34,13 +34,13 @@ pub enum Restored {
     Before,
 }
 
-/// Reads all objects of a backup, checks their checksums and decodes each row.
+/// Reads all objects of a backup, decodes each row, and checks the checksums of objects and segments.
 pub async fn verify(repository: &Repository, manifest: &Manifest) -> Result<(), Error> {
     if manifest.snapshot.format_version > FORMAT_VERSION {
         return Err(Error::Invalid(format!("backup {} needs a newer version of afdg", manifest.id)));
     }
     let reads: Vec<_> =
-        manifest.parts().map(|part| async { read(repository, part).await.map(drop) }).collect();
+        manifest.regions.values().map(|parts| verify_region(repository, manifest, parts)).collect();
     stream::iter(reads).buffer_unordered(REGIONS_AT_ONCE).try_collect().await
 }
 
@@ -85,9 +85,24 @@ async fn begin(
 ) -> Result<BeginRestoreResponse, Error> {
     let Actor { actor, reason } = actor.clone();
     let (time_ms, format_version) = (manifest.snapshot.time_ms, manifest.snapshot.format_version);
-    let request =
-        BeginRestoreRequest { backup: manifest.id.clone(), time_ms, format_version, dry_run, actor, reason };
+    let request = BeginRestoreRequest {
+        backup: manifest.id.clone(),
+        time_ms,
+        format_version,
+        dry_run,
+        actor,
+        reason,
+        topics: manifest.snapshot.topics.clone(),
+    };
     grid.ask(request, |request| async { grid.backups().begin_restore(request).await }).await
+}
+
+async fn verify_region(repository: &Repository, manifest: &Manifest, parts: &[Part]) -> Result<(), Error> {
+    let mut segments = SegmentCheck::new(manifest);
+    for part in parts {
+        read(repository, part).await?.iter().try_for_each(|(_, row)| segments.push(row))?;
+    }
+    segments.finish()
 }
 
 /// Returns the rows of a part with their slots.

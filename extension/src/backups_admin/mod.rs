@@ -36,7 +36,7 @@ impl Backups for BackupsAdmin {
         request: Request<CreateSnapshotRequest>,
     ) -> Result<Response<CreateSnapshotResponse>, Status> {
         let until = Instant::now() + time_for(request.metadata())?;
-        reply(snapshot::create(&self.router, request.into_inner(), until).await)
+        reply(snapshot::create(&self.router, &self.catalog, request.into_inner(), until).await)
     }
 
     async fn read_snapshot(

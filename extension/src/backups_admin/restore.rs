@@ -1,6 +1,7 @@
 //! Passes the steps of a restore to the regions' leaders.
 
 use super::ready_routes;
+use crate::topics::await_routes;
 use afdg_catalog_client::CatalogClient;
 use afdg_proto::pb::{
     admin::{
@@ -24,17 +25,30 @@ pub(super) async fn begin(
     request: BeginRestoreRequest,
     until: Instant,
 ) -> Result<BeginRestoreResponse, CallError> {
-    let BeginRestoreRequest { backup, time_ms, format_version, dry_run, actor, reason } = request;
+    let BeginRestoreRequest { backup, time_ms, format_version, dry_run, actor, reason, topics } = request;
     let routes = ready_routes(router)?;
     check_format(routes.format_version, format_version.max(RESTORE_FORMAT_VERSION))?;
     let checked = ask_all(router, step(&backup, Step::Check), until).await?;
     let is_finished = checked.iter().all(|region| region.is_finished);
+    let begun = checked.iter().find_map(|region| region.age_ms);
+    let time_left = || until.saturating_duration_since(Instant::now());
+    // The topics come first, so they are restored once any region has begun. An operator may have changed them since.
+    if let Some(topics) = topics.filter(|_| begun.is_none()) {
+        let present = catalog.read_topics(time_left()).await?;
+        if present.last_id > 0 && present != topics {
+            let text = "the cluster has or had other topics: restore into a new cluster";
+            return Err(GridError::new(Reason::InvalidRequest, text).into());
+        }
+        if !dry_run {
+            let epoch = catalog.restore_topics(topics, actor.clone(), reason.clone(), time_left()).await?;
+            await_routes(router, epoch, until).await;
+        }
+    }
     if !dry_run && !is_finished {
         let (action, first) = (Action::RestoreBackup.into(), backup.clone());
         let record = RecordActionRequest { actor, reason, action, count: 1, first, filter: String::new() };
-        catalog.record_action(record, until.saturating_duration_since(Instant::now())).await?;
+        catalog.record_action(record, time_left()).await?;
         // All regions need the same age. Otherwise, one could repeat a message that another one has forgotten.
-        let begun = checked.iter().find_map(|region| region.age_ms);
         let age_ms = begun.unwrap_or_else(|| router.now_ms().saturating_sub(time_ms));
         ask_all(router, RestoreRegionRequest { time_ms, age_ms, ..step(&backup, Step::Begin) }, until)
             .await?;

@@ -6,12 +6,13 @@
 
 use super::{parse_agent, ready_routes};
 use crate::cluster_admin::with_versions;
+use afdg_catalog_client::CatalogClient;
 use afdg_proto::{
     limits::cluster_settings,
     pb::{
         admin::{
             CreateSnapshotRequest, CreateSnapshotResponse, ReadSnapshotRequest, ReadSnapshotResponse,
-            Snapshot, UpdateSnapshotRequest,
+            Snapshot, TopicList, UpdateSnapshotRequest,
         },
         internal::{ChangeSnapshotRequest, change_snapshot_request::Step},
     },
@@ -19,7 +20,7 @@ use afdg_proto::{
 };
 use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_leader};
-use afdg_types::{CallError, GridError, NodeId, Reason, RegionId};
+use afdg_types::{CallError, GridError, NodeId, Reason, RegionId, topics::TOPICS_FORMAT_VERSION};
 use futures::future::{join_all, try_join_all};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,6 +34,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Makes one attempt to take a snapshot.
 pub(super) async fn create(
     router: &Router,
+    catalog: &CatalogClient,
     request: CreateSnapshotRequest,
     until: Instant,
 ) -> Result<CreateSnapshotResponse, CallError> {
@@ -44,6 +46,7 @@ pub(super) async fn create(
     if request.agents.is_empty() {
         regions.extend(routes.regions.keys());
     }
+    let topics = read_topics(router, catalog, &request, until).await?;
     let id = router.random_u64();
     // Finds the leaders first, so that no region pauses while another one has no leader.
     let leaders = try_join_all(regions.into_iter().map(|region| prepare(router, id, region, until))).await?;
@@ -57,17 +60,23 @@ pub(super) async fn create(
         }
     }
     let (paused_ms, routes) = (began.elapsed().as_millis() as u64, router.routes());
+    let time_ms = router.now_ms();
+    if !read_topics(router, catalog, &request, until).await.is_ok_and(|after| after == topics) {
+        let _ = change_all(router, id, &nodes, Step::Delete).await;
+        return Err(GridError::new(Reason::NotReady, "topics may have changed during the snapshot").into());
+    }
     tracing::info!(id, regions = nodes.len(), paused_ms, "took a snapshot");
     let snapshot = Snapshot {
         id,
         cluster_id: routes.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default(),
-        time_ms: router.now_ms(),
+        time_ms,
         format_version: routes.format_version,
         nodes,
         types: routes.types.values().map(|known| with_versions(known.as_ref().into(), &routes)).collect(),
         settings: cluster_settings(&routes.settings),
         rules: rules_to_wire(&routes.rules),
         paused_ms,
+        topics,
     };
     Ok(CreateSnapshotResponse { snapshot: Some(snapshot) })
 }
@@ -93,6 +102,24 @@ pub(super) async fn update(router: &Router, request: UpdateSnapshotRequest) {
     let step = if request.delete { Step::Delete } else { Step::Keep };
     // A node deletes an unused snapshot by itself, and the next read reports a lost one.
     let _ = change_all(router, request.snapshot, &nodes, step).await;
+}
+
+/// Returns the topics from the catalog. The routes may lack a topic that has records, or list one that is half deleted.
+async fn read_topics(
+    router: &Router,
+    catalog: &CatalogClient,
+    request: &CreateSnapshotRequest,
+    until: Instant,
+) -> Result<Option<TopicList>, GridError> {
+    if !request.agents.is_empty() || router.routes().format_version < TOPICS_FORMAT_VERSION {
+        return Ok(None);
+    }
+    let topics = catalog.read_topics(until.saturating_duration_since(Instant::now())).await?;
+    if topics.last_id > 0 && request.format_version < TOPICS_FORMAT_VERSION {
+        let text = "the cluster has topics, which this version of afdg would leave out; use a newer one";
+        return Err(GridError::new(Reason::InvalidRequest, text));
+    }
+    Ok((topics.last_id > 0).then_some(topics))
 }
 
 /// Returns the ids of the region and of its leader.

@@ -3,4 +3,4 @@
 mod admin;
 mod directory;
 
-pub(crate) use directory::TopicDirectory;
+pub(crate) use directory::{TopicDirectory, await_routes};

@@ -3,10 +3,7 @@
 use crate::Backlog;
 use afdg_region_machine::{
     op::TrimPartition,
-    table::{
-        partitions::{self, Head},
-        restore::Gap,
-    },
+    table::partitions::{self, Head},
 };
 use afdg_types::{
     AgentRef, GridError, Reason, Rows, RowsError,
@@ -44,7 +41,6 @@ pub struct Review {
     topics: Arc<Topics>,
     /// The time by which records expire, milliseconds since the Unix epoch.
     now_ms: u64,
-    gap: Gap,
 }
 
 /// The result of a [`Review`] for one partition.
@@ -85,13 +81,8 @@ impl Partitions {
     }
 
     /// Returns the next review, if the region has partitions.
-    pub fn next_review(&self, topics: &Arc<Topics>, now_ms: u64, gap: Gap) -> Option<Review> {
-        (!self.sizes.is_empty()).then(|| Review {
-            after: self.reviewed,
-            topics: Arc::clone(topics),
-            now_ms,
-            gap,
-        })
+    pub fn next_review(&self, topics: &Arc<Topics>, now_ms: u64) -> Option<Review> {
+        (!self.sizes.is_empty()).then(|| Review { after: self.reviewed, topics: Arc::clone(topics), now_ms })
     }
 
     pub fn end_review(&mut self, results: Vec<Reviewed>) {
@@ -150,8 +141,7 @@ impl Review {
         for _ in 0..SEGMENTS_PER_REVIEW {
             let Some(first) = partitions::summary(rows, partition, offset)? else { break };
             bytes = bytes.saturating_sub(first.bytes);
-            // Records don't age in a backup.
-            let age_ms = self.now_ms.saturating_sub(self.gap.skip(first.changed_ms));
+            let age_ms = self.now_ms.saturating_sub(first.changed_ms);
             if limits.retain_ms.is_none_or(|ms| age_ms < ms)
                 && limits.retain_bytes.is_none_or(|min| bytes < min)
             {

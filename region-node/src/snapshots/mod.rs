@@ -1,18 +1,20 @@
 //! The snapshots that this node keeps while backups or exports read them. An extension coordinates the steps.
 
+mod content;
+
 use crate::{
-    inspect::{not_leader, storage},
+    inspect::not_leader,
     region::{Hold, RegionHandle},
     restore::in_progress,
 };
 use afdg_proto::pb::{
-    admin::{ReadSnapshotRequest, ReadSnapshotResponse, Row},
+    admin::{ReadSnapshotRequest, ReadSnapshotResponse},
     internal::{ChangeSnapshotRequest, change_snapshot_request::Step},
 };
-use afdg_region_machine::table::backup_row::is_backed_up;
-use afdg_replication::LongSnapshot;
-use afdg_types::{GridError, Reason, limits::FRAME_BYTES_TARGET, prefix_end};
+use afdg_runtime::Blocking;
+use afdg_types::{GridError, Reason};
 use bytes::Bytes;
+use content::Content;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -31,8 +33,6 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 const SNAPSHOTS_MAX: usize = 4;
 /// Maximum memory for the old rows of all snapshots. Above it, the largest snapshot is deleted.
 const PRESERVED_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Rows per read. Their values may be large.
-const ROWS_AT_ONCE: usize = 32;
 
 /// The ids of a region and of a snapshot.
 type Key = (u64, u64);
@@ -42,7 +42,7 @@ type Key = (u64, u64);
 pub struct Snapshots(Arc<Mutex<BTreeMap<Key, Kept>>>);
 
 struct Kept {
-    rows: Arc<LongSnapshot>,
+    content: Arc<Content>,
     /// The position in the log before the snapshot was taken.
     mark: Option<Bytes>,
     /// Dropping it ends the region's pause.
@@ -71,27 +71,13 @@ impl Snapshots {
         }
     }
 
-    /// Returns the next rows that belong into a backup. Blocks.
-    pub fn read(&self, request: ReadSnapshotRequest) -> Result<ReadSnapshotResponse, GridError> {
-        let snapshot = self.touch((request.region, request.snapshot))?;
-        let (mut rows, mut bytes, mut next) = (Vec::new(), 0, Some(request.from));
-        while let Some(from) = next.filter(|from| request.to.as_ref().is_none_or(|to| from < to)) {
-            if !is_backed_up(&from) {
-                // Skips the rest of the table.
-                next = prefix_end(&from[..1]).map(Bytes::from);
-                continue;
-            }
-            let range = snapshot.read(from, request.to.clone(), ROWS_AT_ONCE).map_err(storage)?;
-            for (key, value) in range.rows.into_iter().filter(|(key, _)| is_backed_up(key)) {
-                if bytes >= FRAME_BYTES_TARGET {
-                    return Ok(ReadSnapshotResponse { rows, next: Some(key) });
-                }
-                bytes += key.len() + value.len();
-                rows.push(Row { key, value });
-            }
-            next = range.to;
-        }
-        Ok(ReadSnapshotResponse { rows, next: None })
+    /// Returns the next rows that belong into a backup.
+    pub async fn read(
+        &self,
+        threads: &Arc<dyn Blocking>,
+        request: ReadSnapshotRequest,
+    ) -> Result<ReadSnapshotResponse, GridError> {
+        self.touch((request.region, request.snapshot))?.read(threads, request.from, request.to).await
     }
 
     /// Deletes snapshots that are unused or too large. Never returns.
@@ -100,7 +86,8 @@ impl Snapshots {
             sleep(Duration::from_secs(1)).await;
             let mut all = self.lock();
             all.retain(|_, kept| kept.used.elapsed() < UNUSED_MAX);
-            let sizes: Vec<_> = all.iter().map(|(key, kept)| (kept.rows.preserved_bytes(), *key)).collect();
+            let sizes: Vec<_> =
+                all.iter().map(|(key, kept)| (kept.content.preserved_bytes(), *key)).collect();
             if sizes.iter().map(|(bytes, _)| bytes).sum::<usize>() > PRESERVED_BYTES_MAX
                 && let Some((bytes, key)) = sizes.into_iter().max()
             {
@@ -135,10 +122,11 @@ impl Snapshots {
             }
             sleep(Duration::from_millis(1)).await;
         }
-        let (store, mut all) = (handle.replica.rows(), self.lock());
+        let mut all = self.lock();
         check_room(&all, key)?;
-        let mark = store.mark();
-        all.insert(key, Kept { rows: store.long_snapshot(), mark, pause: Some(pause), used: Instant::now() });
+        let mark = handle.replica.rows().mark();
+        let content = Arc::new(Content::take(&handle.replica));
+        all.insert(key, Kept { content, mark, pause: Some(pause), used: Instant::now() });
         Ok(())
     }
 
@@ -150,11 +138,11 @@ impl Snapshots {
         if handle.replica.rows().mark() == mark { Ok(()) } else { Err(has_changed(key)) }
     }
 
-    fn touch(&self, key: Key) -> Result<Arc<LongSnapshot>, GridError> {
+    fn touch(&self, key: Key) -> Result<Arc<Content>, GridError> {
         let mut all = self.lock();
         let kept = all.get_mut(&key).ok_or_else(|| lost(key))?;
         kept.used = Instant::now();
-        Ok(Arc::clone(&kept.rows))
+        Ok(Arc::clone(&kept.content))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Kept>> {

@@ -167,7 +167,7 @@ async fn an_interrupted_restore_of_an_old_backup_continues_with_fewer_regions() 
             ..Default::default()
         })
         .await?;
-    for table in [0x01, 0x02, 0x10, 0x20, 0x21, 0x27, 0x31, 0x40] {
+    for table in [0x01, 0x02, 0x10, 0x20, 0x21, 0x27, 0x31, 0x40, 0x60, 0xf0, 0xf1] {
         let rows = vec![Row { key: vec![table].into(), value: "junk".into() }];
         let refusal =
             backups.restore_rows(RestoreRowsRequest { backup: backup.clone(), region: 1, rows }).await;

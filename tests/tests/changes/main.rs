@@ -5,6 +5,7 @@ mod evolving;
 mod outside;
 mod payment;
 mod resumed;
+mod topic_backups;
 mod versions;
 
 mod club {

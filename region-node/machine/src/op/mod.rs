@@ -54,9 +54,7 @@ pub use trim_partition::TrimPartition;
 
 use crate::table::{inbox::AcceptedSend, replies::TurnReply};
 use afdg_types::{
-    AgentRef, HostedVersions, MessageId, Origin,
-    limits::{RESTORE_FORMAT_VERSION, STEPS_FORMAT_VERSION},
-    topics::TOPICS_FORMAT_VERSION,
+    AgentRef, HostedVersions, MessageId, Origin, limits::STEPS_FORMAT_VERSION, topics::TOPICS_FORMAT_VERSION,
 };
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +91,7 @@ impl Op {
             Self::TrimPartition(_) => TOPICS_FORMAT_VERSION,
             op if op.turn().is_some_and(|turn| !turn.publications.is_empty()) => TOPICS_FORMAT_VERSION,
             Self::RecordStep(_) | Self::CompletePromise(_) | Self::SuspendTurn(_) => STEPS_FORMAT_VERSION,
-            Self::Restore(_) => RESTORE_FORMAT_VERSION,
+            Self::Restore(op) => op.format_version(),
             Self::ReleaseVersion(_) => HostedVersions::FORMAT_VERSION,
             op if op.version().is_some_and(Option::is_some) => HostedVersions::FORMAT_VERSION,
             op if op.origin().is_some_and(|origin| !origin.is_empty()) => Origin::FORMAT_VERSION,

@@ -5,11 +5,11 @@
 
 use super::OpOutcome;
 use crate::table::{
-    backup_row::BackupRow,
+    backup_row::{BackupRow, is_of_topic},
     numbers::Numbers,
     restore::{self, Gap, RestoreState},
 };
-use afdg_types::{RowsError, RowsMut};
+use afdg_types::{RowsError, RowsMut, limits::RESTORE_FORMAT_VERSION, topics::TOPICS_FORMAT_VERSION};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,13 @@ pub enum RestoreStep {
 }
 
 impl Restore {
+    pub(crate) fn format_version(&self) -> u32 {
+        match &self.step {
+            RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_topic(key)) => TOPICS_FORMAT_VERSION,
+            RestoreStep::Begin(_) | RestoreStep::Put(_) | RestoreStep::Finish => RESTORE_FORMAT_VERSION,
+        }
+    }
+
     pub(crate) fn apply(
         &self,
         numbers: &mut Numbers,
@@ -48,8 +55,14 @@ impl Restore {
                 let Ok(decoded) = decoded.collect::<Result<Vec<_>, _>>() else {
                     return Ok(OpOutcome::NotRestored);
                 };
-                decoded.into_iter().try_for_each(|row| row.put(state.gap, rows))?;
+                let mut is_complete = true;
+                for row in decoded {
+                    is_complete &= row.put(state.gap, rows)?;
+                }
                 *numbers = Numbers::restore(rows)?;
+                if !is_complete {
+                    return Ok(OpOutcome::NotRestored);
+                }
             }
             (Some(state), RestoreStep::Finish) => {
                 restore::put(rows, &RestoreState { is_finished: true, ..state })?

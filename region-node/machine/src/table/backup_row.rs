@@ -2,14 +2,14 @@
 //! other regions.
 
 use super::{
-    ACCEPTED, DEAD_LETTERS, ENTITIES, EXPIRIES, FENCE, GARBAGE, INBOX, LASTING_REPLIES, NUMBERS, OUTBOX,
-    RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES,
-    STEPS,
+    ACCEPTED, DEAD_LETTERS, DELETED_PARTITIONS, ENTITIES, EXPIRIES, FENCE, GARBAGE, INBOX, LASTING_REPLIES,
+    NUMBERS, OUTBOX, PARTITION_HEADS, RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN,
+    ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS,
     dead_letters::{self, DeadLetter},
     decode_value, decode_with_origin, entities, garbage,
     inbox::{self, AcceptedSend, Place},
     outbox::{self, OutgoingSend},
-    put_agent,
+    partitions, put_agent,
     recorded_turns::{self, RecordedTurn},
     replies::{self, Reply},
     restore::Gap,
@@ -20,6 +20,8 @@ use super::{
 use afdg_types::{
     AgentRef, MessageId, Origin, RowsError, RowsMut, Slot,
     planted::{Bug, planted},
+    segments::{self, CHUNKS, Extent, SEGMENTS, SegmentId},
+    topics::PartitionId,
 };
 use bytes::Bytes;
 
@@ -31,6 +33,11 @@ pub fn is_backed_up(key: &[u8]) -> bool {
         Some(LASTING_REPLIES) => !planted(Bug::BackupWithoutReplies),
         _ => true,
     }
+}
+
+/// Returns `true` if the key belongs to one of the tables of topics.
+pub(crate) fn is_of_topic(key: &[u8]) -> bool {
+    matches!(key.first().copied(), Some(PARTITION_HEADS..=DELETED_PARTITIONS | SEGMENTS | CHUNKS))
 }
 
 /// Returns the key prefixes of an agent's entities, unfinished messages and schedules, in order. Without an agent, returns
@@ -104,6 +111,23 @@ pub enum BackupRow {
         key: Bytes,
         value: Bytes,
     },
+    /// A row of [`partitions`] or of their producers.
+    Partition {
+        partition: PartitionId,
+        key: Bytes,
+        value: Bytes,
+    },
+    /// Only verifies the segment's chunks. Restoring them creates this row again.
+    Segment {
+        id: SegmentId,
+        extent: Extent,
+    },
+    /// A part of a segment's file. Chunks must be restored in order.
+    Chunk {
+        id: SegmentId,
+        position: u64,
+        bytes: Bytes,
+    },
 }
 
 impl BackupRow {
@@ -160,6 +184,19 @@ impl BackupRow {
                 let agent = garbage::agent_of(key, value)?.ok_or_else(malformed)?;
                 Self::Garbage { agent, key: key.clone(), value: value.clone() }
             }
+            PARTITION_HEADS..=DELETED_PARTITIONS => {
+                let partition = partitions::check_row(key, value).ok_or_else(malformed)?;
+                Self::Partition { partition, key: key.clone(), value: value.clone() }
+            }
+            SEGMENTS => {
+                let (id, extent) = segments::decode(key, value)?;
+                Self::Segment { id, extent }
+            }
+            CHUNKS if !value.is_empty() => {
+                let (id, position) = SegmentId::from_key(key).ok_or_else(malformed)?;
+                let position = position.try_into().map(u64::from_be_bytes).map_err(|_| malformed())?;
+                Self::Chunk { id, position, bytes: value.clone() }
+            }
             _ => return Err(malformed()),
         })
     }
@@ -167,7 +204,11 @@ impl BackupRow {
     /// Returns the agent that the row belongs to, if the row names it.
     pub fn agent(&self) -> Option<&AgentRef> {
         match self {
-            Self::Counter { .. } | Self::Reply { .. } => None,
+            Self::Counter { .. }
+            | Self::Reply { .. }
+            | Self::Partition { .. }
+            | Self::Segment { .. }
+            | Self::Chunk { .. } => None,
             Self::Entity { agent, .. }
             | Self::RecordedTurn { agent, .. }
             | Self::Inbox { agent, .. }
@@ -180,16 +221,26 @@ impl BackupRow {
         }
     }
 
+    /// Returns the partition that the row describes, if any.
+    pub fn partition(&self) -> Option<PartitionId> {
+        if let Self::Segment { id, .. } | Self::Chunk { id, .. } = self {
+            return Some(id.partition);
+        }
+        if let Self::Partition { partition, .. } = self { Some(*partition) } else { None }
+    }
+
     /// Returns the row's slot, or `None` if every region needs the row.
     pub fn slot(&self) -> Option<Slot> {
         match self {
             Self::Reply { reply, .. } => Some(reply.slot),
-            row => row.agent().map(Slot::of),
+            row => row.agent().map(Slot::of).or_else(|| Some(row.partition()?.slot)),
         }
     }
 
     /// Writes the row and its index. Writing the same row again changes nothing.
-    pub(crate) fn put(self, gap: Gap, rows: &mut dyn RowsMut) -> Result<(), RowsError> {
+    ///
+    /// Returns `false` for a chunk whose predecessor is missing.
+    pub(crate) fn put(self, gap: Gap, rows: &mut dyn RowsMut) -> Result<bool, RowsError> {
         match self {
             Self::Counter { table, value } => {
                 // Big-endian bytes have the order of their numbers.
@@ -220,7 +271,16 @@ impl BackupRow {
             }
             Self::Step { key, step } => steps::put(rows, &key, &step)?,
             Self::Garbage { key, value, .. } => rows.put(key, value),
+            Self::Partition { key, value, .. } => partitions::restore_row(rows, key, value, gap)?,
+            Self::Segment { .. } => {}
+            Self::Chunk { id, position, bytes } => {
+                let end = segments::get(rows, id)?.unwrap_or_default().bytes;
+                if position != end {
+                    return Ok(position.saturating_add(bytes.len() as u64) <= end);
+                }
+                segments::append(rows, id, [bytes])?;
+            }
         }
-        Ok(())
+        Ok(true)
     }
 }

@@ -12,7 +12,7 @@
 
 use super::{
     BATCH_INDEX, DELETED_PARTITIONS, PARTITION_HEADS, SEGMENT_SUMMARIES, decode_value, encode_value,
-    producers,
+    producers, restore::Gap,
 };
 use afdg_records::Batch;
 use afdg_types::{
@@ -270,6 +270,22 @@ pub fn check_row(key: &[u8], value: &[u8]) -> Option<PartitionId> {
         (table, length) => length == 8 && producers::is_valid_row(table, value),
     };
     is_valid.then_some(partition)
+}
+
+/// Writes a row that has passed [`check_row`]. Records don't age during the gap, or retention would empty an old backup.
+pub(super) fn restore_row(
+    rows: &mut dyn RowsMut,
+    key: Bytes,
+    mut value: Bytes,
+    gap: Gap,
+) -> Result<(), RowsError> {
+    if key.first() == Some(&SEGMENT_SUMMARIES) {
+        let summary: Summary = decode_value("summary", &value)?;
+        let [created_ms, changed_ms] = [summary.created_ms, summary.changed_ms].map(|ms| gap.skip(ms));
+        value = encode_value(&Summary { created_ms, changed_ms, ..summary })?;
+    }
+    rows.put(key, value);
+    Ok(())
 }
 
 /// Describes a partition whose rows contradict each other, if there is one. Reads the rows of all segments.

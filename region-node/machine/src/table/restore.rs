@@ -1,6 +1,6 @@
 //! The backup from which the region is restored. Key: `0x03`. Value: [`RestoreState`].
 
-use super::{ENTITIES, RESTORE, ROUTER_IDS_FORGOTTEN, decode_value, encode_value};
+use super::{ENTITIES, PARTITION_HEADS, RESTORE, ROUTER_IDS_FORGOTTEN, decode_value, encode_value};
 use afdg_types::{Rows, RowsError, RowsMut};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub struct RestoreState {
 
 /// The time between a backup and its restore.
 ///
-/// Message ids and unfinished messages don't age during the gap. Otherwise, the restore of an old backup would forget ids,
+/// Message ids, unfinished messages and records don't age during the gap. Otherwise, the restore of an old backup would forget ids,
 /// and could not finish the transfers that were in progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
@@ -46,7 +46,8 @@ pub fn is_running(rows: &dyn Rows) -> Result<bool, RowsError> {
     Ok(get(rows)?.is_some_and(|state| !state.is_finished))
 }
 
-/// Returns `true` if the region has no entities, messages, schedules or replies.
+/// Returns `true` if the region has no entities, messages, schedules, replies or partitions.
 pub fn is_empty(rows: &dyn Rows) -> Result<bool, RowsError> {
-    Ok(rows.scan(&[ENTITIES], Some(&[ROUTER_IDS_FORGOTTEN]), 1)?.is_empty())
+    Ok(rows.scan(&[ENTITIES], Some(&[ROUTER_IDS_FORGOTTEN]), 1)?.is_empty()
+        && rows.scan(&[PARTITION_HEADS], None, 1)?.is_empty())
 }

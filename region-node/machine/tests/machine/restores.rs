@@ -13,7 +13,11 @@ use afdg_region_machine::{
     },
     table::{backup_row::is_backed_up, fence, replies, restore::Gap},
 };
-use afdg_types::MessageId;
+use afdg_types::{
+    MessageId, Slot, TopicId,
+    segments::{self, Extent, SegmentId},
+    topics::PartitionId,
+};
 
 const GAP: Gap = Gap { start_ms: 5, length_ms: 3_000 };
 
@@ -64,6 +68,20 @@ fn merged_regions_continue_with_the_largest_number() {
     let numbers = [255_u64, 256, 7].map(|number| (vec![0x02].into(), number.to_be_bytes().to_vec().into()));
     apply(&mut region, step("a", Put(numbers.into())));
     assert_eq!(region.rows[&[0x02][..]], 256_u64.to_be_bytes()[..]);
+}
+
+#[test]
+fn each_chunk_of_a_segment_is_appended_once_and_in_order() {
+    let id =
+        SegmentId { partition: PartitionId { slot: Slot(0), topic: TopicId(1), index: 0 }, base_offset: 0 };
+    let chunk = |position, bytes: &'static str| step("a", Put(vec![(id.chunk_key(position), bytes.into())]));
+    let mut region = Region::default();
+    apply(&mut region, step("a", Begin(GAP)));
+    let steps =
+        [chunk(2, "cd"), chunk(0, "ab"), chunk(1, "bc"), chunk(2, "cd"), chunk(0, "ab"), chunk(2, "cd")];
+    assert_eq!(steps.map(|step| apply(&mut region, step)), [false, true, false, true, true, true]);
+    assert_eq!(segments::get(&region.rows, id).unwrap(), Some(Extent::default().extended(b"abcd")));
+    assert_eq!([chunk(0, "ab"), step("a", Finish)].map(|op| op.format_version()), [7, 5]);
 }
 
 #[test]
