@@ -21,7 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, ["."])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     // The descriptors that clients can get through server reflection.
-    let public = protox::compile(["afdg/v1/grid.proto"], ["."])?;
+    let public = protox::compile(["afdg/v1/grid.proto", "afdg/v1/topics.proto"], ["."])?;
     std::fs::write(out.join("public.bin"), prost::Message::encode_to_vec(&public))?;
     let mut admin = protox::Compiler::new(["."])?;
     admin.include_imports(true).open_file("afdg/admin/v1/admin.proto")?;

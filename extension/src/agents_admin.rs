@@ -251,7 +251,7 @@ impl AgentsAdmin {
         until: Instant,
     ) -> Result<CancelMessagesResponse, CallError> {
         let CancelMessagesRequest { agent, waiting, message_ids, dry_run, actor, reason } = request;
-        let agent: AgentRef = agent.parse().map_err(|error| key_field::refusal(&error))?;
+        let agent = key_field::parse_agent(&agent)?;
         let region = region_of(&self.router, &agent)?;
         let ids: Result<Vec<MessageId>, _> = message_ids.iter().map(|id| id.parse()).collect();
         let ids = ids.map_err(|error: MessageIdError| GridError::malformed("message_ids", error))?;
@@ -306,8 +306,9 @@ impl AgentsAdmin {
             let text = format!("{} agents are more than {LIST_AGENTS_MAX} at once", agents.len());
             return Err(GridError::new(Reason::InvalidRequest, text).with("field", "agents").into());
         }
-        let agents: Result<Vec<AgentRef>, _> = agents.iter().map(|agent| agent.parse()).collect();
-        let agents = agents.map_err(|error| key_field::refusal(&error))?;
+        let agents: Result<Vec<AgentRef>, _> =
+            agents.iter().map(|agent| key_field::parse_agent(agent)).collect();
+        let agents = agents?;
         let Some(first) = agents.first() else { return Ok(DeleteAgentsResponse::default()) };
         let record = RecordActionRequest {
             actor,
@@ -329,7 +330,7 @@ impl AgentsAdmin {
 
 /// Parses the name of an agent, and checks that the caller may read its data.
 fn readable(caller: &Caller, agent: &str) -> Result<AgentRef, GridError> {
-    let agent: AgentRef = agent.parse().map_err(|error| key_field::refusal(&error))?;
+    let agent = key_field::parse_agent(agent)?;
     caller.access.check_read(&caller.who, agent.as_str())?;
     Ok(agent)
 }

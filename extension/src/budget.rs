@@ -1,5 +1,6 @@
 //! A limit in bytes that many holders share.
 
+use bytes::Bytes;
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering::Relaxed},
@@ -49,6 +50,22 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         self.clear();
+    }
+}
+
+/// Returns bytes that keep `shares` reserved until their last clone is dropped.
+pub(crate) fn holding(bytes: Bytes, shares: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(Holding { bytes, _shares: shares })
+}
+
+struct Holding<T> {
+    bytes: Bytes,
+    _shares: T,
+}
+
+impl<T> AsRef<[u8]> for Holding<T> {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 

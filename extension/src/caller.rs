@@ -239,7 +239,7 @@ impl Caller {
         deadline: Instant,
         purpose: Purpose,
     ) -> Result<Call<'a>, CallError> {
-        let agent: AgentRef = call.agent.parse().map_err(|error| key_field::refusal(&error))?;
+        let agent = key_field::parse_agent(&call.agent)?;
         self.access.check_type(&self.who, agent.agent_type())?;
         let idempotency_key = match call.idempotency_key.as_str() {
             "" => None,
@@ -315,7 +315,7 @@ fn attached(attach: &AttachRequest, deadline: Instant) -> Result<OutgoingMessage
         let what = "an idempotency key is one for an agent: name the agent, or attach by the message's id";
         return Err(GridError::malformed("agent", what));
     }
-    let agent: AgentRef = attach.agent.parse().map_err(|error| key_field::refusal(&error))?;
+    let agent = key_field::parse_agent(&attach.agent)?;
     let id = match &attach.message {
         Some(attach_request::Message::MessageId(id)) => parse_id(id)?,
         Some(attach_request::Message::IdempotencyKey(key)) => {

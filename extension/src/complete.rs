@@ -1,6 +1,6 @@
 //! `afdg.v1.Grid/Complete`: passes the result of a promise to its agent's region.
 
-use crate::caller::Caller;
+use crate::{caller::Caller, key_field::check_public};
 use afdg_proto::pb::v1::{CompleteRequest, complete_request};
 use afdg_router::OutgoingMessage;
 use afdg_types::{
@@ -18,6 +18,7 @@ pub(crate) async fn complete(
     deadline: Instant,
 ) -> Result<(), CallError> {
     let promise: PromiseId = request.promise.parse()?;
+    check_public(&promise.agent)?;
     caller.access.check_call(&caller.who, Target::Agent(promise.agent.as_str()), COMPLETE_METHOD)?;
     let completion = Completion {
         message_id: promise.message_id,

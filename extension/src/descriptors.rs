@@ -387,7 +387,10 @@ pub(crate) mod tests {
     #[test]
     fn types_and_public_services_are_listed() {
         let descriptors = descriptors();
-        assert_eq!(descriptors.services().collect::<Vec<_>>(), ["afdg.v1.Grid", "bank.v1.Account"]);
+        assert_eq!(
+            descriptors.services().collect::<Vec<_>>(),
+            ["afdg.v1.Grid", "afdg.v1.Topics", "bank.v1.Account"]
+        );
     }
 
     #[test]

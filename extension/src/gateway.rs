@@ -18,7 +18,7 @@ use crate::{
     intake::Intake,
     reflection::Reflection,
     schedules_admin::SchedulesAdmin,
-    topics::TopicDirectory,
+    topics::{TopicDirectory, TopicsService, Unread},
 };
 use afdg_catalog_client::TypeInfo;
 use afdg_proto::{
@@ -28,13 +28,14 @@ use afdg_proto::{
             dead_letters_server::DeadLettersServer, groups_server::GroupsServer,
             schedules_server::SchedulesServer, topics_server::TopicsServer as TopicsAdminServer,
         },
-        v1::grid_server::GridServer,
+        v1::{grid_server::GridServer, topics_server::TopicsServer},
     },
     status::{of_grid_error, without_details},
 };
 use afdg_types::{
     GridError, Reason, Remote,
     limits::{FRAME_BYTES_MAX, GRPC_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX},
+    topics::BATCH_BYTES_MAX,
 };
 use bytes::{Buf, Bytes};
 use futures::{
@@ -85,6 +86,7 @@ pub(crate) struct Gateway {
     /// The client, as far as its connection proves who it is.
     who: Who,
     closing: Closing,
+    unread: Unread,
 }
 
 /// Part of a request for a stream. Cancelled when the request's connection is about to be closed.
@@ -97,6 +99,7 @@ struct MainServices {
     /// Calls agents, whose types are services too.
     caller: Caller,
     grid: GridServer<Grid>,
+    topics: TopicsServer<TopicsService>,
     cluster: ClusterServer<ClusterAdmin>,
     agents: AgentsServer<AgentsAdmin>,
     dead_letters: DeadLettersServer<DeadLettersAdmin>,
@@ -113,7 +116,7 @@ impl Gateway {
         caller: Caller,
         grid: Grid,
         cluster: ClusterAdmin,
-        directory: TopicDirectory,
+        topics: TopicsService,
         health: HealthService,
         receiving: Budget,
     ) -> Self {
@@ -143,17 +146,26 @@ impl Gateway {
             // A row can be larger than the largest request, which it contains.
             backups: built_in!(BackupsServer::new(backups), FRAME_BYTES_MAX)
                 .max_encoding_message_size(FRAME_BYTES_MAX),
-            topics_admin: built_in!(TopicsAdminServer::new(directory), ENVELOPED_BYTES_MAX),
+            topics_admin: built_in!(TopicsAdminServer::new(topics.directory.clone()), ENVELOPED_BYTES_MAX),
+            topics: built_in!(TopicsServer::new(topics), BATCH_BYTES_MAX + ENVELOPE_BYTES_MAX),
             reflection_v1: built_in!(ReflectionV1::new(reflection.clone()), REFLECTION_BYTES_MAX),
             reflection_v1alpha: built_in!(ReflectionV1Alpha::new(reflection), REFLECTION_BYTES_MAX),
         };
-        Self { health, main: Arc::new(main), receiving, who: Who::nobody(), closing: Closing::default() }
+        Self {
+            health,
+            main: Arc::new(main),
+            receiving,
+            who: Who::nobody(),
+            closing: Closing::default(),
+            unread: Unread::new(),
+        }
     }
 
     /// Returns the services for one connection.
     pub(crate) fn of_connection(mut self, remote: &Remote, closing: &CancellationToken) -> Self {
         self.who = Who::of_connection(remote);
         self.closing = Closing(Arc::new(closing.clone()));
+        self.unread = self.unread.of_connection();
         self
     }
 
@@ -189,6 +201,9 @@ impl Gateway {
         let is_stream = is_stream(request.uri().path());
         if is_stream {
             request.extensions_mut().insert(self.closing.clone());
+        }
+        if request.uri().path().ends_with("afdg.v1.Topics/Read") {
+            request.extensions_mut().insert(self.unread.clone());
         }
         let share = self.receiving.share();
         request.map(|body| {
@@ -238,6 +253,7 @@ impl MainServices {
         };
         match service.as_str() {
             "afdg.v1.Grid" => self.grid.clone().call(request),
+            "afdg.v1.Topics" => self.topics.clone().call(request).and_then(Unread::encode).boxed(),
             "afdg.admin.v1.Cluster" => self.cluster.clone().call(request),
             "afdg.admin.v1.Agents" => self.agents.clone().call(request),
             "afdg.admin.v1.DeadLetters" => self.dead_letters.clone().call(request),

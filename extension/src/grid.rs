@@ -152,7 +152,7 @@ impl grid_server::Grid for Grid {
 }
 
 /// Returns the deadline of the surrounding gRPC request, or `None` if it has no deadline.
-fn transport_deadline(metadata: &MetadataMap) -> Result<Option<Instant>, Status> {
+pub(crate) fn transport_deadline(metadata: &MetadataMap) -> Result<Option<Instant>, Status> {
     headers::refuse_messaging(metadata.as_ref()).map_err(|error| of_grid_error(&error))?;
     let timeout = headers::timeout(metadata.as_ref()).map_err(|error| of_grid_error(&error))?;
     Ok(timeout.map(|timeout| headers::deadline_after(Some(timeout))))

@@ -16,8 +16,8 @@ use tonic_health::pb::{
     HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus, health_server,
 };
 
-/// Names for the whole server, for the generic service, and for readiness probes.
-const NAMES: [&str; 3] = ["", "afdg.v1.Grid", "readiness"];
+/// Names for the whole server, for the generic services, and for readiness probes.
+const NAMES: [&str; 4] = ["", "afdg.v1.Grid", "afdg.v1.Topics", "readiness"];
 /// Name for liveness probes. Serving from the start until the process ends.
 const LIVENESS: &str = "liveness";
 /// Maximum size of a request, which contains only a name.

@@ -1,7 +1,8 @@
 //! Finds and validates the agent's key in a request.
 
 use crate::wire::{self, Value};
-use afdg_types::{AgentRef, AgentRefError, GridError, Reason};
+use afdg_router::unknown_type;
+use afdg_types::{AgentRef, AgentRefError, GridError, Reason, topics::is_system_type};
 
 /// Returns the text of field `number`, or `None` if it is absent or empty. As always in protobuf, the last
 /// occurrence of a field counts.
@@ -58,6 +59,17 @@ pub(crate) fn refusal(error: &AgentRefError) -> GridError {
         }
     };
     GridError::new(reason, error.to_string()).with("field", field)
+}
+
+/// Parses an agent's address that a client has sent.
+pub(crate) fn parse_agent(text: &str) -> Result<AgentRef, GridError> {
+    let agent = text.parse().map_err(|error| refusal(&error))?;
+    check_public(&agent).map(|()| agent)
+}
+
+/// Refuses partitions and consumer groups. The router reaches them, and they trust their requests.
+pub(crate) fn check_public(agent: &AgentRef) -> Result<(), GridError> {
+    if is_system_type(agent.agent_type()) { Err(unknown_type(agent.agent_type())) } else { Ok(()) }
 }
 
 /// Returns the address of an agent whose type is known to exist.

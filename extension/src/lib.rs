@@ -5,6 +5,7 @@
 //! - Every known agent type, as the gRPC service that its `.proto` declares. Requests and responses pass
 //!   through as bytes.
 //! - `afdg.v1.Grid`, for clients without generated stubs.
+//! - `afdg.v1.Topics`, which publishes and reads records.
 //! - `afdg.admin.v1`, for operators. Requests about the cluster go to the catalog, those about agents
 //!   to region nodes.
 //! - Server reflection and health.

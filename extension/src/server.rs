@@ -17,7 +17,7 @@ use crate::{
     page_tokens::PageTokens,
     port::Port,
     tokens::{TokenFileError, Tokens},
-    topics::TopicDirectory,
+    topics::{TopicDirectory, TopicsService},
 };
 use afdg_catalog_client::{CatalogClient, InvalidAddresses};
 use afdg_region_client::RegionClients;
@@ -245,9 +245,11 @@ impl Running {
                 self.connections.clone().serve_kafka(listener, Arc::new(port), self.serving.draining());
             self.serving.spawn_until_done("accept Kafka clients", OnEnd::StopServer, task);
         }
+        let topics =
+            TopicsService::new(directory.clone(), Arc::clone(&world.threads), self.serving.draining());
         let grid = Grid::new(caller.clone(), self.serving.clone());
         let cluster = ClusterAdmin { catalog, router: self.router.clone(), clock, caller: caller.clone() };
-        let gateway = Gateway::new(caller, grid, cluster, directory, self.health.service(), receiving);
+        let gateway = Gateway::new(caller, grid, cluster, topics, self.health.service(), receiving);
         let accept = |name, listener, port| {
             let task = self.connections.clone().serve(listener, port, self.serving.draining());
             self.serving.spawn_until_done(name, OnEnd::StopServer, task);

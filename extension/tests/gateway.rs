@@ -450,6 +450,7 @@ async fn reflection_tells_of_the_agent_types() {
         names,
         [
             "afdg.v1.Grid",
+            "afdg.v1.Topics",
             "bank.v1.Account",
             "grpc.health.v1.Health",
             "grpc.reflection.v1.ServerReflection",
@@ -502,7 +503,7 @@ async fn an_agent_type_is_a_healthy_service_while_the_grid_has_it() {
     let grid = grid().await;
     let mut client = HealthClient::new(grid.channel.clone());
     let of = |service: &str| HealthCheckRequest { service: service.to_owned() };
-    for service in ["", "afdg.v1.Grid", "bank.v1.Account"] {
+    for service in ["", "afdg.v1.Grid", "afdg.v1.Topics", "bank.v1.Account"] {
         let answer = client.check(of(service)).await.unwrap().into_inner();
         assert_eq!(answer.status(), ServingStatus::Serving, "{service}");
     }

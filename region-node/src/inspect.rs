@@ -14,7 +14,8 @@ use afdg_agent::{
 use afdg_proto::pb::admin::OpenPromise;
 use afdg_proto::pb::internal::{
     self, FailingSend, InspectAgentRequest, InspectAgentResponse, InspectedEntity, ListAgentsRequest,
-    ListAgentsResponse, ListBlockedAgentsResponse, QueuedMessage, RunningTurn, WaitedCall,
+    ListAgentsResponse, ListBlockedAgentsResponse, QueuedMessage, ReadEntityRequest, ReadEntityResponse,
+    RunningTurn, WaitedCall,
 };
 use afdg_region_leader::{ActiveTurn, AgentState, BlockedAgent, MessageView, UndeliveredSend};
 use afdg_region_machine::{
@@ -134,14 +135,41 @@ fn json_of_first(items: &[serde_json::Value], room: &mut usize) -> String {
     json
 }
 
-/// Returns the agent's entities with their first items, all as of one moment.
-async fn entities(
+/// Returns items of one entity as JSON.
+pub async fn read_entity(
+    handle: &RegionHandle,
+    node_context: &NodeContext,
+    request: &ReadEntityRequest,
+) -> Result<ReadEntityResponse, GridError> {
+    let agent = request.agent.parse().map_err(|error| GridError::malformed("agent", error))?;
+    let read = |view| inspect::items(view, &request.entity, request.index, request.items_max);
+    let found = read_committed(RegionId(request.region), handle, node_context, &agent, read).await?;
+    let (mut items_json, mut bytes) = (Vec::new(), 0);
+    for json in found.items.iter().map(ToString::to_string) {
+        bytes += json.len();
+        if bytes > request.bytes_max as usize && !items_json.is_empty() {
+            break;
+        }
+        if bytes > limits::MESSAGE_BYTES_MAX {
+            let text = format!(
+                "item {} has {bytes} bytes as JSON, too many for a response; read from the next one",
+                request.index
+            );
+            return Err(GridError::new(Reason::MessageTooLarge, text));
+        }
+        items_json.push(json.into());
+    }
+    Ok(ReadEntityResponse { items_json, length: found.length })
+}
+
+/// Runs `read` on the agent's committed data, and again if a turn has changed the data meanwhile.
+async fn read_committed<T, F: Future<Output = Result<T, InspectError>>>(
     region: RegionId,
     handle: &RegionHandle,
     node_context: &NodeContext,
     agent: &AgentRef,
-    items_max: u32,
-) -> Result<Vec<InspectedEntity>, GridError> {
+    read: impl Fn(Arc<dyn TurnView>) -> F,
+) -> Result<T, GridError> {
     let rows = AgentRows {
         region,
         agent: agent.clone(),
@@ -172,10 +200,13 @@ async fn entities(
         };
         let (router, program) = (Arc::clone(&node_context.router), Arc::clone(&node_context.program));
         let view = Arc::new(View::of_read(rows.clone(), Calls::new(caller, router, program, None)));
-        let shown = read_entities(Arc::clone(&view) as Arc<dyn TurnView>, items_max).await;
+        let shown = read(Arc::clone(&view) as Arc<dyn TurnView>).await;
         // A turn that is committed between two reads can make them fail, or contradict each other.
         if attempts == READS_MAX || view.is_consistent().map_err(storage)? {
-            return shown.map_err(storage);
+            return shown.map_err(|error| match error {
+                InspectError::EntityKey(error) => GridError::malformed("entity", error),
+                InspectError::Rows(error) => storage(error),
+            });
         }
         attempts += 1;
     }
@@ -207,7 +238,8 @@ pub async fn inspect_agent(
     let agent: AgentRef = request.agent.parse().map_err(|error: afdg_types::AgentRefError| {
         GridError::new(Reason::KeyMalformed, error.to_string()).with("field", "agent")
     })?;
-    let entities = entities(region, handle, node_context, &agent, request.items_max).await?;
+    let read = |view| read_entities(view, request.items_max);
+    let entities = read_committed(region, handle, node_context, &agent, read).await?;
     let stored = handle.replica.rows().as_ref();
     let sends = inbox::of_agent(stored, &agent, SENDS_MAX).map_err(storage)?;
     let schedules = schedules::count_of_agent(handle.replica.rows().as_ref(), &agent, SCHEDULES_MAX);

@@ -23,11 +23,11 @@ use afdg_proto::{
         InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
         ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
         ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-        OfferLeadershipResponse, OutcomeFrame, ReadPartitionsRequest, ReadPartitionsResponse,
-        RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterRequest,
-        ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
-        SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
-        region_node_server::RegionNode,
+        OfferLeadershipResponse, OutcomeFrame, ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest,
+        ReadPartitionsResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
+        SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
+        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
+        TransferLeaderResponse, region_node_server::RegionNode,
     },
     purpose,
     status::of_grid_error,
@@ -195,6 +195,17 @@ impl RegionNode for RegionService {
         let known = routes.wait_for(|routes| routes.epoch.0 >= epoch).await;
         known.map_err(|_| of_grid_error(&GridError::new(Reason::Draining, "the node is stopping")))?;
         Ok(Response::new(AwaitRoutesResponse {}))
+    }
+
+    async fn read_entity(
+        &self,
+        request: Request<ReadEntityRequest>,
+    ) -> Result<Response<ReadEntityResponse>, Status> {
+        let request = request.into_inner();
+        let handle = self.serving(request.region).map_err(|status| *status)?;
+        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
+        let found = inspect::read_entity(&handle, &self.node_context, &request).await;
+        found.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 
     async fn inspect_agent(

@@ -171,6 +171,23 @@ pub fn topic_full(partition: PartitionId, bytes_max: u64) -> GridError {
     GridError::new(Reason::TopicFull, text)
 }
 
+/// Returns the hash by which Kafka's Java client selects a partition, modulo their number: the lower 31 bits of
+/// Austin Appleby's MurmurHash2.
+pub fn key_hash(key: &[u8]) -> u32 {
+    const SEED: u32 = 0x9747_b28c;
+    let multiply = |value: u32| value.wrapping_mul(0x5bd1_e995);
+    let mut hash = SEED ^ key.len() as u32;
+    for chunk in key.chunks(4) {
+        let word = chunk.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte));
+        hash = match chunk.len() {
+            4 => multiply(hash) ^ multiply(multiply(word) ^ multiply(word) >> 24),
+            _ => multiply(hash ^ word),
+        };
+    }
+    hash = multiply(hash ^ hash >> 13);
+    (hash ^ hash >> 15) & 0x7fff_ffff
+}
+
 /// Checks the name of a topic. The rules are Kafka's.
 pub fn check_topic_name(name: &str) -> Result<(), GridError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
@@ -259,6 +276,12 @@ impl fmt::Display for PartitionId {
 mod tests {
     use super::*;
     use crate::SlotRange;
+
+    #[test]
+    fn keys_have_the_hashes_that_kafka_python_computes() {
+        let hashes = ["", "a", "é", "山", "four", "order-山田"].map(|key| key_hash(key.as_bytes()));
+        assert_eq!(hashes, [275646681, 584102524, 186971271, 1672603887, 299630654, 1927630183]);
+    }
 
     #[test]
     fn partitions_cover_the_ranges_of_regions_and_have_agents_in_their_first_slot() {

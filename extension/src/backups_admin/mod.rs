@@ -4,7 +4,7 @@
 mod restore;
 mod snapshot;
 
-use crate::{access::signed, agents_admin::call_each, cluster_admin::time_for, key_field};
+use crate::{access::signed, agents_admin::call_each, cluster_admin::time_for, key_field::parse_agent};
 use afdg_catalog_client::{CatalogClient, Routes};
 use afdg_proto::{
     pb::{
@@ -19,7 +19,7 @@ use afdg_proto::{
     status::of_call_error,
 };
 use afdg_router::Router;
-use afdg_types::{AgentRef, CallError, GridError, Reason, import::IMPORT_METHOD, limits::IMPORT_AGENTS_MAX};
+use afdg_types::{CallError, GridError, Reason, import::IMPORT_METHOD, limits::IMPORT_AGENTS_MAX};
 use std::sync::Arc;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -111,10 +111,6 @@ impl BackupsAdmin {
         let failures = call_each(&self.router, IMPORT_METHOD, imports, until).await;
         Ok(ImportAgentsResponse { failures: failures.into_iter().collect() })
     }
-}
-
-fn parse_agent(text: &str) -> Result<AgentRef, GridError> {
-    text.parse().map_err(|error| key_field::refusal(&error))
 }
 
 /// Returns the routes, once they contain all regions.

@@ -15,7 +15,7 @@ mod guard;
 mod json;
 
 use crate::{
-    budget::{Budget, Share},
+    budget::{Budget, Share, holding},
     gateway::Gateway,
 };
 use afdg_proto::status::{of_grid_error, to_call_error};
@@ -109,7 +109,7 @@ impl Console {
             reserve(&mut share, chunk.len())?;
             bytes.extend_from_slice(&chunk);
         }
-        Ok(Bytes::from_owner(Buffered { bytes: bytes.into(), _share: share }))
+        Ok(holding(bytes.into(), share))
     }
 
     /// Runs a conversion outside the threads that serve clients.
@@ -129,19 +129,7 @@ impl Console {
     fn buffer(&self, bytes: Bytes) -> Result<Bytes, Status> {
         let mut share = self.buffered.share();
         reserve(&mut share, bytes.len())?;
-        Ok(Bytes::from_owner(Buffered { bytes, _share: share }))
-    }
-}
-
-/// Bytes that count towards [`BUFFERED_BYTES_MAX`] until they are dropped.
-struct Buffered {
-    bytes: Bytes,
-    _share: Share,
-}
-
-impl AsRef<[u8]> for Buffered {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
+        Ok(holding(bytes, share))
     }
 }
 

@@ -2,5 +2,14 @@
 
 mod admin;
 mod directory;
+mod entity;
+mod page;
+mod partition;
+mod publish;
+mod read;
+mod service;
+mod unread;
 
 pub(crate) use directory::{TopicDirectory, await_routes};
+pub(crate) use service::TopicsService;
+pub(crate) use unread::Unread;

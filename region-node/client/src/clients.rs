@@ -13,9 +13,10 @@ use afdg_proto::{
         InspectAgentResponse, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
         ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest,
         ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse,
-        ReadPartitionsRequest, ReadPartitionsResponse, RestoreRegionRequest, RestoreRegionResponse,
-        SampleItemsRequest, SampleItemsResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
-        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
+        ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
+        RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterStart,
+        SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse,
+        TransferLeaderRequest, TransferLeaderResponse,
     },
     peer_auth::PeerToken,
     status::to_call_error,
@@ -156,6 +157,8 @@ requests! {
     read_snapshot(ReadSnapshotRequest) -> ReadSnapshotResponse;
     /// Carries out one step of a restore. The node must lead the region.
     restore_region(RestoreRegionRequest) -> RestoreRegionResponse;
+    /// Reads items of an entity. The node must lead the region.
+    read_entity(ReadEntityRequest) -> ReadEntityResponse;
     /// Waits until the node has the routes of an epoch.
     await_routes(AwaitRoutesRequest) -> AwaitRoutesResponse;
     /// Reads partitions of one region. The node must lead the region.

@@ -10,10 +10,11 @@ use afdg_proto::pb::internal::{
     InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
     ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
     ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-    OfferLeadershipResponse, Outcome, OutcomeFrame, ReadPartitionsRequest, ReadPartitionsResponse,
-    RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterRequest,
-    ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
-    SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse, outcome,
+    OfferLeadershipResponse, Outcome, OutcomeFrame, ReadEntityRequest, ReadEntityResponse,
+    ReadPartitionsRequest, ReadPartitionsResponse, RestoreRegionRequest, RestoreRegionResponse,
+    SampleItemsRequest, SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart,
+    SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse,
+    TransferLeaderRequest, TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -192,6 +193,13 @@ impl RegionNode for Service {
         _: Request<AwaitRoutesRequest>,
     ) -> Result<Response<AwaitRoutesResponse>, Status> {
         Ok(Response::new(AwaitRoutesResponse {}))
+    }
+
+    async fn read_entity(
+        &self,
+        _: Request<ReadEntityRequest>,
+    ) -> Result<Response<ReadEntityResponse>, Status> {
+        Ok(Response::new(ReadEntityResponse::default()))
     }
 
     async fn inspect_agent(

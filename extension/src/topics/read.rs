@@ -1,0 +1,191 @@
+//! `afdg.v1.Topics/Read`: loads records, and waits if there are too few.
+//!
+//! Loading needs a permit, and a waiting read holds neither a permit nor records. So the memory stays bounded when one
+//! batch wakes thousands of readers.
+
+use super::{
+    TopicDirectory,
+    entity::EntitySource,
+    page::Page,
+    partition::{Decoder, PartitionSource},
+};
+use crate::{access::Who, caller::deadline_of, region_questions::bounded};
+use afdg_proto::pb::v1::{
+    Edge, ReadRequest, ReadResponse,
+    read_request::{self, From},
+};
+use afdg_router::Start;
+use afdg_runtime::Blocking;
+use afdg_types::{
+    GridError, Reason, RegionId, Slot,
+    limits::{GRPC_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX},
+    topics::READ_WAIT_MS_MAX,
+};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout_at},
+};
+use tokio_util::sync::CancellationToken;
+
+const BYTES_DEFAULT: u32 = 1024 * 1024;
+/// Maximum number of reads that load records at the same time.
+const LOADING_MAX: usize = 64;
+/// The same for one region, so that a region without a leader leaves permits for the others.
+const REGION_LOADING_MAX: usize = 8;
+/// Permits for waiting reads: see [`Source::WAIT_PERMITS`].
+const WAITING_MAX: usize = 16_384;
+/// Pause before records are loaded again because they had fewer bytes than `bytes_min`.
+const RELOAD_PAUSE: Duration = Duration::from_millis(20);
+/// Longest time by which a wait ends before the deadline, for the last load.
+const LAST_LOAD_TIME: Duration = Duration::from_secs(2);
+const FULL_RETRY_AFTER_MS: u64 = 500;
+
+/// A partition or an entity, and the position from which one request reads it.
+pub(super) trait Source {
+    /// The permits that a waiting read takes, by the work that it causes.
+    const WAIT_PERMITS: u32;
+
+    fn slot(&self) -> Slot;
+    /// Checks the caller's access, which can end during a wait. Returns the records that fit into a page like `empty`.
+    async fn load(&mut self, empty: &Page, deadline: Instant) -> Result<Page, GridError>;
+    /// Waits until a load may have another result than `last`.
+    async fn changed(&self, last: &ReadResponse, deadline: Instant);
+}
+
+pub(super) struct Readers {
+    directory: TopicDirectory,
+    decoder: Decoder,
+    /// The semaphores are never closed.
+    loading: Semaphore,
+    loading_by_region: Mutex<BTreeMap<Option<RegionId>, Arc<Semaphore>>>,
+    waiting: Semaphore,
+    draining: CancellationToken,
+}
+
+struct Limits {
+    empty: Page,
+    bytes_min: u32,
+    wait_end: Instant,
+    deadline: Instant,
+}
+
+impl Readers {
+    pub(super) fn new(
+        directory: TopicDirectory,
+        threads: Arc<dyn Blocking>,
+        draining: CancellationToken,
+    ) -> Self {
+        Self {
+            directory,
+            decoder: Decoder::new(threads),
+            loading: Semaphore::new(LOADING_MAX),
+            loading_by_region: Mutex::default(),
+            waiting: Semaphore::new(WAITING_MAX),
+            draining,
+        }
+    }
+
+    pub(super) async fn read(
+        &self,
+        who: &Who,
+        request: ReadRequest,
+        deadline: Option<Instant>,
+    ) -> Result<ReadResponse, GridError> {
+        let limits = Limits::of(&request, deadline)?;
+        let from = start_of(request.from)?;
+        match request.source {
+            Some(read_request::Source::Partition(wanted)) => {
+                let source =
+                    PartitionSource::open(&self.directory, &self.decoder, who, wanted, from, limits.deadline);
+                self.read_from(source.await?, limits).await
+            }
+            Some(read_request::Source::Entity(wanted)) => {
+                self.read_from(EntitySource::new(&self.directory, who, wanted, from)?, limits).await
+            }
+            None => Err(GridError::malformed("source", "the source is missing; set 'partition' or 'entity'")),
+        }
+    }
+
+    async fn read_from<S: Source>(&self, mut source: S, limits: Limits) -> Result<ReadResponse, GridError> {
+        loop {
+            let page = self.load(&mut source, &limits).await?;
+            if page.is_enough(limits.bytes_min)
+                || Instant::now() >= limits.wait_end
+                || self.draining.is_cancelled()
+            {
+                return Ok(page.into_response());
+            }
+            let mut last = page.into_response();
+            let had_records = !std::mem::take(&mut last.records).is_empty();
+            let _waiting = self.waiting.try_acquire_many(S::WAIT_PERMITS).map_err(|_| overloaded())?;
+            let changed = async {
+                if had_records {
+                    sleep(RELOAD_PAUSE).await;
+                }
+                source.changed(&last, limits.deadline).await;
+            };
+            let has_changed = matches!(
+                self.draining.run_until_cancelled(timeout_at(limits.wait_end, changed)).await,
+                Some(Ok(()))
+            );
+            if !has_changed && !had_records {
+                return Ok(last);
+            }
+        }
+    }
+
+    async fn load(&self, source: &mut impl Source, limits: &Limits) -> Result<Page, GridError> {
+        let of_region = self.permits_of(source.slot());
+        let permits = async { (of_region.acquire().await, self.loading.acquire().await) };
+        let _permits = timeout_at(limits.deadline, permits).await.map_err(|_| overloaded())?;
+        source.load(&limits.empty, limits.deadline).await
+    }
+
+    fn permits_of(&self, slot: Slot) -> Arc<Semaphore> {
+        let region = self.directory.router.routes().region_of(slot).map(|region| region.id);
+        let mut regions = self.loading_by_region.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(regions.entry(region).or_insert_with(|| Arc::new(Semaphore::new(REGION_LOADING_MAX))))
+    }
+}
+
+impl Limits {
+    fn of(request: &ReadRequest, deadline: Option<Instant>) -> Result<Self, GridError> {
+        let bytes_max =
+            bounded("bytes_max", request.bytes_max, BYTES_DEFAULT, GRPC_MESSAGE_BYTES_MAX as u32)?;
+        let records_max = if request.records_max == 0 { u32::MAX } else { request.records_max };
+        let wait =
+            Duration::from_millis(bounded("wait_ms", request.wait_ms, 0, READ_WAIT_MS_MAX as u32)?.into());
+        let (now, deadline) = (Instant::now(), deadline.unwrap_or_else(|| deadline_of(0, None) + wait));
+        Ok(Self {
+            empty: Page::new(records_max, bytes_max.min(MESSAGE_BYTES_MAX as u32)),
+            bytes_min: request.bytes_min,
+            wait_end: (now + wait).min(deadline - LAST_LOAD_TIME.min((deadline - now) / 4)),
+            deadline,
+        })
+    }
+}
+
+/// Returns the start of a read, and the group whose position replaces it.
+fn start_of(from: Option<From>) -> Result<(Start, Option<String>), GridError> {
+    Ok(match from {
+        None => (Start::Beginning, None),
+        Some(From::Group(group)) => (Start::Beginning, Some(group)),
+        Some(From::Offset(offset)) => (Start::Offset(offset), None),
+        Some(From::TimeMs(time_ms)) => (Start::Time(time_ms.try_into().unwrap_or(i64::MAX)), None),
+        Some(From::Edge(edge)) => match Edge::try_from(edge) {
+            Ok(Edge::Beginning) => (Start::Beginning, None),
+            Ok(Edge::End) => (Start::End, None),
+            _ => return Err(GridError::malformed("edge", "the edge must be EDGE_BEGINNING or EDGE_END")),
+        },
+    })
+}
+
+fn overloaded() -> GridError {
+    GridError::new(Reason::Overloaded, "this extension has too many reads in progress; try again later")
+        .retry_after_ms(FULL_RETRY_AFTER_MS)
+}
