@@ -1,8 +1,10 @@
 //! Arguments that several commands share.
 
 use crate::{environment, failure::usage};
+use afdg_runtime::{Clock, SystemClock};
 use afdg_types::limits;
 use clap::{Args, ValueEnum};
+use jiff::{Timestamp, civil::Date};
 use std::{path::PathBuf, time::Duration};
 
 /// Default address of a grid.
@@ -142,6 +144,33 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// A position in each partition of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    Beginning,
+    End,
+    Offset(u64),
+    /// Milliseconds since the Unix epoch.
+    Time(u64),
+}
+
+/// Parses `beginning`, `end`, an offset, a time with its zone, a date in UTC, or a duration before now.
+pub fn start(text: &str) -> Result<Start, String> {
+    let is_date = text.parse().is_ok_and(|date: Date| date.to_string() == text);
+    let time: Result<Timestamp, _> = if is_date { format!("{text}T00:00Z").parse() } else { text.parse() };
+    match (text, text.parse(), duration(text), time) {
+        ("beginning", ..) => Ok(Start::Beginning),
+        ("end", ..) => Ok(Start::End),
+        (_, Ok(offset), ..) => Ok(Start::Offset(offset)),
+        (_, _, Ok(age), _) => Ok(Start::Time(SystemClock.now_ms().saturating_sub(age.as_millis() as u64))),
+        (.., Ok(time)) => Ok(Start::Time(time.as_millisecond().try_into().unwrap_or(0))),
+        _ => {
+            Err("give 'beginning', 'end', an offset, an age such as 10m, or a time such as 2026-12-17T09:00Z"
+                .to_owned())
+        }
+    }
+}
+
 /// Parses the delay of a send.
 pub fn delay(text: &str) -> Result<Duration, String> {
     let delay = duration(text)?;
@@ -155,6 +184,15 @@ pub fn delay(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_needs_its_zone() {
+        for time in ["1970-01-02", "1970-01-02T00:00Z", "1970-01-02T01:00:00+01:00"] {
+            assert_eq!(start(time), Ok(Start::Time(86_400_000)), "{time}");
+        }
+        assert_eq!(start("19700102"), Ok(Start::Offset(19_700_102)));
+        assert!(["1970-01-02T09:00", "-1", "", "soon"].iter().all(|wrong| start(wrong).is_err()));
+    }
 
     #[test]
     fn lengths_of_time_read_as_people_write_them() {

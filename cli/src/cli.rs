@@ -2,7 +2,7 @@
 
 use crate::{
     admin, arguments::Format, bench, call, completion, context, demo, dev, doctor, failure, failure::Usage,
-    new, output::Output, server, tls, token,
+    new, output::Output, server, tls, token, topic,
 };
 use afdg_runtime::process;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -34,6 +34,8 @@ enum Command {
     Attach(call::attach::AttachArgs),
     /// Give a result to a handler that waits for a promise
     Complete(call::complete::CompleteArgs),
+    /// Create topics, publish records and read them
+    Topic(topic::TopicArgs),
     /// Show the grid's health and problems
     Status(admin::status::StatusArgs),
     /// Watch the busiest regions and agents, live
@@ -161,6 +163,7 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Send(args) => call::send::run(args, output).await,
         Command::Attach(args) => call::attach::run(args, output).await,
         Command::Complete(args) => call::complete::run(args, output).await,
+        Command::Topic(args) => topic::run(args, output).await,
         Command::DeadLetter(args) => admin::dead_letter::run(args, output).await,
         Command::StuckTurn(args) => admin::stuck_turn::run(args, output).await,
         Command::Schedule(args) => admin::schedule::run(args, output).await,
@@ -211,6 +214,11 @@ mod tests {
             let help = flag.get_help().unwrap().to_string();
             assert_eq!(name == "reason", help.starts_with("Reason"), "--{name}: {help}");
             assert_eq!(*names.entry(help).or_insert(name), name, "two flags have the same help");
+            // For records, `--from` and `--to` take a position instead of a node, and `--wait` takes a duration.
+            let value = flag.get_value_names().and_then(<[_]>::first).map(|value| value.as_str());
+            if matches!((name, value), ("from" | "to", Some("POSITION")) | ("wait", Some("DURATION"))) {
+                continue;
+            }
             // Both take the last server that stays. Catalog servers have only ids.
             if name != "above" {
                 let meaning = (flag.get_short(), flag.get_value_names(), flag.get_action().takes_values());

@@ -19,6 +19,7 @@ mod random;
 mod server;
 mod tls;
 mod token;
+mod topic;
 
 fn main() -> std::process::ExitCode {
     cli::main()

@@ -12,7 +12,7 @@ use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 const KEY: &str = "afdg-key";
-const IDEMPOTENCY_KEY: &str = "afdg-idempotency-key";
+pub(crate) const IDEMPOTENCY_KEY: &str = "afdg-idempotency-key";
 const MODE: &str = "afdg-mode";
 const DELAY: &str = "afdg-delay";
 const MAX_STALENESS: &str = "afdg-max-staleness";

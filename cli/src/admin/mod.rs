@@ -37,7 +37,7 @@ use tonic::{Response, Status};
 
 /// Returns the response to a request that only reads, or an error for the user. The error says that `action`
 /// failed, as in [`response_of`].
-fn response_of_read<T>(
+pub fn response_of_read<T>(
     result: Result<Response<T>, Status>,
     client: &Client,
     action: impl fmt::Display,

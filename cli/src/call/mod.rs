@@ -9,7 +9,7 @@ pub mod send;
 mod sorted_json;
 mod transcode;
 
-pub use transcode::{Types, method_summaries, reentrancy};
+pub use transcode::{Types, message_to_json, method_summaries, reentrancy};
 
 use crate::{
     arguments::{EndpointArgs, OutputArgs, duration},

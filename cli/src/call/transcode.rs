@@ -38,6 +38,14 @@ impl Types {
         usage(format!("the grid has no agent type '{}'; it has: {}", name.escape_debug(), listed(&known)))
     }
 
+    /// Returns the messages in the files of all agent types.
+    pub fn messages(&self) -> impl Iterator<Item = MessageDescriptor> {
+        self.0
+            .iter()
+            .flat_map(service_of)
+            .flat_map(|service| Vec::from_iter(service.parent_pool().all_messages()))
+    }
+
     /// Returns an error if no agent type has a method with this name.
     pub fn have_method(&self, method: &str) -> anyhow::Result<()> {
         if self.0.iter().any(|known| known.methods.iter().any(|known| known.name == method)) {
@@ -202,6 +210,13 @@ impl Method {
     fn extension(&self, name: &str) -> Option<ExtensionDescriptor> {
         self.descriptor.parent_pool().get_extension_by_name(name)
     }
+}
+
+/// Converts a message to JSON on one line. Returns `None` if the JSON would not show all of it.
+pub fn message_to_json(message: &MessageDescriptor, bytes: &[u8]) -> Option<String> {
+    let message =
+        DynamicMessage::decode(message.clone(), bytes).ok().filter(|message| !has_unknown_fields(message))?;
+    serde_json::to_string(&Json::of(&message).ok()?).ok()
 }
 
 fn as_json(message: &MessageDescriptor, bytes: &[u8]) -> anyhow::Result<String> {

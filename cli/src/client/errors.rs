@@ -129,8 +129,13 @@ impl CallFailure {
 
     /// Returns `true` if the grid has rejected the request as invalid and done nothing.
     pub fn is_malformed(&self) -> bool {
-        let malformed =
-            [Reason::RequestMalformed, Reason::InvalidRequest, Reason::KeyMalformed, Reason::KeyMissing];
+        let malformed = [
+            Reason::RequestMalformed,
+            Reason::InvalidRequest,
+            Reason::KeyMalformed,
+            Reason::KeyMissing,
+            Reason::UnknownTopic,
+        ];
         !self.by_agent && malformed.iter().any(|reason| reason.as_str() == self.reason)
     }
 

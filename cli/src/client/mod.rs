@@ -14,9 +14,9 @@ use crate::{
 use afdg_proto::pb::{
     admin::{
         agents_client::AgentsClient, cluster_client::ClusterClient, dead_letters_client::DeadLettersClient,
-        schedules_client::SchedulesClient,
+        schedules_client::SchedulesClient, topics_client::TopicsClient as TopicsAdminClient,
     },
-    v1::grid_client::GridClient,
+    v1::{grid_client::GridClient, topics_client::TopicsClient},
 };
 use afdg_types::limits::FRAME_BYTES_MAX;
 use anyhow::Context;
@@ -99,6 +99,14 @@ impl Client {
 
     pub fn grid(&self) -> GridClient<Identified> {
         GridClient::new(self.identified()).max_decoding_message_size(FRAME_BYTES_MAX)
+    }
+
+    pub fn topics(&self) -> TopicsClient<Identified> {
+        TopicsClient::new(self.identified())
+    }
+
+    pub fn topics_admin(&self) -> TopicsAdminClient<Identified> {
+        TopicsAdminClient::new(self.identified())
     }
 
     pub fn cluster(&self) -> ClusterClient<Identified> {

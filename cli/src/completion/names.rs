@@ -7,7 +7,7 @@ use crate::{
     call::fetch_types,
     client::Client,
     context::Contexts,
-    environment,
+    environment, topic,
 };
 use afdg_proto::pb::admin::ListAgentsRequest;
 use afdg_types::{ClusterSetting, TypeLimit, limits::LIST_AGENTS_MAX};
@@ -42,6 +42,8 @@ async fn collect(position: &Position<'_>, names: &mut Vec<String>) -> anyhow::Re
             names.extend(region::fetch(&client().await?).await?.iter().map(|region| region.id.to_string()))
         }
         "TYPE" => names.extend(types().await?.all().iter().map(|known| known.name.clone())),
+        "TOPIC" => names.extend(topic::fetch(&client().await?).await?.into_iter().map(|topic| topic.name)),
+        "POSITION" => names.extend(["beginning", "end"].map(str::to_owned)),
         "METHOD" => {
             for known in types().await?.all() {
                 if position.agent_type().is_none_or(|given| given == known.name) {

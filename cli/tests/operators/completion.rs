@@ -19,6 +19,7 @@ async fn names_come_from_the_grid_on_the_command_line() -> Result<()> {
     for agent in [hostile, "bank.v1.Account/eu:山田"] {
         Afdg::new(grid.endpoint()).well(&["call", agent, "Deposit", r#"{"cents":1}"#, "--exact"]).await?;
     }
+    Afdg::new(grid.endpoint()).well(&["topic", "create", "orders"]).await?;
     let cases: &[(&str, &[&str])] = &[
         ("node dr", &["drain"]),
         ("node drain --rea", &["--reason"]),
@@ -28,6 +29,8 @@ async fn names_come_from_the_grid_on_the_command_line() -> Result<()> {
         ("node drain GRID node-1 --wait ", &["node-1", "node-2", "node-3"]),
         ("region describe GRID ", &["1", "2", "3"]),
         ("agent list GRID --type=ba", &["bank.v1.Account"]),
+        ("topic read GRID o", &["orders"]),
+        ("topic read orders --from b", &["beginning"]),
         ("call GRID ba", &["bank.v1.Account/"]),
         ("call GRID bank.v1.Account/a", &[hostile]),
         ("call GRID bank.v1.Account/eu:", &["山田"]),

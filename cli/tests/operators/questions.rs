@@ -28,6 +28,9 @@ const ANSWERS: &[(&str, &str)] = &[
     ("failed for good", "none found"),
     ("can't finish", "none found"),
     ("scheduled", "none found"),
+    ("topics exist", "orders"),
+    ("large is a topic", "PARTITION"),
+    ("published lately", "paid"),
     ("Who am I", "anonymous"),
     ("Who changed", "retries"),
     ("settings", "172,800"),
@@ -59,14 +62,21 @@ async fn the_help_leads_to_the_answers_of_twenty_questions() -> Result<()> {
     afdg.well(&["call", AGENT, "Deposit", r#"{"cents":500}"#]).await?;
     afdg.well(&["cluster", "set", "ids_kept_s=172800", "--reason", "retries \u{1b}[2J"]).await?;
     eventually(async || afdg.well(&["backup", "create", &backups]).await).await?;
+    afdg.well(&["topic", "create", "orders"]).await?;
+    afdg.well(&["topic", "publish", "orders", "paid \u{1b}[2J"]).await?;
 
     let help = run(&afdg, "afdg --help", false).await?;
     let questions: Vec<_> = help.lines().filter_map(|line| line.rsplit_once('?')).collect();
     ensure!(questions.len() >= 20 && questions.len() == ANSWERS.len(), "{help}");
     for (topic, answer) in ANSWERS {
         let (_, line) = questions.iter().find(|(question, _)| question.contains(topic)).context(*topic)?;
-        let values =
-            [("AGENT", AGENT), ("TYPE", "bank.v1.Account"), ("NODE", "node-1"), ("LOCATION", &backups)];
+        let values = [
+            ("AGENT", AGENT),
+            ("TYPE", "bank.v1.Account"),
+            ("NODE", "node-1"),
+            ("LOCATION", &backups),
+            ("TOPIC", "orders"),
+        ];
         let line = values.iter().fold((*line).to_owned(), |line, (name, value)| line.replace(name, value));
         let line = line.replace("afdg top", "afdg top --once");
         eventually(async || {

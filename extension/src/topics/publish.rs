@@ -65,7 +65,10 @@ fn encode(records: Vec<v1::Record>, producer: Option<Producer>, now_ms: u64) -> 
         }
         let time_ms = match time_ms {
             ..0 => {
-                return Err(GridError::malformed("time_ms", "a record's time can't be negative; 0 means now"));
+                return Err(GridError::malformed(
+                    "time_ms",
+                    "a record's time can't be negative; 0 means now",
+                ));
             }
             0 => now_ms as i64,
             given => given,

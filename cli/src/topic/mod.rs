@@ -1,0 +1,60 @@
+//! `afdg topic`: topics and their records.
+
+mod define;
+mod limits;
+mod printer;
+mod publish;
+mod read;
+mod retry;
+mod show;
+
+pub use show::fetch;
+
+use crate::output::Output;
+use afdg_runtime::process;
+use clap::{Args, Subcommand};
+
+#[derive(Args, Debug)]
+#[command(after_help = r#"A topic is a replicated log of records, divided into partitions. Reading
+removes nothing.
+
+Examples:
+  afdg topic create orders
+  afdg topic publish orders --key o1 '{"cents":500}'
+  afdg topic read orders --from 10m --max 20
+  afdg topic update orders --retain 30d --reason 'monthly report'"#)]
+pub struct TopicArgs {
+    #[command(subcommand)]
+    command: TopicCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum TopicCommand {
+    /// Create a topic
+    Create(define::CreateArgs),
+    /// List topics with their limits
+    List(show::ListArgs),
+    /// Show the offsets and sizes of a topic's partitions
+    Describe(show::DescribeArgs),
+    /// Change the limits of a topic
+    Update(define::UpdateArgs),
+    /// Publish records from arguments or lines of standard input
+    Publish(publish::PublishArgs),
+    /// Print the records of a topic, or the items of an agent's entity
+    Read(read::ReadArgs),
+    /// Delete a topic with all its records
+    Delete(define::DeleteArgs),
+}
+
+pub async fn run(args: TopicArgs, output: &mut Output) -> anyhow::Result<u8> {
+    match args.command {
+        TopicCommand::Create(args) => define::create(args, output).await,
+        TopicCommand::List(args) => show::list(args, output).await,
+        TopicCommand::Describe(args) => show::describe(args, output).await,
+        TopicCommand::Update(args) => define::update(args, output).await,
+        TopicCommand::Publish(args) => publish::run(args, output).await,
+        TopicCommand::Read(args) => read::run(args, output).await,
+        TopicCommand::Delete(args) => define::delete(args, output).await,
+    }?;
+    Ok(process::EXIT_OK)
+}

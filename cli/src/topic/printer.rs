@@ -1,0 +1,151 @@
+//! Prints records, one per line.
+
+use crate::{
+    admin::utc,
+    arguments::Format,
+    call::{fetch_types, message_to_json},
+    client::Client,
+    failure::usage,
+    output::{Output, plain},
+};
+use afdg_proto::pb::v1::Record;
+use afdg_types::topics::MESSAGE_HEADER;
+use data_encoding::BASE64;
+use prost_reflect::MessageDescriptor;
+use serde_json::{Value, json};
+use std::{collections::HashMap, io};
+
+/// Keys up to this length are aligned. The keys of later records are not known in advance.
+const KEY_WIDTH: usize = 8;
+
+pub struct Printer<'a> {
+    output: &'a mut Output,
+    format: Format,
+    /// By full name.
+    messages: HashMap<String, MessageDescriptor>,
+    /// The message of all values, whatever their headers say.
+    message: Option<&'a str>,
+    printed: u64,
+}
+
+impl<'a> Printer<'a> {
+    pub async fn new(
+        client: &Client,
+        message: Option<&'a str>,
+        format: Format,
+        output: &'a mut Output,
+    ) -> anyhow::Result<Self> {
+        let messages: HashMap<_, _> = fetch_types(client)
+            .await?
+            .messages()
+            .map(|known| (known.full_name().to_owned(), known))
+            .collect();
+        if let Some(name) = message.filter(|name| !messages.contains_key(*name)) {
+            return usage(format!(
+                "the .proto files of the grid's agent types have no message '{name}'; give its name with its package"
+            ));
+        }
+        Ok(Self { output, format, messages, message, printed: 0 })
+    }
+
+    pub fn printed(&self) -> u64 {
+        self.printed
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.output.is_closed()
+    }
+
+    /// Prints the record of a partition, or else the item of an entity.
+    pub fn print(&mut self, partition: Option<u32>, record: &Record) -> io::Result<()> {
+        self.printed += 1;
+        let (key, value, offset) = (Shown::of(record.key.as_deref()), self.value_of(record), record.offset);
+        match (self.format, partition) {
+            (Format::Table, None) => self.output.line(format_args!("{offset}: {}", value.into_text())),
+            (Format::Json, None) => {
+                self.output.json_line(&value.add_to(json!({ "offset": offset }), "value"))
+            }
+            (Format::Table, Some(partition)) => {
+                if self.printed == 1 {
+                    self.row(["PARTITION", "OFFSET", "TIME", "KEY", "VALUE"].map(str::to_owned))?;
+                }
+                let time = record.time_ms.try_into().map_or("-".to_owned(), utc);
+                self.row([
+                    partition.to_string(),
+                    offset.to_string(),
+                    time,
+                    key.into_text(),
+                    value.into_text(),
+                ])
+            }
+            (Format::Json, Some(partition)) => {
+                let headers: Value = record
+                    .headers
+                    .iter()
+                    .map(|header| {
+                        Shown::of(header.value.as_deref()).add_to(json!({ "name": header.name }), "value")
+                    })
+                    .collect();
+                let fields = json!({
+                    "partition": partition, "offset": offset, "time_ms": record.time_ms, "headers": headers,
+                });
+                self.output.json_line(&value.add_to(key.add_to(fields, "key"), "value"))
+            }
+        }
+    }
+
+    fn row(&mut self, [partition, offset, time, key, value]: [String; 5]) -> io::Result<()> {
+        self.output.line(format_args!("{partition:>9} {offset:>7}  {time:20}  {key:KEY_WIDTH$}  {value}"))
+    }
+
+    fn value_of(&self, record: &Record) -> Shown {
+        let Some(bytes) = &record.value else { return Shown::Absent };
+        let header = record.headers.iter().rfind(|header| header.name == MESSAGE_HEADER);
+        match self.message.or_else(|| str::from_utf8(header?.value.as_ref()?).ok()) {
+            Some(name) => {
+                let json = self.messages.get(name).and_then(|message| message_to_json(message, bytes));
+                json.map_or_else(|| Shown::Base64(BASE64.encode(bytes)), Shown::MaybeJson)
+            }
+            None => match Shown::of(Some(bytes)) {
+                Shown::Text(text) => Shown::MaybeJson(text),
+                other => other,
+            },
+        }
+    }
+}
+
+/// A key or a value.
+enum Shown {
+    Absent,
+    Text(String),
+    MaybeJson(String),
+    Base64(String),
+}
+
+impl Shown {
+    fn of(bytes: Option<&[u8]>) -> Self {
+        let Some(bytes) = bytes else { return Self::Absent };
+        str::from_utf8(bytes)
+            .map_or_else(|_| Self::Base64(BASE64.encode(bytes)), |text| Self::Text(text.to_owned()))
+    }
+
+    fn into_text(self) -> String {
+        match self {
+            Self::Absent => "-".to_owned(),
+            Self::Text(text) | Self::MaybeJson(text) => plain(&text),
+            Self::Base64(text) => format!("base64:{text}"),
+        }
+    }
+
+    fn add_to(self, mut object: Value, name: &str) -> Value {
+        match self {
+            Self::Absent => object[name] = Value::Null,
+            Self::Text(text) => object[name] = text.into(),
+            Self::MaybeJson(text) => {
+                object[name] = serde_json::from_str(&text).unwrap_or(Value::String(text))
+            }
+            Self::Base64(text) => object[format!("{name}_base64")] = text.into(),
+        }
+        object
+    }
+}

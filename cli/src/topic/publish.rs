@@ -1,0 +1,203 @@
+//! `afdg topic publish`. Each run is a new producer, so its retries store no record twice.
+
+use super::{retry::retry, show};
+use crate::{
+    admin::grouped,
+    arguments::{EndpointArgs, Format, OutputArgs},
+    client::{CallFailure, Client},
+    failure::{Usage, tell},
+    output::Output,
+};
+use afdg_proto::pb::v1::{Producer, PublishRequest, PublishResponse, Record, RecordHeader};
+use afdg_runtime::{Entropy, SystemEntropy};
+use afdg_types::topics::{RECORD_BYTES_MAX, key_hash};
+use anyhow::Context;
+use bytes::Bytes;
+use clap::{Args, builder::NonEmptyStringValueParser};
+use futures::future::join_all;
+use prost::Message;
+use serde_json::json;
+use std::{collections::BTreeMap, io::IsTerminal};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+
+/// Maximum size of the records that are sent together, unless one record is larger.
+const PENDING_BYTES_MAX: usize = 512 * 1024;
+/// Upper bound of the size that a batch adds to a record.
+const RECORD_OVERHEAD_BYTES: usize = 16;
+
+#[derive(Args, Debug)]
+#[command(after_help = r#"Each record is stored once, even if a server fails meanwhile. Records with the
+same key keep their order, and so do all records without a key.
+
+Examples:
+  afdg topic publish orders --key o1 '{"cents":500}'
+  afdg topic publish orders --key-separator , < orders.csv"#)]
+pub struct PublishArgs {
+    /// Name of the topic
+    topic: String,
+    /// One record each [default: the lines of standard input, except empty ones]
+    #[arg(value_name = "VALUE", allow_negative_numbers = true)]
+    values: Vec<String>,
+    /// Key of all records
+    #[arg(long)]
+    key: Option<String>,
+    /// Split each value into a key and a value where this text first occurs
+    #[arg(long, value_name = "TEXT", conflicts_with = "key", value_parser = NonEmptyStringValueParser::new())]
+    key_separator: Option<String>,
+    /// Partition of all records [default: selected by the key]
+    #[arg(long, value_name = "NUMBER")]
+    partition: Option<u32>,
+    /// Header of all records; can be repeated
+    #[arg(long = "header", value_name = "NAME=TEXT", value_parser = parse_header)]
+    headers: Vec<RecordHeader>,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+fn parse_header(text: &str) -> Result<RecordHeader, &'static str> {
+    let (name, value) = text.split_once('=').ok_or("a header needs a '=' after its name")?;
+    Ok(RecordHeader { name: name.to_owned(), value: Some(value.to_owned().into()) })
+}
+
+pub async fn run(args: PublishArgs, output: &mut Output) -> anyhow::Result<()> {
+    let client = Client::connect(&args.endpoint).await?;
+    let topic = show::find(&client, &args.topic, args.partition).await?;
+    let mut publisher = Publisher {
+        args: &args,
+        client,
+        id: SystemEntropy.random_u64() >> 1,
+        pending: BTreeMap::new(),
+        pending_bytes: 0,
+        published: vec![0; topic.partitions as usize],
+        first: None,
+    };
+    let result = publisher.publish_all().await;
+    let count: u64 = publisher.published.iter().sum();
+    let published = format!("published {} record{}", grouped(count), if count == 1 { "" } else { "s" });
+    match result {
+        // Not the exit code of invalid input, which promises that nothing was done.
+        Err(error) if count > 0 => anyhow::bail!("{published}, then failed: {error:#}"),
+        result => result.context("can't publish")?,
+    }
+    match (args.output.output, publisher.first.filter(|_| count == 1)) {
+        (Format::Json, Some(at)) => {
+            output.json(&json!({ "records": count, "partition": at.partition, "offset": at.offset }))
+        }
+        (Format::Json, None) => output.json(&json!({ "records": count })),
+        (Format::Table, Some(at)) => {
+            output.line(format_args!("{published}: partition {}, offset {}", at.partition, at.offset))
+        }
+        (Format::Table, None) => output.line(published),
+    }?;
+    Ok(())
+}
+
+struct Publisher<'a> {
+    args: &'a PublishArgs,
+    client: Client,
+    id: u64,
+    /// By partition.
+    pending: BTreeMap<u32, Vec<Record>>,
+    pending_bytes: usize,
+    /// Number of acknowledged records of each partition.
+    published: Vec<u64>,
+    first: Option<PublishResponse>,
+}
+
+impl Publisher<'_> {
+    async fn publish_all(&mut self) -> anyhow::Result<()> {
+        if self.args.values.is_empty() || self.args.values == ["-"] {
+            self.push_lines().await?;
+        } else {
+            for (number, value) in (1..).zip(&self.args.values) {
+                self.push(value.as_bytes(), "value", number).await?;
+            }
+        }
+        self.flush().await
+    }
+
+    async fn push_lines(&mut self) -> anyhow::Result<()> {
+        if std::io::stdin().is_terminal() {
+            tell("Type one record per line. Ctrl-D ends the input.");
+        }
+        let (mut input, mut line) =
+            (BufReader::with_capacity(PENDING_BYTES_MAX, tokio::io::stdin()), Vec::new());
+        for number in 1.. {
+            // The next line may take long, as with `tail -f`.
+            if !input.buffer().contains(&b'\n') {
+                self.flush().await?;
+            }
+            line.clear();
+            let mut limited = (&mut input).take((RECORD_BYTES_MAX + "\r\n".len()) as u64);
+            if limited.read_until(b'\n', &mut line).await.context("can't read standard input")? == 0 {
+                break;
+            }
+            let text = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(&line);
+            if !text.is_empty() {
+                self.push(text, "line", number).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a record. If it is invalid, publishes those before it, so that the user knows where to continue.
+    async fn push(&mut self, text: &[u8], noun: &str, number: u64) -> anyhow::Result<()> {
+        let record = self.record_of(text);
+        let bytes = record.as_ref().map_or(0, Message::encoded_len) + RECORD_OVERHEAD_BYTES;
+        if record.is_err() || self.pending_bytes + bytes > PENDING_BYTES_MAX {
+            self.flush().await?;
+        }
+        let record = record.map_err(|problem| Usage(format!("{noun} {number} {problem}")))?;
+        let hash = record.key.as_deref().map_or(self.id as u32, key_hash);
+        let partition = self.args.partition.unwrap_or(hash % self.published.len() as u32);
+        self.pending.entry(partition).or_default().push(record);
+        self.pending_bytes += bytes;
+        Ok(())
+    }
+
+    fn record_of(&self, text: &[u8]) -> Result<Record, String> {
+        if text.len() > RECORD_BYTES_MAX {
+            return Err(format!("has more than {RECORD_BYTES_MAX} bytes, the maximum of a record"));
+        }
+        let (key, value) = match &self.args.key_separator {
+            None => (self.args.key.as_deref().map(str::as_bytes), text),
+            Some(separator) => {
+                let at = text.windows(separator.len()).position(|part| part == separator.as_bytes());
+                let at = at.ok_or_else(|| format!("lacks the key separator '{separator}'"))?;
+                (Some(&text[..at]), &text[at + separator.len()..])
+            }
+        };
+        let [key, value] = [key, Some(value)].map(|part| part.map(Bytes::copy_from_slice));
+        Ok(Record { key, value, headers: self.args.headers.clone(), ..Record::default() })
+    }
+
+    async fn flush(&mut self) -> anyhow::Result<()> {
+        self.pending_bytes = 0;
+        let requests = std::mem::take(&mut self.pending)
+            .into_iter()
+            .map(|(partition, records)| self.send(partition, records));
+        let results = join_all(requests).await;
+        for (response, count) in results.iter().flatten() {
+            self.published[response.partition as usize] += count;
+            self.first.get_or_insert(*response);
+        }
+        Ok(results.into_iter().try_for_each(|result| result.map(drop))?)
+    }
+
+    /// Returns the response and the number of records.
+    async fn send(
+        &self,
+        partition: u32,
+        records: Vec<Record>,
+    ) -> Result<(PublishResponse, u64), CallFailure> {
+        let sequence = (self.published[partition as usize] % (1 << 31)) as u32;
+        let producer = Some(Producer { id: self.id, epoch: 0, sequence });
+        let request =
+            PublishRequest { topic: self.args.topic.clone(), partition: Some(partition), records, producer };
+        let response =
+            retry(CallFailure::of_change, async || self.client.topics().publish(request.clone()).await);
+        Ok((response.await?, request.records.len() as u64))
+    }
+}

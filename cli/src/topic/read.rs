@@ -1,0 +1,242 @@
+//! `afdg topic read`: prints the stored records of all partitions by time, then new ones as they arrive.
+
+use super::{printer::Printer, retry::retry, show};
+use crate::{
+    arguments::{self, EndpointArgs, Format, OutputArgs, Start},
+    client::{CallFailure, Client},
+    failure::{tell, usage},
+    output::Output,
+};
+use afdg_proto::pb::v1::{
+    AgentEntity, CommitRequest, Edge, Position, ReadRequest, ReadResponse, Record, TopicPartition,
+    read_request::{From, Source},
+};
+use anyhow::Context;
+use clap::Args;
+use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
+use std::{collections::VecDeque, time::Duration};
+use tokio::time::{Instant, timeout_at};
+
+/// Maximum size of the responses for all partitions together.
+const BUFFERED_BYTES_MAX: u32 = 4 * 1024 * 1024;
+/// Wait of one request. Short, because requests above a connection's limit of streams wait for the others.
+const WAIT_MS: u32 = 2_000;
+
+#[derive(Args, Debug)]
+#[command(after_help = "Values are shown as JSON or text, or else in Base64. A protobuf message is shown
+as JSON if the .proto files of an agent type contain it. With -o json, each line
+is one record, with its headers.
+
+Examples:
+  afdg topic read orders --from 10m --max 20
+  afdg topic read orders --from end --follow -o json
+  afdg topic read orders --group billing --wait 5s
+  afdg topic read bank.v1.Account/alice --entity balance")]
+pub struct ReadArgs {
+    /// Name of the topic; with --entity, an agent as TYPE/KEY
+    topic: String,
+    /// Read only this partition
+    #[arg(long, value_name = "NUMBER")]
+    partition: Option<u32>,
+    /// First record of each partition: beginning, end, an offset, an age such as 10m, or a time such as 2026-12-17T09:00Z
+    #[arg(long, value_name = "POSITION", default_value = "beginning", value_parser = arguments::start, allow_negative_numbers = true)]
+    from: Start,
+    /// Continue at the positions of this consumer group, and commit the printed records
+    #[arg(long, conflicts_with = "from")]
+    group: Option<String>,
+    /// Stop after this many records
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    max: Option<u64>,
+    /// Wait for new records until none has arrived for this long, such as 5s
+    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    wait: Option<Duration>,
+    /// Wait for new records until Ctrl-C
+    #[arg(short, long, conflicts_with = "wait")]
+    follow: bool,
+    /// Full name of the values' protobuf message [default: the header afdg-message]
+    #[arg(long, value_name = "MESSAGE")]
+    decode: Option<String>,
+    /// Read the items of this entity of an agent; their offsets are their indexes
+    #[arg(long, conflicts_with_all = ["partition", "group", "decode"])]
+    entity: Option<String>,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn run(args: ReadArgs, output: &mut Output) -> anyhow::Result<()> {
+    if args.entity.is_none() && args.topic.contains('/') {
+        return usage("a topic's name has no '/'; to read an agent's data, add --entity");
+    }
+    let client = Client::connect(&args.endpoint).await?;
+    let partitions = if args.entity.is_some() {
+        0..1
+    } else {
+        let topic = show::find(&client, &args.topic, args.partition).await?;
+        args.partition.map_or(0..topic.partitions, |index| index..index + 1)
+    };
+    let mut reader = Reader {
+        args: &args,
+        client: &client,
+        printer: Printer::new(&client, args.decode.as_deref(), args.output.output, output).await?,
+        cursors: partitions.map(|partition| Cursor { partition, ..Cursor::default() }).collect(),
+        is_paused: false,
+    };
+    let result = reader.read().await;
+    let positions = reader.cursors.iter().filter_map(|cursor| cursor.position(&args)).collect();
+    result.and(commit(&client, &args, positions).await)?;
+    if reader.printer.printed() == 0 && !reader.is_paused && args.output.output == Format::Table {
+        tell("no records");
+    }
+    Ok(())
+}
+
+struct Reader<'a> {
+    args: &'a ReadArgs,
+    client: &'a Client,
+    printer: Printer<'a>,
+    cursors: Vec<Cursor>,
+    is_paused: bool,
+}
+
+/// The progress in one partition or entity.
+#[derive(Default)]
+struct Cursor {
+    partition: u32,
+    /// Received and not yet printed.
+    records: VecDeque<Record>,
+    /// Offset after the received records.
+    next_offset: Option<u64>,
+    /// The end in the first response. A read that does not wait stops there, however fast records are published.
+    end_offset: Option<u64>,
+    /// Offset after the printed records, until it is committed.
+    uncommitted: Option<u64>,
+}
+
+impl Cursor {
+    fn position(&self, args: &ReadArgs) -> Option<Position> {
+        Some(Position { topic: args.topic.clone(), partition: self.partition, offset: self.uncommitted? })
+    }
+}
+
+/// The index of a cursor, and its next records.
+type Fetched = (usize, ReadResponse);
+
+impl<'a> Reader<'a> {
+    async fn read(&mut self) -> anyhow::Result<()> {
+        for fetched in try_join_all((0..self.cursors.len()).map(|index| self.fetch(index, 0))).await? {
+            self.receive(fetched);
+        }
+        while let Some(index) = self.oldest() {
+            self.print_next(index)?;
+            if self.wanted() == 0 {
+                return Ok(());
+            }
+            let cursor = &self.cursors[index];
+            if cursor.records.is_empty() && cursor.next_offset < cursor.end_offset {
+                let fetched = self.fetch(index, 0).await?;
+                self.receive(fetched);
+            }
+        }
+        if self.args.follow || self.args.wait.is_some() { self.read_new().await } else { Ok(()) }
+    }
+
+    async fn read_new(&mut self) -> anyhow::Result<()> {
+        let mut fetches: FuturesUnordered<_> =
+            (0..self.cursors.len()).map(|index| self.fetch(index, WAIT_MS)).collect();
+        let mut printed_at = Instant::now();
+        while self.wanted() > 0 {
+            let fetched = match self.args.wait {
+                Some(wait) => timeout_at(printed_at + wait, fetches.next()).await.unwrap_or_default(),
+                None => fetches.next().await,
+            };
+            let Some(fetched) = fetched else { break };
+            let index = self.receive(fetched?);
+            while self.wanted() > 0 && self.print_next(index)? {
+                printed_at = Instant::now();
+            }
+            fetches.push(self.fetch(index, WAIT_MS));
+        }
+        Ok(())
+    }
+
+    /// Returns the number of records that may still be printed.
+    fn wanted(&self) -> u64 {
+        if self.printer.is_closed() { 0 } else { self.args.max.unwrap_or(u64::MAX) - self.printer.printed() }
+    }
+
+    /// Returns the cursor whose next record is the oldest.
+    fn oldest(&self) -> Option<usize> {
+        let times = self
+            .cursors
+            .iter()
+            .enumerate()
+            .filter_map(|(index, cursor)| Some((cursor.records.front()?.time_ms, index)));
+        times.min().map(|(_, index)| index)
+    }
+
+    /// Prints a cursor's next record. Returns `false` if it has none.
+    fn print_next(&mut self, index: usize) -> anyhow::Result<bool> {
+        let cursor = &mut self.cursors[index];
+        let Some(record) = cursor.records.pop_front() else { return Ok(false) };
+        self.printer.print(self.args.entity.is_none().then_some(cursor.partition), &record)?;
+        if !self.printer.is_closed() {
+            cursor.uncommitted = Some(record.offset + 1);
+        }
+        Ok(true)
+    }
+
+    /// Commits a cursor's printed records, and requests the next ones.
+    fn fetch(&self, index: usize, wait_ms: u32) -> impl Future<Output = anyhow::Result<Fetched>> + use<'a> {
+        let (args, client, cursor) = (self.args, self.client, &self.cursors[index]);
+        let source = match args.entity.clone() {
+            Some(entity) => Source::Entity(AgentEntity { agent: args.topic.clone(), entity }),
+            None => {
+                Source::Partition(TopicPartition { topic: args.topic.clone(), partition: cursor.partition })
+            }
+        };
+        let from = match cursor.next_offset.map_or(args.from, Start::Offset) {
+            Start::Beginning => From::Edge(Edge::Beginning.into()),
+            Start::End => From::Edge(Edge::End.into()),
+            Start::Offset(offset) => From::Offset(offset),
+            Start::Time(time_ms) => From::TimeMs(time_ms),
+        };
+        let request = ReadRequest {
+            source: Some(source),
+            from: Some(args.group.clone().map_or(from, From::Group)),
+            records_max: self.wanted().try_into().unwrap_or(0),
+            bytes_max: BUFFERED_BYTES_MAX / self.cursors.len() as u32,
+            bytes_min: 0,
+            wait_ms,
+        };
+        let positions = Vec::from_iter(cursor.position(args));
+        let is_shared_offset = self.cursors.len() > 1 && matches!(args.from, Start::Offset(_));
+        let hint = if is_shared_offset { " from one offset in all partitions (see --partition)" } else { "" };
+        async move {
+            commit(client, args, positions).await?;
+            let response = retry(CallFailure::of_read, async || client.topics().read(request.clone()).await);
+            Ok((index, response.await.with_context(|| format!("can't read {}{hint}", args.topic))?))
+        }
+    }
+
+    /// Returns the index of the cursor.
+    fn receive(&mut self, (index, response): Fetched) -> usize {
+        if response.paused && !self.is_paused {
+            tell("the group is paused, and gets no records");
+        }
+        self.is_paused = response.paused;
+        let cursor = &mut self.cursors[index];
+        cursor.end_offset.get_or_insert(response.end_offset);
+        (cursor.next_offset, cursor.uncommitted) = (Some(response.next_offset), None);
+        cursor.records = response.records.into();
+        index
+    }
+}
+
+async fn commit(client: &Client, args: &ReadArgs, positions: Vec<Position>) -> anyhow::Result<()> {
+    let Some(group) = args.group.clone().filter(|_| !positions.is_empty()) else { return Ok(()) };
+    let request = CommitRequest { group, positions };
+    let committed = retry(CallFailure::of_change, async || client.topics().commit(request.clone()).await);
+    committed.await.map(drop).context("can't commit the printed records")
+}

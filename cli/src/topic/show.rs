@@ -1,0 +1,136 @@
+//! `afdg topic list` and `afdg topic describe`.
+
+use super::limits;
+use crate::{
+    admin::{bytes, grouped, response_of_read},
+    arguments::{EndpointArgs, Format, OutputArgs},
+    client::Client,
+    failure::usage,
+    output::{Output, Table},
+};
+use afdg_proto::pb::admin::{DescribeTopicRequest, ListTopicsRequest, PartitionState, Topic};
+use clap::Args;
+use serde_json::{Value, json};
+
+#[derive(Args, Debug)]
+pub struct ListArgs {
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct DescribeArgs {
+    /// Name of the topic
+    topic: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn fetch(client: &Client) -> anyhow::Result<Vec<Topic>> {
+    let listed = client.topics_admin().list_topics(ListTopicsRequest {}).await;
+    Ok(response_of_read(listed, client, "list the topics")?.topics)
+}
+
+/// Returns the definition of a topic. Fails if it lacks `partition`.
+pub async fn find(client: &Client, name: &str, partition: Option<u32>) -> anyhow::Result<Topic> {
+    let topic = match fetch(client).await?.into_iter().find(|topic| topic.name == name) {
+        Some(topic) => topic,
+        // Its error says whether the topic is missing or forbidden.
+        None => fetch_partitions(client, name).await?.0,
+    };
+    match partition.filter(|index| *index >= topic.partitions) {
+        Some(index) => {
+            usage(format!("{name} has no partition {index}; it has 0 to {}", topic.partitions - 1))
+        }
+        None => Ok(topic),
+    }
+}
+
+async fn fetch_partitions(client: &Client, name: &str) -> anyhow::Result<(Topic, Vec<PartitionState>)> {
+    let described =
+        client.topics_admin().describe_topic(DescribeTopicRequest { name: name.to_owned() }).await;
+    let described = response_of_read(described, client, "look up the topic")?;
+    Ok((described.topic.unwrap_or_default(), described.partitions))
+}
+
+pub async fn list(args: ListArgs, output: &mut Output) -> anyhow::Result<()> {
+    let topics = fetch(&Client::connect(&args.endpoint).await?).await?;
+    match args.output.output {
+        Format::Json => output.json(&topics.iter().map(as_json).collect::<Vec<_>>())?,
+        Format::Table if topics.is_empty() => {
+            output.line("no topics; create one with 'afdg topic create NAME'")?
+        }
+        Format::Table => output.table(&table(&topics))?,
+    }
+    Ok(())
+}
+
+pub async fn describe(args: DescribeArgs, output: &mut Output) -> anyhow::Result<()> {
+    print_partitions(&Client::connect(&args.endpoint).await?, &args.topic, args.output.output, output).await
+}
+
+/// Prints a topic with its partitions. Fails afterwards if the state of one is unknown.
+pub async fn print_partitions(
+    client: &Client,
+    name: &str,
+    format: Format,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let (topic, partitions) = fetch_partitions(client, name).await?;
+    if format == Format::Json {
+        let partitions: Vec<_> = partitions.iter().map(partition_as_json).collect();
+        output.json(&json!({ "topic": as_json(&topic), "partitions": partitions }))?;
+    } else {
+        let mut states =
+            Table::new(&["#PARTITION", "#REGION", "#FIRST OFFSET", "#END OFFSET", "#RECORDS", "#SIZE"]);
+        for state in &partitions {
+            let (first, end) = (state.first_offset, state.end_offset);
+            let values = [
+                first.to_string(),
+                end.to_string(),
+                grouped(end.saturating_sub(first)),
+                bytes(state.stored_bytes),
+            ];
+            let values = values.map(|value| if state.problem.is_empty() { value } else { "?".to_owned() });
+            states.row([state.partition.to_string(), state.region.to_string()].into_iter().chain(values));
+        }
+        output.table(&table(&[topic]))?;
+        output.line("")?;
+        output.table(&states)?;
+    }
+    match partitions.iter().find(|state| !state.problem.is_empty()) {
+        Some(state) => anyhow::bail!("can't read partition {}: {}", state.partition, state.problem),
+        None => Ok(()),
+    }
+}
+
+pub fn table(topics: &[Topic]) -> Table {
+    let mut table = Table::new(&["TOPIC", "#PARTITIONS", "#RETAIN", "#RETAIN BYTES", "#BYTES MAX"]);
+    for topic in topics {
+        let limits = limits::texts(topic.limits.unwrap_or_default());
+        table.row([topic.name.clone(), topic.partitions.to_string()].into_iter().chain(limits));
+    }
+    table
+}
+
+pub fn as_json(topic: &Topic) -> Value {
+    let limits = topic.limits.unwrap_or_default();
+    json!({
+        "id": topic.id, "name": topic.name, "partitions": topic.partitions,
+        "retain_ms": limits.retain_ms, "retain_bytes": limits.retain_bytes, "bytes_max": limits.bytes_max,
+    })
+}
+
+fn partition_as_json(state: &PartitionState) -> Value {
+    if !state.problem.is_empty() {
+        return json!({ "partition": state.partition, "region": state.region, "problem": state.problem });
+    }
+    json!({
+        "partition": state.partition, "region": state.region, "first_offset": state.first_offset,
+        "end_offset": state.end_offset, "stored_bytes": state.stored_bytes,
+    })
+}
