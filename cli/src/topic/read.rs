@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// Maximum size of the responses for all partitions together.
 const BUFFERED_BYTES_MAX: u32 = 4 * 1024 * 1024;
-/// Wait of one request. Short, because requests above a connection's limit of streams wait for the others.
-const WAIT_MS: u32 = 2_000;
+/// Wait of one request. Below the idle timeouts of common proxies.
+const WAIT_MS: u32 = 20_000;
 
 #[derive(Args, Debug)]
 #[command(after_help = "Values are shown as JSON or text, or else in Base64. A protobuf message is shown
@@ -103,6 +103,8 @@ struct Reader<'a> {
 /// The progress in one partition or entity.
 #[derive(Default)]
 struct Cursor {
+    /// 0 until the first response.
+    topic_id: u64,
     partition: u32,
     /// Received and not yet printed.
     records: VecDeque<Record>,
@@ -116,7 +118,12 @@ struct Cursor {
 
 impl Cursor {
     fn position(&self, args: &ReadArgs) -> Option<Position> {
-        Some(Position { topic: args.topic.clone(), partition: self.partition, offset: self.uncommitted? })
+        Some(Position {
+            topic: args.topic.clone(),
+            partition: self.partition,
+            offset: self.uncommitted?,
+            topic_id: self.topic_id,
+        })
     }
 }
 
@@ -208,6 +215,7 @@ impl<'a> Reader<'a> {
             records_max: self.wanted().try_into().unwrap_or(0),
             bytes_max: BUFFERED_BYTES_MAX / self.cursors.len() as u32,
             bytes_min: 0,
+            topic_id: cursor.topic_id,
             wait_ms,
         };
         let positions = Vec::from_iter(cursor.position(args));
@@ -229,7 +237,7 @@ impl<'a> Reader<'a> {
         let cursor = &mut self.cursors[index];
         cursor.end_offset.get_or_insert(response.end_offset);
         (cursor.next_offset, cursor.uncommitted) = (Some(response.next_offset), None);
-        cursor.records = response.records.into();
+        (cursor.topic_id, cursor.records) = (response.topic_id, response.records.into());
         index
     }
 }

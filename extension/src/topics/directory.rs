@@ -15,6 +15,7 @@ use afdg_proto::{
 use afdg_router::Router;
 use afdg_types::{
     Epoch, GridError, Reason,
+    access::TopicUse,
     topics::{Topic, check_format_version, check_topic_name},
 };
 use futures::future::join_all;
@@ -47,6 +48,28 @@ impl TopicDirectory {
         check_topic_name(name)?;
         self.catch_up(until).await?;
         self.router.routes().topics.get(name).cloned()
+    }
+
+    /// Returns a topic that the caller may read. Unless `id` is 0, the topic must have this id.
+    pub(super) async fn find_readable(
+        &self,
+        who: &Who,
+        name: &str,
+        id: u64,
+        until: Instant,
+    ) -> Result<Topic, GridError> {
+        self.access.check_topic(who, name, TopicUse::Read)?;
+        if id > self.router.routes().topics.last_id.0 {
+            self.catch_up(until).await?;
+        }
+        let topic = self.find(name, until).await?;
+        if id != 0 && id != topic.id.0 {
+            let text = format!(
+                "the topic '{name}' was deleted and created again; read the new one from its beginning"
+            );
+            return Err(GridError::new(Reason::UnknownTopic, text));
+        }
+        Ok(topic)
     }
 
     /// Waits until the routes contain all changes of topics so far. Concurrent callers share one request to the catalog.

@@ -2,7 +2,7 @@
 
 use super::{TopicDirectory, page::Page, read::Source};
 use crate::{access::Who, groups::Groups};
-use afdg_proto::pb::v1::{ReadResponse, TopicPartition};
+use afdg_proto::pb::v1::ReadResponse;
 use afdg_records::Batches;
 use afdg_router::{PartitionData, PartitionRead, ReadLimits, Start};
 use afdg_runtime::{Blocking, blocking};
@@ -38,25 +38,15 @@ pub(super) struct PartitionSource<'a> {
 }
 
 impl<'a> PartitionSource<'a> {
-    pub(super) async fn open(
+    pub(super) fn new(
         directory: &'a TopicDirectory,
         decoder: &'a Decoder,
         who: &'a Who,
-        wanted: TopicPartition,
+        topic: Topic,
+        index: u32,
         (start, group): (Start, Option<String>),
-        deadline: Instant,
     ) -> Result<Self, GridError> {
-        directory.access.check_topic(who, &wanted.topic, TopicUse::Read)?;
-        let topic = directory.find(&wanted.topic, deadline).await?;
-        Ok(Self {
-            directory,
-            decoder,
-            who,
-            partition: topic.partition(wanted.partition)?,
-            topic,
-            start,
-            group,
-        })
+        Ok(Self { directory, decoder, who, partition: topic.partition(index)?, topic, start, group })
     }
 
     /// Returns the start, and whether the group is paused.
@@ -104,13 +94,13 @@ impl Source for PartitionSource<'_> {
         if start == Start::End {
             self.start = Start::Offset(offset);
         }
-        let partitions = self.topic.partitions;
         let head = ReadResponse {
             records: Vec::new(),
             next_offset: offset,
             first_offset,
             end_offset,
-            partitions,
+            partitions: self.topic.partitions,
+            topic_id: self.topic.id.0,
             paused,
         };
         self.decoder.decode(empty.begin(head), batches).await

@@ -100,9 +100,13 @@ impl Readers {
         let from = start_of(request.from)?;
         match request.source {
             Some(read_request::Source::Partition(wanted)) => {
+                let topic = self
+                    .directory
+                    .find_readable(who, &wanted.topic, request.topic_id, limits.deadline)
+                    .await?;
                 let source =
-                    PartitionSource::open(&self.directory, &self.decoder, who, wanted, from, limits.deadline);
-                self.read_from(source.await?, limits).await
+                    PartitionSource::new(&self.directory, &self.decoder, who, topic, wanted.partition, from)?;
+                self.read_from(source, limits).await
             }
             Some(read_request::Source::Entity(wanted)) => {
                 self.read_from(EntitySource::new(&self.directory, who, wanted, from)?, limits).await

@@ -14,7 +14,7 @@ use afdg_proto::{
     status::of_grid_error,
 };
 use afdg_runtime::Blocking;
-use afdg_types::{GridError, access::TopicUse};
+use afdg_types::GridError;
 use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -79,8 +79,9 @@ impl TopicsService {
         }
         let mut offsets = Offsets::new();
         for position in request.positions {
-            access.check_topic(who, &position.topic, TopicUse::Read)?;
-            let id = self.directory.find(&position.topic, deadline).await?.partition(position.partition)?;
+            let topic =
+                self.directory.find_readable(who, &position.topic, position.topic_id, deadline).await?;
+            let id = topic.partition(position.partition)?;
             // Kafka's clients read the same positions as signed numbers.
             i64::try_from(position.offset)
                 .map_err(|_| GridError::malformed("offset", "an offset must be below 2^63"))?;
