@@ -1,6 +1,6 @@
 """The type of an attack, and functions that register attacks. An attack is a function that sends hostile
 requests to a target and returns a description of the response. The attacks themselves are in
-attacks_on_transport.py and attacks_on_services.py.
+the files attacks_on_*.py.
 
 A server may close a connection if it can't parse the input. It must answer a well-formed call with a status.
 If the call reaches the grid's own code, the status must contain a reason. `expected` lists the permitted

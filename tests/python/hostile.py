@@ -19,6 +19,7 @@ from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
 import attacks_on_services  # noqa: F401 - registers attacks
+import attacks_on_topics  # noqa: F401 - registers attacks
 import attacks_on_transport  # noqa: F401 - registers attacks
 import wire
 from attack import ATTACKS

@@ -5,6 +5,9 @@
 
 #![allow(clippy::unwrap_used)] // clippy's exception for tests does not cover helpers
 
+#[path = "scripts/topics.rs"]
+mod topics;
+
 use afdg_catalog_machine::{
     AdminAction, AgentType, CatalogMachine, ChangeRules, Command, DrainNode, EndMove, ForgetNode,
     FormCluster, Method, MoveCause, NodeState, Outcome, PlaceRegions, PreferLeaders, PutServer, RaiseFormat,

@@ -15,3 +15,4 @@ mod promises;
 mod questions;
 mod repeats;
 mod schedules;
+mod topics;

@@ -133,6 +133,8 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
         sleep(Duration::from_millis(20)).await;
     }
 
+    topics_and_groups_need_rules(&mut grid, &admin, &of("acme")).await?;
+
     // Commands that generate load identify themselves too.
     let load: [&[&str]; 2] = [
         &["demo", "--customers", "10", "--purchases", "30"],
@@ -338,4 +340,34 @@ async fn rotate_token(anonymous: Client, file: PathBuf) -> Result<()> {
         sleep(Duration::from_millis(5)).await;
     }
     Ok(with("next").call(OTHER, "Get").await?)
+}
+
+async fn topics_and_groups_need_rules(grid: &mut Processes, admin: &Path, acme: &Path) -> Result<()> {
+    const DENIED: &str = "ACCESS_DENIED";
+    for (who, line, expected) in [
+        (admin, "rule add cert:acme publish in* --reason test", "in*"),
+        (admin, "rule add cert:acme read inout --reason test", "inout"),
+        (admin, "rule add cert:acme join own --reason test", "own"),
+        // Returns once the extension has the topic, and so the rules before it.
+        (admin, "topic create hidden", "hidden"),
+        (acme, "topic list", "no topics"),
+        (acme, "topic describe hidden", DENIED),
+        (acme, "topic describe missing", DENIED),
+        (acme, "topic create in", DENIED),
+        (admin, "rule add cert:acme read out --reason test", "out"),
+        (admin, "topic create in", "in"),
+        (admin, "topic create out", "out"),
+        (admin, "topic create inout", "inout"),
+        (acme, "topic read in", DENIED),
+        (acme, "topic publish out x", DENIED),
+        (acme, "topic publish inout paid", "published"),
+        (acme, "topic read inout --group other", DENIED),
+        (acme, "topic read inout --group own", "paid"),
+        (acme, "topic delete inout --reason test", DENIED),
+        (acme, "topic read counter.v1.Counter/evil-1 --entity value", DENIED),
+    ] {
+        let (done, told) = run(grid, who, &Vec::from_iter(line.split(' '))).await?;
+        ensure!(done == (expected != DENIED) && told.contains(expected), "{line}: {told}");
+    }
+    Ok(())
 }

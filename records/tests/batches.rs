@@ -1,0 +1,181 @@
+//! Batches of real clients, and damaged and hostile ones.
+
+#![allow(clippy::unwrap_used)] // Helpers of tests count as tests.
+
+use afdg_records::{
+    Batch, BatchBuilder, BatchError, Batches, HEADER_BYTES, HEADERS_MAX, Header, Producer, Record,
+    UNCOMPRESSED_BYTES_MAX,
+};
+use afdg_types::topics::{BATCH_BYTES_MAX, RECORD_BYTES_MAX};
+use std::io::Write;
+
+/// Returns [`records`] as two clients have encoded them, with each compression.
+fn samples() -> Vec<(&'static str, Vec<u8>)> {
+    let decode = |hex: &str| {
+        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+    };
+    let lines = include_str!("batches.txt").lines().map(|line| line.split_once(' ').unwrap());
+    lines.map(|(name, hex)| (name, decode(hex))).collect()
+}
+
+fn records() -> Vec<Record> {
+    let headers =
+        vec![Header { name: "h".into(), value: Some("1".into()) }, Header { name: "n".into(), value: None }];
+    vec![
+        Record {
+            offset: 0,
+            time_ms: 1_700_000_000_000,
+            key: Some("k".into()),
+            value: Some("value ".repeat(40).into()),
+            headers,
+        },
+        Record { offset: 1, time_ms: 1_700_000_000_300, value: Some("".into()), ..Record::default() },
+        Record { offset: 2, time_ms: 1_699_999_999_999, key: Some("".into()), ..Record::default() },
+    ]
+}
+
+fn build(records: &[Record], producer: Option<Producer>) -> Vec<u8> {
+    let mut builder = BatchBuilder::default();
+    records.iter().for_each(|record| builder.push(record));
+    builder.finish(producer).unwrap().bytes().to_vec()
+}
+
+/// Validates a batch after correcting its length and checksum, as an attacker would.
+fn validate_sealed(mut bytes: Vec<u8>) -> Result<Batch, BatchError> {
+    let (length, checksum) = (bytes.len() as u32 - 12, crc32c::crc32c(&bytes[21..]));
+    bytes[8..12].copy_from_slice(&length.to_be_bytes());
+    bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
+    Batch::validate(bytes.into())
+}
+
+#[test]
+fn the_batches_of_real_clients_are_read_and_kept_unchanged() {
+    assert_eq!(samples().len(), 10);
+    for (name, bytes) in samples() {
+        let batch = Batch::validate(bytes.clone().into()).unwrap();
+        assert_eq!(
+            (batch.bytes().to_vec(), batch.is_compressed()),
+            (bytes, !name.ends_with("none")),
+            "{name}"
+        );
+        assert_eq!(batch.records().unwrap().collect::<Result<Vec<_>, _>>(), Ok(records()), "{name}");
+
+        let stored = Batches([batch.placed_at(10), batch.placed_at(13)].concat().concat().into());
+        let stored = stored.map(Result::unwrap).inspect(|batch| batch.verify_checksum().unwrap());
+        assert!(
+            stored.flat_map(|batch| batch.records().unwrap()).map(|record| record.unwrap().offset).eq(10..16),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn stored_bytes_never_change() {
+    for (sample, producer) in [(0, Some(Producer { id: 7, epoch: 1, sequence: 5 })), (5, None)] {
+        let batch = Batch::new(samples().remove(sample).1.into()).unwrap();
+        assert_eq!((build(&records(), producer), producer), (batch.placed_at(0).concat(), batch.producer()));
+    }
+}
+
+#[test]
+fn every_cut_and_every_changed_bit_is_noticed() {
+    for (name, bytes) in samples() {
+        for at in 0..bytes.len() {
+            assert_eq!(Batch::validate(bytes[..at].to_vec().into()), Err(BatchError::Incomplete));
+            for bit in 0..8 {
+                let mut changed = bytes.clone();
+                changed[at] ^= 1 << bit;
+                // The partition replaces the base offset and the leader's epoch.
+                assert_eq!(
+                    Batch::validate(changed.clone().into()).is_ok(),
+                    matches!(at, 0..8 | 12..16),
+                    "{name} {at}"
+                );
+                if let Ok(batch) = validate_sealed(changed) {
+                    assert_eq!(batch.records().unwrap().flatten().count(), 3, "{name} {at}");
+                }
+            }
+        }
+    }
+}
+
+/// A lenient decoder would store batches on which the consumers' decoders fail.
+#[test]
+fn compressed_records_must_end_exactly_with_their_batch() {
+    for (name, bytes) in samples() {
+        for length in HEADER_BYTES..bytes.len() {
+            assert!(
+                validate_sealed(bytes[..length].to_vec()).is_err(),
+                "{name} without {} bytes",
+                bytes.len() - length
+            );
+        }
+        for extra in 1..12 {
+            assert!(
+                validate_sealed([bytes.clone(), vec![7; extra]].concat()).is_err(),
+                "{name} with {extra} more bytes"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_header_that_lies_is_refused_or_corrected() {
+    let with = |fields: &[(usize, &[u8])]| {
+        let mut bytes = build(&records(), None);
+        fields.iter().for_each(|(at, field)| bytes[*at..][..field.len()].copy_from_slice(field));
+        validate_sealed(bytes)
+    };
+    for count in [0, 2, 4, i32::MAX, i32::MIN] {
+        assert!(
+            with(&[(23, &count.wrapping_sub(1).to_be_bytes()), (57, &count.to_be_bytes())]).is_err(),
+            "{count}"
+        );
+    }
+    assert_eq!(with(&[(16, &[1])]), Err(BatchError::Version(1)));
+    assert_eq!(with(&[(22, &[5])]), Err(BatchError::Compression(5)));
+    assert_eq!(with(&[(22, &[0x10])]), Err(BatchError::Transactional));
+    assert_eq!(with(&[(35, &[0xff; 8])]), with(&[]), "the latest time is corrected");
+}
+
+#[test]
+fn the_largest_record_fits_into_a_batch() {
+    let is_valid = |bytes, headers| {
+        let headers = vec![Header { name: "".into(), value: None }; headers];
+        Batch::validate(
+            build(&[Record { value: Some(vec![0; bytes].into()), headers, ..Record::default() }], None)
+                .into(),
+        )
+        .is_ok()
+    };
+    assert!(
+        is_valid(RECORD_BYTES_MAX, HEADERS_MAX)
+            && !is_valid(RECORD_BYTES_MAX + 1, 0)
+            && !is_valid(0, HEADERS_MAX + 1)
+    );
+}
+
+#[test]
+fn decompression_bombs_are_refused() {
+    let validate = |codec, body: &[u8]| {
+        let mut bytes = [&build(&records(), None)[..HEADER_BYTES], body].concat();
+        assert!(bytes.len() <= BATCH_BYTES_MAX);
+        bytes[22] = codec;
+        validate_sealed(bytes)
+    };
+    let zeros = vec![0; 1 << 20];
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    gzip.write_all(&zeros).unwrap();
+    let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
+    (0..33).for_each(|_| lz4.write_all(&zeros).unwrap());
+    let zstd = zstd::encode_all(&zeros[..], 1).unwrap();
+    for (codec, body) in
+        [(1, gzip.finish().unwrap().repeat(500)), (3, lz4.finish().unwrap()), (4, zstd.repeat(10_000))]
+    {
+        let too_large =
+            BatchError::TooLarge { what: "the decompressed batch", bytes_max: UNCOMPRESSED_BYTES_MAX };
+        assert_eq!(validate(codec, &body), Err(too_large), "{codec}");
+    }
+    // Snappy can't compress that much, but its header can claim 4 GiB.
+    assert!(matches!(validate(2, b"\xff\xff\xff\xff\x0f"), Err(BatchError::Malformed(_))));
+}
