@@ -18,9 +18,9 @@ const SNAPPY_RATIO_MAX: usize = 22;
 pub(crate) fn decompress(codec: u16, body: Bytes) -> Result<Bytes, BatchError> {
     match codec {
         0 => Ok(body),
-        1 => read_all(flate2::bufread::MultiGzDecoder::new(&body[..])),
+        1 => decompress_gzip(&body),
         2 => decompress_snappy(&body),
-        3 => read_all(lz4_flex::frame::FrameDecoder::new(&body[..])),
+        3 => decompress_lz4(&body),
         4 => read_all(zstd::Decoder::with_buffer(&body[..]).map_err(|_| DAMAGED)?),
         unknown => Err(BatchError::Compression(unknown)),
     }
@@ -30,6 +30,21 @@ fn read_all(decoder: impl Read) -> Result<Bytes, BatchError> {
     let mut out = Vec::new();
     decoder.take(UNCOMPRESSED_BYTES_MAX as u64 + 1).read_to_end(&mut out).map_err(|_| DAMAGED)?;
     if out.len() > UNCOMPRESSED_BYTES_MAX { Err(TOO_LARGE) } else { Ok(out.into()) }
+}
+
+/// Accepts exactly one member, because not all consumers read further ones.
+fn decompress_gzip(mut body: &[u8]) -> Result<Bytes, BatchError> {
+    let out = read_all(flate2::bufread::GzDecoder::new(&mut body))?;
+    body.is_empty().then_some(out).ok_or(DAMAGED)
+}
+
+/// Accepts exactly one complete frame. Unlike consumers, the decoder takes the end of its input for the frame's end mark,
+/// so the input continues with an invalid block.
+fn decompress_lz4(body: &[u8]) -> Result<Bytes, BatchError> {
+    const INVALID_BLOCK: &[u8] = &[0xff; 4];
+    let mut input = Read::chain(body, INVALID_BLOCK);
+    let out = read_all(lz4_flex::frame::FrameDecoder::new(&mut input))?;
+    matches!(input.into_inner(), ([], INVALID_BLOCK)).then_some(out).ok_or(DAMAGED)
 }
 
 fn decompress_snappy(body: &[u8]) -> Result<Bytes, BatchError> {
