@@ -343,9 +343,6 @@ pub(crate) async fn call_each(
     until: Instant,
 ) -> Vec<(String, String)> {
     let calls = requests.into_iter().map(|(agent, request)| async move {
-        if is_system_type(agent.agent_type()) {
-            return Some((agent.to_string(), "use `afdg group` or `afdg topic` for this agent".to_owned()));
-        }
         let message = OutgoingMessage {
             agent: agent.clone(),
             method: method.to_owned(),

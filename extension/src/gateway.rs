@@ -127,7 +127,7 @@ impl Gateway {
         let groups = GroupsAdmin {
             groups: Groups::new(router.clone()),
             catalog: cluster.catalog.clone(),
-            directory: directory.clone(),
+            directory: topics.directory.clone(),
             access: Arc::clone(&access),
         };
         let schedules = SchedulesAdmin { catalog: cluster.catalog.clone(), router: router.clone() };

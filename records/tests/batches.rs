@@ -166,9 +166,9 @@ fn decompression_bombs_are_refused() {
     let zeros = vec![0; 1 << 20];
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
     let [first, further] = [(); 2].map(|()| {
-gzip.write_all(&zeros).and_then(|()| gzip.flush()).unwrap();
-std::mem::take(gzip.get_mut())
-});
+        gzip.write_all(&zeros).and_then(|()| gzip.flush()).unwrap();
+        std::mem::take(gzip.get_mut())
+    });
     let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
     (0..33).for_each(|_| lz4.write_all(&zeros).unwrap());
     let zstd = zstd::encode_all(&zeros[..], 1).unwrap();

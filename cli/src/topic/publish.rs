@@ -183,7 +183,7 @@ impl Publisher<'_> {
             self.published[response.partition as usize] += count;
             self.first.get_or_insert(*response);
         }
-        Ok(results.into_iter().try_for_each(|result| result.map(drop))?)
+        results.into_iter().find_map(Result::err).map_or(Ok(()), |failure| Err(failure.into()))
     }
 
     /// Returns the response and the number of records.

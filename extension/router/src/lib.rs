@@ -31,6 +31,6 @@ mod verdict;
 
 pub use find::{Found, Whereabouts};
 pub use message::OutgoingMessage;
-pub use partitions::{PartitionData, PartitionRead, ReadLimits, Start};
+pub use partitions::{PartitionData, PartitionRead, ReadLimits, Start, grid_error};
 pub use questions::ask_leader;
 pub use router::{Router, too_large, unknown_method, unknown_type};

@@ -42,6 +42,7 @@ pub struct PartitionRead {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadLimits {
     /// The first batch from each region is returned even if it exceeds this limit or that of its partition.
+    /// With 0, the read waits for any record without loading it.
     pub bytes_max: u32,
     /// The wait ends once this many bytes are available, at least 1, or a partition has an error.
     pub bytes_min: u32,
@@ -199,7 +200,8 @@ fn from_wire(result: PartitionResult) -> Result<PartitionData, GridError> {
     error.map_or(Ok(data), |error| Err(grid_error_from_wire(error)))
 }
 
-fn grid_error(error: CallError) -> GridError {
+/// Converts the error of a request that no agent can refuse.
+pub fn grid_error(error: CallError) -> GridError {
     match error {
         CallError::Grid(error) => error,
         CallError::Agent(error) => internal(error),

@@ -4,7 +4,12 @@
 mod restore;
 mod snapshot;
 
-use crate::{access::signed, agents_admin::call_each, cluster_admin::time_for, key_field::parse_agent};
+use crate::{
+    access::signed,
+    agents_admin::call_each,
+    cluster_admin::time_for,
+    key_field::{check_public, parse_agent},
+};
 use afdg_catalog_client::{CatalogClient, Routes};
 use afdg_proto::{
     pb::{
@@ -19,7 +24,11 @@ use afdg_proto::{
     status::of_call_error,
 };
 use afdg_router::Router;
-use afdg_types::{CallError, GridError, Reason, import::IMPORT_METHOD, limits::IMPORT_AGENTS_MAX};
+use afdg_types::{
+    CallError, GridError, Reason,
+    import::{IMPORT_METHOD, Import},
+    limits::IMPORT_AGENTS_MAX,
+};
 use std::sync::Arc;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -103,7 +112,12 @@ impl BackupsAdmin {
             return Err(GridError::malformed("agents", text).into());
         }
         let Some(first) = agents.keys().min().cloned() else { return Ok(ImportAgentsResponse::default()) };
-        let imports = agents.into_iter().map(|(agent, data)| Ok((parse_agent(&agent)?, data)));
+        let imports = agents.into_iter().map(|(agent, data)| {
+            // The agent's node reports data that can't be decoded.
+            let schedules = Import::decode(&data).map(|import| import.schedules).unwrap_or_default();
+            schedules.iter().try_for_each(|schedule| check_public(&schedule.to))?;
+            Ok((parse_agent(&agent)?, data))
+        });
         let imports: Vec<_> = imports.collect::<Result<_, GridError>>()?;
         let (action, count) = (Action::ImportAgents.into(), imports.len() as u32);
         let record = RecordActionRequest { actor, reason, action, count, first, filter: String::new() };

@@ -8,9 +8,9 @@ use afdg_groups::{
 };
 use afdg_proto::pb::internal::ListAgentsRequest;
 use afdg_region_client::RegionClient;
-use afdg_router::{OutgoingMessage, Router};
+use afdg_router::{OutgoingMessage, Router, grid_error};
 use afdg_types::{
-    Backoff, CallError, GridError, Origin, Purpose, Reason, RegionId, TopicId,
+    Backoff, GridError, Origin, Purpose, Reason, RegionId, TopicId,
     limits::LIST_AGENTS_MAX,
     topics::{GROUP_TYPE, PartitionId},
 };
@@ -258,12 +258,5 @@ impl Groups {
             origin: Origin::EMPTY,
         };
         Ok(self.router.call(message).await.map_err(grid_error)?)
-    }
-}
-
-fn grid_error(error: CallError) -> GridError {
-    match error {
-        CallError::Grid(error) => error,
-        CallError::Agent(error) => GridError::new(Reason::Internal, error.to_string()),
     }
 }

@@ -91,7 +91,8 @@ async fn read_now(
         response.results.push(match result.await {
             Ok((result, next_offset)) => {
                 bytes += result.batches.len();
-                response.has_more |= read.bytes_max > 0 && next_offset < result.end_offset;
+                response.has_more |=
+                    (read.bytes_max > 0 || request.bytes_max == 0) && next_offset < result.end_offset;
                 result
             }
             Err(error) => {
