@@ -11,7 +11,7 @@
 
 use afdg_agent::{AgentError, AgentType, Context, async_trait};
 use v1::{
-    AccountAgent, AccountCalls, Balance, DepositRequest, GetBalanceRequest, TransferRequest,
+    AccountAgent, AccountCalls, Balance, DepositRequest, Deposited, GetBalanceRequest, TransferRequest,
     TransferResponse, WithdrawRequest,
 };
 
@@ -24,6 +24,9 @@ pub mod v1 {
 pub fn account() -> AgentType {
     v1::account_agent(Account).with_entity::<i64>(BALANCE)
 }
+
+/// The topic of [`Deposited`] events.
+pub const DEPOSITS_TOPIC: &str = "deposits";
 
 /// Entity that holds the balance in cents, an `i64`. Money is never a float.
 const BALANCE: &str = "balance";
@@ -61,6 +64,18 @@ impl AccountAgent for Account {
         let to = ctx.call(AccountCalls::deposit(&request.to, deposit)).await?;
         Ok(TransferResponse { from_cents, to_cents: to.cents })
     }
+
+    /// The event is committed together with the balance, so no crash can leave one without the other.
+    async fn deposit_and_publish(
+        &self,
+        ctx: &mut Context,
+        request: DepositRequest,
+    ) -> Result<Balance, AgentError> {
+        let cents = request.cents;
+        let balance = self.deposit(ctx, request).await?;
+        ctx.publish(DEPOSITS_TOPIC, &Deposited { cents, balance_cents: balance.cents })?;
+        Ok(balance)
+    }
 }
 
 async fn balance(ctx: &mut Context) -> Result<i64, AgentError> {
@@ -95,7 +110,7 @@ fn check_positive(cents: i64) -> Result<(), AgentError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use afdg_agent::{Call, CallError, Code, testing::TestGrid};
+    use afdg_agent::{Call, CallError, Code, prost::Message, testing::TestGrid};
 
     fn deposit(account: &str, cents: i64) -> Call<Balance> {
         AccountCalls::deposit(account, DepositRequest { cents, ..Default::default() })
@@ -132,7 +147,7 @@ mod tests {
             .filter(|method| method.read_only)
             .map(|method| &*method.name)
             .collect();
-        assert_eq!((description.methods.len(), read_only), (4, vec!["GetBalance"]));
+        assert_eq!((description.methods.len(), read_only), (5, vec!["GetBalance"]));
         assert!(description.methods.iter().all(|method| method.key_field == Some(1)));
         let holds = |text: &[u8]| description.descriptors.windows(text.len()).any(|part| part == text);
         assert!(holds(b"bank/v1/bank.proto") && holds(b"afdg/options.proto"));
@@ -145,6 +160,19 @@ mod tests {
         assert_eq!(grid.call(deposit("alice", 500)).await.unwrap().cents, 500);
         assert_eq!(grid.call(withdraw("alice", 500)).await.unwrap().cents, 0);
         assert_eq!(cents(&grid, "alice").await, 0);
+    }
+
+    #[tokio::test]
+    async fn only_accepted_deposits_are_published() {
+        let grid = TestGrid::new([account()]);
+        let publish = |cents| {
+            AccountCalls::deposit_and_publish("alice", DepositRequest { cents, ..Default::default() })
+        };
+        grid.call(deposit("alice", 500)).await.unwrap();
+        grid.call(publish(20)).await.unwrap();
+        refusal(grid.call(publish(i64::MAX)).await);
+        let event = Deposited { cents: 20, balance_cents: 520 }.encode_to_vec();
+        assert_eq!(grid.published(DEPOSITS_TOPIC), [("alice".to_owned(), event.into())]);
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@
 //! | send a confirmation to the customer | `ctx.send` | `order.rs`, `take_payment` |
 //! | expire if nobody pays | `ctx.send_after` to the order itself | `order.rs`, `place`, `expire` |
 //! | compensate if a step fails | `ctx.send`, committed with the order's new state | `order.rs`, `abandon` |
+//! | tell other systems about each status | `ctx.publish_json` | `order.rs`, `store`; the consumer is `report.py` |
 //!
 //! The handlers contain no code for crashes: no table of completed steps, no outbox, and no job that looks
 //! for unfinished orders. The grid completes each turn instead:

@@ -28,6 +28,8 @@ pub fn order() -> AgentType {
 
 /// Entity that holds the [`Record`].
 const ORDER: &str = "order";
+/// The topic of [`Event`]s.
+const ORDERS_TOPIC: &str = "orders";
 const PAY_WITHIN_MS_DEFAULT: u64 = 15 * 60 * 1_000;
 const PAY_WITHIN_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 
@@ -41,6 +43,19 @@ struct Record {
     customer: String,
     account: String,
     lines: Vec<Line>,
+    /// Absent in orders that an earlier program has stored.
+    #[serde(default)]
+    publish: bool,
+}
+
+/// A new status of an order, for consumers such as `report.py`. The record's key is the order.
+///
+/// It is a separate type, so that the stored state can change without breaking consumers.
+#[derive(Serialize)]
+struct Event<'a> {
+    status: Status,
+    customer: &'a str,
+    cents: i64,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -200,7 +215,7 @@ fn may_have_happened(error: &CallError) -> bool {
 /// Validates the request. Returns the new order, whether to charge it at once, and how long to wait for the
 /// payment otherwise.
 fn checked(ctx: &Context, request: PlaceRequest) -> Result<(Record, bool, Duration), AgentError> {
-    let PlaceRequest { customer, account, lines, pay_at_once, pay_within_ms, .. } = request;
+    let PlaceRequest { customer, account, lines, pay_at_once, pay_within_ms, publish, .. } = request;
     let invalid = |message: String| Err(AgentError::invalid("ORDER_INVALID", message));
     if ctx.key().len() > ORDER_BYTES_MAX {
         return invalid(format!("an order's key has at most {ORDER_BYTES_MAX} bytes"));
@@ -233,6 +248,7 @@ fn checked(ctx: &Context, request: PlaceRequest) -> Result<(Record, bool, Durati
         customer,
         account,
         lines,
+        publish,
     };
     Ok((record, pay_at_once, Duration::from_millis(wait_ms)))
 }
@@ -256,8 +272,13 @@ async fn known(ctx: &mut Context) -> Result<Record, AgentError> {
     stored(ctx).await?.ok_or_else(unknown)
 }
 
+/// Stores and publishes a new status. Both are committed together, so the topic has each status exactly once.
 async fn store(ctx: &mut Context, record: &Record) -> Result<OrderState, AgentError> {
     ctx.entity(ORDER).set_value(record).await?;
+    if record.publish {
+        let event = Event { status: record.status, customer: &record.customer, cents: record.total_cents };
+        ctx.publish_json(ORDERS_TOPIC, &event)?;
+    }
     Ok(record.shown(ctx))
 }
 

@@ -425,3 +425,24 @@ async fn confirmations_are_listed_page_by_page() {
     }
     assert_eq!((orders, pages), ((0..130).map(|number| format!("o{number}")).collect(), 2));
 }
+
+#[tokio::test]
+async fn an_order_publishes_each_status_once() {
+    let grid = open().await;
+    place(&grid, "silent", &[("pen", 1)]).await;
+    for (order, units) in [("paid", 2), ("late", 1), ("large", 99)] {
+        let request = PlaceRequest { publish: true, ..request(&[("pen", units)]) };
+        grid.call(OrderCalls::place(order, request)).await.unwrap();
+    }
+    grid.call(pay("paid")).await.unwrap();
+    refusal(grid.call(pay("paid")).await);
+    go_to(&grid, WAIT_MS).await;
+    let events = [
+        ("paid", r#"{"status":"AWAITING_PAYMENT","customer":"ann","cents":300}"#),
+        ("late", r#"{"status":"AWAITING_PAYMENT","customer":"ann","cents":150}"#),
+        ("large", r#"{"status":"REJECTED","customer":"ann","cents":0}"#),
+        ("paid", r#"{"status":"PAID","customer":"ann","cents":300}"#),
+        ("late", r#"{"status":"EXPIRED","customer":"ann","cents":150}"#),
+    ];
+    assert_eq!(grid.published("orders"), events.map(|(order, event)| (order.to_owned(), event.into())));
+}

@@ -86,6 +86,7 @@ pub fn request(number: usize) -> PlaceRequest {
         lines: (0..2 + (chance >> 20) % 4).map(line).collect(),
         pay_at_once: matches!(intent, Intent::PayAtOnce | Intent::GoAway),
         pay_within_ms: if intent == Intent::PayNext { PAY_WITHIN_MS } else { EXPIRES_MS },
+        publish: false,
     }
 }
 
