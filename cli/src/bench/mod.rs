@@ -12,6 +12,7 @@ mod grid;
 mod pipe;
 mod processes;
 mod recorder;
+mod topics;
 mod unary;
 mod workload;
 
@@ -52,6 +53,7 @@ Examples:
   afdg bench --workload update --transport pipe --in-flight 64 --seconds 10
   afdg bench --processes --calibrate --workload update -o json > before
   afdg bench --baseline before
+  afdg bench --topics --processes
   afdg bench --endpoint http://127.0.0.1:7400 --server-pid 4711 -o json")]
 pub struct BenchArgs {
     /// Workload to measure [default: all]
@@ -91,6 +93,10 @@ pub struct BenchArgs {
         conflicts_with_all = ["endpoint", "workload", "transport", "in_flight", "regions", "agents"],
     )]
     baseline: Option<PathBuf>,
+    /// Measure topics instead: writing, reading, the delay of a record, and updates that publish [default for the
+    /// updates: pipe, 64 in flight]
+    #[arg(long, conflicts_with_all = ["endpoint", "workload", "calibrate", "baseline"])]
+    topics: bool,
     /// Run the echo server
     #[arg(long, hide = true, exclusive = true)]
     serve_echo: bool,
@@ -190,8 +196,14 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
     };
     let mut runs = Vec::new();
+    let measure = async {
+        if args.topics {
+            return topics::run(&args, &grid, output).await.map(|()| Vec::new());
+        }
+        run_all(&args, plans, (&grid, regions), &mut runs, output).await
+    };
     let measured = tokio::select! {
-        measured = run_all(&args, plans, (&grid, regions), &mut runs, output) => measured,
+        measured = measure => measured,
         signal = process::termination() => signal.map_err(anyhow::Error::from).and_then(|()| {
             anyhow::bail!("stopped by a signal; the runs so far are above")
         }),

@@ -4,6 +4,7 @@ use crate::{
     client::{CallFailure, Client, Pipe},
     random::SplitMix,
 };
+use afdg_example_bank::v1::DepositRequest;
 use afdg_example_counter::v1::{AddManyRequest, AddRequest};
 use afdg_example_shop::v1::RecordPurchaseRequest;
 use afdg_proto::pb::v1::{CallRequest, SendRequest, pipe_request};
@@ -33,6 +34,12 @@ pub enum WorkloadKind {
     Send,
     /// Append to the list of an agent. With --agents 1, one list grows
     Append,
+    /// Deposit into an account. Only for `--topics`
+    #[value(skip)]
+    Deposit,
+    /// Deposit and publish an event. Only for `--topics`
+    #[value(skip)]
+    DepositAndPublish,
 }
 
 impl WorkloadKind {
@@ -44,6 +51,8 @@ impl WorkloadKind {
             Self::Hot => "hot",
             Self::Send => "send",
             Self::Append => "append",
+            Self::Deposit => "deposit",
+            Self::DepositAndPublish => "publish",
         }
     }
 
@@ -54,10 +63,13 @@ impl WorkloadKind {
             Self::Read => (COUNTER, "Get"),
             Self::Fanout => ("counter.v1.Fanout", "AddMany"),
             Self::Append => ("shop.v1.Customer", "RecordPurchase"),
+            Self::Deposit => (ACCOUNT, "Deposit"),
+            Self::DepositAndPublish => (ACCOUNT, "DepositAndPublish"),
         }
     }
 }
 
+const ACCOUNT: &str = "bank.v1.Account";
 const COUNTER: &str = "counter.v1.Counter";
 
 /// The calls of a workload, each to an agent chosen at random.
@@ -120,6 +132,9 @@ impl Targets {
                 return (key.clone(), add(&key, 1));
             }
             WorkloadKind::Fanout => add_many(&key, self.agents, &mut SplitMix::new(number)),
+            WorkloadKind::Deposit | WorkloadKind::DepositAndPublish => {
+                DepositRequest { account: key.clone(), cents: 1 }.encode_to_vec().into()
+            }
             WorkloadKind::Append => {
                 let date = "20260131".to_owned();
                 RecordPurchaseRequest { customer: key.clone(), date, amount_cents: 1 }.encode_to_vec().into()

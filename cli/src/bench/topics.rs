@@ -1,0 +1,242 @@
+//! `afdg bench --topics`: the cost of publishing from a turn, and the speed of one partition through `afdg.v1.Topics`.
+
+use super::{
+    BenchArgs, Plan, Transport, WARM_UP_MS,
+    cpu::{self, Servers},
+    grid::Grid,
+    one_run,
+    recorder::{Recorder, Run, Window},
+    workload::WorkloadKind,
+};
+use crate::{
+    admin::grouped,
+    arguments::Format,
+    client::Client,
+    failure::tell,
+    output::{Output, Table},
+};
+use afdg_example_bank::DEPOSITS_TOPIC;
+use afdg_proto::pb::{
+    admin::CreateTopicRequest,
+    v1::{Producer, PublishRequest, ReadRequest, Record, TopicPartition, read_request},
+};
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use futures::future::try_join_all;
+use serde::Serialize;
+use std::time::{Duration, Instant};
+
+const VALUE: Bytes = Bytes::from_static(&[b'x'; 200]);
+/// Records in one request of a producer.
+const WRITE_RECORDS: u32 = 500;
+/// Producers, each with one request in flight.
+const PRODUCERS: u64 = 8;
+/// Longest measurement of writes. It limits the disk space, since all records are kept for the reader.
+const WRITE_SECONDS_MAX: u64 = 10;
+/// Records in one response to the reader. They fit into the default of `bytes_max`.
+const READ_RECORDS: u32 = 4_000;
+/// Time for a read to reach the partition before its record is published.
+const READER_HEAD_START: Duration = Duration::from_millis(2);
+const READ_WAIT_MS: u32 = 30_000;
+/// Rounds with one run of each kind of update. An even number, so that each kind runs first equally often.
+const ROUNDS: usize = 8;
+const UPDATES_IN_FLIGHT_DEFAULT: usize = 64;
+const BULK_TOPIC: &str = "bulk";
+const DELAY_TOPIC: &str = "delay";
+
+/// The results, as printed.
+#[derive(Serialize)]
+struct Figures {
+    written_records_per_s: f64,
+    read_records_per_s: f64,
+    /// Median of `round_ratios`.
+    publishing_ratio: f64,
+    /// The rate of updates that publish, divided by that of updates that don't, in ascending order.
+    round_ratios: [f64; ROUNDS],
+    write: Run,
+    read: Run,
+    delay: Run,
+}
+
+/// Measures a new grid and prints the results. Fails at the first failed request.
+pub async fn run(args: &BenchArgs, grid: &Grid, output: &mut Output) -> anyhow::Result<()> {
+    let client = &grid.connect().await?;
+    for (name, partitions) in [(DEPOSITS_TOPIC, 0), (DELAY_TOPIC, 1), (BULK_TOPIC, 1)] {
+        let (actor, reason) = ("afdg bench".to_owned(), "a measurement".to_owned());
+        let request =
+            CreateTopicRequest { name: name.to_owned(), partitions, actor, reason, ..Default::default() };
+        client.topics_admin().create_topic(request).await.context("can't create a topic")?;
+    }
+    let delay =
+        measure("delay", 1, args.seconds, grid.servers(), |_, window| await_records(client, window)).await?;
+    let round_ratios = compare_updates(client, args, grid).await?;
+    let seconds = args.seconds.min(WRITE_SECONDS_MAX);
+    let write =
+        measure("write", PRODUCERS, seconds, grid.servers(), |id, window| write(client, id, window)).await?;
+    let read = measure("read", 1, args.seconds, grid.servers(), |_, window| read(client, window)).await?;
+    let figures = Figures {
+        written_records_per_s: write.rate_per_s * f64::from(WRITE_RECORDS),
+        read_records_per_s: read.rate_per_s * f64::from(READ_RECORDS),
+        publishing_ratio: round_ratios[ROUNDS / 2 - 1].midpoint(round_ratios[ROUNDS / 2]),
+        round_ratios,
+        write,
+        read,
+        delay,
+    };
+    if args.output.output == Format::Json {
+        output.json_line(&figures)?;
+    } else {
+        output.table(&figures.table())?;
+    }
+    Ok(())
+}
+
+/// Runs `workers` loops at the same time. Each gets its number and the window.
+async fn measure<F: Future<Output = anyhow::Result<Recorder>>>(
+    name: &'static str,
+    workers: u64,
+    seconds: u64,
+    servers: Servers,
+    work: impl Fn(u64, Window) -> F,
+) -> anyhow::Result<Run> {
+    let window = Window::after(Duration::from_millis(WARM_UP_MS), Duration::from_secs(seconds));
+    let cpu = tokio::spawn(cpu::over(window, servers));
+    let recorders = try_join_all((1..=workers).map(|number| work(number, window))).await;
+    let mut all = Recorder::new(window);
+    for recorder in recorders.with_context(|| format!("the run '{name}' failed"))? {
+        all.merge(recorder);
+    }
+    report(all.into_run(name, Transport::Unary.name(), workers as usize, cpu.await?.unwrap_or_default()))
+}
+
+/// Prints the progress. Fails if the run is invalid.
+fn report(run: Run) -> anyhow::Result<Run> {
+    ensure!(run.valid, run.summary());
+    tell(run.summary());
+    Ok(run)
+}
+
+/// Returns the sorted ratios of the rounds. Neighbouring runs are compared, because the speed of a machine drifts.
+async fn compare_updates(client: &Client, args: &BenchArgs, grid: &Grid) -> anyhow::Result<[f64; ROUNDS]> {
+    let transport = args.transport.unwrap_or(Transport::Pipe);
+    let in_flight = args.in_flight.unwrap_or(UPDATES_IN_FLIGHT_DEFAULT);
+    let plans = [WorkloadKind::Deposit, WorkloadKind::DepositAndPublish].map(|workload| Plan {
+        workload,
+        transport,
+        in_flight,
+        baseline: None,
+    });
+    let mut ratios = [0.0; ROUNDS];
+    for (round, ratio) in ratios.iter_mut().enumerate() {
+        let mut rates = [0.0; 2];
+        for kind in [round % 2, 1 - round % 2] {
+            rates[kind] = report(one_run(client, &plans[kind], args, grid.servers()).await?)?.rate_per_s;
+        }
+        *ratio = rates[1] / rates[0];
+    }
+    ratios.sort_by(f64::total_cmp);
+    Ok(ratios)
+}
+
+/// Measures the time from the start of a publication until a waiting reader has the record.
+async fn await_records(client: &Client, window: Window) -> anyhow::Result<Recorder> {
+    let (mut recorder, mut offset) = (Recorder::new(window), 0);
+    while Instant::now() < window.end {
+        let reader = async {
+            fetch(client, DELAY_TOPIC, offset, 1).await?;
+            anyhow::Ok(Instant::now())
+        };
+        let publisher = async {
+            tokio::time::sleep(READER_HEAD_START).await;
+            publish(client, DELAY_TOPIC, 1, None).await
+        };
+        let (seen, sent) = tokio::try_join!(reader, publisher)?;
+        recorder.answered(sent, seen);
+        offset += 1;
+    }
+    Ok(recorder)
+}
+
+async fn write(client: &Client, id: u64, window: Window) -> anyhow::Result<Recorder> {
+    let (mut recorder, mut producer) = (Recorder::new(window), Producer { id, epoch: 0, sequence: 0 });
+    while Instant::now() < window.end {
+        let sent = publish(client, BULK_TOPIC, WRITE_RECORDS, Some(producer)).await?;
+        recorder.answered(sent, Instant::now());
+        producer.sequence += WRITE_RECORDS;
+    }
+    Ok(recorder)
+}
+
+/// Reads and decodes the written records in order, and starts again at their end.
+async fn read(client: &Client, window: Window) -> anyhow::Result<Recorder> {
+    let (mut recorder, mut offset) = (Recorder::new(window), 0);
+    let step = u64::from(READ_RECORDS);
+    while Instant::now() < window.end {
+        let sent = Instant::now();
+        let end = fetch(client, BULK_TOPIC, offset, READ_RECORDS).await?;
+        recorder.answered(sent, Instant::now());
+        offset = if offset + 2 * step <= end { offset + step } else { 0 };
+    }
+    Ok(recorder)
+}
+
+/// Publishes `count` records, and returns the time at which it began.
+async fn publish(
+    client: &Client,
+    topic: &str,
+    count: u32,
+    producer: Option<Producer>,
+) -> anyhow::Result<Instant> {
+    let sent = Instant::now();
+    let records = vec![Record { value: Some(VALUE), ..Default::default() }; count as usize];
+    client
+        .topics()
+        .publish(PublishRequest { topic: topic.to_owned(), partition: Some(0), records, producer })
+        .await?;
+    Ok(sent)
+}
+
+/// Reads exactly `count` records, and returns the partition's end offset.
+async fn fetch(client: &Client, topic: &str, offset: u64, count: u32) -> anyhow::Result<u64> {
+    let request = ReadRequest {
+        source: Some(read_request::Source::Partition(TopicPartition {
+            topic: topic.to_owned(),
+            partition: 0,
+        })),
+        wait_ms: READ_WAIT_MS,
+        ..Default::default()
+    };
+    let mut got = 0;
+    // A response can end early, such as at the end of a segment.
+    loop {
+        let from = Some(read_request::From::Offset(offset + u64::from(got)));
+        let rest = ReadRequest { from, records_max: count - got, ..request.clone() };
+        let response = client.topics().read(rest).await?.into_inner();
+        ensure!(!response.records.is_empty(), "got {got} of {count} records from offset {offset}");
+        got += response.records.len() as u32;
+        if got >= count {
+            return Ok(response.end_offset);
+        }
+    }
+}
+
+impl Figures {
+    fn table(&self) -> Table {
+        let rate = |rate: f64| grouped(rate.round() as u64);
+        let p99 = |run: &Run| format!("p99 {} us", grouped(run.p99_us));
+        let batches =
+            |records: u32, run: &Run| format!("{} per request, {}", grouped(records.into()), p99(run));
+        let [lowest, .., highest] = self.round_ratios;
+        let rounds = format!("{lowest:.2} to {highest:.2} in {ROUNDS} rounds");
+        let mut table = Table::new(&["MEASUREMENT", "#RESULT", "DETAILS"]);
+        for (name, result, details) in [
+            ("records/s written", rate(self.written_records_per_s), batches(WRITE_RECORDS, &self.write)),
+            ("records/s read", rate(self.read_records_per_s), batches(READ_RECORDS, &self.read)),
+            ("publishing / plain updates", format!("{:.2}", self.publishing_ratio), rounds),
+            ("p50 us to a waiting reader", grouped(self.delay.p50_us), p99(&self.delay)),
+        ] {
+            table.row([name.to_owned(), result, details]);
+        }
+        table
+    }
+}
