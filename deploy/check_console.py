@@ -1,6 +1,6 @@
 """Uses the web console in Chromium, against a grid of separate processes with TLS.
 
-Answers ten questions of an administrator through the page, and kills a region node after the third one.
+Answers twelve questions of an administrator through the page, and kills a region node after the third one.
 Then checks forms, hostile data, live updates, failures and access rules.
 """
 
@@ -227,6 +227,40 @@ def which_messages_are_dead_and_who_settled_them(console):
     shows(console.row("Latest changes", "decided on /front"), "console", "retr")
 
 
+def which_records_has_a_topic(console):
+    console.grid.output("topic", "create", "deposits", "--reason", "a test")
+    console.follow("Topics", "deposits")
+    shows(console.card("Latest records"), "No records")
+    for cents in [5, int(LARGE) - 5]:
+        console.message("call", "bank.v1.Account/saver", "DepositAndPublish", cents=cents)
+    newest = console.card("Latest records").get_by_role("row").nth(1)
+    shows(newest, "bank.v1.Account/saver", f'"balance_cents": "{LARGE}"')
+    shows(console.card("Now"), re.compile(r"Records2Size[1-9]\d+\sBPartitions3"))
+
+
+def how_far_behind_is_a_consumer_group(console):
+    console.grid.output("group", "seek", "billing", "deposits", "--to", "beginning", "--reason", "a test")
+    expect(console.row("Consumer groups", "billing").get_by_role("cell").last).to_have_text("2")
+    console.follow("billing")
+    expect(console.row("Positions", "deposits")).to_have_count(3)
+    console.message("call", "bank.v1.Account/saver", "DepositAndPublish", cents=1)
+    console.grid.output("group", "pause", "billing", "--reason", "a test")
+    shows(console.card("Now"), "paused", "Lag3")
+
+
+def records_can_have_any_content(console):
+    markup = "<img src=x onerror=alert(1)>"
+    console.grid.output("topic", "create", "odd", "--partitions", "1", "--reason", "a test")
+    for value in [markup, "\x01\x02", 5_000 * "[" + 5_000 * "]"]:
+        console.grid.output("topic", "publish", "odd", value)
+    console.follow("Topics", "odd")
+    shows(console.card("Latest records"), markup, "01 02", "[[[")
+    # Large records must not hide the newest one.
+    for letter in "abcd":
+        console.grid.output("topic", "publish", "odd", 102_400 * letter)
+    shows(console.card("Latest records"), re.compile(r"ddd…100\sKiB"))
+
+
 def promises_are_shown_until_they_are_completed(console):
     for agent in ["checkout.v1.Holding/shop", "checkout.v1.Releasing/shop"]:
         console.message("send", agent, "Buy", order="o", timeout_ms=600_000)
@@ -372,6 +406,8 @@ def access_rules_apply(console):
         console.press("Call")
         shows(console.card("Entities"), data)
         shows(console.card("Call a method"), reply)
+    console.page.goto(f"{console.url}#topic?topic=deposits")
+    shows(console.card("Latest records"), "Not allowed")
 
 
 def post(console, path, token=None):
@@ -398,6 +434,9 @@ STEPS = [
     which_agent_is_the_busiest,
     who_waits_for_whom,
     which_messages_are_dead_and_who_settled_them,
+    which_records_has_a_topic,
+    how_far_behind_is_a_consumer_group,
+    records_can_have_any_content,
     promises_are_shown_until_they_are_completed,
     forms_have_every_kind_of_field,
     keys_and_data_are_only_text,

@@ -52,6 +52,11 @@ export function submit(verb, request) {
   return post(`api/afdg.v1.Grid/${verb}`, request, CHANGE_MS_MAX);
 }
 
+/** Reads records of a partition. Moves no consumer group. */
+export function readRecords(request) {
+  return post("api/afdg.v1.Topics/Read", request, READ_MS_MAX);
+}
+
 export async function listTypes() {
   const types = [];
   let page_token = "";
@@ -75,14 +80,19 @@ export function convert(type, operation, request = {}) {
 }
 
 /** Returns the `request` or `response` of a method as JSON text. `content` is base64. */
-export function decode(agent, methodName, part, content) {
+export async function decode(agent, methodName, part, content) {
   const { type } = splitAgent(agent);
-  return cached([type, methodName, part, content], async () => {
-    const types = await cached(["types"], listTypes);
-    const method = types.find(({ name }) => name === type)?.methods.find(({ name }) => name === methodName);
-    if (!method) throw new Error(`${type} has no method ${methodName}`);
-    return JSON.stringify(await convert(type, "decode", { message: method[part], content }));
-  });
+  const types = await cached(["types"], listTypes);
+  const method = types.find(({ name }) => name === type)?.methods.find(({ name }) => name === methodName);
+  if (!method) throw new Error(`${type} has no method ${methodName}`);
+  return decodeMessage(type, method[part], content);
+}
+
+/** Returns any message from the `.proto` files of an agent type as JSON text. `content` is base64. */
+export function decodeMessage(type, message, content) {
+  return cached([type, message, content], async () =>
+    JSON.stringify(await convert(type, "decode", { message, content })),
+  );
 }
 
 export function clearCache() {

@@ -14,6 +14,8 @@ const SIZE_UNITS = [
   ["KiB", 2 ** 10],
   ["B", 1],
 ];
+/** Deeper JSON is not indented further. Otherwise, its size would grow with the square of its depth. */
+const INDENTS_MAX = 32;
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\}|\[\]|[{}[\],:]|\s+/g;
 
 export const count = (integer) => BigInt(integer).toLocaleString("en");
@@ -39,7 +41,7 @@ export function layOut(json, indent) {
   let depth = 0;
   function gap(step) {
     depth += step;
-    return indent && `\n${indent.repeat(depth)}`;
+    return indent && `\n${indent.repeat(Math.min(depth, INDENTS_MAX))}`;
   }
   return json.replace(JSON_TOKEN, (token) => {
     if (token === "{" || token === "[") return token + gap(1);

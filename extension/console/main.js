@@ -8,8 +8,10 @@ import { activityPage } from "./pages/activity.js";
 import { agentPage } from "./pages/agent.js";
 import { auditPage } from "./pages/audit.js";
 import { deadLettersPage } from "./pages/dead-letters.js";
+import { groupPage } from "./pages/groups.js";
 import { overviewPage } from "./pages/overview.js";
 import { schedulesPage } from "./pages/schedules.js";
+import { topicPage, topicsPage } from "./pages/topics.js";
 import { typePage, typesPage } from "./pages/types.js";
 import { waitsPage } from "./pages/waits.js";
 import { button, href, labelled, muted } from "./widgets.js";
@@ -20,6 +22,9 @@ const PAGES = [
   { name: "types", title: "Agents", render: typesPage },
   { name: "type", parent: "types", render: typePage },
   { name: "agent", parent: "types", render: agentPage },
+  { name: "topics", title: "Topics", render: topicsPage },
+  { name: "topic", parent: "topics", render: topicPage },
+  { name: "group", parent: "topics", render: groupPage },
   { name: "activity", title: "Activity", render: activityPage },
   { name: "waits", title: "Waits", render: waitsPage },
   { name: "schedules", title: "Schedules", render: schedulesPage },

@@ -11,8 +11,8 @@ use std::sync::LazyLock;
 use tonic::{Code, Status, body::Body};
 use tower::Service;
 
-/// The methods that the page uses besides reads. A defect in the page can't reach any others.
-const CHANGES: [&str; 4] = ["Call", "Send", "SettleDeadLetters", "CancelSchedules"];
+/// The methods that the page uses besides the reads of the administration API. A defect in the page can't reach any others.
+const OTHER_METHODS: [&str; 5] = ["Call", "Send", "Read", "SettleDeadLetters", "CancelSchedules"];
 const FORWARDED_HEADERS: [&str; 2] = ["authorization", "grpc-timeout"];
 /// Size of the compression flag and the length before a gRPC message.
 const PREFIX_BYTES: usize = 5;
@@ -25,7 +25,7 @@ static POOLS: LazyLock<Vec<DescriptorPool>> = LazyLock::new(|| {
 pub(super) fn find_method(service: &str, name: &str) -> Option<MethodDescriptor> {
     let service = POOLS.iter().find_map(|pool| pool.get_service_by_name(service))?;
     let method = service.methods().find(|method| method.name() == name)?;
-    ((is_read(name) || CHANGES.contains(&name)) && !method.is_server_streaming()).then_some(method)
+    ((is_read(name) || OTHER_METHODS.contains(&name)) && !method.is_server_streaming()).then_some(method)
 }
 
 /// Makes a unary call. Takes and returns encoded messages.

@@ -21,10 +21,13 @@ const FILES: &[(&str, &str)] = embed![
     "/pages/agent.js",
     "/pages/audit.js",
     "/pages/dead-letters.js",
+    "/pages/groups.js",
     "/pages/overview.js",
     "/pages/schedules.js",
+    "/pages/topics.js",
     "/pages/types.js",
     "/pages/waits.js",
+    "/records.js",
     "/style.css",
     "/widgets.js"
 ];

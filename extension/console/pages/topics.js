@@ -1,0 +1,109 @@
+// The lists of topics and consumer groups, and the page of one topic.
+
+import { read } from "../api.js";
+import { count, duration, plural, size } from "../format.js";
+import { panel } from "../live.js";
+import { recordsPanel } from "../records.js";
+import { badge, columns, detail, failure, figures, filterForm, link, muted, table } from "../widgets.js";
+import { groupsPanel } from "./groups.js";
+
+/** Each listed topic takes a request in each update. */
+const TOPICS_SHOWN_MAX = 25;
+const LIST_EVERY_MS = 4_000;
+
+export function topicsPage({ name = "" }) {
+  return [
+    filterForm("topics", { name }, { name: "Topic name contains" }),
+    panel("Topics", () => topicTable(name), LIST_EVERY_MS),
+    groupsPanel(),
+  ];
+}
+
+export function topicPage({ topic, partition }) {
+  const load = () => describe(topic);
+  const partitions = panel("Partitions", async () => partitionTable(await load()));
+  return [
+    panel("Now", async () => summary(await load())),
+    columns(recordsPanel(load, partition), [groupsPanel(topic), partitions]),
+  ];
+}
+
+const describe = (name) => read("Topics/DescribeTopic", { name });
+
+async function topicTable(filter) {
+  const topics = (await read("Topics/ListTopics")).topics.filter(({ name }) => name.includes(filter));
+  const rows = await Promise.all(
+    topics
+      .slice(0, TOPICS_SHOWN_MAX)
+      .map((topic) =>
+        describe(topic.name).catch((error) => ({ topic, partitions: [{ problem: error.message }] })),
+      ),
+  );
+  const cells = {
+    Topic: ({ topic }) => link(topic.name, "topic", { topic: topic.name }),
+    Partitions: ({ topic }) => count(topic.partitions),
+    Records: totalRecords,
+    Size: totalSize,
+    Retention: retention,
+  };
+  const none = filter
+    ? "No topics found."
+    : "There are no topics that you may see. Create one with 'afdg topic create'.";
+  return [
+    table(rows, { key: ({ topic }) => topic.name, none }, cells),
+    topics.length > rows.length &&
+      detail(`And ${plural(topics.length - rows.length, "more topic")}. Filter by name to see them.`),
+  ];
+}
+
+function summary(state) {
+  const { bytes_max } = state.topic.limits;
+  return figures({
+    Records: totalRecords(state),
+    Size: totalSize(state),
+    Partitions: count(state.topic.partitions),
+    Retention: retention(state),
+    "Size limit of a partition": bytes_max ? size(bytes_max) : "none",
+  });
+}
+
+function partitionTable({ topic, partitions }) {
+  const ifKnown = (show) => (row) => (row.problem ? muted("?") : show(row));
+  return table(
+    partitions,
+    { key: (row) => row.partition },
+    {
+      Partition: ({ partition }) => link(`${partition}`, "topic", { topic: topic.name, partition }),
+      Region: (row) => row.region,
+      "First offset": ifKnown((row) => count(row.first_offset)),
+      "End offset": ifKnown((row) => count(row.end_offset)),
+      Size: (row) =>
+        row.problem ? failure("unknown", row.problem) : [size(row.stored_bytes), fullBadge(topic, [row])],
+    },
+  );
+}
+
+function totalRecords({ partitions }) {
+  return total(partitions, (row) => BigInt(row.end_offset) - BigInt(row.first_offset), count);
+}
+
+function totalSize({ topic, partitions }) {
+  return [total(partitions, (row) => BigInt(row.stored_bytes), size), fullBadge(topic, partitions)];
+}
+
+/** Returns a sum over all partitions. A partial sum would look like a loss of records. */
+function total(partitions, value, format) {
+  if (partitions.some((row) => row.problem)) return badge("unknown", "warn");
+  return format(partitions.reduce((sum, row) => sum + value(row), 0n));
+}
+
+function fullBadge({ limits }, partitions) {
+  const isFull = (row) => Number(row.stored_bytes) >= Number(limits.bytes_max ?? Infinity);
+  return partitions.some(isFull) && [" ", badge("full", "bad")];
+}
+
+function retention({ topic }) {
+  const { retain_ms, retain_bytes } = topic.limits;
+  const limits = [retain_ms && duration(retain_ms), retain_bytes && `${size(retain_bytes)} per partition`];
+  return limits.filter(Boolean).join(" or ") || "forever";
+}
