@@ -15,14 +15,7 @@ import secrets
 import subprocess
 import threading
 
-from local_grid import (
-    SERVERS,
-    LocalGrid,
-    argument_parser,
-    field,
-    free_addresses,
-    wait_until,
-)
+from local_grid import SERVERS, LocalGrid, argument_parser, field, free_addresses, wait_until
 
 BUCKET = "s3://backups/grid"
 REASON = "--reason=test"

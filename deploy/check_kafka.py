@@ -42,12 +42,8 @@ SHORT_SECONDS_MAX, FULL_SECONDS_MAX = 400, 3_000
 
 def parse_arguments():
     parser = argument_parser(__doc__)
-    parser.epilog = "parts:\n" + "\n".join(
-        f"  {name:11}{part.__doc__}" for name, part in PARTS.items()
-    )
-    parser.add_argument(
-        "--full", action="store_true", help="use large sizes, and the Java client 4"
-    )
+    parser.epilog = "parts:\n" + "\n".join(f"  {name:11}{part.__doc__}" for name, part in PARTS.items())
+    parser.add_argument("--full", action="store_true", help="use large sizes, and the Java client 4")
     parser.add_argument("parts", nargs="*", metavar="PART", help="default: all")
     arguments = parser.parse_intermixed_args()
     for unknown in set(arguments.parts) - PARTS.keys():

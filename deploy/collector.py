@@ -4,10 +4,7 @@ import concurrent.futures
 import threading
 
 import grpc
-from opentelemetry.proto.collector.trace.v1 import (
-    trace_service_pb2,
-    trace_service_pb2_grpc,
-)
+from opentelemetry.proto.collector.trace.v1 import trace_service_pb2, trace_service_pb2_grpc
 
 
 class Collector(trace_service_pb2_grpc.TraceServiceServicer):

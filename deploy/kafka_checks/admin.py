@@ -5,9 +5,10 @@ import contextlib
 import kafka.admin
 from confluent_kafka import KafkaError
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+from local_grid import SECONDS_MAX
+
 from kafka_checks.client import CODECS
 from kafka_checks.grid import finish
-from local_grid import SECONDS_MAX
 
 # Client.java has the same values.
 PARTITIONS, CONFIG = 5, {"retention.ms": "3600000"}

@@ -15,6 +15,7 @@ import time
 
 import confluent_kafka
 import kafka
+
 from kafka_checks.grid import enqueue
 
 CODECS = ["snappy", "zstd", "lz4", "gzip"]

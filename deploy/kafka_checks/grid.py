@@ -6,13 +6,7 @@ import pathlib
 import subprocess
 import sys
 
-from confluent_kafka import (
-    OFFSET_BEGINNING,
-    Consumer,
-    KafkaError,
-    Producer,
-    TopicPartition,
-)
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from local_grid import SECONDS_MAX, SERVERS, LocalGrid, wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent

@@ -19,10 +19,7 @@ RULES = [
     "token:reader join billing",
     "token:leaver read orders",
 ]
-TOPIC_DENIED, GROUP_DENIED = (
-    errors.TopicAuthorizationFailedError,
-    errors.GroupAuthorizationFailedError,
-)
+TOPIC_DENIED, GROUP_DENIED = (errors.TopicAuthorizationFailedError, errors.GroupAuthorizationFailedError)
 
 
 def check(shared):
@@ -30,9 +27,7 @@ def check(shared):
     grid = LocalGrid(shared.afdg, kafka=True, regions=1)
     accept_tokens(grid, "writer", "reader", "leaver")
     with grid:
-        wait_until(
-            "a topic is created", lambda: grid.run("topic", "create", "secrets", REASON)
-        )
+        wait_until("a topic is created", lambda: grid.run("topic", "create", "secrets", REASON))
         for rule in RULES:
             grid.output("rule", "add", *rule.split(), REASON)
         # The extension has the rules once it knows this topic.
@@ -43,20 +38,14 @@ def check(shared):
             use_stock_clients(grid)
             check_strangers(grid)
             check_rules(grid)
-            wait_until(
-                "a revoked token ends its connection", lambda: not can_read(leaver)
-            )
+            wait_until("a revoked token ends its connection", lambda: not can_read(leaver))
     return "certificates, PLAIN, OAUTHBEARER, rules and revocation"
 
 
 def accept_tokens(grid, *names):
     """Each token equals its name."""
     new = grid.folder / "tokens.new"
-    new.write_text(
-        "".join(
-            f"{name} {hashlib.sha256(name.encode()).hexdigest()}\n" for name in names
-        )
-    )
+    new.write_text("".join(f"{name} {hashlib.sha256(name.encode()).hexdigest()}\n" for name in names))
     new.replace(grid.folder / "tokens")
 
 
@@ -82,26 +71,15 @@ def can_read(client):
 
 def use_stock_clients(grid):
     broker, authority = grid.kafka["extension"], str(grid.admin / "ca.crt")
-    common = {
-        "bootstrap.servers": broker,
-        "security.protocol": "SASL_SSL",
-        "ssl.ca.location": authority,
-    }
+    common = {"bootstrap.servers": broker, "security.protocol": "SASL_SSL", "ssl.ca.location": authority}
     identities = {
         "certificate": {
             "security.protocol": "SSL",
             "ssl.certificate.location": grid.admin / "tls.crt",
             "ssl.key.location": grid.admin / "tls.key",
         },
-        "plain": {
-            "sasl.mechanism": "PLAIN",
-            "sasl.username": "any",
-            "sasl.password": "writer",
-        },
-        "bearer": {
-            "sasl.mechanism": "OAUTHBEARER",
-            "oauth_cb": lambda _: ("writer", 2**32),
-        },
+        "plain": {"sasl.mechanism": "PLAIN", "sasl.username": "any", "sasl.password": "writer"},
+        "bearer": {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": lambda _: ("writer", 2**32)},
     }
     for name, identity in identities.items():
         producer = Producer(common | identity | {"enable.idempotence": True})
@@ -127,10 +105,7 @@ def use_stock_clients(grid):
 def check_strangers(grid):
     with connect(grid) as client:
         assert not client.ask("Metadata", topics=None).topics and not can_read(client)
-        assert (
-            authenticate(client, "guess").error_code
-            == errors.SaslAuthenticationFailedError.errno
-        )
+        assert authenticate(client, "guess").error_code == errors.SaslAuthenticationFailedError.errno
         assert client.is_closed()
     with connect(grid) as client:
         client.send("Metadata", topics=[{"name": 20_000 * "x"}])
@@ -145,47 +120,30 @@ def check_strangers(grid):
 
 def check_rules(grid):
     with connect(grid, "reader") as reader, connect(grid, "writer") as writer:
-        assert [topic.name for topic in reader.ask("Metadata", topics=None).topics] == [
-            "orders"
-        ]
+        assert [topic.name for topic in reader.ask("Metadata", topics=None).topics] == ["orders"]
         assert reader.ask("ListGroups").groups and not writer.ask("ListGroups").groups
-        secrets, orders = (
-            [{"name": name, "partitions": [{}]}] for name in ["secrets", "orders"]
-        )
+        secrets, orders = ([{"name": name, "partitions": [{}]}] for name in ["secrets", "orders"])
         new = {"name": "new", "num_partitions": 1, "replication_factor": 1}
         for result in [
             reader.produce("orders", batch(b"")),
             *writer.fetch("orders", [0]),
             *reader.fetch("secrets", [0]),
-            *reader.ask(
-                "Metadata", topics=[{"name": "secrets"}, {"name": "missing"}]
-            ).topics,
+            *reader.ask("Metadata", topics=[{"name": "secrets"}, {"name": "missing"}]).topics,
             *reader.ask("ListOffsets", topics=secrets).topics[0].partitions,
-            *reader.ask("OffsetCommit", group_id="billing", topics=secrets)
-            .topics[0]
-            .partitions,
+            *reader.ask("OffsetCommit", group_id="billing", topics=secrets).topics[0].partitions,
             *reader.ask(
-                "DescribeConfigs",
-                resources=[{"resource_type": 2, "resource_name": "secrets"}],
+                "DescribeConfigs", resources=[{"resource_type": 2, "resource_name": "secrets"}]
             ).results,
             *writer.ask("CreateTopics", topics=[new]).topics,
             *writer.ask("DeleteTopics", topic_names=["orders"]).responses,
         ]:
             assert result.error_code == TOPIC_DENIED.errno, result
-        of_members = [
-            "JoinGroup",
-            "SyncGroup",
-            "Heartbeat",
-            "LeaveGroup",
-            "OffsetFetch",
-        ]
+        of_members = ["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup", "OffsetFetch"]
         for result in [
             *(writer.ask(name, group_id="billing") for name in of_members),
             writer.ask("FindCoordinator", key="billing"),
             *writer.ask("DescribeGroups", groups=["billing"]).groups,
-            *reader.ask("OffsetCommit", group_id="other", topics=orders)
-            .topics[0]
-            .partitions,
+            *reader.ask("OffsetCommit", group_id="other", topics=orders).topics[0].partitions,
             *reader.ask("DeleteGroups", groups_names=["billing"]).results,
         ]:
             assert result.error_code == GROUP_DENIED.errno, result
