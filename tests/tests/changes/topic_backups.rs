@@ -118,7 +118,7 @@ async fn back_up_topics(repository: &Repository) -> Result<Manifest> {
     for sequence in 0..LARGE_RECORDS {
         publish(&client, "large", sequence).await?;
     }
-    let positions = vec![Position { topic: "large".into(), partition: 0, offset: 2 }];
+    let positions = vec![Position { topic: "large".into(), partition: 0, offset: 2, topic_id: 0 }];
     TopicsClient::new(client.channel()).commit(CommitRequest { group: "readers".into(), positions }).await?;
     damage_large_record(&client, folder.path()).await?;
     until("the file is repaired", async || Ok(create(&backups, repository, false).await.is_ok())).await?;
