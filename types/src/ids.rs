@@ -36,7 +36,7 @@ number! {
 }
 
 number! {
-    /// The id of a topic. The catalog assigns ids from 1. A topic that is created again has another id.
+    /// The id of a topic. The catalog assigns increasing ids, with gaps. A topic that is created again has another id.
     TopicId
 }
 

@@ -14,16 +14,19 @@ use afdg_proto::{
 };
 use afdg_router::Router;
 use afdg_types::{
-    Epoch, GridError, Reason,
+    Epoch, GridError, NodeId, Reason,
     access::TopicUse,
     topics::{Topic, check_format_version, check_topic_name},
 };
 use futures::future::join_all;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     sync::Mutex,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep_until, timeout_at},
 };
+
+/// Interval at which a silent leader, or its successor, is asked whether it knows of a change.
+const LEADER_ATTEMPT_TIME: Duration = Duration::from_millis(500);
 
 /// The definitions of topics. Cheap to clone.
 #[derive(Clone)]
@@ -140,8 +143,36 @@ impl TopicDirectory {
         }
         let changed = self.catalog.change_topics(request, until - Instant::now()).await;
         let changed = changed.map_err(|error| self.explain(error))?;
-        await_routes(&self.router, Epoch(changed.epoch), until).await;
+        let informed = await_routes(&self.router, Epoch(changed.epoch), until).await;
+        self.await_leaders(Epoch(changed.epoch), informed, until).await?;
         Ok(topic_from_wire(changed.topic.unwrap_or_default()))
+    }
+
+    /// Waits until the leader of each region has the routes of `epoch`. Until then, it uses the old topics and limits.
+    async fn await_leaders(
+        &self,
+        epoch: Epoch,
+        mut informed: BTreeSet<NodeId>,
+        until: Instant,
+    ) -> Result<(), GridError> {
+        loop {
+            let routes = self.router.routes();
+            let mut leaders = routes.regions.values().filter_map(|region| Some((region.id, region.leader?)));
+            let Some((region, leader)) = leaders.find(|(_, leader)| !informed.contains(leader)) else {
+                return Ok(());
+            };
+            let attempt_end = until.min(Instant::now() + LEADER_ATTEMPT_TIME);
+            if has_routes(&self.router, leader, epoch, attempt_end).await {
+                informed.insert(leader);
+            } else if attempt_end < until {
+                sleep_until(attempt_end).await;
+            } else {
+                let text = format!(
+                    "the change is stored, but does not apply in region {region} yet; see `afdg status`"
+                );
+                return Err(GridError::new(Reason::DeadlineOutcomeUnknown, text));
+            }
+        }
     }
 
     /// Replaces the error of a catalog that may be too old to know the request.
@@ -151,15 +182,21 @@ impl TopicDirectory {
     }
 }
 
-/// Waits until this extension and all live nodes have the routes of `epoch`. The change is committed already, so a
-/// silent node delays it by a few seconds and causes no error.
-pub(crate) async fn await_routes(router: &Router, epoch: Epoch, until: Instant) {
+/// Waits up to a few seconds until this extension and all live nodes have the routes of `epoch`. Returns the nodes that do.
+pub(crate) async fn await_routes(router: &Router, epoch: Epoch, until: Instant) -> BTreeSet<NodeId> {
     let (routes, until) = (router.routes(), region_deadline(until));
-    let live = routes.nodes.iter().filter(|(_, node)| node.live).filter_map(|(id, _)| router.node(*id).ok());
-    let request = AwaitRoutesRequest { epoch: epoch.0 };
-    let nodes =
-        join_all(live.map(|node| async move { node.await_routes(request, until - Instant::now()).await }));
-    let _ = timeout_at(until, futures::future::join(nodes, await_own_routes(router, epoch))).await;
+    let live = routes.nodes.iter().filter(|(_, node)| node.live).map(|(id, _)| *id);
+    let informed =
+        join_all(live.map(|id| async move { has_routes(router, id, epoch, until).await.then_some(id) }))
+            .await;
+    let _ = timeout_at(until, await_own_routes(router, epoch)).await;
+    informed.into_iter().flatten().collect()
+}
+
+/// Returns `true` once the node has the routes of `epoch`.
+async fn has_routes(router: &Router, node: NodeId, epoch: Epoch, until: Instant) -> bool {
+    let Ok(node) = router.node(node) else { return false };
+    node.await_routes(AwaitRoutesRequest { epoch: epoch.0 }, until - Instant::now()).await.is_ok()
 }
 
 async fn await_own_routes(router: &Router, epoch: Epoch) {

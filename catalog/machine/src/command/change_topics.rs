@@ -68,7 +68,7 @@ impl ChangeTopics {
         let record = |action| AuditRecord { index, at_ms, actor, reason, action };
         let (verb, topic) = match &change {
             TopicChange::Create { name, partitions, limits } => {
-                ("create", create(state, name, *partitions, *limits)?)
+                ("create", create(state, name, *partitions, *limits, at_ms)?)
             }
             TopicChange::Update { name, limits } => ("update", update(state, name, *limits)?),
             TopicChange::Delete { name } => ("delete", remove(state, name)?),
@@ -93,6 +93,7 @@ fn create(
     name: &str,
     partitions: u32,
     limits: TopicLimits,
+    at_ms: u64,
 ) -> Result<Topic, Refusal> {
     check_name(name)?;
     if state.topics.by_name.contains_key(name) {
@@ -110,7 +111,8 @@ fn create(
     };
     let limits = merge(TopicLimits { retain_ms: Some(RETAIN_MS_DEFAULT), ..TopicLimits::default() }, limits)?;
     let topics = Arc::make_mut(&mut state.topics);
-    topics.last_id.0 += 1;
+    // A catalog that is recovered from one server can lack the latest ids, whose records the regions still have.
+    topics.last_id.0 = at_ms.min(NUMBER_MAX).max(topics.last_id.0 + 1);
     let topic = Topic { id: topics.last_id, name: name.to_owned(), partitions, limits };
     topics.by_name.insert(name.to_owned(), topic.clone());
     check_counts(state).map(|()| topic)

@@ -21,7 +21,7 @@ impl Script {
             reason: "why".into(),
             request_id,
             change,
-            at_ms: 5,
+            at_ms: 1,
         }))
     }
 }
@@ -64,6 +64,21 @@ fn a_repeat_gets_the_first_result_and_leaves_a_later_topic_alone() {
             "create the topic t: partitions 1, retain_ms 604800000",
         ]
     );
+}
+
+#[test]
+fn a_catalog_that_has_lost_a_topic_does_not_assign_its_id_again() {
+    let first_id = |at_ms| {
+        let command = ChangeTopics {
+            actor: "ann".into(),
+            reason: "why".into(),
+            request_id: 1,
+            change: create("t", 1),
+            at_ms,
+        };
+        Script::placed(1).run(Command::ChangeTopics(command))
+    };
+    assert_eq!([50, 90].map(first_id), ["topic 50", "topic 90"]);
 }
 
 #[test]
