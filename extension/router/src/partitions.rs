@@ -12,13 +12,17 @@ use afdg_types::{
 };
 use bytes::{Buf, Bytes};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use std::{collections::BTreeMap, time::Duration};
-use tokio::time::{Instant, timeout_at};
+use std::{collections::BTreeMap, pin::pin, time::Duration};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 /// Longest wait of one request to a node. A longer wait takes several requests, so that a lost node is noticed.
 const WAIT_AT_NODE_MAX: Duration = Duration::from_secs(1);
-/// Longest time by which a silent region delays the records of other regions.
-const STRAGGLER_WAIT_MAX: Duration = Duration::from_millis(200);
+/// Time by which a region delays the records of other regions once a request to it has failed. A region that is only slow is
+/// waited for, because it would otherwise never be read.
+const FAILED_REGION_WAIT: Duration = Duration::from_millis(200);
 
 /// The first record of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,8 +98,8 @@ impl Router {
 
     /// Reads partitions of any regions, and returns one result for each read. `deadline` should be well after the wait.
     ///
-    /// `OFFSET_OUT_OF_RANGE` has the metadata `first_offset` and `end_offset`. `NO_LEADER` means that a region has not
-    /// answered by the deadline, or soon after the others had enough records.
+    /// `OFFSET_OUT_OF_RANGE` has the metadata `first_offset` and `end_offset`. If other regions have records, a region
+    /// that fails is not tried until the deadline: its partitions get `NO_LEADER`.
     pub fn read_partitions(
         &self,
         mut reads: Vec<PartitionRead>,
@@ -108,9 +112,10 @@ impl Router {
             let regions = self.group_by_region(&reads);
             let limits =
                 ReadLimits { bytes_max: limits.bytes_max.div_ceil(regions.len().max(1) as u32), ..limits };
+            let failures = Notify::new();
             let ask = |region, reads: &[PartitionRead], wait_end| {
                 let reads = regions[&region].iter().map(|index| to_wire(reads[*index])).collect();
-                self.read_region(region, reads, limits, wait_end, deadline)
+                self.read_region(region, reads, limits, (wait_end, deadline), &failures)
                     .map(move |results| (region, results))
             };
             // The result contains the offsets of all regions, so none of several may wait before it has reported them.
@@ -118,8 +123,15 @@ impl Router {
             let mut asked: FuturesUnordered<_> =
                 regions.keys().map(|region| ask(*region, &reads, first_wait_end)).collect();
 
-            let (mut results, mut deadline, mut has_enough) = (vec![None; reads.len()], deadline, false);
-            while let Ok(Some((region, (answers, has_more)))) = timeout_at(deadline, asked.next()).await {
+            let (mut results, mut has_enough, mut may_omit) = (vec![None; reads.len()], false, false);
+            let mut given_up = pin!(failures.notified().then(|()| sleep(FAILED_REGION_WAIT)));
+            loop {
+                let answered = tokio::select! {
+                    biased;
+                    answered = asked.next() => answered,
+                    () = &mut given_up, if may_omit => None,
+                };
+                let Some((region, (answers, has_more))) = answered else { break };
                 for (index, answer) in regions[&region].iter().zip(answers) {
                     if let (Start::End, Ok(data)) = (reads[*index].start, &answer) {
                         reads[*index].start = Start::Offset(data.offset);
@@ -134,7 +146,7 @@ impl Router {
                 } else if known.count() == reads.len() {
                     break;
                 } else if bytes > 0 || !limits.wait.is_zero() {
-                    deadline = deadline.min(Instant::now() + STRAGGLER_WAIT_MAX);
+                    may_omit = true;
                 }
             }
             let silent = || {
@@ -162,8 +174,8 @@ impl Router {
         region: RegionId,
         reads: Vec<internal::PartitionRead>,
         ReadLimits { bytes_max, bytes_min, .. }: ReadLimits,
-        wait_end: Instant,
-        deadline: Instant,
+        (wait_end, deadline): (Instant, Instant),
+        failures: &Notify,
     ) -> (Results, bool) {
         let answer = ask_leader(self, region, deadline, |client, timeout| {
             let wait = wait_end.saturating_duration_since(Instant::now()).min(WAIT_AT_NODE_MAX);
@@ -175,7 +187,7 @@ impl Router {
                 bytes_min,
                 wait_ms,
             };
-            async move { client.read_partitions(request, timeout).await }
+            async move { client.read_partitions(request, timeout).await.inspect_err(|_| failures.notify_one()) }
         });
         match answer.await {
             Ok((_, response)) => (response.results.into_iter().map(from_wire).collect(), response.has_more),

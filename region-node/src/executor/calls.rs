@@ -150,7 +150,8 @@ enum NotSent {
 }
 
 impl Calls {
-    /// Waits for this node's first routes. Without them, a turn that publishes would fail although its topic exists.
+    /// Waits for this node's first routes. Without them, it knows neither the topics nor the cluster time, by which
+    /// records expire.
     pub async fn wait_for_topics(&self) {
         if self.inner.router.routes().cluster_id.is_none() {
             let _in_progress = self.inner.start_waiting();

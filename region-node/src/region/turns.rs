@@ -19,7 +19,9 @@ use afdg_region_leader::{
 };
 use afdg_region_machine::CallsMade;
 use afdg_runtime::{Hop, Span};
-use afdg_types::{AgentRef, CallError, GridError, MessageId, Origin, Reason, Rows, steps::Resumed};
+use afdg_types::{
+    AgentRef, CallError, GridError, MessageId, Origin, Reason, Rows, steps::Resumed, topics::PARTITION_TYPE,
+};
 use bytes::Bytes;
 use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
@@ -246,7 +248,9 @@ async fn run_turn(
         if result.is_ok() {
             calls.check_unlisted().await;
         }
-        if result.as_ref().is_ok_and(|output| !output.records.is_empty()) {
+        if turn.agent.agent_type() == PARTITION_TYPE
+            || result.as_ref().is_ok_and(|output| !output.records.is_empty())
+        {
             calls.wait_for_topics().await;
         }
         let result = result.and_then(|output| view.check_steps().map(|()| output).map_err(RunFailure::Turn));

@@ -13,12 +13,13 @@ use crate::{
 };
 use afdg_region_machine::{
     Op, OpOutcome,
-    op::{CollectGarbage, CommitTurn, FailAttempt, Next, Placed},
+    op::{CollectGarbage, CommitTurn, Content, FailAttempt, Next, Placed},
     table::{inbox::AcceptedSend, replies::TurnReply, schedules::Schedule},
 };
 use afdg_types::{
     AgentRef, GridError, MessageId, Reason,
     planted::{Bug, planted},
+    topics::PartitionId,
 };
 
 impl<R> Leadership<R> {
@@ -35,7 +36,8 @@ impl<R> Leadership<R> {
         message: &Message,
         turn: Option<&RunningTurn>,
     ) -> Then {
-        for publication in &commit.publications {
+        // A batch counts when it is applied, because it may be refused then.
+        for publication in commit.publications.iter().filter(|one| matches!(one.content, Content::Event(_))) {
             self.partitions.add_bytes(publication.partition, publication.bytes());
         }
         Then::TurnCommitted(CommittedTurn {
@@ -137,6 +139,11 @@ impl<R> Leadership<R> {
                 self.turn_committed(turn, first_send, Some(send));
             }
             (Then::TurnCommitted(turn), OpOutcome::Appended { reply }) => {
+                if let (Some(partition), TurnReply::Response(_)) =
+                    (PartitionId::of_agent(&turn.agent), &reply)
+                {
+                    self.partitions.add_bytes(partition, turn.bytes);
+                }
                 self.turn_committed(CommittedTurn { reply, ..turn }, None, None);
             }
             (Then::PartitionTrimmed(trim), OpOutcome::Done { more }) => {

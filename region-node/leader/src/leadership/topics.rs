@@ -19,6 +19,10 @@ impl<R> Leadership<R> {
     pub(super) fn check_append(&self, arrival: &Arrival<R>) -> Result<(), GridError> {
         let Some(partition) = PartitionId::of_agent(&arrival.agent) else { return Ok(()) };
         let is_event = arrival.send.is_some();
+        // Unlike other sends of agents, events never free any space.
+        if let Some(error) = self.admission.disk_full().filter(|_| is_event) {
+            return Err(error.clone());
+        }
         match self.admission.cluster().topics.with_id(partition.topic) {
             Ok(topic) if topic.partition(partition.index)? != partition => {
                 Err(GridError::malformed("key", "the partition has another slot"))

@@ -106,6 +106,18 @@ fn a_full_partition_takes_only_the_records_of_recorded_turns() {
 }
 
 #[test]
+fn events_of_other_regions_wait_for_disk_space() {
+    check(
+        "
+        topic here
+        disk full
+        send PART 1 c1 from:b
+        > reply c1 DISK_FULL
+        ",
+    );
+}
+
+#[test]
 fn retention_keeps_at_least_its_bytes_until_they_are_old() {
     check(
         "

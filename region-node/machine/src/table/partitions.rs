@@ -85,7 +85,14 @@ pub struct Rollover {
 
 impl Rollover {
     pub fn new(limits: TopicLimits, now_ms: u64) -> Self {
-        let bytes = limits.retain_bytes.into_iter().chain(limits.bytes_max).min().unwrap_or(u64::MAX);
+        // Retention has to be able to delete a segment before the partition is full.
+        let headroom =
+            limits.bytes_max.zip(limits.retain_bytes).and_then(|(max, retained)| max.checked_sub(retained));
+        let bytes = [limits.retain_bytes, limits.bytes_max, headroom.filter(|bytes| *bytes > 0)]
+            .into_iter()
+            .flatten()
+            .min()
+            .unwrap_or(u64::MAX);
         let after_bytes = (bytes / SEGMENTS_PER_LIMIT).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
         Self { now_ms, after_bytes, after_ms: limits.retain_ms.map(|ms| ms / SEGMENTS_PER_LIMIT) }
     }
