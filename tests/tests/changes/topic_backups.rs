@@ -168,7 +168,8 @@ async fn restore_and_check(
     restore_into(&client, repository, manifest).await?;
     check_ticks(&client).await?;
 
-    assert_eq!(create_topic(&client, "deleted", 1, 1).await?, 5, "no id is used again");
+    let last_id = manifest.snapshot.topics.as_ref().context("no topics")?.last_id;
+    assert!(create_topic(&client, "deleted", 1, 1).await? > last_id, "no id is used again");
     assert_eq!(publish(&client, "deleted", 7).await?, 0);
     until("retention has run", async || Ok(read(&client, "deleted", 0, None).await?.first_offset == 1))
         .await?;

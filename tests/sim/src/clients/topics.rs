@@ -206,7 +206,7 @@ impl Client {
                 "the group continues at {start}, and has committed {committed}"
             );
         }
-        let positions = vec![Position { topic: SINGLE.to_owned(), partition: 0, offset }];
+        let positions = vec![Position { topic: SINGLE.to_owned(), partition: 0, offset, topic_id: 0 }];
         let commit = limited(CommitRequest { group: GROUP.to_owned(), positions }, TIMEOUT_MS);
         if self.any_topics().commit(commit).await.is_ok() {
             self.board.lock().published.committed = offset;
