@@ -120,6 +120,7 @@ async fn clients_publish_and_decide_what_they_read() -> Result<()> {
     a_paused_group_gets_no_records(&api).await?;
     old_offsets_do_not_apply_to_a_new_topic(&api).await?;
     responses_are_bounded(&api, grid.endpoint()).await?;
+    reads_begin_anywhere_and_cross_segments(&api).await?;
     entities_are_read_by_index(&api).await?;
     system_agents_are_out_of_reach(&api).await?;
 
@@ -174,6 +175,29 @@ async fn reads_start_and_end_as_asked(api: &Api) -> Result<()> {
         api.publish(records("t", 1, 100)).await?;
     }
     assert_eq!(offsets(&waiting.await??), [5, 6]);
+    Ok(())
+}
+
+async fn reads_begin_anywhere_and_cross_segments(api: &Api) -> Result<()> {
+    // Nothing is deleted, but a segment has only 256 KiB.
+    let limits = Some(admin::TopicLimits { retain_bytes: Some(1 << 20), ..Default::default() });
+    let [name, actor, reason] = ["sizes", "ann", "test"].map(str::to_owned);
+    let request = CreateTopicRequest { name, partitions: 1, limits, actor, reason, ..Default::default() };
+    admin::topics_client::TopicsClient::new(api.0.clone()).create_topic(request).await?;
+    let sizes = [1, 32_700, 5, 9_000, 0, 50_000, 300, 20_000].repeat(4);
+    for bytes in &sizes {
+        api.publish(records("sizes", 2, *bytes)).await?;
+    }
+    let end = 2 * sizes.len() as u64;
+    for (offset, bytes_max) in (0..end).flat_map(|offset| [1, 70_000, 2 << 20].map(|bytes| (offset, bytes))) {
+        let read = api.read(ReadRequest { bytes_max, ..from("sizes", From::Offset(offset)) }).await?;
+        assert!(read.next_offset > offset && (read.next_offset == end || bytes_max < 1 << 20));
+        let found = read.records.iter().map(|record| (record.offset, record.value().len()));
+        assert!(
+            found.eq((offset..read.next_offset).map(|offset| (offset, sizes[offset as usize / 2]))),
+            "from {offset}"
+        );
+    }
     Ok(())
 }
 
