@@ -80,10 +80,10 @@ function recordTable(rows, none) {
     rows,
     { key: (row) => `${row.partition}/${row.offset}`, none },
     {
-      Time: (row) => (Number(row.time_ms) < 0 ? muted("none") : timeOf(row.time_ms)),
+      Time: (row) => (new Date(Number(row.time_ms)) >= 0 ? timeOf(row.time_ms) : muted(row.time_ms)),
       Partition: (row) => `${row.partition}`,
       Offset: (row) => count(row.offset),
-      Key: showKey,
+      Key: (row) => h("div", { class: "record-key" }, showKey(row)),
       Value: (row) => [row.decoded, showHeaders(row)],
     },
   );
