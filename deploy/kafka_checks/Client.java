@@ -35,7 +35,7 @@ public class Client {
     static void produce(Map<String, Object> settings, String topic, long rate, long minimum) throws Exception {
         var producers = new LinkedHashMap<String, Producer<String, String>>();
         for (var codec : CODECS) {
-            settings.put("compression.type", codec);
+            settings.putAll(Map.of("compression.type", codec, "linger.ms", 20));
             producers.put(codec, new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer()));
         }
         Callback exitOnError = (metadata, error) -> {

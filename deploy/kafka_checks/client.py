@@ -41,6 +41,7 @@ def produce(broker, topic, rate, minimum):
     errors = []
     settings = {
         "bootstrap.servers": broker,
+        "linger.ms": 20,
         "enable.idempotence": True,
         "on_delivery": lambda error, _: error and errors.append(error),
     }

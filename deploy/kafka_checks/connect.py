@@ -54,16 +54,13 @@ def check(grid):
         sql("insert into orders values (0, 500)")
         copy_lines(range(lines // 2, lines))
         follow_table(grid, sql, {"r": rows, "u": rows // 2, "d": 10, "tombstone": 10, "c": 1})
-        grid.wait(
-            "the sink has committed", lambda: grid.json("group", "describe", "connect-file-sink")["lag"] == 0
-        )
+        grid.json("group", "describe", "connect-file-sink", until=lambda group: group["lag"] == 0)
     return f"{lines:,} lines copied, {rows:,} rows and their changes followed"
 
 
 def follow_table(grid, sql, operations):
     """Checks that the topic gets these numbers of operations, and that they result in the table's rows."""
     total = sum(operations.values())
-    grid.wait("Debezium has created its topic", lambda: grid.run("topic", "describe", CHANGES))
     grid.wait(f"the topic has {operations}", lambda: sum(grid.end_offsets(CHANGES).values()) >= total)
     table, seen = {}, collections.Counter()
     for record in grid.records(CHANGES):
@@ -98,4 +95,6 @@ def postgres(grid, environment):
         try:
             yield lambda sql: subprocess.check_output([programs / "psql", "-XAtc", sql], env=environment)
         finally:
+            # Errors about the lost database would hide the cause of a failure in Connect's log.
+            grid.kill_clients()
             run("pg_ctl", "stop", "--mode=immediate")

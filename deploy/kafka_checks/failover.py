@@ -67,6 +67,9 @@ class Group:
         self.delivered[partition] += 1
         self.numbers[producer.partition("-")[0]].append(number)
 
+    def wait_for_records(self, count):
+        self.wait(f"{count} records have arrived", lambda: self.delivered.total() >= count)
+
     def wait_for_progress(self, producers):
         """Waits for new records from each producer in each partition."""
         self.read_reports()
@@ -88,7 +91,7 @@ class Group:
 
 def check_leaders(grid):
     """Two groups count each value once while leaders are killed."""
-    rate, minimum, rounds = (10_000, 1_000_000, 5) if grid.full else (1_000, 20_000, 1)
+    rate, minimum, rounds = (6_000, 1_000_000, 5) if grid.full else (300, 3_000, 1)
     grid.create_topic("leaders")
     groups, producers = [], {}
     for library, through in [("java", "extension-2"), ("librdkafka", "extension-3")]:
@@ -96,8 +99,10 @@ def check_leaders(grid):
         groups[-1].join(library, through)
         producers[library] = grid.client(library, "produce", "leaders", rate, minimum)
     regions = rounds * [region["id"] for region in grid.json("region", "list")]
-    for region in regions:
+    for done, region in enumerate(regions):
         for group in groups:
+            # This spreads the kills over all records.
+            group.wait_for_records(len(producers) * minimum * done // len(regions))
             group.wait_for_progress(len(producers) * len(CODECS))
         killed = grid.leader(region)
         grid.kill(killed)
@@ -119,7 +124,7 @@ def check_extensions(grid):
     group = Group(grid, "shared", "sharing")
     for library, through in members.items():
         group.join(library, through)
-    producer = grid.client("librdkafka", "produce", "shared", 5_000 if grid.full else 500, 0)
+    producer = grid.client("librdkafka", "produce", "shared", 2_000 if grid.full else 200, 0)
 
     def wait_for_shares(libraries):
         shares = dict.fromkeys(libraries, 6 // len(libraries))

@@ -45,9 +45,10 @@ class KafkaGrid(LocalGrid):
         self.wait_until_healthy()
         for name in self.commands:
             assert "panicked" not in self.log(name), f"{name} has panicked"
-        for name in self.clients:
-            (self.folder / f"{name}.log").unlink()
         self.kill_clients()
+        for log in self.folder.glob("*.log"):
+            if log.stem not in self.commands:
+                log.unlink()
 
     def kill_clients(self):
         while self.clients:
@@ -101,29 +102,41 @@ class KafkaGrid(LocalGrid):
             name, [*program, verb, self.kafka[through], *arguments], stdout=stdout, cwd=HERE.parent
         )
 
-    def json(self, *arguments):
-        return json.loads(self.output(*arguments, "-ojson"))
+    def json(self, *arguments, until=lambda _: True):
+        """Repeats a command that only reads, until it succeeds with an accepted result."""
+        done = None
+
+        def succeeds():
+            nonlocal done
+            done = self.execute(*arguments, "-ojson")
+            return done.returncode == 0 and until(json.loads(done.stdout))
+
+        try:
+            self.wait(f"the expected result of {arguments}", succeeds)
+        except TimeoutError as error:
+            error.add_note(done.stdout + done.stderr)
+            raise
+        return json.loads(done.stdout)
 
     def create_topic(self, name, *options):
         self.output("topic", "create", name, *options, REASON)
 
     def partitions(self, topic):
-        return self.json("topic", "describe", topic)["partitions"]
+        def is_complete(state):
+            return all("end_offset" in partition for partition in state["partitions"])
+
+        return self.json("topic", "describe", topic, until=is_complete)["partitions"]
 
     def end_offsets(self, topic):
         return dict(enumerate(partition["end_offset"] for partition in self.partitions(topic)))
 
     def leader(self, region):
         """Returns the name of the node that leads a region, once there is one."""
-        found = []
 
-        def find():
-            regions = self.json("region", "list")
-            found.extend(one["leader_name"] for one in regions if one["id"] == region)
-            return found[-1] in self.running
+        def find(regions):
+            return next(one["leader_name"] for one in regions if one["id"] == region)
 
-        self.wait(f"region {region} has a leader", find)
-        return found[-1]
+        return find(self.json("region", "list", until=lambda regions: find(regions) in self.running))
 
     def produce(self, topic, records, settings=None):
         """Publishes records, which are arguments of librdkafka's `produce`, and returns the errors."""
