@@ -1,6 +1,6 @@
 //! The keys of the agents of groups.
 //!
-//! A key is one of a few tags followed by the group's name, such as `{17}billing`. So all groups are in a few slots, and
+//! A key is one of a few tags followed by the group's name, such as `{121}billing`. So all groups are in a few slots, and
 //! can be listed without scanning other agents.
 
 use crate::{GroupError, limits::NAME_BYTES_MAX};
@@ -44,6 +44,6 @@ mod tests {
         for name in ["", "a\nb", &"x".repeat(NAME_BYTES_MAX + 1)] {
             assert_eq!(agent_of(name), Err(GroupError::InvalidGroupId));
         }
-        assert_eq!(agent_of("billing").unwrap().key(), "{17}billing");
+        assert_eq!(agent_of("billing").unwrap().key(), "{121}billing");
     }
 }

@@ -1,0 +1,98 @@
+//! Commits, expiry, and the requests of operators.
+
+use crate::group::*;
+use afdg_groups::{GroupError::*, limits::*, wire::*, *};
+use afdg_types::TopicId;
+
+#[tokio::test]
+async fn only_members_of_the_current_generation_commit() {
+    let (group, [mut a, b]) = Group::stable([plain(), plain()]).await;
+    assert_eq!(group.store(at(1)).await, Err(MembersOnly));
+    group.leave(&b).await.unwrap();
+    assert_eq!(group.commit(&a, 1, 2).await, Ok(()));
+    assert_eq!(group.commit(&b, 1, 3).await, Err(UnknownMember));
+    group.join(&mut a).await.unwrap();
+    assert_eq!(group.commit(&a, 1, 4).await, Err(IllegalGeneration));
+    assert_eq!(group.commit(&a, 2, 5).await, Err(RebalanceInProgress));
+    assert_eq!(group.positions().await.offsets, at(2));
+    assert_eq!(group.act(Change::Delete).await, Err(NotEmpty));
+    group.leave(&a).await.unwrap();
+    assert_eq!(group.store(at(6)).await, Ok(()));
+    assert_eq!([group.act(Change::Delete).await, group.act(Change::Delete).await], [Ok(()), Err(NotFound)]);
+    group.assert_gone().await;
+}
+
+#[tokio::test]
+async fn offsets_are_bounded_and_stored_all_or_none() {
+    let group = Group::new();
+    let noted = |bytes| Committed { offset: 1, metadata: "x".repeat(bytes) };
+    let last_of = |topics: std::ops::Range<u64>| topics.map(|id| ((TopicId(id), 1_023), noted(3))).collect();
+    assert_eq!(group.store([((TopicId(1), 0), noted(4_097))].into()).await, Err(OffsetMetadataTooLarge));
+    let many = (0..257).map(|index| ((TopicId(1), index), noted(4_096)));
+    assert_eq!(group.store(many.collect()).await, Err(TooManyOffsets));
+    assert_eq!(group.store(last_of(1..10)).await, Err(TooManyOffsets));
+    assert_eq!(group.positions().await.offsets, Offsets::new());
+    group.store(last_of(1..9)).await.unwrap();
+    group.act(Change::Forget(vec![TopicId(1)])).await.unwrap();
+    group.store(last_of(9..10)).await.unwrap();
+    assert_eq!(group.positions().await.offsets, last_of(2..10));
+}
+
+#[tokio::test]
+async fn a_group_expires_unless_it_is_read_or_paused() {
+    let group = Group::new();
+    group.store(at(7)).await.unwrap();
+    assert!(!group.positions().await.needs_touch);
+    for change in
+        [Change::Touch, Change::SetPaused(true), Change::Tick, Change::SetPaused(false), Change::Tick]
+    {
+        group.pass(UNUSED_MS_MAX - DAY_MS).await;
+        let positions = group.positions().await;
+        assert_eq!((positions.offsets, positions.needs_touch), (at(7), true));
+        group.act(change).await.unwrap();
+    }
+    group.pass(DAY_MS).await;
+    group.assert_gone().await;
+}
+
+#[tokio::test]
+async fn a_seek_needs_a_pause_and_no_late_commit_undoes_it() {
+    let (group, mut members) = Group::stable([plain(), plain()]).await;
+    assert_eq!(group.act(Change::Seek(at(1))).await, Err(NotPaused));
+    group.act(Change::SetPaused(true)).await.unwrap();
+    assert_eq!(group.act(Change::Seek(at(1))).await, Err(StillPausing));
+    for assignment in group.rebalance(&mut members).await {
+        assert_eq!(consumer::assigned_partitions(&assignment), Some(Vec::new()));
+    }
+    // Cooperative members commit after they have received the empty assignment.
+    assert_eq!(group.commit(&members[0], 2, 50).await, Ok(()));
+    group.act(Change::Seek(at(1))).await.unwrap();
+    assert_eq!(group.commit(&members[1], 2, 60).await, Err(OffsetsMoved));
+    group.act(Change::SetPaused(false)).await.unwrap();
+    assert_eq!(group.commit(&members[1], 2, 60).await, Err(OffsetsMoved));
+    assert_eq!(group.rebalance(&mut members).await, ["3/0", "3/1"]);
+    assert_eq!(group.positions().await.offsets, at(1));
+    assert_eq!(group.commit(&members[1], 3, 2).await, Ok(()));
+
+    for other in [JoinRequest { protocol_type: "connect".into(), ..plain() }, consumer(&["stream"])] {
+        assert_eq!(Group::stable([other]).await.0.act(Change::SetPaused(true)).await, Err(NotPausable));
+    }
+}
+
+/// Items are stored with the names of their fields. A new field needs a default, and no field may be renamed.
+#[tokio::test]
+async fn stored_items_never_change() {
+    let (group, [member]) = Group::stable([instance("i")]).await;
+    let offsets = [((TopicId(1), 1), Committed { offset: 7, metadata: "m".into() })].into();
+    group
+        .act(Change::Commit(CommitRequest { member: member.member.clone(), generation: 1, offsets }))
+        .await
+        .unwrap();
+    let mut stored = String::new();
+    for entity in ["group", "members", "payloads", "topics", "offsets/1"] {
+        let items =
+            afdg_agent::inspect::items(group.grid.view(&group.agent), entity, 0, 9).await.unwrap().items;
+        stored.extend(items.iter().map(|item| format!("{entity} {item}\n").replace(&member.member.id, "ID")));
+    }
+    assert!(stored == include_str!("stored_items.txt"), "\n{stored}");
+}
