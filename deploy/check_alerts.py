@@ -77,6 +77,8 @@ def check_dashboard(cluster):
 
 def check(cluster):
     cluster.output("demo", "--customers", "50", "--purchases", "200")
+    wait_until("a topic is created", lambda: cluster.run("topic", "create", "consumed"))
+    cluster.output("group", "seek", 'a "quoted" group', "consumed", "--to=end", "--reason=test")
     wait_until("Prometheus is ready", lambda: "ready to receive" in cluster.log("prometheus"))
     # Metrics of errors and refusals have values only after the first ones.
     poor = ["call", "bank.v1.Account/poor", "Withdraw", '{"cents":5}']

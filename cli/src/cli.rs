@@ -36,6 +36,8 @@ enum Command {
     Complete(call::complete::CompleteArgs),
     /// Create topics, publish records and read them
     Topic(topic::TopicArgs),
+    /// Show, seek or pause the consumer groups of topics
+    Group(admin::group::GroupArgs),
     /// Show the grid's health and problems
     Status(admin::status::StatusArgs),
     /// Watch the busiest regions and agents, live
@@ -164,6 +166,7 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Attach(args) => call::attach::run(args, output).await,
         Command::Complete(args) => call::complete::run(args, output).await,
         Command::Topic(args) => topic::run(args, output).await,
+        Command::Group(args) => admin::group::run(args, output).await,
         Command::DeadLetter(args) => admin::dead_letter::run(args, output).await,
         Command::StuckTurn(args) => admin::stuck_turn::run(args, output).await,
         Command::Schedule(args) => admin::schedule::run(args, output).await,

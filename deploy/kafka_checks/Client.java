@@ -22,6 +22,10 @@ public class Client {
         // The library logs to System.out.
         System.setOut(System.err);
         var settings = new HashMap<String, Object>(Map.of("bootstrap.servers", arguments[1]));
+        for (var argument : arguments) {
+            var setting = argument.split("=");
+            if (setting.length == 2) settings.put(setting[0], setting[1]);
+        }
         var topic = arguments[2];
         switch (arguments[0]) {
             case "produce" -> produce(settings, topic, Long.parseLong(arguments[3]), Long.parseLong(arguments[4]));

@@ -4,6 +4,7 @@ produce RATE MINIMUM     Publishes `LIBRARY-CODEC NUMBER PADDING` with all codec
                          second until its input ends, then the rest of MINIMUM. Prints the number of records.
 consume GROUP            Reads and commits until its input ends. Prints `assigned LIBRARY PARTITIONS`,
                          `record PARTITION OFFSET VALUE` and `committed PARTITION OFFSET`.
+                         Java and librdkafka take settings as further arguments: NAME=VALUE.
 read                     Answers each line `offset|time FROM MAX WAIT_MS` of its input with the line `ready`,
                          and then a line with `OFFSET,TIME,KEY,VALUE` for each record of partition 0.
 """
@@ -61,9 +62,9 @@ def produce(broker, topic, rate, minimum):
     print(number)
 
 
-def consume_with_librdkafka(broker, topic, group):
+def consume_with_librdkafka(broker, topic, group, *others):
     settings = {"auto.offset.reset": "earliest", "enable.auto.commit": False, "heartbeat.interval.ms": 500}
-    settings |= {"bootstrap.servers": broker, "group.id": group}
+    settings |= {"bootstrap.servers": broker, "group.id": group} | dict(one.split("=") for one in others)
     consumer = confluent_kafka.Consumer(settings | {"check.crcs": True, "reconnect.backoff.max.ms": 1_000})
     consumer.subscribe([topic], on_assign=lambda _, assigned: emit([f"assigned librdkafka {len(assigned)}"]))
     is_open, is_committed = watch_input(), True

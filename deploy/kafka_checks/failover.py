@@ -25,9 +25,9 @@ class Group:
         # By producer and partition.
         self.last_number = {}
 
-    def join(self, library, through):
+    def join(self, library, through, *settings):
         with self.file.open("a") as output:
-            arguments = [library, "consume", self.topic, self.name]
+            arguments = [library, "consume", self.topic, self.name, *settings]
             self.members.append(self.grid.client(*arguments, through=through, stdout=output))
 
     def wait(self, what, condition):

@@ -39,7 +39,6 @@ mod encodings;
 mod gateway;
 mod gathered_writes;
 mod grid;
-#[allow(dead_code)]
 mod groups;
 mod headers;
 mod health;

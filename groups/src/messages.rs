@@ -46,8 +46,6 @@ pub struct Joined {
     pub member_id: String,
     /// All members with their metadata. Empty unless this member is the leader.
     pub members: Vec<(MemberRef, Bytes)>,
-    /// The generation has its assignments already. Never set before version 9.
-    pub skip_assignment: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -57,9 +57,8 @@ pub struct Ticket {
     pub(crate) member: MemberRef,
     /// The generation for which the member waits.
     pub(crate) generation: i32,
-    /// Reported as the leader to a restarted static leader that can't be told to skip the assignment.
+    /// Reported as the leader to a restarted static leader, so that it computes no assignments.
     pub(crate) former_leader: Option<String>,
-    pub(crate) skip_assignment: bool,
 }
 
 /// The state of a request that waits for other members.

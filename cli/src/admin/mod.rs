@@ -1,5 +1,5 @@
 //! Commands for operators: `status`, `cluster`, `catalog`, `node`, `region`, `type`, `agent`, `dead-letter`,
-//! `stuck-turn`, `schedule`, `rule`, `audit`, `backup`, `restore`, `top`, `errors`.
+//! `stuck-turn`, `schedule`, `group`, `rule`, `audit`, `backup`, `restore`, `top`, `errors`.
 
 mod activity;
 pub mod agent;
@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod dead_letter;
 mod export;
 mod gaps;
+pub mod group;
 pub mod history;
 mod members;
 pub mod node;

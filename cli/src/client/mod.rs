@@ -14,7 +14,8 @@ use crate::{
 use afdg_proto::pb::{
     admin::{
         agents_client::AgentsClient, cluster_client::ClusterClient, dead_letters_client::DeadLettersClient,
-        schedules_client::SchedulesClient, topics_client::TopicsClient as TopicsAdminClient,
+        groups_client::GroupsClient, schedules_client::SchedulesClient,
+        topics_client::TopicsClient as TopicsAdminClient,
     },
     v1::{grid_client::GridClient, topics_client::TopicsClient},
 };
@@ -119,6 +120,10 @@ impl Client {
 
     pub fn dead_letters(&self) -> DeadLettersClient<Identified> {
         DeadLettersClient::new(self.identified()).max_decoding_message_size(FRAME_BYTES_MAX)
+    }
+
+    pub fn groups(&self) -> GroupsClient<Identified> {
+        GroupsClient::new(self.identified())
     }
 
     pub fn schedules(&self) -> SchedulesClient<Identified> {

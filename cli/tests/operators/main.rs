@@ -9,6 +9,7 @@ mod completion;
 mod contexts;
 mod dead_letters;
 mod doctor;
+mod groups;
 mod new_project;
 mod node_names;
 mod promises;

@@ -31,6 +31,7 @@ const ANSWERS: &[(&str, &str)] = &[
     ("topics exist", "orders"),
     ("large is a topic", "PARTITION"),
     ("published lately", "paid"),
+    ("keep up", "billing"),
     ("Who am I", "anonymous"),
     ("Who changed", "retries"),
     ("settings", "172,800"),
@@ -64,6 +65,7 @@ async fn the_help_leads_to_the_answers_of_twenty_questions() -> Result<()> {
     eventually(async || afdg.well(&["backup", "create", &backups]).await).await?;
     afdg.well(&["topic", "create", "orders"]).await?;
     afdg.well(&["topic", "publish", "orders", "paid \u{1b}[2J"]).await?;
+    afdg.well(&["topic", "read", "orders", "--group", "billing"]).await?;
 
     let help = run(&afdg, "afdg --help", false).await?;
     let questions: Vec<_> = help.lines().filter_map(|line| line.rsplit_once('?')).collect();

@@ -7,22 +7,18 @@ use super::{
 };
 use crate::{
     access::{Access, Who, signed},
-    cluster_admin::time_for,
+    cluster_admin::{reply, time_for},
     region_questions::bounded,
     topics::TopicDirectory,
 };
-use afdg_catalog_client::CatalogClient;
 use afdg_groups::{Committed, GroupError};
-use afdg_proto::{
-    pb::{
-        admin::{
-            DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse,
-            ListGroupsRequest, ListGroupsResponse, MovedOffset, PauseGroupRequest, PauseGroupResponse,
-            SeekGroupRequest, SeekGroupResponse, groups_server, seek_group_request::To,
-        },
-        internal::{RecordActionRequest, record_action_request::Action},
+use afdg_proto::pb::{
+    admin::{
+        DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse,
+        ListGroupsRequest, ListGroupsResponse, MovedOffset, PauseGroupRequest, PauseGroupResponse,
+        SeekGroupRequest, SeekGroupResponse, groups_server, seek_group_request::To,
     },
-    status::of_grid_error,
+    internal::{RecordActionRequest, record_action_request::Action},
 };
 use afdg_router::{PartitionRead, ReadLimits, Start};
 use afdg_types::GridError;
@@ -37,10 +33,9 @@ const LISTED_TOPICS_MAX: usize = 64;
 
 #[derive(Clone)]
 pub(crate) struct GroupsAdmin {
-    pub(crate) groups: Groups,
-    pub(crate) catalog: CatalogClient,
-    pub(crate) directory: TopicDirectory,
-    pub(crate) access: Arc<Access>,
+    groups: Groups,
+    directory: TopicDirectory,
+    access: Arc<Access>,
 }
 
 #[tonic::async_trait]
@@ -84,9 +79,14 @@ impl groups_server::Groups for GroupsAdmin {
 }
 
 impl GroupsAdmin {
+    pub(crate) fn new(groups: Groups, directory: TopicDirectory, access: Arc<Access>) -> Self {
+        Self { groups, directory, access }
+    }
+
     /// Returns this service with the request's deadline.
     fn for_request<T>(&self, request: &Request<T>) -> Result<Self, Status> {
-        Ok(Self { groups: self.groups.until(Instant::now() + time_for(request.metadata())?), ..self.clone() })
+        let groups = self.groups.until(Instant::now() + time_for(request.metadata())?);
+        Ok(Self { groups, ..self.clone() })
     }
 
     async fn list(&self, who: &Who, request: ListGroupsRequest) -> Result<ListGroupsResponse, GroupError> {
@@ -175,7 +175,11 @@ impl GroupsAdmin {
         Ok(PauseGroupResponse { state: state_of(&self.groups.describe_settled(&name).await?).to_owned() })
     }
 
-    async fn delete(&self, request: DeleteGroupRequest) -> Result<DeleteGroupResponse, GroupError> {
+    /// Deletes a group, also for the Kafka port. The caller has checked the access rules and signed the request.
+    pub(crate) async fn delete(
+        &self,
+        request: DeleteGroupRequest,
+    ) -> Result<DeleteGroupResponse, GroupError> {
         let DeleteGroupRequest { name, actor, reason } = request;
         if !self.groups.describe(&name).await?.members.is_empty() {
             return Err(GroupError::NotEmpty);
@@ -203,7 +207,7 @@ impl GroupsAdmin {
             filter,
         };
         let within = self.groups.deadline().saturating_duration_since(Instant::now());
-        self.catalog.record_action(record, within).await.map(drop)
+        self.directory.catalog.record_action(record, within).await.map(drop)
     }
 }
 
@@ -224,5 +228,5 @@ fn start_of(to: Option<To>) -> Result<(Start, String), GridError> {
 }
 
 fn respond<T>(result: Result<T, GroupError>) -> Result<Response<T>, Status> {
-    result.map(Response::new).map_err(|error| of_grid_error(&error.into()))
+    reply(result.map_err(GridError::from))
 }

@@ -134,7 +134,7 @@ impl Groups {
     }
 
     /// Deletes a group without members.
-    pub(crate) async fn delete(&self, group: &str) -> Result<(), GroupError> {
+    pub(super) async fn delete(&self, group: &str) -> Result<(), GroupError> {
         self.change(group, &Change::Delete).await
     }
 

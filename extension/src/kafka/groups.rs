@@ -4,10 +4,15 @@ use super::{
     KafkaPort,
     errors::Closed,
     limits::{ANSWER_TIMEOUT, ELEMENT_BYTES},
+    topics::{actor, reason},
 };
-use crate::{access::Who, groups::Groups};
+use crate::{
+    access::Who,
+    groups::{Groups, GroupsAdmin},
+};
 use afdg_groups::{Description, GroupError, JoinRequest, MemberRef, Protocol, SyncRequest};
 use afdg_kafka_wire::{ErrorCode, Header, messages::*};
+use afdg_proto::pb::admin::DeleteGroupRequest;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -149,13 +154,19 @@ pub(super) async fn describe(
 pub(super) async fn delete(
     port: &KafkaPort,
     who: &Who,
+    header: &Header,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let (mut groups, deadline) = (Vec::new(), Instant::now() + ANSWER_TIMEOUT);
+    let client = port.groups.until(Instant::now() + ANSWER_TIMEOUT);
+    let admin = GroupsAdmin::new(client, port.directory.clone(), port.access.clone());
+    let mut groups = Vec::new();
     for name in request.names {
         let deleted = async {
             port.access.check_administer(who)?;
-            port.groups.until(deadline).delete(&name).await
+            let mut request =
+                DeleteGroupRequest { name: name.clone(), actor: actor(header), reason: reason(header) };
+            who.sign(&mut request.actor);
+            admin.delete(request).await
         };
         let error = code_of(&deleted.await);
         groups.push(DeletedGroup { name, error });

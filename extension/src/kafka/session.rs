@@ -109,7 +109,7 @@ impl<'a> Session<'a> {
             Request::LeaveGroup(request) => groups::leave(port, who, request).await.into(),
             Request::ListGroups(request) => groups::list(port, who, request).await.into(),
             Request::DescribeGroups(request) => groups::describe(port, who, request).await?.into(),
-            Request::DeleteGroups(request) => groups::delete(port, who, request).await.into(),
+            Request::DeleteGroups(request) => groups::delete(port, who, header, request).await.into(),
             Request::OffsetCommit(request) => offsets::commit(port, who, request).await.into(),
             Request::OffsetFetch(request) => offsets::fetch(port, who, request).await.into(),
         };

@@ -106,7 +106,7 @@ pub(super) fn actor(header: &Header) -> String {
 }
 
 /// Returns the reason of a change in the audit log.
-fn reason(header: &Header) -> String {
+pub(super) fn reason(header: &Header) -> String {
     format!("{} request of a Kafka client", header.api.name())
 }
 

@@ -31,7 +31,7 @@ const LEADER_ATTEMPT_TIME: Duration = Duration::from_millis(500);
 /// The definitions of topics. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct TopicDirectory {
-    catalog: CatalogClient,
+    pub(crate) catalog: CatalogClient,
     pub(super) router: Router,
     pub(super) access: Arc<Access>,
     /// The routes contain all changes before this time. Locked while the catalog is asked.

@@ -11,8 +11,6 @@ use std::cmp::Reverse;
 
 /// The first version of `JoinGroup` whose senders understand [`GroupError::MemberIdRequired`].
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
-/// The first version of `JoinGroup` with [`Joined::skip_assignment`].
-const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 /// Longest part of a client's id that begins its member id.
 const ID_PREFIX_BYTES_MAX: usize = 64;
 
@@ -43,7 +41,6 @@ impl Group {
             member: member.identity.clone(),
             generation: if keeps_generation { self.head.generation } else { self.next_generation() },
             former_leader: None,
-            skip_assignment: false,
         };
         let mut payload = Payload {
             member_id: member.identity.id.clone(),
@@ -55,10 +52,9 @@ impl Group {
         if let Some(old) = payloads.get_mut(index) {
             if old.member_id == self.head.leader {
                 self.head.leader.clone_from(&member.identity.id);
-                // A stable group would ignore the assignments of its restarted leader (KIP-814).
+                // A stable group would ignore the assignments of its restarted leader.
                 if keeps_generation && self.head.phase == Phase::Stable {
-                    ticket.skip_assignment = request.version >= SKIP_ASSIGNMENT_VERSION;
-                    ticket.former_leader = (!ticket.skip_assignment).then(|| old.member_id.clone());
+                    ticket.former_leader = Some(old.member_id.clone());
                 }
             }
             payload.assignment = old.assignment.clone();
@@ -105,7 +101,6 @@ impl Group {
             members: members.collect(),
             leader,
             member_id: ticket.member.id,
-            skip_assignment: ticket.skip_assignment,
         })
     }
 

@@ -114,11 +114,11 @@ async fn a_member_that_only_sends_heartbeats_delays_a_rebalance_until_its_timeou
 #[tokio::test]
 async fn a_restarted_static_member_keeps_its_partitions_and_fences_its_predecessor() {
     let (group, [mut old, other]) = Group::stable([instance("a"), instance("b")]).await;
-    for version in [5, 9] {
-        let mut new = JoinRequest { version, ..instance("a") };
+    for _ in 0..2 {
+        let mut new = instance("a");
         new.protocols[0].metadata = Bytes::from_static(b"\0\0\0\0\0\0 other partitions");
         let joined = group.joined(&group.join(&mut new).await.unwrap()).await.unwrap().unwrap();
-        assert_eq!([joined.leader == joined.member_id, joined.skip_assignment], [version == 9; 2]);
+        assert_ne!(joined.leader, joined.member_id);
         new.member.id.clone_from(&joined.member_id);
         group.sync(&new, &joined).await.unwrap();
         assert_eq!(group.synced(&new, 1).await, Ok(Some("1/0".into())));

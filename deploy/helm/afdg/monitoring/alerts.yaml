@@ -77,6 +77,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of all messages fail."
+      - alert: AfdgGroupFallsBehind
+        expr: >-
+          max by (job, group) (min_over_time(afdg_group_lag_records[5m])) > 10000
+          and max by (job, group) (deriv(afdg_group_lag_records[15m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The consumer group {{ $labels.group }} is {{ $value | humanize }} records behind, and its lag grows.
       - alert: AfdgRefusedCallers
         expr: >-
           sum by (job, reason) (rate(afdg_extension_refusals_total[5m]) or rate(afdg_server_refusals_total[5m])) > 1

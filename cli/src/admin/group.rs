@@ -1,0 +1,334 @@
+//! `afdg group`: consumer groups.
+
+use super::{grouped, response_of, response_of_read};
+use crate::{
+    arguments::{self, ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs, Start},
+    client::{CallFailure, Client},
+    failure::tell,
+    output::{Output, Table},
+};
+use afdg_proto::pb::admin::{
+    DeleteGroupRequest, DescribeGroupRequest, DescribeGroupResponse, Group, GroupPosition, ListGroupsRequest,
+    PauseGroupRequest, SeekGroupRequest, seek_group_request::To,
+};
+use afdg_runtime::process;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use tonic::{Response, Status};
+
+#[derive(Args, Debug)]
+pub struct GroupArgs {
+    #[command(subcommand)]
+    command: GroupCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum GroupCommand {
+    /// List consumer groups with their lag
+    #[command(after_help = "Examples:
+  afdg group list
+  afdg group list orders -o json
+
+With -o json, prints one JSON object per line.")]
+    List {
+        /// Only groups that read this topic, and their lag in it
+        topic: Option<String>,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Show a group's members, and its position in each partition
+    #[command(after_help = "Examples:
+  afdg group describe billing")]
+    Describe(Target),
+    /// Move a group's position in a topic, to repeat or skip records
+    #[command(after_help = "Examples:
+  afdg group seek billing orders --to 2h --dry-run
+  afdg group seek billing orders --to beginning --reason 'rebuild the report'
+  afdg group seek billing orders --partition 2 --to 118 --reason 'bad record'
+
+If consumers are running, pause the group first, and resume it afterwards.
+Creates the group if it does not exist.")]
+    Seek(SeekArgs),
+    /// Stop delivering records to a group's consumers
+    #[command(after_help = "Examples:
+  afdg group pause billing --reason 'database maintenance'
+
+The consumers keep running, and get no partitions until the group is resumed.")]
+    Pause(ChangeArgs),
+    /// Let a paused group continue
+    #[command(after_help = "Examples:
+  afdg group resume billing --reason 'maintenance is over'")]
+    Resume(ChangeArgs),
+    /// Delete a group without members, and its offsets
+    #[command(after_help = "Examples:
+  afdg group delete billing --reason 'service retired'")]
+    Delete(ChangeArgs),
+}
+
+#[derive(Args, Debug)]
+struct Target {
+    /// Name of the group
+    #[arg(value_name = "GROUP")]
+    name: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Args, Debug)]
+struct ChangeArgs {
+    #[command(flatten)]
+    change: ActorArgs,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args, Debug)]
+struct SeekArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Name of the topic
+    topic: String,
+    /// 'beginning', 'end', an offset, a time such as 2026-12-17T09:00Z, or an age such as 10m
+    #[arg(long, value_name = "POSITION", value_parser = arguments::start, allow_negative_numbers = true)]
+    to: Start,
+    /// Only this partition
+    #[arg(long, value_name = "NUMBER")]
+    partition: Option<u32>,
+    #[command(flatten)]
+    change: DryRunArgs,
+}
+
+pub async fn run(args: GroupArgs, output: &mut Output) -> anyhow::Result<u8> {
+    match args.command {
+        GroupCommand::List { topic, endpoint, output: OutputArgs { output: format } } => {
+            let groups = fetch(&Client::connect(&endpoint).await?, topic.unwrap_or_default()).await?;
+            print_list(&groups, format, output)?;
+        }
+        GroupCommand::Describe(target) => describe(target, output).await?,
+        GroupCommand::Seek(args) => seek(args, output).await?,
+        GroupCommand::Pause(args) => pause(args, false, output).await?,
+        GroupCommand::Resume(args) => pause(args, true, output).await?,
+        GroupCommand::Delete(args) => delete(args, output).await?,
+    }
+    Ok(process::EXIT_OK)
+}
+
+/// Returns the groups of a topic by name, or all groups if `topic` is empty.
+pub async fn fetch(client: &Client, topic: String) -> anyhow::Result<Vec<Group>> {
+    let (mut groups, mut request) = (Vec::new(), ListGroupsRequest { topic, ..Default::default() });
+    loop {
+        let page =
+            response_of_read(client.groups().list_groups(request.clone()).await, client, "list groups")?;
+        groups.extend(page.groups);
+        if page.next_page_token.is_empty() {
+            groups.sort_by(|a, b| a.name.cmp(&b.name));
+            return Ok(groups);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+fn print_list(groups: &[Group], format: Format, output: &mut Output) -> std::io::Result<()> {
+    if format == Format::Json {
+        return groups.iter().try_for_each(|group| output.json_line(&group_json(group)));
+    }
+    if groups.is_empty() {
+        return output.line("none found");
+    }
+    let mut table = Table::new(&["GROUP", "STATE", "#MEMBERS", "#LAG", "TOPICS"]);
+    for Group { name, state, members, topics, lag } in groups {
+        table.row([name, state, &members.to_string(), &number(*lag), &topics.join(", ")]);
+    }
+    output.table(&table)
+}
+
+async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
+    let client = Client::connect(&target.endpoint).await?;
+    let found = client.groups().describe_group(DescribeGroupRequest { name: target.name.clone() }).await;
+    let found = response_of_read(found, &client, target.action("describe"))?;
+    match target.output.output {
+        Format::Json => output.json(&description_json(found))?,
+        Format::Table => print_description(found, output)?,
+    }
+    Ok(())
+}
+
+fn print_description(found: DescribeGroupResponse, output: &mut Output) -> std::io::Result<()> {
+    let DescribeGroupResponse { group, generation, protocol, members, positions } = found;
+    let (group, mut fields) = (group.unwrap_or_default(), Table::fields());
+    fields.field("group", group.name).field("state", group.state).field("lag", number(group.lag));
+    if !protocol.is_empty() {
+        fields.field("assignor", protocol).field("generation", generation);
+    }
+    output.table(&fields)?;
+    if !members.is_empty() {
+        let mut table = Table::new(&["#MEMBER", "CLIENT", "HOST", "INSTANCE", "ID?"]);
+        for (number, member) in (1..).zip(&members) {
+            let instance = if member.instance_id.is_empty() { "-" } else { &member.instance_id };
+            table.row([&*grouped(number), &member.client_id, &member.client_host, instance, &member.id]);
+        }
+        output.line("")?;
+        output.table(&table)?;
+    }
+    if !positions.is_empty() {
+        let mut table = Table::new(&["TOPIC", "#PARTITION", "#OFFSET", "#END", "#LAG", "#MEMBER"]);
+        for position in &positions {
+            let owner = (1..).zip(&members).find(|(_, member)| member.id == position.member_id);
+            table.row([
+                position.topic.clone(),
+                position.partition.to_string(),
+                offset(position.offset),
+                offset(position.problem.is_empty().then_some(position.end_offset)),
+                number(position.lag),
+                number(owner.map(|(number, _)| number)),
+            ]);
+        }
+        output.line("")?;
+        output.table(&table)?;
+    }
+    positions.iter().filter_map(warning).try_for_each(|warning| output.prose(warning))
+}
+
+fn warning(position: &GroupPosition) -> Option<String> {
+    let GroupPosition { topic, partition, offset, first_offset, end_offset, problem, .. } = position;
+    let text = match offset {
+        _ if !problem.is_empty() => problem.clone(),
+        Some(offset) if offset < first_offset => {
+            format!("{} records were deleted before the group read them", grouped(first_offset - offset))
+        }
+        Some(offset) if offset > end_offset => {
+            "the offset is beyond the end; see 'afdg group seek'".to_owned()
+        }
+        _ => return None,
+    };
+    Some(format!("partition {partition} of {topic}: {text}"))
+}
+
+fn group_json(Group { name, state, members, topics, lag }: &Group) -> Value {
+    json!({"name": name, "state": state, "member_count": members, "topics": topics, "lag": lag})
+}
+
+fn description_json(found: DescribeGroupResponse) -> Value {
+    let some = |text: String| (!text.is_empty()).then_some(text);
+    let members = found.members.into_iter().map(|member| {
+        json!({
+            "id": member.id, "instance_id": some(member.instance_id), "client_id": member.client_id,
+            "client_host": member.client_host,
+        })
+    });
+    let positions = found.positions.into_iter().map(|position| {
+        let is_known = position.problem.is_empty();
+        json!({
+            "topic": position.topic, "partition": position.partition, "offset": position.offset,
+            "first_offset": is_known.then_some(position.first_offset),
+            "end_offset": is_known.then_some(position.end_offset), "lag": position.lag,
+            "member_id": some(position.member_id), "problem": some(position.problem),
+        })
+    });
+    let mut value = group_json(&found.group.unwrap_or_default());
+    value["generation"] = found.generation.into();
+    value["assignor"] = some(found.protocol).into();
+    value["members"] = members.collect();
+    value["positions"] = positions.collect();
+    value
+}
+
+async fn seek(args: SeekArgs, output: &mut Output) -> anyhow::Result<()> {
+    let SeekArgs { target, topic, to, partition, change } = args;
+    let to = Some(match to {
+        Start::Beginning => To::Beginning(true),
+        Start::End => To::End(true),
+        Start::Offset(offset) => To::Offset(offset),
+        Start::Time(time_ms) => To::TimeMs(time_ms),
+    });
+    let (dry_run, (actor, reason)) = (change.dry_run, change.checked()?);
+    let client = Client::connect(&target.endpoint).await?;
+    let request =
+        SeekGroupRequest { name: target.name.clone(), topic, partition, to, dry_run, actor, reason };
+    let offsets = target.changed(client.groups().seek_group(request).await, &client, "seek")?.offsets;
+    if target.output.output == Format::Json {
+        let offsets = offsets.iter().map(|moved| {
+            json!({
+                "partition": moved.partition, "old_offset": moved.old_offset, "new_offset": moved.new_offset,
+                "lag": moved.lag,
+            })
+        });
+        return Ok(output.json(&json!({"dry_run": dry_run, "offsets": offsets.collect::<Value>()}))?);
+    }
+    let mut table = Table::new(&["#PARTITION", "#FROM", "#TO", "#LAG"]);
+    for moved in offsets {
+        table.row([
+            moved.partition.to_string(),
+            offset(moved.old_offset),
+            moved.new_offset.to_string(),
+            grouped(moved.lag),
+        ]);
+    }
+    output.table(&table)?;
+    if dry_run {
+        tell("nothing was changed, because of --dry-run");
+    }
+    Ok(())
+}
+
+async fn pause(
+    ChangeArgs { change, target }: ChangeArgs,
+    resume: bool,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let (actor, reason) = change.checked()?;
+    let client = Client::connect(&target.endpoint).await?;
+    let request = PauseGroupRequest { name: target.name.clone(), resume, actor, reason };
+    let verb = if resume { "resume" } else { "pause" };
+    let state = target.changed(client.groups().pause_group(request).await, &client, verb)?.state;
+    let text = match &*state {
+        _ if resume => "resumed",
+        "pausing" => "pausing; some members have not released their partitions yet",
+        state => state,
+    };
+    target.print_state(&state, text, output)
+}
+
+async fn delete(ChangeArgs { change, target }: ChangeArgs, output: &mut Output) -> anyhow::Result<()> {
+    let (actor, reason) = change.checked()?;
+    let client = Client::connect(&target.endpoint).await?;
+    let request = DeleteGroupRequest { name: target.name.clone(), actor, reason };
+    target.changed(client.groups().delete_group(request).await, &client, "delete")?;
+    target.print_state("deleted", "deleted", output)
+}
+
+impl Target {
+    fn action(&self, verb: &str) -> String {
+        format!("{verb} group '{}'", self.name.escape_debug())
+    }
+
+    fn changed<T>(
+        &self,
+        result: Result<Response<T>, Status>,
+        client: &Client,
+        verb: &str,
+    ) -> anyhow::Result<T> {
+        response_of(result.map_err(|status| CallFailure::of_change(&status)), client, self.action(verb))
+    }
+
+    fn print_state(&self, state: &str, text: &str, output: &mut Output) -> anyhow::Result<()> {
+        match self.output.output {
+            Format::Json => output.json(&json!({"name": self.name, "state": state}))?,
+            Format::Table => output.prose(format_args!("group {} is {text}", self.name))?,
+        }
+        Ok(())
+    }
+}
+
+/// Formats an offset without separators, so that it can be passed to `--to`.
+fn offset(offset: Option<u64>) -> String {
+    offset.map_or_else(|| "-".to_owned(), |offset| offset.to_string())
+}
+
+fn number(number: Option<u64>) -> String {
+    number.map_or_else(|| "-".to_owned(), grouped)
+}
