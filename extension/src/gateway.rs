@@ -124,7 +124,8 @@ impl Gateway {
         let reflection = Reflection::new(router.clone());
         let access = Arc::clone(&caller.access);
         let letters = DeadLettersAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
-        let groups = GroupsAdmin::new(Groups::new(router.clone()), directory.clone(), Arc::clone(&access));
+        let groups =
+            GroupsAdmin::new(Groups::new(router.clone()), topics.directory.clone(), Arc::clone(&access));
         let schedules = SchedulesAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let agents =
             AgentsAdmin { catalog: cluster.catalog.clone(), router: router.clone(), caller: caller.clone() };

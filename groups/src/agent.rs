@@ -120,10 +120,10 @@ async fn query(ctx: &mut Context, query: Query) -> Reply {
         Query::Joined(ticket) => {
             respond(group.joined(&list::load(ctx, PAYLOADS).await?, ticket).map(Progress::Done))
         }
-        Query::Synced { generation, .. } if group.is_syncing(generation) => {
+        Query::Synced { member, generation, wait } if group.is_syncing(&member, generation, wait) => {
             respond(Ok(group.waiting(ctx.now_ms())))
         }
-        Query::Synced { member, generation } => {
+        Query::Synced { member, generation, .. } => {
             respond(group.synced(&list::load(ctx, PAYLOADS).await?, &member, generation).map(Progress::Done))
         }
         Query::Positions(topic) => {

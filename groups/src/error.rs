@@ -79,9 +79,9 @@ impl GroupError {
                 // GROUP_AUTHORIZATION_FAILED
                 Reason::AccessDenied | Reason::NotAuthenticated => 30,
                 // INVALID_REQUEST
-                Reason::MessageTooLarge | Reason::InvalidRequest => 42,
-                // COORDINATOR_NOT_AVAILABLE, after which clients retry.
-                _ => 15,
+                Reason::MessageTooLarge | Reason::TurnTooLarge | Reason::InvalidRequest => 42,
+                // NOT_COORDINATOR, after which all clients retry all requests.
+                _ => 16,
             },
         }
     }

@@ -19,6 +19,7 @@ pub const QUERY_METHOD: &str = "Query";
 pub enum Change {
     /// Returns a [`Ticket`].
     Join(JoinRequest),
+    /// Returns the `wait` of [`Query::Synced`].
     Sync(SyncRequest),
     Heartbeat {
         member: MemberRef,
@@ -44,7 +45,7 @@ pub enum Query {
     /// Returns the [`Progress`] towards [`Joined`](crate::Joined).
     Joined(Ticket),
     /// Returns the [`Progress`] towards [`Synced`](crate::Synced).
-    Synced { member: MemberRef, generation: i32 },
+    Synced { member: MemberRef, generation: i32, wait: u64 },
     /// Returns the [`Positions`] in one topic, or in all.
     Positions(Option<TopicId>),
     /// Returns a [`Description`](crate::Description).
@@ -57,6 +58,7 @@ pub struct Ticket {
     pub(crate) member: MemberRef,
     /// The generation for which the member waits.
     pub(crate) generation: i32,
+    pub(crate) wait: u64,
     /// Reported as the leader to a restarted static leader, so that it computes no assignments.
     pub(crate) former_leader: Option<String>,
 }

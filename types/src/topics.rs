@@ -21,6 +21,8 @@ pub const TOPICS_MAX: usize = 1_024;
 pub const TOPIC_PARTITIONS_MAX: u32 = 1_024;
 /// Maximum number of partitions that one region stores.
 pub const REGION_PARTITIONS_MAX: usize = 4_096;
+/// Maximum number of consumer groups that one region stores.
+pub const REGION_GROUPS_MAX: usize = 10_000;
 /// Largest record: its key, value and headers together.
 pub const RECORD_BYTES_MAX: usize = 1024 * 1024;
 /// Largest batch as it is stored. Has room for the largest record.

@@ -64,9 +64,9 @@ impl Groups {
 
     /// Waits for the member's assignment.
     pub(crate) async fn sync(&self, group: &str, request: SyncRequest) -> Result<Synced, GroupError> {
-        let query = Query::Synced { member: request.member.clone(), generation: request.generation };
-        self.change::<()>(group, &Change::Sync(request)).await?;
-        self.wait(group, query).await
+        let (member, generation) = (request.member.clone(), request.generation);
+        let wait = self.change(group, &Change::Sync(request)).await?;
+        self.wait(group, Query::Synced { member, generation, wait }).await
     }
 
     pub(crate) async fn heartbeat(

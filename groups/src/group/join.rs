@@ -37,9 +37,11 @@ impl Group {
             }
         }
         let keeps_generation = payloads.get(index).is_some_and(|old| self.keeps_generation(old, &request));
+        member.wait = self.members.get(index).map_or(0, |old| old.wait + 1);
         let mut ticket = Ticket {
             member: member.identity.clone(),
             generation: if keeps_generation { self.head.generation } else { self.next_generation() },
+            wait: member.wait,
             former_leader: None,
         };
         let mut payload = Payload {
@@ -73,6 +75,9 @@ impl Group {
             }
             self.members[index].has_responded = true;
             self.complete_join();
+        } else if self.head.phase == Phase::Stable {
+            // The member has to sync again, within the rebalance timeout.
+            self.head.since_ms = self.now_ms();
         }
         Ok(ticket)
     }
@@ -80,7 +85,7 @@ impl Group {
     pub(crate) fn is_joining(&self, ticket: &Ticket) -> bool {
         self.head.phase == Phase::Joining
             && ticket.generation == self.next_generation()
-            && self.find(&ticket.member).is_ok()
+            && self.is_latest(&ticket.member, ticket.wait)
     }
 
     /// Returns the result of a join that no longer waits, even if the next rebalance has begun.
@@ -159,6 +164,7 @@ impl Group {
             rebalance_ms: rebalance_ms.unwrap_or(session_ms).min(REBALANCE_MS_MAX),
             seen_ms: self.now_ms(),
             has_responded: false,
+            wait: 0,
         })
     }
 

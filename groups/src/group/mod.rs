@@ -39,7 +39,7 @@ pub(crate) struct Head {
     /// Time of the last use. `None` if the group does not exist.
     used_ms: Option<u64>,
     phase: Phase,
-    /// Start of the phase.
+    /// Start of the rebalance timeout.
     since_ms: u64,
     /// End of the initial delay.
     delay_ms: u64,
@@ -65,6 +65,8 @@ pub(crate) struct Member {
     seen_ms: u64,
     /// In [`Phase::Joining`], the member has joined. In later phases, it has asked for its assignment.
     has_responded: bool,
+    /// Number of the latest join or sync. Earlier ones stop waiting, so that a member has one polling request.
+    wait: u64,
 }
 
 impl Group {
@@ -86,12 +88,14 @@ impl Group {
         }
         let is_overdue = self.is_overdue();
         self.remove_members(|member| match phase {
-            Phase::Empty | Phase::Stable => member.has_expired(now_ms),
+            Phase::Stable if member.has_responded => member.has_expired(now_ms),
             // A member sends no heartbeats while it waits for the others.
             _ if member.has_responded => false,
             // A static member may be restarting, and keeps its place for its whole session.
-            Phase::Joining if member.identity.instance.is_some() => member.has_expired(now_ms),
-            Phase::Joining | Phase::Syncing => is_overdue || member.has_expired(now_ms),
+            Phase::Joining | Phase::Stable if member.identity.instance.is_some() => {
+                member.has_expired(now_ms)
+            }
+            _ => is_overdue || member.has_expired(now_ms),
         });
     }
 
@@ -107,14 +111,22 @@ impl Group {
         if self.head.phase == phase { Progress::Waiting { members } } else { Progress::TickDue }
     }
 
-    pub(crate) fn sync(&mut self, payloads: &mut [Payload], request: SyncRequest) -> Result<(), GroupError> {
+    /// Accepts a sync, and returns the number of its wait.
+    pub(crate) fn sync(&mut self, payloads: &mut [Payload], request: SyncRequest) -> Result<u64, GroupError> {
         let index = self.renew(&request.member, request.generation)?;
         if request.protocol_type.is_some_and(|name| name != self.head.protocol_type)
             || request.protocol.is_some_and(|name| name != self.head.protocol)
         {
             return Err(GroupError::InconsistentProtocol);
         }
-        self.check_not(Phase::Joining)?;
+        if self.head.phase == Phase::Joining {
+            // Members poll at different times. A fast cooperative one must not cost the others their assignments.
+            return self
+                .head
+                .is_assigned
+                .then_some(self.members[index].wait)
+                .ok_or(GroupError::RebalanceInProgress);
+        }
         if self.head.phase == Phase::Syncing && request.member.id == self.head.leader {
             payloads::check_sizes(request.assignments.values().map(Bytes::len))?;
             for payload in payloads {
@@ -128,11 +140,14 @@ impl Group {
             self.enter(Phase::Stable);
         }
         self.members[index].has_responded = true;
-        Ok(())
+        self.members[index].wait += 1;
+        Ok(self.members[index].wait)
     }
 
-    pub(crate) fn is_syncing(&self, generation: i32) -> bool {
-        self.head.phase == Phase::Syncing && self.head.generation == generation
+    pub(crate) fn is_syncing(&self, member: &MemberRef, generation: i32, wait: u64) -> bool {
+        self.head.phase == Phase::Syncing
+            && self.head.generation == generation
+            && self.is_latest(member, wait)
     }
 
     /// Returns the result of a sync that no longer waits, even if the next rebalance has begun.
@@ -322,6 +337,10 @@ impl Group {
             Pause::Pausing => Err(GroupError::StillPausing),
             Pause::None | Pause::Paused => Ok(()),
         }
+    }
+
+    fn is_latest(&self, member: &MemberRef, wait: u64) -> bool {
+        self.find(member).is_ok_and(|index| self.members[index].wait <= wait)
     }
 
     fn have_all_responded(&self) -> bool {

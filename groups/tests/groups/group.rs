@@ -86,7 +86,7 @@ impl Group {
     }
 
     /// The leader assigns to each member the generation and the member's position, such as `1/0`.
-    pub async fn sync(&self, member: &JoinRequest, joined: &Joined) -> Answer {
+    pub async fn sync(&self, member: &JoinRequest, joined: &Joined) -> Answer<u64> {
         let (generation, members) = (joined.generation, joined.members.iter().enumerate());
         let assignments =
             members.map(|(index, (member, _))| (member.id.clone(), format!("{generation}/{index}").into()));
@@ -95,7 +95,9 @@ impl Group {
     }
 
     pub async fn synced(&self, member: &JoinRequest, generation: i32) -> Answer<Option<Bytes>> {
-        let synced = self.poll::<Synced>(Query::Synced { member: member.member.clone(), generation }).await?;
+        let synced = self
+            .poll::<Synced>(Query::Synced { member: member.member.clone(), generation, wait: u64::MAX })
+            .await?;
         Ok(synced.map(|synced| synced.assignment))
     }
 

@@ -23,10 +23,30 @@ async fn consumers_that_start_together_share_a_generation_and_elect_a_protocol()
     group.sync(&members[0], &leader).await.unwrap();
 
     // A cooperative leader joins again at once. Those that were waiting still get their results.
-    group.join(&mut members[0]).await.unwrap();
+    let first = group.join(&mut members[0]).await.unwrap();
     assert_eq!(group.synced(&members[1], 1).await, Ok(Some("1/1".into())));
     let late = group.joined(&tickets[2]).await.unwrap().unwrap();
-    assert_eq!(group.sync(&members[2], &late).await, Err(RebalanceInProgress));
+    group.sync(&members[2], &late).await.unwrap();
+    assert_eq!(group.synced(&members[2], 1).await, Ok(Some("1/2".into())));
+
+    // Only the latest request of a member waits.
+    let second = group.join(&mut members[0]).await.unwrap();
+    assert_eq!(
+        [group.joined(&first).await, group.joined(&second).await],
+        [Err(RebalanceInProgress), Ok(None)]
+    );
+}
+
+#[tokio::test]
+async fn a_member_that_never_asks_for_its_assignment_is_removed() {
+    let (group, [a, mut b]) = Group::stable([plain(), plain()]).await;
+    group.pass(2_000).await;
+    group.join(&mut b).await.unwrap();
+    for _ in 0..REBALANCE_MS / 1_000 {
+        assert_eq!([group.heartbeat(&a, 1).await, group.heartbeat(&b, 1).await], [Ok(()), Ok(())]);
+        group.pass(1_000).await;
+    }
+    assert_eq!(group.heartbeat(&b, 1).await, Err(UnknownMember));
 }
 
 #[tokio::test]

@@ -47,7 +47,7 @@ impl Consumer {
                 Step::Sync(joined)
             }),
             Step::Sync(joined) => {
-                group.sync(&self.request, joined).await.map(|()| Some(Step::AwaitSync(joined.generation)))?
+                group.sync(&self.request, joined).await.map(|_| Some(Step::AwaitSync(joined.generation)))?
             }
             Step::AwaitSync(generation) => {
                 group.synced(&self.request, *generation).await?.map(|assignment| {

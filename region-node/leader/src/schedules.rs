@@ -20,6 +20,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, MessageId,
     limits::{AGENT_SCHEDULES_MAX, REGION_SCHEDULES_MAX},
+    topics::{GROUP_TYPE, REGION_GROUPS_MAX},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -119,6 +120,15 @@ impl Schedules {
                 "the region's agents already have {REGION_SCHEDULES_MAX} schedules, the maximum"
             ));
         }
+        // Each consumer group has one schedule. Clients must not use up the schedules of other agents by creating groups.
+        if after > before
+            && agent.agent_type() == GROUP_TYPE
+            && self.others_of_type(agent) >= REGION_GROUPS_MAX
+        {
+            return Err(format!(
+                "the region already has {REGION_GROUPS_MAX} consumer groups; delete unused ones"
+            ));
+        }
         self.expected = self.expected + after - before;
         let states = self.agents.entry(agent.clone()).or_default();
         for change in &changes {
@@ -127,6 +137,14 @@ impl Schedules {
             state.is_expected = matches!(change, ScheduleChange::Set(_));
         }
         Ok(changes)
+    }
+
+    /// Counts the other agents of the same type that have schedules. They are adjacent in the map.
+    fn others_of_type(&self, agent: &AgentRef) -> usize {
+        let has_type = |(other, _): &(&AgentRef, _)| other.agent_type() == agent.agent_type();
+        let before = self.agents.range::<AgentRef, _>(..agent).rev().take_while(has_type).count();
+        let from = self.agents.range::<AgentRef, _>(agent..).take_while(has_type).count();
+        before + from - usize::from(self.agents.contains_key(agent))
     }
 
     /// A change by a turn is committed. Its result has to be read, because it depends on the schedule that existed before.
@@ -327,4 +345,33 @@ fn name_of(change: &ScheduleChange) -> &str {
 /// Returns the name of a schedule, and whether the change sets or cancels it.
 pub(crate) fn name_and_state(change: &ScheduleChange) -> (String, bool) {
     (name_of(change).to_owned(), matches!(change, ScheduleChange::Set(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_types::{Timing, When};
+
+    #[test]
+    fn consumer_groups_have_their_own_limit() {
+        let mut schedules = Schedules::default();
+        let groups =
+            (1..REGION_GROUPS_MAX).map(|number| AgentRef::new(GROUP_TYPE, &number.to_string()).unwrap());
+        schedules.agents.extend(groups.map(|agent| (agent, BTreeMap::new())));
+        for (agent_type, key, fits) in [
+            ("a.A", "x", true),
+            ("z.Z", "x", true),
+            (GROUP_TYPE, "5x", true),
+            (GROUP_TYPE, "5y", false),
+            (GROUP_TYPE, "5x", true),
+            ("a.A", "y", true),
+        ] {
+            let agent = AgentRef::new(agent_type, key).unwrap();
+            let when = When { timing: Timing::Every { period_ms: 1_000 }, start_ms: None, until_ms: None };
+            let (name, missed, method, request) =
+                ("n".to_owned(), Default::default(), "M".to_owned(), Default::default());
+            let set = TurnSchedule::Set { name, when, missed, agent: agent.clone(), method, request };
+            assert_eq!(schedules.expect(&agent, vec![set], 0).is_ok(), fits, "{agent}");
+        }
+    }
 }
