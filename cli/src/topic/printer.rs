@@ -12,6 +12,7 @@ use afdg_proto::pb::v1::Record;
 use afdg_types::topics::MESSAGE_HEADER;
 use data_encoding::BASE64;
 use prost_reflect::MessageDescriptor;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use std::{collections::HashMap, io};
 
@@ -62,9 +63,7 @@ impl<'a> Printer<'a> {
         let (key, value, offset) = (Shown::of(record.key.as_deref()), self.value_of(record), record.offset);
         match (self.format, partition) {
             (Format::Table, None) => self.output.line(format_args!("{offset}: {}", value.into_text())),
-            (Format::Json, None) => {
-                self.output.json_line(&value.add_to(json!({ "offset": offset }), "value"))
-            }
+            (Format::Json, None) => self.output.line(value.into_line(json!({ "offset": offset }))),
             (Format::Table, Some(partition)) => {
                 if self.printed == 1 {
                     self.row(["PARTITION", "OFFSET", "TIME", "KEY", "VALUE"].map(str::to_owned))?;
@@ -89,7 +88,7 @@ impl<'a> Printer<'a> {
                 let fields = json!({
                     "partition": partition, "offset": offset, "time_ms": record.time_ms, "headers": headers,
                 });
-                self.output.json_line(&value.add_to(key.add_to(fields, "key"), "value"))
+                self.output.line(value.into_line(key.add_to(fields, "key")))
             }
         }
     }
@@ -137,13 +136,24 @@ impl Shown {
         }
     }
 
+    /// Returns `fields` with this value. JSON is inserted as text, because parsing would round its numbers.
+    fn into_line(self, fields: Value) -> String {
+        match self {
+            Self::MaybeJson(json) if serde_json::from_str::<IgnoredAny>(&json).is_ok() => {
+                let mut line = fields.to_string();
+                // Within strings, these characters are escaped.
+                let json = json.replace(['\n', '\r', '\t'], " ");
+                line.insert_str(line.len() - 1, &format!(",\"value\":{json}"));
+                line
+            }
+            other => other.add_to(fields, "value").to_string(),
+        }
+    }
+
     fn add_to(self, mut object: Value, name: &str) -> Value {
         match self {
             Self::Absent => object[name] = Value::Null,
-            Self::Text(text) => object[name] = text.into(),
-            Self::MaybeJson(text) => {
-                object[name] = serde_json::from_str(&text).unwrap_or(Value::String(text))
-            }
+            Self::Text(text) | Self::MaybeJson(text) => object[name] = text.into(),
             Self::Base64(text) => object[format!("{name}_base64")] = text.into(),
         }
         object

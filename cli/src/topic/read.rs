@@ -19,6 +19,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// Maximum size of the responses for all partitions together.
 const BUFFERED_BYTES_MAX: u32 = 4 * 1024 * 1024;
+/// Larger limit for a partition whose records did not fit into one response. Each request loads a whole batch.
+const BACKLOG_BYTES: u32 = 256 * 1024;
 /// Wait of one request. Below the idle timeouts of common proxies.
 const WAIT_MS: u32 = 20_000;
 
@@ -112,6 +114,7 @@ struct Cursor {
     next_offset: Option<u64>,
     /// The end in the first response. A read that does not wait stops there, however fast records are published.
     end_offset: Option<u64>,
+    has_backlog: bool,
     /// Offset after the printed records, until it is committed.
     uncommitted: Option<u64>,
 }
@@ -209,11 +212,12 @@ impl<'a> Reader<'a> {
             Start::Offset(offset) => From::Offset(offset),
             Start::Time(time_ms) => From::TimeMs(time_ms),
         };
+        let share = BUFFERED_BYTES_MAX / self.cursors.len() as u32;
         let request = ReadRequest {
             source: Some(source),
             from: Some(args.group.clone().map_or(from, From::Group)),
             records_max: self.wanted().try_into().unwrap_or(0),
-            bytes_max: BUFFERED_BYTES_MAX / self.cursors.len() as u32,
+            bytes_max: if cursor.has_backlog { share.max(BACKLOG_BYTES) } else { share },
             bytes_min: 0,
             topic_id: cursor.topic_id,
             wait_ms,
@@ -235,6 +239,7 @@ impl<'a> Reader<'a> {
         }
         self.is_paused = response.paused;
         let cursor = &mut self.cursors[index];
+        cursor.has_backlog = response.next_offset < response.end_offset;
         cursor.end_offset.get_or_insert(response.end_offset);
         (cursor.next_offset, cursor.uncommitted) = (Some(response.next_offset), None);
         (cursor.topic_id, cursor.records) = (response.topic_id, response.records.into());

@@ -106,6 +106,8 @@ async fn values_are_shown_by_their_content(afdg: &Afdg) -> Result<()> {
     assert_eq!(values(afdg, "read v --from 2 --decode counter.v1.AddRequest").await?[0]["delta"], "5");
     ensure!(values(afdg, "read v --from end --wait 10ms").await?.is_empty());
     afdg.fails_with(&topic("read v --from 4"), 1, &["OFFSET_OUT_OF_RANGE"]).await?;
+    afdg.well(&topic("publish v [\n0.10000000000000000001]")).await?;
+    ensure!(afdg.well(&topic("read v --from 3 -o json")).await?.ends_with(":[ 0.10000000000000000001]}\n"));
 
     afdg.well(&["call", "bank.v1.Account/a", "Deposit", r#"{"cents":5}"#]).await?;
     assert_eq!(values(afdg, "read bank.v1.Account/a --entity balance").await?, [5]);

@@ -56,10 +56,14 @@ impl Source for EntitySource<'_> {
         Slot::of(&self.agent)
     }
 
-    async fn load(&mut self, empty: &Page, deadline: Instant) -> Result<Page, GridError> {
+    async fn prepare(&mut self, deadline: Instant) -> Result<(), GridError> {
         let TopicDirectory { access, router, .. } = self.directory;
         access.check_read(self.who, self.agent.as_str())?;
-        router.agent_type(self.agent.agent_type(), deadline).await?;
+        router.agent_type(self.agent.agent_type(), deadline).await.map(drop)
+    }
+
+    async fn load(&mut self, empty: &Page, deadline: Instant) -> Result<Page, GridError> {
+        let router = &self.directory.router;
         let region = region_of(router, &self.agent)?;
         let request = &ReadEntityRequest {
             region: region.0,

@@ -35,6 +35,7 @@ pub(super) struct PartitionSource<'a> {
     partition: PartitionId,
     start: Start,
     group: Option<String>,
+    is_paused: bool,
 }
 
 impl<'a> PartitionSource<'a> {
@@ -46,18 +47,16 @@ impl<'a> PartitionSource<'a> {
         index: u32,
         (start, group): (Start, Option<String>),
     ) -> Result<Self, GridError> {
-        Ok(Self { directory, decoder, who, partition: topic.partition(index)?, topic, start, group })
-    }
-
-    /// Returns the start, and whether the group is paused.
-    async fn position(&self, deadline: Instant) -> Result<(Start, bool), GridError> {
-        let Some(group) = &self.group else { return Ok((self.start, false)) };
-        self.directory.access.check_group(self.who, group)?;
-        let position = Groups::new(self.directory.router.clone())
-            .until(deadline)
-            .position(group, self.partition)
-            .await?;
-        Ok((position.offset.map_or(self.start, Start::Offset), position.is_paused))
+        Ok(Self {
+            directory,
+            decoder,
+            who,
+            partition: topic.partition(index)?,
+            topic,
+            start,
+            group,
+            is_paused: false,
+        })
     }
 
     async fn ask(
@@ -84,9 +83,19 @@ impl Source for PartitionSource<'_> {
         self.partition.slot
     }
 
-    async fn load(&mut self, empty: &Page, deadline: Instant) -> Result<Page, GridError> {
+    async fn prepare(&mut self, deadline: Instant) -> Result<(), GridError> {
         self.directory.access.check_topic(self.who, &self.topic.name, TopicUse::Read)?;
-        let (start, paused) = self.position(deadline).await?;
+        let Some(group) = &self.group else { return Ok(()) };
+        self.directory.access.check_group(self.who, group)?;
+        let groups = Groups::new(self.directory.router.clone()).until(deadline);
+        let position = groups.position(group, self.partition).await?;
+        (self.start, self.is_paused) =
+            (position.offset.map_or(Start::Beginning, Start::Offset), position.is_paused);
+        Ok(())
+    }
+
+    async fn load(&mut self, empty: &Page, deadline: Instant) -> Result<Page, GridError> {
+        let (start, paused) = (self.start, self.is_paused);
         let limits =
             ReadLimits { bytes_max: if paused { 0 } else { empty.bytes_max }, ..ReadLimits::default() };
         let PartitionData { batches, offset, first_offset, end_offset, .. } =

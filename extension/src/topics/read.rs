@@ -16,11 +16,8 @@ use afdg_proto::pb::v1::{
 };
 use afdg_router::Start;
 use afdg_runtime::Blocking;
-use afdg_types::{
-    GridError, Reason, RegionId, Slot,
-    limits::{GRPC_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX},
-    topics::READ_WAIT_MS_MAX,
-};
+use afdg_types::{GridError, Reason, RegionId, Slot, limits::MESSAGE_BYTES_MAX, topics::READ_WAIT_MS_MAX};
+use prost::Message;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
@@ -33,6 +30,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 const BYTES_DEFAULT: u32 = 1024 * 1024;
+/// Largest `bytes_max`. Responses stay slightly below it.
+const BYTES_MAX: u32 = 4 * 1024 * 1024;
 /// Maximum number of reads that load records at the same time.
 const LOADING_MAX: usize = 64;
 /// The same for one region, so that a region without a leader leaves permits for the others.
@@ -41,6 +40,8 @@ const REGION_LOADING_MAX: usize = 8;
 const WAITING_MAX: usize = 16_384;
 /// Pause before records are loaded again because they had fewer bytes than `bytes_min`.
 const RELOAD_PAUSE: Duration = Duration::from_millis(20);
+/// Added to that pause for each byte, which limits the repeated loads of one read to 1 MB/s.
+const RELOAD_PAUSE_PER_BYTE: Duration = Duration::from_micros(1);
 /// Longest time by which a wait ends before the deadline, for the last load.
 const LAST_LOAD_TIME: Duration = Duration::from_secs(2);
 const FULL_RETRY_AFTER_MS: u64 = 500;
@@ -51,7 +52,10 @@ pub(super) trait Source {
     const WAIT_PERMITS: u32;
 
     fn slot(&self) -> Slot;
-    /// Checks the caller's access, which can end during a wait. Returns the records that fit into a page like `empty`.
+    /// Checks the caller's access, which can end during a wait, and finds the position. Runs without a permit, because it
+    /// can wait for another region.
+    async fn prepare(&mut self, deadline: Instant) -> Result<(), GridError>;
+    /// Returns the records that fit into a page like `empty`.
     async fn load(&mut self, empty: &Page, deadline: Instant) -> Result<Page, GridError>;
     /// Waits until a load may have another result than `last`.
     async fn changed(&self, last: &ReadResponse, deadline: Instant);
@@ -125,11 +129,12 @@ impl Readers {
                 return Ok(page.into_response());
             }
             let mut last = page.into_response();
+            let pause = RELOAD_PAUSE + RELOAD_PAUSE_PER_BYTE * last.encoded_len() as u32;
             let had_records = !std::mem::take(&mut last.records).is_empty();
             let _waiting = self.waiting.try_acquire_many(S::WAIT_PERMITS).map_err(|_| overloaded())?;
             let changed = async {
                 if had_records {
-                    sleep(RELOAD_PAUSE).await;
+                    sleep(pause).await;
                 }
                 source.changed(&last, limits.deadline).await;
             };
@@ -144,6 +149,7 @@ impl Readers {
     }
 
     async fn load(&self, source: &mut impl Source, limits: &Limits) -> Result<Page, GridError> {
+        source.prepare(limits.deadline).await?;
         let of_region = self.permits_of(source.slot());
         let permits = async { (of_region.acquire().await, self.loading.acquire().await) };
         let _permits = timeout_at(limits.deadline, permits).await.map_err(|_| overloaded())?;
@@ -159,8 +165,7 @@ impl Readers {
 
 impl Limits {
     fn of(request: &ReadRequest, deadline: Option<Instant>) -> Result<Self, GridError> {
-        let bytes_max =
-            bounded("bytes_max", request.bytes_max, BYTES_DEFAULT, GRPC_MESSAGE_BYTES_MAX as u32)?;
+        let bytes_max = bounded("bytes_max", request.bytes_max, BYTES_DEFAULT, BYTES_MAX)?;
         let records_max = if request.records_max == 0 { u32::MAX } else { request.records_max };
         let wait =
             Duration::from_millis(bounded("wait_ms", request.wait_ms, 0, READ_WAIT_MS_MAX as u32)?.into());
