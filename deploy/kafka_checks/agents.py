@@ -8,6 +8,7 @@ import grpc
 from local_grid import SECONDS_MAX, field
 
 CALLERS = 32
+FINAL_CODES = ["ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND"]
 
 
 def encode(fields):
@@ -28,13 +29,13 @@ def call_all(address, method, requests):
     threads = concurrent.futures.ThreadPoolExecutor(CALLERS)
 
     def call(number, request):
-        key = [("afdg-idempotency-key", str(number))]
+        key = [("afdg-idempotency-key", f"{method}/{number}")]
         give_up = time.monotonic() + SECONDS_MAX
         while True:
             try:
                 return stub(encode(request), metadata=key, timeout=20, wait_for_ready=True)
-            except grpc.RpcError:
-                if time.monotonic() > give_up:
+            except grpc.RpcError as error:
+                if error.code().name in FINAL_CODES or time.monotonic() > give_up:
                     raise
                 time.sleep(0.1)
 
