@@ -189,7 +189,8 @@ impl AnyReplica {
         self.segments.report_damage(id);
     }
 
-    /// Keeps the segments readable that are deleted from now on, until the guard is dropped.
+    /// Keeps the present segments readable until the guard is dropped, including those that were just deleted. Call this
+    /// directly after taking a snapshot of the rows.
     pub fn keep_segments(&self) -> SegmentsKept {
         self.segments.keep()
     }

@@ -13,7 +13,6 @@ use crate::{
     peer_handler::DISK_EXHAUSTED,
     peers::CopyIn,
     row_store::RowStore,
-    segments::SegmentsIn,
     state_machine::SnapshotRows,
 };
 use afdg_proto::pb::internal::InstallSnapshotRequest;
@@ -30,8 +29,6 @@ use tokio_util::sync::CancellationToken;
 const PREPARE_MAX: Duration = Duration::from_secs(20);
 /// If a request has taken longer than this, the leader has to ask again before the copy is completed.
 const FRESH_MAX: Duration = Duration::from_secs(2);
-/// Delay of the refusal if the disk is full. The leader asks again immediately, and each request lists all segments.
-const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 /// An incomplete copy is discarded if the leader does not ask again within this time.
 const KEPT: Duration = Duration::from_secs(60);
 
@@ -80,14 +77,7 @@ impl Install {
     /// Returns this replica's vote, or an empty response if the leader has to ask again.
     pub async fn run(self, request: InstallSnapshotRequest) -> Result<Bytes, String> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
-        if self.host.disk_space().is_short()
-            && let Some(segments) =
-                SegmentsIn::new(&self.host.receiving(), self.group, request.leader, &self.rows)
-        {
-            segments.discard_deleted().await.map_err(|error| text(&error))?;
-        }
         if self.host.disk_space().level() == DiskLevel::Exhausted {
-            sleep(FULL_DISK_PAUSE).await;
             return Err(DISK_EXHAUSTED.to_owned());
         }
         let vote = codec::decode_vote(&request.vote).map_err(|error| text(&error))?;

@@ -67,6 +67,8 @@ impl ReplicaHost {
     /// `peers` returns the ids of the group's other members and is called before each round over them. Rounds
     /// are repeated until one succeeds. Returns an error if this server can't store the rows.
     pub async fn fetch_rows(&self, group: u64, peers: impl Fn() -> BTreeSet<u64>) -> Result<(), StartError> {
+        let found = self.segments(group).begin_rebuild(self.purged(group)).await;
+        found.map_err(|error| StartError::Group { group, why: error.to_string() })?;
         // Each peer's refusal is logged once, and again when its reason changes.
         let mut told = BTreeMap::new();
         let absence = Absence { service: self.peer_service(), group };

@@ -40,14 +40,10 @@ struct Chunk {
 impl Content {
     /// Takes a snapshot.
     pub fn take(replica: &RegionReplica) -> Self {
-        // First, so that the files of all segments in the rows are kept.
+        let rows = replica.rows().long_snapshot();
+        // Afterwards, so that the files of all segments in the rows are kept.
         let _segments = replica.keep_segments();
-        Self {
-            rows: replica.rows().long_snapshot(),
-            replica: replica.clone(),
-            _segments,
-            verified: Mutex::default(),
-        }
+        Self { rows, replica: replica.clone(), _segments, verified: Mutex::default() }
     }
 
     pub fn preserved_bytes(&self) -> usize {

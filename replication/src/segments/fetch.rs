@@ -18,7 +18,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 use tokio::{
     sync::Mutex,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tonic::{Code, Response, Status};
 
@@ -32,6 +32,10 @@ const LAST_BYTES_MAX: u64 = 16 << 20;
 const ROUNDS_MAX: usize = 16;
 /// Time after which a copy that has caught up needs another round.
 const CAUGHT_UP_FOR: Duration = Duration::from_secs(10);
+/// A copy of up to this size may use the disk's reserve, as entries do.
+const RESERVE_USED_BYTES_MAX: u64 = 1 << 20;
+/// Delay of a refusal for lack of space. The leader asks again immediately, and each attempt lists all segments.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 type Extents = BTreeMap<SegmentId, Extent>;
 
@@ -81,6 +85,7 @@ impl SegmentsIn {
                 Some(round) => round,
                 None => self.begin_round().await?,
             };
+            self.check_space(&listed, lacking).await?;
             self.fetch_all(&listed, Some(until)).await?;
             if Instant::now() >= until {
                 self.round = Some((listed, lacking));
@@ -102,20 +107,27 @@ impl SegmentsIn {
         self.fetch_all(&listed.into_iter().collect(), None).await
     }
 
-    /// Frees the segments that the peer has deleted, although this replica's rows still have them.
-    ///
-    /// A replica with a full disk accepts neither entries nor copies, so retention would never reach it.
-    pub async fn discard_deleted(&self) -> io::Result<()> {
-        let own = segments::list(&*self.own_rows, None, usize::MAX).map_err(io::Error::other)?;
-        let own_applied = applied_in(&self.own_rows.mark().unwrap_or_default())?;
-        let (listed, applied) = self.source.list().await?;
-        // A peer that is behind may not have created a segment yet.
-        if applied >= own_applied {
-            let mut ledger = self.files.ledger();
-            ledger.retain_copied(&listed);
-            own.into_iter().filter(|(id, _)| !listed.contains_key(id)).for_each(|(id, _)| ledger.discard(id));
+    /// Fails if a large copy would use the disk's reserve, which the server's other groups need.
+    async fn check_space(&self, listed: &Extents, lacking_max: u64) -> io::Result<()> {
+        let space = &self.source.receiving.disk_space;
+        let room = space.free_bytes().saturating_sub(space.reserved_bytes());
+        let fits = |bytes: u64| space.total_bytes() == 0 || bytes <= room.max(RESERVE_USED_BYTES_MAX);
+        if fits(lacking_max) && !space.is_short() {
+            return Ok(());
         }
-        Ok(())
+        self.source.discard_deleted(&self.files, &self.own_rows).await?;
+        let mut lacking = 0u64;
+        for (id, wanted) in listed {
+            lacking = lacking.saturating_add(wanted.bytes.saturating_sub(self.files.length(*id).await?));
+        }
+        if fits(lacking) {
+            return Ok(());
+        }
+        sleep(FULL_DISK_PAUSE).await;
+        Err(io::Error::new(
+            io::ErrorKind::StorageFull,
+            "the records of topics don't fit on this server's disk; enlarge it, or retain less",
+        ))
     }
 
     async fn begin_round(&self) -> io::Result<(Extents, u64)> {
@@ -161,7 +173,7 @@ impl SegmentsIn {
         }
         if have != wanted {
             files.ledger().set_copied(id, None);
-            self.source.replace(files, id, wanted, Some(self.own(id)?.bytes)).await?;
+            self.source.replace(files, id, wanted, true).await?;
         }
         files.ledger().set_copied(id, Some(wanted));
         // One sync of gigabytes at the end would delay the log.
@@ -213,13 +225,13 @@ impl Source {
 
     /// Overwrites a file with the peer's. Verifies all bytes first, because the peer's file may be damaged too.
     ///
-    /// If the peer's file is beyond repair, its bytes from `accept_damaged_from` on are used nevertheless.
+    /// If the peer's file is beyond repair, `accepts_damage` keeps the file as it is and schedules a repair.
     pub async fn replace(
         &self,
         files: &SegmentFiles,
         id: SegmentId,
         wanted: Extent,
-        accept_damaged_from: Option<u64>,
+        accepts_damage: bool,
     ) -> io::Result<()> {
         let _replacing = self.replacing.lock().await;
         let (mut have, mut parts, mut is_beyond_repair) = (Extent::default(), Vec::new(), false);
@@ -228,19 +240,35 @@ impl Source {
             parts.push((have.bytes, part.content.clone()));
             (have, is_beyond_repair) = (have.extended(&part.content), part.is_beyond_repair);
         }
-        let from = if have == wanted {
-            0
-        } else if let Some(from) = accept_damaged_from.filter(|_| is_beyond_repair) {
-            files.mark_damaged(id, 0..0).await?;
-            from
-        } else {
+        if have != wanted {
+            if accepts_damage && is_beyond_repair {
+                return files.mark_damaged(id, 0..0).await;
+            }
             self.send(ReadSegmentRequest { is_suspect: true, ..self.request(id) }).await?;
             let why = format!("the segment {} of server {} is damaged", segment_file(id), self.server);
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-        };
+        }
         for (position, part) in parts {
-            let skipped = from.saturating_sub(position).min(part.len() as u64);
-            files.write_fetched(id, position + skipped, part.slice(skipped as usize..)).await?;
+            files.write_fetched(id, position, part).await?;
+        }
+        Ok(())
+    }
+
+    /// Frees the files of segments that the peer has deleted, even if this replica's rows still have them.
+    ///
+    /// A replica with a full disk accepts neither entries nor copies, so retention would never reach it.
+    pub async fn discard_deleted(&self, files: &SegmentFiles, own_rows: &RowStore) -> io::Result<()> {
+        let own = segments::list(own_rows, None, usize::MAX).map_err(io::Error::other)?;
+        let own_applied = applied_in(&own_rows.mark().unwrap_or_default())?;
+        let (listed, applied) = self.list().await?;
+        let mut ledger = files.ledger();
+        // A peer that is behind may not have created a segment yet.
+        if applied >= own_applied && applied.map(|id| id.index()) >= ledger.rebuilds_upto() {
+            // A copy that is about to be installed may need the strays that it has fetched.
+            let strays: Vec<_> =
+                ledger.strays().into_iter().filter(|id| ledger.copied(*id).is_none()).collect();
+            let all = own.into_iter().map(|(id, _)| id).chain(strays);
+            all.filter(|id| !listed.contains_key(id)).for_each(|id| ledger.discard(id));
         }
         Ok(())
     }

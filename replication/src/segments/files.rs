@@ -16,7 +16,7 @@ use afdg_types::{
 };
 use bytes::Bytes;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     ops::Range,
     path::{Path, PathBuf},
@@ -47,9 +47,11 @@ pub enum SegmentError {
     Unavailable(String),
 }
 
-/// While this guard exists, segments that are deleted stay readable.
+/// While this guard exists, the segments that existed at its creation stay readable.
 #[derive(Clone, Debug, Default)]
-pub struct SegmentsKept(Arc<()>);
+pub struct SegmentsKept {
+    _ids: Arc<BTreeSet<SegmentId>>,
+}
 
 /// The segment files of one group.
 pub struct SegmentFiles {
@@ -66,7 +68,6 @@ pub struct SegmentFiles {
     writing: AsyncMutex<()>,
     has_unwritten: Notify,
     has_much_unwritten: Notify,
-    kept: SegmentsKept,
     /// The first failed change. A sync that is repeated may succeed although the bytes are lost.
     failure: OnceLock<String>,
 }
@@ -91,7 +92,6 @@ impl SegmentFiles {
             writing: AsyncMutex::default(),
             has_unwritten: Notify::new(),
             has_much_unwritten: Notify::new(),
-            kept: SegmentsKept::default(),
             failure: OnceLock::new(),
         }
     }
@@ -117,6 +117,15 @@ impl SegmentFiles {
             self.end_copy().await?;
         }
         self.remove_deleted().await
+    }
+
+    /// Finds the files of a replica whose rows are lost. Its log begins after the entry `purged`.
+    pub async fn begin_rebuild(&self, purged: Option<u64>) -> io::Result<()> {
+        if !self.ledger().is_reconciled() {
+            self.load().await?;
+        }
+        self.ledger().begin_rebuild(purged);
+        Ok(())
     }
 
     /// Removes all files, after the replica has left its group.
@@ -261,11 +270,7 @@ impl SegmentFiles {
     }
 
     pub fn keep(&self) -> SegmentsKept {
-        self.kept.clone()
-    }
-
-    pub(super) fn is_kept(&self) -> bool {
-        Arc::strong_count(&self.kept.0) > 1
+        SegmentsKept { _ids: self.ledger().keep() }
     }
 
     /// Removes the files that no checkpoint needs any more.
@@ -358,7 +363,7 @@ impl SegmentFiles {
         self.folder.join(segment_file(id) + DAMAGED)
     }
 
-    async fn length(&self, id: SegmentId) -> io::Result<u64> {
+    pub(super) async fn length(&self, id: SegmentId) -> io::Result<u64> {
         default_if_absent(self.disk.length(&self.path(id)).await)
     }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -46,6 +47,9 @@ pub struct Ledger {
     copied_at: Option<Instant>,
     /// The files were compared with the rows. Until then, the rows may be lost, and strays are kept.
     is_reconciled: bool,
+    /// While lost rows are rebuilt, the last entry that the log can't provide.
+    rebuilds_upto: Option<u64>,
+    kept: Vec<Weak<BTreeSet<SegmentId>>>,
     damaged: BTreeMap<SegmentId, Damage>,
 }
 
@@ -104,6 +108,14 @@ impl Ledger {
             chunk.slice(range.start.saturating_sub(*at) as usize..chunk.len().min((range.end - at) as usize))
         });
         Ok((written.min(range.end).saturating_sub(range.start) as usize, parts.collect()))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.files.is_empty()
+    }
+
+    pub fn is_reconciled(&self) -> bool {
+        self.is_reconciled
     }
 
     pub fn contains(&self, id: SegmentId) -> bool {
@@ -167,8 +179,20 @@ impl Ledger {
         self.deleted.keys().copied().filter(|id| self.is_removable(*id)).collect()
     }
 
-    /// Returns `true` if neither of the last two checkpoints has the segment.
     pub fn is_removable(&self, id: SegmentId) -> bool {
+        self.is_expired(id) && !self.kept.iter().filter_map(Weak::upgrade).any(|kept| kept.contains(&id))
+    }
+
+    /// Keeps the present files for as long as the result exists. Excludes expired ones, which overlapping backups would keep for ever.
+    pub fn keep(&mut self) -> Arc<BTreeSet<SegmentId>> {
+        let kept = Arc::new(self.files.keys().copied().filter(|id| !self.is_expired(*id)).collect());
+        self.kept.retain(|kept| kept.strong_count() > 0);
+        self.kept.push(Arc::downgrade(&kept));
+        kept
+    }
+
+    /// Returns `true` if neither of the last two checkpoints has the segment.
+    fn is_expired(&self, id: SegmentId) -> bool {
         self.deleted.get(&id).is_some_and(|version| *version <= self.checkpoints.0)
     }
 
@@ -197,11 +221,23 @@ impl Ledger {
 
     /// Registers a file as a stray, unless the rows need it.
     pub fn add_stray(&mut self, id: SegmentId) {
-        if !self.contains(id) || self.is_removable(id) {
+        if !self.contains(id) || self.is_expired(id) {
             self.deleted.remove(&id);
             self.files.entry(id).or_default();
             self.strays.insert(id);
         }
+    }
+
+    pub fn strays(&self) -> BTreeSet<SegmentId> {
+        self.strays.clone()
+    }
+
+    pub fn rebuilds_upto(&self) -> Option<u64> {
+        self.rebuilds_upto
+    }
+
+    pub fn begin_rebuild(&mut self, upto: Option<u64>) {
+        self.rebuilds_upto = upto;
     }
 
     pub fn copied(&self, id: SegmentId) -> Option<Extent> {

@@ -1,7 +1,7 @@
 //! The segment files of all groups of a server, and the tasks that remove and repair them.
 
 use super::{SegmentFiles, fetch::Source, segments_folder};
-use crate::{ReplicaHost, RowStore, StartError, codec, host::lock};
+use crate::{DiskLevel, ReplicaHost, RowStore, StartError, codec, host::lock};
 use afdg_runtime::{Disk, OnEnd};
 use afdg_types::segments::{self, Extent, SegmentId};
 use std::{
@@ -11,12 +11,14 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// Number of the checkpoint schedule's intervals between two rounds of removals. A file is removed within two rounds.
 const REMOVE_EVERY_LOOKS: u32 = 10;
 /// Delay of a repair. Without it, a leader would always ask for bytes of a busy segment that its followers have not applied.
 const PEERS_APPLY_WITHIN: Duration = Duration::from_millis(250);
+/// Time for which a server with a full disk waits for the list of a peer.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The segment files of a server, by group.
 pub struct SegmentStore {
@@ -106,8 +108,15 @@ impl ReplicaHost {
                 made?;
             }
         }
+        let is_full = self.disk_space().level() == DiskLevel::Exhausted && !files.ledger().is_empty();
+        if let Some(rows) = self.running_rows(group).filter(|_| is_full) {
+            for source in self.sources(group, &rows)? {
+                // After a failure, the next round asks again.
+                let _ = timeout(LIST_TIMEOUT, source.discard_deleted(files, &rows)).await;
+            }
+        }
         // A peer that has just copied the rows still fetches the ends of their segments.
-        if files.is_kept() || self.is_log_needed(group) { Ok(()) } else { files.remove_deleted().await }
+        if self.is_log_needed(group) { Ok(()) } else { files.remove_deleted().await }
     }
 
     async fn repair_segments(&self, group: u64, files: &SegmentFiles) -> io::Result<()> {
@@ -116,11 +125,11 @@ impl ReplicaHost {
         for id in due {
             wanted.extend(segments::get(&*rows, id).map_err(io::Error::other)?.map(|extent| (id, extent)));
         }
-        let Some(mark) = rows.mark().filter(|_| !wanted.is_empty()) else { return Ok(()) };
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let mut sources = self.sources(group, &rows)?;
         drop(rows);
-        let (_, members) = codec::decode_mark(&mark)?;
-        let peers = members.nodes().map(|(id, _)| *id).filter(|id| *id != self.server_id());
-        let mut sources: Vec<_> = peers.map(|peer| Source::new(&self.receiving(), group, peer)).collect();
         sleep(PEERS_APPLY_WITHIN).await;
         files.flush().await?;
         for (id, extent) in wanted {
@@ -151,7 +160,7 @@ impl ReplicaHost {
         self.witness().lacks_segment(group, id);
         let mut last = io::Error::other("there is no other replica");
         for _ in 0..sources.len() {
-            let Err(error) = sources[0].replace(&files, id, wanted, None).await else {
+            let Err(error) = sources[0].replace(&files, id, wanted, false).await else {
                 tracing::info!(file = %files.path(id).display(), "a damaged segment was repaired");
                 return files.mark_repaired(id).await;
             };
@@ -160,6 +169,14 @@ impl ReplicaHost {
             sources.rotate_left(1);
         }
         Err(last)
+    }
+
+    /// Returns the group's other members.
+    fn sources(&self, group: u64, rows: &RowStore) -> io::Result<Vec<Source>> {
+        let Some(mark) = rows.mark() else { return Ok(Vec::new()) };
+        let (_, members) = codec::decode_mark(&mark)?;
+        let peers = members.nodes().map(|(id, _)| *id).filter(|id| *id != self.server_id());
+        Ok(peers.map(|peer| Source::new(&self.receiving(), group, peer)).collect())
     }
 
     fn running_rows(&self, group: u64) -> Option<Arc<RowStore>> {

@@ -45,7 +45,8 @@ impl Server {
         let mut wrong = Vec::new();
         for (id, extent) in segments::list(&**self.replica.rows(), None, usize::MAX).unwrap() {
             let read = self.replica.read_segment(id, 0, extent.bytes as usize).await;
-            if read.map(|bytes| Extent::default().extended(&bytes)) != Ok(extent) {
+            let exists = segments::get(&**self.replica.rows(), id).unwrap().is_some();
+            if exists && read.map(|bytes| Extent::default().extended(&bytes)) != Ok(extent) {
                 wrong.push(id);
             }
         }
@@ -139,7 +140,6 @@ async fn a_follower_catches_up_during_appends_and_deletions_and_leaves_no_files(
     };
     let restart = async {
         let server = group.restart().await;
-        let _kept = server.replica.keep_segments();
         assert_eq!(server.wrong_segments().await, [], "complete as soon as it has the rows");
         server
     };
@@ -163,7 +163,6 @@ async fn retention_reaches_a_follower_whose_disk_is_full() {
     server.host.checkpointer().checkpoint(server.replica.rows()).await.unwrap();
     group.stop(server).await;
     group.delete(0).await;
-    group.purge().await;
 
     let config = config(&group.folder_of(DOWN), DOWN, &group.addresses);
     config.disk_space.measured(DiskUse { free_bytes: 1, total_bytes: 1_000 });
@@ -173,6 +172,24 @@ async fn retention_reaches_a_follower_whose_disk_is_full() {
     server.host.disk_space().measured(DiskUse { free_bytes: 900, total_bytes: 1_000 });
     server.caught_up(group.newest()).await.unwrap();
     assert_eq!(server.wrong_segments().await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_without_room_frees_old_files_and_fetches_nothing() {
+    let group = Group::with_segments(&[2 * MIB]).await;
+    fs::create_dir_all(segments_folder(&group.folder_of(DOWN), GROUP)).unwrap();
+    fs::write(group.file(DOWN, 9), "deleted long ago").unwrap();
+    let (tasks, config) = (Tasks::new(), config(&group.folder_of(DOWN), DOWN, &group.addresses));
+    let free = |bytes: usize| DiskUse { free_bytes: bytes as u64, total_bytes: 1 << 30 };
+    config.disk_space.measured(free(MIB));
+    let host = ReplicaHost::open(&World::real(), &tasks, config).await.unwrap();
+    tokio::select! {
+    _ = host.fetch_rows(GROUP, || [1].into()) => panic!("the copy does not fit"),
+    () = until("the folder is empty", async || group.file_count(DOWN) == 0) => {}
+    }
+    host.disk_space().measured(free(100 * MIB));
+    host.fetch_rows(GROUP, || [1].into()).await.unwrap();
+    assert!(group.file(DOWN, 0).exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -237,9 +254,10 @@ async fn a_quiet_server_removes_a_deleted_file_once_no_backup_keeps_it() {
     let replica = &group.up[0].replica;
     let kept = replica.keep_segments();
     group.delete(0).await;
-    until("another server has removed the file", async || group.file_count(2) == 0).await;
-    // Time for several rounds of removals. The test passes however few there are.
-    sleep(Duration::from_millis(200)).await;
+    group.append(1, 100).await;
+    until("a later segment is written", async || group.file(1, 1).exists()).await;
+    group.delete(1).await;
+    until("the later segment is removed", async || !group.file(1, 1).exists()).await;
     assert!(replica.read_segment(segment(0), 0, 100).await.is_ok());
     drop(kept);
     until("the file is removed", async || group.file_count(1) == 0).await;
