@@ -70,10 +70,10 @@ def malformed_frames():
     yield from [HUGE, b"\xff\xff\xff\xff", bytes(4), b"\0\0\0\1\0", b"GET / HTTP/1.1\r\n", b"\x16\3\1\2\0"]
     # Unknown request types and versions.
     yield from (frame(key, version, bytes(40)) for key, version in [(-1, 0), (26, 0), (1, 13), (3, -1)])
-    # Metadata: the number of tags, the size of a tag, the number of topics, and the size of a name.
-    yield from (frame(3, 9, start + HUGE_VARINT) for start in [b"", b"\1\0", b"\0", b"\0\2"])
+    # DeleteGroups: the number of tags, the size of a tag, the number of groups, and the size of a name.
+    yield from (frame(42, 2, start + HUGE_VARINT) for start in [b"", b"\1\0", b"\0", b"\0\2"])
     # An endless number, a name that is not UTF-8, and too many topics that are really there.
-    yield frame(3, 9, 20 * b"\x80")
+    yield frame(42, 2, 20 * b"\x80")
     yield frame(3, 1, b"\0\0\0\1\0\1\xff")
     yield frame(3, 1, struct.pack(">i", 40_000) + bytes(80_000))
 

@@ -1,13 +1,17 @@
 """Each advertised version of each request, and the rules that stock clients rely on without showing it."""
 
+import string
 from concurrent.futures import ThreadPoolExecutor
 
+from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import errors
+from local_grid import SECONDS_MAX
 from kafka_checks.wire import FIRST_TIME_MS, Connection, batch, fetch_fields, produce_fields, produced, values
 
 
 def check(grid):
     """All advertised versions agree with Kafka's schemas."""
+    check_short_names(grid)
     with Connection(grid.broker) as client:
         advertised, used = client.versions, set()
         check_pipelining(client)
@@ -117,6 +121,16 @@ def use_group(grid, client, name):
     assert listed.count(name) == 1
     succeeded([client.ask("LeaveGroup", **member, members=[own])])
     succeeded(client.ask("DeleteGroups", groups_names=[name]).results)
+
+
+def check_short_names(grid):
+    """librdkafka fails on metadata that is too compact."""
+    admin, names = AdminClient({"bootstrap.servers": grid.broker}), list(string.ascii_lowercase)
+    for created in admin.create_topics([NewTopic(name, 1) for name in names]).values():
+        created.result()
+    assert admin.list_topics(timeout=SECONDS_MAX).topics.keys() >= set(names)
+    for deleted in admin.delete_topics(names).values():
+        deleted.result()
 
 
 def check_pipelining(client):

@@ -88,11 +88,14 @@ macro_rules! apis {
 
 // The ranges end before the versions that identify topics by UUIDs. `Produce` begins at 0, although records of that
 // time are refused, because librdkafka does not compress otherwise (KAFKA-18659).
+//
+// librdkafka decodes `Metadata` into a buffer of four times the response's size. Version 9 is too compact for that if
+// topics have short names and few partitions.
 apis! {
     Produce = 0, 0..=9, flexible from 9: ProduceRequest => ProduceResponse;
     Fetch = 1, 4..=12, flexible from 12: FetchRequest => FetchResponse;
     ListOffsets = 2, 1..=6, flexible from 6: ListOffsetsRequest => ListOffsetsResponse;
-    Metadata = 3, 0..=9, flexible from 9: MetadataRequest => MetadataResponse;
+    Metadata = 3, 0..=8, flexible from 9: MetadataRequest => MetadataResponse;
     OffsetCommit = 8, 2..=8, flexible from 8: OffsetCommitRequest => OffsetCommitResponse;
     OffsetFetch = 9, 1..=7, flexible from 6: OffsetFetchRequest => OffsetFetchResponse;
     FindCoordinator = 10, 0..=3, flexible from 3: FindCoordinatorRequest => FindCoordinatorResponse;
