@@ -72,31 +72,31 @@ impl Fetcher {
         let wait = duration(if may_wait { request.max_wait_ms } else { 0 });
         let wait_end = Instant::now() + wait.min(Duration::from_millis(READ_WAIT_MS_MAX));
         loop {
-            if self.is_behind {
-                let mut reservation = port.outgoing.reserve(FETCH_BYTES_MAX).await;
-                let bytes_max = limited(request.max_bytes, FETCH_BYTES_MAX);
-                reads.run(port, ReadLimits { bytes_max, bytes_min: 1, wait: SHORTEST_WAIT }).await;
-                self.is_behind = reads.has_more();
-                if reads.bytes() > 0 {
-                    reservation.shrink_to(reads.bytes());
-                    return reservation;
+            let (mut reserved, read_bytes, wait) = if self.is_behind {
+                (port.outgoing.reserve(CATCH_UP_READ_BYTES).await, CATCH_UP_READ_BYTES, SHORTEST_WAIT)
+            } else {
+                (Reservation::default(), WAITING_READ_BYTES, wait_end - Instant::now())
+            };
+            let [bytes_max, bytes_min] =
+                [request.max_bytes, request.min_bytes].map(|bytes| limited(bytes, read_bytes));
+            reads.run(port, ReadLimits { bytes_max, bytes_min, wait }).await;
+            // Each region may exceed the read's limit by a batch. These batches are kept if there is room.
+            reads.truncate(limited(request.max_bytes, FETCH_BYTES_MAX) as usize);
+            let mut lacks_memory = false;
+            if reads.bytes() > reserved.bytes().max(UNCOUNTED_BYTES_MAX) {
+                match port.outgoing.try_reserve(reads.bytes()) {
+                    Some(larger) => reserved = larger,
+                    None if self.is_behind => reads.truncate(reserved.bytes()),
+                    None => lacks_memory = true,
                 }
             }
-            let limits = ReadLimits {
-                bytes_max: limited(request.max_bytes, WAITING_FETCH_BYTES_MAX),
-                bytes_min: limited(request.min_bytes, AWAITED_BYTES_MAX),
-                wait: wait_end - Instant::now(),
-            };
-            reads.run(port, limits).await;
-            self.is_behind = reads.has_more();
-            if reads.bytes() <= UNCOUNTED_BYTES_MAX {
-                return Reservation::default();
-            }
-            if let Some(reservation) = port.outgoing.try_reserve(reads.bytes()) {
-                return reservation;
+            let must_wait = self.is_behind && reads.bytes() == 0;
+            self.is_behind = lacks_memory || (!must_wait && reads.has_more());
+            if !lacks_memory && !must_wait {
+                reserved.shrink_to(reads.bytes());
+                return reserved;
             }
             reads.results.clear();
-            self.is_behind = true;
         }
     }
 }
@@ -137,6 +137,8 @@ struct Reads {
     /// The index and the id of each partition, in the order of the request.
     requested: Vec<ByTopic<(i32, Result<PartitionId, ErrorCode>)>>,
     reads: BTreeMap<PartitionId, PartitionRead>,
+    /// The order in which the partitions get room in the response.
+    order: Vec<PartitionId>,
     results: BTreeMap<PartitionId, Result<PartitionData, ErrorCode>>,
 }
 
@@ -161,7 +163,7 @@ impl Reads {
             });
             (index, added)
         });
-        Self { requested, reads, results: BTreeMap::new() }
+        Self { requested, reads, order: Vec::new(), results: BTreeMap::new() }
     }
 
     /// Reads all partitions. The first one is random, so that none starves if the response has no room for all.
@@ -170,16 +172,20 @@ impl Reads {
         reads.rotate_left(port.router.random_u64() as usize % self.reads.len().max(1));
         let deadline = Instant::now() + limits.wait + ANSWER_TIMEOUT;
         let results = port.router.read_partitions(reads.clone(), limits, deadline).await;
+        let results = results.into_iter().map(|result| result.map_err(|error| Refusal::from(error).code));
+        self.order = reads.iter().map(|read| read.partition).collect();
+        self.results = self.order.iter().copied().zip(results).collect();
+    }
+
+    /// Drops the records of partitions that don't fit. The first records are kept, so that the consumer advances.
+    fn truncate(&mut self, bytes_max: usize) {
         let mut bytes = 0;
-        for (read, mut result) in reads.iter().zip(results) {
-            if let Ok(data) = &mut result {
-                // Each region may exceed the limit by a batch, and only the response's first batch is allowed to.
-                if bytes > 0 && bytes + data.batches.len() > limits.bytes_max as usize {
-                    data.batches = Bytes::new();
-                }
-                bytes += data.batches.len();
+        for partition in &self.order {
+            let Some(Ok(data)) = self.results.get_mut(partition) else { continue };
+            if bytes > 0 && bytes + data.batches.len() > bytes_max {
+                data.batches = Bytes::new();
             }
-            self.results.insert(read.partition, result.map_err(|error| Refusal::from(error).code));
+            bytes += data.batches.len();
         }
     }
 

@@ -42,11 +42,11 @@ pub(super) const APPENDING_PARTITIONS_MAX: usize = 64;
 /// Maximum number of batches that are decompressed at the same time.
 pub(super) const DECOMPRESSIONS_MAX: usize = 4;
 /// Maximum size of the records in a response.
-pub(super) const FETCH_BYTES_MAX: usize = 4 * MIB;
-/// The same limit for a fetch that may wait, and so reserves no memory in advance.
-pub(super) const WAITING_FETCH_BYTES_MAX: usize = MIB;
-/// Upper bound of `fetch.min.bytes`.
-pub(super) const AWAITED_BYTES_MAX: usize = 64 * KIB;
+pub(super) const FETCH_BYTES_MAX: usize = 16 * MIB;
+/// Size of a read for a consumer that is behind.
+pub(super) const CATCH_UP_READ_BYTES: usize = 4 * MIB;
+/// Size of a read that may wait, and so reserves no memory in advance.
+pub(super) const WAITING_READ_BYTES: usize = MIB;
 /// Maximum number of topics that one `Metadata` request creates. The client asks for the others again.
 pub(super) const CREATED_TOPICS_MAX: usize = 16;
 
