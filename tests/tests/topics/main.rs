@@ -3,3 +3,4 @@
 #![allow(clippy::unwrap_used)] // Helpers of tests count as tests.
 
 mod grpc;
+mod kafka;
