@@ -121,8 +121,13 @@ impl Groups {
     }
 
     /// Returns up to [`LISTED_GROUPS_MAX`] groups by name, without their members.
-    pub(crate) async fn list(&self) -> Result<Vec<(String, Description)>, GroupError> {
-        let described = stream::iter(self.names().await?).map(|name| async move {
+    pub(crate) async fn list(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<(String, Description)>, GroupError> {
+        let mut names = self.names().await?;
+        names.retain(|name| is_wanted(name));
+        let described = stream::iter(names).map(|name| async move {
             match self.describe(&name).await {
                 Ok(description) => Ok(Some((name, Description { members: Vec::new(), ..description }))),
                 Err(GroupError::NotFound) => Ok(None),

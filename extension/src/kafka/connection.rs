@@ -11,6 +11,7 @@ use super::{
 use afdg_kafka_wire::{Api, DecodeError, Decoded, ErrorCode, Header, Request};
 use afdg_runtime::BoxIo;
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use std::{convert::Infallible, sync::Arc};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -91,8 +92,12 @@ impl Connection<'_> {
     async fn respond(&mut self, decoded: Decoded, size: usize) -> Result<(), Closed> {
         self.session.admit(&decoded)?;
         let (Decoded { header, request, elements }, began) = (decoded, Instant::now());
-        let _share = self.port.charge(size + elements * ELEMENT_BYTES)?;
+        if size > OTHER_FRAME_BYTES_MAX {
+            return Err(Closed::FrameTooLarge { size, bytes_max: OTHER_FRAME_BYTES_MAX });
+        }
         let waits = matches!(header.api, Api::Fetch | Api::JoinGroup | Api::SyncGroup);
+        let bytes = size + elements * ELEMENT_BYTES;
+        let _share = if waits { self.port.charge_waiting(bytes)? } else { self.port.charge(bytes)? };
         let (response, reservation) = tokio::select! {
             biased;
             handled = self.session.handle(&header, request) => handled?,
@@ -127,7 +132,14 @@ impl Connection<'_> {
                     .map(|frame| frame.and_then(|(frame, memory)| Ok((Request::decode(frame)?, memory))));
             }
         }
-        let (responses, outcome) = self.session.produce(requests).await;
+        // Records for a region that is down must not keep the memory from other producers.
+        let largest = memory.iter().map(|(reservation, _)| reservation).max_by_key(|held| held.bytes());
+        let evicted = OptionFuture::from(largest.map(Reservation::evicted));
+        let (responses, outcome) = tokio::select! {
+            biased;
+            produced = self.session.produce(requests) => produced,
+            Some(()) = evicted => return Err(Closed::Unavailable),
+        };
         drop(memory);
         let mut chunks = Vec::new();
         for (header, response) in headers.iter().zip(responses) {

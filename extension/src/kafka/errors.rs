@@ -65,6 +65,11 @@ impl Refusal {
         Self::new(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, text)
     }
 
+    /// Returns the code for a read. The Java consumer throws an exception at `REQUEST_TIMED_OUT`.
+    pub(super) fn read_code(&self) -> ErrorCode {
+        if self.is_transient() { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { self.code }
+    }
+
     /// Returns `true` if the grid could not handle the request now. Clients repeat such requests.
     pub(super) fn is_transient(&self) -> bool {
         [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::REQUEST_TIMED_OUT, ErrorCode::KAFKA_STORAGE_ERROR]
@@ -121,7 +126,11 @@ mod tests {
     #[test]
     fn clients_retry_every_error_that_a_retry_can_fix() {
         for reason in Reason::ALL.iter().filter(|reason| reason.retry() != Retry::Never) {
-            assert!(Refusal::from(GridError::new(*reason, "")).is_transient(), "{reason}");
+            let refusal = Refusal::from(GridError::new(*reason, ""));
+            assert!(
+                refusal.is_transient() && refusal.read_code() == ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                "{reason}"
+            );
         }
     }
 }

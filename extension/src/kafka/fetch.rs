@@ -26,9 +26,15 @@ const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 ///
 /// A consumer that is behind reserves memory for a large response before it reads. Other consumers may wait for long,
 /// so they read less, and reserve it afterwards.
-#[derive(Default)]
 pub(super) struct Fetcher {
     is_behind: bool,
+}
+
+impl Default for Fetcher {
+    /// Assumes a backlog, since many consumers often start together.
+    fn default() -> Self {
+        Self { is_behind: true }
+    }
 }
 
 impl Fetcher {
@@ -152,7 +158,8 @@ impl Reads {
         let mut reads = BTreeMap::new();
         let requested = ByTopic::map_all(topics, |name, partition| {
             let (index, start, bytes_max) = parse(partition);
-            let partition = lookup.partition(name, index, TopicUse::Read).map_err(|refusal| refusal.code);
+            let partition =
+                lookup.partition(name, index, TopicUse::Read).map_err(|refusal| refusal.read_code());
             let added = partition.and_then(|partition| {
                 // Repeating a partition would multiply the size of the response.
                 if reads.contains_key(&partition) {
@@ -172,7 +179,8 @@ impl Reads {
         reads.rotate_left(port.router.random_u64() as usize % self.reads.len().max(1));
         let deadline = Instant::now() + limits.wait + ANSWER_TIMEOUT;
         let results = port.router.read_partitions(reads.clone(), limits, deadline).await;
-        let results = results.into_iter().map(|result| result.map_err(|error| Refusal::from(error).code));
+        let results =
+            results.into_iter().map(|result| result.map_err(|error| Refusal::from(error).read_code()));
         self.order = reads.iter().map(|read| read.partition).collect();
         self.results = self.order.iter().copied().zip(results).collect();
     }

@@ -3,7 +3,7 @@
 use super::{
     KafkaPort,
     errors::Closed,
-    limits::{ANSWER_TIMEOUT, ELEMENT_BYTES},
+    limits::{ANSWER_TIMEOUT, ELEMENT_BYTES, REQUEST_TIMEOUT_MAX},
     topics::{actor, reason},
 };
 use crate::{
@@ -110,15 +110,16 @@ pub(super) async fn leave(port: &KafkaPort, who: &Who, request: LeaveGroupReques
 }
 
 pub(super) async fn list(port: &KafkaPort, who: &Who, request: ListGroupsRequest) -> ListGroupsResponse {
+    let is_listed = |name: &str| port.brokers.lists(name) && port.access.may_use_group(who, name);
+    let groups = port.groups.until(Instant::now() + REQUEST_TIMEOUT_MAX);
     // A listing is expensive, and would show a stranger nothing.
-    let result = if port.access.may_anything(who) { port.groups.list().await } else { Ok(Vec::new()) };
+    let result = if port.access.may_anything(who) { groups.list(is_listed).await } else { Ok(Vec::new()) };
     let states: BTreeSet<_> = request.states.iter().map(|state| state.to_lowercase()).collect();
     let error = code_of(&result);
     let groups = result.into_iter().flatten().filter_map(|(name, group)| {
         let state = group.phase.kafka_name().to_owned();
         let is_wanted = states.is_empty() || states.contains(&state.to_lowercase());
-        (is_wanted && port.brokers.lists(&name) && port.access.may_use_group(who, &name))
-            .then_some(ListedGroup { name, protocol_type: group.protocol_type, state })
+        is_wanted.then_some(ListedGroup { name, protocol_type: group.protocol_type, state })
     });
     ListGroupsResponse { error, groups: groups.collect(), ..Default::default() }
 }

@@ -5,8 +5,10 @@ use std::time::Duration;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// Largest request.
+/// Largest `Produce` request.
 pub(super) const FRAME_BYTES_MAX: usize = 16 * MIB;
+/// Largest request of any other type.
+pub(super) const OTHER_FRAME_BYTES_MAX: usize = 2 * MIB;
 /// Largest request that needs no reservation. A *stranger*, a client without any rights, can send no larger one.
 pub(super) const SMALL_FRAME_BYTES_MAX: usize = 16 * KIB;
 /// Maximum number of array elements in a stranger's request.
@@ -28,7 +30,9 @@ pub(super) const INCOMING_BYTES_MAX: usize = 64 * MIB;
 pub(super) const OUTGOING_BYTES_MAX: usize = 128 * MIB;
 /// Maximum size of decoded requests and of responses, without their records, over all connections.
 pub(super) const WORKING_BYTES_MAX: usize = 128 * MIB;
-/// Smaller messages don't count towards [`WORKING_BYTES_MAX`], so that large ones can't block them.
+/// A separate limit for requests that may wait for long, so that they can't block the others.
+pub(super) const WAITING_BYTES_MAX: usize = 128 * MIB;
+/// Smaller messages don't count towards these two limits, so that large ones can't block them.
 pub(super) const UNCOUNTED_BYTES_MAX: usize = 64 * KIB;
 /// Estimate of the memory for handling one array element of a request.
 pub(super) const ELEMENT_BYTES: usize = 256;
@@ -53,7 +57,7 @@ pub(super) const CREATED_TOPICS_MAX: usize = 16;
 /// Timeout for the answer of a region or the catalog. Outlasts a change of leader.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Upper bound of a request's own timeout. By default, clients close the connection after 30 s.
-const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(25);
+pub(super) const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(25);
 
 /// Converts a time in a request. Negative values become 0.
 pub(super) fn duration(ms: i32) -> Duration {

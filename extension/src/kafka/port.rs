@@ -3,9 +3,7 @@
 use super::{
     Brokers, KafkaMetrics,
     errors::{Closed, Refusal},
-    limits::{
-        DECOMPRESSIONS_MAX, INCOMING_BYTES_MAX, OUTGOING_BYTES_MAX, UNCOUNTED_BYTES_MAX, WORKING_BYTES_MAX,
-    },
+    limits::*,
     memory::Memory,
 };
 use crate::{
@@ -22,7 +20,7 @@ use afdg_runtime::{Blocking, LogLimiter, blocking};
 use afdg_types::Remote;
 use bytes::Bytes;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::Instant};
 
 /// Uncompressed batches up to this size are validated faster than another thread wakes up.
 const INLINE_BATCH_BYTES_MAX: usize = 64 * 1024;
@@ -38,8 +36,9 @@ pub(crate) struct KafkaPort {
     pub(super) incoming: Memory,
     pub(super) outgoing: Memory,
     working: Budget,
+    waiting: Budget,
     threads: Arc<dyn Blocking>,
-    decompressions: Semaphore,
+    decompressions: Arc<Semaphore>,
     problems: LogLimiter,
 }
 
@@ -62,25 +61,46 @@ impl KafkaPort {
             incoming: Memory::new(INCOMING_BYTES_MAX),
             outgoing: Memory::new(OUTGOING_BYTES_MAX),
             working: Budget::new(WORKING_BYTES_MAX),
+            waiting: Budget::new(WAITING_BYTES_MAX),
             threads,
-            decompressions: Semaphore::new(DECOMPRESSIONS_MAX),
+            decompressions: Arc::new(Semaphore::new(DECOMPRESSIONS_MAX)),
             problems: LogLimiter::default(),
         }
     }
 
     /// Accounts for a decoded request or a response.
     pub(super) fn charge(&self, bytes: usize) -> Result<Share, Closed> {
-        let mut share = self.working.share();
+        Self::charge_to(&self.working, bytes)
+    }
+
+    /// Accounts for a request that may wait for long.
+    pub(super) fn charge_waiting(&self, bytes: usize) -> Result<Share, Closed> {
+        Self::charge_to(&self.waiting, bytes)
+    }
+
+    fn charge_to(budget: &Budget, bytes: usize) -> Result<Share, Closed> {
+        let mut share = budget.share();
         if bytes <= UNCOUNTED_BYTES_MAX || share.grow(bytes) { Ok(share) } else { Err(Closed::Unavailable) }
     }
 
     /// Validates a producer's batch without delaying other tasks.
-    pub(super) async fn validate(&self, bytes: Bytes) -> Result<Batch, Refusal> {
+    pub(super) async fn validate(&self, bytes: Bytes, deadline: Instant) -> Result<Batch, Refusal> {
+        // A small request can contain gigabytes of compressed records.
+        if Instant::now() >= deadline {
+            return Err(Refusal::new(
+                ErrorCode::REQUEST_TIMED_OUT,
+                "the batches before this one have taken all the time",
+            ));
+        }
         if !Batch::new(bytes.clone())?.is_compressed() && bytes.len() <= INLINE_BATCH_BYTES_MAX {
             return Ok(Batch::validate(bytes)?);
         }
-        let _permit = self.decompressions.acquire().await;
-        let validated = blocking(&self.threads, move || Batch::validate(bytes)).await;
+        let permit = Arc::clone(&self.decompressions).acquire_owned().await;
+        let validated = blocking(&self.threads, move || {
+            let _permit = permit;
+            Batch::validate(bytes)
+        })
+        .await;
         Ok(validated.map_err(|error| Refusal::new(ErrorCode::UNKNOWN_SERVER_ERROR, error.to_string()))??)
     }
 

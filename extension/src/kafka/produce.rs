@@ -104,12 +104,15 @@ impl Appender {
     ) -> BTreeMap<PartitionId, Vec<Appended>> {
         let (previous, now) = (std::mem::take(&mut self.known), Instant::now());
         let is_recent = self.known_until.replace(now + KNOWN_TIME_MAX) > Some(now);
+        // One batch at a time, so that other connections get their turns.
+        let validating = &tokio::sync::Mutex::new(());
         let appends = stream::iter(batches).map(|(partition, encoded)| {
             let mut known = previous.get(&partition).copied().filter(|_| is_recent);
             async move {
                 let mut batches = Vec::new();
                 for bytes in encoded {
-                    batches.push(port.validate(bytes).await);
+                    let _turn = validating.lock().await;
+                    batches.push(port.validate(bytes, deadline).await);
                 }
                 let append = |batch| append_one(port, partition, batch, deadline);
                 (partition, append_in_order(&batches, &mut known, append).await, known)
