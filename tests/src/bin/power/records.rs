@@ -26,8 +26,14 @@ impl Records<'_> {
         let name = self.partition().topic;
         if listed.topics.iter().all(|topic| topic.name != name) {
             let request_id = u64::from(self.client) + 1;
-            let request =
-                CreateTopicRequest { name, partitions: PARTITIONS, request_id, ..Default::default() };
+            let request = CreateTopicRequest {
+                name,
+                partitions: PARTITIONS,
+                request_id,
+                actor: "power".to_owned(),
+                reason: "test".to_owned(),
+                ..Default::default()
+            };
             let _: CreateTopicResponse = self.grid.read("/afdg.admin.v1.Topics/CreateTopic", request).await?;
         }
         Ok(())
