@@ -80,7 +80,7 @@ async fn the_help_leads_to_the_answers_of_twenty_questions() -> Result<()> {
             ("TOPIC", "orders"),
         ];
         let line = values.iter().fold((*line).to_owned(), |line, (name, value)| line.replace(name, value));
-        let line = line.replace("afdg top", "afdg top --once");
+        let line = if line.ends_with("afdg top") { format!("{line} --once") } else { line };
         eventually(async || {
             // Rates fade, and a new leader has no history.
             afdg.fails_with(&["call", AGENT, "Withdraw", r#"{"cents":900}"#], 1, &["BALANCE_SHORT"]).await?;
