@@ -83,8 +83,9 @@ impl Fetcher {
             } else {
                 (Reservation::default(), WAITING_READ_BYTES, wait_end - Instant::now())
             };
-            let [bytes_max, bytes_min] =
-                [request.max_bytes, request.min_bytes].map(|bytes| limited(bytes, read_bytes));
+            let bytes_max = limited(request.max_bytes, read_bytes);
+            // A waiting read holds the records that it has so far, without a reservation.
+            let bytes_min = limited(request.min_bytes, UNCOUNTED_BYTES_MAX);
             reads.run(port, ReadLimits { bytes_max, bytes_min, wait }).await;
             // Each region may exceed the read's limit by a batch. These batches are kept if there is room.
             reads.truncate(limited(request.max_bytes, FETCH_BYTES_MAX) as usize);

@@ -102,7 +102,8 @@ pub(super) async fn describe_configs(
 
 /// Returns the name of an anonymous client in the audit log.
 pub(super) fn actor(header: &Header) -> String {
-    format!("kafka:{:.64}", header.client_id.escape_default().to_string())
+    // Escapes only what is kept. An id can have 32 KiB, and this runs for each topic of a request.
+    format!("kafka:{}", header.client_id.escape_default().take(64).collect::<String>())
 }
 
 /// Returns the reason of a change in the audit log.

@@ -35,6 +35,14 @@ impl Client {
         self.receive::<M>().await
     }
 
+    async fn create_topic(&mut self) -> Result<()> {
+        let topics = Some(vec![TopicName { name: TOPIC.to_owned() }]);
+        let first_use = MetadataRequest { topics, ..Default::default() };
+        let created =
+            async { while self.ask(first_use.clone()).await.unwrap().topics[0].error != ErrorCode::NONE {} };
+        Ok(timeout(PATIENCE, created).await?)
+    }
+
     /// Sends a request for each sequence number, without waiting. The record's time is that number.
     async fn produce(&mut self, sequences: Range<u32>) -> Result<()> {
         for sequence in sequences {
@@ -71,6 +79,25 @@ fn fetch(offset: i64) -> FetchRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_does_not_wait_with_many_records_in_memory() -> Result<()> {
+    let (grid, _folder) = afdg_tests::grid(|options| options.kafka = Some("127.0.0.1:0".to_owned())).await?;
+    let mut client = Client::connect(&grid.kafka_address().unwrap()).await?;
+    client.create_topic().await?;
+    let mut builder = BatchBuilder::default();
+    builder.push(&Record { value: Some(vec![0; 100_000].into()), ..Record::default() });
+    let records = Some(builder.finish(None).unwrap().bytes().clone());
+    let topics = topics(ProducePartition { index: 0, records });
+    client.send(ProduceRequest { acks: -1, timeout_ms: 30_000, topics, transactional_id: None }).await?;
+    client.expect_offsets(0..1).await?;
+    // Only a consumer that has reached the end waits.
+    client.ask(fetch(0)).await?;
+    let fetched = timeout(PATIENCE * 3 / 4, client.ask(FetchRequest { min_bytes: 1 << 20, ..fetch(0) }));
+    assert!(fetched.await??.topics[0].partitions[0].records.len() > 100_000);
+    grid.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn pipelined_batches_are_stored_once_and_in_order_when_a_leader_and_a_connection_fail() -> Result<()> {
     let (mut grid, _folder) = afdg_tests::grid(|options| {
         options.kafka = Some("127.0.0.1:0".to_owned());
@@ -79,11 +106,7 @@ async fn pipelined_batches_are_stored_once_and_in_order_when_a_leader_and_a_conn
     .await?;
     let address = grid.kafka_address().unwrap();
     let mut client = Client::connect(&address).await?;
-    let first_use =
-        MetadataRequest { topics: Some(vec![TopicName { name: TOPIC.to_owned() }]), ..Default::default() };
-    let created =
-        async { while client.ask(first_use.clone()).await.unwrap().topics[0].error != ErrorCode::NONE {} };
-    timeout(PATIENCE, created).await?;
+    client.create_topic().await?;
 
     client.produce(0..5).await?;
     grid.stop_node(&grid.busiest_node().unwrap().0).await?;
