@@ -51,7 +51,7 @@ pub struct CopiesOut {
 
 struct Rate {
     bytes_per_s: AtomicU64,
-    limiter: Mutex<RateLimiter>,
+    limiter: tokio::sync::Mutex<RateLimiter>,
     start: Instant,
 }
 
@@ -86,7 +86,7 @@ impl CopiesOut {
     pub fn new(threads: Arc<dyn Blocking>) -> Self {
         let rate = Rate {
             bytes_per_s: AtomicU64::new(BYTES_PER_S_DEFAULT),
-            limiter: Mutex::default(),
+            limiter: tokio::sync::Mutex::default(),
             start: Instant::now(),
         };
         Self { copies: Arc::default(), rate: Arc::new(rate), threads }
@@ -244,15 +244,34 @@ impl CopyOut {
 
 impl Rate {
     /// Waits until `bytes` may be sent.
+    ///
+    /// Requests queue for the lock, and take their permit after the wait. So a cancelled request uses none of the rate.
     async fn wait(&self, bytes: usize) {
+        let mut limiter = self.limiter.lock().await;
+        let now = self.start.elapsed();
+        let wait = limiter.wait(now, Duration::ZERO);
+        if !wait.is_zero() {
+            sleep(wait).await;
+        }
         let nanos = (bytes as u128 * 1_000_000_000 / u128::from(self.bytes_per_s.load(Relaxed))) as u64;
-        let (interval, now) = (Duration::from_nanos(nanos), self.start.elapsed());
-        let wait = {
-            let mut limiter = lock(&self.limiter);
-            let wait = limiter.wait(now, Duration::ZERO);
-            limiter.take(now, interval);
-            wait
-        };
-        sleep(wait).await;
+        limiter.take(now, Duration::from_nanos(nanos));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_runtime::TokioBlocking;
+    use tokio::time::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn cancelled_requests_do_not_delay_later_ones() {
+        let copies = CopiesOut::new(Arc::new(TokioBlocking));
+        copies.set_rate(1);
+        copies.pace(10).await;
+        for _ in 0..5 {
+            assert!(timeout(Duration::from_secs(1), copies.pace(10)).await.is_err());
+        }
+        assert!(timeout(Duration::from_secs(6), copies.pace(10)).await.is_ok());
     }
 }
