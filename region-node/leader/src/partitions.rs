@@ -76,6 +76,11 @@ impl Partitions {
         reached.map_or(Ok(()), |bytes_max| Err(topic_full(partition, bytes_max)))
     }
 
+    /// Returns the estimated size of a partition.
+    pub fn bytes(&self, partition: PartitionId) -> u64 {
+        self.sizes.get(&partition).copied().unwrap_or(0)
+    }
+
     pub fn add_bytes(&mut self, partition: PartitionId, bytes: usize) {
         *self.sizes.entry(partition).or_default() += bytes as u64;
     }

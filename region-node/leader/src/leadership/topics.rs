@@ -48,7 +48,7 @@ impl<R> Leadership<R> {
         let cluster = self.admission.cluster();
         let place = |partition, limits, content| Publication {
             partition,
-            rollover: Rollover::new(limits, self.now.wall_ms()),
+            rollover: Rollover::new(limits, self.partitions.bytes(partition), self.now.wall_ms()),
             content,
         };
         if let (APPEND_METHOD, TurnReply::Response(_)) = (turn.message.method.as_str(), &output.reply)

@@ -30,6 +30,10 @@ const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
 const SEGMENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Retention deletes whole segments, so each covers only this fraction of a topic's limits.
 const SEGMENTS_PER_LIMIT: u64 = 4;
+/// Each segment costs syncs of its file and of its folder. So a short retention must not give each batch its own segment.
+const SEGMENT_MS_MIN: u64 = 250;
+/// Segments grow to this fraction of a partition that is far above its retention, so that deletions keep up with appends.
+const SEGMENTS_PER_BACKLOG: u64 = 16;
 /// Rows per read.
 const ROWS_AT_ONCE: usize = 256;
 
@@ -84,7 +88,8 @@ pub struct Rollover {
 }
 
 impl Rollover {
-    pub fn new(limits: TopicLimits, now_ms: u64) -> Self {
+    /// Returns the rule for a partition that has about `stored_bytes`.
+    pub fn new(limits: TopicLimits, stored_bytes: u64, now_ms: u64) -> Self {
         // Retention has to be able to delete a segment before the partition is full.
         let headroom =
             limits.bytes_max.zip(limits.retain_bytes).and_then(|(max, retained)| max.checked_sub(retained));
@@ -93,8 +98,12 @@ impl Rollover {
             .flatten()
             .min()
             .unwrap_or(u64::MAX);
-        let after_bytes = (bytes / SEGMENTS_PER_LIMIT).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-        Self { now_ms, after_bytes, after_ms: limits.retain_ms.map(|ms| ms / SEGMENTS_PER_LIMIT) }
+        // `bytes_max` bounds the backlog, and larger segments might not fit into its headroom.
+        let bytes_min = if limits.bytes_max.is_none() { stored_bytes / SEGMENTS_PER_BACKLOG } else { 0 };
+        let after_bytes =
+            (bytes / SEGMENTS_PER_LIMIT).max(bytes_min).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        let after_ms = limits.retain_ms.map(|ms| (ms / SEGMENTS_PER_LIMIT).max(SEGMENT_MS_MIN));
+        Self { now_ms, after_bytes, after_ms }
     }
 
     fn is_due(self, last: &Summary) -> bool {

@@ -13,7 +13,11 @@ use afdg_region_machine::{
         producers::PRODUCERS_MAX,
     },
 };
-use afdg_types::{Slot, TopicId, segments::CHUNKS, topics::PartitionId};
+use afdg_types::{
+    Slot, TopicId,
+    segments::CHUNKS,
+    topics::{PartitionId, TopicLimits},
+};
 use bytes::{Buf, Bytes};
 
 const PARTITION: PartitionId = PartitionId { slot: Slot(4), topic: TopicId(2), index: 1 };
@@ -223,4 +227,14 @@ fn a_partition_is_deleted_in_steps_and_for_good() {
         log.region.rows.keys().map(|key| key[0]).filter(|table| *table >= 0x60).collect::<Vec<_>>(),
         [0x65]
     );
+}
+
+#[test]
+fn a_tiny_retention_does_not_give_each_batch_a_segment() {
+    let limits = TopicLimits { retain_ms: Some(1), retain_bytes: Some(1 << 16), bytes_max: None };
+    assert_eq!(Rollover::new(limits, 0, 9).after_ms, Some(250));
+    assert_eq!(Rollover::new(limits, 1 << 17, 9).after_bytes, 1 << 14);
+    assert_eq!(Rollover::new(limits, 1 << 24, 9).after_bytes, 1 << 20);
+    let with_headroom = TopicLimits { retain_bytes: Some(960_000), bytes_max: Some(1_000_000), ..limits };
+    assert_eq!(Rollover::new(with_headroom, 990_000, 9).after_bytes, 10_000);
 }
