@@ -109,6 +109,11 @@ impl Batch {
         }
     }
 
+    /// Returns `true` if `bytes` begin with a header that has a producer's id. The batch may be invalid.
+    pub fn names_producer(bytes: &[u8]) -> bool {
+        bytes.get(at::VERSION) == Some(&VERSION) && bytes.get(at::PRODUCER).is_some_and(|first| *first < 0x80)
+    }
+
     /// Sets the checksum.
     pub(crate) fn seal(mut bytes: Vec<u8>) -> Self {
         let checksum = crc32c::crc32c(&bytes[at::ATTRIBUTES..]);

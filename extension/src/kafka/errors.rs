@@ -70,6 +70,12 @@ impl Refusal {
         if self.is_transient() { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { self.code }
     }
 
+    /// Returns `true` if a producer may send the refused records again, as they are or in smaller batches.
+    pub(super) fn invites_repeat(&self) -> bool {
+        [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::CORRUPT_MESSAGE, ErrorCode::MESSAGE_TOO_LARGE]
+            .contains(&self.code)
+    }
+
     /// Returns `true` if the grid could not handle the request now. Clients repeat such requests.
     pub(super) fn is_transient(&self) -> bool {
         [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::REQUEST_TIMED_OUT, ErrorCode::KAFKA_STORAGE_ERROR]

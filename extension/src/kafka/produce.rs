@@ -8,7 +8,8 @@
 //!   refuses a batch that has overtaken another, and that batch is sent again. An unknown producer may begin at any
 //!   sequence number, so its first batch is sent alone.
 //! - After a transient error, the later batches fail too, and the connection is closed. The client then repeats all
-//!   unacknowledged batches in order.
+//!   unacknowledged batches in order. The same holds for other errors after which an idempotent producer repeats its
+//!   records. They could never be stored if a later batch became the producer's first one in the partition.
 
 use super::{
     KafkaPort,
@@ -68,7 +69,7 @@ impl Appender {
                     queue.push(records.clone().unwrap_or_default());
                     (partition, queue.len() - 1)
                 });
-                (*index, position)
+                (*index, position, records.as_deref().is_some_and(Batch::names_producer))
             })
         };
         let positions: Vec<_> = requests.iter().map(enqueue).collect();
@@ -76,14 +77,16 @@ impl Appender {
 
         let mut outcome = Ok(());
         let responses = requests.iter().zip(positions).map(|(request, positions)| {
-            let topics = ByTopic::map_all(&positions, |_, (index, position)| {
+            let topics = ByTopic::map_all(&positions, |_, (index, position, is_idempotent)| {
                 let produced = Produced { index: *index, ..Default::default() };
                 match position.clone().and_then(|(partition, at)| results[&partition][at].clone()) {
                     Ok(offset) => Produced { base_offset: offset.cast_signed(), ..produced },
                     Err(refusal) => {
                         port.metrics.count_error(Api::Produce, refusal.code);
                         // Without a response, only a closed connection tells the client about the error.
-                        if refusal.is_transient() || request.acks == 0 {
+                        let is_repeated =
+                            refusal.is_transient() || (*is_idempotent && refusal.invites_repeat());
+                        if is_repeated || request.acks == 0 {
                             outcome = Err(Closed::AppendFailed(refusal.message.clone().unwrap_or_default()));
                         }
                         Produced { error: refusal.code, error_message: refusal.message, ..produced }
@@ -109,10 +112,19 @@ impl Appender {
         let appends = stream::iter(batches).map(|(partition, encoded)| {
             let mut known = previous.get(&partition).copied().filter(|_| is_recent);
             async move {
-                let mut batches = Vec::new();
+                let (mut batches, count) = (Vec::new(), encoded.len());
                 for bytes in encoded {
                     let _turn = validating.lock().await;
-                    batches.push(port.validate(bytes, deadline).await);
+                    let is_idempotent = Batch::names_producer(&bytes);
+                    let batch = port.validate(bytes, deadline).await;
+                    let is_repeated = is_idempotent && batch.as_ref().is_err_and(Refusal::invites_repeat);
+                    batches.push(batch);
+                    if is_repeated {
+                        let refusal =
+                            Refusal::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, "an earlier batch was refused");
+                        batches.resize(count, Err(refusal));
+                        break;
+                    }
                 }
                 let append = |batch| append_one(port, partition, batch, deadline);
                 (partition, append_in_order(&batches, &mut known, append).await, known)
