@@ -98,11 +98,11 @@ async fn apply(ctx: &mut Context, group: &mut Group, change: Change) -> Reply {
         Change::Heartbeat { member, generation } => respond(group.heartbeat(&member, generation)),
         Change::Leave(members) => respond(group.leave(&members)),
         Change::Commit(request) => respond(match group.admit_commit(&request.member, request.generation) {
-            Ok(()) => offsets::write(ctx, &request.offsets).await?,
+            Ok(()) => offsets::write(ctx, &request.offsets, &request.removed).await?,
             refused => refused,
         }),
         Change::Seek(offsets) => respond(match group.admit_seek() {
-            Ok(()) => offsets::write(ctx, &offsets).await?,
+            Ok(()) => offsets::write(ctx, &offsets, &Default::default()).await?,
             refused => refused,
         }),
         Change::SetPaused(is_paused) => respond(group.set_paused(is_paused)),

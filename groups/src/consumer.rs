@@ -21,11 +21,31 @@ pub fn subscribed_topics(mut metadata: &[u8]) -> Option<BTreeSet<&str>> {
 /// Returns the topics and partitions in a member's assignment.
 pub fn assigned_partitions(mut assignment: &[u8]) -> Option<Vec<(&str, u32)>> {
     let _version = assignment.try_get_i16().ok()?;
+    partitions(assignment)
+}
+
+/// Returns `true` if a member has joined with a partition that its assignment takes away.
+pub(crate) fn must_release(metadata: &[u8], assignment: &[u8]) -> bool {
+    let assigned: BTreeSet<_> = assigned_partitions(assignment).into_iter().flatten().collect();
+    owned_partitions(metadata).into_iter().flatten().any(|partition| !assigned.contains(&partition))
+}
+
+/// Returns the partitions that a cooperative member keeps during a rebalance. Version 0 has none.
+fn owned_partitions(mut metadata: &[u8]) -> Option<Vec<(&str, u32)>> {
+    metadata.try_get_i16().ok().filter(|version| *version >= 1)?;
+    for _ in 0..metadata.try_get_i32().ok()? {
+        take_string(&mut metadata)?;
+    }
+    let user_data_bytes = usize::try_from(metadata.try_get_i32().ok()?).unwrap_or(0);
+    partitions(metadata.get(user_data_bytes..)?)
+}
+
+fn partitions(mut bytes: &[u8]) -> Option<Vec<(&str, u32)>> {
     let mut partitions = Vec::new();
-    for _ in 0..assignment.try_get_i32().ok()? {
-        let topic = take_string(&mut assignment)?;
-        for _ in 0..assignment.try_get_i32().ok()? {
-            partitions.push((topic, assignment.try_get_u32().ok()?));
+    for _ in 0..bytes.try_get_i32().ok()? {
+        let topic = take_string(&mut bytes)?;
+        for _ in 0..bytes.try_get_i32().ok()? {
+            partitions.push((topic, bytes.try_get_u32().ok()?));
         }
     }
     Some(partitions)

@@ -4,7 +4,7 @@ use crate::GroupError;
 use afdg_types::TopicId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,9 @@ pub struct Joined {
     pub protocol_type: String,
     pub protocol: String,
     pub leader: String,
+    /// The leader has restarted. It watches the members' topics again, but computes no assignments.
+    #[serde(default)]
+    pub skips_assignment: bool,
     pub member_id: String,
     /// All members with their metadata. Empty unless this member is the leader.
     pub members: Vec<(MemberRef, Bytes)>,
@@ -90,12 +93,15 @@ pub struct CommitRequest {
     /// Negative for a consumer that is not a member.
     pub generation: i32,
     pub offsets: Offsets,
+    /// Partitions whose offsets are removed.
+    #[serde(default)]
+    pub removed: BTreeSet<(TopicId, u32)>,
 }
 
 impl CommitRequest {
     /// Returns the commit of a consumer that chooses its partitions itself.
     pub fn without_membership(offsets: Offsets) -> Self {
-        Self { member: MemberRef::default(), generation: -1, offsets }
+        Self { generation: -1, offsets, ..Self::default() }
     }
 }
 

@@ -35,20 +35,25 @@ pub(crate) async fn read(ctx: &mut Context, topics: &[TopicId]) -> Result<Offset
     Ok(offsets)
 }
 
-/// Stores all offsets, or none if they exceed a limit.
+/// Stores and removes all offsets, or none if they exceed a limit.
 pub(crate) async fn write(
     ctx: &mut Context,
     offsets: &Offsets,
+    removed: &BTreeSet<(TopicId, u32)>,
 ) -> Result<Result<(), GroupError>, AgentError> {
     if offsets.values().any(|committed| committed.metadata.len() > OFFSET_METADATA_BYTES_MAX) {
         return Ok(Err(GroupError::OffsetMetadataTooLarge));
     }
     let old_usages: Vec<Usage> = list::load(ctx, TOPICS).await?;
     let (mut usages, mut changes) = (old_usages.clone(), Vec::new());
-    let topics: BTreeSet<_> = offsets.keys().map(|(topic, _)| *topic).collect();
+    let topics: BTreeSet<_> = offsets.keys().chain(removed).map(|(topic, _)| *topic).collect();
     for topic in topics {
         let old: Vec<Option<Committed>> = list::load(ctx, &key(topic)).await?;
         let mut new = old.clone();
+        for (_, index) in removed.range((topic, 0)..(topic, old.len() as u32)) {
+            new[*index as usize] = None;
+        }
+        new.truncate(new.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
         for ((_, index), committed) in offsets.range((topic, 0)..(topic, TOPIC_PARTITIONS_MAX)) {
             new.resize(new.len().max(*index as usize + 1), None);
             new[*index as usize] = Some(committed.clone());
@@ -59,6 +64,7 @@ pub(crate) async fn write(
             Some(known) => *known = usage,
             None => usages.push(usage),
         }
+        usages.retain(|usage| usage.partitions > 0);
         if usages.iter().map(|usage| usage.partitions).sum::<usize>() > OFFSETS_MAX
             || usages.iter().map(|usage| usage.metadata_bytes).sum::<usize>()
                 > GROUP_OFFSET_METADATA_BYTES_MAX

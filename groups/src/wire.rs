@@ -61,6 +61,9 @@ pub struct Ticket {
     pub(crate) wait: u64,
     /// Reported as the leader to a restarted static leader, so that it computes no assignments.
     pub(crate) former_leader: Option<String>,
+    /// Replaces `former_leader` for clients that understand it.
+    #[serde(default)]
+    pub(crate) skips_assignment: bool,
 }
 
 /// The state of a request that waits for other members.

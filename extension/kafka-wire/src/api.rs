@@ -99,7 +99,7 @@ apis! {
     OffsetCommit = 8, 2..=8, flexible from 8: OffsetCommitRequest => OffsetCommitResponse;
     OffsetFetch = 9, 1..=7, flexible from 6: OffsetFetchRequest => OffsetFetchResponse;
     FindCoordinator = 10, 0..=3, flexible from 3: FindCoordinatorRequest => FindCoordinatorResponse;
-    JoinGroup = 11, 0..=7, flexible from 6: JoinGroupRequest => JoinGroupResponse;
+    JoinGroup = 11, 0..=9, flexible from 6: JoinGroupRequest => JoinGroupResponse;
     Heartbeat = 12, 0..=4, flexible from 4: HeartbeatRequest => HeartbeatResponse;
     LeaveGroup = 13, 0..=4, flexible from 4: LeaveGroupRequest => LeaveGroupResponse;
     SyncGroup = 14, 0..=5, flexible from 4: SyncGroupRequest => SyncGroupResponse;

@@ -47,6 +47,7 @@ pub(super) async fn join(
             protocol_type: Some(joined.protocol_type),
             protocol: joined.protocol,
             leader: joined.leader,
+            skips_assignment: joined.skips_assignment,
             member_id: joined.member_id,
             members: joined.members.into_iter().map(member).collect(),
             ..Default::default()

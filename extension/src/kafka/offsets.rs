@@ -9,6 +9,7 @@ use crate::access::Who;
 use afdg_groups::{CommitRequest, Committed, MemberRef, Offsets};
 use afdg_kafka_wire::{ErrorCode, messages::*};
 use afdg_types::{TopicId, access::TopicUse};
+use std::collections::BTreeSet;
 
 pub(super) async fn commit(
     port: &KafkaPort,
@@ -17,16 +18,23 @@ pub(super) async fn commit(
 ) -> OffsetCommitResponse {
     let OffsetCommitRequest { group, generation, member_id, instance_id, topics, .. } = request;
     let (lookup, mut offsets) = (Lookup::new(port, who, names(&topics)).await, Offsets::new());
+    let mut removed = BTreeSet::new();
     let mut topics = ByTopic::map_all(&topics, |name, new| {
         let key = key_of(&lookup, name, new.index);
-        // Some clients commit -1 for a partition that they have not read.
         if let (Ok(key), Ok(offset)) = (key, new.offset.try_into()) {
             offsets.insert(key, Committed { offset, metadata: new.metadata.clone().unwrap_or_default() });
+        } else {
+            // A negative offset stands for none. Clients commit one to reset a group.
+            removed.extend(key.ok());
         }
         CommitResult { index: new.index, error: key.err().unwrap_or_default() }
     });
-    let commit =
-        CommitRequest { member: MemberRef { id: member_id, instance: instance_id }, generation, offsets };
+    let commit = CommitRequest {
+        member: MemberRef { id: member_id, instance: instance_id },
+        generation,
+        offsets,
+        removed,
+    };
     let result = async { permitted(port, who, &group)?.commit(&group, commit).await }.await;
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     for partition in partitions.filter(|partition| partition.error == ErrorCode::NONE) {

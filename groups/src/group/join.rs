@@ -11,6 +11,8 @@ use std::cmp::Reverse;
 
 /// The first version of `JoinGroup` whose senders understand [`GroupError::MemberIdRequired`].
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
+/// The first version whose senders understand [`Joined::skips_assignment`] (KIP-814).
+const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 /// Longest part of a client's id that begins its member id.
 const ID_PREFIX_BYTES_MAX: usize = 64;
 
@@ -43,6 +45,7 @@ impl Group {
             generation: if keeps_generation { self.head.generation } else { self.next_generation() },
             wait: member.wait,
             former_leader: None,
+            skips_assignment: false,
         };
         let mut payload = Payload {
             member_id: member.identity.id.clone(),
@@ -56,7 +59,8 @@ impl Group {
                 self.head.leader.clone_from(&member.identity.id);
                 // A stable group would ignore the assignments of its restarted leader.
                 if keeps_generation && self.head.phase == Phase::Stable {
-                    ticket.former_leader = Some(old.member_id.clone());
+                    ticket.skips_assignment = request.version >= SKIP_ASSIGNMENT_VERSION;
+                    ticket.former_leader = (!ticket.skips_assignment).then(|| old.member_id.clone());
                 }
             }
             payload.assignment = old.assignment.clone();
@@ -105,6 +109,7 @@ impl Group {
             protocol: self.head.protocol.clone(),
             members: members.collect(),
             leader,
+            skips_assignment: ticket.skips_assignment,
             member_id: ticket.member.id,
         })
     }
@@ -222,7 +227,12 @@ impl Group {
                         [old, new].map(|protocol| consumer::subscribed_topics(&protocol.metadata));
                     old.name == new.name && (!is_consumer || before == after)
                 };
-                old.protocols.len() == request.protocols.len()
+                // Partitions that a cooperative member releases get an owner only in the rebalance that it then starts.
+                let owes_rebalance = is_consumer
+                    && payloads::metadata(&old.protocols, &self.head.protocol)
+                        .is_some_and(|metadata| consumer::must_release(metadata, &old.assignment));
+                !owes_rebalance
+                    && old.protocols.len() == request.protocols.len()
                     && old.protocols.iter().zip(&request.protocols).all(is_same)
             }
             // The leader joins again when it has seen a change of the topics.

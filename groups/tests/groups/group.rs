@@ -114,6 +114,7 @@ impl Group {
             member: member.member.clone(),
             generation,
             offsets: at(offset),
+            ..Default::default()
         }))
         .await
     }

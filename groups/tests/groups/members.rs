@@ -79,6 +79,17 @@ async fn refused_and_repeated_joins_do_not_disturb_a_group() {
 }
 
 #[tokio::test]
+async fn a_static_member_that_restarts_before_it_has_released_partitions_starts_a_rebalance() {
+    let mut owner = instance("a");
+    // No topics, no user data, and partition 3 of `t`, which its assignment lacks.
+    owner.protocols[0].metadata =
+        Bytes::from_static(b"\0\x01\0\0\0\0\xff\xff\xff\xff\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x03");
+    let (group, [_, other]) = Group::stable([owner, instance("b")]).await;
+    group.join(&mut instance("a")).await.unwrap();
+    assert_eq!(group.heartbeat(&other, 1).await, Err(RebalanceInProgress));
+}
+
+#[tokio::test]
 async fn silent_members_expire_even_if_nobody_else_calls() {
     let (group, [a, b]) = Group::stable([plain(), plain()]).await;
     for expected in [Ok(()), Ok(()), Err(RebalanceInProgress)] {
@@ -156,6 +167,16 @@ async fn a_restarted_static_member_keeps_its_partitions_and_fences_its_predecess
     assert_eq!(group.joined(&waiting).await, Err(FencedInstance));
     group.leave(&instance("b")).await.unwrap();
     assert_eq!(group.joined(&successor).await.unwrap().unwrap().members.len(), 1);
+}
+
+/// In the Java client, only the leader notices a new topic.
+#[tokio::test]
+async fn a_restarted_static_leader_learns_that_it_leads_if_it_can_skip_the_assignment() {
+    let (group, [_, other]) = Group::stable([instance("a"), instance("b")]).await;
+    let mut new = JoinRequest { version: 9, ..instance("a") };
+    let joined = group.joined(&group.join(&mut new).await.unwrap()).await.unwrap().unwrap();
+    assert_eq!((&joined.leader, joined.skips_assignment, joined.members.len()), (&joined.member_id, true, 2));
+    assert_eq!(group.heartbeat(&other, 1).await, Ok(()));
 }
 
 #[tokio::test]

@@ -39,6 +39,17 @@ async fn offsets_are_bounded_and_stored_all_or_none() {
 }
 
 #[tokio::test]
+async fn a_commit_removes_offsets() {
+    let group = Group::new();
+    group.store(at(7)).await.unwrap();
+    let removed = [(TopicId(1), 2), (TopicId(1), 9), (TopicId(2), 0)].into();
+    let commit = CommitRequest { removed, ..CommitRequest::without_membership(Offsets::new()) };
+    group.act(Change::Commit(commit)).await.unwrap();
+    let positions = group.positions().await;
+    assert_eq!((positions.offsets, positions.topics), (Offsets::new(), Vec::new()));
+}
+
+#[tokio::test]
 async fn a_group_expires_unless_it_is_read_or_paused() {
     let group = Group::new();
     group.store(at(7)).await.unwrap();
@@ -85,7 +96,12 @@ async fn stored_items_never_change() {
     let (group, [member]) = Group::stable([instance("i")]).await;
     let offsets = [((TopicId(1), 1), Committed { offset: 7, metadata: "m".into() })].into();
     group
-        .act(Change::Commit(CommitRequest { member: member.member.clone(), generation: 1, offsets }))
+        .act(Change::Commit(CommitRequest {
+            member: member.member.clone(),
+            generation: 1,
+            offsets,
+            ..Default::default()
+        }))
         .await
         .unwrap();
     let mut stored = String::new();

@@ -13,6 +13,7 @@ structures! {
         instance_id: Option<String> [5..],
         protocol_type: String,
         protocols: Vec<GroupProtocol>,
+        reason: Option<String> [8..],
     }
 
     GroupProtocol {
@@ -27,6 +28,7 @@ structures! {
         protocol_type: Option<String> [7..],
         protocol: String,
         leader: String,
+        skips_assignment: bool [9..],
         member_id: String,
         members: Vec<JoinedMember>,
     }
