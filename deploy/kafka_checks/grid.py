@@ -5,11 +5,13 @@ import json
 import pathlib
 import subprocess
 import sys
+import urllib.request
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from local_grid import SECONDS_MAX, SERVERS, LocalGrid, wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
 # The folder that install_kafka_clients.sh has filled.
 INSTALLED = pathlib.Path(sys.prefix)
 # These options shorten the start of short-lived programs.
@@ -129,6 +131,20 @@ class KafkaGrid(LocalGrid):
 
     def end_offsets(self, topic):
         return dict(enumerate(partition["end_offset"] for partition in self.partitions(topic)))
+
+    def metrics(self, server):
+        """Returns the value of each series, by its name with the labels."""
+        with urllib.request.urlopen(f"http://{self.health[server]}/metrics", timeout=SECONDS_MAX) as page:
+            lines = [line for line in page.read().decode().splitlines() if not line.startswith("#")]
+        return {series: float(value) for series, value in (line.rsplit(" ", 1) for line in lines)}
+
+    def wait_for_metric(self, name, labels, value):
+        """Waits until a server reports this value, and no server reports another."""
+        series = f"{name}{{{labels}}}"
+        self.wait(
+            f"{series} is {value}",
+            lambda: {self.metrics(server).get(series) for server in self.running} - {None} == {value},
+        )
 
     def leader(self, region):
         """Returns the name of the node that leads a region, once there is one."""

@@ -41,7 +41,9 @@ def pause(group):
 def seek_and_resume(group):
     grid = group.grid
     group.wait("seek", lambda: grid.run("group", "seek", group.name, TOPIC, f"--to={TARGET}", REASON))
-    assert grid.json("group", "describe", group.name)["lag"] == (BEFORE + DURING - TARGET) * PARTITIONS
+    lag = (BEFORE + DURING - TARGET) * PARTITIONS
+    assert grid.json("group", "describe", group.name)["lag"] == lag
+    grid.wait_for_metric("afdg_group_lag_records", f'group="{group.name}"', lag)
     group.read_reports()
     assert set(group.delivered.values()) == {BEFORE}, f"{group.name} got records during its pause"
     group.redelivered = 0

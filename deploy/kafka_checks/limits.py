@@ -34,6 +34,11 @@ def check_full_topic(grid):
     grid.output("topic", "update", "small", "--bytes-max=1000000", REASON)
     grid.wait("the topic accepts records again", lambda: not grid.produce("small", [RECORD]))
     assert sum(len(record) == len(RECORD["value"]) for record in grid.records("small")) == accepted + 1
+    size = grid.partitions("small")[0]["bytes"]
+    assert size > (accepted + 1) * len(RECORD["value"]), size
+    metrics = {"first_offset": 0, "end_offset": accepted + 1, "bytes": size, "limit_bytes": 1_000_000}
+    for name, value in metrics.items():
+        grid.wait_for_metric(f"afdg_partition_{name}", 'topic="small",partition="0"', value)
     return "librdkafka, Java and afdg are refused until the limit is raised"
 
 

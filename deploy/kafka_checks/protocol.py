@@ -1,22 +1,26 @@
 """Each advertised version of each request, and the rules that stock clients rely on without showing it."""
 
+import re
 import string
 from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import errors
 from local_grid import SECONDS_MAX
+from kafka_checks.grid import ROOT
 from kafka_checks.wire import FIRST_TIME_MS, Connection, batch, fetch_fields, produce_fields, produced, values
 
 
 def check(grid):
     """All advertised versions agree with Kafka's schemas."""
     check_short_names(grid)
+    check_refused_first_batch(grid)
     with Connection(grid.broker) as client:
         advertised, used = client.versions, set()
         check_pipelining(client)
         check_fetches(grid, client)
         check_refusals(client)
+    check_metrics(grid)
 
     def use_versions(step):
         def choose(request):
@@ -111,6 +115,10 @@ def use_group(grid, client, name):
         "OffsetFetch", group_id=name, topics=[{"name": name, "partition_indexes": [0, 1]}]
     ).topics
     assert [(one.committed_offset, one.metadata) for one in topic.partitions] == [(-1, ""), (7, "note")]
+    offset["committed_offset"] = -2
+    client.ask("OffsetCommit", **member, generation_id_or_member_epoch=generation, topics=topics)
+    reset = client.ask("OffsetFetch", group_id=name, topics=[{"name": name, "partition_indexes": [1]}])
+    assert reset.topics[0].partitions[0].committed_offset == -1
 
     described = succeeded(client.ask("DescribeGroups", groups=[name]).groups)
     assert (described.group_state, described.members[0].member_assignment) == ("Stable", b"all")
@@ -131,6 +139,33 @@ def check_short_names(grid):
     assert admin.list_topics(timeout=SECONDS_MAX).topics.keys() >= set(names)
     for deleted in admin.delete_topics(names).values():
         deleted.result()
+
+
+def check_refused_first_batch(grid):
+    """No batch overtakes an idempotent producer's first one, which could then never be stored."""
+    good = [batch(value, producer_id=7, sequence=number) for number, value in enumerate([b"a", b"b"])]
+    large = batch(bytes(600_000), bytes(600_000), producer_id=7, sequence=0)
+    with Connection(grid.broker) as client:
+        assert client.produce("refused", good[0]).error_code == errors.UnknownTopicOrPartitionError.errno
+        assert client.is_closed()
+    with Connection(grid.broker) as client:
+        succeeded(create(client, "refused"))
+    for first in [large, good[0][:-2] + b"!\0"]:
+        with Connection(grid.broker) as client:
+            frames = [client.encode("Produce", **produce_fields("refused", one)) for one in [first, good[1]]]
+            client.socket.sendall(b"".join(frames))
+            assert produced(client.receive()).error_code
+            # The connection ends, perhaps after a second refusal.
+            client.input.read()
+    with Connection(grid.broker) as client:
+        assert [client.produce("refused", one).base_offset for one in good] == [0, 1]
+
+
+def check_metrics(grid):
+    """After requests with and without errors, the extension has each documented metric."""
+    documented = set(re.findall(r"afdg_kafka_\w+", (ROOT / "docs/kafka.md").read_text()))
+    exported = {series.partition("{")[0].removesuffix("_count") for series in grid.metrics("extension")}
+    assert documented and documented <= exported, documented - exported
 
 
 def check_pipelining(client):

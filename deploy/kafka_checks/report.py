@@ -8,9 +8,8 @@ import subprocess
 import sys
 
 from kafka_checks.agents import call_all
-from kafka_checks.grid import HERE
+from kafka_checks.grid import ROOT
 
-ROOT = HERE.parents[1]
 CDNOW = ROOT.parent / "shared/data/cdnow.csv"
 
 
