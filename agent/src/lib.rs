@@ -21,6 +21,7 @@
 //! #   async fn withdraw(&self, _: &mut Context, _: WithdrawRequest) -> Result<Balance, AgentError> { todo!() }
 //! #   async fn get_balance(&self, _: &mut Context, _: GetBalanceRequest) -> Result<Balance, AgentError> { todo!() }
 //! #   async fn transfer(&self, _: &mut Context, _: TransferRequest) -> Result<TransferResponse, AgentError> { todo!() }
+//! #   async fn deposit_and_publish(&self, _: &mut Context, _: DepositRequest) -> Result<Balance, AgentError> { todo!() }
 //! }
 //!
 //! /// For the binary: `NativeHost::new().with(account())`.
