@@ -314,6 +314,37 @@ def keys_and_data_are_only_text(console):
     expect(console.page.locator("main img")).to_have_count(0)
 
 
+def keys_that_differ_in_spaces_look_different(console):
+    for key in [" ", "a  b", "a b "]:
+        console.message("call", f"bank.v1.Account/{key}", "Deposit", cents=1)
+    for shown in ["␣", "a␣␣b", "a b␣"]:
+        console.follow("Agents", "bank.v1.Account", shown)
+
+
+def a_held_enter_key_makes_one_call(console):
+    console.open_agent("counter.v1.Counter/held")
+    console.fill({"delta": "1"})
+    # Without `up`, each further `down` is an automatic repeat.
+    for _ in range(3):
+        console.page.keyboard.down("Enter")
+        shows(console.card("Call a method"), '"value": "1"')
+    console.page.keyboard.up("Enter")
+    console.page.keyboard.press("Enter")
+    shows(console.card("Call a method"), '"value": "2"')
+
+
+def a_busy_group_leads_to_its_page(console):
+    def pause_and_count():
+        console.grid.run("group", "pause", "billing", "--reason", "a test")
+        return link.count()
+
+    console.follow("Activity")
+    link = console.card("Busiest agents").get_by_role("link", name="consumer group billing")
+    wait_until("the group is listed", pause_and_count)
+    link.click()
+    shows(console.card("Now"), "paused")
+
+
 def updates_keep_input_focus_and_selection(console):
     agent = "counter.v1.Counter/live"
     console.open_agent(agent)
@@ -440,6 +471,9 @@ STEPS = [
     promises_are_shown_until_they_are_completed,
     forms_have_every_kind_of_field,
     keys_and_data_are_only_text,
+    keys_that_differ_in_spaces_look_different,
+    a_held_enter_key_makes_one_call,
+    a_busy_group_leads_to_its_page,
     updates_keep_input_focus_and_selection,
     a_repeat_after_a_lost_reply_has_no_second_effect,
     other_sites_are_refused,

@@ -14,7 +14,7 @@ import { schedulesPage } from "./pages/schedules.js";
 import { topicPage, topicsPage } from "./pages/topics.js";
 import { typePage, typesPage } from "./pages/types.js";
 import { waitsPage } from "./pages/waits.js";
-import { button, href, labelled, muted } from "./widgets.js";
+import { button, href, labelled, muted, withVisibleSpaces } from "./widgets.js";
 
 /** A page with a `parent` is not in the menu. It needs a parameter with the page's name, which is its title. */
 const PAGES = [
@@ -46,7 +46,7 @@ function showPage() {
   document.querySelector("dialog")?.close();
   clearCache();
   fill(document.querySelector("nav"), PAGES.map(entry));
-  fill(main, h("h1", {}, title), page.render(parameters));
+  fill(main, h("h1", {}, withVisibleSpaces(title)), page.render(parameters));
 }
 
 async function showSession() {

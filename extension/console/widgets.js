@@ -8,6 +8,8 @@ import { layOut, time } from "./format.js";
 const INLINE_CHARACTERS_MAX = 100;
 /** Longer base64 is not decoded. The server's limit for requests is a little higher. */
 const DECODED_CHARACTERS_MAX = 500_000;
+/** Built-in agent types have no page. The key of a group's agent is a tag in braces and the group's name. */
+const SYSTEM_AGENT = /^afdg\.internal\.v1\.(?:Group\/\{\d+\}(?<group>.+))?/s;
 
 export const href = (page, parameters) =>
   `#${page}${parameters ? `?${new URLSearchParams(parameters)}` : ""}`;
@@ -31,13 +33,20 @@ export const messageId = (id) => detail(h("code", { class: "id", title: "Message
 export const badge = (text, tone = "plain") => h("span", { class: `badge ${tone}` }, text);
 export const notice = (tone, ...text) => h("div", { class: `notice ${tone}` }, text);
 
+/** Replaces the white space that a browser would hide, so that different keys look different. */
+export const withVisibleSpaces = (text) =>
+  text.replace(/^\s+|\s{2,}|\s$/g, (spaces) => "␣".repeat(spaces.length));
+
 export function agentLink(agent) {
   const { type, key } = splitAgent(agent);
+  const system = SYSTEM_AGENT.exec(agent)?.groups;
+  if (system?.group) return link(`consumer group ${system.group}`, "group", { group: system.group });
+  if (system) return muted(agent);
   return h(
     "a",
     { class: "agent", href: href("agent", { agent }), "aria-label": agent },
     muted(`${type}/`),
-    h("bdi", {}, key),
+    h("bdi", {}, withVisibleSpaces(key)),
   );
 }
 
@@ -115,7 +124,11 @@ export function form(attributes, act, ...content) {
     event.preventDefault();
     act(Object.fromEntries(new FormData(event.target)), event.submitter);
   };
-  return h("form", { ...attributes, onsubmit, autocomplete: "off", spellcheck: "false" }, content);
+  // A held Enter key would submit the form again after each reply.
+  const onkeydown = (event) => {
+    if (event.repeat && event.key === "Enter" && event.target.tagName !== "TEXTAREA") event.preventDefault();
+  };
+  return h("form", { ...attributes, onsubmit, onkeydown, autocomplete: "off", spellcheck: "false" }, content);
 }
 
 export const labelled = (text, control) => h("label", {}, h("span", {}, text), control);

@@ -4,7 +4,7 @@ import { listTypes, splitAgent } from "../api.js";
 import { callCard } from "../call.js";
 import { h } from "../dom.js";
 import { pagedPanel, panel, RARELY_MS } from "../live.js";
-import { badge, columns, detail, form, href, labelled, link, table } from "../widgets.js";
+import { badge, columns, detail, form, href, labelled, link, table, withVisibleSpaces } from "../widgets.js";
 
 export function typesPage() {
   return [
@@ -20,7 +20,8 @@ export function typePage({ type }) {
     field: "agents",
     none: "No agent of this type has data yet. Call a method to create one.",
   };
-  const entry = (agent) => h("li", { "data-key": agent }, link(splitAgent(agent).key, "agent", { agent }));
+  const entry = (agent) =>
+    h("li", { "data-key": agent }, link(withVisibleSpaces(splitAgent(agent).key), "agent", { agent }));
   const agents = pagedPanel("Agents with data", list, (page) => h("ul", { class: "keys" }, page.map(entry)));
   return [openForm(`${type}/`, "Find an agent", { placeholder: "KEY" }), columns(agents, callCard(type))];
 }
