@@ -5,7 +5,7 @@ use crate::{environment, output::Terminal};
 use afdg_runtime::process::TerminationSignals;
 use futures::{FutureExt, future::BoxFuture};
 use rustix::{
-    process::{self, getpid, kill_process},
+    process::{self, getpid, kill_current_process_group, kill_process},
     termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr},
 };
 use std::io::{self, IsTerminal, Read, Write, stdin, stdout};
@@ -19,6 +19,9 @@ const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 /// For terminals that report no size.
 const HEIGHT_DEFAULT: usize = 24;
+const QUIT_KEY: u8 = b'q';
+/// Ctrl-Z.
+const SUSPEND_KEY: u8 = 0x1a;
 
 pub enum Event {
     Redraw,
@@ -28,7 +31,7 @@ pub enum Event {
 pub struct Screen {
     /// The original modes, if standard input is a terminal.
     modes: Option<Termios>,
-    quit_key: mpsc::Receiver<()>,
+    keys: mpsc::Receiver<u8>,
     termination: BoxFuture<'static, &'static str>,
     quit: Signal,
     resize: Signal,
@@ -41,10 +44,10 @@ impl Screen {
     }
 
     pub fn open() -> io::Result<Self> {
-        let (pressed, quit_key) = mpsc::channel(1);
+        let (pressed, keys) = mpsc::channel(1);
         let screen = Self {
             modes: tcgetattr(stdin()).ok(),
-            quit_key,
+            keys,
             termination: TerminationSignals::listen()?.first().boxed(),
             quit: signal(SignalKind::quit())?,
             resize: signal(SignalKind::window_change())?,
@@ -54,8 +57,11 @@ impl Screen {
         if screen.modes.is_some() {
             // A read can't be cancelled, so this thread may last until the process ends.
             std::thread::Builder::new().spawn(move || {
-                if stdin().lock().bytes().map_while(Result::ok).any(|key| key == b'q') {
-                    let _ = pressed.try_send(());
+                let keys = stdin().lock().bytes().map_while(Result::ok);
+                for key in keys.filter(|key| [QUIT_KEY, SUSPEND_KEY].contains(key)) {
+                    if pressed.blocking_send(key).is_err() || key == QUIT_KEY {
+                        break;
+                    }
                 }
             })?;
         }
@@ -75,7 +81,14 @@ impl Screen {
     /// Waits for a key or a signal. Can be cancelled. Must not be called again after [`Event::Quit`].
     pub async fn next_event(&mut self) -> io::Result<Event> {
         tokio::select! {
-            Some(()) = self.quit_key.recv() => Ok(Event::Quit),
+            Some(key) = self.keys.recv() => {
+                if key == QUIT_KEY {
+                    return Ok(Event::Quit);
+                }
+                self.leave();
+                kill_current_process_group(process::Signal::STOP)?;
+                self.enter().map(|()| Event::Redraw)
+            }
             _ = &mut self.termination => Ok(Event::Quit),
             _ = self.quit.recv() => Ok(Event::Quit),
             _ = self.resize.recv() => Ok(Event::Redraw),
@@ -91,6 +104,9 @@ impl Screen {
         if let Some(mut modes) = self.modes.clone() {
             modes.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
             modes.special_codes[SpecialCodeIndex::VMIN] = 1;
+            // Delivers Ctrl-Z as a key. As a signal, it would stop a calling script first, and the shell would take the
+            // terminal before `leave` has restored it. This process would then stop itself only after `fg`.
+            modes.special_codes[SpecialCodeIndex::VSUSP] = 0;
             tcsetattr(stdin(), OptionalActions::Now, &modes)?;
         }
         write(ENTER)
