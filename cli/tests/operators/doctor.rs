@@ -61,6 +61,14 @@ async fn wrong_clocks_and_lost_servers_are_found() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_port_of_the_console_is_recognized() -> Result<()> {
+    let (grid, _folder) = grid(|options| options.console = Some("127.0.0.1:0".into())).await?;
+    finds(&Afdg::new(grid.console_url().unwrap()), &[], "connection problem", "web console").await?;
+    grid.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn full_disks_are_found() -> Result<()> {
     let (grid, _folder) = grid(|options| options.disk_reserve_bytes = Some(1 << 60)).await?;
     finds(&Afdg::new(grid.endpoint()), &[], "disks problem", "refuses writes").await?;

@@ -55,6 +55,11 @@ impl Console {
 
     /// Responds to a browser. `gateway` belongs to the request's connection.
     pub(crate) async fn respond(self: Arc<Self>, gateway: Gateway, request: Request<Body>) -> Response<Body> {
+        let media_type = request.headers().get(header::CONTENT_TYPE);
+        if media_type.is_some_and(|media_type| media_type.as_bytes().starts_with(b"application/grpc")) {
+            let text = "this port serves the web console: use the port for clients, 7400 by default";
+            return Status::unimplemented(text).into_http();
+        }
         let mut response = self.route(gateway, request).await.unwrap_or_else(|status| failure(&status));
         guard::add_policies(response.headers_mut());
         response
