@@ -51,6 +51,16 @@ async fn names_come_from_the_grid_on_the_command_line() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_alias_is_completed() -> Result<()> {
+    let script = r#"PATH=${0%/*}:$PATH; shopt -s expand_aliases; alias a=afdg; eval "$(afdg completion bash)"
+                    COMP_LINE='a doc' COMP_POINT=5; _afdg a doc; echo "${COMPREPLY[@]}""#;
+    let mut bash = isolated("bash");
+    bash.args(["-c", script, PROGRAM]);
+    assert_eq!(finish(bash).await?.1, "doctor\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_silent_grid_causes_no_output() -> Result<()> {
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
     assert_eq!(complete(&format!("node describe --endpoint {} ", silent.local_addr()?)).await?, [""; 0]);
