@@ -89,7 +89,8 @@ def check_first_run(python):
     assert "3 passed" in output and "warning" not in output, output
     print(f"compiled {output.count('Compiling')} crates")
     with cargo_run() as (ready, _):
-        output = run(python, "client.py", ready["endpoint"])
+        dead_proxy = ["env", "http_proxy=http://127.0.0.1:9", "no_proxy="]
+        output = run(*dead_proxy, python, "client.py", ready["endpoint"])
         assert "alice has 2 x pen\n" in output and "NO_UNITS" in output, output
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         assert b"<html" in direct.open(ready["console"], timeout=SECONDS_MAX).read()

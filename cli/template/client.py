@@ -40,7 +40,8 @@ def shop(carts):
 if __name__ == "__main__":
     address = sys.argv[1].removeprefix("http://") if len(sys.argv) > 1 else "127.0.0.1:7400"
     try:
-        with grpc.insecure_channel(address) as channel:
+        # Otherwise, gRPC uses the proxy of $http_proxy even for this machine.
+        with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
             shop(services.CartStub(channel))
     except grpc.RpcError as error:
         sys.exit(f"the call to {address} failed with {reason(error)}: {error.details()}")
