@@ -72,7 +72,8 @@ async fn collect_agents(client: &Client, agent_type: &str, names: &mut Vec<Strin
         ListAgentsRequest { r#type: agent_type.to_owned(), page_size: LIST_AGENTS_MAX, ..Default::default() };
     for _ in 0..AGENT_PAGES_MAX {
         let page = client.agents().list_agents(request.clone()).await?.into_inner();
-        names.extend(page.agents);
+        // `call` and `send` would take such a key for a pattern, and reach other agents too.
+        names.extend(page.agents.into_iter().filter(|agent| !agent.ends_with('*')));
         if page.next_page_token.is_empty() {
             break;
         }

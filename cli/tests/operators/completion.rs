@@ -15,8 +15,8 @@ async fn complete(line: &str) -> Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn names_come_from_the_grid_on_the_command_line() -> Result<()> {
     let (grid, _folder) = afdg_tests::grid(|_| {}).await?;
-    let hostile = "bank.v1.Account/a $(echo b);'*";
-    for agent in [hostile, "bank.v1.Account/eu:山田"] {
+    let hostile = "bank.v1.Account/a $(echo b);*'";
+    for agent in [hostile, "bank.v1.Account/a*", "bank.v1.Account/eu:山田"] {
         Afdg::new(grid.endpoint()).well(&["call", agent, "Deposit", r#"{"cents":1}"#, "--exact"]).await?;
     }
     Afdg::new(grid.endpoint()).well(&["topic", "create", "orders"]).await?;
