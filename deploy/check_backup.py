@@ -169,12 +169,20 @@ def check_damage(old, new):
     assert "another key" in backup(old, "prune", BUCKET, "--keep=1", "--key-file", other, code=2)["message"]
 
 
-def interrupt_restore(grid):
-    """Does only the first step of a restore."""
+def number_field(number, value):
+    """Encodes a protobuf field with an integer below 2**63."""
+    return bytes([number << 3, *(value >> shift & 0x7F | 0x80 for shift in range(0, 63, 7)), 0])
+
+
+def interrupt_restore(old, grid):
+    """Does only the first step of a restore, which also defines the topics."""
+    with old.connect() as channel:
+        topics = channel.unary_unary("/afdg.admin.v1.Topics/ListTopics")(b"", timeout=20)
+    topics += number_field(2, json.loads(old.output("topic", "list", "-ojson"))[0]["id"])
     newest = backup(grid, "list", BUCKET)[-1]
     time_ms = int(datetime.datetime.fromisoformat(newest["time"]).timestamp() * 1_000)
-    varint = bytes(time_ms >> shift & 0x7F | 0x80 for shift in range(0, 49, 7)) + b"\0"
-    request = field(1, newest["id"].encode()) + b"\x10" + varint + field(5, b"test") + field(6, b"test")
+    request = field(1, newest["id"].encode()) + number_field(2, time_ms)
+    request += field(5, b"test") + field(6, b"test") + field(7, topics)
     with grid.connect() as channel:
         channel.unary_unary("/afdg.admin.v1.Backups/BeginRestore")(request, timeout=20)
     wait_until("the status shows the restore", lambda: "being restored" in grid.execute("status").stdout)
@@ -216,7 +224,7 @@ def main():
         back_up_under_load(old, channel)
         with LocalGrid(afdg, servers=[*SERVERS, "node-4"], regions=11) as new:
             check_damage(old, new)
-            interrupt_restore(new)
+            interrupt_restore(old, new)
             check_restore(old, new, reply)
             check_types(new)
 
