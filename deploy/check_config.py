@@ -78,6 +78,8 @@ def main(afdg):
                 }
                 # These come from the pod, where the check leaves them empty.
                 unset -= {"peer_token_accepted", "plaintext", "zone"}
+                # The chart's extensions share the address of their service, so clients see one broker.
+                unset -= {"kafka_brokers"}
                 if unset:
                     wrong.append(f"{name}: the chart has no value for {sorted(unset)}")
                 known = {setting["name"] for setting in json.loads(done.stdout)}
