@@ -12,9 +12,9 @@ from kafka_checks.grid import REASON
 
 RECORD = {"value": 100_000 * "x"}
 BACKLOG_RECORDS = 160
-# Together, these requests ask for 25 GB.
-STALLED_CONNECTIONS, FETCHES_EACH = 32, 50
-GROWTH_MIB_MAX = 1_024
+FETCHES_EACH = 50
+# Without a limit, each stalled connection would hold a response of 4 MiB. The large form has 200 of them.
+GROWTH_MIB_MAX = 512
 
 
 def check_full_topic(grid):
@@ -34,7 +34,7 @@ def check_full_topic(grid):
     grid.output("topic", "update", "small", "--bytes-max=1000000", REASON)
     grid.wait("the topic accepts records again", lambda: not grid.produce("small", [RECORD]))
     assert sum(len(record) == len(RECORD["value"]) for record in grid.records("small")) == accepted + 1
-    size = grid.partitions("small")[0]["bytes"]
+    size = grid.partitions("small")[0]["stored_bytes"]
     assert size > (accepted + 1) * len(RECORD["value"]), size
     metrics = {"first_offset": 0, "end_offset": accepted + 1, "bytes": size, "limit_bytes": 1_000_000}
     for name, value in metrics.items():
@@ -57,7 +57,8 @@ def check_stalled_consumers(grid):
     before = memory_mib(grid.running["extension"])
     with contextlib.ExitStack() as stack:
         address = tuple(grid.broker.split(":"))
-        stalled = [stack.enter_context(socket.create_connection(address)) for _ in range(STALLED_CONNECTIONS)]
+        count = 200 if grid.full else 32
+        stalled = [stack.enter_context(socket.create_connection(address)) for _ in range(count)]
         for connection in stalled:
             connection.sendall(FETCHES_EACH * fetch_request(b"backlog"))
         grid.wait("all have a response", lambda: len(select.select(stalled, [], [], 0)[0]) == len(stalled))
