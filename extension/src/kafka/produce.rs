@@ -84,9 +84,9 @@ impl Appender {
                     Err(refusal) => {
                         port.metrics.count_error(Api::Produce, refusal.code);
                         // Without a response, only a closed connection tells the client about the error.
-                        let is_repeated =
+                        let expects_repeat =
                             refusal.is_transient() || (*is_idempotent && refusal.invites_repeat());
-                        if is_repeated || request.acks == 0 {
+                        if expects_repeat || request.acks == 0 {
                             outcome = Err(Closed::AppendFailed(refusal.message.clone().unwrap_or_default()));
                         }
                         Produced { error: refusal.code, error_message: refusal.message, ..produced }
@@ -117,9 +117,9 @@ impl Appender {
                     let _turn = validating.lock().await;
                     let is_idempotent = Batch::names_producer(&bytes);
                     let batch = port.validate(bytes, deadline).await;
-                    let is_repeated = is_idempotent && batch.as_ref().is_err_and(Refusal::invites_repeat);
+                    let expects_repeat = is_idempotent && batch.as_ref().is_err_and(Refusal::invites_repeat);
                     batches.push(batch);
-                    if is_repeated {
+                    if expects_repeat {
                         let refusal =
                             Refusal::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, "an earlier batch was refused");
                         batches.resize(count, Err(refusal));
