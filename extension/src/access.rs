@@ -2,7 +2,7 @@
 //!
 //! The rules come from the catalog with the routes. See [`afdg_types::access`].
 
-use crate::{metrics::Metrics, page_tokens::PageTokens, tokens::Tokens};
+use crate::{admin::page_tokens::PageTokens, metrics::Metrics, tokens::Tokens};
 use afdg_router::Router;
 use afdg_runtime::LogLimiter;
 use afdg_types::{

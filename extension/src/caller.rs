@@ -2,7 +2,7 @@
 
 use crate::{
     access::{Access, Who},
-    headers, key_field,
+    grpc::{headers, key_field},
 };
 use afdg_proto::{
     pb::v1::{AttachRequest, AttachResponse, CallRequest, CallResponse, SendRequest, attach_request},

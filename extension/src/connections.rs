@@ -5,7 +5,7 @@
 
 use crate::{
     config::{CONNECTIONS_MAX, DRAIN_TIME_MAX, GREETING_TIME_MAX},
-    gathered_writes::GatheredWrites,
+    grpc::gathered_writes::GatheredWrites,
     kafka::{self, KafkaPort},
     port::Port,
 };

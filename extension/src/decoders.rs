@@ -1,7 +1,7 @@
 //! Properties of a request's key that must hold for any input. Used by property tests and fuzzers
-//! (`tests/tests/decoders.rs`, `tests/fuzz`), and available only with the feature `fuzzing`.
+//! (`tests/grid/decoders.rs`, `tests/fuzz`), and available only with the feature `fuzzing`.
 
-use crate::key_field;
+use crate::grpc::key_field;
 
 /// Checks that a key inserted into a valid request is found there, and that all other bytes stay the same.
 pub fn key_in_request(data: &[u8]) {

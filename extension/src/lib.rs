@@ -17,48 +17,23 @@
 //! panic. Routing and retries belong to `afdg-router`.
 
 mod access;
-mod activity;
-mod agent_calls;
-mod agent_codec;
-mod agents_admin;
-mod backups_admin;
-mod blocked_agents;
+mod admin;
 mod budget;
 mod caller;
-mod cluster_admin;
-mod complete;
 mod config;
 mod connections;
 mod console;
-mod dead_letters_admin;
-#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod decoders;
-mod descriptors;
-mod encodings;
-mod gateway;
-mod gathered_writes;
-mod grid;
 mod groups;
-mod headers;
-mod health;
-mod intake;
+mod grpc;
 mod kafka;
-mod key_field;
 mod metrics;
-mod page_tokens;
-mod pipe;
 mod port;
-mod reflection;
-mod region_questions;
-mod room;
 mod scatter;
-mod schedules_admin;
-mod search;
 mod server;
 mod tokens;
 mod topics;
-mod wire;
 
 pub use config::{ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, KafkaConfig, SCATTER_PARALLEL_MAX};
 pub use server::{ExtensionServer, Running, StartError};

@@ -1,6 +1,6 @@
 //! The service behind a connection: the gateway, or the console in front of the gateway.
 
-use crate::{config::CONSOLE_CONNECTION_AGE_MAX, console::Console, gateway::Gateway};
+use crate::{config::CONSOLE_CONNECTION_AGE_MAX, console::Console, grpc::gateway::Gateway};
 use afdg_types::Remote;
 use bytes::Bytes;
 use futures::{

@@ -1,4 +1,4 @@
-//! All decoders of bytes from clients, peers and the disk, for property tests (`tests/tests/decoders.rs`) and
+//! All decoders of bytes from clients, peers and the disk, for property tests (`tests/grid/decoders.rs`) and
 //! the fuzzer (`tests/fuzz`). The checks are next to the decoders, behind their crates' feature `fuzzing`.
 
 use crate::kafka_decoders;

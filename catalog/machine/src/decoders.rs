@@ -1,5 +1,5 @@
 //! Properties of the catalog's log entries that must hold for arbitrary bytes. Used by property tests
-//! (`tests/tests/decoders.rs`) and fuzzers (`tests/fuzz`). Compiled only with the feature `fuzzing`.
+//! (`tests/grid/decoders.rs`) and fuzzers (`tests/fuzz`). Compiled only with the feature `fuzzing`.
 
 use crate::{CatalogMachine, Command};
 use std::collections::BTreeMap;

@@ -10,7 +10,6 @@
 //! state.
 
 mod command;
-#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod decoders;
 mod invariants;

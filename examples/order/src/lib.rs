@@ -37,7 +37,7 @@
 //!
 //! To read the example, start with the messages and methods in `proto/order/v1/order.proto`. Continue with
 //! the workflow in `order.rs`, and then with `product.rs`, `account.rs` and `inbox.rs`. `tests.rs` shows how
-//! to test agents without a cluster. `cli/tests/processes/orders` in this repository runs 2,000 orders on a
+//! to test agents without a cluster. `cli/tests/afdg/processes/orders` in this repository runs 2,000 orders on a
 //! grid whose leaders are killed repeatedly, and checks every unit, cent and confirmation.
 //!
 //! A program hosts these agents with

@@ -1,7 +1,7 @@
 //! Calls the gateway as a gRPC client on the browser's connection would.
 
 use super::internal;
-use crate::{access::is_read, gateway::Gateway};
+use crate::{access::is_read, grpc::gateway::Gateway};
 use afdg_proto::{ADMIN_DESCRIPTORS, PUBLIC_DESCRIPTORS};
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, Request, Version, header};

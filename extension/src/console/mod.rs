@@ -16,7 +16,7 @@ mod json;
 
 use crate::{
     budget::{Budget, Share, holding},
-    gateway::Gateway,
+    grpc::gateway::Gateway,
 };
 use afdg_proto::status::{of_grid_error, to_call_error};
 use afdg_runtime::{Blocking, blocking};

@@ -7,8 +7,10 @@ use super::{
 };
 use crate::{
     access::{Access, Who, signed},
-    cluster_admin::{reply, time_for},
-    region_questions::bounded,
+    admin::{
+        cluster::{reply, time_for},
+        region_questions::bounded,
+    },
     topics::TopicDirectory,
 };
 use afdg_groups::{Committed, GroupError};

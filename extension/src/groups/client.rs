@@ -1,6 +1,6 @@
 //! Sends requests to the agents of groups, and waits for rebalances.
 
-use crate::region_questions::listing;
+use crate::admin::region_questions::listing;
 use afdg_groups::{
     CommitRequest, Description, GroupError, JoinRequest, Joined, MemberRef, Offsets, Pause, SyncRequest,
     Synced,

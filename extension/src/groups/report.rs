@@ -1,7 +1,7 @@
 //! Describes a group for operators: its members, and its lag in each partition.
 
 use super::Groups;
-use crate::region_questions::region_deadline;
+use crate::admin::region_questions::region_deadline;
 use afdg_groups::{Description, GroupError, Offsets, Pause, Phase, consumer, limits::OFFSETS_MAX};
 use afdg_proto::pb::admin::{DescribeGroupResponse, Group, GroupMember, GroupPosition};
 use afdg_router::{PartitionRead, ReadLimits, Start};

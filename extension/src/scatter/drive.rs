@@ -3,7 +3,7 @@
 use super::{Page, part::Part, plan::Plan};
 use crate::{
     budget::{Budget, Share},
-    grid::message_of,
+    grpc::grid::message_of,
 };
 use afdg_proto::{
     pb::v1::{ScatterResponse, ScatterResult, scatter_result},

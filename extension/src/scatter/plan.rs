@@ -2,10 +2,10 @@
 
 use super::progress::Progress;
 use crate::{
+    admin::region_questions::bounded,
     caller::deadline_of,
     config::{SCATTER_PARALLEL_DEFAULT, SCATTER_PARALLEL_MAX, SCATTER_REGIONS_MAX},
-    headers, key_field,
-    region_questions::bounded,
+    grpc::{headers, key_field},
 };
 use afdg_proto::pb::{internal::ScatterStart, v1::ScatterRequest};
 use afdg_router::{Router, too_large, unknown_method};

@@ -3,8 +3,10 @@
 use super::TopicDirectory;
 use crate::{
     access::Who,
-    cluster_admin::{reply, time_for},
-    region_questions::region_deadline,
+    admin::{
+        cluster::{reply, time_for},
+        region_questions::region_deadline,
+    },
 };
 use afdg_proto::{
     pb::admin::{

@@ -2,7 +2,7 @@
 
 use crate::{
     access::{Access, Who},
-    region_questions::region_deadline,
+    admin::region_questions::region_deadline,
 };
 use afdg_catalog_client::CatalogClient;
 use afdg_proto::{

@@ -3,8 +3,8 @@
 use super::{TopicDirectory, page::Page, read::Source};
 use crate::{
     access::Who,
-    key_field::parse_agent,
-    region_questions::{ask_leader, region_of},
+    admin::region_questions::{ask_leader, region_of},
+    grpc::key_field::parse_agent,
 };
 use afdg_proto::pb::{
     internal::ReadEntityRequest,

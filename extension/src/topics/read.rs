@@ -9,7 +9,7 @@ use super::{
     page::Page,
     partition::{Decoder, PartitionSource},
 };
-use crate::{access::Who, caller::deadline_of, region_questions::bounded};
+use crate::{access::Who, admin::region_questions::bounded, caller::deadline_of};
 use afdg_proto::pb::v1::{
     Edge, ReadRequest, ReadResponse,
     read_request::{self, From},

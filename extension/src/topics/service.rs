@@ -2,8 +2,11 @@
 
 use super::{TopicDirectory, Unread, publish::publish, read::Readers};
 use crate::{
-    access::Who, caller::deadline_of, cluster_admin::reply, grid::transport_deadline, groups::Groups,
-    headers::IDEMPOTENCY_KEY,
+    access::Who,
+    admin::cluster::reply,
+    caller::deadline_of,
+    groups::Groups,
+    grpc::{grid::transport_deadline, headers::IDEMPOTENCY_KEY},
 };
 use afdg_groups::{Committed, Offsets, limits::OFFSETS_MAX};
 use afdg_proto::{

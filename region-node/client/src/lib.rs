@@ -14,7 +14,7 @@ mod frames;
 mod in_flight;
 mod link;
 mod scatter;
-#[cfg(feature = "testing")]
+#[doc(hidden)] // For the tests of this crate and its dependents.
 pub mod testing;
 mod traffic;
 

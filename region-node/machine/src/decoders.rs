@@ -1,5 +1,5 @@
 //! Properties of a region's log entries that must hold for arbitrary bytes. Used by property tests
-//! (`tests/tests/decoders.rs`) and fuzzers (`tests/fuzz`). Compiled only with the feature `fuzzing`.
+//! (`tests/grid/decoders.rs`) and fuzzers (`tests/fuzz`). Compiled only with the feature `fuzzing`.
 
 use crate::{
     CallsMade, Command, Op, RegionMachine,

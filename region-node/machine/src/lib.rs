@@ -28,7 +28,6 @@
 
 mod calls_made;
 mod command;
-#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod decoders;
 mod machine;

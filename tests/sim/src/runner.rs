@@ -18,6 +18,10 @@ use std::{
 const BUG_SEEDS_MAX: u64 = 200;
 
 pub fn run(arguments: &Arguments) -> ExitCode {
+    if !planted::BUILT_IN {
+        eprintln!("the simulator needs debug assertions: build it with --profile sim instead of --release");
+        return ExitCode::from(2);
+    }
     let bug = match arguments.bug.as_deref().map(bug_named).transpose() {
         Ok(bug) => bug,
         Err(name) => {
@@ -91,6 +95,7 @@ fn say(text: &str) {
 }
 
 fn one(seed: u64, bug: Option<Bug>, keep: bool) -> Events {
+    planted::begin_simulation();
     if let Some(bug) = bug {
         planted::plant(bug);
     }

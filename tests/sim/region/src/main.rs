@@ -36,6 +36,10 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if !planted::BUILT_IN {
+        eprintln!("the simulator needs debug assertions: build it with --profile sim instead of --release");
+        return ExitCode::from(2);
+    }
     if let Some(name) = &arguments.bug {
         let Some(bug) = Bug::ALL.iter().find(|bug| bug.name() == name) else {
             eprintln!("there is no bug '{name}'; 'afdg-sim --bug x' lists them");

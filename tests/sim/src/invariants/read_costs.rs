@@ -2,14 +2,16 @@
 //! of all earlier deletions.
 
 use crate::events::Events;
-use afdg_replication::{RowStore, row_store::GAP_ROWS_MIN};
+use afdg_replication::{RowStore, row_store::gap_rows_min};
 use afdg_types::Rows;
 
 /// Number of applied entries per check. The checks read rows, which takes time.
 const LOOK_EVERY: u64 = 16;
-/// Maximum number of deleted rows that a repeated read may visit: runs of deletions too short to be
+/// Returns the maximum number of deleted rows that a repeated read may visit: runs of deletions too short to be
 /// remembered, and some deletions behind the row that it finds.
-const WALKED_MAX: u64 = 8 * GAP_ROWS_MIN as u64;
+fn walked_max() -> u64 {
+    8 * gap_rows_min() as u64
+}
 
 /// Reads the first row of each table twice. The second read must be cheap.
 pub fn check(host: &str, group: u64, index: u64, rows: &RowStore, events: &Events) {
@@ -25,7 +27,7 @@ pub fn check(host: &str, group: u64, index: u64, rows: &RowStore, events: &Event
             found.map(|found| (rows.read_costs().walked - before, found.into_iter().next()))
         };
         let (Ok(_), Ok((walked, next))) = (read(), read()) else { return };
-        if walked > WALKED_MAX {
+        if walked > walked_max() {
             let what = format_args!(
                 "{host}: a read of group {group} from {first:#x} on walks over {walked} deleted rows"
             );

@@ -1,0 +1,115 @@
+//! `afdg topic`.
+
+use crate::operators::afdg::{Afdg, PROGRAM, finish, isolated};
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use std::io::{Seek, Write};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional},
+    net::{TcpListener, TcpStream},
+};
+
+fn topic(line: &str) -> Vec<&str> {
+    ["topic"].into_iter().chain(line.split(' ')).collect()
+}
+
+/// Returns `afdg` behind a proxy, which closes its first connection instead of forwarding the response `number`.
+async fn losing_response(afdg: &Afdg, mut number: usize) -> Result<Afdg> {
+    let (listener, grid) = (TcpListener::bind("127.0.0.1:0").await?, afdg.endpoint.replace("http://", ""));
+    let proxied = Afdg::new(listener.local_addr()?.to_string());
+    tokio::spawn(async move {
+        let (mut from_client, mut to_client) = listener.accept().await?.0.into_split();
+        let (mut from_grid, mut to_grid) = TcpStream::connect(&grid).await?.into_split();
+        let requests = tokio::spawn(async move { copy(&mut from_client, &mut to_grid).await });
+        loop {
+            // An HTTP/2 frame begins with its length and its type. 0 is DATA.
+            let start = from_grid.read_u32().await?;
+            number -= usize::from(start as u8 == 0);
+            if number == 0 {
+                break;
+            }
+            to_client.write_u32(start).await?;
+            copy(&mut (&mut from_grid).take(u64::from(start >> 8) + 5), &mut to_client).await?;
+        }
+        requests.abort();
+        drop(to_client);
+        copy_bidirectional(&mut listener.accept().await?.0, &mut TcpStream::connect(&grid).await?).await
+    });
+    Ok(proxied)
+}
+
+async fn with_input(afdg: &Afdg, line: &str, input: &[u8]) -> Result<(i32, String)> {
+    let (mut file, mut command) = (tempfile::tempfile()?, isolated(PROGRAM));
+    file.write_all(input)?;
+    file.rewind()?;
+    command.args(topic(line)).args(["--endpoint", &afdg.endpoint]).stdin(file);
+    finish(command).await
+}
+
+async fn values(afdg: &Afdg, line: &str) -> Result<Vec<Value>> {
+    Ok(afdg.json(&topic(line)).await?.iter().map(|record| record["value"].clone()).collect())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_are_published_once_and_read_as_asked() -> Result<()> {
+    let (grid, _folder) = afdg_tests::grid(|_| {}).await?;
+    let afdg = Afdg::new(grid.endpoint());
+    lost_responses_have_no_second_effect(&afdg).await?;
+    values_are_shown_by_their_content(&afdg).await?;
+    grid.stop().await;
+    Ok(())
+}
+
+async fn lost_responses_have_no_second_effect(afdg: &Afdg) -> Result<()> {
+    losing_response(afdg, 1).await?.well(&topic("create t")).await?;
+    afdg.fails_with(&topic("create t"), 1, &["TOPIC_EXISTS"]).await?;
+    let lines: String = (0..300).map(|number| format!("k{},{number}\r\n\n", number % 7)).collect();
+    let published =
+        with_input(&losing_response(afdg, 2).await?, "publish t --key-separator ,", lines.as_bytes()).await?;
+    assert_eq!(published, (0, "published 300 records\n".to_owned()));
+
+    // The group commits the printed records, although more were received.
+    let mut read = values(afdg, "read t --group g --max 7").await?;
+    assert_eq!(read.len(), 7);
+    read.extend(values(afdg, "read t --group g").await?);
+    for key in 0..7 {
+        ensure!(
+            read.iter()
+                .filter_map(Value::as_u64)
+                .filter(|number| number % 7 == key)
+                .eq((key..300).step_by(7)),
+            "{read:?}"
+        );
+    }
+    let late = topic("publish t late");
+    let (followed, _) =
+        tokio::try_join!(values(afdg, "read t --group g --follow --max 1"), afdg.well(&late))?;
+    assert_eq!(followed, ["late"]);
+
+    afdg.well(&topic("delete t --dry-run")).await?;
+    losing_response(afdg, 1).await?.well(&topic("delete t --reason test")).await?;
+    afdg.fails_with(&topic("read t"), 2, &["no topic 't'"]).await
+}
+
+async fn values_are_shown_by_their_content(afdg: &Afdg) -> Result<()> {
+    afdg.well(&topic("create v --partitions 1 --bytes-max 1GiB")).await?;
+    let updated = afdg.json_value(&topic("update v --retain forever --reason test")).await?;
+    assert_eq!((&updated["retain_ms"], &updated["bytes_max"]), (&Value::Null, &json!(1 << 30)));
+    let (code, text) = with_input(afdg, "publish v --key-separator =", b"a=[1]\nb=\xff\nno key\nc=3").await?;
+    ensure!(code == 1 && text.contains("published 2 records, then failed: line 3"), "{text}");
+    afdg.well(&topic("publish v \x10\x05 --header afdg-message=bank.v1.DepositRequest")).await?;
+    let read = afdg.json(&topic("read v --from 1d")).await?;
+    assert_eq!(
+        json!([read[0]["value"], read[1]["value_base64"], read[2]["value"]["cents"]]),
+        json!([[1], "/w==", "5"])
+    );
+    assert_eq!(values(afdg, "read v --from 2 --decode counter.v1.AddRequest").await?[0]["delta"], "5");
+    ensure!(values(afdg, "read v --from end --wait 10ms").await?.is_empty());
+    afdg.fails_with(&topic("read v --from 4"), 1, &["OFFSET_OUT_OF_RANGE"]).await?;
+    afdg.well(&topic("publish v [\n0.10000000000000000001]")).await?;
+    ensure!(afdg.well(&topic("read v --from 3 -o json")).await?.ends_with(":[ 0.10000000000000000001]}\n"));
+
+    afdg.well(&["call", "bank.v1.Account/a", "Deposit", r#"{"cents":5}"#]).await?;
+    assert_eq!(values(afdg, "read bank.v1.Account/a --entity balance").await?, [5]);
+    Ok(())
+}

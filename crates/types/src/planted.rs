@@ -1,0 +1,139 @@
+//! Bugs that the simulator plants to prove that it finds them, and faults that it can't cause from outside.
+//!
+//! They exist only in builds with both the feature `planted-bugs` and debug assertions, and do nothing until the
+//! simulator switches them on. In all other builds [`planted`] and [`simulating`] are `false` at compile time, so the
+//! compiler removes the code that depends on them.
+
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+
+macro_rules! bugs {
+    ($($(#[doc = $doc:literal])* $bug:ident = $name:literal;)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[repr(u8)]
+        pub enum Bug {
+            $($(#[doc = $doc])* $bug,)*
+        }
+
+        impl Bug {
+            pub const ALL: &'static [Bug] = &[$(Bug::$bug),*];
+
+            pub fn name(self) -> &'static str {
+                match self { $(Bug::$bug => $name,)* }
+            }
+
+            /// Returns a description of the bug.
+            pub fn words(self) -> &'static str {
+                match self { $(Bug::$bug => concat!($($doc),*),)* }
+            }
+        }
+    };
+}
+
+bugs! {
+    /// A log write is acknowledged before it is on disk.
+    AcknowledgeBeforeFsync = "acknowledge-before-fsync";
+    /// Every scan reads the same deleted rows again.
+    DeletedRowsWalkedAgain = "deleted-rows-walked-again";
+    /// An entry is applied without checking its term and sequence number.
+    ApplyWithoutFence = "apply-without-fence";
+    /// For one id in eight, a turn's reply is recorded without its effects.
+    ReplyWithoutEffects = "reply-without-effects";
+    /// A snapshot lacks the reply table.
+    SnapshotWithoutReplies = "snapshot-without-replies";
+    /// A read-only turn reads uncommitted data.
+    ReadUncommitted = "read-uncommitted";
+    /// A reply is sent before its entry is committed.
+    ReplyBeforeCommit = "reply-before-commit";
+    /// A replica answers a read without confirming that it leads.
+    ReadWithoutLease = "read-without-lease";
+    /// A checkpoint counts as durable before it is.
+    CheckpointNotDurable = "checkpoint-not-durable";
+    /// The log is purged past the last checkpoint.
+    PurgePastCheckpoint = "purge-past-checkpoint";
+    /// Recorded replies are ignored: a known id runs again.
+    RunKnownIdAgain = "run-known-id-again";
+    /// The id of an agent's call depends on the time.
+    CallIdFromTime = "call-id-from-time";
+    /// A follower applies two commands in the wrong order.
+    ApplyOutOfOrder = "apply-out-of-order";
+    /// A vote is not written to disk.
+    VoteNotWritten = "vote-not-written";
+    /// A turn's first call leaves before the turn is recorded.
+    CallBeforeRecord = "call-before-record";
+    /// A new leader does not re-run recorded turns.
+    RecordedTurnForgotten = "recorded-turn-forgotten";
+    /// The router reports an unknown outcome as no effect.
+    UnknownToldAsNothing = "unknown-told-as-nothing";
+    /// Conflicting entries are truncated in memory but not on disk.
+    TruncateNotWritten = "truncate-not-written";
+    /// Lost rows are replaced with a peer's rows that end before the log begins.
+    RebuildBehindLog = "rebuild-behind-log";
+    /// A send is reported as accepted before its entry is committed.
+    AcceptBeforeCommit = "accept-before-commit";
+    /// A new leader ignores the inbox.
+    InboxForgotten = "inbox-forgotten";
+    /// A new leader ignores the outbox.
+    OutboxForgotten = "outbox-forgotten";
+    /// A send is accepted although its predecessor is unknown.
+    AcceptOutOfOrder = "accept-out-of-order";
+    /// A send does not wait for its failed predecessor.
+    FailedOvertaken = "failed-overtaken";
+    /// A send stays in the inbox after its turn is committed.
+    InboxNotLeft = "inbox-not-left";
+    /// Deadlocks between independent calls are not detected.
+    RingsLeft = "rings-left";
+    /// A new leader ignores the schedules.
+    SchedulesForgotten = "schedules-forgotten";
+    /// A schedule sends its message twice, under two ids.
+    FiredAgain = "fired-again";
+    /// A request's digest depends on the order of its encoded map entries.
+    DigestOfMapOrder = "digest-of-map-order";
+    /// A server keeps using the first address that it learned for a peer.
+    AddressNotFollowed = "address-not-followed";
+    /// A server that has left a group and is added again has forgotten its vote and its entries.
+    PromiseForgotten = "promise-forgotten";
+    /// A moved replica counts before it has the data, so the old replica is deleted too early.
+    ReplicaCountedEarly = "replica-counted-early";
+    /// A program skips an entry of a newer format version instead of stopping.
+    NewerEntrySkipped = "newer-entry-skipped";
+    /// A recorded turn runs again with the current version of its type, although the node has the turn's own version.
+    TurnOfWrongVersion = "turn-of-wrong-version";
+    /// A backup lacks the recorded replies.
+    BackupWithoutReplies = "backup-without-replies";
+    /// A handler continues without recording its action's result.
+    ActionNotRecorded = "action-not-recorded";
+    /// A checkpoint counts as durable although a topic's segment is not synced.
+    SegmentNotSynced = "segment-not-synced";
+    /// After a crash, a topic's segment keeps the bytes that were written after the last checkpoint.
+    SegmentNotTruncated = "segment-not-truncated";
+    /// A producer's repeated batch is stored again.
+    BatchCountedTwice = "batch-counted-twice";
+}
+
+/// Whether this build supports planted bugs.
+pub const BUILT_IN: bool = cfg!(all(feature = "planted-bugs", debug_assertions));
+
+static PLANTED: AtomicU8 = AtomicU8::new(u8::MAX);
+static SIMULATING: AtomicBool = AtomicBool::new(false);
+
+/// Plants a bug in this process. Replaces the one planted before. Has no effect unless [`BUILT_IN`].
+pub fn plant(bug: Bug) {
+    PLANTED.store(bug as u8, Ordering::SeqCst);
+}
+
+/// Returns whether this bug is planted.
+#[inline(always)]
+pub fn planted(bug: Bug) -> bool {
+    BUILT_IN && PLANTED.load(Ordering::Relaxed) == bug as u8
+}
+
+/// Marks this process as a simulator. Has no effect unless [`BUILT_IN`].
+pub fn begin_simulation() {
+    SIMULATING.store(true, Ordering::SeqCst);
+}
+
+/// Returns whether this process is a simulator, in which servers make rare situations frequent.
+#[inline(always)]
+pub fn simulating() -> bool {
+    BUILT_IN && SIMULATING.load(Ordering::Relaxed)
+}

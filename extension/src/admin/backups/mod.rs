@@ -1,0 +1,137 @@
+//! `afdg.admin.v1.Backups`: snapshots, restores and imports. Extensions keep no state for them, so each request may go to
+//! another extension.
+
+mod restore;
+mod snapshot;
+
+use crate::{
+    access::signed,
+    admin::{agents::call_each, cluster::time_for},
+    grpc::key_field::{check_public, parse_agent},
+};
+use afdg_catalog_client::{CatalogClient, Routes};
+use afdg_proto::{
+    pb::{
+        admin::{
+            BeginRestoreRequest, BeginRestoreResponse, CreateSnapshotRequest, CreateSnapshotResponse,
+            FinishRestoreRequest, FinishRestoreResponse, ImportAgentsRequest, ImportAgentsResponse,
+            ReadSnapshotRequest, ReadSnapshotResponse, RestoreRowsRequest, RestoreRowsResponse,
+            UpdateSnapshotRequest, UpdateSnapshotResponse, backups_server::Backups,
+        },
+        internal::{RecordActionRequest, record_action_request::Action},
+    },
+    status::of_call_error,
+};
+use afdg_router::Router;
+use afdg_types::{
+    CallError, GridError, Reason,
+    import::{IMPORT_METHOD, Import},
+    limits::IMPORT_AGENTS_MAX,
+};
+use std::sync::Arc;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+
+pub(crate) struct BackupsAdmin {
+    pub(crate) catalog: CatalogClient,
+    pub(crate) router: Router,
+}
+
+#[tonic::async_trait]
+impl Backups for BackupsAdmin {
+    async fn create_snapshot(
+        &self,
+        request: Request<CreateSnapshotRequest>,
+    ) -> Result<Response<CreateSnapshotResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        reply(snapshot::create(&self.router, &self.catalog, request.into_inner(), until).await)
+    }
+
+    async fn read_snapshot(
+        &self,
+        request: Request<ReadSnapshotRequest>,
+    ) -> Result<Response<ReadSnapshotResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        reply(snapshot::read(&self.router, request.into_inner(), until).await)
+    }
+
+    async fn update_snapshot(
+        &self,
+        request: Request<UpdateSnapshotRequest>,
+    ) -> Result<Response<UpdateSnapshotResponse>, Status> {
+        snapshot::update(&self.router, request.into_inner()).await;
+        reply(Ok(UpdateSnapshotResponse {}))
+    }
+
+    async fn begin_restore(
+        &self,
+        request: Request<BeginRestoreRequest>,
+    ) -> Result<Response<BeginRestoreResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        reply(
+            restore::begin(&self.router, &self.catalog, signed(request, |request| &mut request.actor), until)
+                .await,
+        )
+    }
+
+    async fn restore_rows(
+        &self,
+        request: Request<RestoreRowsRequest>,
+    ) -> Result<Response<RestoreRowsResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        reply(restore::put(&self.router, request.into_inner(), until).await)
+    }
+
+    async fn finish_restore(
+        &self,
+        request: Request<FinishRestoreRequest>,
+    ) -> Result<Response<FinishRestoreResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        reply(restore::finish(&self.router, request.into_inner(), until).await)
+    }
+
+    async fn import_agents(
+        &self,
+        request: Request<ImportAgentsRequest>,
+    ) -> Result<Response<ImportAgentsResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        reply(self.import(signed(request, |request| &mut request.actor), until).await)
+    }
+}
+
+impl BackupsAdmin {
+    async fn import(
+        &self,
+        request: ImportAgentsRequest,
+        until: Instant,
+    ) -> Result<ImportAgentsResponse, CallError> {
+        let ImportAgentsRequest { agents, actor, reason } = request;
+        if agents.len() > IMPORT_AGENTS_MAX {
+            let text = format!("{} agents are more than {IMPORT_AGENTS_MAX} at once", agents.len());
+            return Err(GridError::malformed("agents", text).into());
+        }
+        let Some(first) = agents.keys().min().cloned() else { return Ok(ImportAgentsResponse::default()) };
+        let imports = agents.into_iter().map(|(agent, data)| {
+            // The agent's node reports data that can't be decoded.
+            let schedules = Import::decode(&data).map(|import| import.schedules).unwrap_or_default();
+            schedules.iter().try_for_each(|schedule| check_public(&schedule.to))?;
+            Ok((parse_agent(&agent)?, data))
+        });
+        let imports: Vec<_> = imports.collect::<Result<_, GridError>>()?;
+        let (action, count) = (Action::ImportAgents.into(), imports.len() as u32);
+        let record = RecordActionRequest { actor, reason, action, count, first, filter: String::new() };
+        self.catalog.record_action(record, until.saturating_duration_since(Instant::now())).await?;
+        let failures = call_each(&self.router, IMPORT_METHOD, imports, until).await;
+        Ok(ImportAgentsResponse { failures: failures.into_iter().collect() })
+    }
+}
+
+/// Returns the routes, once they contain all regions.
+fn ready_routes(router: &Router) -> Result<Arc<Routes>, GridError> {
+    let not_ready = || GridError::new(Reason::NotReady, "the cluster's regions have not started yet");
+    Some(router.routes()).filter(|routes| routes.ready).ok_or_else(not_ready)
+}
+
+fn reply<T>(result: Result<T, CallError>) -> Result<Response<T>, Status> {
+    result.map(Response::new).map_err(|error| of_call_error(&error, ""))
+}

@@ -1,0 +1,12 @@
+//! The services of `afdg.admin.v1`, and their queries to the leaders of regions.
+
+pub(crate) mod activity;
+pub(crate) mod agents;
+pub(crate) mod backups;
+pub(crate) mod blocked_agents;
+pub(crate) mod cluster;
+pub(crate) mod dead_letters;
+pub(crate) mod page_tokens;
+pub(crate) mod region_questions;
+pub(crate) mod schedules;
+pub(crate) mod search;

@@ -1,0 +1,435 @@
+//! Passes each request to the service that its path names. Refuses requests that are not gRPC, and adds
+//! details to errors of the gRPC framework.
+
+use crate::{
+    access::{Access, Who},
+    admin::{
+        agents::AgentsAdmin, backups::BackupsAdmin, cluster::ClusterAdmin, dead_letters::DeadLettersAdmin,
+        schedules::SchedulesAdmin,
+    },
+    budget::Budget,
+    caller::Caller,
+    config::{ADMIN_TIME_DEFAULT, ENVELOPE_BYTES_MAX},
+    groups::{Groups, GroupsAdmin},
+    grpc::{
+        agent_calls,
+        encodings::{self, ACCEPT_ENCODING, ENCODINGS},
+        grid::Grid,
+        health::HealthService,
+        intake::Intake,
+        reflection::Reflection,
+    },
+    topics::{TopicDirectory, TopicsService, Unread},
+};
+use afdg_catalog_client::TypeInfo;
+use afdg_proto::{
+    pb::{
+        admin::{
+            agents_server::AgentsServer, backups_server::BackupsServer, cluster_server::ClusterServer,
+            dead_letters_server::DeadLettersServer, groups_server::GroupsServer,
+            schedules_server::SchedulesServer, topics_server::TopicsServer as TopicsAdminServer,
+        },
+        v1::{grid_server::GridServer, topics_server::TopicsServer},
+    },
+    status::{of_grid_error, without_details},
+};
+use afdg_types::{
+    GridError, Reason, Remote,
+    limits::{FRAME_BYTES_MAX, GRPC_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX},
+    topics::BATCH_BYTES_MAX,
+};
+use bytes::{Buf, Bytes};
+use futures::{
+    FutureExt, TryFutureExt,
+    future::{BoxFuture, MapOk},
+};
+use http::{HeaderValue, Method, StatusCode, Version, header};
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    task::{Context, Poll},
+};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status, body::Body};
+use tonic_reflection::pb::{
+    v1::server_reflection_server::ServerReflectionServer as ReflectionV1,
+    v1alpha::server_reflection_server::ServerReflectionServer as ReflectionV1Alpha,
+};
+use tower::Service;
+
+/// Maximum message size of the built-in services: a request and the fields around it.
+const ENVELOPED_BYTES_MAX: usize = MESSAGE_BYTES_MAX + ENVELOPE_BYTES_MAX;
+/// Maximum size of a reflection request, which contains only names.
+const REFLECTION_BYTES_MAX: usize = 64 * 1024;
+
+/// Applies the size limits and the compression of all built-in services.
+macro_rules! built_in {
+    ($service:expr, $request_bytes_max:expr) => {{
+        let service = $service
+            .max_decoding_message_size($request_bytes_max)
+            .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
+        ENCODINGS
+            .into_iter()
+            .fold(service, |service, encoding| service.accept_compressed(encoding).send_compressed(encoding))
+    }};
+}
+pub(crate) use built_in;
+
+/// The services of one port. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Gateway {
+    health: HealthService,
+    /// Shared, because the gateway is cloned for each request.
+    main: Arc<MainServices>,
+    /// Limits the memory of requests that are being received.
+    receiving: Budget,
+    /// The client, as far as its connection proves who it is.
+    who: Who,
+    closing: Closing,
+    unread: Unread,
+}
+
+/// Part of a request for a stream. Cancelled when the request's connection is about to be closed.
+#[derive(Clone, Default)]
+pub(crate) struct Closing(pub(crate) Arc<CancellationToken>);
+
+/// All services except health.
+struct MainServices {
+    access: Arc<Access>,
+    /// Calls agents, whose types are services too.
+    caller: Caller,
+    grid: GridServer<Grid>,
+    topics: TopicsServer<TopicsService>,
+    cluster: ClusterServer<ClusterAdmin>,
+    agents: AgentsServer<AgentsAdmin>,
+    dead_letters: DeadLettersServer<DeadLettersAdmin>,
+    groups: GroupsServer<GroupsAdmin>,
+    schedules: SchedulesServer<SchedulesAdmin>,
+    backups: BackupsServer<BackupsAdmin>,
+    topics_admin: TopicsAdminServer<TopicDirectory>,
+    reflection_v1: ReflectionV1<Reflection>,
+    reflection_v1alpha: ReflectionV1Alpha<Reflection>,
+}
+
+impl Gateway {
+    pub(crate) fn new(
+        caller: Caller,
+        grid: Grid,
+        cluster: ClusterAdmin,
+        topics: TopicsService,
+        health: HealthService,
+        receiving: Budget,
+    ) -> Self {
+        let router = caller.router.clone();
+        let reflection = Reflection::new(router.clone());
+        let access = Arc::clone(&caller.access);
+        let letters = DeadLettersAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
+        let groups =
+            GroupsAdmin::new(Groups::new(router.clone()), topics.directory.clone(), Arc::clone(&access));
+        let schedules = SchedulesAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
+        let agents =
+            AgentsAdmin { catalog: cluster.catalog.clone(), router: router.clone(), caller: caller.clone() };
+        let backups = BackupsAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
+        let main = MainServices {
+            access,
+            caller,
+            grid: built_in!(GridServer::new(grid), ENVELOPED_BYTES_MAX),
+            cluster: built_in!(ClusterServer::new(cluster), ENVELOPED_BYTES_MAX),
+            agents: built_in!(AgentsServer::new(agents), ENVELOPED_BYTES_MAX),
+            dead_letters: built_in!(DeadLettersServer::new(letters), ENVELOPED_BYTES_MAX),
+            groups: built_in!(GroupsServer::new(groups), ENVELOPED_BYTES_MAX),
+            schedules: built_in!(SchedulesServer::new(schedules), ENVELOPED_BYTES_MAX),
+            // A row can be larger than the largest request, which it contains.
+            backups: built_in!(BackupsServer::new(backups), FRAME_BYTES_MAX)
+                .max_encoding_message_size(FRAME_BYTES_MAX),
+            topics_admin: built_in!(TopicsAdminServer::new(topics.directory.clone()), ENVELOPED_BYTES_MAX),
+            topics: built_in!(TopicsServer::new(topics), BATCH_BYTES_MAX + ENVELOPE_BYTES_MAX),
+            reflection_v1: built_in!(ReflectionV1::new(reflection.clone()), REFLECTION_BYTES_MAX),
+            reflection_v1alpha: built_in!(ReflectionV1Alpha::new(reflection), REFLECTION_BYTES_MAX),
+        };
+        Self {
+            health,
+            main: Arc::new(main),
+            receiving,
+            who: Who::nobody(),
+            closing: Closing::default(),
+            unread: Unread::new(),
+        }
+    }
+
+    /// Returns the services for one connection.
+    pub(crate) fn of_connection(mut self, remote: &Remote, closing: &CancellationToken) -> Self {
+        self.who = Who::of_connection(remote);
+        self.closing = Closing(Arc::new(closing.clone()));
+        self.unread = self.unread.of_connection();
+        self
+    }
+
+    /// Checks whether the client that sends `headers` may use the console.
+    pub(crate) async fn check_console(&self, headers: &http::HeaderMap) -> Result<(), GridError> {
+        let access = &self.main.access;
+        access.ready().await?;
+        access.check_console(&access.identify(&self.who, headers)?)
+    }
+
+    /// Returns an agent type, if the client that sends `headers` may know it.
+    pub(crate) async fn agent_type(
+        &self,
+        headers: &http::HeaderMap,
+        name: &str,
+    ) -> Result<Arc<TypeInfo>, Status> {
+        let MainServices { access, caller, .. } = &*self.main;
+        let found = async {
+            access.ready().await?;
+            access.check_type(&access.identify(&self.who, headers)?, name)?;
+            caller.router.agent_type(name, Instant::now() + ADMIN_TIME_DEFAULT).await
+        };
+        found.await.map_err(|error| of_grid_error(&error))
+    }
+
+    /// Wraps the request's body in an [`Intake`], which limits memory and time while the body is received.
+    fn intake<B>(&self, mut request: http::Request<B>) -> http::Request<Body>
+    where
+        B: http_body::Body + Send + Unpin + 'static,
+        B::Data: Buf,
+        B::Error: Into<tonic::codegen::StdError>,
+    {
+        let is_stream = is_stream(request.uri().path());
+        if is_stream {
+            request.extensions_mut().insert(self.closing.clone());
+        }
+        if request.uri().path().ends_with("afdg.v1.Topics/Read") {
+            request.extensions_mut().insert(self.unread.clone());
+        }
+        let share = self.receiving.share();
+        request.map(|body| {
+            Body::new(if is_stream {
+                Intake::of_stream(body, share)
+            } else {
+                Intake::of_message(body, share)
+            })
+        })
+    }
+
+    /// Passes the request to the service that its path names, if the client may call it.
+    fn call_service(&mut self, request: http::Request<Body>) -> Answer {
+        if service_and_method(&request).0 == "grpc.health.v1.Health" {
+            return self.health.call(request);
+        }
+        if self.main.access.is_ready() {
+            return self.main.call(&self.who, request);
+        }
+        let (main, who) = (Arc::clone(&self.main), self.who.clone());
+        Box::pin(async move {
+            match main.access.ready().await {
+                Ok(()) => main.call(&who, request).await,
+                Err(error) => Ok(of_grid_error(&error).into_http()),
+            }
+        })
+    }
+}
+
+/// Splits the path `/SERVICE/METHOD` of a request.
+fn service_and_method(request: &http::Request<Body>) -> (&str, &str) {
+    let path = request.uri().path().trim_start_matches('/');
+    path.split_once('/').unwrap_or((path, ""))
+}
+
+impl MainServices {
+    /// Every name other than those of the built-in services is taken as an agent type.
+    fn call(&self, of_connection: &Who, mut request: http::Request<Body>) -> Answer {
+        let identified = self.access.identify(of_connection, request.headers());
+        let (service, method) = service_and_method(&request);
+        let checked =
+            identified.and_then(|who| self.access.check_service(&who, service, method).map(|()| who));
+        let service = service.to_owned();
+        match checked {
+            Ok(who) => request.extensions_mut().insert(who),
+            Err(error) => return Box::pin(std::future::ready(Ok(of_grid_error(&error).into_http()))),
+        };
+        match service.as_str() {
+            "afdg.v1.Grid" => self.grid.clone().call(request),
+            "afdg.v1.Topics" => self.topics.clone().call(request).and_then(Unread::encode).boxed(),
+            "afdg.admin.v1.Cluster" => self.cluster.clone().call(request),
+            "afdg.admin.v1.Agents" => self.agents.clone().call(request),
+            "afdg.admin.v1.DeadLetters" => self.dead_letters.clone().call(request),
+            "afdg.admin.v1.Groups" => self.groups.clone().call(request),
+            "afdg.admin.v1.Schedules" => self.schedules.clone().call(request),
+            "afdg.admin.v1.Backups" => self.backups.clone().call(request),
+            "afdg.admin.v1.Topics" => self.topics_admin.clone().call(request),
+            "grpc.reflection.v1.ServerReflection" => self.reflection_v1.clone().call(request),
+            "grpc.reflection.v1alpha.ServerReflection" => self.reflection_v1alpha.clone().call(request),
+            _ => {
+                let caller = self.caller.of(request.extensions());
+                Box::pin(async move { Ok(agent_calls::serve(caller, request).await) })
+            }
+        }
+    }
+}
+
+fn is_stream(path: &str) -> bool {
+    path == "/afdg.v1.Grid/Pipe" || path.starts_with("/grpc.reflection.")
+}
+
+type Answer = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+
+impl<B> Service<http::Request<B>> for Gateway
+where
+    B: http_body::Body + Send + Unpin + 'static,
+    B::Data: Buf,
+    B::Error: Into<tonic::codegen::StdError>,
+{
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = MapOk<Answer, fn(http::Response<Body>) -> http::Response<Body>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<B>) -> Self::Future {
+        let answer = match not_grpc(request.version(), request.method(), request.headers()) {
+            Some(answer) => std::future::ready(Ok(answer)).boxed(),
+            None => {
+                let mut request = self.intake(request);
+                encodings::choose_for_answer(request.headers_mut());
+                self.call_service(request)
+            }
+        };
+        answer.map_ok(explained)
+    }
+}
+
+/// Returns a readable HTTP response if the request is not gRPC, for example because it comes from a browser.
+fn not_grpc(version: Version, method: &Method, headers: &http::HeaderMap) -> Option<http::Response<Body>> {
+    let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    let (status, what) = if version < Version::HTTP_2 {
+        (StatusCode::HTTP_VERSION_NOT_SUPPORTED, "This request came over HTTP/1.")
+    } else if *method != Method::POST {
+        (StatusCode::METHOD_NOT_ALLOWED, "A gRPC call is a POST.")
+    } else if !is_grpc(content_type) {
+        (StatusCode::UNSUPPORTED_MEDIA_TYPE, "A gRPC call has the content type application/grpc.")
+    } else {
+        return None;
+    };
+    let text = format!(
+        "{what} This is an AFDG extension: it speaks gRPC over HTTP/2. \
+         Call agents with a gRPC client; server reflection tells which there are.\n"
+    );
+    let mut response = http::Response::new(Body::new(OneChunk(Some(Bytes::from(text)))));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    if status == StatusCode::METHOD_NOT_ALLOWED {
+        headers.insert(header::ALLOW, HeaderValue::from_static("POST"));
+    }
+    Some(response)
+}
+
+/// Returns `true` for `application/grpc`, optionally followed by `+proto` or parameters.
+fn is_grpc(content_type: &[u8]) -> bool {
+    let Some(suffix) = content_type.strip_prefix(b"application/grpc") else { return false };
+    let parameters = suffix.strip_prefix(b"+proto").unwrap_or(suffix);
+    matches!(parameters.first(), None | Some(b';' | b' '))
+}
+
+struct OneChunk(Option<Bytes>);
+
+impl http_body::Body for OneChunk {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: std::pin::Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<http_body::Frame<Bytes>, Infallible>>> {
+        Poll::Ready(self.0.take().map(|chunk| Ok(http_body::Frame::data(chunk))))
+    }
+}
+
+/// Adds details to an error that the framework returned because it could not read the request.
+fn explained(response: http::Response<Body>) -> http::Response<Body> {
+    let is_error = response.headers().get("grpc-status").is_some_and(|code| code != "0");
+    if !is_error || response.headers().contains_key("grpc-status-details-bin") {
+        return response;
+    }
+    let Some(status) = Status::from_header_map(response.headers()) else { return response };
+    let Some(encodings) = response.headers().get(ACCEPT_ENCODING) else { return explain(status).into_http() };
+    // The request has an unsupported encoding. Keep the header with the supported ones. The text repeats
+    // input of the client, so its length must be limited.
+    let mut explained = without_details(status.code(), status.message()).into_http();
+    explained.headers_mut().insert(ACCEPT_ENCODING, encodings.clone());
+    explained
+}
+
+/// Adds details to a status without any. AFDG's own errors have details, so such a status comes from the
+/// framework, which could not read the request.
+pub(crate) fn explain(status: Status) -> Status {
+    if !status.details().is_empty() {
+        return status;
+    }
+    let message = status.message();
+    match status.code() {
+        Code::OutOfRange | Code::ResourceExhausted => of_grid_error(
+            &GridError::new(Reason::MessageTooLarge, format!("the message is too large: {message}"))
+                .with("bytes_max", MESSAGE_BYTES_MAX),
+        ),
+        Code::Internal => of_grid_error(
+            &GridError::new(Reason::RequestMalformed, format!("the request can't be read: {message}"))
+                .with("field", "request"),
+        ),
+        Code::Unimplemented if message.is_empty() => of_grid_error(
+            &GridError::new(Reason::UnknownMethod, "the service has no such method")
+                .with("resource_type", "method"),
+        ),
+        _ => status,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_proto::status::to_call_error;
+    use afdg_types::CallError;
+
+    #[test]
+    fn only_grpc_over_http2_passes() {
+        let of = |version, method, content_type: &str| {
+            let mut headers = http::HeaderMap::new();
+            headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
+            not_grpc(version, &method, &headers).map(|response| response.status().as_u16())
+        };
+        for good in ["application/grpc", "application/grpc+proto", "application/grpc;charset=utf-8"] {
+            assert_eq!(of(Version::HTTP_2, Method::POST, good), None, "{good}");
+        }
+        for bad in ["", "application/json", "application/grpc+json", "application/grpc-web"] {
+            assert_eq!(of(Version::HTTP_2, Method::POST, bad), Some(415), "{bad}");
+        }
+        assert_eq!(of(Version::HTTP_2, Method::GET, "application/grpc"), Some(405));
+        assert_eq!(of(Version::HTTP_11, Method::POST, "application/grpc"), Some(505));
+    }
+
+    #[test]
+    fn the_frameworks_errors_get_our_reasons() {
+        let reason = |status| match to_call_error(&explained(Status::into_http(status)).into_status()) {
+            CallError::Grid(error) => error.reason,
+            CallError::Agent(error) => panic!("{error:?}"),
+        };
+        assert_eq!(reason(Status::out_of_range("length too large")), Reason::MessageTooLarge);
+        assert_eq!(reason(Status::internal("Unexpected EOF")), Reason::RequestMalformed);
+        assert_eq!(reason(Status::unimplemented("")), Reason::UnknownMethod);
+        let own = of_grid_error(&GridError::new(Reason::Internal, "a defect"));
+        assert_eq!(reason(own), Reason::Internal);
+    }
+
+    trait IntoStatus {
+        fn into_status(self) -> Status;
+    }
+
+    impl IntoStatus for http::Response<Body> {
+        fn into_status(self) -> Status {
+            Status::from_header_map(self.headers()).unwrap()
+        }
+    }
+}

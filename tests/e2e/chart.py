@@ -1,0 +1,134 @@
+"""Renders the Helm chart with the sets of values that the checks use."""
+
+import json
+import pathlib
+import subprocess
+
+import yaml
+
+CHART = pathlib.Path(__file__).resolve().parents[2] / "deploy/helm/afdg"
+
+# Every option of the chart, with other values than the defaults.
+EVERYTHING = {
+    "image": {"repository": "mirror/afdg", "digest": f"sha256:{'0' * 64}", "pullPolicy": "Always"},
+    "imagePullSecrets": ["mirror"],
+    "peerToken": {"existingSecret": "shared"},
+    "operatorToken": {"existingSecret": "operator"},
+    "tls": {
+        "mode": "cert-manager",
+        "issuer": {"name": "private", "kind": "ClusterIssuer"},
+        "hosts": ["grid.example.com"],
+        "clientSecret": "public-certificate",
+    },
+    "bootstrap": {"regions": 256, "replicas": 5, "nodes": 6},
+    "separateMachines": False,
+    "catalog": {
+        "replicas": 5,
+        "initialServers": 1,
+        "settings": {
+            "log": "debug",
+            "log_format": "json",
+            "lease_ms": 3000,
+            "dead_after_ms": 90_000,
+            "drain_ms_max": 5000,
+            "timing": {"heartbeat_ms": 200, "election_min_ms": 900, "election_max_ms": 1500},
+        },
+        "storage": {"size": "20Gi", "className": "fast"},
+        "podTemplate": {"metadata": {"annotations": {"team": "grid"}}, "spec": {"priorityClassName": "high"}},
+    },
+    "regionNode": {
+        "replicas": 6,
+        "drain": {"timeout": "1h"},
+        "settings": {
+            "log": "debug",
+            "log_format": "json",
+            "cache_bytes": 2**30,
+            "disk_reserve_bytes": 2**31,
+            "accept_older_data": True,
+            "accept_incompatible_types": True,
+            "traces": {"endpoint": "http://collector:4317"},
+            "timing": {"heartbeat_ms": 200, "election_min_ms": 900, "election_max_ms": 1500},
+            "checkpoints": {"region_dirty_bytes": 2**26, "wal_bytes": 2**29, "memory_bytes": 2**28},
+        },
+        "storage": {"size": "1Ti", "className": "local"},
+        "podTemplate": {
+            "spec": {
+                "affinity": None,
+                "containers": [
+                    {
+                        "name": "region-node",
+                        "env": [{"name": "SHOP", "value": "north"}],
+                        "volumeMounts": [{"name": "scratch", "mountPath": "/tmp"}],
+                    }
+                ],
+                "volumes": [{"name": "scratch", "emptyDir": {}}],
+            }
+        },
+    },
+    "extension": {
+        "replicas": None,
+        "settings": {
+            "log": "debug",
+            "log_format": "json",
+            "drain_delay_ms": 9000,
+            "tokens": "/run/identities/tokens",
+            "jwt": {"keys": "/run/identities/keys.json", "issuer": "login", "audience": "grid"},
+            "traces": {"endpoint": "http://collector:4317", "sample_ratio": 0.5},
+        },
+        "console": {"enabled": True, "hosts": ["console.example.com"]},
+        "kafka": {"enabled": True, "createTopics": True},
+        "service": {
+            "type": "LoadBalancer",
+            "annotations": {"example.com/internal": "true"},
+            "loadBalancerSourceRanges": ["10.0.0.0/8"],
+        },
+        "ingress": {
+            "enabled": True,
+            "className": "public",
+            "annotations": {"example.com/protocol": "grpc"},
+            "host": "grid.example.com",
+            "tlsSecret": "grid-certificate",
+        },
+    },
+    "zones": {"lookup": {"enabled": True}},
+    "networkPolicy": {"clients": [{"podSelector": {"matchLabels": {"app": "shop"}}}]},
+    "podMonitor": {"enabled": True, "alerts": True, "dashboard": True, "labels": {"release": "prometheus"}},
+    "test": {"call": ["bank.v1.Account/test", "GetBalance"]},
+    "extraObjects": [
+        {
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": "{{ .Release.Name }}-extra"},
+            "data": {"endpoint": '{{ include "afdg.endpoint" . }}'},
+        }
+    ],
+    "global": {"region": "north"},
+    "enabled": True,
+}
+
+OWN_AGENTS = {"regionNode": {"image": {"repository": "shop/agents", "tag": "1.4"}}, "tls": {"mode": "off"}}
+
+BEHIND_A_PROXY = {"tls": {"mode": "secrets", "clients": False}}
+
+# Release name and values. All are installed in the same namespace.
+RELEASES = {
+    "afdg": {},
+    "everything": EVERYTHING,
+    "own-agents": OWN_AGENTS,
+    "behind-a-proxy": BEHIND_A_PROXY,
+}
+
+
+class Refused(Exception):
+    """Helm did not render the chart. The text is Helm's error message."""
+
+
+def render(release="afdg", values=None):
+    """Returns the documents that `helm install` would create, including its hooks."""
+    command = ["helm", "template", release, str(CHART), "--namespace", "grid", "--values", "-"]
+    done = subprocess.run(
+        command, input=json.dumps(values or {}), capture_output=True, text=True, check=False
+    )
+    if done.returncode != 0:
+        raise Refused(done.stderr.strip())
+    return [document for document in yaml.safe_load_all(done.stdout) if document]

@@ -1,0 +1,143 @@
+#!/usr/bin/env python3
+"""Updates a grid under load, rolls it back, updates it again and raises its format version.
+
+No call of a stock gRPC client may fail, and every message must take effect once.
+"""
+
+import concurrent.futures
+import json
+import pathlib
+import random
+import re
+import shlex
+import subprocess
+import tempfile
+import threading
+import time
+
+from local_grid import SERVERS, LocalGrid, argument_parser, field, wait_until
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+UPGRADE = ["cluster", "upgrade", "--reason=test"]
+CREATE_TOPIC = ["topic", "create", "events", "--reason=test"]
+CLIENTS = 4
+# Time for which each mixture of programs serves the clients, in seconds.
+MIXTURE_SECONDS = 0.3
+# Encoded integer fields with the value 1.
+SECOND_IS_1, THIRD_IS_1 = b"\x10\x01", b"\x18\x01"
+
+
+def binary_of(earlier):
+    """Returns the path of a binary. Builds it if `earlier` is a commit."""
+    if pathlib.Path(earlier).is_file():
+        return pathlib.Path(earlier).resolve()
+    target = ROOT / "target/earlier"
+    with tempfile.TemporaryDirectory() as source:
+        archive = subprocess.check_output(["git", "archive", earlier], cwd=ROOT)
+        # With current modification times, cargo does not mistake the files for those of its last build.
+        subprocess.run(["tar", "-xm"], input=archive, cwd=source, check=True)
+        subprocess.run(
+            ["cargo", "build", "--release", "--locked", "--target-dir", target], cwd=source, check=True
+        )
+    return target / "release/afdg"
+
+
+def imitate_earlier(afdg, folder):
+    """Returns a script that runs `afdg` as a program of the previous format version."""
+    version = int(re.search(r" FORMAT_VERSION: u32 = (\d+)", (ROOT / "crates/types/src/limits.rs").read_text())[1])
+    script = pathlib.Path(folder) / "earlier"
+    script.write_text(
+        f'#!/bin/sh\nAFDG_TEST_FORMAT_VERSION={version - 1} exec {shlex.quote(str(afdg))} "$@"\n'
+    )
+    script.chmod(0o755)
+    return script
+
+
+def run_client(channel, key, stop):
+    """Pays 1 cent into the account `total` and adds 1 to the counter `total`, again and again."""
+    later = [("afdg-mode", "send"), ("afdg-delay", "2s")]
+    messages = [
+        ("/bank.v1.Account/Deposit", field(1, key) + SECOND_IS_1, []),
+        ("/bank.v1.Account/Transfer", field(1, key) + field(2, b"total") + THIRD_IS_1, []),
+        ("/counter.v1.Counter/Add", field(1, b"total") + SECOND_IS_1, later),
+    ]
+    rounds = 0
+    while not stop.is_set():
+        for path, request, metadata in messages:
+            channel.unary_unary(path)(request, metadata=metadata, timeout=10)
+        rounds += 1
+    return rounds
+
+
+def restart(grid, server, binary):
+    grid.running[server].terminate()
+    assert grid.running[server].wait(timeout=60) == 0
+    grid.commands[server][0] = binary
+    grid.start(server)
+
+
+def roll(grid, binary):
+    order = random.sample(list(grid.commands), len(grid.commands))
+    print(f"{binary}: {' '.join(order)}")
+    for server in order:
+        restart(grid, server, binary)
+        time.sleep(MIXTURE_SECONDS)
+        wait_until(f"the grid is healthy after the restart of {server}", lambda: grid.run("status"))
+
+
+def change_versions(grid, earlier, current):
+    for binary in [current, earlier, current]:
+        roll(grid, binary)
+    assert "afdg cluster upgrade" in grid.output("status"), "the earlier program needs a lower format version"
+    grid.output("backup", "create", grid.folder / "backups")
+    refused = grid.execute(*CREATE_TOPIC)
+    assert refused.returncode != 0 and "cluster upgrade" in " ".join(refused.stderr.split()), refused
+    print(grid.output(*UPGRADE), end="")
+    grid.output(*CREATE_TOPIC)
+    grid.output("topic", "publish", "events", "upgraded")
+    # The servers now read logs and rows with both format versions.
+    roll(grid, current)
+    assert grid.output("topic", "read", "events").count("upgraded") == 1
+
+
+def main():
+    parser = argument_parser(__doc__)
+    parser.add_argument(
+        "--earlier", type=binary_of, help="a commit, or a binary; by default, --afdg imitates one"
+    )
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory() as folder:
+        check(arguments.earlier or imitate_earlier(arguments.afdg, folder), arguments.afdg)
+
+
+def check(earlier, current):
+    with (
+        LocalGrid(earlier, servers=[*SERVERS, "catalog-2", "catalog-3", "extension-2"]) as grid,
+        grid.connect() as channel,
+        concurrent.futures.ThreadPoolExecutor(CLIENTS) as threads,
+    ):
+        grid.afdg, stop = current, threading.Event()
+        clients = [threads.submit(run_client, channel, b"%d" % number, stop) for number in range(CLIENTS)]
+        try:
+            change_versions(grid, earlier, current)
+        finally:
+            stop.set()
+        rounds = sum(client.result() for client in clients)
+
+        def read(agent, method, name):
+            return int(json.loads(grid.output("call", agent, method))[name])
+
+        assert read("bank.v1.Account/total", "GetBalance", "cents") == rounds
+        # Waiting for the right total could miss a repeated send.
+        describe = ["agent", "describe", "counter.v1.Counter/total", "-ojson"]
+        wait_until("no send waits", lambda: json.loads(grid.output(*describe))["sends"] == 0)
+        assert read("counter.v1.Counter/total", "Get", "value") == rounds
+        print(f"{3 * rounds} messages, no failure")
+
+        restart(grid, "node-1", earlier)
+        assert grid.running["node-1"].wait(timeout=60) != 0
+        print("the earlier program is refused:", grid.log("node-1").splitlines()[-1])
+
+
+if __name__ == "__main__":
+    main()

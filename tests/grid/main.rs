@@ -1,0 +1,14 @@
+//! Tests of whole grids in one process. They are one program, so that the servers are linked once.
+
+mod calls;
+mod changes;
+mod decoders;
+mod dependencies;
+mod limits;
+mod scatter;
+mod scatter_load;
+mod schedules;
+mod sends;
+mod servers;
+mod topics;
+mod turns;

@@ -1,0 +1,334 @@
+//! The grid under test, and the tools that inject faults, as far as permissions and programs are available.
+
+use super::{Fault, Kind, LeaderDeath, Servers, programs};
+use crate::chaos::{network::Network, rights, shim::Shim, small_disk::SmallDisk};
+use afdg_dev_grid::{PortClaims, free_addresses};
+use afdg_proto::pb::admin::{GetStatusRequest, cluster_client::ClusterClient};
+use afdg_runtime::{World, process::EXIT_SERVER_FAILED};
+use afdg_tests::{
+    client::Client,
+    cluster::Cluster,
+    processes::{Options, Place, Processes, Server},
+    register::v1::{WriteRequest, WriteResponse},
+};
+use anyhow::{Context, bail, ensure};
+use clap::ValueEnum;
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    ffi::OsString,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tonic::transport::Endpoint;
+
+const REPLICAS: usize = 3;
+/// One more, so that replicas can move.
+const NODES: usize = REPLICAS + 1;
+/// Bytes of changed rows that trigger a checkpoint. Small, so that short runs include checkpoints and
+/// snapshots.
+const REGION_DIRTY_BYTES: u64 = 128 * 1024;
+/// Time limit for a server to exit after its disk starts to fail.
+const END_LIMIT: Duration = Duration::from_secs(30);
+/// A region node logs this when it accepts no entries because its disk is full.
+const PAUSED: &str = "replicas on this server take no entries";
+/// Size of the values that use up the log's preallocated space on a full disk.
+const BALLAST_BYTES: usize = 256 * 1024;
+/// Number of registers that receive such values.
+const BALLAST: usize = 64;
+const BALLAST_PAUSE: Duration = Duration::from_millis(50);
+const ASK_LIMIT: Duration = Duration::from_secs(3);
+
+/// A grid, and everything that is needed to inject faults into it.
+pub struct Testbed {
+    pub grid: Processes,
+    pub servers: Servers,
+    network: Option<Network>,
+    shim: Option<Shim>,
+    /// A small disk, and the name of the region node that uses it.
+    small_disk: Option<(String, SmallDisk)>,
+    /// Faults that can't be injected here, and why.
+    pub missing: BTreeMap<Kind, String>,
+    _ports: PortClaims,
+}
+
+pub struct TestbedOptions<'a> {
+    /// The program `afdg`.
+    pub afdg: &'a Path,
+    /// The folder in which the grid's folder is created.
+    pub folder: &'a Path,
+    /// Duration of the run. A longer run needs a larger small disk.
+    pub duration: Duration,
+    /// Why the run has no separate namespaces, or `None` if it has.
+    pub unenclosed: Option<&'a str>,
+}
+
+impl Testbed {
+    /// Creates the grid's configuration and the fault tools. Starts no server.
+    pub async fn build(
+        TestbedOptions { afdg, folder: parent, duration, unenclosed }: TestbedOptions<'_>,
+    ) -> anyhow::Result<Self> {
+        let options =
+            Options { nodes: NODES, region_dirty_bytes: Some(REGION_DIRTY_BYTES), ..Options::default() };
+        let all = options.servers();
+        let mut missing = BTreeMap::new();
+        let mut lack = |kinds: &[Kind], why: &str| {
+            missing.extend(kinds.iter().map(|kind| (*kind, why.to_owned())));
+        };
+        let names: Vec<String> = all.iter().map(|server| server.name.clone()).collect();
+        let network = match unenclosed {
+            Some(why) => Err(why.to_owned()),
+            None => Network::build(&names).map_err(|error| format!("{error:#}")),
+        };
+        match &network {
+            Err(why) => lack(&[Kind::Partition, Kind::OneWay, Kind::Loss, Kind::Delay], why),
+            Ok(network) => {
+                if !network.has_loss() {
+                    lack(&[Kind::Loss], "no iptables with the statistic match");
+                }
+                if !network.has_delay() {
+                    lack(&[Kind::Delay], "the kernel has no netem, or there is no tc");
+                }
+            }
+        }
+        let network = network.ok();
+        let folder = tempfile::Builder::new().prefix(GRID).tempdir_in(parent)?;
+        let shim = rights::find("cc").context("there is no C compiler 'cc'");
+        let shim = shim.and_then(|compiler| Shim::build(folder.path(), &compiler));
+        if let Err(why) = &shim {
+            lack(&[Kind::Clock, Kind::SlowFsync, Kind::FsyncError], &format!("{why:#}"));
+        }
+        let shim = shim.ok();
+        let small_disk = match unenclosed {
+            Some(why) => Err(why.to_owned()),
+            None => small_disk(folder.path(), parent, duration).map_err(|error| format!("{error:#}")),
+        };
+        if let Err(why) = &small_disk {
+            lack(&[Kind::FullDisk], why);
+        }
+        let world = World::real();
+        let (loopback, ports) = free_addresses(all.len(), &*world.net, &*world.entropy).await?;
+        let places = places(&all, afdg, loopback, network.as_ref(), shim.as_ref())?;
+        let mut grid = Processes::new(afdg.to_owned(), options, folder, &places)?;
+        programs::mix_formats(&mut grid)?;
+        let servers =
+            Servers { all: grid.names(), nodes: grid.names_of("node"), catalogs: grid.names_of("catalog") };
+        Ok(Self { grid, servers, network, shim, small_disk: small_disk.ok(), missing, _ports: ports })
+    }
+
+    /// Returns the kinds of faults that can be injected here.
+    pub fn possible(&self) -> Vec<Kind> {
+        Kind::value_variants().iter().filter(|kind| !self.missing.contains_key(kind)).copied().collect()
+    }
+
+    /// Begins a fault. If it kills a leader, changes `fault` to name the killed server. For a region's
+    /// leader, returns the regions that it led.
+    pub async fn begin(
+        &mut self,
+        fault: &mut Fault,
+        now: impl Fn() -> u64,
+    ) -> anyhow::Result<Option<LeaderDeath>> {
+        match fault {
+            Fault::KillLeader(place) => {
+                let (node, regions) = self.leader(*place).await?;
+                self.grid.kill(&node)?;
+                *fault = Fault::Kill(vec![node]);
+                return Ok(Some(LeaderDeath { at: now(), regions }));
+            }
+            Fault::KillCatalogLeader => {
+                let leader = self.catalog_leader().await?;
+                self.grid.kill(&leader)?;
+                *fault = Fault::Kill(vec![leader]);
+            }
+            Fault::Kill(names) => self.grid.kill_together(names)?,
+            Fault::Freeze(name) => self.grid.freeze(name)?,
+            Fault::Cut(cuts) => {
+                let network = self.network()?;
+                cuts.iter().try_for_each(|(from, to)| network.cut(from, to))?;
+            }
+            Fault::Loss { servers, percent } => {
+                servers.iter().try_for_each(|server| self.network()?.lose(server, *percent))?;
+            }
+            Fault::Delay(servers) => {
+                servers.iter().try_for_each(|server| self.network()?.delay(server))?;
+            }
+            Fault::Clock { server, ms } => self.shim()?.move_clock(server, *ms)?,
+            Fault::SlowFsync { servers, by } => {
+                servers.iter().try_for_each(|server| self.shim()?.slow_fsync(server, *by))?;
+            }
+            Fault::FsyncError(name) => {
+                self.shim()?.fail_fsync(name, true)?;
+                self.ends_by_itself(&name.clone()).await?;
+            }
+            Fault::FullDisk => {
+                let (node, disk) = self.small_disk.as_ref().context("no small disk")?;
+                let node = node.clone();
+                let paused = |grid: &Processes| grid.log(&node).matches(PAUSED).count();
+                let before = paused(&self.grid);
+                disk.fill()?;
+                let ended = self.ends_by_itself(&node).await;
+                // If the node notices the full disk before a write fails, it accepts no entries and continues to run.
+                if !self.grid.names_that_run().contains(&node) || paused(&self.grid) == before {
+                    ended?;
+                }
+            }
+            Fault::LoseDisk(name) => {
+                Cluster::new(&self.grid.endpoint()?)?.until_whole(REPLICAS).await?;
+                self.grid.kill(name)?;
+                self.delete_data(name)?;
+            }
+            Fault::Drain(name) => Cluster::new(&self.grid.endpoint()?)?.drain(name, false).await?,
+            Fault::Move(place) => Cluster::new(&self.grid.endpoint()?)?.move_replica(*place).await?,
+        }
+        Ok(None)
+    }
+
+    /// Ends a fault and restarts the servers that are down.
+    pub async fn end(&mut self, fault: &Fault) -> anyhow::Result<()> {
+        match fault {
+            Fault::Kill(_)
+            | Fault::KillLeader(_)
+            | Fault::KillCatalogLeader
+            | Fault::LoseDisk(_)
+            | Fault::Move(_) => {}
+            Fault::Drain(name) => Cluster::new(&self.grid.endpoint()?)?.drain(name, true).await?,
+            Fault::Freeze(name) => self.grid.thaw(name)?,
+            Fault::Cut(_) => self.network()?.heal()?,
+            Fault::Loss { servers, .. } => {
+                servers.iter().try_for_each(|server| self.network()?.lose_nothing(server))?;
+            }
+            Fault::Delay(servers) => {
+                servers.iter().try_for_each(|server| self.network()?.delay_nothing(server))?;
+            }
+            Fault::Clock { server, .. } => self.shim()?.move_clock(server, 0)?,
+            Fault::SlowFsync { servers, .. } => {
+                servers.iter().try_for_each(|server| self.shim()?.slow_fsync(server, Duration::ZERO))?;
+            }
+            Fault::FsyncError(name) => self.shim()?.fail_fsync(name, false)?,
+            Fault::FullDisk => self.small_disk.as_ref().context("no small disk")?.1.free()?,
+        }
+        self.grid.check_all_run()?;
+        self.grid.start_all()
+    }
+
+    /// Returns the name of a region's leader, and all regions that it leads.
+    async fn leader(&self, place: usize) -> anyhow::Result<(String, Vec<u64>)> {
+        let cluster = Cluster::new(&self.grid.endpoint()?)?;
+        let regions = cluster.regions().await?;
+        let of = regions.get(place % regions.len().max(1)).context("there are no regions")?.leader;
+        let led = regions.iter().filter(|region| region.leader == of).map(|region| region.id).collect();
+        Ok((cluster.name_of(of).await?, led))
+    }
+
+    async fn catalog_leader(&self) -> anyhow::Result<String> {
+        let endpoint = Endpoint::from_shared(self.grid.endpoint()?)?.timeout(ASK_LIMIT);
+        let status = ClusterClient::new(endpoint.connect_lazy()).get_status(GetStatusRequest {}).await?;
+        let leader = status.into_inner().catalog.into_iter().find(|server| server.leader);
+        Ok(format!("catalog-{}", leader.context("the catalog has no leader")?.id))
+    }
+
+    /// Waits until a server with a failing disk exits. Meanwhile, makes it write.
+    async fn ends_by_itself(&mut self, name: &str) -> anyhow::Result<()> {
+        let ballast = write_ballast(Client::lazy(&self.grid.endpoint()?)?);
+        let status = tokio::select! {
+            status = self.grid.ended(name, END_LIMIT) => status,
+            never = ballast => match never {},
+        };
+        let status = status.with_context(|| format!("{name}, whose disk fails"))?;
+        ensure!(
+            status.code() == Some(EXIT_SERVER_FAILED.into()),
+            "{name} exited with {status} after its disk failed"
+        );
+        Ok(())
+    }
+
+    /// Deletes the contents of a server's data folder. The folder remains, because it may be a link to the small disk.
+    fn delete_data(&self, name: &str) -> anyhow::Result<()> {
+        for entry in std::fs::read_dir(self.grid.folder().join(name))? {
+            let path = entry?.path();
+            if path.is_dir() { std::fs::remove_dir_all(path)? } else { std::fs::remove_file(path)? }
+        }
+        Ok(())
+    }
+
+    fn network(&self) -> anyhow::Result<&Network> {
+        self.network.as_ref().context("the run has no separate network")
+    }
+
+    fn shim(&self) -> anyhow::Result<&Shim> {
+        self.shim.as_ref().context("the library for LD_PRELOAD is missing")
+    }
+}
+
+/// Makes the servers write large values, so that a log uses up the space that it had preallocated before the
+/// disk was full. Small calls alone would take too long.
+async fn write_ballast(client: Client) -> Infallible {
+    for number in (0..BALLAST).cycle() {
+        let register = format!("ballast-{number}");
+        let write = WriteRequest { register, value: "x".repeat(BALLAST_BYTES) };
+        let written = client.call::<_, WriteResponse>("/register.v1.Register/Write", write);
+        // It doesn't matter whether the call succeeds.
+        let _ = tokio::time::timeout(ASK_LIMIT, written).await;
+        tokio::time::sleep(BALLAST_PAUSE).await;
+    }
+    std::future::pending().await
+}
+
+/// Prefix of the grids' folders.
+const GRID: &str = "grid-";
+
+/// Removes the folders of earlier runs that were killed. No other run may use `folder` at the same time.
+pub fn forget_earlier_runs(folder: &Path) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if entry.file_type()?.is_dir() && name.to_string_lossy().starts_with(GRID) {
+            std::fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Mounts a small disk for the data of one region node.
+fn small_disk(grid: &Path, folder: &Path, duration: Duration) -> anyhow::Result<(String, SmallDisk)> {
+    const NODE: &str = "node-3";
+    let disk = SmallDisk::mount(folder.join("small-disk"), duration)?;
+    let data = disk.folder().join(NODE);
+    std::fs::create_dir(&data)?;
+    std::os::unix::fs::symlink(&data, grid.join(NODE))?;
+    Ok((NODE.to_owned(), disk))
+}
+
+/// Returns the place of each server. Without a separate network, servers listen on `loopback`.
+fn places(
+    servers: &[Server],
+    afdg: &Path,
+    loopback: Vec<String>,
+    network: Option<&Network>,
+    shim: Option<&Shim>,
+) -> anyhow::Result<BTreeMap<String, Place>> {
+    let this: PathBuf = std::env::current_exe()?;
+    let mut places = BTreeMap::new();
+    for (server, loopback) in servers.iter().zip(loopback) {
+        let mut command = network.map(|network| network.enter(&server.name)).unwrap_or_default();
+        let program: Vec<OsString> = match server.role {
+            // This program, because it hosts a register in addition to the example agents.
+            "region-node" => vec![this.clone().into()],
+            role => vec![afdg.into(), "server".into(), role.into()],
+        };
+        command.extend(program);
+        let listen = match network {
+            Some(network) => network.listen(&server.name)?,
+            None => loopback,
+        };
+        let environment = match shim {
+            Some(shim) => shim.environment(&server.name)?,
+            None => Vec::new(),
+        };
+        let place = Place { listen, command, environment };
+        if places.insert(server.name.clone(), place).is_some() {
+            bail!("there are two servers '{}'", server.name);
+        }
+    }
+    Ok(places)
+}

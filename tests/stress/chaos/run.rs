@@ -1,0 +1,137 @@
+//! One run from start to report.
+
+use crate::chaos::{
+    arguments::Arguments,
+    backups::Backups,
+    caller::Caller,
+    check::{Checked, check_book},
+    enclosure::Place,
+    nemesis::{Schedule, Testbed, TestbedOptions, forget_earlier_runs},
+    probes::Probes,
+    report::Report,
+    workload::Workloads,
+};
+use afdg_tests::{client::Client, cluster::Cluster, processes::Processes, stalls::Stalls};
+use anyhow::{Context, ensure};
+use std::{fs::File, path::Path, sync::Arc, time::Duration};
+use tokio::{sync::watch, time::Instant};
+
+/// Time limit for clients to finish their last calls. Slightly longer than the limit for repeating one call.
+const CLIENTS_END_LIMIT: Duration = Duration::from_secs(120);
+
+pub async fn run(arguments: &Arguments, afdg: &Path, place: &Place) -> anyhow::Result<Report> {
+    std::fs::create_dir_all(&arguments.report)?;
+    let folder = arguments.report.canonicalize()?;
+    // A concurrent run would delete this run's files as those of a killed run.
+    let lock = File::create(folder.join("lock"))?;
+    rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
+        .with_context(|| format!("another run reports to {}", folder.display()))?;
+    forget_earlier_runs(&folder)?;
+    let unenclosed = match place {
+        Place::Unenclosed { why } => Some(why.as_str()),
+        _ => None,
+    };
+    let options = TestbedOptions { afdg, folder: &folder, duration: arguments.duration(), unenclosed };
+    let mut testbed = Testbed::build(options).await?;
+    testbed.grid.start_all()?;
+    testbed.grid.wait_until_ready().await?;
+    let report = with_grid(arguments, &mut testbed).await?;
+    if !report.is_clean() {
+        keep_logs(&testbed.grid, &folder)?;
+    }
+    testbed.grid.end();
+    Ok(report)
+}
+
+/// Calls the running grid while faults occur, and checks the results.
+async fn with_grid(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<Report> {
+    let mut kinds = testbed.possible();
+    if !arguments.nemesis.is_empty() {
+        for kind in &arguments.nemesis {
+            let missing = testbed.missing.get(kind);
+            ensure!(missing.is_none(), "{kind} is impossible here: {}", missing.map_or("", String::as_str));
+        }
+        kinds.retain(|kind| arguments.nemesis.contains(kind));
+    }
+    let (endpoints, began) = (testbed.grid.endpoints(), Instant::now());
+    let stalls = Stalls::watch();
+    let (stop, stopped) = watch::channel(false);
+    let workloads = Arc::new(Workloads::new(Caller::new(&endpoints, began)?));
+    let regions = Cluster::new(&testbed.grid.endpoint()?)?.regions().await?;
+    let probes = Probes::start(&endpoints, &regions, began, &stopped)?;
+    let mut clients = workloads.start(arguments.seed, &stopped);
+    let backups =
+        tokio::spawn(Backups::take(Client::lazy(&endpoints[0])?, workloads.clone(), stopped.clone()));
+    let mut schedule = Schedule::new(kinds, arguments.seed, began);
+    let faults = schedule.run(testbed, arguments.duration()).await;
+
+    stop.send_replace(true);
+    let mut wrong: Vec<String> = faults.err().map(|error| format!("{error:#}")).into_iter().collect();
+    let all_end = async { while clients.join_next().await.is_some() {} };
+    if tokio::time::timeout(CLIENTS_END_LIMIT, all_end).await.is_err() {
+        wrong.push(format!("clients still wait {CLIENTS_END_LIMIT:?} after the last fault"));
+    }
+    let mut answers = Default::default();
+    match tokio::time::timeout(CLIENTS_END_LIMIT, probes.finish()).await {
+        Ok((answered, told)) => {
+            answers = answered;
+            wrong.extend(told);
+        }
+        Err(_) => wrong.push("a region does not answer after the last fault".to_owned()),
+    }
+    if wrong.is_empty() {
+        testbed.grid.tell("last repeats and reads");
+        workloads.finish().await;
+        let backups = backups.await??;
+        testbed.grid.tell(format_args!("restoring the last of {} backups", backups.count()));
+        wrong.extend(backups.check_last().await.err().map(|error| format!("after a restore: {error:#}")));
+    }
+    wrong.extend(workloads.caller.wrong());
+    wrong.extend(panics(&testbed.grid));
+    wrong.extend(testbed.grid.check_all_run().err().map(|error| format!("{error:#}")));
+    testbed.grid.tell("checking");
+    let lasted = began.elapsed();
+    let counts = workloads.caller.counts();
+    let checked = tokio::task::spawn_blocking(move || check_all(&workloads)).await?;
+    Ok(Report {
+        seed: arguments.seed,
+        lasted,
+        left_out: testbed.missing.clone(),
+        counts,
+        checked,
+        wrong,
+        events: schedule.events,
+        answers,
+        longest_stall: stalls.longest(),
+    })
+}
+
+fn check_all(workloads: &Workloads) -> Vec<Checked> {
+    vec![
+        check_book(&workloads.registers),
+        check_book(&workloads.counters),
+        check_book(&workloads.lists),
+        check_book(&workloads.bank.book),
+        check_book(&workloads.retries.book),
+    ]
+}
+
+/// Returns the servers' panics. A panic is a bug under any fault, whereas faults may cause logged errors.
+fn panics(grid: &Processes) -> Vec<String> {
+    let panicked = |name: String| {
+        let log = grid.log(&name);
+        let line = log.lines().find(|line| line.contains("panicked at"))?;
+        Some(format!("{name} panicked: {line}"))
+    };
+    grid.names().into_iter().filter_map(panicked).collect()
+}
+
+/// Saves the servers' logs, for the investigation of a violation.
+fn keep_logs(grid: &Processes, folder: &Path) -> anyhow::Result<()> {
+    let logs = folder.join("logs");
+    std::fs::create_dir_all(&logs)?;
+    for name in grid.names() {
+        std::fs::write(logs.join(format!("{name}.log")), grid.log(&name))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,289 @@
+//! Simulates power failures and failing disks in a grid of real processes.
+//!
+//! A preloaded library (`recorder.c`) records the servers' changes to their files. The power fails for all
+//! servers at once, after a random record. The servers restart with a disk content that is possible at that
+//! moment ([`disk`]). Everything that was acknowledged before must still exist.
+//!
+//! ```text
+//! cargo run --release -p afdg-tests -- power --rounds 50 --seed 1
+//! ```
+//!
+//! Requires the C compiler `cc`.
+//!
+//! Exit codes: 0 without a violation, 1 with one, and 2 if the grid could not be prepared.
+
+mod clients;
+mod disk;
+mod records;
+
+use afdg_runtime::process::EXIT_SERVER_FAILED;
+use afdg_tests::{
+    afdg, preload,
+    processes::{Options, Processes},
+};
+use anyhow::{Context, ensure};
+use clap::Args;
+use clients::Clients;
+use disk::{Disk, Losses};
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rustix::io::Errno;
+use std::{
+    ffi::OsString,
+    fs,
+    io::Write,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
+
+const EXIT_VIOLATION: u8 = 1;
+/// The grid could not be prepared.
+const EXIT_NO_RESULT: u8 = 2;
+const CLIENTS: usize = 6;
+/// How long clients make calls before the servers are killed, in milliseconds.
+const CALLS_MS: std::ops::Range<u64> = 500..4_000;
+/// Bytes of changed rows that trigger a checkpoint. Small, so that checkpoints are frequent.
+const REGION_DIRTY_BYTES: u64 = 32 << 10;
+/// Time limit for a server to exit after its disk has failed.
+const END_LIMIT: Duration = Duration::from_secs(60);
+/// A failing disk fails after fewer changes and syncs than this. Catalog servers write little.
+const NODE_CHANGES_MAX: u32 = 2_000;
+const CATALOG_CHANGES_MAX: u32 = 12;
+/// The errors of a failing disk, with their names.
+const DISK_ERRORS: [(Errno, &str); 2] = [(Errno::IO, "EIO"), (Errno::NOSPC, "ENOSPC")];
+
+/// Simulates power failures and failing disks in a grid of real processes, and checks that no acknowledged
+/// change is lost. Exits with 0 only without a violation.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Number of power failures.
+    #[arg(long, default_value_t = 20)]
+    rounds: u32,
+    /// Seed of all random choices. The timing of calls and writes still differs between runs.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Number of region nodes. With three, each region has three replicas, otherwise one.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=3))]
+    nodes: u8,
+    /// Ignores all syncs. The run must then find lost data, which shows that the test works.
+    #[arg(long)]
+    forget_syncs: bool,
+    /// The program `afdg`. By default, the one in this program's folder, which is built if necessary.
+    #[arg(long)]
+    afdg: Option<PathBuf>,
+}
+
+pub async fn main(arguments: Arguments) -> ExitCode {
+    let say = |line: &str| drop(writeln!(std::io::stdout(), "{line}"));
+    let mut run = match Run::prepare(&arguments).await {
+        Ok(run) => run,
+        Err(error) => {
+            say(&format!("error: {error:#}"));
+            return ExitCode::from(EXIT_NO_RESULT);
+        }
+    };
+    for round in 1..=arguments.rounds {
+        match run.round(round).await {
+            Ok(summary) => say(&format!("round {round}: {summary}")),
+            Err(error) => {
+                say(&format!("VIOLATION in round {round} of seed {}: {error:#}", arguments.seed));
+                return ExitCode::from(EXIT_VIOLATION);
+            }
+        }
+    }
+    if let Err(error) = run.recover().await {
+        say(&format!("VIOLATION after the last round of seed {}: {error:#}", arguments.seed));
+        return ExitCode::from(EXIT_VIOLATION);
+    }
+    let Totals { acknowledged, losses, failed, replaced } = run.totals;
+    say(&format!(
+        "{} power failures, {failed} of them after a disk failure: {acknowledged} additions acknowledged, {} \
+         writes lost, {} torn, {} names lost; damaged rows replaced with a peer's {replaced} times; no \
+         acknowledged addition was lost, and none took effect twice",
+        arguments.rounds, losses.writes_lost, losses.writes_torn, losses.names_lost
+    ));
+    run.grid.end();
+    ExitCode::SUCCESS
+}
+
+struct Run {
+    grid: Processes,
+    clients: Clients,
+    /// The file to which all servers record their changes.
+    log: PathBuf,
+    /// The environment that makes a server record its changes.
+    environment: Vec<(String, OsString)>,
+    random: StdRng,
+    forget_syncs: bool,
+    totals: Totals,
+}
+
+#[derive(Default)]
+struct Totals {
+    acknowledged: u64,
+    losses: Losses,
+    /// Number of disks that were made to fail.
+    failed: u32,
+    /// How often a server replaced damaged rows with those of a peer.
+    replaced: u32,
+}
+
+impl Run {
+    async fn prepare(arguments: &Arguments) -> anyhow::Result<Run> {
+        let binary = afdg::find(arguments.afdg.as_deref())?;
+        let options = Options {
+            catalogs: if arguments.nodes == 3 { 3 } else { 1 },
+            nodes: arguments.nodes.into(),
+            extensions: 1,
+            regions: 3,
+            region_dirty_bytes: Some(REGION_DIRTY_BYTES),
+        };
+        let mut grid = Processes::prepare(binary, options).await?;
+        let root = grid.folder().canonicalize()?;
+        let library = preload::compile(include_str!("recorder.c"), "recorder", &root, Path::new("cc"))?;
+        let log = root.join("recorded");
+        let environment: Vec<(String, OsString)> = vec![
+            ("LD_PRELOAD".to_owned(), library.into()),
+            ("POWER_LOG".to_owned(), log.clone().into()),
+            ("POWER_ROOT".to_owned(), root.into()),
+        ];
+        for name in grid.names().iter().filter(|name| is_data(name)) {
+            grid.set_environment(name, environment.clone())?;
+        }
+        let clients = Clients::new(CLIENTS, &grid.endpoints(), &log)?;
+        let random = StdRng::seed_from_u64(arguments.seed);
+        let forget_syncs = arguments.forget_syncs;
+        Ok(Run { grid, clients, log, environment, random, forget_syncs, totals: Totals::default() })
+    }
+
+    /// Starts the grid with the disks that the last power failure left, and checks its data.
+    async fn recover(&mut self) -> anyhow::Result<()> {
+        self.grid.start_all()?;
+        self.grid.wait_until_ready().await?;
+        self.count_damaged()?;
+        self.clients.check().await
+    }
+
+    /// Starts the grid with the disks that the last power failure left, and makes the power fail again. In
+    /// every third round, the disk of one server fails first. Returns a summary.
+    async fn round(&mut self, round: u32) -> anyhow::Result<String> {
+        let folder = self.grid.folder().to_owned();
+        fs::write(&self.log, b"")?;
+        let before = Disk::of(&folder, is_data)?;
+        let failing = if round.is_multiple_of(3) { Some(self.schedule_disk_failure()?) } else { None };
+
+        match failing {
+            // The grid may not become ready, because the disk may fail soon after the start.
+            Some(_) => self.grid.start_all()?,
+            None => self.recover().await?,
+        }
+        let recorded_before_calls = usize::try_from(fs::metadata(&self.log)?.len())?;
+        self.clients.start();
+        tokio::time::sleep(Duration::from_millis(self.random.random_range(CALLS_MS))).await;
+        let mut disk_failure = String::new();
+        if let Some((name, what)) = &failing {
+            // Wait until the disk has failed, which must end the server.
+            let status = self.grid.ended(name, END_LIMIT).await.with_context(|| format!("{name}, {what}"))?;
+            ensure!(
+                status.code() == Some(EXIT_SERVER_FAILED.into()),
+                "{name} ended with {status} after {what}"
+            );
+            disk_failure = format!("{name} exited because of {what}; ");
+            self.grid.set_environment(name, self.environment.clone())?;
+            self.totals.failed += 1;
+        }
+        let running = self.grid.names_that_run();
+        self.grid.kill_together(&running)?;
+        self.clients.stop().await?;
+
+        let recorded = fs::read(&self.log)?;
+        let mut complete = before.clone();
+        complete.replay(&recorded)?;
+        complete.check_complete(&folder).context("the recording is wrong")?;
+        let upto = self.choose_end(&disk::record_ends(&recorded), recorded_before_calls);
+        let mut disk = before;
+        disk.forgets_syncs = self.forget_syncs;
+        disk.replay(&recorded[..upto])?;
+        self.clients.forget_after(upto as u64);
+        let acknowledged = self.clients.acknowledged();
+
+        let after = folder.join("after");
+        let losses = disk.after_power_loss(&after, &mut self.random)?;
+        for name in self.grid.names() {
+            let (old, new) = (folder.join(&name), after.join(&name));
+            if old.exists() {
+                fs::remove_dir_all(&old)?;
+            }
+            if new.exists() {
+                fs::rename(&new, &old)?;
+            }
+        }
+        fs::remove_dir_all(&after)?;
+        self.totals.acknowledged = acknowledged;
+        self.totals.losses.add(losses);
+        Ok(format!(
+            "{disk_failure}power failure at byte {upto} of {} recorded: {} writes lost, {} torn, {} names \
+             lost; {acknowledged} additions acknowledged before it",
+            recorded.len(),
+            losses.writes_lost,
+            losses.writes_torn,
+            losses.names_lost
+        ))
+    }
+
+    /// Counts the servers that replaced damaged rows with those of a peer. Removes the damaged files.
+    fn count_damaged(&mut self) -> anyhow::Result<()> {
+        for name in self.grid.names().iter().filter(|name| is_data(name)) {
+            // A repair from a peer would hide this from the clients.
+            ensure!(
+                !self.grid.log(name).contains("a segment is too short"),
+                "{name} has lost synced records"
+            );
+            let folder = self.grid.folder().join(name);
+            for entry in fs::read_dir(&folder)? {
+                let file = entry?.file_name();
+                if file.to_string_lossy().contains("damaged") {
+                    self.grid.tell(format_args!("{name} replaced damaged rows: {}", self.why(name)));
+                    fs::remove_dir_all(folder.join(file))?;
+                    self.totals.replaced += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the line of a server's log that says why its rows were damaged.
+    fn why(&self, name: &str) -> String {
+        let log = self.grid.log(name);
+        log.lines().rfind(|line| line.contains("aside")).unwrap_or_default().to_owned()
+    }
+
+    /// Chooses the record after which the power fails: in most cases during calls, sometimes during startup.
+    /// `ends` contains the end of each record. Returns the length of the recording up to there.
+    fn choose_end(&mut self, ends: &[usize], recorded_before_calls: usize) -> usize {
+        let while_calling = &ends[ends.partition_point(|&end| end < recorded_before_calls)..];
+        let ends =
+            if while_calling.is_empty() || self.random.random_ratio(1, 4) { ends } else { while_calling };
+        ends.choose(&mut self.random).copied().unwrap_or_default()
+    }
+
+    /// Makes the disk of a random server fail after its next start: a random number of changes and syncs
+    /// succeed, and all later ones fail. Returns the server's name and a description of the failure.
+    fn schedule_disk_failure(&mut self) -> anyhow::Result<(String, String)> {
+        let servers = [self.grid.names_of("node"), self.grid.names_of("catalog")].concat();
+        let name = servers.choose(&mut self.random).context("there are no servers")?.clone();
+        let max = if name.starts_with("node") { NODE_CHANGES_MAX } else { CATALOG_CHANGES_MAX };
+        let after = self.random.random_range(0..max);
+        let (errno, error) = *DISK_ERRORS.choose(&mut self.random).context("there are no disk errors")?;
+        let mut environment = self.environment.clone();
+        environment.push(("POWER_FAIL_AFTER".to_owned(), after.to_string().into()));
+        environment.push(("POWER_FAIL_ERRNO".to_owned(), errno.raw_os_error().to_string().into()));
+        self.grid.set_environment(&name, environment)?;
+        Ok((name, format!("{error} after {after} changes and syncs")))
+    }
+}
+
+/// Returns `true` for the folders with servers' data. Logs and configuration files are next to them.
+fn is_data(name: &str) -> bool {
+    !name.contains('.') && ["catalog-", "node-"].iter().any(|kind| name.starts_with(kind))
+}

@@ -1,0 +1,189 @@
+//! Sends updates at full rate for a long time, while ids, sends, schedules and dead letters are created and
+//! removed. The grid must not become slower, and must not grow.
+//!
+//! ```text
+//! cargo run --release -p afdg-tests -- soak --minutes 60 --ids-kept 60
+//! ```
+//!
+//! A grid of three region nodes runs in a separate process. The run has five equal parts. It fails if the
+//! last part has less than 80 % of the second part's rate, or more than twice its p99. It also fails if the
+//! peak of memory or disk usage is more than 10 % above that of the third part, or if too many entries are
+//! slow to apply. The first part is not compared, because it includes the time before the first ids expire.
+//!
+//! Exit codes: 0 if all checks passed, 1 if one failed, and 2 if the run has no result.
+
+mod grid;
+mod load;
+
+use afdg_runtime::resident_bytes;
+use afdg_tests::usage::disk_bytes;
+use clap::Args;
+use grid::Grid;
+use load::Load;
+use std::{
+    collections::BTreeMap,
+    io::Write,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+
+const EXIT_CHECK_FAILED: u8 = 1;
+/// The run could not start or finish.
+const EXIT_NO_RESULT: u8 = 2;
+/// Number of parts that are compared with each other.
+const PARTS: u32 = 5;
+/// Interval at which memory and disk usage are measured.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Maximum fraction of entries that may take longer than [`grid::APPLY_SLOW`] to apply. On a busy machine,
+/// the thread that applies an entry can be preempted.
+const SLOW_APPLIES_MAX: f64 = 0.001;
+
+/// Runs a grid at full rate and checks that it neither slows down nor grows.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Duration of the run, in minutes.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
+    minutes: u64,
+    /// How long the grid remembers message ids, in seconds. Idempotency keys and ids of sends are remembered
+    /// for at least 60 s.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(10..=86_400))]
+    ids_kept: u64,
+    /// Number of updates in flight.
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(8..=4_096))]
+    in_flight: u64,
+    /// Memory of each region node for changed rows and log entries, in MiB.
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(8..))]
+    node_memory_mib: u64,
+    /// Maximum peak of memory and disk usage in the last part, as a multiple of the third part's. A run of a
+    /// few minutes needs more than the default, because it ends before the first idempotency keys expire.
+    #[arg(long, default_value_t = 1.1)]
+    growth_max: f64,
+    /// Minimum rate of the last part. 0.8 means 80 % of the second part's rate. In a short run, the rate of a shared machine
+    /// varies more.
+    #[arg(long, default_value_t = 0.8)]
+    rate_min: f64,
+    /// Maximum p99 latency of the last part. 2 means twice the second part's.
+    #[arg(long, default_value_t = 2.0)]
+    p99_max: f64,
+    /// Runs the grid in this process. Used by the program itself.
+    #[arg(long, hide = true)]
+    serve: bool,
+}
+
+/// The measurements of one part of the run.
+struct Part {
+    rate: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+    memory_bytes: u64,
+    disk_bytes: u64,
+}
+
+pub async fn main(arguments: Arguments) -> ExitCode {
+    let result = match arguments.serve {
+        true => grid::serve(arguments.node_memory_mib).await.map(|()| true),
+        false => run(&arguments).await,
+    };
+    match result {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::from(EXIT_CHECK_FAILED),
+        Err(error) => {
+            say(format_args!("error: {error:#}"));
+            ExitCode::from(EXIT_NO_RESULT)
+        }
+    }
+}
+
+fn say(line: std::fmt::Arguments<'_>) {
+    // Ignore errors, because the reader may close the pipe.
+    let _ = writeln!(std::io::stdout(), "{line}");
+}
+
+async fn run(arguments: &Arguments) -> anyhow::Result<bool> {
+    let grid = Grid::start(arguments.node_memory_mib).await?;
+    grid.keep_ids(arguments.ids_kept).await?;
+    let load = Load::start(&grid.endpoint, arguments.in_flight).await?;
+    let duration = Duration::from_secs(60 * arguments.minutes) / PARTS;
+    say(format_args!("part  updates/s  p50 ms  p99 ms  memory MiB  disk MiB"));
+    let mut parts = Vec::new();
+    for number in 1..=PARTS {
+        let part = measure(&grid, &load, duration).await?;
+        say(format_args!(
+            "{number:4}  {:9.0}  {:6.1}  {:6.1}  {:10}  {:8}",
+            part.rate,
+            part.p50_ms,
+            part.p99_ms,
+            part.memory_bytes >> 20,
+            part.disk_bytes >> 20
+        ));
+        parts.push(part);
+    }
+    let done = load.stop().await?;
+    let applies = grid.apply_times().await?;
+    grid.stop().await?;
+    say(format_args!(
+        "in addition to the updates: {} sends, {} messages from schedules, {} dead letters dropped",
+        done.sends, done.rings, done.letters
+    ));
+    say(format_args!(
+        "entries applied: {}, {} of them in more than {} ms",
+        applies.count,
+        applies.slow,
+        grid::APPLY_SLOW.as_millis()
+    ));
+    let [_, second, third, _, last] = parts.as_slice() else { anyhow::bail!("a part of the run is missing") };
+    let growth = |of: fn(&Part) -> u64| of(last) as f64 / of(third) as f64;
+    let checks = [
+        (
+            format!("rate: {:.2} times the second part's", last.rate / second.rate),
+            last.rate >= arguments.rate_min * second.rate,
+        ),
+        (
+            format!("p99: {:.2} times the second part's", last.p99_ms / second.p99_ms),
+            last.p99_ms <= arguments.p99_max * second.p99_ms,
+        ),
+        (
+            format!("memory: {:.2} times the third part's", growth(|part| part.memory_bytes)),
+            growth(|part| part.memory_bytes) <= arguments.growth_max,
+        ),
+        (
+            format!("disk: {:.2} times the third part's", growth(|part| part.disk_bytes)),
+            growth(|part| part.disk_bytes) <= arguments.growth_max,
+        ),
+        ("time to apply an entry".to_owned(), applies.slow as f64 <= SLOW_APPLIES_MAX * applies.count as f64),
+        (
+            "sends, schedules and dead letters".to_owned(),
+            done.sends > 0 && done.rings > 0 && done.letters > 0,
+        ),
+    ];
+    for (check, passed) in &checks {
+        say(format_args!("{} {check}", if *passed { "ok    " } else { "FAILED" }));
+    }
+    Ok(checks.iter().all(|(_, passed)| *passed))
+}
+
+/// Measures the load for `duration`.
+async fn measure(grid: &Grid, load: &Load, duration: Duration) -> anyhow::Result<Part> {
+    let began = Instant::now();
+    load.take_latencies();
+    let (mut memory_bytes, mut folders) = (0, BTreeMap::new());
+    while began.elapsed() < duration {
+        tokio::time::sleep(LOOK_EVERY.min(duration.saturating_sub(began.elapsed()))).await;
+        load.check()?;
+        memory_bytes = resident_bytes(grid.pid()).max(memory_bytes);
+        for folder in grid.folders() {
+            let bytes = disk_bytes(&folder);
+            let peak = folders.entry(folder).or_insert(bytes);
+            *peak = bytes.max(*peak);
+        }
+    }
+    // Each server's log grows until it is purged. Because the servers purge at different times, the peak of
+    // the total would vary without any growth. The sum of the servers' own peaks doesn't.
+    let disk_bytes = folders.values().sum();
+    let mut latencies_us = load.take_latencies();
+    let rate = latencies_us.len() as f64 / began.elapsed().as_secs_f64();
+    latencies_us.sort_unstable();
+    let ms =
+        |percent| latencies_us.get(latencies_us.len() * percent / 100).map_or(0.0, |us| f64::from(*us) / 1e3);
+    Ok(Part { rate, p50_ms: ms(50), p99_ms: ms(99), memory_bytes, disk_bytes })
+}
