@@ -9,6 +9,7 @@ use afdg_catalog_client::{
 use afdg_proto::{pb::admin, peer_auth::PeerToken};
 use afdg_replication::{HostConfig, IdentityError, ReplicaHost, Timing};
 use afdg_runtime::{Audience, ClusterClock, Http2Limits, Listener, OnEnd, Tasks, World, serve};
+use afdg_test_waiting::{ensure, eventually};
 use afdg_types::{NodeId, Reason, RegionId, Role, Slot, Term};
 use bytes::Bytes;
 use std::{
@@ -129,15 +130,14 @@ impl Catalog {
 
     /// Waits until the catalog servers meet a condition, as the leader reports them.
     async fn until(&self, what: &str, holds: impl Fn(&[admin::CatalogServer]) -> bool) {
-        let (client, started) = (self.client(), Instant::now());
-        loop {
+        let client = self.client();
+        eventually(async || {
             let status = client.status(admin::GetStatusRequest {}, WITHIN).await.unwrap();
-            if holds(&status.catalog) {
-                return;
-            }
-            assert!(started.elapsed() < WITHIN, "never: {what}; {status:?}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            ensure!(holds(&status.catalog), "never: {what}; {status:?}");
+            Ok(())
+        })
+        .await
+        .unwrap();
     }
 
     /// Waits until the catalog has this number of members, which all respond and have all entries.

@@ -35,7 +35,7 @@ const STARTS_SERVERS: [&str; 5] =
     ["afdg-dev-grid", "afdg-program", "afdg-cli", "afdg-example-node", "afdg-tests"];
 
 /// Development tools, which may use any crate.
-const TOOLS: [&str; 3] = ["afdg-sim", "afdg-region-sim", "afdg-test-features"];
+const TOOLS: [&str; 4] = ["afdg-sim", "afdg-region-sim", "afdg-test-features", "afdg-test-waiting"];
 
 /// No crate may depend on these.
 const TOP: [&str; 3] = ["afdg-cli", "afdg-tests", "afdg-example-node"];

@@ -11,6 +11,7 @@ use afdg_proto::{
     pb::admin::{GetStatusRequest, SetTypeLimitsRequest, TypeLimit, cluster_client::ClusterClient},
     status::to_call_error,
 };
+use afdg_tests::until;
 use afdg_tests::{PATIENCE, client::Client, grid};
 use afdg_types::{CallError, GridError, Reason};
 use anyhow::{Result, ensure};
@@ -134,16 +135,6 @@ async fn set_of(
     };
     let response = ClusterClient::new(client.channel()).set_type_limits(request).await?;
     Ok(response.into_inner().limits)
-}
-
-/// Polls until `done` returns `true`, because region nodes receive new limits with a delay.
-async fn until<F: Future<Output = Result<bool>>>(what: &str, mut done: impl FnMut() -> F) -> Result<()> {
-    let end = Instant::now() + PATIENCE;
-    while !done().await? {
-        ensure!(Instant::now() < end, "never: {what}");
-        sleep(Duration::from_millis(20)).await;
-    }
-    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]

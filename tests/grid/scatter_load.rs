@@ -1,10 +1,21 @@
-//! A scatter to many agents reaches all of them, in limited time and with limited memory. The test has its
-//! own process, so that the memory of this process is that of the grid.
+//! A scatter to many agents reaches all of them, in limited time and with limited memory. The test runs
+//! again in a process of its own, so that the memory of the process is that of the grid.
 
 use afdg_proto::pb::v1::ScatterRequest;
 use afdg_tests::counters::{COUNTER, Counters, keys, next};
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
+
+/// Set in the process that runs only this test.
+const ALONE: &str = "AFDG_TEST_ALONE";
+
+async fn run_alone(test: &str) -> Result<()> {
+    let mut command = tokio::process::Command::new(std::env::current_exe()?);
+    let output = command.args(["--exact", test, "--nocapture"]).env(ALONE, "1").output().await?;
+    let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+    anyhow::ensure!(output.status.success() && printed.contains(" 1 passed"), "{printed}");
+    Ok(())
+}
 
 /// Returns the peak memory of this process, which contains the whole grid.
 fn peak_kib() -> Result<u64> {
@@ -19,6 +30,9 @@ async fn ten_thousand_agents_are_reached_in_bounded_time_and_memory() -> Result<
     const TIME_MAX: Duration = Duration::from_secs(60);
     /// Far less than all answers and turns would need at the same time.
     const GROWTH_KIB_MAX: u64 = 128 * 1024;
+    if std::env::var_os(ALONE).is_none() {
+        return run_alone("scatter_load::ten_thousand_agents_are_reached_in_bounded_time_and_memory").await;
+    }
     let counters = Counters::open(6, Duration::ZERO).await?;
     counters.make(COUNTER, "Add", &keys(0..AGENTS, "c")).await?;
     for (method, request) in [("Get", Default::default()), ("Add", counters.add("", "").request)] {

@@ -24,13 +24,12 @@ pub mod ticker;
 pub mod usage;
 pub mod visit;
 
+pub use afdg_test_waiting::{PATIENCE, eventually, until};
+
 use afdg_agent::NativeHost;
 use afdg_dev_grid::{DevGrid, DevGridOptions, Probe};
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 use tempfile::TempDir;
-
-/// Time limit for everything that a test waits for.
-pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Returns the number in an environment variable, or `otherwise` if it is not set. Some tests have a longer
 /// form that is selected this way: see docs/reliability.md.

@@ -4,13 +4,11 @@
 //! call. Responses during the warm-up are not counted, but errors are. Any error makes a run invalid.
 
 mod calibration;
-mod child;
 mod codec;
 mod cpu;
 mod echo;
 mod grid;
 mod pipe;
-mod processes;
 mod recorder;
 mod topics;
 mod unary;
@@ -24,13 +22,11 @@ use crate::{
     output::{Output, Table},
 };
 use afdg_runtime::process;
-use afdg_types::limits::PIPE_IN_FLIGHT_CALLS_MAX;
+use afdg_types::limits::{PIPE_IN_FLIGHT_CALLS_MAX, REGIONS_DEFAULT};
 use calibration::{BaselineRun, Calibration, Ratios};
-use child::ChildGrid;
 use clap::{Args, ValueEnum};
 use cpu::{Servers, Used};
 use grid::Grid;
-use processes::ProcessGrid;
 use recorder::{Recorder, Run, Window};
 use std::{path::PathBuf, time::Duration};
 use workload::{Targets, WorkloadKind};
@@ -49,7 +45,7 @@ failed, or if a result is worse than the baseline. With -o json, prints one JSON
 object per run.
 
 Examples:
-  afdg bench
+  afdg bench --processes
   afdg bench --workload update --transport pipe --in-flight 64 --seconds 10
   afdg bench --processes --calibrate --workload update -o json > before
   afdg bench --baseline before
@@ -79,7 +75,7 @@ pub struct BenchArgs {
     endpoint: Option<String>,
     #[command(flatten)]
     identity: IdentityArgs,
-    /// Run each server of the new grid in its own process: 3 region nodes, 1 catalog server, 1 extension
+    /// Measure a cluster with default settings and a process for each server: 3 region nodes, 3 catalog servers, 1 extension
     #[arg(long, conflicts_with = "endpoint")]
     processes: bool,
     /// Also measure fsync and a bare gRPC echo server, and compare the grid with them
@@ -100,9 +96,10 @@ pub struct BenchArgs {
     /// Run the echo server
     #[arg(long, hide = true, exclusive = true)]
     serve_echo: bool,
-    /// Number of regions of the new grid, up to 256; fewer regions share more fsyncs
-    #[arg(long, default_value_t = 1, conflicts_with = "endpoint", value_parser = clap::value_parser!(u16).range(1..=256))]
-    regions: u16,
+    /// Number of regions of the new grid, up to 256; fewer regions share more fsyncs [default: 1; with --processes 64, as in
+    /// a cluster]
+    #[arg(long, conflicts_with = "endpoint", value_parser = clap::value_parser!(u16).range(1..=256))]
+    regions: Option<u16>,
     /// Process of the grid whose CPU time is measured; can be given several times
     #[arg(long, value_name = "PID", requires = "endpoint")]
     server_pid: Vec<u32>,
@@ -144,6 +141,14 @@ struct Plan {
 }
 
 impl BenchArgs {
+    fn has_processes(&self) -> bool {
+        self.processes || self.baseline.is_some()
+    }
+
+    fn regions(&self) -> u16 {
+        self.regions.unwrap_or(if self.has_processes() { REGIONS_DEFAULT } else { 1 })
+    }
+
     fn plans(&self) -> Vec<Plan> {
         let workloads =
             self.workload.map_or_else(|| WorkloadKind::value_variants().to_vec(), |one| vec![one]);
@@ -184,9 +189,9 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
         Some(file) => {
             let runs = BaselineRun::read(file)?;
             let plans = runs.iter().map(Plan::repeating).collect::<anyhow::Result<_>>()?;
-            (plans, runs.first().and_then(|run| run.regions).unwrap_or(args.regions))
+            (plans, runs.first().and_then(|run| run.regions).unwrap_or(args.regions()))
         }
-        None => (args.plans(), args.regions),
+        None => (args.plans(), args.regions()),
     };
     let grid = tokio::select! {
         grid = start_grid(&args, regions) => grid?,
@@ -237,12 +242,12 @@ async fn start_grid(args: &BenchArgs, regions: u16) -> anyhow::Result<Grid> {
             server_pids: args.server_pid.clone(),
         });
     }
-    if args.processes || args.baseline.is_some() {
-        tell("starting a grid of separate processes ...");
-        return Ok(Grid::Processes(ProcessGrid::start(regions).await?));
+    if args.has_processes() {
+        tell(format_args!("starting a grid of separate processes; regions: {regions} ..."));
+        return Grid::of_processes(regions).await;
     }
-    tell("starting a development grid ...");
-    Ok(Grid::OneProcess(ChildGrid::start(regions).await?))
+    tell(format_args!("starting a development grid in one process; regions: {regions} ..."));
+    Grid::in_one_process(regions).await
 }
 
 /// Measures all combinations. Stops at the first error, or when the reader closes the pipe. Returns the ratios that are worse

@@ -272,7 +272,9 @@ mod tests {
     fn the_figures_of_the_shops_own_file_come_out_exactly() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data/cdnow.csv");
         let Ok(opened) = std::fs::File::open(file) else {
-            eprintln!("skipped: {file} is not there");
+            // Unlike `eprintln!`, this is not captured by the test harness.
+            let notice = format!("SKIPPED: the figures of CDNOW, because {file} is not there\n");
+            std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes()).unwrap();
             return;
         };
         let all = read("cdnow.csv", opened).unwrap();

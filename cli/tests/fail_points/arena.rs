@@ -51,7 +51,7 @@ pub struct Arena {
 
 impl Arena {
     pub async fn open() -> Result<Self> {
-        let options = Options { catalogs: 1, extensions: 1, ..Options::default() };
+        let options = Options { catalogs: 1, extensions: 1, ..Options::small() };
         let folder = tempfile::Builder::new().prefix("afdg-fail-points-").tempdir()?;
         let (world, servers) = (World::real(), options.servers());
         let (addresses, ports) = free_addresses(servers.len(), &*world.net, &*world.entropy).await?;

@@ -43,7 +43,7 @@ async fn tests(arguments: &[String]) -> anyhow::Result<()> {
     let mut cases = cases::all();
     cases.retain(|case| wanted.is_empty() || wanted.iter().any(|part| case.to_string().contains(*part)));
     if arguments.iter().any(|argument| argument == "--list") {
-        cases.iter().for_each(|case| tell(&format!("{case}: test")));
+        cases.iter().for_each(|case| report(&format!("{case}: test")));
         return Ok(());
     }
     if !fail_points::BUILT_IN {
@@ -55,7 +55,12 @@ async fn tests(arguments: &[String]) -> anyhow::Result<()> {
     run::all(cases).await
 }
 
-/// Prints a line to standard error, like the harness of other tests. Ignores write errors.
+/// Prints a result to standard output, like the harness of other tests. Ignores write errors.
+fn report(text: &str) {
+    let _ = writeln!(std::io::stdout(), "{text}");
+}
+
+/// Prints progress to standard error. Ignores write errors.
 fn tell(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
 }

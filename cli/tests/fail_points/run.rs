@@ -5,7 +5,7 @@ use crate::{
     cases::{Case, Scenario},
     clients::Clients,
     node::{CLOCK_AHEAD_MS, HOSTS_GUESTS},
-    outside, tell,
+    outside, report,
 };
 use afdg_proto::pb::admin::{DeadLetter, settle_dead_letters_request::Action};
 use afdg_tests::relay::v1::{Errand, KeepRequest, Kept, errand::Way};
@@ -84,7 +84,7 @@ pub async fn all(cases: Vec<Case>) -> Result<()> {
     for share in running {
         share.await??;
     }
-    tell(&format!("{count} cases, {:.0} s", began.elapsed().as_secs_f64()));
+    report(&format!("fail points: {count} passed in {:.0} s", began.elapsed().as_secs_f64()));
     Ok(())
 }
 

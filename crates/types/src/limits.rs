@@ -52,6 +52,8 @@ pub const ROUTER_IN_FLIGHT_MESSAGES_MAX: usize = 65_536;
 pub const ROUTER_IN_FLIGHT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Calls in flight on one `Pipe` stream.
 pub const PIPE_IN_FLIGHT_CALLS_MAX: usize = 4_096;
+/// Number of regions of a new cluster, unless its settings name another one.
+pub const REGIONS_DEFAULT: u16 = 64;
 /// Longest name of a region node.
 pub const NODE_NAME_BYTES_MAX: usize = 128;
 /// Timeout of a call whose caller sets none.

@@ -10,6 +10,7 @@ mod grid;
 mod layout;
 mod options;
 mod ports;
+pub mod processes;
 mod readiness;
 
 pub use config_text::{PEER_TOKEN, bootstrap_text, config_text};

@@ -8,6 +8,7 @@ use afdg_proto::{
 };
 use afdg_region_client::{Answer, ForwardError, RegionClients, testing::FakeNode};
 use afdg_runtime::{Tasks, TcpNet};
+use afdg_test_waiting::until;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -25,15 +26,6 @@ fn message(text: &str) -> Forwarded {
 
 fn echo(message: &Forwarded) -> Option<outcome::Result> {
     Some(outcome::Result::Response(message.request.clone()))
-}
-
-async fn until(condition: impl Fn() -> bool) {
-    let waited = tokio::time::timeout(Duration::from_secs(10), async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    });
-    waited.await.expect("the condition did not come true");
 }
 
 #[tokio::test]
@@ -78,7 +70,7 @@ async fn a_broken_stream_loses_what_was_sent_and_the_next_message_connects_again
     let node = FakeNode::start(|_| None).await.unwrap();
     let client = clients().node(&node.address).unwrap();
     let in_flight: Vec<_> = (0..10).map(|_| client.start(message("x")).unwrap()).collect();
-    until(|| node.received().len() == 10).await;
+    until("all have arrived", async || Ok(node.received().len() == 10)).await.unwrap();
     node.cut();
     for one in in_flight {
         let result = one.await;

@@ -3,7 +3,7 @@
 use crate::changes::{
     connect,
     payment::{Payments, balance, open, pay_held},
-    program, until,
+    program,
 };
 use afdg_agent::AgentType;
 use afdg_backup::{Actor, Grid, Manifest, Repository, RestoreOptions, Restored, create, restore};
@@ -16,6 +16,7 @@ use afdg_proto::pb::{
     },
     v1::{CallRequest, grid_client::GridClient},
 };
+use afdg_tests::until;
 use afdg_tests::{
     alarm::v1::{ReadRequest, Rings, SetRequest, SetResponse},
     client::Client,

@@ -49,13 +49,3 @@ async fn connect(grid: &DevGrid) -> Result<Client> {
     .await?;
     Ok(client)
 }
-
-async fn until(what: &str, holds: impl AsyncFn() -> Result<bool>) -> Result<()> {
-    let waited = async {
-        while !holds().await? {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        Ok(())
-    };
-    tokio::time::timeout(PATIENCE, waited).await.with_context(|| format!("waited in vain until {what}"))?
-}

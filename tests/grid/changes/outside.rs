@@ -2,7 +2,7 @@
 
 use crate::changes::{
     backups::{restore_into, start_later},
-    connect, deploy, program, until,
+    connect, deploy, program,
 };
 use afdg_agent::{AgentError, async_trait};
 use afdg_backup::{Grid, Repository};
@@ -15,6 +15,7 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
+use afdg_tests::until;
 use afdg_tests::{
     checkout::{
         Charge, HOLDING, Ledger, Provider, RELEASING, checkouts,

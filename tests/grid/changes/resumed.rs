@@ -1,6 +1,6 @@
 //! Resumed handlers keep the guarantees of their calls: through failures, retries, deadlocks and deletions.
 
-use crate::changes::{connect, deploy, program, until};
+use crate::changes::{connect, deploy, program};
 use afdg_agent::{AgentError, Context, async_trait};
 use afdg_dev_grid::{DevGrid, Size};
 use afdg_example_counter::v1::{AddRequest, CounterCalls};
@@ -11,6 +11,7 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
+use afdg_tests::until;
 use afdg_tests::{
     checkout::{
         RELEASING,

@@ -2,7 +2,7 @@
 
 use crate::changes::{
     backups::{restore_into, start_later},
-    connect, program, until,
+    connect, program,
 };
 use afdg_backup::{Grid, Manifest, Repository, create};
 use afdg_proto::pb::{
@@ -16,6 +16,7 @@ use afdg_proto::pb::{
         topics_client::TopicsClient,
     },
 };
+use afdg_tests::until;
 use afdg_tests::{
     client::Client,
     ticker::{

@@ -3,7 +3,7 @@
 use crate::changes::{
     connect, deploy,
     payment::{DEFECTS, FAULTY, FaultyTotals, Payments, RETRIED, balance, open, pay, pay_held},
-    program, until,
+    program,
 };
 use afdg_agent::{
     NativeHost, async_trait,
@@ -17,6 +17,7 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
+use afdg_tests::until;
 use afdg_tests::{PATIENCE, client::Client};
 use anyhow::{Context, Result};
 use std::sync::Arc;

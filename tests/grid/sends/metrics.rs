@@ -5,6 +5,7 @@ use afdg_proto::pb::admin::{
     DeadLetter, ListDeadLettersRequest, SettleDeadLettersRequest, dead_letters_client::DeadLettersClient,
     settle_dead_letters_request::Action,
 };
+use afdg_tests::eventually;
 use afdg_tests::{PATIENCE, mail::v1::Letter};
 use anyhow::{Context, Result, ensure};
 use std::{net::SocketAddr, time::Duration};
@@ -39,16 +40,13 @@ async fn sum(mail: &Mail, name: &str) -> Result<u64> {
     Ok(sum)
 }
 
-async fn until(mail: &Mail, name: &str, wanted: u64) -> Result<()> {
-    let give_up = Instant::now() + PATIENCE;
-    loop {
+async fn until_metric(mail: &Mail, name: &str, wanted: u64) -> Result<()> {
+    eventually(async || {
         let found = sum(mail, name).await?;
-        if found == wanted {
-            return Ok(());
-        }
-        ensure!(Instant::now() < give_up, "{name} is {found}, not {wanted}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        ensure!(found == wanted, "{name} is {found}, not {wanted}");
+        Ok(())
+    })
+    .await
 }
 
 async fn settle(mail: &Mail, letter: &DeadLetter, action: Action) -> Result<u32> {
@@ -66,10 +64,10 @@ async fn settle(mail: &Mail, letter: &DeadLetter, action: Action) -> Result<u32>
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_and_what_is_under_way_are_counted_across_a_change_of_leaders() -> Result<()> {
     let mut mail = Mail::open(3).await?;
-    until(&mail, "afdg_region_leads", 3).await?;
+    until_metric(&mail, "afdg_region_leads", 3).await?;
     assert_eq!(sum(&mail, "afdg_region_dead_letters").await?, 0);
     let later = mail.send("later", letter(1), "", 3_600_000).await?;
-    until(&mail, "afdg_region_due_messages", 1).await?;
+    until_metric(&mail, "afdg_region_due_messages", 1).await?;
     assert_eq!(sum(&mail, "afdg_region_inbox_messages").await?, 1, "{later}");
     assert!(sum(&mail, "afdg_region_inbox_bytes").await? > 0);
 
@@ -77,12 +75,12 @@ async fn dead_letters_and_what_is_under_way_are_counted_across_a_change_of_leade
     for number in 0..4 {
         mail.send(&format!("b{number}"), refused(number), "", 0).await?;
     }
-    until(&mail, "afdg_region_dead_letters", 4).await?;
-    until(&mail, "afdg_region_inbox_messages", 1).await?;
+    until_metric(&mail, "afdg_region_dead_letters", 4).await?;
+    until_metric(&mail, "afdg_region_inbox_messages", 1).await?;
     // New leaders have to count the dead letters again.
     mail.grid.stop_node("node-1").await?;
-    until(&mail, "afdg_region_leads", 3).await?;
-    until(&mail, "afdg_region_dead_letters", 4).await?;
+    until_metric(&mail, "afdg_region_leads", 3).await?;
+    until_metric(&mail, "afdg_region_dead_letters", 4).await?;
 
     let request = ListDeadLettersRequest::default();
     let mut letters = DeadLettersClient::new(mail.client.channel());
@@ -90,13 +88,13 @@ async fn dead_letters_and_what_is_under_way_are_counted_across_a_change_of_leade
     assert_eq!(listed.len(), 4);
     assert_eq!(settle(&mail, &listed[0], Action::Drop).await?, 1);
     assert_eq!(settle(&mail, &listed[0], Action::Drop).await?, 0, "it is not there any more");
-    until(&mail, "afdg_region_dead_letters", 3).await?;
+    until_metric(&mail, "afdg_region_dead_letters", 3).await?;
     // A retried letter is not a dead letter until its new attempts have failed.
     assert_eq!(settle(&mail, &listed[1], Action::Retry).await?, 1);
     for letter in &listed[2..] {
         assert_eq!(settle(&mail, letter, Action::Drop).await?, 1);
     }
-    until(&mail, "afdg_region_dead_letters", 1).await?;
+    until_metric(&mail, "afdg_region_dead_letters", 1).await?;
     mail.grid.stop().await;
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! A single wrong wall clock doesn't affect callers, and is reported.
 
-use crate::servers::{add_everywhere, until};
+use crate::servers::{add_everywhere, until_status};
 use afdg_tests::{client::Client, grid};
 use anyhow::{Result, ensure};
 
@@ -18,7 +18,7 @@ async fn check(server: &str, ahead_ms: i64) -> Result<()> {
     let by = if ahead_ms < 0 { "behind the cluster's time" } else { "ahead of the cluster's time" };
     let is_told = |text: &String| text.contains("clock of") && text.contains(by);
     let status =
-        until(&grid, "the wrong clock is named", |status| status.troubles.iter().any(is_told)).await?;
+        until_status(&grid, "the wrong clock is named", |status| status.troubles.iter().any(is_told)).await?;
     ensure!(status.troubles.len() == 1, "the others' clocks are right: {:?}", status.troubles);
     add_everywhere(&client).await?;
     grid.stop().await;

@@ -1,6 +1,6 @@
 //! Region nodes that join, leave and lose their disks.
 
-use crate::servers::{COUNTERS, add_everywhere, until};
+use crate::servers::{COUNTERS, add_everywhere, until_status};
 use afdg_dev_grid::DevGrid;
 use afdg_example_counter::v1::{Count, GetRequest};
 use afdg_proto::pb::admin::{
@@ -83,7 +83,7 @@ fn recover(region: u64, from_node: u64, dry_run: bool) -> RecoverRegionRequest {
 async fn until_complete(grid: &DevGrid) -> Result<()> {
     let is_complete =
         |status: &GetStatusResponse| status.regions_under_replicated == 0 && status.replicas_moving == 0;
-    until(grid, "all regions have three replicas", is_complete).await.map(drop)
+    until_status(grid, "all regions have three replicas", is_complete).await.map(drop)
 }
 
 async fn expect_everywhere(client: &Client, value: i64) -> Result<()> {
@@ -142,7 +142,7 @@ async fn a_region_is_recovered_from_its_last_replica() -> Result<()> {
     admin.until_up_to_date(survivor).await?;
     grid.lose_node("node-2").await?;
     grid.lose_node("node-3").await?;
-    until(&grid, "no region has a leader", |status| status.regions_with_leader == 0).await?;
+    until_status(&grid, "no region has a leader", |status| status.regions_with_leader == 0).await?;
 
     admin.recover_all(survivor).await?;
     add_everywhere(&client).await?;
@@ -181,7 +181,7 @@ async fn replicas_that_return_after_a_recovery_are_replaced() -> Result<()> {
     grid.stop_node("node-2").await?;
     grid.stop_node("node-3").await?;
     grid.start_node("node-1").await?;
-    until(&grid, "no region has a leader", |status| status.regions_with_leader == 0).await?;
+    until_status(&grid, "no region has a leader", |status| status.regions_with_leader == 0).await?;
 
     let give_up = Instant::now() + PATIENCE;
     while let Err(error) = admin.recover_all(survivor).await {

@@ -10,6 +10,7 @@ mod stale_reads;
 use afdg_dev_grid::DevGrid;
 use afdg_example_counter::v1::{AddRequest, Count};
 use afdg_proto::pb::admin::{GetStatusRequest, GetStatusResponse, cluster_client::ClusterClient};
+use afdg_tests::eventually;
 use afdg_tests::{PATIENCE, client::Client};
 use anyhow::{Result, ensure};
 use std::time::Duration;
@@ -28,19 +29,16 @@ async fn add_everywhere(client: &Client) -> Result<()> {
 }
 
 /// Waits until the grid's status meets a condition, and returns the status.
-async fn until(
+async fn until_status(
     grid: &DevGrid,
     what: &str,
     holds: impl Fn(&GetStatusResponse) -> bool,
 ) -> Result<GetStatusResponse> {
     let mut cluster = ClusterClient::connect(grid.endpoint()).await?;
-    let give_up = Instant::now() + PATIENCE;
-    loop {
+    eventually(async || {
         let status = cluster.get_status(GetStatusRequest {}).await?.into_inner();
-        if holds(&status) {
-            return Ok(status);
-        }
-        ensure!(Instant::now() < give_up, "never: {what}; {status:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        ensure!(holds(&status), "never: {what}; {status:?}");
+        Ok(status)
+    })
+    .await
 }

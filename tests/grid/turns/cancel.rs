@@ -1,7 +1,7 @@
 //! Cancellation: calls whose result nobody waits for are cancelled, starting at the end of their call chain.
 //! Earlier effects remain, and the calls by which callers compensate for them succeed.
 
-use crate::turns::whereabouts::{Home, eventually, home_of, until_settled};
+use crate::turns::whereabouts::{Home, home_of, until_settled};
 use afdg_agent::{AgentError, AgentRef, Context, NativeHost, async_trait};
 use afdg_dev_grid::DevGrid;
 use afdg_example_counter::v1::{
@@ -12,6 +12,7 @@ use afdg_proto::pb::{
     admin::{ListBlockedAgentsRequest, agents_client::AgentsClient},
     v1::{CallRequest, PipeRequest, call_result, grid_client::GridClient, pipe_request},
 };
+use afdg_tests::until;
 use afdg_tests::{client::Client, grid};
 use anyhow::{Context as _, Result};
 use prost::Message;
@@ -156,7 +157,7 @@ impl Stage {
     /// Waits until `count` agents wait for the next agent in their chain, and not for a counter. A
     /// cancellation ends the calls that are in progress when the caller disconnects.
     async fn blocked(&self, count: usize) -> Result<()> {
-        eventually(&format!("{count} agents wait"), async || {
+        until(&format!("{count} agents wait"), async || {
             let request = ListBlockedAgentsRequest::default();
             let found = AgentsClient::new(self.client.channel()).list_blocked_agents(request).await?;
             let calls = found.into_inner().agents.into_iter().filter_map(|agent| agent.turn?.calls.pop());
@@ -167,7 +168,7 @@ impl Stage {
     }
 
     async fn heard(&self, what: &str) -> Result<()> {
-        eventually(what, async || Ok(self.board.log().iter().any(|line| line == what))).await
+        until(what, async || Ok(self.board.log().iter().any(|line| line == what))).await
     }
 
     /// Returns the events so far, except for the starts of turns.
@@ -310,7 +311,7 @@ async fn who_waits_under_the_same_key_keeps_the_call() -> Result<()> {
     let again = stage.call(&["x", "d"], 0, None);
     stage.blocked(4).await?;
     again.abort();
-    eventually("the next one is cut", async || Ok(stage.log().len() >= 2)).await?;
+    until("the next one is cut", async || Ok(stage.log().len() >= 2)).await?;
     assert_eq!(stage.log(), ["x hears CALL_CANCELLED"; 2]);
 
     stage.board.open("d");

@@ -2,7 +2,7 @@
 
 use crate::turns::{
     gate::Gate,
-    whereabouts::{eventually, home_of, until_settled},
+    whereabouts::{home_of, until_settled},
 };
 use afdg_agent::{AgentRef, NativeHost};
 use afdg_dev_grid::DevGrid;
@@ -10,6 +10,7 @@ use afdg_proto::pb::v1::{
     CallManyRequest, CallRequest, PipeRequest, ScatterRequest, SendRequest, call_result,
     grid_client::GridClient, pipe_request, scatter_result,
 };
+use afdg_tests::until;
 use afdg_tests::{
     client::Client,
     grid,
@@ -164,7 +165,7 @@ async fn a_send_whose_handler_panics_behind_its_calls_has_them_take_effect_once(
         };
         let done = shelves.times("a").await? + 1;
         shelves.service().send(send).await?;
-        eventually("the transfer's end", async || Ok(shelves.times("a").await? == done)).await?;
+        until("the transfer's end", async || Ok(shelves.times("a").await? == done)).await?;
         assert_eq!(shelves.times("b").await? - before, if one_by_one { 8 } else { 1 });
     }
     shelves.grid.stop().await;

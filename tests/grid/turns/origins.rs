@@ -1,11 +1,11 @@
 //! Handlers see the identity and the metadata of the client that has caused their message, and traces follow it.
 
-use crate::turns::whereabouts::eventually;
 use afdg_agent::NativeHost;
 use afdg_dev_grid::DevGrid;
 use afdg_extension::token_line;
 use afdg_proto::pb::v1::{CallRequest, ScatterRequest, grid_client::GridClient};
 use afdg_runtime::Tracer;
+use afdg_tests::until;
 use afdg_tests::{
     client::Client,
     relay::{
@@ -61,7 +61,7 @@ fn errand(way: Way, to: &str) -> Errand {
 /// Waits until the relay has handled `count` messages, and returns their origins.
 async fn origins(client: &Client, key: &str, count: usize) -> Result<Vec<String>> {
     let mut origins = Vec::new();
-    eventually(&format!("{count} marks of {key}"), async || {
+    until(&format!("{count} marks of {key}"), async || {
         let read = ReadRequest { relay: key.to_owned() };
         origins = client.call::<_, Marks>("/relay.v1.Relay/Read", read).await?.origins;
         Ok(origins.len() >= count)
@@ -186,7 +186,7 @@ async fn a_trace_follows_calls_and_sends_and_is_linked_from_timers() -> Result<(
         "(link) send region turn",
     ] {
         let path = format!("cdcdcdcdcdcdcdcd extension region turn {end}");
-        eventually(&path, async || {
+        until(&path, async || {
             spans.extend(exported.try_iter().flatten());
             Ok(spans.iter().any(|span| path_to(span.span_context.span_id(), &spans) == path))
         })

@@ -3,13 +3,14 @@
 
 use crate::turns::{
     stuck::{settle, stuck_turns},
-    whereabouts::{Home, eventually, home_of, until_settled},
+    whereabouts::{Home, home_of, until_settled},
 };
 use afdg_agent::{AgentError, AgentRef, Context, NativeHost, async_trait};
 use afdg_example_counter::v1::{
     AddManyRequest, AddManyResponse, AddRequest, Count, CounterCalls, FanoutAgent, GetRequest, fanout_agent,
 };
 use afdg_proto::pb::admin::settle_dead_letters_request::Action;
+use afdg_tests::until;
 use afdg_tests::{
     PATIENCE,
     client::{Client, with_key},
@@ -174,8 +175,7 @@ async fn a_turn_that_is_run_again_and_calls_otherwise_is_stuck_until_it_calls_as
     }
     // The first call took effect once, whatever later runs did.
     for place in 0..ways.len() {
-        eventually("the counters can be read", async || Ok(value(&client, &second[place]).await.is_ok()))
-            .await?;
+        until("the counters can be read", async || Ok(value(&client, &second[place]).await.is_ok())).await?;
         assert_eq!((value(&client, &first[place]).await?, value(&client, &second[place]).await?), (10, 0));
     }
 

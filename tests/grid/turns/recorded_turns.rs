@@ -2,12 +2,13 @@
 
 use crate::turns::{
     gate::Gate,
-    whereabouts::{Home, eventually, home_of, until_settled},
+    whereabouts::{Home, home_of, until_settled},
 };
 use afdg_agent::{AgentRef, NativeHost};
 use afdg_dev_grid::DevGrid;
 use afdg_example_bank::v1::{Balance, DepositRequest, GetBalanceRequest, TransferRequest, TransferResponse};
 use afdg_example_counter::v1::{AddRequest, Count};
+use afdg_tests::until;
 use afdg_tests::{client::Client, grid};
 use anyhow::{Context, Result};
 use tempfile::TempDir;
@@ -38,7 +39,7 @@ fn is_not_hosted(status: &Status) -> bool {
 /// Repeats a request while the leader doesn't host accounts: on a busy machine, leadership may move.
 async fn hosted<T>(ask: impl AsyncFn() -> Result<T, Status>) -> Result<T> {
     let mut answer = None;
-    eventually("a leader that hosts accounts", async || {
+    until("a leader that hosts accounts", async || {
         answer = Some(ask().await).filter(|answer| !answer.as_ref().is_err_and(is_not_hosted));
         Ok(answer.is_some())
     })
@@ -98,7 +99,7 @@ impl Bank {
 
     /// Checks that the transfer took effect once on both sides, and that a repeat has the same result.
     async fn is_moved_once(&self, to: &str) -> Result<()> {
-        eventually("alice's part of the transfer", async || Ok(self.both(to).await? != (100, 30))).await?;
+        until("alice's part of the transfer", async || Ok(self.both(to).await? != (100, 30))).await?;
         assert_eq!(self.both(to).await?, (70, 30));
         let again = hosted(async || Self::transfer(self.client.clone(), to.to_owned()).await).await?;
         assert_eq!(again, TransferResponse { from_cents: 70, to_cents: 30 });

@@ -2,10 +2,13 @@
 //! inner turn while the agent's outer turn waits for it. The tests show what both turns see, and the effect
 //! on others.
 
-use crate::turns::whereabouts::{Home, eventually, home_of, until_settled};
+use crate::turns::whereabouts::{Home, home_of, until_settled};
 use afdg_agent::{AgentRef, NativeHost, testing::TestGrid};
 use afdg_dev_grid::DevGrid;
+use afdg_proto::pb::admin::{InspectAgentRequest, InspectAgentResponse, agents_client::AgentsClient};
 use afdg_proto::pb::admin::{SetTypeLimitsRequest, cluster_client::ClusterClient};
+use afdg_tests::eventually;
+use afdg_tests::until;
 use afdg_tests::{
     client::Client,
     grid,
@@ -15,7 +18,7 @@ use afdg_tests::{
         v1::{OpenCalls, Script, Seen, Step},
     },
 };
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -73,7 +76,20 @@ impl Visits {
     }
 
     pub async fn until_reached(&self, door: &str, times: u64) -> Result<()> {
-        eventually(&format!("{times} at door {door}"), async || Ok(self.doors.reached(door) >= times)).await
+        until(&format!("{times} at door {door}"), async || Ok(self.doors.reached(door) >= times)).await
+    }
+
+    /// Waits until the leader of the agent's region describes it so.
+    pub async fn until_agent(&self, key: &str, holds: impl Fn(&InspectAgentResponse) -> bool) -> Result<()> {
+        let mut agents = AgentsClient::new(self.client.channel());
+        eventually(async || {
+            let request =
+                InspectAgentRequest { agent: agent(key)?.to_string(), ..InspectAgentRequest::default() };
+            let found = agents.inspect_agent(request).await?.into_inner();
+            ensure!(holds(&found), "{found:?}");
+            Ok(())
+        })
+        .await
     }
 
     /// Returns agents of type `visit.v1.Closed` whose region and preferred leader differ from those of
@@ -246,6 +262,7 @@ async fn calls_that_come_back_side_by_side_enter_one_at_a_time() -> Result<()> {
     let outer = visits.acting("a", [call_all([first, second]), read("n")]);
     visits.until_reached("first", 1).await?;
     visits.doors.open("second");
+    visits.until_agent("a", |a| a.waiting == 1).await?;
     tokio::time::sleep(SUSPICIOUS).await;
     visits.doors.open("first");
     assert_eq!(outer.await??, [format!("a: n={}", CALLS + 2)]);
@@ -285,17 +302,17 @@ async fn other_chains_wait_for_their_turn() -> Result<()> {
     let client = visits.acting("a", [add("x", 10), read("x")]);
     let chain = visits.acting("z", [call(at_open("a", [add("x", 10), add("y", 1)]))]);
     visits.act("y", [send(at_open("a", [add("x", 10)]))]).await?;
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    visits.until_agent("a", |a| a.waiting == 3).await?;
     visits.doors.open("out");
     visits.until_reached("in", 1).await?;
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    visits.until_agent("a", |a| a.waiting == 3).await?;
     assert!(!client.is_finished() && !chain.is_finished(), "another chain has entered");
     visits.doors.open("in");
     assert_eq!(outer.await??, ["a: x=0", "a: y=1", "a: x=1"]);
     let seen = client.await??;
     assert!(["a: x=11", "a: x=21", "a: x=31"].contains(&&*seen[0]), "{seen:?}");
     chain.await??;
-    eventually("the send's turn", async || Ok(visits.act("a", [read("x")]).await? == ["a: x=31"])).await?;
+    until("the send's turn", async || Ok(visits.act("a", [read("x")]).await? == ["a: x=31"])).await?;
     assert_eq!(visits.act("a", [read("y")]).await?, ["a: y=2"]);
     visits.grid.stop().await;
     Ok(())
@@ -323,7 +340,7 @@ async fn a_full_mailbox_keeps_no_call_of_the_chain_out() -> Result<()> {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     });
-    eventually("the mailbox is full", async || {
+    until("the mailbox is full", async || {
         let late = act(&visits.client, "/visit.v1.Open/Do", script("a", []), SHORT).await;
         Ok(late.is_err_and(|status| reason(&status) == "OVERLOADED"))
     })
@@ -358,7 +375,7 @@ async fn what_an_inner_turn_can_not_do_its_caller_hears() -> Result<()> {
         [through(vec![send(at_open("d", [add("got", 1)])), add("x", 1)]), add("x", 1), refuse("LATER")];
     let refused = visits.act("a", outer).await.unwrap_err();
     assert_eq!(reason(&refused), "LATER", "{refused:?}");
-    eventually("the inner turn's send", async || Ok(visits.act("d", [read("got")]).await? == ["d: got=1"]))
+    until("the inner turn's send", async || Ok(visits.act("d", [read("got")]).await? == ["d: got=1"]))
         .await?;
     assert_eq!(visits.act("a", [read("x")]).await?, ["a: x=3"], "the inner turn's own writes stand");
     visits.grid.stop().await;

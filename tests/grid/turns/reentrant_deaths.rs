@@ -9,8 +9,8 @@ use afdg_tests::visit::script::{add, call, closed, door, open, read};
 use anyhow::Result;
 use std::time::Duration;
 
-/// Long enough for a returning call to find a new leader, and for the grid to check waiting calls for cycles.
-const A_WHILE: Duration = Duration::from_millis(2_500);
+/// Several times as long as a call waits before the grid checks it for a cycle.
+const A_WHILE: Duration = Duration::from_millis(1_000);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outer_turn_that_is_run_again_sees_what_it_saw_before() -> Result<()> {
@@ -25,6 +25,8 @@ async fn an_outer_turn_that_is_run_again_sees_what_it_saw_before() -> Result<()>
         visits.acting("a", [read("x"), call(entered), read("x"), read("n"), add("n", 1), add("x", 1)]);
     visits.until_reached("both", 1).await?;
     visits.grid.stop_node(&home.preferred).await?;
+    // The new leader runs the outer turn again, up to its call.
+    visits.until_agent("a", |a| a.activity == "calling").await?;
     tokio::time::sleep(A_WHILE).await;
     visits.doors.open("both");
     // The write of x was refused, because the outer turn had read x. This answer must stay the same.
@@ -57,6 +59,8 @@ async fn what_comes_back_early_waits_until_the_outer_turn_is_where_it_was() -> R
     visits.doors.close("before");
     visits.grid.stop_node(&home.preferred).await?;
     visits.until_reached("before", 2).await?;
+    // The returning call has found the new leader.
+    visits.until_agent("a", |a| a.waiting == 1).await?;
     tokio::time::sleep(A_WHILE).await;
     assert_eq!(visits.doors.reached("within"), 1, "it has entered before the outer turn waits for it");
     visits.doors.open("before");
@@ -114,6 +118,7 @@ async fn a_call_enters_once_after_the_deaths_of_leaders_between() -> Result<()> 
     visits.grid.start_node(&between.preferred).await?;
     until_settled(&visits.grid, between).await?;
     visits.grid.stop_node(&between.preferred).await?;
+    visits.until_reached("entered", 2).await?;
     tokio::time::sleep(A_WHILE).await;
     visits.doors.open("entered");
     assert_eq!(outer.await??, ["a: n=1", "a: n=1"]);

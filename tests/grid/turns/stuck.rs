@@ -1,7 +1,7 @@
 //! Stuck turns: they have called another agent and can't be finished. They are stored and listed until a
 //! fixed program finishes them, or an operator ends them. The part of the called agent takes effect once.
 
-use crate::turns::whereabouts::{eventually, home_of, until_settled};
+use crate::turns::whereabouts::{home_of, until_settled};
 use afdg_agent::{
     AgentError, AgentRef, NativeHost, async_trait,
     host::{AgentHost, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
@@ -15,6 +15,7 @@ use afdg_proto::pb::{
     },
     v1::{AttachRequest, SendRequest, attach_request, grid_client::GridClient},
 };
+use afdg_tests::until;
 use afdg_tests::{
     client::Client,
     grid,
@@ -208,7 +209,7 @@ async fn a_transfer_that_panics_after_its_call_is_kept_until_a_program_or_a_pers
     // The next leader runs the turn again, and can't finish it either.
     let seen = defects.seen("alice");
     grid.stop_node(&home.preferred).await?;
-    eventually("the next leader has given up", async || {
+    until("the next leader has given up", async || {
         let refused = deposit(&client, "alice", 1).await.err();
         Ok(defects.seen("alice") > seen && refused.is_some_and(|refused| reason(&refused) == "AGENT_STUCK"))
     })
@@ -218,7 +219,7 @@ async fn a_transfer_that_panics_after_its_call_is_kept_until_a_program_or_a_pers
     defects.mend();
     settle(&client, vec![turn.name.clone()], Action::Retry).await?;
     assert_eq!(transfer(&client, "first").await?, TransferResponse { from_cents: 70, to_cents: 30 });
-    eventually("what was sent meanwhile", async || Ok(balance(&client, "alice").await? == 75)).await?;
+    until("what was sent meanwhile", async || Ok(balance(&client, "alice").await? == 75)).await?;
     assert_eq!((balance(&client, "bob").await?, stuck_turns(&client).await?), (30, Vec::new()));
 
     defects.plant("alice", Kind::Panics);
@@ -240,7 +241,7 @@ async fn marks(client: &Client, relay: &str) -> Result<Vec<String>> {
 /// Waits until the send is a dead letter whose last attempt failed for this reason.
 async fn given_up(client: &Client, why: &str) -> Result<DeadLetter> {
     let mut found = None;
-    eventually(&format!("a dead letter of {why}"), async || {
+    until(&format!("a dead letter of {why}"), async || {
         found = listed(client, false).await?.into_iter().find(|letter| letter.reason == why);
         Ok(found.is_some())
     })

@@ -1,12 +1,13 @@
 //! The grid shows which agents wait for which others, across all regions.
 
-use crate::turns::whereabouts::{eventually, home_of};
+use crate::turns::whereabouts::home_of;
 use afdg_agent::{AgentError, AgentRef, Context, NativeHost, async_trait};
 use afdg_example_counter::v1::{AddManyRequest, AddManyResponse, FanoutAgent, FanoutCalls, fanout_agent};
 use afdg_proto::pb::admin::{
     InspectAgentRequest, InspectAgentResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse,
     agents_client::AgentsClient,
 };
+use afdg_tests::until;
 use afdg_tests::{client::Client, grid};
 use anyhow::{Context as _, Result};
 use std::{collections::BTreeSet, sync::Arc};
@@ -84,10 +85,9 @@ async fn who_waits_for_whom_is_shown_over_all_regions_until_it_is_over() -> Resu
 
     let chain = tokio::spawn(along(client.clone(), vec![a.clone(), b.clone(), c.clone()]));
     let everybody = ListBlockedAgentsRequest::default();
-    eventually("a and b wait", async || Ok(blocked(&client, everybody.clone()).await?.agents.len() == 2))
-        .await?;
+    until("a and b wait", async || Ok(blocked(&client, everybody.clone()).await?.agents.len() == 2)).await?;
     let behind: Vec<_> = (0..2).map(|_| tokio::spawn(along(client.clone(), vec![b.clone()]))).collect();
-    eventually("two wait for b's turn", async || Ok(inspect(&client, &b).await?.waiting == 2)).await?;
+    until("two wait for b's turn", async || Ok(inspect(&client, &b).await?.waiting == 2)).await?;
 
     let shown = inspect(&client, &b).await?;
     assert_eq!((&*shown.activity, shown.held, shown.next.len()), ("calling", 0, 2));

@@ -3,13 +3,9 @@
 use afdg_agent::AgentRef;
 use afdg_dev_grid::DevGrid;
 use afdg_proto::pb::admin::{ListNodesRequest, ListRegionsRequest, cluster_client::ClusterClient};
-use afdg_tests::{PATIENCE, client::Client};
+use afdg_tests::{client::Client, until};
 use afdg_types::Slot;
-use anyhow::{Context, Result, ensure};
-use std::time::Duration;
-use tokio::time::Instant;
-
-const PAUSE: Duration = Duration::from_millis(50);
+use anyhow::{Context, Result};
 
 /// A region, and the name of its preferred leader. This node leads the region again whenever it is healthy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,18 +30,8 @@ pub async fn home_of(client: &Client, agent: &AgentRef) -> Result<Home> {
 
 /// Waits until the region's preferred node leads. From then on, leadership moves only if this node stops.
 pub async fn until_settled(grid: &DevGrid, home: &Home) -> Result<()> {
-    eventually(&format!("{} leads region {}", home.preferred, home.region), async || {
+    until(&format!("{} leads region {}", home.preferred, home.region), async || {
         Ok(grid.leader_of(home.region).as_deref() == Some(&*home.preferred))
     })
     .await
-}
-
-/// Waits until a condition holds, for at most [`PATIENCE`].
-pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
-    let give_up = Instant::now() + PATIENCE;
-    while !holds().await? {
-        ensure!(Instant::now() < give_up, "waited in vain: {what}");
-        tokio::time::sleep(PAUSE).await;
-    }
-    Ok(())
 }

@@ -4,6 +4,7 @@
 //! The main process starts as many of them as there are processors.
 
 mod alarms;
+mod bugs;
 mod clients;
 mod clock;
 mod cluster;
@@ -42,7 +43,7 @@ pub struct Arguments {
     /// Simulate each seed twice and compare what happened
     #[arg(long)]
     twice: bool,
-    /// Plant each bug in turn and look how many seeds find it
+    /// Plant each bug and look for it: with its known seed, then with others
     #[arg(long, conflicts_with = "twice")]
     bugs: bool,
     /// Plant only so many of them, chosen at random

@@ -1,21 +1,17 @@
 //! Runs each seed in a separate process, and combines the results.
 
-use crate::{Arguments, events::Events, simulation::Simulation};
+use crate::{Arguments, bugs, events::Events, simulation::Simulation};
 use afdg_types::planted::{self, Bug};
-use rand::seq::SliceRandom;
 use std::{
     collections::BTreeMap,
     io::Write,
     process::{Command, ExitCode, Output, Stdio},
     sync::{
         Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
-
-/// Number of seeds within which every planted bug has to be found.
-const BUG_SEEDS_MAX: u64 = 200;
 
 pub fn run(arguments: &Arguments) -> ExitCode {
     if !planted::BUILT_IN {
@@ -39,9 +35,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         return replay(seed, bug);
     }
     if arguments.bugs {
-        return find_bugs(arguments);
+        return bugs::find(arguments);
     }
-    let total = simulate(arguments, bug, arguments.seeds, false);
+    let total = simulate(arguments, bug);
     total.print();
     if total.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -89,7 +85,7 @@ fn replay(seed: u64, bug: Option<Bug>) -> ExitCode {
 }
 
 /// Prints `text`. Ignores errors, because the reader may close the pipe.
-fn say(text: &str) {
+pub fn say(text: &str) {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
     let _ = std::io::stdout().flush();
 }
@@ -147,53 +143,49 @@ impl Total {
     }
 }
 
-/// Simulates seeds in parallel. `first_failure` stops at the first seed that fails.
-fn simulate(arguments: &Arguments, bug: Option<Bug>, seeds: u64, first_failure: bool) -> Total {
+/// Calls `work` with each number below `count`, on as many threads as `--jobs` allows.
+pub fn in_parallel(arguments: &Arguments, count: u64, work: impl Fn(u64) + Sync) {
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    let began = Instant::now();
-    let (next, total, stop) = (AtomicU64::new(0), Mutex::new(Total::default()), AtomicBool::new(false));
+    let next = AtomicU64::new(0);
+    let numbers = || {
+        std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|number| *number < count)
+    };
     std::thread::scope(|scope| {
         for _ in 0..jobs {
-            scope.spawn(|| {
-                loop {
-                    let number = next.fetch_add(1, Ordering::Relaxed);
-                    if number >= seeds || stop.load(Ordering::Relaxed) {
-                        return;
-                    }
-                    let seed = arguments.first + number;
-                    let once = start(seed, bug).map(|output| told(&output));
-                    let again = arguments.twice.then(|| start(seed, bug).map(|output| told(&output)));
-                    let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
-                    total.seeds += 1;
-                    let mut failures = Vec::new();
-                    match once {
-                        Err(error) => failures.push(format!("could not be started: {error}")),
-                        Ok(told) => {
-                            if let Some(again) = again
-                                && again.as_ref().ok().map(|again| &again.digest) != Some(&told.digest)
-                            {
-                                failures.push("two runs differ".to_owned());
-                            }
-                            failures.extend(told.failures);
-                            for (what, count) in told.counts {
-                                *total.counts.entry(what).or_default() += count;
-                            }
-                        }
-                    }
-                    if let Some(failure) = failures.into_iter().next() {
-                        total.failed.push((seed, failure));
-                        if first_failure {
-                            stop.store(true, Ordering::Relaxed);
-                        }
-                    }
-                }
-            });
+            scope.spawn(|| numbers().for_each(&work));
+        }
+    });
+}
+
+fn simulate(arguments: &Arguments, bug: Option<Bug>) -> Total {
+    let (began, total) = (Instant::now(), Mutex::new(Total::default()));
+    in_parallel(arguments, arguments.seeds, |number| {
+        let seed = arguments.first + number;
+        let once = run_seed(seed, bug);
+        let differs = arguments.twice && run_seed(seed, bug).digest != once.digest;
+        let failure = differs.then(|| "two runs differ".to_owned()).or(once.failures.into_iter().next());
+        let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
+        total.seeds += 1;
+        total.failed.extend(failure.map(|failure| (seed, failure)));
+        for (what, count) in once.counts {
+            *total.counts.entry(what).or_default() += count;
         }
     });
     let mut total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
     total.failed.sort();
     total.took = began.elapsed();
     total
+}
+
+/// Simulates a seed in a new process. Exits if there can be none, which says nothing about the seed.
+pub fn run_seed(seed: u64, bug: Option<Bug>) -> Told {
+    match start(seed, bug) {
+        Ok(output) => told(&output),
+        Err(error) => {
+            eprintln!("can't start a process for seed {seed}: {error}");
+            std::process::exit(2);
+        }
+    }
 }
 
 fn start(seed: u64, bug: Option<Bug>) -> std::io::Result<Output> {
@@ -205,10 +197,10 @@ fn start(seed: u64, bug: Option<Bug>) -> std::io::Result<Output> {
     command.output()
 }
 
-struct Told {
+pub struct Told {
     digest: String,
     counts: BTreeMap<String, u64>,
-    failures: Vec<String>,
+    pub failures: Vec<String>,
 }
 
 fn told(output: &Output) -> Told {
@@ -231,31 +223,4 @@ fn told(output: &Output) -> Told {
         told.failures.push(format!("the process ended with {}: {last}", output.status));
     }
     told
-}
-
-fn find_bugs(arguments: &Arguments) -> ExitCode {
-    let mut missed = 0;
-    let mut bugs = Bug::ALL.to_vec();
-    if let Some(some) = arguments.some {
-        bugs.shuffle(&mut rand::rng());
-        bugs.truncate(some);
-    }
-    for bug in &bugs {
-        let total = simulate(arguments, Some(*bug), BUG_SEEDS_MAX, true);
-        match total.failed.first() {
-            Some((seed, what)) => {
-                let short: String = what.chars().take(110).collect();
-                say(&format!(
-                    "{:<26} found after {:>3} seeds, by seed {seed}: {short}\n",
-                    bug.name(),
-                    total.seeds
-                ));
-            }
-            None => {
-                missed += 1;
-                say(&format!("{:<26} NOT FOUND in {} seeds\n", bug.name(), total.seeds));
-            }
-        }
-    }
-    if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

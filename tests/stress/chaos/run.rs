@@ -31,7 +31,13 @@ pub async fn run(arguments: &Arguments, afdg: &Path, place: &Place) -> anyhow::R
         Place::Unenclosed { why } => Some(why.as_str()),
         _ => None,
     };
-    let options = TestbedOptions { afdg, folder: &folder, duration: arguments.duration(), unenclosed };
+    let options = TestbedOptions {
+        afdg,
+        folder: &folder,
+        small: arguments.small,
+        duration: arguments.duration(),
+        unenclosed,
+    };
     let mut testbed = Testbed::build(options).await?;
     testbed.grid.start_all()?;
     testbed.grid.wait_until_ready().await?;

@@ -1,55 +1,29 @@
 //! The grid under load, in a separate process, and a neighbour that makes its own calls during the load.
 
+use afdg_dev_grid::processes::ChildGrid;
 use afdg_example_bank::v1::{Balance, DepositRequest};
 use afdg_proto::pb::admin::{SetTypeLimitsRequest, cluster_client::ClusterClient};
 use afdg_runtime::resident_bytes;
-use afdg_tests::{PATIENCE, client::Client, usage::cpu_time};
-use anyhow::{Context, ensure};
+use afdg_tests::{client::Client, usage::cpu_time};
 use std::{
     collections::HashMap,
     path::Path,
-    process::{Child, Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
-use tempfile::TempDir;
 
 pub struct Grid {
-    process: Option<Child>,
+    child: ChildGrid,
     pub endpoint: String,
-    _folder: TempDir,
-}
-
-impl Drop for Grid {
-    fn drop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
 }
 
 impl Grid {
     pub async fn start(afdg: &Path) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let ready = folder.path().join("ready.json");
-        let mut command = Command::new(afdg);
-        command.args(["dev", "--listen", "127.0.0.1:0", "--ready-file"]).arg(&ready);
-        command.current_dir(folder.path()).stdout(Stdio::null()).stderr(Stdio::null());
-        let process = Some(command.spawn().context("the grid can't be started")?);
-        let mut grid = Self { process, endpoint: String::new(), _folder: folder };
-        let end = Instant::now() + PATIENCE;
-        while !ready.is_file() {
-            ensure!(Instant::now() < end, "the grid did not get ready");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        let told: serde_json::Value = serde_json::from_slice(&std::fs::read(&ready)?)?;
-        let endpoint = told["endpoint"].as_str().context("the ready file names no endpoint")?;
-        endpoint.clone_into(&mut grid.endpoint);
-        Ok(grid)
+        let child = ChildGrid::start(afdg, &[]).await?;
+        Ok(Self { endpoint: child.endpoint().to_owned(), child })
     }
 
     /// Sets limits for the agent type under load.
@@ -78,14 +52,14 @@ impl Grid {
 
     /// Returns the processor time that the grid and this program have used since they started.
     pub fn cpu(&self) -> Cpu {
-        let pid = self.process.as_ref().map_or(0, Child::id);
+        let pid = self.child.pid();
         Cpu { grid: cpu_time(pid), here: cpu_time(std::process::id()) }
     }
 
     pub fn watch_memory(&self) -> Memory {
         let highest = Arc::<AtomicU64>::default();
         let watched = Arc::downgrade(&highest);
-        let pid = self.process.as_ref().map_or(0, Child::id);
+        let pid = self.child.pid();
         std::thread::spawn(move || {
             while let Some(highest) = watched.upgrade() {
                 highest.fetch_max(resident_bytes(pid), Relaxed);
@@ -96,13 +70,8 @@ impl Grid {
         Memory(highest)
     }
 
-    pub async fn stop(mut self) -> anyhow::Result<()> {
-        let mut process = self.process.take().context("the grid has ended")?;
-        let pid = rustix::process::Pid::from_child(&process);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
-        let status = tokio::task::spawn_blocking(move || process.wait()).await??;
-        ensure!(status.success(), "the grid ended with {status}");
-        Ok(())
+    pub async fn stop(self) -> anyhow::Result<()> {
+        Ok(self.child.stop().await?)
     }
 }
 

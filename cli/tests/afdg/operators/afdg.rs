@@ -1,10 +1,8 @@
 //! Runs `afdg`.
 
-use afdg_tests::PATIENCE;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::process::Command;
-use tokio::time::{Duration, Instant, sleep};
 
 /// The actor in the audit log.
 pub const ACTOR: &str = "a test";
@@ -23,17 +21,6 @@ pub async fn finish(mut command: Command) -> Result<(i32, String)> {
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     let text = String::from_utf8(output.stdout)? + &String::from_utf8(output.stderr)?;
     Ok((output.status.code().unwrap_or(-1), text))
-}
-
-/// Repeats `attempt` until it succeeds.
-pub async fn eventually<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let give_up = Instant::now() + PATIENCE;
-    loop {
-        match attempt().await {
-            Err(_) if Instant::now() < give_up => sleep(Duration::from_millis(200)).await,
-            result => return result,
-        }
-    }
 }
 
 pub struct Afdg {

@@ -12,6 +12,7 @@ use afdg_tests::{
         v1::{Errand, KeepRequest, Kept, Marks, ReadRequest, errand::Way},
     },
 };
+use afdg_tests::{eventually, until};
 use anyhow::{Result, ensure};
 use std::{sync::Arc, time::Duration};
 use tempfile::TempDir;
@@ -41,15 +42,12 @@ fn slow(takes_ms: u64) -> KeepRequest {
 
 /// Repeats a command until its output contains `part`.
 pub async fn until_told(afdg: &Afdg, arguments: &[&str], part: &str) -> Result<String> {
-    let give_up = Instant::now() + PATIENCE;
-    loop {
+    eventually(async || {
         let text = afdg.well(arguments).await?;
-        if text.contains(part) {
-            return Ok(text);
-        }
-        ensure!(Instant::now() < give_up, "afdg {} does not say '{part}': {text}", arguments.join(" "));
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        ensure!(text.contains(part), "afdg {} does not say '{part}': {text}", arguments.join(" "));
+        Ok(text)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -150,19 +148,27 @@ async fn a_deleted_agent_has_no_data_and_no_schedules() -> Result<()> {
     let all = ["agent", "list", "--type", "relay.v1.Relay"];
     assert_eq!(afdg.json(&all).await?.len(), 4);
     // The agent sends this message to itself, after it is deleted.
-    let late =
-        Errand { way: Way::Send.into(), mark: "late".to_owned(), delay_ms: 8_000, ..Errand::default() };
-    keep(&client, "0", KeepRequest { errands: vec![late], ..KeepRequest::default() }).await?;
+    const DELAY: Duration = Duration::from_secs(10);
+    let send = |mark: &str, delay: Duration| {
+        let (to, mark, delay_ms) = ("0".to_owned(), mark.to_owned(), delay.as_millis() as u64);
+        let errand = Errand { way: Way::Send.into(), to, mark, delay_ms, ..Errand::default() };
+        KeepRequest { errands: vec![errand], ..KeepRequest::default() }
+    };
+    let before_sending = Instant::now();
+    keep(&client, "0", send("late", DELAY)).await?;
+    let after_sending = Instant::now();
     until_told(&afdg, &["agent", "describe", "relay.v1.Relay/0", "-o", "json"], r#""sends": 1"#).await?;
     assert_eq!(afdg.json(&["schedule", "list"]).await?.len(), 1);
 
     let one = ["agent", "delete", "relay.v1.Relay/0", "--reason", "she has left"];
     assert!(afdg.well(&one).await?.contains("1 deleted"));
+    assert!(before_sending.elapsed() < DELAY, "the message was due before the agent was deleted");
     assert_eq!(marks(&client, "0").await?, Vec::<String>::new());
     assert_eq!(afdg.json(&["schedule", "list"]).await?.len(), 0);
-    tokio::time::sleep(Duration::from_millis(8_500)).await;
-    assert_eq!(marks(&client, "0").await?, Vec::<String>::new());
-    assert_eq!(keep(&client, "0", slow(0)).await?.marks, 1, "a later message finds the agent without data");
+    // This message is due after the agent's own, and finds the agent without data.
+    keep(&client, "1", send("later", DELAY.saturating_sub(after_sending.elapsed()))).await?;
+    until("the later message has arrived", async || Ok(!marks(&client, "0").await?.is_empty())).await?;
+    assert_eq!(marks(&client, "0").await?, ["later"]);
     let dry = afdg.well(&["agent", "delete", "--type", "relay.v1.Relay", "--dry-run"]).await?;
     assert!(dry.contains("4 would be deleted"), "{dry}");
     let rest = ["agent", "delete", "--type", "relay.v1.Relay", "--reason", "a test"];
@@ -206,7 +212,15 @@ async fn a_schedule_that_is_faster_than_its_handler_has_one_message_at_a_time() 
         }
         afdg.well(&["schedule", "cancel", &name, "ring", "--reason", "enough"]).await?;
         let before = marks(&client, to).await?.len();
-        tokio::time::sleep(Duration::from_millis(2_500)).await;
+        until("the schedule and its last message are gone", async || {
+            let mut is_quiet = true;
+            for agent in [&name, &receiver] {
+                let shown = afdg.json_value(&["agent", "describe", agent]).await?;
+                is_quiet &= shown["activity"] == "idle" && shown["sends"] == 0 && shown["schedules"] == 0;
+            }
+            Ok(is_quiet)
+        })
+        .await?;
         let after = marks(&client, to).await?.len();
         assert!(after <= before + 1, "{relay} has rung {} times since it was cancelled", after - before);
     }

@@ -1,6 +1,7 @@
 //! The completion script, run by bash.
 
-use crate::operators::afdg::{Afdg, PROGRAM, eventually, finish, isolated};
+use crate::operators::afdg::{Afdg, PROGRAM, finish, isolated};
+use afdg_tests::eventually;
 use anyhow::{Result, ensure};
 
 /// Returns the candidates for a line, as the words that bash would pass to the command.

@@ -1,6 +1,7 @@
 //! Operators see the names of region nodes, never bare ids.
 
-use crate::operators::afdg::{Afdg, eventually};
+use crate::operators::afdg::Afdg;
+use afdg_tests::eventually;
 use anyhow::{Context, Result, ensure};
 
 /// Waits until the output contains `part`, with any spacing. Panics if a bare number follows a word for a node.

@@ -1,6 +1,7 @@
 //! The commands that `afdg --help` names answer their questions, in a pipe and on a terminal.
 
-use crate::operators::afdg::{Afdg, PROGRAM, eventually, finish, isolated};
+use crate::operators::afdg::{Afdg, PROGRAM, finish, isolated};
+use afdg_tests::eventually;
 use anyhow::{Context, Result, ensure};
 
 const AGENT: &str = "bank.v1.Account/alice";

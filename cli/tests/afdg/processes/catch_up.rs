@@ -16,7 +16,7 @@ const MISSED: usize = 60;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_missed_what_was_purged_catches_up_by_snapshot() -> Result<()> {
-    let options = Options { region_dirty_bytes: Some(REGION_DIRTY_BYTES), ..Options::default() };
+    let options = Options { region_dirty_bytes: Some(REGION_DIRTY_BYTES), ..Options::small() };
     let mut grid = Processes::start(AFDG, options).await?;
     let cluster = Cluster::new(&grid.endpoints()[0])?;
     let regions = cluster.regions().await?;

@@ -1,7 +1,11 @@
 //! SIGKILL to each process in turn, and to all processes at the same time.
 
-use crate::processes::{GAP_MAX, NO_GAP_MAX, grid};
-use afdg_tests::{cluster::Cluster, load::Load};
+use crate::processes::{AFDG, GAP_MAX, NO_GAP_MAX, grid};
+use afdg_tests::{
+    cluster::Cluster,
+    load::Load,
+    processes::{Options, Processes},
+};
 use anyhow::Result;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,9 +39,10 @@ async fn the_death_of_any_process_loses_nothing_and_repeats_nothing() -> Result<
     grid.finish()
 }
 
+/// The grid has the default settings of a cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_death_of_all_processes_at_once_loses_nothing_and_repeats_nothing() -> Result<()> {
-    let mut grid = grid().await?;
+    let mut grid = Processes::start(AFDG, Options::default()).await?;
     let cluster = Cluster::new(&grid.endpoints()[0])?;
     let load = Load::start(&grid.endpoints(), &cluster.regions().await?)?;
     for _ in 0..2 {

@@ -30,5 +30,5 @@ const NO_GAP_MAX: Duration = Duration::from_millis(1_500);
 
 /// Starts three catalog servers, three region nodes and two extensions.
 async fn grid() -> anyhow::Result<Processes> {
-    Processes::start(AFDG, Options::default()).await
+    Processes::start(AFDG, Options::small()).await
 }

@@ -4,6 +4,7 @@
 use crate::processes::AFDG;
 use afdg_dev_grid::{PortClaims, free_addresses};
 use afdg_runtime::World;
+use afdg_tests::eventually;
 use afdg_tests::{
     cluster::Cluster,
     load::Load,
@@ -25,7 +26,7 @@ const GAP_MAX: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_that_waits_for_readiness_fails_no_call() -> Result<()> {
-    let mut grid = Processes::prepare(AFDG, Options::default()).await?;
+    let mut grid = Processes::prepare(AFDG, Options::small()).await?;
     let (health, _ports) = with_health(&grid).await?;
     grid.start_all()?;
     // Waits for all servers, because a single server never becomes ready.
@@ -50,7 +51,7 @@ async fn an_update_that_waits_for_readiness_fails_no_call() -> Result<()> {
     for kind in ["catalog", "node"] {
         grid.kill_together(&[format!("{kind}-1"), format!("{kind}-2")])?;
         let name = format!("{kind}-3");
-        until(&name, &health[&name], ServingStatus::NotServing).await?;
+        until_status(&name, &health[&name], ServingStatus::NotServing).await?;
     }
     grid.end();
     Ok(())
@@ -70,19 +71,16 @@ async fn with_health(grid: &Processes) -> Result<(BTreeMap<String, String>, Port
 }
 
 async fn until_ready(name: &str, address: &str) -> Result<()> {
-    until(name, address, ServingStatus::Serving).await
+    until_status(name, address, ServingStatus::Serving).await
 }
 
-async fn until(name: &str, address: &str, wanted: ServingStatus) -> Result<()> {
-    let give_up = Instant::now() + READY_LIMIT;
-    loop {
+async fn until_status(name: &str, address: &str, wanted: ServingStatus) -> Result<()> {
+    eventually(async || {
         let found = readiness(address).await;
-        if found.as_ref().is_ok_and(|found| *found == wanted) {
-            return Ok(());
-        }
-        ensure!(Instant::now() < give_up, "{name} is not {wanted:?}: {found:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        ensure!(found.as_ref().is_ok_and(|found| *found == wanted), "{name} is not {wanted:?}: {found:?}");
+        Ok(())
+    })
+    .await
 }
 
 async fn readiness(address: &str) -> Result<ServingStatus> {

@@ -32,11 +32,7 @@ pub fn apply(number: u8, content: Bytes, rows: &mut dyn RowsMut) -> Result<(), R
 }
 
 async fn until(what: &str, is_done: impl AsyncFn() -> bool) {
-    let give_up = Instant::now() + LIMIT;
-    while !is_done().await {
-        assert!(Instant::now() < give_up, "timeout: {what}");
-        sleep(Duration::from_millis(5)).await;
-    }
+    afdg_test_waiting::until(what, async || Ok(is_done().await)).await.unwrap();
 }
 
 impl Server {

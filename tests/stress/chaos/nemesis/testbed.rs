@@ -57,6 +57,8 @@ pub struct TestbedOptions<'a> {
     pub afdg: &'a Path,
     /// The folder in which the grid's folder is created.
     pub folder: &'a Path,
+    /// Few regions and frequent checkpoints instead of default settings.
+    pub small: bool,
     /// Duration of the run. A longer run needs a larger small disk.
     pub duration: Duration,
     /// Why the run has no separate namespaces, or `None` if it has.
@@ -66,10 +68,14 @@ pub struct TestbedOptions<'a> {
 impl Testbed {
     /// Creates the grid's configuration and the fault tools. Starts no server.
     pub async fn build(
-        TestbedOptions { afdg, folder: parent, duration, unenclosed }: TestbedOptions<'_>,
+        TestbedOptions { afdg, folder: parent, small, duration, unenclosed }: TestbedOptions<'_>,
     ) -> anyhow::Result<Self> {
-        let options =
-            Options { nodes: NODES, region_dirty_bytes: Some(REGION_DIRTY_BYTES), ..Options::default() };
+        let options = match small {
+            true => {
+                Options { nodes: NODES, region_dirty_bytes: Some(REGION_DIRTY_BYTES), ..Options::small() }
+            }
+            false => Options { nodes: NODES, ..Options::default() },
+        };
         let all = options.servers();
         let mut missing = BTreeMap::new();
         let mut lack = |kinds: &[Kind], why: &str| {

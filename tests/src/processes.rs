@@ -5,15 +5,10 @@
 //! files. If a test ends before [`Processes::finish`], or fails in it, the last lines of these files are
 //! printed. All processes are killed when the grid is dropped.
 
-mod config;
-mod process;
+pub use afdg_dev_grid::processes::{Options, Place, READY_LIMIT, Server};
 
-pub use config::{Options, Server};
-
-use afdg_dev_grid::{PortClaims, Probe, Wanted, free_addresses, wait_until_ready};
-use afdg_runtime::World;
+use afdg_dev_grid::processes::{Process, ProcessGrid};
 use anyhow::{Context, bail};
-use process::Process;
 use rustix::process::Signal;
 use std::{
     collections::BTreeMap,
@@ -25,33 +20,17 @@ use std::{
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 
-/// Time limit for a grid or a server to become ready, which means that calls succeed.
-pub const READY_LIMIT: Duration = Duration::from_secs(60);
 /// Time limit for a server to exit after SIGTERM. The longest drain, that of an extension, takes 30 s.
 const STOP_LIMIT: Duration = Duration::from_secs(40);
 
 /// Held by a running grid, because concurrent grids would disturb each other's timing.
 static ALONE: Mutex<()> = Mutex::const_new(());
 
-/// Where a server listens, and how it is started.
-#[derive(Clone, Debug)]
-pub struct Place {
-    /// `host:port`
-    pub listen: String,
-    /// The program and its arguments. `--config FILE` is appended.
-    pub command: Vec<OsString>,
-    pub environment: Vec<(String, OsString)>,
-}
-
 pub struct Processes {
     binary: PathBuf,
-    options: Options,
-    processes: BTreeMap<String, Process>,
-    endpoints: BTreeMap<String, String>,
-    folder: TempDir,
+    grid: ProcessGrid,
     began: Instant,
     ended_well: bool,
-    _ports: PortClaims,
     _alone: Option<MutexGuard<'static, ()>>,
 }
 
@@ -75,18 +54,8 @@ impl Processes {
     /// Creates a grid on free ports of the loopback interface, without starting its servers.
     pub async fn prepare(binary: impl Into<PathBuf>, options: Options) -> anyhow::Result<Self> {
         let binary = binary.into();
-        let folder = tempfile::Builder::new().prefix("afdg-processes-").tempdir()?;
-        let world = World::real();
-        let servers = options.servers();
-        let (addresses, ports) = free_addresses(servers.len(), &*world.net, &*world.entropy).await?;
-        let place = |(server, listen): (&Server, String)| {
-            let command = [binary.clone().into(), "server".into(), server.role.into()];
-            (server.name.clone(), Place { listen, command: command.into(), environment: Vec::new() })
-        };
-        let places = servers.iter().zip(addresses).map(place).collect();
-        let mut grid = Self::new(binary, options, folder, &places)?;
-        grid._ports = ports;
-        Ok(grid)
+        let grid = ProcessGrid::prepare(&binary, &options, &[]).await?;
+        Ok(Self::of(binary, grid))
     }
 
     /// Creates a grid without starting its servers. `places` contains a place for each of them.
@@ -96,54 +65,27 @@ impl Processes {
         folder: TempDir,
         places: &BTreeMap<String, Place>,
     ) -> anyhow::Result<Self> {
-        let servers = options.servers();
-        let place = |server: &Server| {
-            places.get(&server.name).with_context(|| format!("{} has no place", server.name))
-        };
-        let (mut catalogs, mut processes, mut endpoints) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        for server in servers.iter().filter(|server| server.role == "catalog") {
-            catalogs.push(place(server)?.listen.clone());
-        }
-        for server in &servers {
-            let Place { listen, command, environment } = place(server)?;
-            options.write(folder.path(), server, listen, &catalogs)?;
-            if server.role == "extension" {
-                endpoints.insert(server.name.clone(), format!("http://{listen}"));
-            }
-            let mut command = command.clone();
-            command.extend(["--config".into(), format!("{}.toml", server.name).into()]);
-            let mut process = Process::new(folder.path(), &server.name, command);
-            process.set_environment(environment.clone());
-            processes.insert(server.name.clone(), process);
-        }
-        let began = Instant::now();
-        Ok(Self {
-            binary,
-            options,
-            processes,
-            endpoints,
-            folder,
-            began,
-            ended_well: false,
-            _ports: PortClaims::default(),
-            _alone: None,
-        })
+        Ok(Self::of(binary, ProcessGrid::new(&options, folder, places)?))
+    }
+
+    fn of(binary: PathBuf, grid: ProcessGrid) -> Self {
+        Self { binary, grid, began: Instant::now(), ended_well: false, _alone: None }
     }
 
     /// Returns the names of all servers: catalog servers, then extensions, then region nodes.
     pub fn names(&self) -> Vec<String> {
-        self.processes.keys().cloned().collect()
+        self.grid.processes().keys().cloned().collect()
     }
 
     /// Returns the names of all servers of one kind: `catalog`, `node` or `extension`.
     pub fn names_of(&self, kind: &str) -> Vec<String> {
-        let is_of_kind = |name: &String| name.rsplit_once('-').is_some_and(|(of, _)| of == kind);
-        self.processes.keys().filter(|name| is_of_kind(name)).cloned().collect()
+        self.grid.processes_of(kind).map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the names of all processes that were started and are not known to have exited.
     pub fn names_that_run(&self) -> Vec<String> {
-        self.processes
+        self.grid
+            .processes()
             .iter()
             .filter(|(_, process)| process.is_running())
             .map(|(name, _)| name.clone())
@@ -168,13 +110,12 @@ impl Processes {
 
     /// Returns the URL of every extension, `http://host:port`, for clients.
     pub fn endpoints(&self) -> Vec<String> {
-        self.endpoints.values().cloned().collect()
+        self.grid.endpoints()
     }
 
     /// Returns the URL of a running extension.
     pub fn endpoint(&self) -> anyhow::Result<String> {
-        let running = self.endpoints.iter().find(|(name, _)| self.processes[*name].is_running());
-        Ok(running.context("no extension runs")?.1.clone())
+        Ok(self.grid.endpoint()?.to_owned())
     }
 
     pub fn binary(&self) -> &Path {
@@ -183,12 +124,12 @@ impl Processes {
 
     /// Returns the folder that contains `NAME.toml`, `NAME.log` and the data `NAME/` of every server.
     pub fn folder(&self) -> &Path {
-        self.folder.path()
+        self.grid.folder()
     }
 
     /// Returns everything that a server has printed since the grid began.
     pub fn log(&self, name: &str) -> String {
-        self.processes.get(name).map(Process::log).unwrap_or_default()
+        self.grid.processes().get(name).map(Process::log).unwrap_or_default()
     }
 
     /// Sends SIGKILL and waits until the process has exited.
@@ -232,14 +173,13 @@ impl Processes {
     /// Restarts a server with its existing data.
     pub fn restart(&mut self, name: &str) -> anyhow::Result<()> {
         self.tell(format_args!("start {name}"));
-        self.process(name)?.start()
+        Ok(self.process(name)?.start()?)
     }
 
     /// Starts the binary with other arguments, as an additional process named `name`.
     pub fn run(&mut self, name: &str, arguments: &[&str]) -> anyhow::Result<()> {
         let command = [self.binary.clone().into()].into_iter().chain(arguments.iter().map(OsString::from));
-        let process = Process::new(self.folder.path(), name, command.collect());
-        self.processes.insert(name.to_owned(), process);
+        self.grid.add(name, command.collect());
         self.restart(name)
     }
 
@@ -253,27 +193,20 @@ impl Processes {
         self.run(NAME, arguments)?;
         let status = self.ended(NAME, limit).await?;
         let printed = self.log(NAME);
-        self.processes.remove(NAME);
-        std::fs::remove_file(self.folder.path().join(format!("{NAME}.log")))?;
+        self.grid.remove(NAME)?;
         Ok((status, printed))
     }
 
     /// Starts all processes that are not running.
     pub fn start_all(&mut self) -> anyhow::Result<()> {
-        for name in self.names() {
-            if !self.processes[&name].is_running() {
-                self.restart(&name)?;
-            }
-        }
-        Ok(())
+        self.tell("start all");
+        Ok(self.grid.start_all()?)
     }
 
     /// Waits until an agent in every region answers and the grid reports no problem. Fails if a process
     /// exits.
     pub async fn wait_until_ready(&mut self) -> anyhow::Result<()> {
-        let wanted = Wanted { nodes: self.options.nodes, regions: usize::from(self.options.regions) };
-        let endpoint = self.endpoint()?;
-        wait_until_ready(&endpoint, wanted, Probe::COUNTER, READY_LIMIT).await?;
+        self.grid.wait_until_ready().await?;
         self.tell("the grid is ready");
         self.check_all_run()
     }
@@ -343,11 +276,11 @@ impl Processes {
 
     fn signal(&mut self, name: &str, signal: Signal) -> anyhow::Result<()> {
         self.tell(format_args!("{signal:?} to {name}"));
-        self.process(name)?.signal(signal)
+        Ok(self.process(name)?.signal(signal)?)
     }
 
     fn process(&mut self, name: &str) -> anyhow::Result<&mut Process> {
-        self.processes.get_mut(name).with_context(|| format!("there is no process '{name}'"))
+        Ok(self.grid.process(name)?)
     }
 }
 
@@ -360,20 +293,8 @@ fn is_error(line: &str) -> bool {
 
 impl Drop for Processes {
     fn drop(&mut self) {
-        for process in self.processes.values_mut() {
-            // Signals fail only for processes that don't run.
-            let _ = process.signal(Signal::KILL);
-            let _ = process.reap();
-        }
-        if self.ended_well {
-            return;
-        }
-        const LINES: usize = 40;
-        for name in self.names() {
-            let log = self.log(&name);
-            let lines: Vec<&str> = log.lines().collect();
-            let end = lines[lines.len().saturating_sub(LINES)..].join("\n");
-            eprintln!("==> the end of what {name} printed:\n{end}");
+        if !self.ended_well {
+            eprintln!("{}", self.grid.last_lines(40));
         }
     }
 }

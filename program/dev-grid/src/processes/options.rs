@@ -1,7 +1,8 @@
 //! The config files of a grid's servers.
 
-use afdg_dev_grid::{bootstrap_text, config_text};
-use std::{fmt::Write, path::Path};
+use crate::{bootstrap_text, config_text};
+use afdg_types::limits::REGIONS_DEFAULT;
+use std::{io, path::Path};
 
 /// The number of servers, and their configuration.
 #[derive(Clone, Debug)]
@@ -16,12 +17,18 @@ pub struct Options {
 }
 
 impl Default for Options {
+    /// The settings of a cluster that sets nothing.
     fn default() -> Self {
-        Self { catalogs: 3, nodes: 3, extensions: 2, regions: 6, region_dirty_bytes: None }
+        Self { catalogs: 3, nodes: 3, extensions: 2, regions: REGIONS_DEFAULT, region_dirty_bytes: None }
     }
 }
 
 impl Options {
+    /// Few regions, so that the grid needs little CPU time.
+    pub fn small() -> Self {
+        Self { regions: 6, ..Self::default() }
+    }
+
     /// One server of each kind.
     pub fn smallest() -> Self {
         Self { catalogs: 1, nodes: 1, extensions: 1, regions: 1, region_dirty_bytes: None }
@@ -53,13 +60,7 @@ impl Options {
     }
 
     /// Writes the configuration file of a server that listens at `listen`.
-    pub fn write(
-        &self,
-        folder: &Path,
-        server: &Server,
-        listen: &str,
-        catalogs: &[String],
-    ) -> anyhow::Result<()> {
+    pub fn write(&self, folder: &Path, server: &Server, listen: &str, catalogs: &[String]) -> io::Result<()> {
         let Server { role, number, name } = server;
         let mut text = config_text(role, *number, listen, catalogs);
         match *role {
@@ -68,11 +69,11 @@ impl Options {
             }
             "region-node" => {
                 if let Some(bytes) = self.region_dirty_bytes {
-                    writeln!(text, "[checkpoints]\nregion_dirty_bytes = {bytes}")?;
+                    text.push_str(&format!("[checkpoints]\nregion_dirty_bytes = {bytes}\n"));
                 }
             }
             _ => {}
         }
-        Ok(std::fs::write(folder.join(format!("{name}.toml")), text)?)
+        std::fs::write(folder.join(format!("{name}.toml")), text)
     }
 }

@@ -1,0 +1,202 @@
+# shellcheck shell=bash
+# The steps of .ci/run, in the order in which they run. Each step builds and installs what it needs.
+
+cache=${AFDG_CI_CACHE:-/var/tmp/afdg-ci}
+export AFDG_CI_CACHE=$cache CARGO_TARGET_DIR=${AFDG_CI_TARGET:-$cache/target}
+export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 PYTHONDONTWRITEBYTECODE=1
+debug=$CARGO_TARGET_DIR/debug release=$CARGO_TARGET_DIR/release
+
+# shellcheck source=.ci/tools.sh
+source .ci/tools.sh
+
+# All development builds select the same features, so this only links programs that the tests have not needed.
+build_debug() {
+  cargo build --quiet --locked --workspace --bins
+}
+
+# Without the workspace's default members, so with the features that ship.
+build_release() {
+  cargo build --locked --release -p afdg-cli -p afdg-tests --bins
+}
+
+step change format 10 "rustfmt"
+step_format() {
+  cargo fmt --all --check
+  cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
+}
+
+step change scripts 40 "shellcheck, ruff, mypy, biome"
+step_scripts() {
+  local scripts options=(--no-cache --line-length=110) folders=(.ci cli/template examples tests/e2e)
+  mapfile -t scripts < <(git ls-files '*.sh' '*.bash')
+  run_python_tool shellcheck --external-sources .ci/run tests/e2e/run "${scripts[@]}"
+  run_python_tool ruff check --quiet "${options[@]}" --select=E,F,B,UP,SIM,RET "${folders[@]}"
+  run_python_tool ruff format --quiet "${options[@]}" --check "${folders[@]}"
+  # The excluded file is older than this check.
+  run_python_tool mypy --strict --cache-dir=/dev/null --exclude check_packages.py .ci
+  (cd extension/console && run_npm_tool biome ci --error-on-warnings --colors=off)
+}
+
+# Prints the code blocks of a page without their comments.
+print_code() {
+  awk '/^```$/ { code = 0 } code { print } /^```(sh|rust|proto)$/ { code = 1 }' "$1" | sed -E 's,[[:space:]]*(#|//) .*,,'
+}
+
+step change docs 10 "links; the same code in both READMEs"
+step_docs() {
+  run_npm_tool remark --no-config --frail --quiet \
+    --use "$npm_folder/node_modules/remark-validate-links/index.js=repository:false" ./*.md docs
+  diff <(print_code README.md) <(print_code README.ja.md)
+}
+
+step change dependencies 40 "lock files, licences, unused crates, packages"
+step_dependencies() {
+  cargo metadata --locked --format-version 1 >/dev/null
+  cargo metadata --locked --format-version 1 --manifest-path tests/fuzz/Cargo.toml >/dev/null
+  # Advisories are not checked, because their database is a git repository that CI can't reach.
+  run_conda_tool cargo-deny --log-level error --locked check licenses bans sources
+  run_conda_tool cargo-machete
+  python3 .ci/check_packages.py
+}
+
+step change features 20 "builds share crates; no test feature ships"
+step_features() {
+  python3 .ci/check_features.py
+}
+
+step change clippy 330 "clippy, and links in the API's documentation"
+step_clippy() {
+  cargo clippy --workspace --all-targets --locked -- -D warnings
+  RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --lib \
+    -p afdg-test-features -p afdg-agent -p afdg-agent-build -p afdg-program -p afdg-client
+}
+
+step change demo 360 "the README's first command"
+step_demo() {
+  cargo run --locked -- demo
+}
+
+step change test 840 "the README's test command; none is skipped"
+step_test() {
+  cargo test --workspace --locked --no-fail-fast | tee "$cache/test.log"
+  python3 .ci/check_tests.py "$cache/test.log"
+}
+
+step change simulation 240 "60 seeds, determinism, all planted bugs"
+step_simulation() {
+  build_debug
+  "$debug/afdg-region-sim" --events 1000000 --seed "$RANDOM"
+  "$debug/afdg-region-sim" --events 1000000 --bug reply-before-commit
+  "$debug/afdg-sim" --seeds 10 --twice
+  "$debug/afdg-sim" --seeds 50 --first 11
+  "$debug/afdg-sim" --bugs
+}
+
+step change e2e 480 "stock clients, chart, data of each release"
+step_e2e() {
+  build_debug
+  AFDG_PROGRAM=$debug/afdg tests/e2e/run
+}
+
+step change old-projects 240 "the projects of each release, unchanged"
+step_old_projects() {
+  build_debug
+  AFDG_PROGRAM=$debug/afdg tests/e2e/run -m project -k compatibility
+}
+
+step change power 90 "power failures and failing disks"
+step_power() {
+  build_debug
+  timeout 900 "$debug/afdg-stress" power --rounds 9 --seed "$RANDOM" --afdg "$debug/afdg"
+}
+
+# Faults for which the machine lacks permissions or tools are skipped and reported.
+step change small-chaos 150 "faults of processes; frequent checkpoints"
+step_small_chaos() {
+  build_debug
+  timeout 900 "$debug/afdg-stress" chaos --small --minutes 2 --seed "$RANDOM" --report "$cache/chaos" --afdg "$debug/afdg"
+}
+
+# Succeeds if a program contains the switch of the planted bugs.
+has_planted_bugs() {
+  grep --quiet --text planted7PLANTED "$1"
+}
+
+step release release-build 900 "the program that ships, without planted bugs"
+step_release_build() {
+  build_release
+  build_debug
+  if has_planted_bugs "$release/afdg" || ! has_planted_bugs "$debug/afdg"; then
+    echo "planted bugs must be in the development build, and only there" >&2
+    return 1
+  fi
+  timeout 300 "$release/afdg" demo
+}
+
+step release ratios 60 "a default cluster against recorded ratios"
+step_ratios() {
+  build_release
+  timeout 300 "$release/afdg" bench --baseline tests/performance.jsonl --seconds 3
+}
+
+step release chaos 180 "faults of processes; default settings"
+step_chaos() {
+  build_release
+  timeout 900 "$release/afdg-stress" chaos --minutes 2 --seed "$RANDOM" --report "$cache/chaos" --afdg "$release/afdg"
+}
+
+# The limits are loose enough for a machine with other jobs.
+step release overload 60 "ten times the load that the grid accepts"
+step_overload() {
+  build_release
+  timeout 300 "$release/afdg-stress" overload --seconds 12 --calm-seconds 3 --limit 300 --memory-mib 1024 \
+    --goodput-min 0.5 --neighbour-times-max 50 --afdg "$release/afdg"
+}
+
+# In the first minute, memory and disk usage still grow towards their steady state, so the growth limit is high. The
+# parts are short, so their speed varies with the machine's: the limits on it only find a collapse.
+step release soak 90 "a minute at full rate while ids expire"
+step_soak() {
+  build_release
+  timeout 300 "$release/afdg-stress" soak --minutes 1 --ids-kept 10 --node-memory-mib 8 --growth-max 2.5 \
+    --rate-min 0.4 --p99-max 5
+}
+
+step release release-e2e 420 "a new project; checks that need speed"
+step_release_e2e() {
+  build_release
+  AFDG_PROGRAM=$release/afdg tests/e2e/run -m 'release or project' -k 'not compatibility'
+}
+
+step release install 1200 "installation from packages and from git"
+step_install() {
+  tests/e2e/run -m install
+}
+
+step long seeds 1800 "1,000 new seeds; all planted bugs"
+step_seeds() {
+  cargo build --locked --profile sim -p afdg-sim -p afdg-region-sim
+  "$CARGO_TARGET_DIR/sim/afdg-region-sim" --events 100000000 --seed "$RANDOM"
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 1000 --first $((1000 * (RANDOM + 1)))
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --bugs
+}
+
+step long long-chaos 2700 "30 minutes of faults; default settings"
+step_long_chaos() {
+  build_release
+  timeout 3000 "$release/afdg-stress" chaos --minutes 30 --seed "$RANDOM" --report "$cache/chaos" --afdg "$release/afdg"
+}
+
+step long long-e2e 3600 "full Kafka checks; upgrades from releases"
+step_long_e2e() {
+  build_release
+  AFDG_PROGRAM=$release/afdg tests/e2e/run -m long
+}
+
+step long fuzz 1800 "10 minutes of libFuzzer on all decoders"
+step_fuzz() {
+  install_cargo_fuzz
+  mkdir -p "$cache/fuzz/corpus"
+  RUSTC_BOOTSTRAP=1 cargo fuzz run --fuzz-dir tests/fuzz --target-dir "$CARGO_TARGET_DIR" --sanitizer none decoders \
+    "$cache/fuzz/corpus" -- -max_total_time=600 "-artifact_prefix=$cache/fuzz/"
+}
