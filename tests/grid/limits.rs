@@ -11,8 +11,7 @@ use afdg_proto::{
     pb::admin::{GetStatusRequest, SetTypeLimitsRequest, TypeLimit, cluster_client::ClusterClient},
     status::to_call_error,
 };
-use afdg_tests::until;
-use afdg_tests::{PATIENCE, client::Client, grid};
+use afdg_tests::{PATIENCE, client::Client, grid, until};
 use afdg_types::{CallError, GridError, Reason};
 use anyhow::{Result, ensure};
 use futures::future::join_all;

@@ -21,7 +21,7 @@ use tokio::{task::JoinHandle, time::Instant};
 const RELAY: &str = "relay.v1.Relay";
 const GUEST: &str = "relay.v1.Guest";
 /// Number of concurrent grids. More than one, because cases mostly wait for elections and starts.
-const GRIDS: usize = 2;
+const GRIDS: usize = 3;
 /// Maximum number of attempts per case. The victim may lose its leadership before it reaches the fail point;
 /// the next attempt uses other agents.
 const TRIES: usize = 3;

@@ -16,10 +16,10 @@ use afdg_proto::pb::{
     },
     v1::{CallRequest, grid_client::GridClient},
 };
-use afdg_tests::until;
 use afdg_tests::{
     alarm::v1::{ReadRequest, Rings, SetRequest, SetResponse},
     client::Client,
+    until,
 };
 use anyhow::{Context, Result};
 use futures::future::try_join_all;

@@ -15,9 +15,9 @@ mod club {
 use afdg_agent::{AgentType, NativeHost};
 use afdg_dev_grid::DevGrid;
 use afdg_proto::pb::admin::{ListTypesRequest, cluster_client::ClusterClient};
-use afdg_tests::{PATIENCE, client::Client};
-use anyhow::{Context, Result};
-use std::{sync::Arc, time::Duration};
+use afdg_tests::{PATIENCE, client::Client, until};
+use anyhow::Result;
+use std::sync::Arc;
 
 /// Returns a program with accounts, counters, alarms and these types.
 fn program(types: impl IntoIterator<Item = AgentType>) -> Arc<NativeHost> {

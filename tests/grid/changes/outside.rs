@@ -15,13 +15,13 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
-use afdg_tests::until;
 use afdg_tests::{
     checkout::{
         Charge, HOLDING, Ledger, Provider, RELEASING, checkouts,
         v1::{BuyRequest, Note, Notes, ReadRequest},
     },
     client::Client,
+    until,
 };
 use afdg_types::{CHANGED_OTHERS, CallError};
 use anyhow::{Context, Result};

@@ -44,7 +44,7 @@ impl Payments {
         self.is_open.send_replace(false);
         let (before, caller) = (balance(client, "club").await?, client.clone());
         let held = tokio::spawn(async move { pay_held(&caller, key).await });
-        crate::changes::until("the club has the money", async || {
+        afdg_tests::until("the club has the money", async || {
             Ok(balance(client, "club").await? == before + 100)
         })
         .await?;

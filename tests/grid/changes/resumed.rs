@@ -11,13 +11,13 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
-use afdg_tests::until;
 use afdg_tests::{
     checkout::{
         RELEASING,
         v1::{BuyRequest, Note, Notes, ReadRequest, ReleasingAgent, ReleasingCalls, releasing_agent},
     },
     client::Client,
+    until,
 };
 use anyhow::Result;
 use prost::Message;

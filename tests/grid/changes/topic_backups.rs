@@ -16,13 +16,13 @@ use afdg_proto::pb::{
         topics_client::TopicsClient,
     },
 };
-use afdg_tests::until;
 use afdg_tests::{
     client::Client,
     ticker::{
         ticker,
         v1::{TickRequest, Ticks},
     },
+    until,
 };
 use anyhow::{Context, Result};
 use bytes::Bytes;

@@ -17,8 +17,7 @@ use afdg_proto::{
     },
     status::to_call_error,
 };
-use afdg_tests::until;
-use afdg_tests::{PATIENCE, client::Client};
+use afdg_tests::{PATIENCE, client::Client, until};
 use anyhow::{Context, Result};
 use std::sync::Arc;
 use tempfile::TempDir;

@@ -2,8 +2,10 @@
 
 use afdg_example_counter::v1::{AddRequest, Count};
 use afdg_proto::pb::v1::{CallRequest, ScatterRequest, scatter_result};
-use afdg_tests::counters::{COUNTER, Counters, keys, next, reason};
-use afdg_tests::mail::v1::{Letter, Letters, ReadRequest};
+use afdg_tests::{
+    counters::{COUNTER, Counters, keys, next, reason},
+    mail::v1::{Letter, Letters, ReadRequest},
+};
 use anyhow::Result;
 use prost::Message;
 use std::{

@@ -1,7 +1,7 @@
 //! Many schedules with the same due time.
 //!
 //! The limit on their delay applies to release builds. To check it:
-//! `cargo test --release -p afdg-tests --test schedules --test sends thousands`.
+//! `cargo test --release -p afdg-tests --test grid thousands`.
 
 use crate::schedules::alarms::{Alarms, every, now_ms};
 use afdg_tests::{

@@ -5,14 +5,12 @@ use afdg_proto::pb::admin::{
     DeadLetter, ListDeadLettersRequest, SettleDeadLettersRequest, dead_letters_client::DeadLettersClient,
     settle_dead_letters_request::Action,
 };
-use afdg_tests::eventually;
-use afdg_tests::{PATIENCE, mail::v1::Letter};
+use afdg_tests::{eventually, mail::v1::Letter};
 use anyhow::{Context, Result, ensure};
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    time::Instant,
 };
 
 /// Returns the body of the metrics page. Requests it as the simplest possible scraper.

@@ -10,11 +10,8 @@ mod stale_reads;
 use afdg_dev_grid::DevGrid;
 use afdg_example_counter::v1::{AddRequest, Count};
 use afdg_proto::pb::admin::{GetStatusRequest, GetStatusResponse, cluster_client::ClusterClient};
-use afdg_tests::eventually;
-use afdg_tests::{PATIENCE, client::Client};
+use afdg_tests::{client::Client, eventually};
 use anyhow::{Result, ensure};
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// Enough agents to have one in every region of a small grid.
 const COUNTERS: usize = 24;

@@ -12,8 +12,7 @@ use afdg_proto::pb::{
     admin::{ListBlockedAgentsRequest, agents_client::AgentsClient},
     v1::{CallRequest, PipeRequest, call_result, grid_client::GridClient, pipe_request},
 };
-use afdg_tests::until;
-use afdg_tests::{client::Client, grid};
+use afdg_tests::{client::Client, grid, until};
 use anyhow::{Context as _, Result};
 use prost::Message;
 use std::{

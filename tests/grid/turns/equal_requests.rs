@@ -10,7 +10,6 @@ use afdg_proto::pb::v1::{
     CallManyRequest, CallRequest, PipeRequest, ScatterRequest, SendRequest, call_result,
     grid_client::GridClient, pipe_request, scatter_result,
 };
-use afdg_tests::until;
 use afdg_tests::{
     client::Client,
     grid,
@@ -18,6 +17,7 @@ use afdg_tests::{
         shelf,
         v1::{Hung, ReadRequest, TransferRequest, Transferred, packages::tags},
     },
+    until,
 };
 use anyhow::{Context, Result};
 use prost::Message;

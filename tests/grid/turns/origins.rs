@@ -5,13 +5,13 @@ use afdg_dev_grid::DevGrid;
 use afdg_extension::token_line;
 use afdg_proto::pb::v1::{CallRequest, ScatterRequest, grid_client::GridClient};
 use afdg_runtime::Tracer;
-use afdg_tests::until;
 use afdg_tests::{
     client::Client,
     relay::{
         relay,
         v1::{Errand, KeepRequest, Kept, Marks, ReadRequest, errand::Way},
     },
+    until,
 };
 use anyhow::Result;
 use opentelemetry::trace::{SpanId, TracerProvider};

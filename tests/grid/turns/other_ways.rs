@@ -10,11 +10,10 @@ use afdg_example_counter::v1::{
     AddManyRequest, AddManyResponse, AddRequest, Count, CounterCalls, FanoutAgent, GetRequest, fanout_agent,
 };
 use afdg_proto::pb::admin::settle_dead_letters_request::Action;
-use afdg_tests::until;
 use afdg_tests::{
     PATIENCE,
     client::{Client, with_key},
-    grid,
+    grid, until,
 };
 use anyhow::{Context as _, Result};
 use std::{

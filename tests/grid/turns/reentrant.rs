@@ -5,13 +5,13 @@
 use crate::turns::whereabouts::{Home, home_of, until_settled};
 use afdg_agent::{AgentRef, NativeHost, testing::TestGrid};
 use afdg_dev_grid::DevGrid;
-use afdg_proto::pb::admin::{InspectAgentRequest, InspectAgentResponse, agents_client::AgentsClient};
-use afdg_proto::pb::admin::{SetTypeLimitsRequest, cluster_client::ClusterClient};
-use afdg_tests::eventually;
-use afdg_tests::until;
+use afdg_proto::pb::admin::{
+    InspectAgentRequest, InspectAgentResponse, SetTypeLimitsRequest, agents_client::AgentsClient,
+    cluster_client::ClusterClient,
+};
 use afdg_tests::{
     client::Client,
-    grid,
+    eventually, grid, until,
     visit::{
         Doors, closed,
         script::{add, call, call_all, door, hasty, list, look, panic, read, refuse, script, send},

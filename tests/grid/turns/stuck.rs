@@ -15,7 +15,6 @@ use afdg_proto::pb::{
     },
     v1::{AttachRequest, SendRequest, attach_request, grid_client::GridClient},
 };
-use afdg_tests::until;
 use afdg_tests::{
     client::Client,
     grid,
@@ -23,6 +22,7 @@ use afdg_tests::{
         self,
         v1::{Errand, KeepRequest, Kept, Marks, ReadRequest, errand::Way},
     },
+    until,
 };
 use anyhow::{Context, Result};
 use prost::Message;

@@ -7,8 +7,7 @@ use afdg_proto::pb::admin::{
     InspectAgentRequest, InspectAgentResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse,
     agents_client::AgentsClient,
 };
-use afdg_tests::until;
-use afdg_tests::{client::Client, grid};
+use afdg_tests::{client::Client, grid, until};
 use anyhow::{Context as _, Result};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::{sync::watch, time::Duration};

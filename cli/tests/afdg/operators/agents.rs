@@ -6,13 +6,13 @@ use afdg_dev_grid::DevGrid;
 use afdg_tests::{
     PATIENCE,
     client::Client,
-    grid,
+    eventually, grid,
     relay::{
         relay,
         v1::{Errand, KeepRequest, Kept, Marks, ReadRequest, errand::Way},
     },
+    until,
 };
-use afdg_tests::{eventually, until};
 use anyhow::{Result, ensure};
 use std::{sync::Arc, time::Duration};
 use tempfile::TempDir;

@@ -1,8 +1,7 @@
 //! `afdg doctor` against broken set-ups.
 
 use crate::operators::afdg::{Afdg, PROGRAM, finish, isolated};
-use afdg_tests::eventually;
-use afdg_tests::grid;
+use afdg_tests::{eventually, grid};
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::{fs, net::TcpListener};

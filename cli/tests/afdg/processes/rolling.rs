@@ -4,15 +4,14 @@
 use crate::processes::AFDG;
 use afdg_dev_grid::{PortClaims, free_addresses};
 use afdg_runtime::World;
-use afdg_tests::eventually;
 use afdg_tests::{
     cluster::Cluster,
+    eventually,
     load::Load,
     processes::{Options, Processes},
 };
 use anyhow::{Result, ensure};
 use std::{collections::BTreeMap, time::Duration};
-use tokio::time::Instant;
 use tonic::transport::Endpoint;
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
@@ -20,7 +19,6 @@ use tonic_health::pb::{
 
 /// Somewhat longer than the longest drain.
 const END_LIMIT: Duration = Duration::from_secs(20);
-const READY_LIMIT: Duration = Duration::from_secs(60);
 /// Longest pause of calls. Short enough that calls with a deadline of 10 s succeed.
 const GAP_MAX: Duration = Duration::from_secs(5);
 

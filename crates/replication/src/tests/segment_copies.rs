@@ -1,6 +1,6 @@
 //! Segments that are copied, repaired and removed by whole servers on real files.
 
-use super::damage::{DOWN, GROUP, Group, LIMIT, Server, config, copy, write_to};
+use super::damage::{DOWN, GROUP, Group, Server, config, copy, write_to};
 use crate::{ReplicaHost, SegmentError, segment_file, segments_folder};
 use afdg_runtime::{DiskUse, Tasks, World};
 use afdg_types::{
@@ -10,8 +10,7 @@ use afdg_types::{
 };
 use bytes::Bytes;
 use rand::{RngCore, SeedableRng, rngs::StdRng};
-use std::{fs, os::unix::fs::FileExt, path::PathBuf, time::Duration};
-use tokio::time::{Instant, sleep};
+use std::{fs, os::unix::fs::FileExt, path::PathBuf};
 
 const MIB: usize = 1 << 20;
 
