@@ -14,6 +14,8 @@ FAIL_POINT_CASES_MIN = 75
 
 TEST = re.compile(r"^\s*#\[(?:tokio::)?test\b.*\n(?:\s*#\[.*\n)*\s*(?:async )?fn (\w+)", re.MULTILINE)
 PASSED = re.compile(r"^test (?:\S+::)?(\w+)(?: - should panic)? \.\.\. ok$", re.MULTILINE)
+# These tools have the form of a test: one measures, the other writes a fixture.
+IGNORED = {"the_time_that_a_digest_takes", "store_a_backup"}
 FENCE = re.compile(r"^\s*//[/!] ```(.*)", re.MULTILINE)
 # These are sources of other projects, which tests/e2e builds.
 ELSEWHERE = [":!cli/template", ":!tests/fixtures"]
@@ -28,7 +30,8 @@ def missing_tests(output: str) -> Iterator[str]:
     """Finds tests that are ignored, in a file without `mod`, or in a target with `test = false`."""
     written = collections.Counter(name for file in tracked("*.rs") for name in TEST.findall(file.read_text()))
     for name in written - collections.Counter(PASSED.findall(output)):
-        yield f"the test {name} did not run"
+        if name not in IGNORED:
+            yield f"the test {name} did not run"
 
 
 def missing_doctests() -> Iterator[str]:
