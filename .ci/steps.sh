@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154
 # The steps of .ci/run, in the order in which they run. Each step builds and installs what it needs.
 
 cache=${AFDG_CI_CACHE:-/var/tmp/afdg-ci}
@@ -9,9 +9,11 @@ debug=$CARGO_TARGET_DIR/debug release=$CARGO_TARGET_DIR/release
 # shellcheck source=.ci/tools.sh
 source .ci/tools.sh
 
-# All development builds select the same features, so this only links programs that the tests have not needed.
+# Builds the programs that tests/e2e and the stress tools run. After `cargo test`, there is nothing to do. Runs cargo
+# once at most, because a build in the background would block it.
 build_debug() {
-  cargo build --quiet --locked --workspace --bins
+  [ -e "$work/built" ] || cargo build --quiet --locked -p afdg-test-features -p afdg-cli -p afdg-tests --bins
+  touch "$work/built"
 }
 
 # Without the workspace's default members, so with the features that ship.
@@ -76,15 +78,21 @@ step_demo() {
   cargo run --locked -- demo
 }
 
+background_step change old-projects 840 "the projects of each release, unchanged"
+step_old_projects() {
+  tests/e2e/run -m project -k compatibility
+}
+
 step change test 840 "the README's test command; none is skipped"
 step_test() {
   cargo test --workspace --locked --no-fail-fast | tee "$cache/test.log"
   python3 .ci/check_tests.py "$cache/test.log"
+  build_debug
 }
 
-step change simulation 240 "60 seeds, determinism, all planted bugs"
+background_step change simulation 900 "60 seeds, determinism, all planted bugs"
 step_simulation() {
-  build_debug
+  cargo build --locked --config .ci/simulator.toml -p afdg-test-features -p afdg-sim -p afdg-region-sim --bins
   "$debug/afdg-region-sim" --events 1000000 --seed "$RANDOM"
   "$debug/afdg-region-sim" --events 1000000 --bug reply-before-commit
   "$debug/afdg-sim" --seeds 10 --twice
@@ -96,12 +104,6 @@ step change e2e 480 "stock clients, chart, data of each release"
 step_e2e() {
   build_debug
   AFDG_PROGRAM=$debug/afdg tests/e2e/run
-}
-
-step change old-projects 240 "the projects of each release, unchanged"
-step_old_projects() {
-  build_debug
-  AFDG_PROGRAM=$debug/afdg tests/e2e/run -m project -k compatibility
 }
 
 step change power 90 "power failures and failing disks"
