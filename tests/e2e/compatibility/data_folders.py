@@ -1,0 +1,67 @@
+"""Writes the data folders of a release: one half of the data is only in sled, the other only in the log."""
+
+import re
+
+from compatibility import contents
+from compatibility.grid import NODES, REASON, STORING, Grid
+from compatibility.programs import Programs
+from compatibility.release import read_files
+
+IN_SLED, IN_LOG = "sled", "log"
+# The folders contain the servers' addresses. No other test listens on this host, so servers that open the
+# folders later reach nobody at the old addresses.
+HOST = "127.0.77.1"
+# A catalog server makes a checkpoint when its log has 256 KiB and has not grown for a minute.
+CATALOG_LOG_BYTES_MIN = 300 * 1024
+# Two checkpoints must pass, because the log is purged only up to the one before the last.
+CHECKPOINTS_SECONDS_MAX = 300
+# Memory for log entries below which the log counts as purged.
+PURGED_BYTES_MAX = 4096
+
+
+def record(programs: Programs) -> dict[str, bytes]:
+    """Returns the files in the data folders of a grid that was killed."""
+    with Grid(programs, HOST) as grid:
+        contents.set_up(grid)
+        contents.write(grid, IN_SLED)
+        grid.tell("call", "bank.v1.Account/deleted", "Deposit", cents=1)
+        checkpoint(grid)
+
+        contents.write(grid, IN_LOG)
+        grid.output("agent", "delete", "bank.v1.Account/deleted", REASON)
+        assert all(memory(grid, server, "rows") for server in STORING), "a server has made another checkpoint"
+        grid.kill(*grid.running)
+        folders = [path for server in STORING for path in grid.folder.glob(f"{server}/**")]
+        empty = {f"{path.relative_to(grid.folder)}/": b"" for path in folders if not any(path.iterdir())}
+        return empty | read_files(grid.folder, [f"{server}/**/*" for server in STORING])
+
+
+def checkpoint(grid: Grid) -> None:
+    """Moves all data into sled, and purges it from the logs."""
+    while memory(grid, "catalog", "log") < CATALOG_LOG_BYTES_MIN:
+        grid.output("cluster", "set", "moves_max=default", "--reason", 60 * "filler, ")
+
+    files = [grid.folder / f"{node}.toml" for node in NODES]
+    usual = {file: file.read_text() for file in files}
+    for addition, purged in [("checkpoints.memory_bytes = 1\n", STORING), ("", [])]:
+        grid.kill(*NODES)
+        for file, text in usual.items():
+            file.write_text(text + addition)
+        grid.start_and_wait(*NODES)
+        for server in purged:
+            wait_for_purge(grid, server)
+
+
+def wait_for_purge(grid: Grid, server: str) -> None:
+    def is_purged() -> bool:
+        return memory(grid, server, "log") < PURGED_BYTES_MAX
+
+    grid.wait(f"{server} has purged its log", is_purged, CHECKPOINTS_SECONDS_MAX)
+
+
+def memory(grid: Grid, server: str, of: str) -> int:
+    """Returns the bytes of `rows` that wait for a checkpoint, or of entries in the `log`."""
+    [value] = re.findall(
+        rf'^afdg_replica_memory_bytes{{of="{of}"}} (\d+)', grid.metrics(server), re.MULTILINE
+    )
+    return int(value)

@@ -1,0 +1,192 @@
+"""The data folders of a release open whole, and everything that `contents.py` has written still works."""
+
+import json
+
+from compatibility import contents
+from compatibility.data_folders import IN_LOG, IN_SLED
+from compatibility.grid import REASON, STORING, TIMEOUT, Grid
+from compatibility.programs import Programs, execute, output
+
+LABELS = [IN_SLED, IN_LOG]
+
+
+def test_the_released_data_opens_whole(afdg, release, tmp_path):
+    programs = Programs(afdg, afdg.with_name("afdg-stress"), tmp_path)
+    # The dead letter's handler now succeeds. No timer is due yet.
+    programs.set_clock(minutes=contents.REFUSED_MINUTES + 1)
+    grid = Grid(programs)
+    release.data.unpack(grid.folder)
+    with grid:
+        check_cluster(grid)
+        for label in LABELS:
+            for check in BEFORE_TIMERS:
+                check(grid, label)
+
+        # The servers now read what both programs have written.
+        grid.kill(*grid.running)
+        programs.set_clock(minutes=contents.DUE_MINUTES + 30)
+        grid.start_and_wait(*grid.commands)
+        for label in LABELS:
+            check_timers_fire(grid, label)
+
+        # A server that can't read its rows would set them aside, and fetch them from the others.
+        assert not list(grid.folder.glob("*/*damaged*"))
+        errors = [line for server in STORING for line in grid.log(server).splitlines() if " ERROR " in line]
+        assert [line for line in errors if "-stuck " not in line] == []
+
+
+def balance(grid, key):
+    return int(grid.tell("call", f"bank.v1.Account/{key}", "GetBalance")["cents"])
+
+
+def marks(grid, key):
+    return grid.tell("call", f"relay.v1.Relay/{key}", "Read")["marks"]
+
+
+def rings(grid, key):
+    rung = grid.tell("call", f"alarm.v1.Alarm/{key}", "Read")["rings"]
+    return sorted((ring["name"], ring["mark"]) for ring in rung)
+
+
+def refusal(grid, *arguments):
+    return json.loads(grid.execute(*arguments, TIMEOUT, "-ojson").stderr)["reason"]
+
+
+def check_cluster(grid):
+    settings = {setting["name"]: setting["value"] for setting in grid.ask("cluster", "settings")[0]}
+    assert settings["router_ids_kept_s"] == contents.ROUTER_IDS_KEPT_S
+    assert set(LABELS) <= {record["reason"] for record in grid.ask("audit", "list", "--limit=1000")[0]}
+    # The log changes two agents that are in sled.
+    assert (balance(grid, "shared"), balance(grid, "deleted")) == (2, 0)
+
+
+def check_entities(grid, label):
+    assert balance(grid, label) == 700
+    relay = f"relay.v1.Relay/{label}-list"
+    stored = grid.tell("call", relay, "Read")
+    assert stored["marks"] == contents.MARKS
+    assert grid.tell("call", relay, "Keep", mark="new")["marks"] == str(len(contents.MARKS) + 1)
+    assert marks(grid, f"{label}-list") == [*contents.MARKS, "new"]
+    # The reply to a message whose id the router has made.
+    assert grid.ask("attach", relay, "Keep", stored["messageIds"][0], TIMEOUT)[0]["marks"] == "1"
+
+
+def check_recorded_replies(grid, label):
+    account = f"bank.v1.Account/{label}"
+    assert grid.tell("call", account, "Deposit", "--idempotency-key=deposit", cents=500) == {"cents": "500"}
+    assert (
+        refusal(grid, "call", account, "Deposit", '{"cents":1}', "--idempotency-key=deposit") == "ID_REUSED"
+    )
+    # The balance would suffice by now.
+    short = ["call", account, "Withdraw", '{"cents":600}', "--idempotency-key=short"]
+    assert refusal(grid, *short) == "BALANCE_SHORT"
+    assert balance(grid, label) == 700
+
+
+def check_timers_wait(grid, label):
+    assert (balance(grid, f"{label}-late"), marks(grid, f"{label}-late"), rings(grid, label)) == (0, [], [])
+    schedules = grid.ask("schedule", "list", "--agent", f"alarm.v1.Alarm/{label}")
+    assert sorted(schedule["name"] for schedule in schedules) == ["calendar", "period"]
+
+
+def check_dead_letter(grid, label):
+    [letter] = grid.ask("dead-letter", "list", "--agent", f"relay.v1.Relay/{label}-dead")
+    assert (letter["reason"], letter["attempts"]) == ("NOT_NOW", 5)
+    grid.output("dead-letter", "retry", letter["name"], REASON)
+    grid.wait("the dead letter takes effect", lambda: marks(grid, f"{label}-dead") == ["revived"])
+
+
+def check_stuck_turn(grid, label):
+    agent = f"relay.v1.Relay/{label}-stuck"
+    # A new leader runs the turn again.
+    grid.wait("the turn is stuck", lambda: grid.ask("stuck-turn", "list", "--agent", agent))
+    grid.wait("the turn is abandoned", lambda: grid.run("stuck-turn", "abandon", "--agent", agent, REASON))
+    assert grid.tell("call", agent, "Keep")["marks"] == "1"
+    assert marks(grid, f"{label}-called") == ["called"]
+
+
+def check_promises(grid, label):
+    """The first message is suspended. The second holds its agent, and its turn runs again."""
+
+    def promises(name):
+        return grid.ask("agent", "describe", f"checkout.v1.{name}")[0]["promises"]
+
+    grid.wait("the turn waits again", lambda: promises(f"Holding/{label}"))
+    for name in [f"Releasing/{label}", f"Holding/{label}"]:
+        [promise] = promises(name)
+        grid.output("complete", promise["id"], '"paid"', TIMEOUT)
+        check_purchase(grid, name, "paid")
+
+
+def check_purchase(grid, name, verdict):
+    agent = f"checkout.v1.{name}"
+    [note] = grid.ask("attach", agent, "Buy", "--idempotency-key=buy", TIMEOUT)
+    assert note == {"order": name, "position": "0", "receipt": "1", "verdict": verdict}
+    assert len(grid.tell("call", agent, "Read")["notes"]) == 2
+    # The purchase has added to its counter twice before the wait and twice after it.
+    counter = f"counter.v1.Counter/{name}"
+    grid.wait("the counter is complete", lambda: int(grid.tell("call", counter, "Get")["value"]) >= 4)
+    assert grid.tell("call", counter, "Get") == {"value": "4"}
+
+
+def check_topic(grid, label):
+    topic = grid.ask("topic", "describe", label)[0]["topic"]
+    assert (topic["partitions"], topic["retain_ms"], topic["bytes_max"]) == (2, 3 * 86_400_000, 1 << 30)
+    assert grid.ask("topic", "publish", label, "--partition=0", "new")[0]["offset"] == len(contents.RECORDS)
+    *old, new = grid.ask("topic", "read", label, "--partition=0", "--from=beginning")
+    headers = [{"name": "of", "value": label}]
+    assert [(record["key"], record["value"], record["headers"]) for record in old] == [
+        ("key", value, headers) for value in contents.RECORDS
+    ]
+    assert new["value"] == "new"
+
+    # The producer repeats its last batch, and then continues.
+    assert [contents.produce(grid, label, sequence) for sequence in [1, 2]] == [1, 2]
+    produced = grid.ask("topic", "read", label, "--partition=1", "--from=beginning")
+    assert [record["value"] for record in produced] == [f"produced {number}" for number in range(3)]
+
+
+def check_groups(grid, label):
+    def read(group):
+        return grid.ask("topic", "read", label, "--partition=0", "--group", group, "--max=1")
+
+    paused = f"{label}-paused"
+    assert grid.ask("group", "describe", paused)[0]["state"] == "paused"
+    grid.output("group", "resume", paused, REASON)
+    assert [record["value"] for group in [label, paused] for record in read(group)] == ["third", "third"]
+
+
+def check_rule(grid, label):
+    certificates = grid.folder / "certificates"
+    output(grid.afdg, "tls", "client", certificates, label)
+    identity = ["--endpoint", grid.listen["extension"], "--tls", certificates / "clients" / label]
+
+    def call(key, method):
+        return execute(grid.afdg, "call", f"bank.v1.Account/{key}", method, TIMEOUT, *identity)
+
+    assert "700" in call(label, "GetBalance").stdout
+    assert "ACCESS_DENIED" in call(label, "Deposit").stderr
+    assert "ACCESS_DENIED" in call("shared", "GetBalance").stderr
+
+
+BEFORE_TIMERS = [
+    check_entities,
+    check_recorded_replies,
+    check_timers_wait,
+    check_dead_letter,
+    check_stuck_turn,
+    check_promises,
+    check_topic,
+    check_groups,
+    check_rule,
+]
+
+
+def check_timers_fire(grid, label):
+    late = f"{label}-late"
+    grid.wait("the client's delayed send arrives", lambda: balance(grid, late) == 30)
+    grid.wait("the agent's delayed send arrives", lambda: marks(grid, late) == ["late"])
+    # The send still has the identity of the client that has caused it.
+    assert grid.tell("call", f"relay.v1.Relay/{late}", "Read")["origins"] == ["cert:admin/"]
+    grid.wait("the schedules fire", lambda: rings(grid, label) == [("calendar", "2"), ("period", "1")])
+    check_purchase(grid, f"Releasing/{late}", "PROMISE_TIMED_OUT")
