@@ -1,7 +1,6 @@
 """Authors' programs that were written against a release still build and run."""
 
 import json
-import os
 import pathlib
 import re
 import shutil
@@ -38,9 +37,8 @@ def test_the_released_project_builds_and_runs(afdg, release, author_env, tmp_pat
         (project / name).write_bytes(text.replace(CHECKOUT, bytes(ROOT)))
 
     def cargo(*arguments):
-        environment = os.environ | author_env
         done = subprocess.run(
-            ["cargo", *arguments], cwd=project, env=environment, capture_output=True, text=True
+            ["cargo", *arguments], cwd=project, env=author_env, capture_output=True, text=True
         )
         assert done.returncode == 0, done.stdout + done.stderr
         assert not re.search(r"^warning", done.stderr, re.MULTILINE), done.stderr
