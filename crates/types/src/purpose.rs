@@ -1,16 +1,11 @@
 //! The purpose of a message: a turn, or a control request about an earlier message.
 
-use crate::{AgentRef, MessageId, import::IMPORT_METHOD, steps::COMPLETE_METHOD};
+use crate::{AgentRef, MessageId};
 use std::time::Duration;
 
 /// The method with which an operator deletes an agent. Region nodes handle it themselves, also for agents whose
 /// type no program provides any more. Clients can't call it.
 pub const DELETE_METHOD: &str = "$delete";
-
-/// Returns `true` for the methods that every agent has.
-pub fn is_built_in(method: &str) -> bool {
-    [DELETE_METHOD, IMPORT_METHOD, COMPLETE_METHOD].contains(&method)
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Purpose {

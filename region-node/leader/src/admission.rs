@@ -42,8 +42,8 @@ use crate::{
     quota::Amount,
 };
 use afdg_types::{
-    AgentRef, ClusterSettings, GridError, HostedVersions, MessageId, MessageIdKind, NodeId, Reason, RegionId,
-    Slot, limits, steps::COMPLETE_METHOD,
+    AgentRef, ClusterSettings, GridError, HostedVersions, MessageId, MessageIdKind, MessageKind, NodeId,
+    Reason, RegionId, Slot, limits,
 };
 use std::sync::Arc;
 
@@ -139,12 +139,13 @@ impl Admission {
         &self,
         now: Now,
         arrival: &Arrival<R>,
+        kind: MessageKind,
         load: &mut Load,
         outbox: &Outbox,
     ) -> Result<(), GridError> {
         self.check_region(&arrival.agent)?;
         let agent_type = arrival.agent.agent_type();
-        let waiting = arrival.chain.len() + usize::from(arrival.method == COMPLETE_METHOD);
+        let waiting = arrival.chain.len() + usize::from(kind == MessageKind::Complete);
         let (is_nested, send) = (waiting > 0, arrival.send.as_ref());
         if !is_nested && self.condition.is_handing_over && !self.is_read(arrival) {
             let text = "the region's leader hands over to a node with another program";

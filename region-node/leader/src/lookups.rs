@@ -6,7 +6,7 @@ use crate::{
     effect::ReadRows,
     input::{Arrival, Attach, Caller, Ticket},
 };
-use afdg_types::MessageId;
+use afdg_types::{MessageId, MessageKind};
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct Lookup<R> {
 
 #[derive(Debug)]
 pub(crate) enum Request<R> {
-    Message(Arrival<R>),
+    Message(Arrival<R>, MessageKind),
     /// `is_confirmed` tells whether a quorum has confirmed the leader since the request arrived.
     Attach {
         attach: Attach<R>,
@@ -41,7 +41,7 @@ impl<R> Request<R> {
     /// Returns the recipient of the reply, if the request waits for one.
     pub fn into_reply_to(self) -> Option<R> {
         match self {
-            Self::Message(arrival) => Some(arrival.caller.reply_to),
+            Self::Message(arrival, _) => Some(arrival.caller.reply_to),
             Self::Attach { attach, .. } => Some(attach.caller.reply_to),
             Self::Find { caller, .. } => caller.map(|caller| caller.reply_to),
         }
@@ -77,10 +77,10 @@ impl<R> Lookups<R> {
     /// Removes the calls of the caller with this number.
     pub fn remove_caller(&mut self, id: MessageId, number: u64) -> Vec<Arrival<R>> {
         let Some(lookup) = self.messages.get_mut(&id) else { return Vec::new() };
-        let is_it = |request: &mut Request<R>| matches!(request, Request::Message(call) if call.send.is_none() && call.caller.number == number);
+        let is_it = |request: &mut Request<R>| matches!(request, Request::Message(call, _) if call.send.is_none() && call.caller.number == number);
         let removed = lookup.requests.extract_if(.., is_it);
         removed
-            .filter_map(|request| if let Request::Message(call) = request { Some(call) } else { None })
+            .filter_map(|request| if let Request::Message(call, _) = request { Some(call) } else { None })
             .collect()
     }
 

@@ -8,7 +8,7 @@ use afdg_region_machine::{
         recorded_turns::RecordedTurn,
     },
 };
-use afdg_types::{AgentRef, MessageId, Origin, steps::Resumed};
+use afdg_types::{AgentRef, MessageId, MessageKind, Origin, steps::Resumed};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use std::time::Duration;
 pub(crate) struct Message {
     pub id: MessageId,
     pub method: String,
+    pub kind: MessageKind,
     pub request: Bytes,
     /// See [`afdg_region_machine::table::replies::digest_of`].
     pub digest: u128,
@@ -49,10 +50,11 @@ pub(crate) struct SendState {
 }
 
 impl Message {
-    pub fn of_call<R>(arrival: &Arrival<R>) -> Self {
+    pub fn of_call<R>(arrival: &Arrival<R>, kind: MessageKind) -> Self {
         Self {
             id: arrival.message_id,
             method: arrival.method.clone(),
+            kind,
             request: arrival.request.clone(),
             digest: arrival.digest,
             deadline: arrival.caller.deadline,
@@ -65,7 +67,13 @@ impl Message {
         }
     }
 
-    pub fn of_send(send: AcceptedSend) -> Self {
+    /// Returns the message of a row of the agent's inbox.
+    pub fn of_stored(agent: &AgentRef, send: AcceptedSend) -> Self {
+        let kind = MessageKind::of(agent, &send.method);
+        Self::of_send(send, kind)
+    }
+
+    pub fn of_send(send: AcceptedSend, kind: MessageKind) -> Self {
         let suspended = Suspended::of(&send.method, &send.request);
         let (chain, reentries) = suspended
             .as_ref()
@@ -76,6 +84,7 @@ impl Message {
             version: send.version(),
             id: send.message_id,
             method: send.method,
+            kind,
             request: send.request,
             digest: send.digest,
             deadline: None,
@@ -86,10 +95,11 @@ impl Message {
         }
     }
 
-    pub fn of_recorded(turn: RecordedTurn, send: Option<SendState>) -> Self {
+    pub fn of_recorded(agent: &AgentRef, turn: RecordedTurn, send: Option<SendState>) -> Self {
         let RecordedTurn { message_id: id, method, request, digest, chain, reentries, origin, .. } = turn;
         Self {
             suspended: Suspended::of(&method, &request),
+            kind: MessageKind::of(agent, &method),
             id,
             method,
             request,

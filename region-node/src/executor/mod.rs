@@ -9,7 +9,7 @@ pub mod view;
 pub use afdg_region_leader::RunFailure;
 
 use afdg_agent::host::{AgentHost, Turn, TurnFailure, TurnOutput, delete_agent, import_agent};
-use afdg_types::{DELETE_METHOD, import::IMPORT_METHOD};
+use afdg_types::MessageKind;
 use futures::FutureExt;
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 use threads::HandlerThreads;
@@ -34,10 +34,12 @@ pub async fn run<G: Send + 'static>(
     let handler = Box::pin(async move {
         let _runs = begins();
         let handled = async {
-            match turn.method.as_str() {
-                IMPORT_METHOD => import_agent(turn, view).await,
-                DELETE_METHOD => delete_agent(turn, view).await,
-                _ => host.run(turn, view).await,
+            match MessageKind::of(&turn.agent, &turn.method) {
+                MessageKind::Import => import_agent(turn, view).await,
+                MessageKind::Delete => delete_agent(turn, view).await,
+                MessageKind::Handler | MessageKind::Append | MessageKind::Complete => {
+                    host.run(turn, view).await
+                }
             }
         };
         AssertUnwindSafe(handled).catch_unwind().await

@@ -26,6 +26,8 @@ pub struct Handled {
     pub failure: Option<Arc<Failure>>,
     /// The reply table got a response that is small enough to be shown.
     pub has_small_response: bool,
+    /// The message is an operator's deletion of its agent.
+    pub(super) is_deletion: bool,
     /// Orders the outcomes of a leadership, also within a millisecond.
     pub(super) number: u64,
 }
@@ -45,8 +47,19 @@ impl Handled {
     }
 
     pub(super) fn new(id: MessageId, method: Arc<str>, sender: Option<AgentRef>, is_send: bool) -> Self {
-        let (at_ms, duration_us, failure, has_small_response, number) = Default::default();
-        Self { id, method, sender, is_send, at_ms, duration_us, failure, has_small_response, number }
+        let (at_ms, duration_us, failure, has_small_response, is_deletion, number) = Default::default();
+        Self {
+            id,
+            method,
+            sender,
+            is_send,
+            at_ms,
+            duration_us,
+            failure,
+            has_small_response,
+            is_deletion,
+            number,
+        }
     }
 
     pub(crate) fn took(self, duration: Duration) -> Self {

@@ -22,8 +22,7 @@ pub use rates::Rates;
 use crate::{input::Arrival, load::NodeLoad, message::Message, now::Now};
 use afdg_region_machine::table::replies::TurnReply;
 use afdg_types::{
-    AgentRef, DELETE_METHOD, GridError, MessageId, Reason, Retry, TypeLimit, TypeLimits, limits,
-    steps::Resumed,
+    AgentRef, GridError, MessageId, MessageKind, Reason, Retry, TypeLimit, TypeLimits, limits, steps::Resumed,
 };
 use handled::{agent_bytes, shorten};
 use rates::Counters;
@@ -146,7 +145,9 @@ impl History {
     /// Describes a message whose outcome is not known yet. Retains no part of its frame.
     pub(crate) fn describe(&mut self, message: &Message) -> Handled {
         let sender = message.sender().or(message.chain.last());
-        self.describe_parts(message.id, Resumed::original(&message.method), sender, !message.is_call())
+        let method = Resumed::original(&message.method);
+        let handled = self.describe_parts(message.id, method, sender, !message.is_call());
+        Handled { is_deletion: message.kind == MessageKind::Delete, ..handled }
     }
 
     pub(crate) fn describe_arrival<R>(&mut self, arrival: &Arrival<R>) -> Handled {
@@ -177,7 +178,7 @@ impl History {
         handled.has_small_response = handled.failure.is_none() && reply.bytes() <= RESPONSE_BYTES_MAX;
         let hash = hash_of(agent);
         self.count(hash, agent, &mut handled, now);
-        if *handled.method == *DELETE_METHOD && handled.failure.is_none() {
+        if handled.is_deletion && handled.failure.is_none() {
             self.turns.remove(hash);
             self.retain_others(|other| other != agent);
             return self.errors.retain(|(other, _)| other != agent);

@@ -1,5 +1,5 @@
 use super::*;
-use afdg_types::AgentError;
+use afdg_types::{AgentError, DELETE_METHOD};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -94,7 +94,8 @@ fn a_deletion_removes_turns_reads_and_errors_of_its_agent_only() {
         turn(&mut history, key, "Do", &refused("NO", "private"));
         read(&mut history, key, at(0));
     }
-    turn(&mut history, "a", DELETE_METHOD, &OK);
+    let deletion = Handled { is_deletion: true, ..message(&mut history, DELETE_METHOD) };
+    history.add_turn(&agent("a"), deletion, &OK, at(0));
     assert_eq!((methods(&history, "a").len(), methods(&history, "b").len()), (0, 2));
     let errors = history.traffic("", 10, at(0)).errors;
     assert_eq!(errors.iter().map(|(agent, _)| agent.key()).collect::<Vec<_>>(), ["b"]);

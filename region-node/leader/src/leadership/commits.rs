@@ -337,7 +337,7 @@ impl<R> Leadership<R> {
             }
             // A turn that has ended cancels the schedule.
             self.load.add(agent.agent_type(), send.request.len());
-            self.commit_refusal(agent, &Message::of_send(send), cancelled());
+            self.commit_refusal(agent, &Message::of_stored(agent, send), cancelled());
         }
         self.schedules.add_sent(agent, name, sent, |id| self.callers.contains(id));
         self.schedules.fired(agent, name);

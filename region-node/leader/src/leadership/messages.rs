@@ -20,9 +20,8 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    AgentRef, GridError, MessageId,
+    AgentRef, GridError, MessageId, MessageKind,
     planted::{Bug, planted},
-    steps::COMPLETE_METHOD,
 };
 
 /// Maximum number of waiting operations that extend the expiry of an id. Beyond it, ids are extended at their next use.
@@ -30,30 +29,32 @@ const KEEP_IDS_MAX: usize = 1_024;
 
 impl<R> Leadership<R> {
     pub(super) fn message_arrived(&mut self, arrival: Arrival<R>) {
-        let agent_type = arrival.agent.agent_type();
+        let (agent_type, kind) =
+            (arrival.agent.agent_type(), MessageKind::of(&arrival.agent, &arrival.method));
         if arrival.chain.is_empty() {
             let waited = self.now.elapsed().saturating_sub(arrival.arrived);
             self.entries.record_wait(waited);
             self.load.record_wait(agent_type, Hop::Admission, waited);
         }
-        if let Err(error) = self.admission.check_arrival(self.now, &arrival, &mut self.load, &self.outbox) {
+        let checked = self.admission.check_arrival(self.now, &arrival, kind, &mut self.load, &self.outbox);
+        if let Err(error) = checked {
             return self.refuse(arrival, error);
         }
         // From now on, the message counts towards the limits.
         self.load.add(agent_type, arrival.request.len());
         match self.admission.is_read(&arrival) {
             true => self.reads.push(Read::Call(arrival)),
-            false => self.look_up(arrival),
+            false => self.look_up(arrival, kind),
         }
     }
 
     /// Looks up the message's id, unless the message is already in flight.
-    pub(super) fn look_up(&mut self, arrival: Arrival<R>) {
+    pub(super) fn look_up(&mut self, arrival: Arrival<R>, kind: MessageKind) {
         let Some(arrival) = self.join(arrival) else { return };
         let previous = arrival.send.as_ref().and_then(|send| send.after);
         let previous = previous.filter(|previous| !self.callers.contains(*previous));
         let id = arrival.message_id;
-        if let Some(read) = self.lookups.add(id, previous, Request::Message(arrival)) {
+        if let Some(read) = self.lookups.add(id, previous, Request::Message(arrival, kind)) {
             self.effects.push(Effect::ReadRows(read));
         }
     }
@@ -73,15 +74,15 @@ impl<R> Leadership<R> {
         let Some(Lookup { requests, previous }) = self.lookups.take(id) else { return };
         for request in requests {
             match request {
-                Request::Message(arrival) => {
+                Request::Message(arrival, kind) => {
                     let after = arrival.send.as_ref().and_then(|send| send.after);
                     let is_accepted = after.is_none_or(|after| self.callers.contains(after));
                     if !is_accepted && after != previous && reply.is_none() {
                         // The lookup was started for another request.
-                        self.look_up(arrival);
+                        self.look_up(arrival, kind);
                         continue;
                     }
-                    self.admit(arrival, reply.as_ref(), is_accepted || is_previous_known);
+                    self.admit(arrival, kind, reply.as_ref(), is_accepted || is_previous_known);
                 }
                 Request::Attach { attach, is_confirmed } => {
                     self.attach_looked_up(attach, reply.as_ref(), is_confirmed)
@@ -93,7 +94,13 @@ impl<R> Leadership<R> {
         }
     }
 
-    fn admit(&mut self, arrival: Arrival<R>, reply: Option<&Reply>, is_previous_known: bool) {
+    fn admit(
+        &mut self,
+        arrival: Arrival<R>,
+        kind: MessageKind,
+        reply: Option<&Reply>,
+        is_previous_known: bool,
+    ) {
         // The same message may have been admitted a moment ago, from the same lookup.
         let Some(arrival) = self.join(arrival) else { return };
         let (agent, bytes) = (arrival.agent.clone(), arrival.request.len());
@@ -102,7 +109,7 @@ impl<R> Leadership<R> {
                 self.repeat_reply(arrival, reply);
                 false
             }
-            None => self.admit_new(arrival, is_previous_known || planted(Bug::AcceptOutOfOrder)),
+            None => self.admit_new(arrival, kind, is_previous_known || planted(Bug::AcceptOutOfOrder)),
         };
         if !is_admitted {
             self.load.discard(agent.agent_type(), bytes);
@@ -110,13 +117,13 @@ impl<R> Leadership<R> {
     }
 
     /// Returns `true` if the message is in flight now.
-    fn admit_new(&mut self, arrival: Arrival<R>, is_previous_known: bool) -> bool {
+    fn admit_new(&mut self, arrival: Arrival<R>, kind: MessageKind, is_previous_known: bool) -> bool {
         let checked = self.admission.check_new(self.now, &arrival, is_previous_known);
         let admitted = match checked.and_then(|()| self.check_append(&arrival)) {
             Err(error) => Err((arrival, error)),
-            Ok(()) if arrival.method == COMPLETE_METHOD => return self.complete_promise(arrival),
-            Ok(()) if arrival.send.is_some() => return self.accept_send(arrival),
-            Ok(()) => self.enqueue_call(arrival),
+            Ok(()) if kind == MessageKind::Complete => return self.complete_promise(arrival),
+            Ok(()) if arrival.send.is_some() => return self.accept_send(arrival, kind),
+            Ok(()) => self.enqueue_call(arrival, kind),
         };
         match admitted {
             Ok(()) => true,
@@ -154,7 +161,11 @@ impl<R> Leadership<R> {
 
     /// Returns the call if there is no room for it.
     #[allow(clippy::result_large_err)] // returned once, to its only caller
-    fn enqueue_call(&mut self, arrival: Arrival<R>) -> Result<(), (Arrival<R>, GridError)> {
+    fn enqueue_call(
+        &mut self,
+        arrival: Arrival<R>,
+        kind: MessageKind,
+    ) -> Result<(), (Arrival<R>, GridError)> {
         let (agent, bytes, chain) = (arrival.agent.clone(), arrival.request.len(), arrival.chain.len());
         let enters = arrival.chain.contains(&agent) && self.agents.is_running(&agent);
         if !enters
@@ -162,7 +173,7 @@ impl<R> Leadership<R> {
         {
             return Err((arrival, error));
         }
-        let message = Message::of_call(&arrival);
+        let message = Message::of_call(&arrival, kind);
         self.callers.insert(message.id, &agent, message.digest, Acceptance::None);
         self.callers.add_caller(message.id, arrival.caller);
         if enters {
@@ -186,11 +197,11 @@ impl<R> Leadership<R> {
     /// The same for a send from the inbox, which counts towards the limits from now on.
     pub(super) fn enqueue_stored(&mut self, agent: &AgentRef, send: AcceptedSend) {
         self.load.add(agent.agent_type(), send.request.len());
-        self.enqueue(agent, Message::of_send(send));
+        self.enqueue(agent, Message::of_stored(agent, send));
     }
 
     /// Returns `true` if the send is in flight now, and `false` if it is refused or delayed.
-    fn accept_send(&mut self, arrival: Arrival<R>) -> bool {
+    fn accept_send(&mut self, arrival: Arrival<R>, kind: MessageKind) -> bool {
         let now_ms = self.now.wall_ms();
         let Some(sending) = arrival.send.clone() else { return false };
         let is_delayed = sending.due_ms > now_ms;
@@ -232,7 +243,7 @@ impl<R> Leadership<R> {
             true => self.inbox.defer(self.now, agent.clone(), send.clone()),
             false => self.propose_send(agent.clone(), send.clone()),
         }
-        self.enqueue(&agent, Message::of_send(send));
+        self.enqueue(&agent, Message::of_send(send, kind));
         true
     }
 

@@ -115,7 +115,7 @@ impl<R> Leadership<R> {
         self.load.add(agent.agent_type(), bytes);
         self.unblock(agent, send.as_ref().and_then(|send| send.sender.as_ref()), message_id);
         let (calls, now_ms, seed) = (calls_of(&turn, send.as_ref()), turn.now_ms, turn.seed);
-        let message = Message::of_recorded(turn, send);
+        let message = Message::of_recorded(agent, turn, send);
         if message.send.is_some() {
             let parent = message.parent();
             let run = Some(Box::new(PastRun { parent, now_ms, seed, calls, version: None }));
@@ -222,7 +222,7 @@ impl<R> Leadership<R> {
         }
         let message = self.agents.remove_held_send(agent, id).or_else(|| {
             let send = stored.filter(|send| self.inbox.remove_due(agent, id, send.due_ms))?;
-            Some(Message::of_send(send))
+            Some(Message::of_stored(agent, send))
         })?;
         self.load.add(agent.agent_type(), message.bytes());
         Some(message)

@@ -22,7 +22,7 @@ use afdg_region_machine::{
     table::replies::{self, Reply, TurnReply},
 };
 use afdg_types::{
-    CallError, GridError, MessageId, MessageIdKind, Reason, Slot, TypeLimit, TypeLimits, limits,
+    CallError, GridError, MessageId, MessageIdKind, MessageKind, Reason, Slot, TypeLimit, TypeLimits, limits,
     planted::{Bug, planted},
 };
 use std::{collections::BTreeSet, time::Duration};
@@ -126,7 +126,7 @@ impl<R> Leadership<R> {
         // Runs the call as a normal turn: no other turn can change the agent's data meanwhile.
         if let Some(call) = again {
             self.load.add(call.agent.agent_type(), call.request.len());
-            self.look_up(call);
+            self.look_up(call, MessageKind::Handler);
         }
     }
 

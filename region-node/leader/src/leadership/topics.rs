@@ -10,7 +10,7 @@ use afdg_region_machine::{
     table::{partitions::Rollover, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, GridError, Reason, Slot,
+    AgentRef, GridError, MessageKind, Reason, Slot,
     topics::{APPEND_METHOD, PartitionId, TopicLimits, check_format_version},
 };
 
@@ -51,7 +51,7 @@ impl<R> Leadership<R> {
             rollover: Rollover::new(limits, self.partitions.bytes(partition), self.now.wall_ms()),
             content,
         };
-        if let (APPEND_METHOD, TurnReply::Response(_)) = (turn.message.method.as_str(), &output.reply)
+        if let (MessageKind::Append, TurnReply::Response(_)) = (turn.message.kind, &output.reply)
             && let Some(partition) = PartitionId::of_agent(agent)
         {
             // An earlier leader with newer routes may have accepted the message.

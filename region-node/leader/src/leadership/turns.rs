@@ -25,8 +25,8 @@ use afdg_region_machine::{
     table::{recorded_turns::RecordedTurn, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, CHANGED_OTHERS, GridError, MessageId, Origin, Reason, TypeLimit, TypeLimits,
-    import::IMPORT_METHOD, limits,
+    AgentRef, CHANGED_OTHERS, GridError, MessageId, MessageKind, Origin, Reason, TypeLimit, TypeLimits,
+    limits,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,7 +138,7 @@ impl<R> Leadership<R> {
         self.load.add(agent.agent_type(), turn.request.len());
         let run = (self.agents.next_turn(), turn.now_ms, turn.seed);
         let past_calls = calls_of(&turn, send.as_ref());
-        self.start_turn(agent, Message::of_recorded(turn, send), run, Role::Recorded, past_calls);
+        self.start_turn(agent, Message::of_recorded(agent, turn, send), run, Role::Recorded, past_calls);
     }
 
     /// `number`, `now_ms` and `seed` are those of the turn.
@@ -302,7 +302,7 @@ impl<R> Leadership<R> {
         }
         // An import keeps the agent's timers, because exports don't contain them.
         let is_deletion =
-            output.schedules.contains(&TurnSchedule::CancelAll) && turn.message.method != IMPORT_METHOD;
+            output.schedules.contains(&TurnSchedule::CancelAll) && turn.message.kind != MessageKind::Import;
         let schedules = std::mem::take(&mut output.schedules);
         let schedules = match output.bytes() <= EFFECT_BYTES_MAX {
             true => self.schedules.expect(agent, schedules, turn.now_ms),
