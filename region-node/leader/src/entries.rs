@@ -38,7 +38,13 @@ struct Waiting {
 #[derive(Debug)]
 pub(crate) enum Then {
     Nothing,
-    TurnCommitted(CommittedTurn),
+    TurnCommitted {
+        turn: CommittedTurn,
+        reply: TurnReply,
+    },
+    /// The reply follows from the operation's outcome.
+    BatchAppended(CommittedTurn),
+    TurnSuspended(CommittedTurn),
     SendAccepted {
         message_id: MessageId,
         due_ms: Option<u64>,
@@ -93,7 +99,6 @@ pub(crate) struct CommittedTurn {
     pub handled: Handled,
     /// 0 for a message that was answered without a turn.
     pub number: TurnNumber,
-    pub reply: TurnReply,
     /// Receiver and request size of each send.
     pub sends: Vec<(AgentRef, usize)>,
     /// Names of the schedules that the turn has set (`true`) or cancelled (`false`).

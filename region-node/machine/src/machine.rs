@@ -121,7 +121,7 @@ impl RegionMachine {
                 let outcome = op.apply(term, has_refusals, numbers, rows)?;
                 if self.has_steps
                     && (op.recorded || op.accepted)
-                    && matches!(outcome, OpOutcome::Committed { .. } | OpOutcome::Appended { .. })
+                    && matches!(outcome, OpOutcome::Committed { .. } | OpOutcome::Appended(_))
                 {
                     steps::delete(rows, &op.agent, op.message_id)?;
                 }
@@ -156,7 +156,7 @@ impl RegionMachine {
         match outcome {
             OpOutcome::Duplicate { .. } | OpOutcome::RefusedOccupied => self.has_refusals = true,
             OpOutcome::Committed { .. }
-            | OpOutcome::Appended { .. }
+            | OpOutcome::Appended(_)
             | OpOutcome::RefusedBase
             | OpOutcome::RefusedGone
             | OpOutcome::Recorded

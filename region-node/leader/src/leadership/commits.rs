@@ -19,37 +19,46 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, GridError, MessageId, Reason,
     planted::{Bug, planted},
-    topics::PartitionId,
 };
+
+/// The state of a message once its turn is committed.
+enum AfterTurn {
+    Ended(TurnReply),
+    /// The message waits in the inbox as this send.
+    Suspended(Box<AcceptedSend>),
+}
 
 impl<R> Leadership<R> {
     /// Queues the operation that commits a turn's effects.
     pub(super) fn commit(&mut self, commit: CommitTurn, message: &Message, turn: Option<&RunningTurn>) {
-        let then = self.after_commit(&commit, message, turn);
+        let turn = self.expect_commit(&commit, message, turn);
+        let then = match commit.has_batch() {
+            true => Then::BatchAppended(turn),
+            false => Then::TurnCommitted { turn, reply: commit.reply.clone() },
+        };
         self.entries.push(Op::CommitTurn(commit), then);
     }
 
-    /// Returns the follow-up of an operation with a turn's effects.
-    pub(super) fn after_commit(
+    /// Counts a turn's events towards their partitions, and returns what the follow-up of its operation needs.
+    pub(super) fn expect_commit(
         &mut self,
         commit: &CommitTurn,
         message: &Message,
         turn: Option<&RunningTurn>,
-    ) -> Then {
+    ) -> CommittedTurn {
         // A batch counts when it is applied, because it may be refused then.
         for publication in commit.publications.iter().filter(|one| matches!(one.content, Content::Event(_))) {
             self.partitions.add_bytes(publication.partition, publication.bytes());
         }
-        Then::TurnCommitted(CommittedTurn {
+        CommittedTurn {
             agent: commit.agent.clone(),
             handled: self.describe(message, turn),
             number: turn.map_or(0, |turn| turn.number),
-            reply: commit.reply.clone(),
             sends: commit.sends.iter().map(|send| (send.to.clone(), send.request.len())).collect(),
             schedules: commit.schedules.iter().map(name_and_state).collect(),
             bytes: message.bytes(),
             ended: self.now.elapsed(),
-        })
+        }
     }
 
     /// Queues the operation that commits a failed attempt of a send.
@@ -132,19 +141,17 @@ impl<R> Leadership<R> {
     /// Does what follows an operation. Returns it if its outcome was not expected.
     fn follow_up(&mut self, then: Then, outcome: OpOutcome) -> Result<(), Box<(Then, OpOutcome)>> {
         match (then, outcome) {
-            (Then::TurnCommitted(turn), OpOutcome::Committed { first_send }) => {
-                self.turn_committed(turn, first_send, None);
+            (Then::TurnCommitted { turn, reply }, OpOutcome::Committed { first_send }) => {
+                self.turn_committed(turn, first_send, AfterTurn::Ended(reply));
             }
-            (Then::TurnCommitted(turn), OpOutcome::Suspended { first_send, send }) => {
-                self.turn_committed(turn, first_send, Some(send));
+            (Then::TurnSuspended(turn), OpOutcome::Suspended { first_send, send }) => {
+                self.turn_committed(turn, first_send, AfterTurn::Suspended(send));
             }
-            (Then::TurnCommitted(turn), OpOutcome::Appended { reply }) => {
-                if let (Some(partition), TurnReply::Response(_)) =
-                    (PartitionId::of_agent(&turn.agent), &reply)
-                {
-                    self.partitions.add_bytes(partition, turn.bytes);
+            (Then::BatchAppended(turn), OpOutcome::Appended(appended)) => {
+                if appended.offset.is_ok() {
+                    self.partitions.add_bytes(appended.partition, turn.bytes);
                 }
-                self.turn_committed(CommittedTurn { reply, ..turn }, None, None);
+                self.turn_committed(turn, None, AfterTurn::Ended(appended.to_reply()));
             }
             (Then::PartitionTrimmed(trim), OpOutcome::Done { more }) => {
                 self.partitions.end_trim(trim, more);
@@ -218,20 +225,15 @@ impl<R> Leadership<R> {
         Ok(())
     }
 
-    /// `first_send` is the number of the turn's first send, if it has any. `suspended` is the message if it has not ended.
-    fn turn_committed(
-        &mut self,
-        turn: CommittedTurn,
-        first_send: Option<u64>,
-        suspended: Option<Box<AcceptedSend>>,
-    ) {
-        let CommittedTurn { agent, handled, number, reply, sends, schedules, bytes, ended } = turn;
+    /// `first_send` is the number of the turn's first send, if it has any.
+    fn turn_committed(&mut self, turn: CommittedTurn, first_send: Option<u64>, after: AfterTurn) {
+        let CommittedTurn { agent, handled, number, sends, schedules, bytes, ended } = turn;
         let (agent_type, message_id) = (agent.agent_type(), handled.id);
         self.load.record_wait(agent_type, Hop::Commit, self.now.elapsed().saturating_sub(ended));
         self.leave_inbox(&agent, message_id, bytes);
-        match suspended {
-            Some(send) => self.enter_inbox(&agent, &send),
-            None => {
+        match after {
+            AfterTurn::Suspended(send) => self.enter_inbox(&agent, &send),
+            AfterTurn::Ended(reply) => {
                 self.history.add_turn(&agent, handled, &reply, self.now);
                 self.answer(message_id, &reply.into_result());
             }

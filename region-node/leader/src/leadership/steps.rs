@@ -62,7 +62,7 @@ impl<R> Leadership<R> {
             return self.start_over("a suspended message could not be encoded");
         };
         self.suspensions.insert(&commit.agent, message.id, request.len());
-        let then = self.after_commit(&commit, message, Some(turn));
+        let then = Then::TurnSuspended(self.expect_commit(&commit, message, Some(turn)));
         let op = SuspendTurn {
             turn: commit,
             method: Resumed { method: Resumed::original(&message.method), is_call: message.is_call() }

@@ -48,3 +48,26 @@ fn messages_without_a_turn_are_listed_until_the_history_is_turned_off() {
         ",
     );
 }
+
+#[test]
+fn an_operators_deletion_clears_the_history() {
+    check(
+        "
+        call a 1 c1
+        > start a 1
+        end a 1
+        > propose turn a 1 ok
+        commit
+        > reply c1 ok
+        call a 2 c2 delete
+        > start a 2
+        end a 2 delete
+        > propose turn a 2 ok
+        history a
+        > 1 Do 0 ms ok
+        commit
+        > reply c2 ok
+        history a
+        ",
+    );
+}

@@ -6,7 +6,7 @@
 //!
 //! | line | input |
 //! | --- | --- |
-//! | `call AGENT ID CALLER [read] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
+//! | `call AGENT ID CALLER [read\|append\|delete] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
 //! | `send AGENT ID CALLER [from:AGENT] [after:ID] [due:MS]` | a send |
 //! | `attach AGENT ID CALLER` | a caller that waits for an earlier message |
 //! | `cancel AGENT ID CALLER` | the caller is gone |
@@ -58,8 +58,9 @@ use afdg_region_machine::{
     table::{fence::Fence, replies, schedules},
 };
 use afdg_types::{
-    AgentError, AgentRef, Cancel, GridError, MessageId, Missed, NodeId, Origin, Reason, RegionId, Sending,
-    Timing, TypeLimit, TypeLimits, When, topics::PARTITION_TYPE,
+    AgentError, AgentRef, Cancel, DELETE_METHOD, GridError, MessageId, Missed, NodeId, Origin, Reason,
+    RegionId, Sending, Timing, TypeLimit, TypeLimits, When,
+    topics::{APPEND_METHOD, PARTITION_TYPE},
 };
 use bytes::Bytes;
 use std::{
@@ -133,7 +134,7 @@ fn program() -> Arc<Program> {
     Arc::new(Program::new(&hosted.map(|(name, reentrancy)| TypeDescription {
         name: name.to_owned(),
         descriptors: Bytes::new(),
-        methods: vec![method("Do", false), method("Read", true)],
+        methods: vec![method("Do", false), method("Read", true), method(APPEND_METHOD, false)],
         send_retry: SendRetry { attempts_max: 2, pause_ms_min: 50, pause_ms_max: 50 },
         reentrancy,
         is_eager: false,
@@ -362,8 +363,14 @@ impl Region {
         for part in rest {
             match part.split_once(':') {
                 None => {
-                    call.method = "Read".to_owned();
-                    call.digest = replies::digest(&call.agent, "Read", &call.request);
+                    let (method, request) = match *part {
+                        "read" => ("Read", call.request),
+                        "append" => (APPEND_METHOD, crate::topics::batch()),
+                        "delete" => (DELETE_METHOD, call.request),
+                        _ => panic!("not a part of a call: {part}"),
+                    };
+                    call.digest = replies::digest(&call.agent, method, &request);
+                    (call.method, call.request) = (method.to_owned(), request);
                 }
                 Some(("chain", chain)) => call.chain = chain.split(',').map(agent).collect(),
                 Some(("via", id)) => call.reentries.push(self.id(id)),

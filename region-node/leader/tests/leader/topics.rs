@@ -1,11 +1,13 @@
 //! Publishing from turns, full topics and retention. Each record has 5,000 bytes.
 
 use crate::script;
+use afdg_records::{BatchBuilder, Record};
 use afdg_region_leader::Cluster;
 use afdg_types::{
     SLOTS, Slot, SlotRange, TopicId,
     topics::{PartitionId, TOPICS_FORMAT_VERSION, Topic, TopicLimits, Topics},
 };
+use bytes::Bytes;
 
 /// Defines the topic `t`, with one partition in slot 0.
 pub fn define(cluster: &mut Cluster, place: &str, limits: &[&str]) {
@@ -20,6 +22,13 @@ pub fn define(cluster: &mut Cluster, place: &str, limits: &[&str]) {
     cluster.topics = Topics { by_name: topic.into_iter().collect(), last_id: TopicId(1) }.into();
     cluster.slots = vec![SlotRange { first: Slot((place == "away").into()), last: Slot(SLOTS - 1) }];
     cluster.format_version = TOPICS_FORMAT_VERSION;
+}
+
+/// Returns a batch of one record.
+pub fn batch() -> Bytes {
+    let (mut batch, value) = (BatchBuilder::default(), Some(vec![0; 5_000].into()));
+    batch.push(&Record { offset: 0, time_ms: 0, key: None, value, headers: Vec::new() });
+    batch.finish(None).unwrap().bytes().clone()
 }
 
 /// Checks a script in which `PART` stands for the partition's agent.
@@ -101,6 +110,39 @@ fn a_full_partition_takes_only_the_records_of_recorded_turns() {
         > recorded
         end a 5 publish
         > propose turn a 5 ok +record
+        ",
+    );
+}
+
+#[test]
+fn a_batch_gets_its_offset_or_its_refusal_when_it_is_applied_and_again_when_it_is_repeated() {
+    check(
+        "
+        topic here bytes_max:6000
+        call PART 1 c1 append
+        > start PART 1
+        end PART 1
+        > propose turn PART 1 ok +record
+        commit
+        > reply c1 offset 0
+        call PART 2 c2 append
+        > start PART 2
+        call PART 3 c3 append
+        end PART 2
+        > start PART 3
+        > propose turn PART 2 ok +record
+        end PART 3
+        > propose turn PART 3 ok +record
+        commit
+        > reply c2 offset 1
+        commit
+        > reply c3 TOPIC_FULL
+        call PART 2 c4 append
+        > reply c4 offset 1
+        call PART 3 c5 append
+        > reply c5 TOPIC_FULL
+        send PART 6 c6 from:b
+        > reply c6 OVERLOADED
         ",
     );
 }

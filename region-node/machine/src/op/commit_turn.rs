@@ -1,6 +1,6 @@
 //! Commits the effects of one turn: all or nothing.
 
-use super::{OpOutcome, Publication, ScheduleChange};
+use super::{Appended, Content, OpOutcome, Publication, ScheduleChange};
 use crate::table::{
     entities, garbage, inbox,
     numbers::Numbers,
@@ -25,6 +25,7 @@ pub struct CommitTurn {
     /// Time from which a lasting id may be forgotten, seconds since the Unix epoch. See [`replies`].
     pub expires_at_s: u64,
     pub changes: Vec<RowChange>,
+    /// Ignored if the turn [has a batch](Self::has_batch).
     pub reply: TurnReply,
     /// The turn is recorded, and its record is deleted now.
     pub recorded: bool,
@@ -61,6 +62,11 @@ pub enum RowChange {
 }
 
 impl CommitTurn {
+    /// Returns `true` if the turn appends a batch, so that its outcome is [`OpOutcome::Appended`].
+    pub fn has_batch(&self) -> bool {
+        self.publications.first().is_some_and(|first| matches!(first.content, Content::Batch { .. }))
+    }
+
     pub(crate) fn apply(
         &self,
         term: u64,
@@ -85,19 +91,16 @@ impl CommitTurn {
             return Ok(OpOutcome::Duplicate { digest: known.digest, reply: known.reply });
         }
         let appended = self.publications.first().map_or(Ok(None), |first| first.append_batch(rows))?;
-        let appended = appended.map(|offset| {
-            TurnReply::of(offset.map(|offset| offset.to_be_bytes().to_vec().into()).map_err(Into::into))
-        });
         let reply = Reply {
             slot: Slot::of(&self.agent),
             digest: self.digest,
             expires_at_s: self.expires_at_s,
-            reply: appended.as_ref().unwrap_or(&self.reply).clone(),
+            reply: appended.as_ref().map_or_else(|| self.reply.clone(), Appended::to_reply),
         };
         replies::put(rows, self.message_id, reply)?;
         leave_inbox(rows);
         let first_send = self.put_effects(numbers, rows)?;
-        Ok(appended.map_or(OpOutcome::Committed { first_send }, |reply| OpOutcome::Appended { reply }))
+        Ok(appended.map_or(OpOutcome::Committed { first_send }, OpOutcome::Appended))
     }
 
     /// Writes everything but the reply and the publications, and returns the number of the first send.

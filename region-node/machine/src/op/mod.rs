@@ -41,7 +41,7 @@ pub use forget_ids::{FORGET_IDS_PER_OP, ForgetIds};
 pub use keep_id::KeepId;
 pub use mark_stuck::MarkStuck;
 pub(crate) use publication::EventBatches;
-pub use publication::{Content, Event, Publication};
+pub use publication::{Appended, Content, Event, Publication};
 pub use record_step::RecordStep;
 pub use record_turn::RecordTurn;
 pub use release_version::ReleaseVersion;
@@ -226,8 +226,8 @@ pub enum OpOutcome {
     /// The turn's effects are committed. Its sends have consecutive numbers, starting with `first_send`, which
     /// is `None` if the turn has no sends.
     Committed { first_send: Option<u64> },
-    /// The turn of a partition's agent is committed. `reply` is the offset of its batch, or the refusal.
-    Appended { reply: TurnReply },
+    /// The turn of a partition's agent is committed, and its batch is appended or refused.
+    Appended(Appended),
     /// Like `Committed`, but the message waits in the inbox as `send`.
     Suspended { first_send: Option<u64>, send: Box<AcceptedSend> },
     /// The promise has its result. If its message has become due, `was_due_ms` is the previous due time.

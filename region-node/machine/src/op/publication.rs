@@ -3,6 +3,7 @@
 use crate::table::{
     partitions::{self, Rollover},
     producers::{self, Verdict},
+    replies::TurnReply,
 };
 use afdg_records::{Batch, BatchBuilder, Header, Record};
 use afdg_types::{
@@ -28,7 +29,7 @@ pub struct Publication {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Content {
     Event(Event),
-    /// The request to a partition's agent. Its offset or its refusal replaces the turn's reply.
+    /// The request to a partition's agent. Its reply is only known when it is applied: see [`Appended`].
     Batch {
         batch: Bytes,
         bytes_max: Option<u64>,
@@ -43,6 +44,24 @@ pub struct Event {
     /// Full name of the value's protobuf message. Empty for other values.
     pub message: Bytes,
     pub value: Bytes,
+}
+
+/// The result of appending a batch.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Appended {
+    pub partition: PartitionId,
+    /// The offset of the batch's first record, or the partition's refusal.
+    pub offset: Result<u64, GridError>,
+}
+
+impl Appended {
+    /// Returns the reply that is recorded and sent: see [`afdg_types::topics::APPEND_METHOD`].
+    pub fn to_reply(&self) -> TurnReply {
+        match &self.offset {
+            Ok(offset) => TurnReply::Response(Bytes::copy_from_slice(&offset.to_be_bytes())),
+            Err(error) => TurnReply::of(Err(error.clone().into())),
+        }
+    }
 }
 
 impl Event {
@@ -69,16 +88,14 @@ impl Publication {
         }
     }
 
-    /// Appends the content if it is a batch, unless the partition has it already. Returns its offset.
-    pub(super) fn append_batch(
-        &self,
-        rows: &mut dyn RowsMut,
-    ) -> Result<Option<Result<u64, GridError>>, RowsError> {
+    /// Appends the content if it is a batch, unless the partition has it already.
+    pub(super) fn append_batch(&self, rows: &mut dyn RowsMut) -> Result<Option<Appended>, RowsError> {
         let Content::Batch { batch, bytes_max } = &self.content else { return Ok(None) };
-        Ok(Some(match Batch::new(batch.clone()) {
+        let offset = match Batch::new(batch.clone()) {
             Ok(batch) => self.append(rows, &batch, *bytes_max)?,
             Err(error) => Err(error.into()),
-        }))
+        };
+        Ok(Some(Appended { partition: self.partition, offset }))
     }
 
     fn append(

@@ -45,8 +45,9 @@ impl Log {
         });
         let ops = ops.collect();
         let results = self.apply(ops).into_iter().map(|outcome| {
-            let OpOutcome::Appended { reply } = outcome else { panic!("{outcome:?}") };
-            reply
+            let OpOutcome::Appended(appended) = outcome else { panic!("{outcome:?}") };
+            appended
+                .to_reply()
                 .into_result()
                 .map_or_else(|error| error.reason().to_owned(), |mut offset| offset.get_u64().to_string())
         });

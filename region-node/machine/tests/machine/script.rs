@@ -357,7 +357,7 @@ fn render_op(outcome: &OpOutcome) -> String {
         OpOutcome::Suspended { .. } | OpOutcome::Completed { .. } | OpOutcome::NotCompleted => {
             format!("{outcome:?}")
         }
-        OpOutcome::Appended { reply } => format!("{reply:?}"),
+        OpOutcome::Appended(appended) => format!("{:?}", appended.to_reply()),
         OpOutcome::Done { more } => if *more { "more" } else { "done" }.to_owned(),
     }
 }

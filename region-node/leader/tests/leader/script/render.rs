@@ -4,7 +4,7 @@ use super::{Client, Region, START_MS};
 use afdg_region_leader::{Effect, Input, Role, Signal};
 use afdg_region_machine::{Op, op::Next};
 use afdg_types::{CallError, MessageId};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 
 impl Region {
@@ -131,6 +131,8 @@ impl Region {
 fn render_result(result: &Result<Bytes, CallError>) -> String {
     match result {
         Ok(response) if response.is_empty() => "accepted".to_owned(),
+        // Other responses are text, which does not begin with a zero.
+        Ok(response) if response[0] == 0 => format!("offset {}", response.clone().get_u64()),
         Ok(_) => "ok".to_owned(),
         Err(CallError::Agent(error)) => error.reason.clone(),
         Err(CallError::Grid(error)) => match error.metadata.get("limit") {
