@@ -69,10 +69,9 @@ struct State {
 }
 
 impl Schedules {
-    /// Validates the changes of an ended turn, and expects them to be committed. Fails as a whole if one is invalid, or if
-    /// there would be too many schedules.
-    pub fn expect(
-        &mut self,
+    /// Validates the changes of an ended turn. Fails as a whole if one is invalid, or if there would be too many schedules.
+    pub fn check(
+        &self,
         agent: &AgentRef,
         changes: Vec<TurnSchedule>,
         now_ms: u64,
@@ -106,9 +105,6 @@ impl Schedules {
                 }
             }
         }
-        if changes.is_empty() {
-            return Ok(changes);
-        }
         let after = names.len();
         if after > AGENT_SCHEDULES_MAX && after > before {
             return Err(format!(
@@ -129,14 +125,19 @@ impl Schedules {
                 "the region already has {REGION_GROUPS_MAX} consumer groups; delete unused ones"
             ));
         }
-        self.expected = self.expected + after - before;
-        let states = self.agents.entry(agent.clone()).or_default();
-        for change in &changes {
-            let state = states.entry(name_of(change).into()).or_default();
-            state.uncommitted += 1;
-            state.is_expected = matches!(change, ScheduleChange::Set(_));
-        }
         Ok(changes)
+    }
+
+    /// Expects changes to be committed that have passed [`Schedules::check`].
+    pub fn expect(&mut self, agent: &AgentRef, changes: &[ScheduleChange]) {
+        for change in changes {
+            let state =
+                self.agents.entry(agent.clone()).or_default().entry(name_of(change).into()).or_default();
+            let is_set = matches!(change, ScheduleChange::Set(_));
+            self.expected = self.expected + usize::from(is_set) - usize::from(state.is_expected);
+            state.uncommitted += 1;
+            state.is_expected = is_set;
+        }
     }
 
     /// Counts the other agents of the same type that have schedules. They are adjacent in the map.
@@ -347,6 +348,12 @@ pub(crate) fn name_and_state(change: &ScheduleChange) -> (String, bool) {
     (name_of(change).to_owned(), matches!(change, ScheduleChange::Set(_)))
 }
 
+/// Returns the names of the schedules that the changes cancel.
+pub(crate) fn cancelled_names(changes: &[ScheduleChange]) -> Vec<String> {
+    let cancelled = changes.iter().filter(|change| matches!(change, ScheduleChange::Cancel { .. }));
+    cancelled.map(|change| name_of(change).to_owned()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -371,7 +378,9 @@ mod tests {
             let (name, missed, method, request) =
                 ("n".to_owned(), Default::default(), "M".to_owned(), Default::default());
             let set = TurnSchedule::Set { name, when, missed, agent: agent.clone(), method, request };
-            assert_eq!(schedules.expect(&agent, vec![set], 0).is_ok(), fits, "{agent}");
+            let checked = schedules.check(&agent, vec![set], 0);
+            assert_eq!(checked.is_ok(), fits, "{agent}");
+            schedules.expect(&agent, &checked.unwrap_or_default());
         }
     }
 }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `messages` | a message is admitted, looked up, and enters its agent's queue or the inbox |
 //! | `turns` | turns start and end |
+//! | `decision` | an ended turn is committed, suspended, retried, rejected or stuck |
 //! | `stuck` | recorded turns that can't finish block their agents |
 //! | `topics` | records are placed in partitions, and old ones are deleted |
 //! | `steps` | actions and promises are recorded, and messages are suspended |
@@ -16,6 +17,7 @@
 //! | `views` | what operators and metrics see |
 
 mod commits;
+mod decision;
 mod due;
 mod messages;
 mod operators;

@@ -38,8 +38,7 @@ impl Output {
             Ok(TurnOutput { reply: Err(error), .. }) => return Ok(Self::only(TurnReply::Refused(error))),
             Err(failure) => failure,
         };
-        let error = failure.into_error()?;
-        Ok(Self::failed(error.reason, error.message))
+        failure.into_error().map(Self::failed)
     }
 
     fn only(reply: TurnReply) -> Self {
@@ -54,8 +53,13 @@ impl Output {
         }
     }
 
-    pub fn failed(reason: Reason, message: String) -> Self {
-        Self::only(TurnReply::Failed { reason, message })
+    pub fn failed(error: GridError) -> Self {
+        Self::only(TurnReply::Failed { reason: error.reason, message: error.message })
+    }
+
+    /// Returns `true` if the handler has neither responded nor refused.
+    pub fn is_unfinished(&self) -> bool {
+        matches!(self.reply, TurnReply::Failed { .. }) || self.suspension.is_some()
     }
 
     pub fn bytes(&self) -> usize {

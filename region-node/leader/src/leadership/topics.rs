@@ -43,8 +43,8 @@ impl<R> Leadership<R> {
         &self,
         agent: &AgentRef,
         turn: &RunningTurn,
-        output: &mut Output,
-    ) -> Result<(), GridError> {
+        mut output: Output,
+    ) -> Result<Output, GridError> {
         let cluster = self.admission.cluster();
         let place = |partition, limits, content| Publication {
             partition,
@@ -83,7 +83,7 @@ impl<R> Leadership<R> {
             }
             output.publications.push(place(partition, topic.limits, Content::Event(event)));
         }
-        Ok(())
+        Ok(output)
     }
 
     pub(super) fn trim_next(&mut self) {

@@ -2,8 +2,9 @@
 
 use super::{
     Leadership,
+    decision::{Changes, Decision},
     operators::cancelled,
-    output::{Output, to_change, to_outgoing},
+    output::{to_change, to_outgoing},
 };
 use crate::{
     agents::{Ended, Readiness, RunningTurn},
@@ -16,23 +17,19 @@ use crate::{
     message::{Message, SendState},
     overlay::TurnNumber,
     pace::Hop,
-    schedules::name_and_state,
+    schedules::cancelled_names,
 };
-use afdg_agent::host::{Turn, TurnBounds, TurnFailure, TurnOutput, TurnSchedule};
+use afdg_agent::host::{Suspension, Turn, TurnBounds, TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, Op, Suspended,
     op::{CommitTurn, FailAttempt, Next},
     table::{recorded_turns::RecordedTurn, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, CHANGED_OTHERS, GridError, MessageId, MessageKind, Origin, Reason, TypeLimit, TypeLimits,
-    limits,
+    AgentRef, GridError, MessageId, Origin, Reason, TraceContext, TypeLimit, TypeLimits, limits,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum size of a turn's effects, whatever its host allows. An entry with them must fit into a frame.
-const EFFECT_BYTES_MAX: usize = limits::TURN_EFFECT_BYTES_MAX + limits::MESSAGE_BYTES_MAX;
-const _: () = assert!(EFFECT_BYTES_MAX + limits::ENTRY_BYTES_TARGET + 64 * 1024 < limits::FRAME_BYTES_MAX);
 /// Pause before a send is retried that this node's program can't run.
 const WITHOUT_CODE_MS: u64 = 1_000;
 /// The same if the disk is nearly full and the error does not say when to retry.
@@ -271,101 +268,96 @@ impl<R> Leadership<R> {
         disk_full.map(|error| error.retry_after_ms.unwrap_or(DISK_FULL_MS))
     }
 
-    /// Takes over the effects of a turn, so that they are committed and the agent's next turn can build on them.
-    fn finish(&mut self, agent: &AgentRef, turn: RunningTurn, end: TurnEnd) {
-        let TurnEnd { result, calls, needs_space, conflict, trace, .. } = end;
+    /// Decides what happens to the message of an ended turn, and carries that out.
+    fn finish(&mut self, agent: &AgentRef, turn: RunningTurn, mut end: TurnEnd) {
+        let (calls, trace) = (end.calls.take(), end.trace);
         let calls = calls.as_deref();
-        // Turns that have called other agents are finished even if the disk is nearly full.
-        if needs_space
-            && !turn.is_recorded
-            && turn.message.send.is_none()
-            && let Some(error) = self.admission.disk_full().cloned()
-        {
-            return self.reject(agent, &turn.message, error);
-        }
-        let mut output = match Output::of(result) {
-            Ok(output) => output,
-            Err(why) => return self.effects.push(Effect::StorageFailed { why }),
-        };
-        if let Some(entity) = conflict {
-            output = Output::failed(Reason::ReentrantConflict, conflict_text(agent, &entity));
-        }
-        if let Err(error) = self.place_records(agent, &turn, &mut output) {
-            output = Output::failed(error.reason, error.message);
-        }
-        let is_unfinished = matches!(output.reply, TurnReply::Failed { .. }) || output.suspension.is_some();
-        let is_cancelled = is_unfinished && self.callers.is_being_cancelled(turn.message.id);
-        let is_resumed = turn.message.suspended.is_some();
-        if is_cancelled && (turn.is_recorded || is_resumed || output.suspension.is_some()) {
-            let text = "an administrator has cancelled the turn; what it did to other agents stays";
-            output = Output::failed(Reason::TurnAbandoned, text.to_owned());
-        }
-        // An import keeps the agent's timers, because exports don't contain them.
-        let is_deletion =
-            output.schedules.contains(&TurnSchedule::CancelAll) && turn.message.kind != MessageKind::Import;
-        let schedules = std::mem::take(&mut output.schedules);
-        let schedules = match output.bytes() <= EFFECT_BYTES_MAX {
-            true => self.schedules.expect(agent, schedules, turn.now_ms),
-            false => Err(format!("the turn's effects are too large; at most {EFFECT_BYTES_MAX} bytes fit")),
-        };
-        let schedules = schedules.unwrap_or_else(|message| {
-            output = Output::failed(Reason::TurnTooLarge, message);
-            Vec::new()
-        });
-        let reply = match output.reply {
-            TurnReply::Failed { reason, message } if !is_cancelled && gets_stuck(&turn, reason, calls) => {
-                return self.set_stuck(agent, &turn, reason, message, calls);
+        match self.decide(agent, &turn, end, calls) {
+            Decision::StorageFailed { why } => self.effects.push(Effect::StorageFailed { why }),
+            Decision::Reject(error) => self.reject(agent, &turn.message, error),
+            Decision::Stuck { reason, error } => self.set_stuck(agent, &turn, reason, error, calls),
+            Decision::Retry(failure) => self.fail_attempt(agent, &turn, failure, calls),
+            Decision::Suspend(changes, suspension) => {
+                self.suspend_turn(agent, &turn, changes, *suspension, calls, trace);
             }
-            TurnReply::Refused(error)
-                if is_resumed || turn.is_recorded && calls.is_some_and(|calls| calls.may_have_effect) =>
-            {
-                TurnReply::Refused(error.with(CHANGED_OTHERS, true))
-            }
-            reply => reply,
-        };
-        if is_retried(&turn.message, &reply) {
-            return self.fail_attempt(agent, &turn, reply, calls);
+            Decision::Commit(changes) => self.commit_turn(agent, &turn, changes, trace),
         }
-        self.unblock(agent, turn.message.sender(), turn.message.id);
-        let accepted = self.replace_acceptance(&turn);
-        self.agents.write(agent, turn.number, &output.writes);
-        let has_messages = !output.sends.is_empty() || !schedules.is_empty() || output.suspension.is_some();
+    }
+
+    fn commit_turn(
+        &mut self,
+        agent: &AgentRef,
+        turn: &RunningTurn,
+        changes: Changes,
+        trace: Option<TraceContext>,
+    ) {
+        let has_messages = !changes.output.sends.is_empty() || !changes.schedules.is_empty();
         let origin = if has_messages { turn.message.origin.with_trace(trace) } else { Origin::EMPTY };
-        let parent = turn.message.parent();
-        let now_ms = self.now.wall_ms();
-        let sends =
-            output.sends.into_iter().map(|send| to_outgoing(send, parent, turn.now_ms, now_ms)).collect();
-        let id = turn.message.id;
-        let commit = CommitTurn {
+        let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
+        let commit = self.take_over(agent, turn, changes, origin);
+        self.commit(commit, &turn.message, Some(turn));
+        self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
+    }
+
+    fn suspend_turn(
+        &mut self,
+        agent: &AgentRef,
+        turn: &RunningTurn,
+        changes: Changes,
+        suspension: Suspension,
+        calls: Option<&CallSummary>,
+        trace: Option<TraceContext>,
+    ) {
+        let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
+        let commit = self.take_over(agent, turn, changes, turn.message.origin.with_trace(trace));
+        self.suspend(commit, turn, suspension, calls);
+        self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
+    }
+
+    /// Takes over the changes of a turn, so that the agent's next turn can build on them. Returns the operation that commits
+    /// them. `origin` is that of the messages that follow from the turn.
+    fn take_over(
+        &mut self,
+        agent: &AgentRef,
+        turn: &RunningTurn,
+        changes: Changes,
+        origin: Origin,
+    ) -> CommitTurn {
+        let (Changes { output, schedules, .. }, message) = (changes, &turn.message);
+        self.schedules.expect(agent, &schedules);
+        self.unblock(agent, message.sender(), message.id);
+        let accepted = self.replace_acceptance(turn);
+        self.agents.write(agent, turn.number, &output.writes);
+        let (parent, now_ms) = (message.parent(), self.now.wall_ms());
+        let sends = output.sends.into_iter().map(|send| to_outgoing(send, parent, turn.now_ms, now_ms));
+        CommitTurn {
             agent: agent.clone(),
-            message_id: id,
-            digest: turn.message.digest,
-            expires_at_s: self.admission.kept_until_s(self.now, id),
+            message_id: message.id,
+            digest: message.digest,
+            expires_at_s: self.admission.kept_until_s(self.now, message.id),
             changes: output.writes.into_iter().map(to_change).collect(),
-            reply,
+            reply: output.reply,
             recorded: turn.is_recorded,
             accepted,
-            sends,
+            sends: sends.collect(),
             schedules,
             origin,
             publications: output.publications,
-        };
-        let cancelled: Vec<_> =
-            commit.schedules.iter().map(name_and_state).filter(|(_, is_set)| !is_set).collect();
-        match output.suspension {
-            Some(suspension) => self.suspend(commit, &turn, *suspension, calls),
-            None => self.commit(commit, &turn.message, Some(&turn)),
         }
-        for (name, _) in cancelled {
-            // Before the agent's next turn starts, which may be that of one of these messages.
-            for id in self.schedules.messages(agent, &name) {
+    }
+
+    /// Cancels the messages of the `schedules` that the message `by` has cancelled. After a deletion, also ends the agent's
+    /// timers and suspended messages. Must precede the agent's next turn, which may be that of one of these messages.
+    fn cancel_obsolete(&mut self, agent: &AgentRef, by: MessageId, schedules: &[String], is_deletion: bool) {
+        for name in schedules {
+            for id in self.schedules.messages(agent, name) {
                 if !self.suspensions.contains(id) {
                     self.cancel_send(agent.clone(), id, None, None);
                 }
             }
         }
         if is_deletion {
-            self.end_suspended(agent, id);
+            self.end_suspended(agent, by);
             for id in self.agents.own_sends(agent) {
                 self.cancel_send(agent.clone(), id, None, None);
             }
@@ -491,22 +483,6 @@ impl<R> Leadership<R> {
     }
 }
 
-/// Returns `true` if the message gets another attempt, or becomes a dead letter, after a turn with this reply.
-fn is_retried(message: &Message, reply: &TurnReply) -> bool {
-    match reply {
-        TurnReply::Response(_) => false,
-        TurnReply::Refused(_) => !message.is_call(),
-        TurnReply::Failed { .. } => message.send.is_some(),
-    }
-}
-
-/// Returns `true` if the failure must not end the turn, because it has called other agents. A send is retried instead,
-/// unless only this node's program can't run it.
-fn gets_stuck(turn: &RunningTurn, failure: Reason, calls: Option<&CallSummary>) -> bool {
-    let lacks_code = matches!(failure, Reason::UnknownType | Reason::UnknownMethod);
-    turn.is_recorded && (turn.message.send.is_none() || lacks_code) && calls.is_some()
-}
-
 /// Returns the error if this node's program does not have the type or the method.
 fn missing_code(result: &Result<TurnOutput, RunFailure>) -> Option<String> {
     match result {
@@ -534,14 +510,6 @@ pub(super) fn bounds_of(limits: &TypeLimits) -> TurnBounds {
         memory_bytes_max: limits.size(TypeLimit::TurnMemoryBytes),
         effect_bytes_max: limits.size(TypeLimit::TurnEffectBytes),
     }
-}
-
-fn conflict_text(agent: &AgentRef, entity: &str) -> String {
-    format!(
-        "the message has entered {agent} while a turn of it waits for this call chain, and would have changed the \
-         entity '{entity}', which that turn has read: nothing of it was done. Let it change other entities, have \
-         the waiting turn read after its call, or send instead of calling"
-    )
 }
 
 /// Returns the lane of a send.

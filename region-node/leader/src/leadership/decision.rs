@@ -1,0 +1,141 @@
+//! The decision about an ended turn. Nothing here changes the leader's state: `turns` carries the decision out.
+
+use super::{Leadership, output::Output};
+use crate::{
+    agents::RunningTurn,
+    input::{CallSummary, TurnEnd},
+    message::Message,
+};
+use afdg_agent::host::{Suspension, TurnSchedule};
+use afdg_region_machine::{op::ScheduleChange, table::replies::TurnReply};
+use afdg_types::{AgentRef, CHANGED_OTHERS, GridError, MessageKind, Reason, limits};
+
+/// Maximum size of a turn's effects, whatever its host allows. An entry with them must fit into a frame.
+const EFFECT_BYTES_MAX: usize = limits::TURN_EFFECT_BYTES_MAX + limits::MESSAGE_BYTES_MAX;
+const _: () = assert!(EFFECT_BYTES_MAX + limits::ENTRY_BYTES_TARGET + 64 * 1024 < limits::FRAME_BYTES_MAX);
+
+/// What happens to the message of an ended turn.
+pub(super) enum Decision {
+    /// The turn could not read its agent's rows, so this node must stop.
+    StorageFailed { why: String },
+    /// The message ends with an error that is not recorded.
+    Reject(GridError),
+    /// The turn has called other agents and can't finish, so it blocks its agent.
+    Stuck { reason: Reason, error: String },
+    /// The send gets another attempt, or becomes a dead letter.
+    Retry(TurnReply),
+    /// The changes are committed, and the message waits in the inbox.
+    Suspend(Changes, Box<Suspension>),
+    /// The changes are committed with the reply, which may be an error.
+    Commit(Changes),
+}
+
+/// The effects of a turn that have passed all checks.
+pub(super) struct Changes {
+    pub output: Output,
+    pub schedules: Vec<ScheduleChange>,
+    /// The turn deletes its agent, which also ends the agent's timers and suspended messages.
+    pub is_deletion: bool,
+}
+
+impl<R> Leadership<R> {
+    /// Checks the effects of an ended turn, and decides what happens to its message.
+    pub(super) fn decide(
+        &self,
+        agent: &AgentRef,
+        turn: &RunningTurn,
+        end: TurnEnd,
+        calls: Option<&CallSummary>,
+    ) -> Decision {
+        // Turns that have called other agents are finished even if the disk is nearly full.
+        let may_reject = end.needs_space && !turn.is_recorded && turn.message.send.is_none();
+        if let Some(error) = self.admission.disk_full().filter(|_| may_reject) {
+            return Decision::Reject(error.clone());
+        }
+        let output = match (Output::of(end.result), end.conflict) {
+            (Err(why), _) => return Decision::StorageFailed { why },
+            (Ok(_), Some(entity)) => Output::failed(conflict(agent, &entity)),
+            (Ok(output), None) => self.place_records(agent, turn, output).unwrap_or_else(Output::failed),
+        };
+        let is_cancelled = output.is_unfinished() && self.callers.is_being_cancelled(turn.message.id);
+        let has_effects = turn.is_recorded || turn.message.suspended.is_some() || output.suspension.is_some();
+        let output = if is_cancelled && has_effects { Output::failed(abandoned()) } else { output };
+        decide_by_reply(turn, self.check_changes(agent, turn, output), is_cancelled, calls)
+    }
+
+    /// Checks the size of a turn's effects, and its schedules. If a check fails, the turn fails.
+    fn check_changes(&self, agent: &AgentRef, turn: &RunningTurn, mut output: Output) -> Changes {
+        let schedules = std::mem::take(&mut output.schedules);
+        // An import keeps the agent's timers, because exports don't contain them.
+        let is_deletion =
+            schedules.contains(&TurnSchedule::CancelAll) && turn.message.kind != MessageKind::Import;
+        let checked = match output.bytes() <= EFFECT_BYTES_MAX {
+            true => self.schedules.check(agent, schedules, turn.now_ms),
+            false => Err(format!("the turn's effects are too large; at most {EFFECT_BYTES_MAX} bytes fit")),
+        };
+        let (output, schedules) = match checked {
+            Ok(schedules) => (output, schedules),
+            Err(text) => (Output::failed(GridError::new(Reason::TurnTooLarge, text)), Vec::new()),
+        };
+        Changes { output, schedules, is_deletion }
+    }
+}
+
+fn decide_by_reply(
+    turn: &RunningTurn,
+    mut changes: Changes,
+    is_cancelled: bool,
+    calls: Option<&CallSummary>,
+) -> Decision {
+    changes.output.reply = match changes.output.reply {
+        TurnReply::Failed { reason, message } if !is_cancelled && gets_stuck(turn, reason, calls) => {
+            return Decision::Stuck { reason, error: message };
+        }
+        TurnReply::Refused(error) if may_have_changed_others(turn, calls) => {
+            TurnReply::Refused(error.with(CHANGED_OTHERS, true))
+        }
+        reply => reply,
+    };
+    if is_retried(&turn.message, &changes.output.reply) {
+        return Decision::Retry(changes.output.reply);
+    }
+    match changes.output.suspension.take() {
+        Some(suspension) => Decision::Suspend(changes, suspension),
+        None => Decision::Commit(changes),
+    }
+}
+
+/// Returns `true` if the failure must not end the turn, because it has called other agents. A send is retried instead,
+/// unless only this node's program can't run it.
+fn gets_stuck(turn: &RunningTurn, failure: Reason, calls: Option<&CallSummary>) -> bool {
+    let lacks_code = matches!(failure, Reason::UnknownType | Reason::UnknownMethod);
+    turn.is_recorded && (turn.message.send.is_none() || lacks_code) && calls.is_some()
+}
+
+/// Returns `true` if the message may have had effects that a refusal does not undo.
+fn may_have_changed_others(turn: &RunningTurn, calls: Option<&CallSummary>) -> bool {
+    turn.message.suspended.is_some() || turn.is_recorded && calls.is_some_and(|calls| calls.may_have_effect)
+}
+
+/// Returns `true` if the message gets another attempt, or becomes a dead letter, after a turn with this reply.
+fn is_retried(message: &Message, reply: &TurnReply) -> bool {
+    match reply {
+        TurnReply::Response(_) => false,
+        TurnReply::Refused(_) => !message.is_call(),
+        TurnReply::Failed { .. } => message.send.is_some(),
+    }
+}
+
+fn conflict(agent: &AgentRef, entity: &str) -> GridError {
+    let text = format!(
+        "the message has entered {agent} while a turn of it waits for this call chain, and would have changed the \
+         entity '{entity}', which that turn has read: nothing of it was done. Let it change other entities, have \
+         the waiting turn read after its call, or send instead of calling"
+    );
+    GridError::new(Reason::ReentrantConflict, text)
+}
+
+fn abandoned() -> GridError {
+    let text = "an administrator has cancelled the turn; what it did to other agents stays";
+    GridError::new(Reason::TurnAbandoned, text)
+}
