@@ -3,7 +3,10 @@
 //! Operations wait in a fair queue between agent types. There is no timer: while the window is full, operations
 //! accumulate, and the next entry contains more of them.
 
-use crate::{history::Handled, input::Ticket, lane::LaneKey, now::Now, overlay::TurnNumber, window::Window};
+use crate::{
+    history::Handled, input::Ticket, lane::LaneKey, miscount::Miscount, now::Now, overlay::TurnNumber,
+    window::Window,
+};
 use afdg_region_machine::{
     Command, Op,
     op::{CommitTurn, ForgetIds, Next, RowChange, ScheduleChange, TrimPartition},
@@ -109,6 +112,26 @@ pub(crate) struct CommittedTurn {
     pub ended: Duration,
 }
 
+impl Then {
+    /// Returns the agent and the request size of the message that is in flight until the operation is applied.
+    pub fn message_in_flight(&self) -> Option<(&AgentRef, usize)> {
+        match self {
+            Self::TurnCommitted { turn, .. } | Self::BatchAppended(turn) | Self::TurnSuspended(turn) => {
+                Some((&turn.agent, turn.bytes))
+            }
+            Self::AttemptFailed { agent, bytes, .. } => Some((agent, *bytes)),
+            Self::PromiseCompleted { promise, bytes } => Some((&promise.agent, *bytes)),
+            _ => None,
+        }
+    }
+
+    /// Returns the agent that has an uncommitted turn until the operation is applied.
+    pub fn agent_of_turn(&self) -> Option<&AgentRef> {
+        let (agent, _) = self.message_in_flight()?;
+        (!matches!(self, Self::PromiseCompleted { .. })).then_some(agent)
+    }
+}
+
 impl Entries {
     pub fn new(term: u64, leadership: u64, now: Now) -> Self {
         Self {
@@ -184,6 +207,15 @@ impl Entries {
 
     pub fn adjust_window(&mut self, now: Now) {
         self.window.adjust(now.elapsed());
+    }
+
+    /// Returns the follow-ups of all operations that wait or are in flight.
+    pub fn follow_ups(&self) -> impl Iterator<Item = &Then> {
+        self.waiting.iter().map(|waiting| &waiting.then).chain(self.in_flight.iter().flatten())
+    }
+
+    pub fn validate(&self) -> Result<(), Miscount> {
+        self.window.validate(self.in_flight.iter().map(Vec::len).sum())
     }
 }
 

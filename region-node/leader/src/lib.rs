@@ -22,6 +22,8 @@
 //! | `history` | recent messages, errors and rates, for operators |
 //! | `leadership` | the rules that connect the components |
 //!
+//! [`Leadership::validate`] checks the components' counters against the state, for tests and simulators.
+//!
 //! `stored` contains the code that reads the rows for the leader. The region's task runs it.
 
 mod admission;
@@ -37,6 +39,7 @@ mod leadership;
 mod load;
 mod lookups;
 mod message;
+mod miscount;
 mod now;
 mod outbox;
 mod overlay;
@@ -64,6 +67,7 @@ pub use leadership::{
     Start, turn_of_read,
 };
 pub use load::NodeLoad;
+pub use miscount::Miscount;
 pub use now::Now;
 pub use outbox::{UndeliveredSend, maybe_accepted};
 pub use overlay::{Overlay, TurnNumber};

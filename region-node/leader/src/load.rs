@@ -4,6 +4,7 @@
 //! reached, and waiting turns can finish.
 
 use crate::{
+    miscount::{Miscount, Underflow},
     now::Now,
     pace::{Hop, INTERVAL, Pace, PaceLimit, RunningHandlers},
 };
@@ -16,6 +17,12 @@ use std::{
     },
     time::Duration,
 };
+
+// The names of the counters, for errors.
+const MESSAGES: &str = "messages in flight";
+const BYTES: &str = "bytes in flight";
+const RUNNING_TURNS: &str = "turns with a permit";
+const WAITING_TURNS: &str = "turns without a permit";
 
 /// The load of all regions of a node. Shared by their leaders.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +70,7 @@ pub(crate) struct Load {
     limits: BTreeMap<String, TypeLimits>,
     node: NodeLoad,
     adjusted: Duration,
+    underflow: Underflow,
 }
 
 #[derive(Debug, Default)]
@@ -77,12 +85,45 @@ struct TypeLoad {
 }
 
 impl TypeLoad {
+    fn counts(&self) -> Counts {
+        let &Self { messages, bytes, running_turns, .. } = self;
+        Counts { messages, bytes, running_turns, waiting_turns: self.waiting.len() }
+    }
+
     fn is_unused(&self) -> bool {
         self.messages == 0
             && self.running_turns == 0
             && self.waiting.is_empty()
             && self.rate.is_none()
             && self.pace.is_unused()
+    }
+}
+
+/// The load of each agent type, recomputed from the other components.
+#[derive(Default)]
+pub(crate) struct Census<'a>(BTreeMap<&'a str, Counts>);
+
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    messages: usize,
+    bytes: usize,
+    running_turns: usize,
+    waiting_turns: usize,
+}
+
+impl<'a> Census<'a> {
+    pub fn add_message(&mut self, agent: &'a AgentRef, bytes: usize) {
+        let counts = self.0.entry(agent.agent_type()).or_default();
+        counts.messages += 1;
+        counts.bytes += bytes;
+    }
+
+    pub fn add_running_turn(&mut self, agent: &'a AgentRef) {
+        self.0.entry(agent.agent_type()).or_default().running_turns += 1;
+    }
+
+    pub fn add_waiting_turn(&mut self, agent: &'a AgentRef) {
+        self.0.entry(agent.agent_type()).or_default().waiting_turns += 1;
     }
 }
 
@@ -95,8 +136,8 @@ impl Drop for Load {
 
 impl Load {
     pub fn new(node: NodeLoad, now: Now) -> Self {
-        let (types, limits) = (BTreeMap::new(), BTreeMap::new());
-        Self { messages: 0, bytes: 0, refused: 0, types, limits, node, adjusted: now.elapsed() }
+        let (types, limits, underflow) = Default::default();
+        Self { messages: 0, bytes: 0, refused: 0, types, limits, node, adjusted: now.elapsed(), underflow }
     }
 
     /// Replaces the limits. Messages in flight are not affected.
@@ -157,13 +198,14 @@ impl Load {
 
     /// A message is no longer in flight, and has had no turn.
     pub fn discard(&mut self, agent_type: &str, bytes: usize) {
-        let known = self.bytes.min(bytes);
-        self.messages = self.messages.saturating_sub(1);
-        self.bytes -= known;
-        self.node.0.bytes.fetch_sub(known, Relaxed);
-        let Some(load) = self.types.get_mut(agent_type) else { return };
-        load.messages = load.messages.saturating_sub(1);
-        load.bytes = load.bytes.saturating_sub(bytes);
+        self.node.0.bytes.fetch_sub(self.bytes.min(bytes), Relaxed);
+        self.underflow.subtract(MESSAGES, &mut self.messages, 1);
+        self.underflow.subtract(BYTES, &mut self.bytes, bytes);
+        let Some(load) = self.types.get_mut(agent_type) else {
+            return self.underflow.subtract(MESSAGES, &mut 0, 1);
+        };
+        self.underflow.subtract(MESSAGES, &mut load.messages, 1);
+        self.underflow.subtract(BYTES, &mut load.bytes, bytes);
     }
 
     /// Checks the limits on messages in flight, of the region, of the node and of the type. `chain_agents` agents wait
@@ -270,9 +312,8 @@ impl Load {
     }
 
     pub fn return_permit(&mut self, agent_type: &str) {
-        if let Some(load) = self.types.get_mut(agent_type) {
-            load.running_turns = load.running_turns.saturating_sub(1);
-        }
+        let running = self.types.get_mut(agent_type).map(|load| &mut load.running_turns);
+        self.underflow.subtract(RUNNING_TURNS, running.unwrap_or(&mut 0), 1);
     }
 
     pub fn wait_for_permit(&mut self, agent_type: &str, waiter: PermitWaiter) {
@@ -291,6 +332,23 @@ impl Load {
     pub fn types_with_waiters(&self) -> Vec<String> {
         let waiting = self.types.iter().filter(|(_, load)| !load.waiting.is_empty());
         waiting.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Compares all counters with the census.
+    pub fn validate(&self, Census(census): &Census<'_>) -> Result<(), Miscount> {
+        self.underflow.check()?;
+        let uncounted = census.keys().copied().filter(|name| !self.types.contains_key(*name));
+        for name in self.types.keys().map(String::as_str).chain(uncounted) {
+            let counted = self.types.get(name).map(TypeLoad::counts).unwrap_or_default();
+            let actual = census.get(name).copied().unwrap_or_default();
+            Miscount::compare(MESSAGES, name, counted.messages, actual.messages)?;
+            Miscount::compare(BYTES, name, counted.bytes, actual.bytes)?;
+            Miscount::compare(RUNNING_TURNS, name, counted.running_turns, actual.running_turns)?;
+            Miscount::compare(WAITING_TURNS, name, counted.waiting_turns, actual.waiting_turns)?;
+        }
+        let messages = census.values().map(|counts| counts.messages).sum();
+        Miscount::compare(MESSAGES, "all types", self.messages, messages)?;
+        Miscount::compare(BYTES, "all types", self.bytes, census.values().map(|counts| counts.bytes).sum())
     }
 }
 

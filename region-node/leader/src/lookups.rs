@@ -5,6 +5,7 @@
 use crate::{
     effect::ReadRows,
     input::{Arrival, Attach, Caller, Ticket},
+    load::Census,
 };
 use afdg_types::{MessageId, MessageKind};
 use std::collections::BTreeMap;
@@ -82,6 +83,14 @@ impl<R> Lookups<R> {
         removed
             .filter_map(|request| if let Request::Message(call, _) = request { Some(call) } else { None })
             .collect()
+    }
+
+    pub fn count<'a>(&'a self, census: &mut Census<'a>) {
+        for request in self.messages.values().flat_map(|lookup| &lookup.requests) {
+            if let Request::Message(arrival, _) = request {
+                census.add_message(&arrival.agent, arrival.request.len());
+            }
+        }
     }
 
     /// Removes all lookups.

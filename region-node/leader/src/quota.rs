@@ -3,6 +3,7 @@
 //! One type may use half of the total. So sends that are delayed for long, or can't be delivered, leave room for
 //! other types.
 
+use crate::miscount::{Miscount, Underflow};
 use std::collections::BTreeMap;
 
 /// The sends in the inbox by the type of their receivers, or in the outbox by the type of their senders.
@@ -11,6 +12,7 @@ pub(crate) struct Quota {
     max: Amount,
     total: Amount,
     types: BTreeMap<String, Amount>,
+    underflow: Underflow,
 }
 
 /// A number of messages, and the total size of their requests.
@@ -23,7 +25,7 @@ pub(crate) struct Amount {
 impl Quota {
     pub fn new(messages_max: usize, bytes_max: usize) -> Self {
         let max = Amount::new(messages_max, bytes_max);
-        Self { max, total: Amount::default(), types: BTreeMap::new() }
+        Self { max, total: Amount::default(), types: BTreeMap::new(), underflow: Underflow::default() }
     }
 
     pub fn total(&self) -> Amount {
@@ -39,9 +41,11 @@ impl Quota {
     }
 
     pub fn remove(&mut self, agent_type: &str, amount: Amount) {
-        self.total = self.total.minus(amount);
-        let Some(used) = self.types.get_mut(agent_type) else { return };
-        *used = used.minus(amount);
+        self.total.subtract(amount, &mut self.underflow);
+        let Some(used) = self.types.get_mut(agent_type) else {
+            return Amount::default().subtract(amount, &mut self.underflow);
+        };
+        used.subtract(amount, &mut self.underflow);
         if used.messages == 0 {
             self.types.remove(agent_type);
         }
@@ -56,6 +60,14 @@ impl Quota {
 
     pub fn has_room_in_total(&self, amount: Amount) -> bool {
         self.total.plus(amount).is_within(self.max)
+    }
+
+    /// Checks that messages were removed with the sizes with which they were added. Otherwise a counter has underflowed, or
+    /// a type was forgotten with a rest of bytes.
+    pub fn validate(&self) -> Result<(), Miscount> {
+        self.underflow.check()?;
+        let bytes = self.types.values().map(|used| used.bytes).sum();
+        Miscount::compare("stored bytes", "all types", self.total.bytes, bytes)
     }
 }
 
@@ -76,11 +88,9 @@ impl Amount {
         Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
     }
 
-    pub fn minus(self, other: Self) -> Self {
-        Self {
-            messages: self.messages.saturating_sub(other.messages),
-            bytes: self.bytes.saturating_sub(other.bytes),
-        }
+    pub fn subtract(&mut self, other: Self, underflow: &mut Underflow) {
+        underflow.subtract("stored messages", &mut self.messages, other.messages);
+        underflow.subtract("stored bytes", &mut self.bytes, other.bytes);
     }
 
     fn is_within(self, max: Self) -> bool {

@@ -4,6 +4,7 @@
 use crate::{
     history::Handled,
     input::{Arrival, Attach},
+    load::Census,
     overlay::TurnNumber,
 };
 use afdg_types::AgentRef;
@@ -87,6 +88,22 @@ impl<R> Reads<R> {
     /// Removes a turn that has ended.
     pub fn end(&mut self, number: TurnNumber) -> Option<RunningRead> {
         self.running.remove(&number)
+    }
+
+    pub fn count<'a>(&'a self, census: &mut Census<'a>) {
+        for read in self.waiting.iter().chain(self.confirming.iter().flatten()) {
+            if let Read::Call(call) = read {
+                census.add_message(&call.agent, call.request.len());
+            }
+        }
+        for call in self.without_permit.values() {
+            census.add_message(&call.agent, call.request.len());
+            census.add_waiting_turn(&call.agent);
+        }
+        for read in self.running.values() {
+            census.add_message(&read.agent, read.bytes);
+            census.add_running_turn(&read.agent);
+        }
     }
 
     /// Removes all requests that have not started.

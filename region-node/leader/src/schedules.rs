@@ -8,7 +8,11 @@
 //! A schedule also waits until its last message has its result. Due times that pass meanwhile count as missed. So a schedule
 //! that is faster than its handler does not fill its agent's queue, unless it sends all missed messages.
 
-use crate::{now::Now, quota::Amount};
+use crate::{
+    miscount::{Miscount, Underflow},
+    now::Now,
+    quota::Amount,
+};
 use afdg_agent::{
     due_times::{DueTimes, Firing},
     host::TurnSchedule,
@@ -48,6 +52,7 @@ pub(crate) struct Schedules {
     firing_amount: Amount,
     /// No schedules are checked before this time, because there was no room.
     paused_until_ms: u64,
+    underflow: Underflow,
 }
 
 #[derive(Debug, Default)]
@@ -150,8 +155,8 @@ impl Schedules {
 
     /// A change by a turn is committed. Its result has to be read, because it depends on the schedule that existed before.
     pub fn committed(&mut self, agent: &AgentRef, name: &str) {
-        if let Some(state) = self.state(agent, name) {
-            state.uncommitted = state.uncommitted.saturating_sub(1);
+        if let Some(state) = self.agents.get_mut(agent).and_then(|states| states.get_mut(name)) {
+            self.underflow.subtract("uncommitted changes of a schedule", &mut state.uncommitted, 1);
         }
     }
 
@@ -173,7 +178,7 @@ impl Schedules {
             state.is_expected = stored.is_some();
             match state.is_expected {
                 true => self.expected += 1,
-                false => self.expected = self.expected.saturating_sub(1),
+                false => self.underflow.subtract("schedules", &mut self.expected, 1),
             }
         }
         if state.stored != stored || state.due_ms.is_none() {
@@ -330,9 +335,18 @@ impl Schedules {
     /// The operation in flight of this schedule is applied. Its result has to be read.
     pub fn fired(&mut self, agent: &AgentRef, name: &str) {
         if let Some(amount) = self.state(agent, name).and_then(|state| state.firing.take()) {
-            self.firing = self.firing.saturating_sub(1);
-            self.firing_amount = self.firing_amount.minus(amount);
+            self.underflow.subtract("firing schedules", &mut self.firing, 1);
+            self.firing_amount.subtract(amount, &mut self.underflow);
         }
+    }
+
+    pub fn validate(&self) -> Result<(), Miscount> {
+        self.underflow.check()?;
+        let states = self.agents.values().flat_map(BTreeMap::values);
+        let expected = states.clone().filter(|state| state.is_expected).count();
+        Miscount::compare("schedules", "the region", self.expected, expected)?;
+        let firing = states.filter(|state| state.firing.is_some()).count();
+        Miscount::compare("firing schedules", "the region", self.firing, firing)
     }
 }
 

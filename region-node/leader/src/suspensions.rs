@@ -1,6 +1,9 @@
 //! The unfinished messages that have been suspended, from the end of their first turn until they have their result.
 
-use crate::quota::{Amount, Quota};
+use crate::{
+    miscount::Miscount,
+    quota::{Amount, Quota},
+};
 use afdg_region_machine::{Suspended, table::inbox::AcceptedSend};
 use afdg_types::{AgentRef, MessageId, limits};
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,5 +90,9 @@ impl Suspensions {
 
     pub fn is_deleted(&self, id: MessageId) -> bool {
         self.messages.get(&id).is_some_and(|known| known.is_deleted)
+    }
+
+    pub fn validate(&self) -> Result<(), Miscount> {
+        self.quota.validate()
     }
 }

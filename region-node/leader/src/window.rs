@@ -9,6 +9,7 @@
 //! wait for a CPU, but not for a disk. While that wait is long, the window is halved. Otherwise it is doubled
 //! whenever it was full.
 
+use crate::miscount::{Miscount, Underflow};
 use afdg_types::limits::{ENTRY_TURNS_MAX, REGION_ENTRIES_IN_FLIGHT_MAX};
 use std::time::Duration;
 
@@ -33,11 +34,19 @@ pub(crate) struct Window {
     /// Total wait, and number, of events since the last adjustment.
     waited: (Duration, u32),
     adjusted: Duration,
+    underflow: Underflow,
 }
 
 impl Window {
     pub fn new(now: Duration) -> Self {
-        Self { size: SIZE_INITIAL, in_flight: 0, was_full: false, waited: (Duration::ZERO, 0), adjusted: now }
+        Self {
+            size: SIZE_INITIAL,
+            in_flight: 0,
+            was_full: false,
+            waited: (Duration::ZERO, 0),
+            adjusted: now,
+            underflow: Underflow::default(),
+        }
     }
 
     /// Returns the number of operations that the next entry may contain: half of the window, so that one entry is
@@ -52,7 +61,12 @@ impl Window {
     }
 
     pub fn remove(&mut self, operations: usize) {
-        self.in_flight = self.in_flight.saturating_sub(operations);
+        self.underflow.subtract("operations in flight", &mut self.in_flight, operations);
+    }
+
+    pub fn validate(&self, in_flight: usize) -> Result<(), Miscount> {
+        self.underflow.check()?;
+        Miscount::compare("operations in flight", "the region", self.in_flight, in_flight)
     }
 
     /// Records that operations wait because the window is full.

@@ -20,7 +20,9 @@ pub(crate) use turn::RunningTurn;
 
 use crate::{
     input::WaitingCall,
+    load::Census,
     message::Message,
+    miscount::{Miscount, Underflow},
     overlay::{Overlay, TurnNumber},
 };
 use afdg_agent::host::RowWrite;
@@ -34,6 +36,9 @@ use std::{
     ops::Bound,
 };
 
+/// The name of [`Agent::uncommitted`], for errors.
+const UNCOMMITTED: &str = "uncommitted turns";
+
 #[derive(Debug, Default)]
 pub(crate) struct Agents {
     agents: BTreeMap<AgentRef, Agent>,
@@ -42,6 +47,7 @@ pub(crate) struct Agents {
     /// Agents with messages that wait to enter.
     entered: BTreeSet<AgentRef>,
     last_turn: TurnNumber,
+    underflow: Underflow,
 }
 
 #[derive(Debug, Default)]
@@ -58,7 +64,7 @@ struct Agent {
     blocked: BTreeMap<AgentRef, Blocked>,
     overlay: Overlay,
     /// Ended turns that are not committed.
-    uncommitted: u32,
+    uncommitted: usize,
 }
 
 #[derive(Debug)]
@@ -345,9 +351,12 @@ impl Agents {
 
     /// An ended turn is committed. Returns the number of the running turn if it is re-entrant.
     pub fn committed(&mut self, agent: &AgentRef, number: TurnNumber) -> Option<TurnNumber> {
-        let state = self.agents.get_mut(agent)?;
+        let Some(state) = self.agents.get_mut(agent) else {
+            self.underflow.subtract(UNCOMMITTED, &mut 0, 1);
+            return None;
+        };
         state.overlay.remove_committed(number);
-        state.uncommitted = state.uncommitted.saturating_sub(1);
+        self.underflow.subtract(UNCOMMITTED, &mut state.uncommitted, 1);
         let outer = state.running.as_ref().filter(|turn| turn.is_reentrant).map(|turn| turn.number);
         self.remove_if_unused(agent);
         outer
@@ -491,6 +500,36 @@ impl Agents {
 
     pub fn views(&self) -> impl Iterator<Item = (&AgentRef, AgentView<'_>)> {
         self.agents.iter().map(|(agent, state)| (agent, AgentView(state)))
+    }
+
+    // --- validation ---
+
+    /// Sends that wait behind a retried send or a stuck turn are not in flight, and inner turns have no permit.
+    pub fn count<'a>(&'a self, census: &mut Census<'a>) {
+        for (agent, state) in &self.agents {
+            let inner = state.inner.iter().flat_map(|inner| &inner.running);
+            let running = state.running.iter().chain(inner).map(|turn| &turn.message);
+            for message in running.chain(AgentView(state).queue()) {
+                census.add_message(agent, message.bytes());
+            }
+            if state.running.is_some() {
+                census.add_running_turn(agent);
+            }
+            if state.waits_for_permit {
+                census.add_waiting_turn(agent);
+            }
+        }
+    }
+
+    /// Compares the counters with the number of each agent's turns whose operations are not applied.
+    pub fn validate(&self, mut uncommitted: BTreeMap<&AgentRef, usize>) -> Result<(), Miscount> {
+        self.underflow.check()?;
+        for (agent, state) in &self.agents {
+            let actual = uncommitted.remove(agent).unwrap_or(0);
+            Miscount::compare(UNCOMMITTED, agent.as_str(), state.uncommitted, actual)?;
+        }
+        let mut forgotten = uncommitted.into_iter();
+        forgotten.try_for_each(|(agent, actual)| Miscount::compare(UNCOMMITTED, agent.as_str(), 0, actual))
     }
 }
 

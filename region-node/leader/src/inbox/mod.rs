@@ -11,6 +11,7 @@
 pub(crate) mod parked;
 
 use crate::{
+    miscount::{Miscount, Underflow},
     now::Now,
     quota::{Amount, Quota},
 };
@@ -48,6 +49,7 @@ pub(crate) struct Inbox {
     dead_letters: usize,
     /// Dead letters that an operator is retrying or dropping.
     settling: BTreeSet<(AgentRef, u64)>,
+    underflow: Underflow,
 }
 
 impl Inbox {
@@ -62,6 +64,7 @@ impl Inbox {
             parked: Parked::default(),
             dead_letters,
             settling: BTreeSet::new(),
+            underflow: Underflow::default(),
         }
     }
 
@@ -87,6 +90,13 @@ impl Inbox {
 
     pub fn parked_sends(&self, agent: &AgentRef) -> usize {
         self.parked.sends(agent)
+    }
+
+    /// Only the rows contain all sends and dead letters, so their counters are checked for underflows, and not recomputed.
+    pub fn validate(&self) -> Result<(), Miscount> {
+        self.underflow.check()?;
+        self.quota.validate()?;
+        self.parked.validate()
     }
 
     // --- clients' sends whose turns may end soon ---
@@ -191,7 +201,7 @@ impl Inbox {
 
     /// The reserved dead letter is gone.
     pub fn letter_settled(&mut self, agent: &AgentRef, number: u64) {
-        self.dead_letters = self.dead_letters.saturating_sub(1);
+        self.underflow.subtract("dead letters", &mut self.dead_letters, 1);
         self.stop_settling(agent, number);
     }
 }

@@ -3,7 +3,10 @@
 //! Only their ids are kept in memory. An agent's parked sends keep their order, and no send that arrives later overtakes
 //! them. Agents take turns. To guarantee progress under load, a few agents of each type may queue one send beyond the limits.
 
-use crate::now::Now;
+use crate::{
+    miscount::{Miscount, Underflow},
+    now::Now,
+};
 use afdg_types::{AgentRef, MessageId};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -29,6 +32,7 @@ pub(crate) struct Parked {
     without_room: BTreeMap<String, BTreeMap<AgentRef, MessageId>>,
     is_reading: bool,
     paused_until_ms: u64,
+    underflow: Underflow,
 }
 
 #[derive(Debug, Default)]
@@ -135,7 +139,7 @@ impl Parked {
     pub fn read(&mut self, agent: &AgentRef) {
         self.is_reading = false;
         let Some(sends) = self.agents.get_mut(agent) else { return };
-        sends.reading = sends.reading.saturating_sub(1);
+        self.underflow.subtract("parked sends that are being read", &mut sends.reading, 1);
         if sends.waiting.is_empty() && sends.reading == 0 {
             self.agents.remove(agent);
         }
@@ -157,6 +161,10 @@ impl Parked {
     /// Returns `true` if the agent gets this send without room.
     pub fn exceeds(&self, agent: &AgentRef, id: MessageId) -> bool {
         self.without_room.get(agent.agent_type()).is_some_and(|agents| agents.get(agent) == Some(&id))
+    }
+
+    pub fn validate(&self) -> Result<(), Miscount> {
+        self.underflow.check()
     }
 
     fn pause(&mut self, now: Now) {

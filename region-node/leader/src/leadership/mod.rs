@@ -15,6 +15,7 @@
 //! | `output` | the effects of an ended turn, and their conversion to the types of the log |
 //! | `operators` | operators' commands |
 //! | `views` | what operators and metrics see |
+//! | `validate` | the counters agree with the state |
 
 mod commits;
 mod decision;
@@ -27,6 +28,7 @@ mod steps;
 mod stuck;
 mod topics;
 mod turns;
+mod validate;
 mod views;
 mod waits;
 
@@ -70,6 +72,8 @@ pub struct Leadership<R> {
     /// Seed of the turns' seeds.
     seed: u64,
     gap: Gap,
+    /// An effect has demanded the end of the leadership, and messages may have been dropped without being counted.
+    has_failed: bool,
     admission: Admission,
     load: Load,
     lookups: Lookups<R>,
@@ -130,6 +134,7 @@ impl<R> Leadership<R> {
             effects: Vec::new(),
             seed,
             gap: backlog.gap,
+            has_failed: false,
             admission,
             history: History::new(node_load.clone(), now),
             load: Load::new(node_load, now),
@@ -196,6 +201,7 @@ impl<R> Leadership<R> {
             Input::CheckWaits => self.check_waits(),
         }
         std::mem::swap(&mut self.effects, effects);
+        self.validate_if_simulating();
     }
 
     /// Does what is due by now. To be called before [`Leadership::propose`].
@@ -334,7 +340,13 @@ impl<R> Leadership<R> {
     }
 
     fn start_over(&mut self, why: &'static str) {
+        self.has_failed = true;
         self.effects.push(Effect::StartOver { why });
+    }
+
+    fn storage_failed(&mut self, why: String) {
+        self.has_failed = true;
+        self.effects.push(Effect::StorageFailed { why });
     }
 
     /// Returns the seed of a turn.

@@ -273,7 +273,7 @@ impl<R> Leadership<R> {
         let (calls, trace) = (end.calls.take(), end.trace);
         let calls = calls.as_deref();
         match self.decide(agent, &turn, end, calls) {
-            Decision::StorageFailed { why } => self.effects.push(Effect::StorageFailed { why }),
+            Decision::StorageFailed { why } => self.storage_failed(why),
             Decision::Reject(error) => self.reject(agent, &turn.message, error),
             Decision::Stuck { reason, error } => self.set_stuck(agent, &turn, reason, error, calls),
             Decision::Retry(failure) => self.fail_attempt(agent, &turn, failure, calls),

@@ -2,7 +2,7 @@
 //!
 //! A line is an input or a command to the test. The leader's effects follow on lines that start with `>`. The test renders
 //! the whole script with the actual effects, and compares it with the written one. The state machine and its rows are real:
-//! rows are read at once, and entries are applied by `commit`.
+//! rows are read at once, and entries are applied by `commit`. The leader's counters are validated after each input.
 //!
 //! | line | input |
 //! | --- | --- |
@@ -48,8 +48,8 @@ use afdg_agent::{
     row::{Head, Row},
 };
 use afdg_region_leader::{
-    Arrival, Attach, Backlog, CallSummary, Caller, Cluster, Condition, Delivery, FailedDelivery, Input,
-    LaneKey, Leadership, NodeLoad, Now, OperatorCommand, Program, RowsRead, RunFailure, Signal, Start,
+    Arrival, Attach, Backlog, CallSummary, Caller, Cluster, Condition, Delivery, Effect, FailedDelivery,
+    Input, LaneKey, Leadership, NodeLoad, Now, OperatorCommand, Program, RowsRead, RunFailure, Signal, Start,
     StartRead, StartTurn, TurnEnd, TurnNumber, WaitingCall,
 };
 use afdg_region_machine::{
@@ -302,16 +302,25 @@ impl Region {
     }
 
     fn handle(&mut self, input: Input<Client>) {
-        let mut effects = Vec::new();
-        self.leader.handle(input, self.now(), &mut effects);
+        let effects = self.step(|leader, now, effects| leader.handle(input, now, effects));
         self.render(effects);
         self.advance();
     }
 
+    /// Lets the leader take one step, validates its counters, and returns the effects.
+    fn step(
+        &mut self,
+        step: impl FnOnce(&mut Leadership<Client>, Now, &mut Vec<Effect<Client>>),
+    ) -> Vec<Effect<Client>> {
+        let (now, mut effects) = (self.now(), Vec::new());
+        step(&mut self.leader, now, &mut effects);
+        self.leader.validate().unwrap_or_else(|miscount| panic!("{miscount}"));
+        effects
+    }
+
     fn advance(&mut self) {
         for step in [Leadership::do_due, Leadership::propose] {
-            let (now, mut effects) = (self.now(), Vec::new());
-            step(&mut self.leader, now, &mut effects);
+            let effects = self.step(step);
             self.render(effects);
         }
     }

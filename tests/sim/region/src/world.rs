@@ -288,10 +288,22 @@ impl World {
 
     fn advance(&mut self) {
         for step in [Leadership::do_due, Leadership::propose] {
-            let (now, mut effects) = (self.now(), Vec::new());
-            step(&mut self.leader, now, &mut effects);
+            let effects = self.step_leader(step);
             self.carry_out_first(effects);
         }
+    }
+
+    /// Lets the leader take one step, validates its counters, and returns the effects.
+    fn step_leader(
+        &mut self,
+        step: impl FnOnce(&mut Leadership<ReplyTo>, Now, &mut Vec<Effect<ReplyTo>>),
+    ) -> Vec<Effect<ReplyTo>> {
+        let (now, mut effects) = (self.now(), Vec::new());
+        step(&mut self.leader, now, &mut effects);
+        if let Err(miscount) = self.leader.validate() {
+            self.violation.get_or_insert(miscount.to_string());
+        }
+        effects
     }
 
     /// Carries out effects, and then handles the inputs that result from them.
@@ -300,8 +312,7 @@ impl World {
         self.carry_out(effects);
         while let Some(input) = self.inputs.pop_front() {
             self.log(|| format!("> {input:?}"));
-            let mut effects = Vec::new();
-            self.leader.handle(input, self.now(), &mut effects);
+            let effects = self.step_leader(|leader, now, effects| leader.handle(input, now, effects));
             self.carry_out(effects);
         }
         self.is_handling = false;
@@ -324,10 +335,8 @@ impl World {
                     self.entries.push_back(command.encode().expect("an entry can be encoded"));
                 }
                 Effect::ReadRows(request) if self.reads_inline => {
-                    let rows = request.read(&self.rows).expect("rows can be read");
-                    let mut more = Vec::new();
-                    self.leader.handle(Input::RowsRead(rows), self.now(), &mut more);
-                    effects.extend(more);
+                    let input = Input::RowsRead(request.read(&self.rows).expect("rows can be read"));
+                    effects.extend(self.step_leader(|leader, now, more| leader.handle(input, now, more)));
                 }
                 Effect::ReadRows(request) => self.row_reads.push_back(request),
                 Effect::Deliver { lane, numbers, oldest_ms: _ } => self.deliver(lane, numbers),

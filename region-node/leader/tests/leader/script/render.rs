@@ -19,13 +19,14 @@ impl Region {
         while let Some(effect) = effects.pop_front() {
             let line = match effect {
                 Effect::ReadRows(request) => {
-                    let (rows, mut more) = (request.read(&self.rows).unwrap(), Vec::new());
+                    let rows = request.read(&self.rows).unwrap();
                     if let Some(slow) = &mut self.slow_rows {
                         slow.push(rows);
                         continue;
                     }
-                    self.leader.handle(Input::RowsRead(rows), self.now(), &mut more);
-                    effects.extend(more);
+                    effects.extend(
+                        self.step(|leader, now, more| leader.handle(Input::RowsRead(rows), now, more)),
+                    );
                     continue;
                 }
                 // The reply to a signal.
