@@ -288,18 +288,16 @@ impl World {
 
     fn advance(&mut self) {
         for step in [Leadership::do_due, Leadership::propose] {
-            let effects = self.step_leader(step);
+            let (now, mut effects) = (self.now(), Vec::new());
+            step(&mut self.leader, now, &mut effects);
             self.carry_out_first(effects);
         }
     }
 
-    /// Lets the leader take one step, validates its counters, and returns the effects.
-    fn step_leader(
-        &mut self,
-        step: impl FnOnce(&mut Leadership<ReplyTo>, Now, &mut Vec<Effect<ReplyTo>>),
-    ) -> Vec<Effect<ReplyTo>> {
-        let (now, mut effects) = (self.now(), Vec::new());
-        step(&mut self.leader, now, &mut effects);
+    /// Lets the leader handle an input, validates its counters, and returns the effects.
+    fn effects_of(&mut self, input: Input<ReplyTo>) -> Vec<Effect<ReplyTo>> {
+        let mut effects = Vec::new();
+        self.leader.handle(input, self.now(), &mut effects);
         if let Err(miscount) = self.leader.validate() {
             self.violation.get_or_insert(miscount.to_string());
         }
@@ -312,7 +310,7 @@ impl World {
         self.carry_out(effects);
         while let Some(input) = self.inputs.pop_front() {
             self.log(|| format!("> {input:?}"));
-            let effects = self.step_leader(|leader, now, effects| leader.handle(input, now, effects));
+            let effects = self.effects_of(input);
             self.carry_out(effects);
         }
         self.is_handling = false;
@@ -335,8 +333,8 @@ impl World {
                     self.entries.push_back(command.encode().expect("an entry can be encoded"));
                 }
                 Effect::ReadRows(request) if self.reads_inline => {
-                    let input = Input::RowsRead(request.read(&self.rows).expect("rows can be read"));
-                    effects.extend(self.step_leader(|leader, now, more| leader.handle(input, now, more)));
+                    let rows = request.read(&self.rows).expect("rows can be read");
+                    effects.extend(self.effects_of(Input::RowsRead(rows)));
                 }
                 Effect::ReadRows(request) => self.row_reads.push_back(request),
                 Effect::Deliver { lane, numbers, oldest_ms: _ } => self.deliver(lane, numbers),
