@@ -3,7 +3,10 @@
 //! Operations wait in a fair queue between agent types. There is no timer: while the window is full, operations
 //! accumulate, and the next entry contains more of them.
 
-use crate::{history::Handled, input::Ticket, lane::LaneKey, now::Now, overlay::TurnNumber, window::Window};
+use crate::{
+    history::Handled, input::Ticket, lane::LaneKey, miscount::Miscount, now::Now, overlay::TurnNumber,
+    window::Window,
+};
 use afdg_region_machine::{
     Command, Op,
     op::{CommitTurn, ForgetIds, Next, RowChange, ScheduleChange, TrimPartition},
@@ -38,7 +41,13 @@ struct Waiting {
 #[derive(Debug)]
 pub(crate) enum Then {
     Nothing,
-    TurnCommitted(CommittedTurn),
+    TurnCommitted {
+        turn: CommittedTurn,
+        reply: TurnReply,
+    },
+    /// The reply follows from the operation's outcome.
+    BatchAppended(CommittedTurn),
+    TurnSuspended(CommittedTurn),
     SendAccepted {
         message_id: MessageId,
         due_ms: Option<u64>,
@@ -93,7 +102,6 @@ pub(crate) struct CommittedTurn {
     pub handled: Handled,
     /// 0 for a message that was answered without a turn.
     pub number: TurnNumber,
-    pub reply: TurnReply,
     /// Receiver and request size of each send.
     pub sends: Vec<(AgentRef, usize)>,
     /// Names of the schedules that the turn has set (`true`) or cancelled (`false`).
@@ -102,6 +110,26 @@ pub(crate) struct CommittedTurn {
     pub bytes: usize,
     /// Monotonic time at which the turn ended.
     pub ended: Duration,
+}
+
+impl Then {
+    /// Returns the agent and the request size of the message that is in flight until the operation is applied.
+    pub fn message_in_flight(&self) -> Option<(&AgentRef, usize)> {
+        match self {
+            Self::TurnCommitted { turn, .. } | Self::BatchAppended(turn) | Self::TurnSuspended(turn) => {
+                Some((&turn.agent, turn.bytes))
+            }
+            Self::AttemptFailed { agent, bytes, .. } => Some((agent, *bytes)),
+            Self::PromiseCompleted { promise, bytes } => Some((&promise.agent, *bytes)),
+            _ => None,
+        }
+    }
+
+    /// Returns the agent that has an uncommitted turn until the operation is applied.
+    pub fn agent_of_turn(&self) -> Option<&AgentRef> {
+        let (agent, _) = self.message_in_flight()?;
+        (!matches!(self, Self::PromiseCompleted { .. })).then_some(agent)
+    }
 }
 
 impl Entries {
@@ -179,6 +207,15 @@ impl Entries {
 
     pub fn adjust_window(&mut self, now: Now) {
         self.window.adjust(now.elapsed());
+    }
+
+    /// Returns the follow-ups of all operations that wait or are in flight.
+    pub fn follow_ups(&self) -> impl Iterator<Item = &Then> {
+        self.waiting.iter().map(|waiting| &waiting.then).chain(self.in_flight.iter().flatten())
+    }
+
+    pub fn validate(&self) -> Result<(), Miscount> {
+        self.window.validate(self.in_flight.iter().map(Vec::len).sum())
     }
 }
 

@@ -8,7 +8,11 @@
 //! A schedule also waits until its last message has its result. Due times that pass meanwhile count as missed. So a schedule
 //! that is faster than its handler does not fill its agent's queue, unless it sends all missed messages.
 
-use crate::{now::Now, quota::Amount};
+use crate::{
+    miscount::{Miscount, Underflow},
+    now::Now,
+    quota::Amount,
+};
 use afdg_agent::{
     due_times::{DueTimes, Firing},
     host::TurnSchedule,
@@ -48,6 +52,7 @@ pub(crate) struct Schedules {
     firing_amount: Amount,
     /// No schedules are checked before this time, because there was no room.
     paused_until_ms: u64,
+    underflow: Underflow,
 }
 
 #[derive(Debug, Default)]
@@ -69,10 +74,9 @@ struct State {
 }
 
 impl Schedules {
-    /// Validates the changes of an ended turn, and expects them to be committed. Fails as a whole if one is invalid, or if
-    /// there would be too many schedules.
-    pub fn expect(
-        &mut self,
+    /// Validates the changes of an ended turn. Fails as a whole if one is invalid, or if there would be too many schedules.
+    pub fn check(
+        &self,
         agent: &AgentRef,
         changes: Vec<TurnSchedule>,
         now_ms: u64,
@@ -106,9 +110,6 @@ impl Schedules {
                 }
             }
         }
-        if changes.is_empty() {
-            return Ok(changes);
-        }
         let after = names.len();
         if after > AGENT_SCHEDULES_MAX && after > before {
             return Err(format!(
@@ -129,14 +130,19 @@ impl Schedules {
                 "the region already has {REGION_GROUPS_MAX} consumer groups; delete unused ones"
             ));
         }
-        self.expected = self.expected + after - before;
-        let states = self.agents.entry(agent.clone()).or_default();
-        for change in &changes {
-            let state = states.entry(name_of(change).into()).or_default();
-            state.uncommitted += 1;
-            state.is_expected = matches!(change, ScheduleChange::Set(_));
-        }
         Ok(changes)
+    }
+
+    /// Expects changes to be committed that have passed [`Schedules::check`].
+    pub fn expect(&mut self, agent: &AgentRef, changes: &[ScheduleChange]) {
+        for change in changes {
+            let state =
+                self.agents.entry(agent.clone()).or_default().entry(name_of(change).into()).or_default();
+            let is_set = matches!(change, ScheduleChange::Set(_));
+            self.expected = self.expected + usize::from(is_set) - usize::from(state.is_expected);
+            state.uncommitted += 1;
+            state.is_expected = is_set;
+        }
     }
 
     /// Counts the other agents of the same type that have schedules. They are adjacent in the map.
@@ -149,8 +155,8 @@ impl Schedules {
 
     /// A change by a turn is committed. Its result has to be read, because it depends on the schedule that existed before.
     pub fn committed(&mut self, agent: &AgentRef, name: &str) {
-        if let Some(state) = self.state(agent, name) {
-            state.uncommitted = state.uncommitted.saturating_sub(1);
+        if let Some(state) = self.agents.get_mut(agent).and_then(|states| states.get_mut(name)) {
+            self.underflow.subtract("uncommitted changes of a schedule", &mut state.uncommitted, 1);
         }
     }
 
@@ -172,7 +178,7 @@ impl Schedules {
             state.is_expected = stored.is_some();
             match state.is_expected {
                 true => self.expected += 1,
-                false => self.expected = self.expected.saturating_sub(1),
+                false => self.underflow.subtract("schedules", &mut self.expected, 1),
             }
         }
         if state.stored != stored || state.due_ms.is_none() {
@@ -329,9 +335,18 @@ impl Schedules {
     /// The operation in flight of this schedule is applied. Its result has to be read.
     pub fn fired(&mut self, agent: &AgentRef, name: &str) {
         if let Some(amount) = self.state(agent, name).and_then(|state| state.firing.take()) {
-            self.firing = self.firing.saturating_sub(1);
-            self.firing_amount = self.firing_amount.minus(amount);
+            self.underflow.subtract("firing schedules", &mut self.firing, 1);
+            self.firing_amount.subtract(amount, &mut self.underflow);
         }
+    }
+
+    pub fn validate(&self) -> Result<(), Miscount> {
+        self.underflow.check()?;
+        let states = self.agents.values().flat_map(BTreeMap::values);
+        let expected = states.clone().filter(|state| state.is_expected).count();
+        Miscount::compare("schedules", "the region", self.expected, expected)?;
+        let firing = states.filter(|state| state.firing.is_some()).count();
+        Miscount::compare("firing schedules", "the region", self.firing, firing)
     }
 }
 
@@ -345,6 +360,12 @@ fn name_of(change: &ScheduleChange) -> &str {
 /// Returns the name of a schedule, and whether the change sets or cancels it.
 pub(crate) fn name_and_state(change: &ScheduleChange) -> (String, bool) {
     (name_of(change).to_owned(), matches!(change, ScheduleChange::Set(_)))
+}
+
+/// Returns the names of the schedules that the changes cancel.
+pub(crate) fn cancelled_names(changes: &[ScheduleChange]) -> Vec<String> {
+    let cancelled = changes.iter().filter(|change| matches!(change, ScheduleChange::Cancel { .. }));
+    cancelled.map(|change| name_of(change).to_owned()).collect()
 }
 
 #[cfg(test)]
@@ -371,7 +392,9 @@ mod tests {
             let (name, missed, method, request) =
                 ("n".to_owned(), Default::default(), "M".to_owned(), Default::default());
             let set = TurnSchedule::Set { name, when, missed, agent: agent.clone(), method, request };
-            assert_eq!(schedules.expect(&agent, vec![set], 0).is_ok(), fits, "{agent}");
+            let checked = schedules.check(&agent, vec![set], 0);
+            assert_eq!(checked.is_ok(), fits, "{agent}");
+            schedules.expect(&agent, &checked.unwrap_or_default());
         }
     }
 }

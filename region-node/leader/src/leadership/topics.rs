@@ -10,7 +10,7 @@ use afdg_region_machine::{
     table::{partitions::Rollover, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, GridError, Reason, Slot,
+    AgentRef, GridError, MessageKind, Reason, Slot,
     topics::{APPEND_METHOD, PartitionId, TopicLimits, check_format_version},
 };
 
@@ -43,15 +43,15 @@ impl<R> Leadership<R> {
         &self,
         agent: &AgentRef,
         turn: &RunningTurn,
-        output: &mut Output,
-    ) -> Result<(), GridError> {
+        mut output: Output,
+    ) -> Result<Output, GridError> {
         let cluster = self.admission.cluster();
         let place = |partition, limits, content| Publication {
             partition,
             rollover: Rollover::new(limits, self.partitions.bytes(partition), self.now.wall_ms()),
             content,
         };
-        if let (APPEND_METHOD, TurnReply::Response(_)) = (turn.message.method.as_str(), &output.reply)
+        if let (MessageKind::Append, TurnReply::Response(_)) = (turn.message.kind, &output.reply)
             && let Some(partition) = PartitionId::of_agent(agent)
         {
             // An earlier leader with newer routes may have accepted the message.
@@ -83,7 +83,7 @@ impl<R> Leadership<R> {
             }
             output.publications.push(place(partition, topic.limits, Content::Event(event)));
         }
-        Ok(())
+        Ok(output)
     }
 
     pub(super) fn trim_next(&mut self) {

@@ -2,11 +2,11 @@
 //!
 //! A line is an input or a command to the test. The leader's effects follow on lines that start with `>`. The test renders
 //! the whole script with the actual effects, and compares it with the written one. The state machine and its rows are real:
-//! rows are read at once, and entries are applied by `commit`.
+//! rows are read at once, and entries are applied by `commit`. The leader's counters are validated after each input.
 //!
 //! | line | input |
 //! | --- | --- |
-//! | `call AGENT ID CALLER [read] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
+//! | `call AGENT ID CALLER [read\|append\|delete] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
 //! | `send AGENT ID CALLER [from:AGENT] [after:ID] [due:MS]` | a send |
 //! | `attach AGENT ID CALLER` | a caller that waits for an earlier message |
 //! | `cancel AGENT ID CALLER` | the caller is gone |
@@ -48,8 +48,8 @@ use afdg_agent::{
     row::{Head, Row},
 };
 use afdg_region_leader::{
-    Arrival, Attach, Backlog, CallSummary, Caller, Cluster, Condition, Delivery, FailedDelivery, Input,
-    LaneKey, Leadership, NodeLoad, Now, OperatorCommand, Program, RowsRead, RunFailure, Signal, Start,
+    Arrival, Attach, Backlog, CallSummary, Caller, Cluster, Condition, Delivery, Effect, FailedDelivery,
+    Input, LaneKey, Leadership, NodeLoad, Now, OperatorCommand, Program, RowsRead, RunFailure, Signal, Start,
     StartRead, StartTurn, TurnEnd, TurnNumber, WaitingCall,
 };
 use afdg_region_machine::{
@@ -58,8 +58,9 @@ use afdg_region_machine::{
     table::{fence::Fence, replies, schedules},
 };
 use afdg_types::{
-    AgentError, AgentRef, Cancel, GridError, MessageId, Missed, NodeId, Origin, Reason, RegionId, Sending,
-    Timing, TypeLimit, TypeLimits, When, topics::PARTITION_TYPE,
+    AgentError, AgentRef, Cancel, DELETE_METHOD, GridError, MessageId, Missed, NodeId, Origin, Reason,
+    RegionId, Sending, Timing, TypeLimit, TypeLimits, When,
+    topics::{APPEND_METHOD, PARTITION_TYPE},
 };
 use bytes::Bytes;
 use std::{
@@ -133,7 +134,7 @@ fn program() -> Arc<Program> {
     Arc::new(Program::new(&hosted.map(|(name, reentrancy)| TypeDescription {
         name: name.to_owned(),
         descriptors: Bytes::new(),
-        methods: vec![method("Do", false), method("Read", true)],
+        methods: vec![method("Do", false), method("Read", true), method(APPEND_METHOD, false)],
         send_retry: SendRetry { attempts_max: 2, pause_ms_min: 50, pause_ms_max: 50 },
         reentrancy,
         is_eager: false,
@@ -301,16 +302,25 @@ impl Region {
     }
 
     fn handle(&mut self, input: Input<Client>) {
-        let mut effects = Vec::new();
-        self.leader.handle(input, self.now(), &mut effects);
+        let effects = self.step(|leader, now, effects| leader.handle(input, now, effects));
         self.render(effects);
         self.advance();
     }
 
+    /// Lets the leader take one step, validates its counters, and returns the effects.
+    fn step(
+        &mut self,
+        step: impl FnOnce(&mut Leadership<Client>, Now, &mut Vec<Effect<Client>>),
+    ) -> Vec<Effect<Client>> {
+        let (now, mut effects) = (self.now(), Vec::new());
+        step(&mut self.leader, now, &mut effects);
+        self.leader.validate().unwrap_or_else(|miscount| panic!("{miscount}"));
+        effects
+    }
+
     fn advance(&mut self) {
         for step in [Leadership::do_due, Leadership::propose] {
-            let (now, mut effects) = (self.now(), Vec::new());
-            step(&mut self.leader, now, &mut effects);
+            let effects = self.step(step);
             self.render(effects);
         }
     }
@@ -362,8 +372,14 @@ impl Region {
         for part in rest {
             match part.split_once(':') {
                 None => {
-                    call.method = "Read".to_owned();
-                    call.digest = replies::digest(&call.agent, "Read", &call.request);
+                    let (method, request) = match *part {
+                        "read" => ("Read", call.request),
+                        "append" => (APPEND_METHOD, crate::topics::batch()),
+                        "delete" => (DELETE_METHOD, call.request),
+                        _ => panic!("not a part of a call: {part}"),
+                    };
+                    call.digest = replies::digest(&call.agent, method, &request);
+                    (call.method, call.request) = (method.to_owned(), request);
                 }
                 Some(("chain", chain)) => call.chain = chain.split(',').map(agent).collect(),
                 Some(("via", id)) => call.reentries.push(self.id(id)),

@@ -294,14 +294,23 @@ impl World {
         }
     }
 
+    /// Lets the leader handle an input, validates its counters, and returns the effects.
+    fn effects_of(&mut self, input: Input<ReplyTo>) -> Vec<Effect<ReplyTo>> {
+        let mut effects = Vec::new();
+        self.leader.handle(input, self.now(), &mut effects);
+        if let Err(miscount) = self.leader.validate() {
+            self.violation.get_or_insert(miscount.to_string());
+        }
+        effects
+    }
+
     /// Carries out effects, and then handles the inputs that result from them.
     fn carry_out_first(&mut self, effects: Vec<Effect<ReplyTo>>) {
         self.is_handling = true;
         self.carry_out(effects);
         while let Some(input) = self.inputs.pop_front() {
             self.log(|| format!("> {input:?}"));
-            let mut effects = Vec::new();
-            self.leader.handle(input, self.now(), &mut effects);
+            let effects = self.effects_of(input);
             self.carry_out(effects);
         }
         self.is_handling = false;
@@ -325,9 +334,7 @@ impl World {
                 }
                 Effect::ReadRows(request) if self.reads_inline => {
                     let rows = request.read(&self.rows).expect("rows can be read");
-                    let mut more = Vec::new();
-                    self.leader.handle(Input::RowsRead(rows), self.now(), &mut more);
-                    effects.extend(more);
+                    effects.extend(self.effects_of(Input::RowsRead(rows)));
                 }
                 Effect::ReadRows(request) => self.row_reads.push_back(request),
                 Effect::Deliver { lane, numbers, oldest_ms: _ } => self.deliver(lane, numbers),

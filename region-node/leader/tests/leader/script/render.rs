@@ -4,7 +4,7 @@ use super::{Client, Region, START_MS};
 use afdg_region_leader::{Effect, Input, Role, Signal};
 use afdg_region_machine::{Op, op::Next};
 use afdg_types::{CallError, MessageId};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 
 impl Region {
@@ -19,13 +19,14 @@ impl Region {
         while let Some(effect) = effects.pop_front() {
             let line = match effect {
                 Effect::ReadRows(request) => {
-                    let (rows, mut more) = (request.read(&self.rows).unwrap(), Vec::new());
+                    let rows = request.read(&self.rows).unwrap();
                     if let Some(slow) = &mut self.slow_rows {
                         slow.push(rows);
                         continue;
                     }
-                    self.leader.handle(Input::RowsRead(rows), self.now(), &mut more);
-                    effects.extend(more);
+                    effects.extend(
+                        self.step(|leader, now, more| leader.handle(Input::RowsRead(rows), now, more)),
+                    );
                     continue;
                 }
                 // The reply to a signal.
@@ -131,6 +132,8 @@ impl Region {
 fn render_result(result: &Result<Bytes, CallError>) -> String {
     match result {
         Ok(response) if response.is_empty() => "accepted".to_owned(),
+        // Other responses are text, which does not begin with a zero.
+        Ok(response) if response[0] == 0 => format!("offset {}", response.clone().get_u64()),
         Ok(_) => "ok".to_owned(),
         Err(CallError::Agent(error)) => error.reason.clone(),
         Err(CallError::Grid(error)) => match error.metadata.get("limit") {
