@@ -73,11 +73,13 @@ impl<R> Leadership<R> {
             true => self.schedules.check(agent, schedules, turn.now_ms),
             false => Err(format!("the turn's effects are too large; at most {EFFECT_BYTES_MAX} bytes fit")),
         };
-        let (output, schedules) = match checked {
-            Ok(schedules) => (output, schedules),
-            Err(text) => (Output::failed(GridError::new(Reason::TurnTooLarge, text)), Vec::new()),
-        };
-        Changes { output, schedules, is_deletion }
+        match checked {
+            Ok(schedules) => Changes { output, schedules, is_deletion },
+            Err(text) => {
+                let output = Output::failed(GridError::new(Reason::TurnTooLarge, text));
+                Changes { output, schedules: Vec::new(), is_deletion: false }
+            }
+        }
     }
 }
 

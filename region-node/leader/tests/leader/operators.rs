@@ -327,3 +327,23 @@ fn a_deleted_agents_messages_to_itself_are_cancelled() {
         ",
     );
 }
+
+#[test]
+fn a_deletion_that_fails_cancels_nothing() {
+    check(
+        "
+        send a 1 c1 from:a due:5000
+        > propose accept a 1
+        commit
+        > reply c1 accepted
+        call a 2 c2
+        > start a 2
+        end a 2 delete every:0:a
+        > propose turn a 2 TURN_TOO_LARGE
+        commit
+        > reply c2 TURN_TOO_LARGE
+        wait 5000
+        > start a 1
+        ",
+    );
+}
