@@ -21,6 +21,7 @@ mod log;
 mod metrics;
 mod moves;
 mod node_names;
+pub mod process;
 mod reach;
 mod reconcile;
 mod refusal;

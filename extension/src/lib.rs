@@ -30,6 +30,7 @@ mod grpc;
 mod kafka;
 mod metrics;
 mod port;
+pub mod process;
 mod scatter;
 mod server;
 mod tokens;

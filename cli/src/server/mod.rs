@@ -1,8 +1,6 @@
 //! `afdg server`, which runs one server of a grid, and `afdg config show`.
 
 pub mod agents;
-mod catalog;
-mod extension;
 mod health;
 mod run;
 mod show;
@@ -10,6 +8,8 @@ mod show;
 pub use show::{ConfigArgs, run as config};
 
 use crate::output::Output;
+use afdg_catalog::process as catalog;
+use afdg_extension::process as extension;
 use afdg_process::{ProcessSettings, Settings, SettingsError, Shown, read_file};
 use afdg_program::dev::stdin_closed;
 use afdg_region_node::process as region_node;

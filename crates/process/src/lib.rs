@@ -1,8 +1,7 @@
 //! The process around a server: settings from a file and the environment, logging, signals and exit codes.
 //!
-//! This crate has what all three kinds of servers share. The settings of a region node are in
-//! `afdg-region-node`, so that a program that hosts its own agents reads the same settings as `afdg server
-//! region-node`. Those of the other servers are in `afdg-cli`.
+//! This crate has what all three kinds of servers share. The settings of each kind are in the module `process` of its
+//! crate.
 
 /// Servers need many small allocations, which are often freed by another thread. With glibc's allocator, they keep several
 /// times the memory that they use.

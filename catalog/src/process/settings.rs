@@ -1,6 +1,6 @@
 //! Settings of a catalog server.
 
-use afdg_catalog::{Bootstrap, CatalogConfig};
+use crate::{Bootstrap, CatalogConfig};
 use afdg_process::{
     ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TimingFile, environment,
     peer_token,
@@ -10,7 +10,7 @@ use afdg_types::Role;
 use serde::Deserialize;
 use std::{collections::BTreeMap, path::PathBuf};
 
-/// The configuration file.
+/// Content of the settings file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct File {
@@ -43,6 +43,7 @@ struct BootstrapFile {
 
 const BOOTSTRAP_DEFAULT: Bootstrap = Bootstrap { regions: 64, replicas: 3, nodes: 3 };
 
+/// Combines the file with the environment and the defaults, and validates the result.
 pub fn resolve(
     file: File,
     settings: &mut Settings<'_>,

@@ -1,8 +1,6 @@
 //! Settings of an extension.
 
-use afdg_extension::{
-    ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, JwtSettings, KafkaConfig, TokenFiles,
-};
+use crate::{ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, JwtSettings, KafkaConfig, TokenFiles};
 use afdg_process::{
     ProcessFile, ProcessSettings, ProtectionFile, Settings, SettingsError, TracesFile, environment,
     peer_token,
@@ -13,7 +11,7 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 const DRAIN_DELAY_MS_MAX: u64 = 60_000;
 
-/// The configuration file.
+/// Content of the settings file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct File {
@@ -116,6 +114,7 @@ fn kafka(
     Ok(Some(KafkaConfig { listen, advertise, brokers, create_topics }))
 }
 
+/// Combines the file with the environment and the defaults, and validates the result.
 pub fn resolve(
     file: File,
     settings: &mut Settings<'_>,

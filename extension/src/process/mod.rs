@@ -1,0 +1,5 @@
+//! The settings of an extension that runs as a process. [`resolve`] combines its file with the environment.
+
+mod settings;
+
+pub use settings::{File, resolve};
