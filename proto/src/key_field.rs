@@ -1,7 +1,7 @@
 //! Insertion of the agent's key into a request, for callers that give the agent outside of the request.
 
+use crate::wire;
 use bytes::{Bytes, BytesMut};
-use prost::encoding::{DecodeContext, WireType, decode_key, encode_key, encode_varint, skip_field};
 
 /// Upper bound for the tag and the length of a field.
 const FIELD_BYTES_MAX: usize = 16;
@@ -14,9 +14,7 @@ pub fn put(request: &[u8], number: u32, key: &str) -> Bytes {
     let (before, after) = request.split_at(place_of(request, number).unwrap_or(request.len()));
     let mut message = BytesMut::with_capacity(request.len() + key.len() + FIELD_BYTES_MAX);
     message.extend_from_slice(before);
-    encode_key(number, WireType::LengthDelimited, &mut message);
-    encode_varint(key.len() as u64, &mut message);
-    message.extend_from_slice(key.as_bytes());
+    wire::put_bytes_field(&mut message, number, key.as_bytes());
     message.extend_from_slice(after);
     message.freeze()
 }
@@ -24,18 +22,16 @@ pub fn put(request: &[u8], number: u32, key: &str) -> Bytes {
 /// Returns the position of the first field with a greater number. `None` means that the key has to be
 /// appended: there is no such field, or an empty key follows it, and the last occurrence of a field counts.
 fn place_of(request: &[u8], number: u32) -> Option<usize> {
-    let mut rest = request;
-    let mut place = None;
-    while !rest.is_empty() {
-        let at = request.len() - rest.len();
+    let (mut at, mut place) = (0, None);
+    for field in wire::fields(request) {
         // Malformed requests are refused later, by the handler.
-        let (field, wire_type) = decode_key(&mut rest).ok()?;
-        if field > number {
+        let field = field.ok()?;
+        if field.number > number {
             place.get_or_insert(at);
-        } else if field == number && place.is_some() {
+        } else if field.number == number && place.is_some() {
             return None;
         }
-        skip_field(wire_type, field, &mut rest, DecodeContext::default()).ok()?;
+        at += field.encoded.len();
     }
     place
 }

@@ -34,6 +34,7 @@ pub mod rules;
 pub mod status;
 pub mod topics;
 pub mod versions;
+pub mod wire;
 
 /// Serialized descriptors of the package `afdg.v1`, for server reflection.
 pub const PUBLIC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.bin"));

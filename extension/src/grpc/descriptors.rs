@@ -11,8 +11,8 @@
 //! Apart from names, the bytes of the files are passed through. Decoding and encoding them would drop options
 //! that are unknown to this program.
 
-use crate::grpc::wire::{self, Value};
 use afdg_catalog_client::TypeInfo;
+use afdg_proto::wire::{self, Value};
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 use std::{
@@ -111,7 +111,7 @@ impl Descriptors {
         for (set, encoded) in sets.enumerate() {
             for field in wire::fields(encoded) {
                 // The catalog has validated the set. An invalid file would only be missing here.
-                let Ok(wire::Field { number: 1, value: Value::Bytes(bytes) }) = field else { continue };
+                let Ok(wire::Field { number: 1, value: Value::Bytes(bytes), .. }) = field else { continue };
                 let Some(brought) = Brought::new(set, bytes) else { continue };
                 if set < public.len() {
                     let services = brought.file.service.iter();
@@ -249,23 +249,18 @@ fn join(scope: &str, name: &str) -> String {
 /// Changes the name of an encoded file and the names of its imports. `None` keeps a name.
 fn with_names<'a>(bytes: &[u8], name: Option<&'a str>, import: impl Fn(&str) -> Option<&'a str>) -> Vec<u8> {
     let mut renamed = Vec::with_capacity(bytes.len());
-    let mut fields = wire::fields(bytes);
-    loop {
-        let rest = fields.rest();
-        let Some(Ok(field)) = fields.next() else { return renamed };
-        let whole = &rest[..rest.len() - fields.rest().len()];
-        let new = match field {
-            wire::Field { number: NAME, value: Value::Bytes(_) } => name,
-            wire::Field { number: DEPENDENCY, value: Value::Bytes(old) } => {
-                std::str::from_utf8(old).ok().and_then(&import)
-            }
+    for field in wire::fields(bytes).map_while(Result::ok) {
+        let new = match (field.number, field.value) {
+            (NAME, Value::Bytes(_)) => name,
+            (DEPENDENCY, Value::Bytes(old)) => std::str::from_utf8(old).ok().and_then(&import),
             _ => None,
         };
         match new {
             Some(new) => wire::put_bytes_field(&mut renamed, field.number, new.as_bytes()),
-            None => renamed.extend_from_slice(whole),
+            None => renamed.extend_from_slice(field.encoded),
         }
     }
+    renamed
 }
 
 #[cfg(test)]

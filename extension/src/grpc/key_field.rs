@@ -1,6 +1,6 @@
 //! Finds and validates the agent's key in a request.
 
-use crate::grpc::wire::{self, Value};
+use afdg_proto::wire::{self, Value};
 use afdg_router::unknown_type;
 use afdg_types::{AgentRef, AgentRefError, GridError, Reason, topics::is_system_type};
 
@@ -80,8 +80,19 @@ pub(crate) fn agent(agent_type: &str, key: &str) -> Result<AgentRef, GridError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grpc::wire::tests::Seeded;
     use afdg_proto::key_field::put as insert;
+
+    /// Random numbers that are the same in every run (xorshift64*).
+    struct Seeded(u64);
+
+    impl Seeded {
+        fn below(&mut self, bound: u64) -> u64 {
+            self.0 ^= self.0 >> 12;
+            self.0 ^= self.0 << 25;
+            self.0 ^= self.0 >> 27;
+            (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 16) % bound
+        }
+    }
 
     fn reason<T: std::fmt::Debug>(result: Result<T, GridError>) -> Reason {
         result.unwrap_err().reason

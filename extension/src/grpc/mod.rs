@@ -15,4 +15,3 @@ pub(crate) mod key_field;
 pub(crate) mod pipe;
 pub(crate) mod reflection;
 pub(crate) mod room;
-pub(crate) mod wire;

@@ -3,8 +3,8 @@
 use super::{
     DEPTH_MAX,
     plan::{Kind, Message, Shape},
-    wire::{Reader, Wire},
 };
+use crate::wire::{Reader, Wire};
 use afdg_types::planted::{Bug, planted};
 
 /// Returns whether a request is in canonical form. `false` also for bytes that are not a valid message.

@@ -17,19 +17,19 @@
 
 mod check;
 mod plan;
-mod wire;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
+use crate::wire;
 use afdg_types::RequestDigest;
 use plan::Message;
 use std::collections::BTreeMap;
 
 /// Maximum depth of nested messages. A request with deeper nesting can't be decoded; its digest is the hash
 /// of its bytes.
-const DEPTH_MAX: usize = 100;
+const DEPTH_MAX: usize = wire::DEPTH_MAX;
 
 /// The request messages of one agent type, reduced to the properties on which the canonical form depends.
 #[derive(Debug, Default)]

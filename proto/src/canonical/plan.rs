@@ -1,10 +1,8 @@
 //! The properties of message types on which the canonical form depends, and their extraction from
 //! descriptors.
 
-use super::{
-    RequestForms,
-    wire::{Reader, Wire},
-};
+use super::RequestForms;
+use crate::wire::{Reader, Wire};
 use prost::Message as _;
 use prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet,

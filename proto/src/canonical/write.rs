@@ -3,8 +3,8 @@
 use super::{
     DEPTH_MAX,
     plan::{Field, Kind, Message, Shape},
-    wire::{Reader, Wire},
 };
+use crate::wire::{Reader, Wire};
 use std::{collections::BTreeMap, ops::Range};
 
 /// Returns the canonical form of a request, or `None` if the bytes are not a valid message.
