@@ -20,6 +20,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let descriptors = protox::compile(files, ["."])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    std::fs::write(out.join("all.bin"), prost::Message::encode_to_vec(&descriptors))?;
     // The descriptors that clients can get through server reflection.
     let public = protox::compile(["afdg/v1/grid.proto", "afdg/v1/topics.proto"], ["."])?;
     std::fs::write(out.join("public.bin"), prost::Message::encode_to_vec(&public))?;

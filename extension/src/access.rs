@@ -2,7 +2,11 @@
 //!
 //! The rules come from the catalog with the routes. See [`afdg_types::access`].
 
-use crate::{admin::page_tokens::PageTokens, metrics::Metrics, tokens::Tokens};
+use crate::{
+    admin::{page_tokens::PageTokens, permissions::Permission},
+    metrics::Metrics,
+    tokens::Tokens,
+};
 use afdg_router::Router;
 use afdg_runtime::LogLimiter;
 use afdg_types::{
@@ -247,19 +251,18 @@ impl Access {
     /// Checks a request to the administration API or to server reflection. Requests that return only what the caller
     /// may know are checked when they are handled.
     pub(crate) fn check_service(&self, who: &Who, service: &str, method: &str) -> Result<(), GridError> {
-        let rules = self.rules();
-        if rules.is_empty()
-            || !(service.starts_with("afdg.admin.") || service.starts_with("grpc.reflection."))
-        {
+        let needed = if service.starts_with("afdg.admin.") {
+            Permission::of(service, method)
+        } else if service.starts_with("grpc.reflection.") {
+            Permission::Observe
+        } else {
             return Ok(());
-        }
-        match (service, method) {
-            ("afdg.admin.v1.Agents", "ListAgents" | "InspectAgent" | "ListHistory") => Ok(()),
-            ("afdg.admin.v1.Cluster", "ListTypes" | "ListRules") => Ok(()),
-            ("afdg.admin.v1.Groups", "ListGroups" | "DescribeGroup") => Ok(()),
-            ("afdg.admin.v1.Topics", "ListTopics" | "DescribeTopic") => Ok(()),
-            _ if service.starts_with("grpc.reflection.") || is_read(method) => self.check_observe(who),
-            _ => self.check_administer(who),
+        };
+        match needed {
+            _ if self.rules().is_empty() => Ok(()),
+            Permission::Filtered => Ok(()),
+            Permission::Observe => self.check_observe(who),
+            Permission::Administer => self.check_administer(who),
         }
     }
 
@@ -331,9 +334,4 @@ impl Access {
             tracing::warn!(%who, address = who.address.map(tracing::field::display), what, "a request was refused");
         }
     }
-}
-
-/// Returns `true` for methods of the administration API that change nothing.
-pub(crate) fn is_read(method: &str) -> bool {
-    ["Get", "List", "Inspect", "Search", "Describe"].iter().any(|verb| method.starts_with(verb))
 }

@@ -40,3 +40,6 @@ pub mod wire;
 pub const PUBLIC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.bin"));
 /// Serialized descriptors of the administration API without backups, for the console.
 pub const ADMIN_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/admin.bin"));
+/// Serialized descriptors of all packages, for tests that compare code with the `.proto` files.
+#[doc(hidden)]
+pub const ALL_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/all.bin"));

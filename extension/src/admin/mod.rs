@@ -7,6 +7,7 @@ pub(crate) mod blocked_agents;
 pub(crate) mod cluster;
 pub(crate) mod dead_letters;
 pub(crate) mod page_tokens;
+pub(crate) mod permissions;
 pub(crate) mod region_questions;
 pub(crate) mod schedules;
 pub(crate) mod search;

@@ -1,7 +1,7 @@
 //! Calls the gateway as a gRPC client on the browser's connection would.
 
 use super::internal;
-use crate::{access::is_read, grpc::gateway::Gateway};
+use crate::{admin::permissions::Permission, grpc::gateway::Gateway};
 use afdg_proto::{ADMIN_DESCRIPTORS, PUBLIC_DESCRIPTORS};
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, Request, Version, header};
@@ -23,9 +23,10 @@ static POOLS: LazyLock<Vec<DescriptorPool>> = LazyLock::new(|| {
 
 /// Returns a method if the console offers it.
 pub(super) fn find_method(service: &str, name: &str) -> Option<MethodDescriptor> {
+    let is_read = Permission::of(service, name) != Permission::Administer;
     let service = POOLS.iter().find_map(|pool| pool.get_service_by_name(service))?;
     let method = service.methods().find(|method| method.name() == name)?;
-    ((is_read(name) || OTHER_METHODS.contains(&name)) && !method.is_server_streaming()).then_some(method)
+    ((is_read || OTHER_METHODS.contains(&name)) && !method.is_server_streaming()).then_some(method)
 }
 
 /// Makes a unary call. Takes and returns encoded messages.
