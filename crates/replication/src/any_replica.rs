@@ -6,7 +6,7 @@ use crate::{
     checkpoint::Checkpointer,
     codec,
     erased::{AnyMachine, Outcome},
-    host::{ReplicaHost, StartError},
+    host::{Checkpointed, ReplicaHost, StartError},
     log_store::LogStore,
     machine::Position,
     peer_handler::Handler,
@@ -109,7 +109,7 @@ impl AnyReplica {
         let votes_from = Instant::now() + if known { host.vote_pause() } else { Duration::ZERO };
         let promised = known.then(|| log.clone());
         let failed = |error: &dyn std::fmt::Display| StartError::Group { group, why: error.to_string() };
-        let checkpointer = host.checkpointer();
+        let checkpointer = host.storage().checkpointer().clone();
         let witness = (group, host.witness());
         let state_machine = StateMachine::open(
             machine,
@@ -119,7 +119,7 @@ impl AnyReplica {
             host.measurements(),
         )
         .map_err(|error| failed(&error))?;
-        let networks = host.networks(group, log.clone());
+        let networks = host.peers().networks(group, log.clone());
         let raft = Raft::new(host.server_id(), host.raft_config(), networks, log.clone(), state_machine)
             .await
             .map_err(|error| failed(&error))?;
@@ -161,7 +161,7 @@ impl AnyReplica {
             is_complete: Arc::clone(&replica.is_complete),
             host: host.clone(),
         };
-        host.register(group, Arc::new(handler), Arc::new(replica.clone()));
+        host.register(group, Arc::new(handler), &replica);
         Ok(replica)
     }
 
@@ -285,7 +285,8 @@ impl AnyReplica {
                 _ => return self.linearize().await,
             };
             let not_leader = || WriteError::NotLeader { hint: Some(leader) };
-            let response = self.host.request(leader, self.group, PeerKind::ReadIndex, Bytes::new());
+            let response =
+                self.host.peers().links.request(leader, self.group, PeerKind::ReadIndex, Bytes::new());
             let response = response.await.map_err(|_| not_leader())?;
             let index = codec::decode_read_index(&response).map_err(|_| not_leader())?;
             let applied = self.raft.wait(None).applied_index_at_least(Some(index), "a stale read").await;
@@ -336,7 +337,7 @@ impl AnyReplica {
 
     /// Returns the last errors of requests to peers.
     pub(crate) fn problems(&self) -> &Problems {
-        self.host.problems()
+        &self.host.peers().problems
     }
 
     /// Returns the ids of the group's members.
@@ -415,23 +416,21 @@ impl AnyReplica {
         }
         .boxed()
     }
-}
 
-/// A replica as seen by the server's schedules, which all groups share.
-pub(crate) trait Scheduled: Send + Sync + 'static {
-    /// Returns the memory used by rows that wait for a checkpoint.
-    fn dirty_bytes(&self) -> usize;
-    /// Returns the memory used by log entries. The checkpoint after the next one purges them.
-    fn log_bytes(&self) -> usize;
-    /// Makes a checkpoint, purges the log up to `previous`, and returns the index of the last checkpoint.
-    /// `previous` is the index that the last call returned.
-    fn checkpoint(&self, previous: Option<u64>) -> BoxFuture<'_, Result<Option<u64>, String>>;
     /// Sends heartbeats if this replica leads. Otherwise, starts openraft's election timer if the leader has been silent for
     /// `silent_max`, and stops it when a leader is heard again.
-    fn beat(&self, silent_max: Duration);
+    pub(crate) fn beat(&self, silent_max: Duration) {
+        let leads = self.lead.borrow().is_mine;
+        self.raft.runtime_config().tick(!leads && !self.followed.was_heard_within(silent_max));
+        if leads {
+            // Never waits, because other groups would wait too. The queue is full only if the group is very busy, and then
+            // its entries replace heartbeats.
+            let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
+        }
+    }
 }
 
-impl Scheduled for AnyReplica {
+impl Checkpointed for AnyReplica {
     fn dirty_bytes(&self) -> usize {
         self.rows.dirty_bytes()
     }
@@ -447,7 +446,7 @@ impl Scheduled for AnyReplica {
             let (applied, _) = codec::decode_mark(&mark).map_err(|error| error.to_string())?;
             // openraft purges only up to the last snapshot that it knows.
             self.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
-            if let Some(upto) = previous.filter(|_| !self.host.is_log_needed(self.group)) {
+            if let Some(upto) = previous.filter(|_| !self.host.peers().copies.need_log(self.group)) {
                 self.raft.trigger().purge_log(upto).await.map_err(|error| error.to_string())?;
                 let lead = self.current_lead();
                 if lead.is_mine {
@@ -457,16 +456,6 @@ impl Scheduled for AnyReplica {
             Ok(applied.map(|id| id.index()))
         }
         .boxed()
-    }
-
-    fn beat(&self, silent_max: Duration) {
-        let leads = self.lead.borrow().is_mine;
-        self.raft.runtime_config().tick(!leads && !self.followed.was_heard_within(silent_max));
-        if leads {
-            // Never waits, because other groups would wait too. The queue is full only if the group is very busy, and then
-            // its entries replace heartbeats.
-            let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
-        }
     }
 }
 

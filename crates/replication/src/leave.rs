@@ -7,17 +7,15 @@
 
 use crate::{
     AnyReplica, codec,
-    host::{ReplicaHost, StartError, lock},
-    log_store::{LogStore, promised_by},
+    host::{ReplicaHost, StartError},
+    log_store::LogStore,
     raft_types::LogId,
-    wal::RecoveredGroup,
 };
 use afdg_proto::pb::internal::PeerKind;
-use afdg_runtime::blocking;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use openraft::{EntryPayload, async_runtime::WatchReceiver};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use openraft::async_runtime::WatchReceiver;
+use std::{collections::BTreeSet, time::Duration};
 
 /// Time for which [`ReplicaHost::was_removed`] waits for peers.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -32,27 +30,16 @@ impl AnyReplica {
     }
 }
 
-/// Returns the last change of the members that the server knows, or a later entry.
-fn last_change(recovered: &RecoveredGroup) -> Option<LogId> {
-    let change = recovered.entries.iter().rev().find_map(|(_, entry)| {
-        let entry = codec::decode_entry(entry).ok()?;
-        matches!(entry.payload, EntryPayload::Membership(_)).then_some(entry.log_id)
-    });
-    let purged = recovered.purged.as_ref().and_then(|(_, mark)| codec::decode_log_id(mark).ok()?);
-    change.max(purged)
-}
-
 impl ReplicaHost {
     /// Like [`AnyReplica::was_removed`], for a replica that was not started.
     pub fn was_removed<'a>(&'a self, group: u64, peers: &'a BTreeSet<u64>) -> BoxFuture<'a, bool> {
-        let last_change = lock(self.recovered()).get(&group).and_then(last_change);
-        self.is_excluded(group, peers, last_change).boxed()
+        self.is_excluded(group, peers, self.logs().last_change(group)).boxed()
     }
 
     /// Returns `true` if the members that one of `peers` has applied lack this server, and are not older than `last_change`.
     async fn is_excluded(&self, group: u64, peers: &BTreeSet<u64>, last_change: Option<LogId>) -> bool {
         let ask = async |peer: u64| {
-            let mark = self.request(peer, group, PeerKind::Members, Bytes::new()).await.ok()?;
+            let mark = self.peers().links.request(peer, group, PeerKind::Members, Bytes::new()).await.ok()?;
             let (_, members) = codec::decode_mark(&mark).ok()?;
             let is_member = members.membership().get_node(&self.server_id()).is_some();
             Some(!is_member && *members.log_id() >= last_change)
@@ -65,23 +52,13 @@ impl ReplicaHost {
 
     /// Returns `true` if this server has left the group, and has no data of the group.
     pub fn has_left(&self, group: u64) -> bool {
-        self.keeps_promise_only(group) && matches!(self.stored_rows(group), Ok((_, None)))
-    }
-
-    /// Returns `true` if the write-ahead log contains only the promise of the group. Reads no rows: if some are left, they
-    /// are replaced before a replica starts.
-    pub(crate) fn keeps_promise_only(&self, group: u64) -> bool {
-        let recovered = lock(self.recovered());
-        let kept = recovered.get(&group).filter(|recovered| recovered.entries.is_empty());
-        kept.is_some_and(|recovered| matches!(promised_by(recovered), Ok(Some(_))))
+        self.logs().keeps_promise_only(group) && matches!(self.stored_rows(group), Ok((_, None)))
     }
 
     /// Deletes a group whose replica was not started. Does nothing if there is no such group.
     pub fn discard(&self, group: u64) -> BoxFuture<'_, Result<(), StartError>> {
         async move {
-            let Some(recovered) = lock(self.recovered()).remove(&group) else { return Ok(()) };
-            let log = LogStore::new(group, self.wal().clone(), Some(recovered), self.witness())
-                .map_err(|error| StartError::Group { group, why: error.to_string() })?;
+            let Some(log) = self.logs().take(group)? else { return Ok(()) };
             self.delete_group(group, &log).await
         }
         .boxed()
@@ -89,15 +66,11 @@ impl ReplicaHost {
 
     /// Deletes the rows, segments and log entries of a group whose replica has stopped. Keeps the promise.
     pub(crate) async fn delete_group(&self, group: u64, log: &LogStore) -> Result<(), StartError> {
-        let failed = |error: &dyn std::fmt::Display| StartError::Group { group, why: error.to_string() };
         // The promise must be durable before the rows are deleted.
-        let kept = log.delete_entries().await.map_err(|error| failed(&error))?;
-        let store = Arc::clone(self.store());
-        let dropped = blocking(self.threads(), move || store.drop_tree(group)).await;
-        dropped.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
-        self.segments(group).clear().await.map_err(|error| failed(&error))?;
-        lock(self.recovered()).insert(group, kept);
-        self.forget_opened(group);
+        let promise = log.delete_entries().await.map_err(StartError::of_group(group))?;
+        self.storage().delete(group).await?;
+        self.segments(group).clear().await.map_err(StartError::of_group(group))?;
+        self.logs().keep_promise(group, promise);
         tracing::info!(group, "the data of a removed replica is deleted");
         Ok(())
     }

@@ -11,20 +11,16 @@
 
 use crate::{
     codec,
-    host::{ReplicaHost, StartError, lock},
-    log_store::promised_by,
+    host::{ReplicaHost, StartError},
     peers::{COPIES_ROWS, CopyIn, PeerService},
-    raft_types::{LogId, SnapshotMeta},
-    row_store::RowStore,
+    raft_types::SnapshotMeta,
 };
 use afdg_types::planted::{Bug, planted};
 use futures::{FutureExt, future::BoxFuture};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
-use tokio::sync::oneshot;
 
 /// Pause between two rounds over all peers.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
@@ -52,10 +48,10 @@ impl ReplicaHost {
     /// [left](crate::leave) the group. The replica can't start until [`Self::fetch_rows`] has replaced them.
     pub fn lacks_rows(&self, group: u64) -> Result<bool, StartError> {
         let applied = self.stored_rows(group)?.1;
-        if self.promised(group)? > applied {
+        if self.logs().promised(group)? > applied {
             return Ok(true);
         }
-        let lacks = self.purged(group) > applied.map(|id| id.index());
+        let lacks = self.logs().purged(group) > applied.map(|id| id.index());
         if lacks {
             self.witness().lacks_rows(group);
         }
@@ -67,11 +63,11 @@ impl ReplicaHost {
     /// `peers` returns the ids of the group's other members and is called before each round over them. Rounds
     /// are repeated until one succeeds. Returns an error if this server can't store the rows.
     pub async fn fetch_rows(&self, group: u64, peers: impl Fn() -> BTreeSet<u64>) -> Result<(), StartError> {
-        let found = self.segments(group).begin_rebuild(self.purged(group)).await;
-        found.map_err(|error| StartError::Group { group, why: error.to_string() })?;
+        let found = self.segments(group).begin_rebuild(self.logs().purged(group)).await;
+        found.map_err(StartError::of_group(group))?;
         // Each peer's refusal is logged once, and again when its reason changes.
         let mut told = BTreeMap::new();
-        let absence = Absence { service: self.peer_service(), group };
+        let absence = Absence { service: &self.peers().service, group };
         loop {
             absence.explain(COPIES_ROWS.to_owned());
             for peer in peers() {
@@ -122,10 +118,10 @@ impl ReplicaHost {
                 why: format!("a peer's rows can't be stored: {why}"),
             };
             if let Some(last) = &meta.last_log_id {
-                self.cut_contradiction(group, last).await.map_err(failed)?;
+                self.logs().cut_contradiction(group, last).await.map_err(failed)?;
             }
             let mark = codec::encode_snapshot_meta(&meta);
-            let installed = self.checkpointer().install(replacement, mark).await;
+            let installed = self.storage().checkpointer().install(replacement, mark).await;
             installed.map_err(|error| failed(error.to_string())).map(Ok)
         }
         .boxed()
@@ -134,62 +130,14 @@ impl ReplicaHost {
     /// Returns an error unless a peer's rows include all entries that the log here has purged, and those that this server
     /// had when it left the group.
     fn check(&self, group: u64, meta: &SnapshotMeta) -> Result<(), String> {
-        let (upto, purged) = (meta.last_log_id.map(|id| id.index()), self.purged(group));
+        let (upto, purged) = (meta.last_log_id.map(|id| id.index()), self.logs().purged(group));
         if upto < purged && !planted(Bug::RebuildBehindLog) {
             return Err(format!("they reach up to {upto:?}, and the log here begins after {purged:?}"));
         }
-        let promised = self.promised(group).map_err(|error| error.to_string())?;
+        let promised = self.logs().promised(group).map_err(|error| error.to_string())?;
         if meta.last_log_id < promised {
             return Err(format!("they reach up to {upto:?}, and this server had entries up to {promised:?}"));
         }
         Ok(())
-    }
-
-    /// Truncates the log from the index of `committed` on if it contains another entry there.
-    ///
-    /// Must be called before the rows are stored. A crash in between then loses only entries that were never
-    /// committed. In the opposite order, it would leave rows that contradict the log.
-    async fn cut_contradiction(&self, group: u64, committed: &LogId) -> Result<(), String> {
-        let from = committed.index();
-        let (done, cut) = oneshot::channel();
-        {
-            let mut recovered = lock(self.recovered());
-            let Some(recovered) = recovered.get_mut(&group) else { return Ok(()) };
-            let Some((_, entry)) = recovered.entries.iter().find(|(index, _)| *index == from) else {
-                return Ok(());
-            };
-            let entry = codec::decode_entry(entry).map_err(|error| error.to_string())?;
-            if entry.log_id == *committed {
-                return Ok(());
-            }
-            recovered.entries.retain(|(index, _)| *index < from);
-            self.witness().truncated(group, from);
-            self.wal().truncate_from(group, from, Box::new(move |result| drop(done.send(result))));
-        }
-        cut.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
-    }
-
-    /// Returns the index of the last entry that the recovered log has purged.
-    fn purged(&self, group: u64) -> Option<u64> {
-        lock(self.recovered()).get(&group)?.purged.as_ref().map(|(index, _)| *index)
-    }
-
-    /// Returns the last entry that this server had when it left the group. See [`crate::leave`].
-    fn promised(&self, group: u64) -> Result<Option<LogId>, StartError> {
-        let recovered = lock(self.recovered());
-        let promised = recovered.get(&group).map_or(Ok(None), promised_by);
-        promised.map_err(|error| StartError::Group { group, why: error.to_string() })
-    }
-
-    /// Returns the group's rows, and the last entry that they include.
-    pub(crate) fn stored_rows(&self, group: u64) -> Result<(Arc<RowStore>, Option<LogId>), StartError> {
-        let failed = |error: &dyn std::fmt::Display| StartError::Group { group, why: error.to_string() };
-        let tree = self.store().tree(group).map_err(|error| failed(&error))?;
-        let rows = RowStore::open(tree).map_err(|error| failed(&error))?.with_segments(self.segments(group));
-        let applied = match rows.mark() {
-            Some(mark) => codec::decode_mark(&mark).map_err(|error| failed(&error))?.0,
-            None => None,
-        };
-        Ok((Arc::new(rows), applied))
     }
 }

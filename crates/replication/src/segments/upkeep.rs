@@ -63,7 +63,7 @@ impl ReplicaHost {
     /// Makes a group's files match its rows.
     pub(crate) async fn reconcile_segments(&self, group: u64, rows: &RowStore) -> Result<(), StartError> {
         let reconciled = self.segments(group).reconcile(rows).await;
-        reconciled.map_err(|error| StartError::Group { group, why: error.to_string() })
+        reconciled.map_err(StartError::of_group(group))
     }
 
     /// Spawns the tasks that remove and repair files.
@@ -103,7 +103,7 @@ impl ReplicaHost {
         }
         if let Some(rows) = self.running_rows(group).filter(|_| files.ledger().needs_checkpoint()) {
             // Does not purge the log. Otherwise, retention would make every follower that restarts copy all rows.
-            let made = self.checkpointer().checkpoint(&rows).await;
+            let made = self.storage().checkpointer().checkpoint(&rows).await;
             if self.running_rows(group).is_some_and(|now| Arc::ptr_eq(&now, &rows)) {
                 made?;
             }
@@ -116,7 +116,7 @@ impl ReplicaHost {
             }
         }
         // A peer that has just copied the rows still fetches the ends of their segments.
-        if self.is_log_needed(group) { Ok(()) } else { files.remove_deleted().await }
+        if self.peers().copies.need_log(group) { Ok(()) } else { files.remove_deleted().await }
     }
 
     async fn repair_segments(&self, group: u64, files: &SegmentFiles) -> io::Result<()> {
@@ -180,6 +180,6 @@ impl ReplicaHost {
     }
 
     fn running_rows(&self, group: u64) -> Option<Arc<RowStore>> {
-        Some(self.peer_service().group(group).ok()?.rows())
+        Some(self.peers().service.group(group).ok()?.rows())
     }
 }

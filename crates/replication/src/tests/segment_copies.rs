@@ -155,7 +155,7 @@ async fn retention_reaches_a_follower_whose_disk_is_full() {
     group.append(1, 100).await;
     group.up[2].caught_up(group.newest()).await.unwrap();
     let server = group.up.pop().unwrap();
-    server.host.checkpointer().checkpoint(server.replica.rows()).await.unwrap();
+    server.host.storage().checkpointer().checkpoint(server.replica.rows()).await.unwrap();
     group.stop(server).await;
     group.delete(0).await;
 

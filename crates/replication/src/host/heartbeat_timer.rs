@@ -1,0 +1,37 @@
+//! Drives the heartbeats and election timers of all groups with one timer.
+//!
+//! openraft has a timer per group. With many groups, these timers alone would keep an idle server busy.
+
+use super::lock;
+use crate::AnyReplica;
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use tokio::time::{MissedTickBehavior, interval};
+
+/// Number of heartbeat intervals after which a leader counts as silent. A follower stands for election only later, after the
+/// leader's lease and the election timeout.
+const SILENT_BEATS: u32 = 2;
+
+#[derive(Default)]
+pub(super) struct HeartbeatTimer {
+    replicas: Mutex<BTreeMap<u64, AnyReplica>>,
+}
+
+impl HeartbeatTimer {
+    pub fn add(&self, group: u64, replica: AnyReplica) {
+        lock(&self.replicas).insert(group, replica);
+    }
+
+    pub fn remove(&self, group: u64) {
+        lock(&self.replicas).remove(&group);
+    }
+
+    /// Never returns.
+    pub async fn run(&self, every: Duration) {
+        let mut beat = interval(every);
+        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            beat.tick().await;
+            lock(&self.replicas).values().for_each(|replica| replica.beat(SILENT_BEATS * every));
+        }
+    }
+}
