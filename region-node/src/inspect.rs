@@ -5,7 +5,7 @@ use crate::{
         calls::{Caller, Calls},
         view::{AgentRows, View},
     },
-    region::{NodeContext, RegionHandle},
+    region::{NodeContext, RegionHandle, not_leader},
 };
 use afdg_agent::{
     host::TurnView,
@@ -60,10 +60,6 @@ const LOOKED_AT_MAX: u32 = 20_000;
 
 pub fn storage(error: impl std::fmt::Display) -> GridError {
     GridError::new(Reason::Internal, format!("this node's storage can't be read: {error}"))
-}
-
-pub fn not_leader() -> GridError {
-    GridError::new(Reason::NotLeader, "this replica could not make sure that it leads")
 }
 
 /// Returns `true` if the agent has this type. An empty type selects all but the system types.

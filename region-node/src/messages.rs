@@ -1,8 +1,8 @@
 //! Cancels messages for operators.
 
 use crate::{
-    inspect::{not_leader, queued_message, storage},
-    region::RegionHandle,
+    inspect::{queued_message, storage},
+    region::{RegionHandle, not_leader},
 };
 use afdg_proto::pb::internal::{CancelMessagesRequest, CancelMessagesResponse, QueuedMessage};
 use afdg_region_leader::{MessageView, OperatorCommand};

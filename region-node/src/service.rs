@@ -2,10 +2,8 @@
 //! encodes the results.
 
 use crate::{
-    dead_letters, history,
-    inspect::{self, not_leader},
-    messages, partitions,
-    region::{NodeContext, Outgoing, RegionHandle, ReplyTo},
+    dead_letters, history, inspect, messages, partitions,
+    region::{NodeContext, Outgoing, RegionHandle, ReplyTo, not_leader},
     regions::Regions,
     restore,
     scatter::{self, Scatters},
@@ -54,63 +52,65 @@ const CONNECTION_MESSAGES_MAX: usize = 4 * limits::REGION_IN_FLIGHT_MESSAGES_MAX
 const FRAME_OUTCOMES_MAX: usize = 1_024;
 
 pub struct RegionService {
-    pub regions: Regions,
-    pub node_context: NodeContext,
-    pub scatters: Scatters,
+    regions: Regions,
+    here: NodeContext,
+    scatters: Scatters,
     /// One permit for each page of a search that is being read.
-    pub searches: Arc<Semaphore>,
-    pub snapshots: Snapshots,
+    searches: Arc<Semaphore>,
+    snapshots: Snapshots,
 }
 
 impl RegionService {
-    /// Like [`Self::leading`], for requests that need the region's complete data.
-    fn serving(&self, region: u64) -> Result<RegionHandle, Box<Status>> {
-        let handle = self.leading(region)?;
-        if handle.is_restoring.get() {
-            Err(Box::new(of_grid_error(&restore::in_progress())))
-        } else {
-            Ok(handle)
-        }
+    pub fn new(regions: Regions, here: NodeContext, snapshots: Snapshots) -> Self {
+        let searches = Arc::new(Semaphore::new(search::PAGES_AT_ONCE));
+        Self { regions, here, scatters: Scatters::default(), searches, snapshots }
     }
 
-    /// Returns the region's handle if this replica leads. Otherwise, the error names the leader if it is
-    /// known.
-    fn leading(&self, region: u64) -> Result<RegionHandle, Box<Status>> {
-        let error = |error| Box::new(of_grid_error(&error));
-        let handle = self.regions.get(RegionId(region)).ok_or_else(|| error(not_here(region)))?;
+    /// Like [`Self::serving`], and confirms the leadership, so that the region's rows are up to date.
+    async fn confirmed(&self, region: u64) -> Result<RegionHandle, GridError> {
+        let handle = self.serving(region)?;
+        handle.confirm_leadership().await?;
+        Ok(handle)
+    }
+
+    /// Like [`Self::leading`], for requests that need the region's complete data.
+    fn serving(&self, region: u64) -> Result<RegionHandle, GridError> {
+        let handle = self.leading(region)?;
+        if handle.is_restoring.get() { Err(restore::in_progress()) } else { Ok(handle) }
+    }
+
+    /// Returns the region's handle if this replica leads, as far as it knows. Otherwise, the error names the
+    /// leader if it is known.
+    fn leading(&self, region: u64) -> Result<RegionHandle, GridError> {
+        let handle = self.regions.get(RegionId(region)).ok_or_else(|| not_here(region))?;
         if handle.status().lead.is_mine {
             return Ok(handle);
         }
         let leader = handle.status().lead.leader.unwrap_or(0);
-        Err(error(
-            GridError::new(Reason::NotLeader, "another replica of the region leads")
-                .with("leader_id", leader),
-        ))
-    }
-}
-
-impl RegionService {
-    /// Confirms that this replica leads, then runs `look` on a thread for blocking work, because it reads
-    /// many stored rows.
-    async fn look<T: Send + 'static>(
-        &self,
-        handle: RegionHandle,
-        look: impl FnOnce(&RegionHandle) -> Result<T, GridError> + Send + 'static,
-    ) -> Result<Response<T>, Status> {
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        self.read(move || look(&handle)).await
+        Err(GridError::new(Reason::NotLeader, "another replica of the region leads")
+            .with("leader_id", leader))
     }
 
-    /// Runs `read` on a thread for blocking work.
+    /// Runs `read` on a thread for blocking work, because it reads many stored rows.
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T, GridError> + Send + 'static,
-    ) -> Result<Response<T>, Status> {
-        let found = afdg_runtime::blocking(&self.node_context.world.threads, read).await;
-        let found =
-            found.map_err(|error| of_grid_error(&GridError::new(Reason::Internal, error.to_string())))?;
-        found.map(Response::new).map_err(|error| of_grid_error(&error))
+    ) -> Result<T, GridError> {
+        let found = afdg_runtime::blocking(&self.here.world.threads, read).await;
+        found.map_err(|error| GridError::new(Reason::Internal, error.to_string()))?
     }
+}
+
+/// Handles a request with `handler`, and converts the result for gRPC.
+async fn respond<R, T, F>(request: Request<R>, handler: impl FnOnce(R) -> F) -> Result<Response<T>, Status>
+where
+    F: Future<Output = Result<T, GridError>>,
+{
+    handler(request.into_inner()).await.map(Response::new).map_err(to_status)
+}
+
+fn to_status(error: GridError) -> Status {
+    of_grid_error(&error)
 }
 
 fn not_here(region: u64) -> GridError {
@@ -126,12 +126,7 @@ impl RegionNode for RegionService {
         request: Request<Streaming<ForwardFrame>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
         let (outcomes, waiting) = mpsc::unbounded_channel();
-        tokio::spawn(receive(
-            self.regions.clone(),
-            self.node_context.clone(),
-            request.into_inner(),
-            outcomes,
-        ));
+        tokio::spawn(receive(self.regions.clone(), self.here.clone(), request.into_inner(), outcomes));
         Ok(Response::new(Box::pin(frames(waiting))))
     }
 
@@ -139,23 +134,26 @@ impl RegionNode for RegionService {
         &self,
         request: Request<ListAgentsRequest>,
     ) -> Result<Response<ListAgentsResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        self.look(handle, move |handle| inspect::list_agents(handle, &request)).await
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            self.read(move || inspect::list_agents(&handle, &request)).await
+        })
+        .await
     }
 
     async fn search_agents(
         &self,
         request: Request<SearchAgentsRequest>,
     ) -> Result<Response<SearchAgentsResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        // The semaphore is never closed. The thread holds the permit, because it continues if the request is cancelled.
-        let permit = Arc::clone(&self.searches).acquire_owned().await;
-        self.read(move || {
-            let _permit = permit;
-            search::page(handle.replica.rows().as_ref(), request)
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            // The semaphore is never closed. The thread holds the permit, because it continues if the request is cancelled.
+            let permit = Arc::clone(&self.searches).acquire_owned().await;
+            self.read(move || {
+                let _permit = permit;
+                search::page(handle.replica.rows().as_ref(), request)
+            })
+            .await
         })
         .await
     }
@@ -164,13 +162,13 @@ impl RegionNode for RegionService {
         &self,
         request: Request<ListHistoryRequest>,
     ) -> Result<Response<ListHistoryResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        let agent: AgentRef =
-            request.agent.parse().map_err(|error| of_grid_error(&GridError::malformed("agent", error)))?;
-        let found = handle.history(agent.clone()).await.ok_or_else(|| of_grid_error(&not_leader()))?;
-        self.look(handle, move |handle| {
-            history::with_responses(handle.replica.rows().as_ref(), &agent, found)
+        respond(request, |request| async move {
+            let handle = self.serving(request.region)?;
+            let agent: AgentRef =
+                request.agent.parse().map_err(|error| GridError::malformed("agent", error))?;
+            let found = handle.history(agent.clone()).await.ok_or_else(not_leader)?;
+            handle.confirm_leadership().await?;
+            self.read(move || history::with_responses(handle.replica.rows().as_ref(), &agent, found)).await
         })
         .await
     }
@@ -179,119 +177,124 @@ impl RegionNode for RegionService {
         &self,
         request: Request<GetActivityRequest>,
     ) -> Result<Response<GetActivityResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let traffic = handle.traffic(request.r#type, request.limit as usize).await;
-        let traffic = traffic.ok_or_else(|| of_grid_error(&not_leader()))?;
-        Ok(Response::new(history::activity(request.region, traffic)))
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            let traffic =
+                handle.traffic(request.r#type, request.limit as usize).await.ok_or_else(not_leader)?;
+            Ok(history::activity(request.region, traffic))
+        })
+        .await
     }
 
     async fn await_routes(
         &self,
         request: Request<AwaitRoutesRequest>,
     ) -> Result<Response<AwaitRoutesResponse>, Status> {
-        let (epoch, mut routes) = (request.get_ref().epoch, self.node_context.router.watch_routes());
-        let known = routes.wait_for(|routes| routes.epoch.0 >= epoch).await;
-        known.map_err(|_| of_grid_error(&GridError::new(Reason::Draining, "the node is stopping")))?;
-        Ok(Response::new(AwaitRoutesResponse {}))
+        respond(request, |request| async move {
+            let mut routes = self.here.router.watch_routes();
+            let known = routes.wait_for(|routes| routes.epoch.0 >= request.epoch).await;
+            known.map_err(|_| GridError::new(Reason::Draining, "the node is stopping"))?;
+            Ok(AwaitRoutesResponse {})
+        })
+        .await
     }
 
     async fn read_entity(
         &self,
         request: Request<ReadEntityRequest>,
     ) -> Result<Response<ReadEntityResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let found = inspect::read_entity(&handle, &self.node_context, &request).await;
-        found.map(Response::new).map_err(|error| of_grid_error(&error))
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            inspect::read_entity(&handle, &self.here, &request).await
+        })
+        .await
     }
 
     async fn inspect_agent(
         &self,
         request: Request<InspectAgentRequest>,
     ) -> Result<Response<InspectAgentResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let inspected =
-            inspect::inspect_agent(RegionId(request.region), &handle, &self.node_context, &request).await;
-        inspected.map(Response::new).map_err(|error| of_grid_error(&error))
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            inspect::inspect_agent(RegionId(request.region), &handle, &self.here, &request).await
+        })
+        .await
     }
 
     async fn list_blocked_agents(
         &self,
         request: Request<ListBlockedAgentsRequest>,
     ) -> Result<Response<ListBlockedAgentsResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let limit = request.limit.clamp(1, limits::LIST_BLOCKED_AGENTS_MAX) as usize;
-        let blocked = handle.blocked_agents(request.r#type, limit).await;
-        let (agents, more) = blocked.ok_or_else(|| of_grid_error(&not_leader()))?;
-        let now = handle.elapsed_at(Instant::now());
-        Ok(Response::new(inspect::blocked_agents(agents, more, now)))
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            let limit = request.limit.clamp(1, limits::LIST_BLOCKED_AGENTS_MAX) as usize;
+            let (agents, more) = handle.blocked_agents(request.r#type, limit).await.ok_or_else(not_leader)?;
+            Ok(inspect::blocked_agents(agents, more, handle.elapsed_at(Instant::now())))
+        })
+        .await
     }
 
     async fn find_message(
         &self,
         request: Request<FindMessageRequest>,
     ) -> Result<Response<FindMessageResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        let id = MessageId::from_bytes(&request.message_id)
-            .map_err(|error| of_grid_error(&GridError::malformed("message_id", error)))?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let wait = Duration::from_millis(request.wait_ms.min(limits::CALL_TIMEOUT_MS_MAX));
-        let (known, outcome) =
-            handle.find(id, &request.method, wait).await.ok_or_else(|| of_grid_error(&not_leader()))?;
-        if let Some(known) = known {
-            check_method(id, known.digest, &request.method).map_err(|error| of_grid_error(&error))?;
-        }
-        Ok(Response::new(FindMessageResponse {
-            known: known.is_some(),
-            slot: known.map_or(0, |known| known.slot.0.into()),
-            digest: known.map(|known| known.digest.to_be_bytes().to_vec().into()).unwrap_or_default(),
-            outcome,
-        }))
+        respond(request, |request| async move {
+            let handle = self.serving(request.region)?;
+            let id = MessageId::from_bytes(&request.message_id)
+                .map_err(|error| GridError::malformed("message_id", error))?;
+            handle.confirm_leadership().await?;
+            let wait = Duration::from_millis(request.wait_ms.min(limits::CALL_TIMEOUT_MS_MAX));
+            let (known, outcome) = handle.find(id, &request.method, wait).await.ok_or_else(not_leader)?;
+            if let Some(known) = known {
+                check_method(id, known.digest, &request.method)?;
+            }
+            Ok(FindMessageResponse {
+                known: known.is_some(),
+                slot: known.map_or(0, |known| known.slot.0.into()),
+                digest: known.map(|known| known.digest.to_be_bytes().to_vec().into()).unwrap_or_default(),
+                outcome,
+            })
+        })
+        .await
     }
 
     async fn transfer_leader(
         &self,
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
-        if !handle.replica.members().contains(&request.to_node) {
-            let text = format!("node id:{} has no replica of region {}", request.to_node, request.region);
-            return Err(of_grid_error(
-                &GridError::new(Reason::InvalidRequest, text).with("field", "to_node"),
-            ));
-        }
-        let asked = handle.replica.transfer_leader(request.to_node).await;
-        asked.map_err(|error| of_grid_error(&GridError::new(Reason::NoLeader, error.to_string())))?;
-        Ok(Response::new(TransferLeaderResponse {}))
+        respond(request, |request| async move {
+            let handle = self.leading(request.region)?;
+            if !handle.replica.members().contains(&request.to_node) {
+                let text = format!("node id:{} has no replica of region {}", request.to_node, request.region);
+                return Err(GridError::new(Reason::InvalidRequest, text).with("field", "to_node"));
+            }
+            let asked = handle.replica.transfer_leader(request.to_node).await;
+            asked.map_err(|error| GridError::new(Reason::NoLeader, error.to_string()))?;
+            Ok(TransferLeaderResponse {})
+        })
+        .await
     }
 
     async fn list_dead_letters(
         &self,
         request: Request<ListDeadLettersRequest>,
     ) -> Result<Response<ListDeadLettersResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        self.look(handle, move |handle| dead_letters::list(handle, &request)).await
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            self.read(move || dead_letters::list(&handle, &request)).await
+        })
+        .await
     }
 
     async fn settle_dead_letters(
         &self,
         request: Request<SettleDeadLettersRequest>,
     ) -> Result<Response<SettleDeadLettersResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let settled = dead_letters::settle(&handle, &self.node_context.world, request).await;
-        settled.map(Response::new).map_err(|error| of_grid_error(&error))
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            dead_letters::settle(&handle, &self.here.world, request).await
+        })
+        .await
     }
 
     type ScatterStream = Pin<Box<dyn Stream<Item = Result<ScatterResponse, Status>> + Send>>;
@@ -300,109 +303,115 @@ impl RegionNode for RegionService {
         &self,
         request: Request<Streaming<ScatterRequest>>,
     ) -> Result<Response<Self::ScatterStream>, Status> {
-        let permit = self.scatters.enter().map_err(|error| of_grid_error(&error))?;
+        let permit = self.scatters.enter().map_err(to_status)?;
         let (start, requests) = begun(request.into_inner()).await?;
-        let handle = self.serving(start.region).map_err(|status| *status)?;
-        let pages = scatter::pages(handle, self.node_context.clone(), start, requests, permit);
-        let pages = pages.map_err(|error| of_grid_error(&error))?;
-        Ok(Response::new(Box::pin(pages.map(|page| page.map_err(|error| of_grid_error(&error))))))
+        let handle = self.serving(start.region).map_err(to_status)?;
+        let pages = scatter::pages(handle, self.here.clone(), start, requests, permit);
+        let pages = pages.map_err(to_status)?;
+        Ok(Response::new(Box::pin(pages.map(|page| page.map_err(to_status)))))
     }
 
     async fn list_schedules(
         &self,
         request: Request<ListSchedulesRequest>,
     ) -> Result<Response<ListSchedulesResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        self.look(handle, move |handle| schedules::list(handle, &request)).await
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            self.read(move || schedules::list(&handle, &request)).await
+        })
+        .await
     }
 
     async fn cancel_messages(
         &self,
         request: Request<CancelMessagesRequest>,
     ) -> Result<Response<CancelMessagesResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let cancelled = messages::cancel(&handle, request).await;
-        cancelled.map(Response::new).map_err(|error| of_grid_error(&error))
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            messages::cancel(&handle, request).await
+        })
+        .await
     }
 
     async fn offer_leadership(
         &self,
         request: Request<OfferLeadershipRequest>,
     ) -> Result<Response<OfferLeadershipResponse>, Status> {
-        let here = &self.node_context;
-        let handle = self.regions.get(RegionId(request.get_ref().region));
-        let has_routes = here.routes.borrow().cluster_id.is_some();
-        if handle.is_none() || !has_routes || self.regions.is_stopping() || here.disk_space.is_short() {
-            return Err(of_grid_error(&GridError::new(
-                Reason::NotReady,
-                "this node can't lead the region now",
-            )));
-        }
-        Ok(Response::new(OfferLeadershipResponse { versions: versions_to_wire(&here.versions) }))
+        respond(request, |request| async move {
+            let has_replica = self.regions.get(RegionId(request.region)).is_some();
+            let has_routes = self.here.routes.borrow().cluster_id.is_some();
+            if !has_replica || !has_routes || self.regions.is_stopping() || self.here.disk_space.is_short() {
+                return Err(GridError::new(Reason::NotReady, "this node can't lead the region now"));
+            }
+            Ok(OfferLeadershipResponse { versions: versions_to_wire(&self.here.versions) })
+        })
+        .await
     }
 
     async fn sample_items(
         &self,
         request: Request<SampleItemsRequest>,
     ) -> Result<Response<SampleItemsResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.regions.get(RegionId(request.region)).filter(|handle| handle.replica.is_of_use());
-        let handle = handle.ok_or_else(|| of_grid_error(&not_here(request.region)))?;
-        self.read(move || type_check::sample(handle.replica.rows().as_ref(), &request)).await
+        respond(request, |request| async move {
+            let handle =
+                self.regions.get(RegionId(request.region)).filter(|handle| handle.replica.is_of_use());
+            let handle = handle.ok_or_else(|| not_here(request.region))?;
+            self.read(move || type_check::sample(handle.replica.rows().as_ref(), &request)).await
+        })
+        .await
     }
 
     async fn change_snapshot(
         &self,
         request: Request<ChangeSnapshotRequest>,
     ) -> Result<Response<ChangeSnapshotResponse>, Status> {
-        let request = request.into_inner();
-        let changed = self.snapshots.change(self.regions.get(RegionId(request.region)), request).await;
-        changed.map(|()| Response::new(ChangeSnapshotResponse {})).map_err(|error| of_grid_error(&error))
+        respond(request, |request| async move {
+            self.snapshots.change(self.regions.get(RegionId(request.region)), request).await?;
+            Ok(ChangeSnapshotResponse {})
+        })
+        .await
     }
 
     async fn read_snapshot(
         &self,
         request: Request<ReadSnapshotRequest>,
     ) -> Result<Response<ReadSnapshotResponse>, Status> {
-        let page = self.snapshots.read(&self.node_context.world.threads, request.into_inner()).await;
-        page.map(Response::new).map_err(|error| of_grid_error(&error))
+        respond(request, |request| self.snapshots.read(&self.here.world.threads, request)).await
     }
 
     async fn read_partitions(
         &self,
         request: Request<ReadPartitionsRequest>,
     ) -> Result<Response<ReadPartitionsResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        // A deposed leader would take an offset of its successor for one that is out of range.
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let response = partitions::read(&self.node_context, &handle.replica, request).await;
-        response.map(Response::new).map_err(|error| of_grid_error(&error))
+        respond(request, |request| async move {
+            // A deposed leader would take an offset of its successor for one that is out of range.
+            let handle = self.confirmed(request.region).await?;
+            partitions::read(&self.here, &handle.replica, request).await
+        })
+        .await
     }
 
     async fn restore_region(
         &self,
         request: Request<RestoreRegionRequest>,
     ) -> Result<Response<RestoreRegionResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.leading(request.region).map_err(|status| *status)?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let restored = restore::carry_out(&handle, &self.node_context, request).await;
-        restored.map(Response::new).map_err(|error| of_grid_error(&error))
+        respond(request, |request| async move {
+            let handle = self.leading(request.region)?;
+            handle.confirm_leadership().await?;
+            restore::carry_out(&handle, &self.here, request).await
+        })
+        .await
     }
 
     async fn cancel_schedules(
         &self,
         request: Request<CancelSchedulesRequest>,
     ) -> Result<Response<CancelSchedulesResponse>, Status> {
-        let request = request.into_inner();
-        let handle = self.serving(request.region).map_err(|status| *status)?;
-        handle.replica.linearize().await.map_err(|_| of_grid_error(&not_leader()))?;
-        let cancelled = schedules::cancel(&handle, request).await;
-        cancelled.map(Response::new).map_err(|error| of_grid_error(&error))
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            schedules::cancel(&handle, request).await
+        })
+        .await
     }
 }
 
@@ -413,9 +422,9 @@ const STREAM_BEGINS_WITHIN: Duration = Duration::from_secs(5);
 /// one item for each page that the client requests.
 async fn begun(mut requests: Streaming<ScatterRequest>) -> Result<(ScatterStart, Asked), Status> {
     let first = tokio::time::timeout(STREAM_BEGINS_WITHIN, requests.message()).await;
-    let first = first.map_err(|_| of_grid_error(&GridError::malformed("start", "it has not come")))??;
+    let first = first.map_err(|_| to_status(GridError::malformed("start", "it has not come")))??;
     let start = first.and_then(|first| first.start);
-    let start = start.ok_or_else(|| of_grid_error(&GridError::malformed("start", "it is missing")))?;
+    let start = start.ok_or_else(|| to_status(GridError::malformed("start", "it is missing")))?;
     let further = requests.take_while(|request| std::future::ready(request.is_ok())).map(|_| ());
     Ok((start, futures::stream::iter([()]).chain(further).boxed()))
 }

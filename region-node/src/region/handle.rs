@@ -12,7 +12,7 @@ use afdg_region_leader::{
     Activity, AgentHistory, BlockedAgent, Caller, Input, Known, Measures, OperatorCommand, Traffic,
 };
 use afdg_region_machine::op::Restore;
-use afdg_types::{AgentRef, MessageId};
+use afdg_types::{AgentRef, GridError, MessageId, Reason};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot, watch},
@@ -67,6 +67,11 @@ impl RegionHandle {
 
     pub fn status(&self) -> RegionStatus {
         *self.status.borrow()
+    }
+
+    /// Confirms that this replica leads, and waits until its rows include everything that was acknowledged before.
+    pub async fn confirm_leadership(&self) -> Result<(), GridError> {
+        self.replica.linearize().await.map_err(|_| not_leader())
     }
 
     /// Refuses messages from now on. Admitted messages are finished.
@@ -152,6 +157,11 @@ impl RegionHandle {
         };
         Some((known, outcome.map(|outgoing| outgoing.outcome)))
     }
+}
+
+/// Returns the error of a request that only a confirmed leader can handle.
+pub fn not_leader() -> GridError {
+    GridError::new(Reason::NotLeader, "this replica could not make sure that it leads")
 }
 
 /// Returns a caller that can't be cancelled.

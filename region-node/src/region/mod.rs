@@ -35,7 +35,7 @@ mod starting;
 mod turns;
 
 pub use event::Hold;
-pub use handle::{HoldGuard, RegionHandle};
+pub use handle::{HoldGuard, RegionHandle, not_leader};
 pub use node_context::NodeContext;
 pub use owner::start;
 pub use reply_to::{Outgoing, ReplyTo};

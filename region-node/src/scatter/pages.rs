@@ -2,8 +2,8 @@
 
 use super::walk::{Found, Selection};
 use crate::{
-    inspect::{not_leader, storage},
-    region::{NodeContext, Outgoing, RegionHandle, ReplyTo},
+    inspect::storage,
+    region::{NodeContext, Outgoing, RegionHandle, ReplyTo, not_leader},
 };
 use afdg_proto::{
     pb::internal::{Outcome, ScatterOutcome, ScatterResponse, outcome},
@@ -276,7 +276,7 @@ impl Pages {
     /// Runs the next step of the walk, which begins at the key `row`. Confirms leadership first, so that the
     /// rows are up to date.
     async fn find_from(&mut self, row: Vec<u8>) -> Result<(), GridError> {
-        self.handle.replica.linearize().await.map_err(|_| not_leader())?;
+        self.handle.confirm_leadership().await?;
         let (selection, rows) = (Arc::clone(&self.selection), Arc::clone(self.handle.replica.rows()));
         let find = move || selection.find(rows.as_ref(), row, FOUND_AGENTS_MAX, READ_ROWS_MAX);
         let found = afdg_runtime::blocking(&self.node_context.world.threads, find).await;

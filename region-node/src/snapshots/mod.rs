@@ -3,8 +3,7 @@
 mod content;
 
 use crate::{
-    inspect::not_leader,
-    region::{Hold, RegionHandle},
+    region::{Hold, RegionHandle, not_leader},
     restore::in_progress,
 };
 use afdg_proto::pb::{
@@ -102,7 +101,7 @@ impl Snapshots {
     }
 
     async fn prepare(&self, handle: &RegionHandle, key: Key) -> Result<(), GridError> {
-        handle.replica.linearize().await.map_err(|_| not_leader())?;
+        handle.confirm_leadership().await?;
         if handle.is_restoring.get() {
             return Err(in_progress());
         }
@@ -134,7 +133,7 @@ impl Snapshots {
     async fn confirm(&self, handle: &RegionHandle, key: Key) -> Result<(), GridError> {
         let kept = self.lock().get_mut(&key).map(|kept| (kept.mark.clone(), kept.pause.take()));
         let (mark, _pause) = kept.ok_or_else(|| lost(key))?;
-        handle.replica.linearize().await.map_err(|_| not_leader())?;
+        handle.confirm_leadership().await?;
         if handle.replica.rows().mark() == mark { Ok(()) } else { Err(has_changed(key)) }
     }
 
