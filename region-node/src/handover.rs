@@ -61,7 +61,7 @@ pub async fn before_stopping(
     handle: RegionHandle,
 ) -> Option<HoldGuard> {
     let next = best_follower(here, region, &handle.replica)?;
-    let program = here.programs(region).0.remove(&next).filter(|program| *program != here.versions)?;
+    let program = here.programs(region).0.remove(&next).filter(|program| *program != here.hosted.versions)?;
     let hold = handle.hold(Hold::Admission);
     finish_turns(here, &handle.replica, &program).await;
     Some(hold)
@@ -78,11 +78,11 @@ pub fn best_follower(here: &NodeContext, region: RegionId, replica: &RegionRepli
 /// Returns `true` if `node` would be a worse leader than this node.
 pub async fn is_worse(here: &NodeContext, region: RegionId, replica: &RegionReplica, node: NodeId) -> bool {
     let programs = here.programs(region);
-    let Some(program) = programs.0.get(&node).filter(|program| **program != here.versions) else {
+    let Some(program) = programs.0.get(&node).filter(|program| **program != here.hosted.versions) else {
         return false;
     };
     let turns = versions_of(&read_turns(here, replica).await);
-    programs.missing(program, &turns) > programs.missing(&here.versions, &turns)
+    programs.missing(program, &turns) > programs.missing(&here.hosted.versions, &turns)
 }
 
 /// Returns whether a handover has succeeded, or `None` if none was attempted.
@@ -111,7 +111,7 @@ async fn find_better(
     turns: &TurnVersions,
 ) -> Option<(NodeId, ProgramVersions)> {
     let programs = Some(here.programs(region)).filter(|programs| !programs.are_equal())?;
-    let (routes, own) = (here.router.routes(), programs.missing(&here.versions, turns));
+    let (routes, own) = (here.router.routes(), programs.missing(&here.hosted.versions, turns));
     let is_live = |node: &NodeId| routes.nodes.get(node).is_some_and(|node| node.live);
     let mut better: Vec<_> =
         programs.0.iter().map(|(node, program)| (programs.missing(program, turns), *node)).collect();
@@ -170,7 +170,7 @@ fn need_this_node(here: &NodeContext, turns: &Turns, next: &ProgramVersions) -> 
         let hosts = |program: &ProgramVersions| {
             program.get(name).is_some_and(|hosted| hosted.numbers.contains(number))
         };
-        hosts(&here.versions) && !hosts(next)
+        hosts(&here.hosted.versions) && !hosts(next)
     })
 }
 

@@ -3,13 +3,13 @@
 
 use crate::{
     RegionNodeConfig,
-    cache::RowCache,
     hops::Hops,
     metrics::Measured,
     regions::Regions,
-    server::{self, RegionNodeError, listen_error},
+    server::{self, RegionNodeError},
+    storage::Storage,
 };
-use afdg_replication::{DiskSpace, ReplicaHost};
+use afdg_replication::ReplicaHost;
 use afdg_router::Router;
 use afdg_runtime::{Audience, Http2Limits, OnEnd, Tasks, World, close_silent, probe_routes};
 use std::{
@@ -46,7 +46,8 @@ pub async fn start(
     world: &World,
     tasks: &Tasks,
     regions: &Regions,
-    (disk_space, cache, hops): (&DiskSpace, &Arc<RowCache>, &Arc<Hops>),
+    storage: &Storage,
+    hops: &Arc<Hops>,
 ) -> Result<Health<impl HealthCheck>, RegionNodeError> {
     let (reporter, service) = tonic_health::server::health_reporter();
     begin(&reporter).await;
@@ -56,14 +57,12 @@ pub async fn start(
     let address = match &config.health_listen {
         None => None,
         Some(address) => {
-            let listener = world.net.bind(address, Audience::Probes).await.map_err(listen_error(address))?;
-            let bound = listener.local_address().map_err(listen_error(address))?;
+            let (listener, bound) = server::listen(world, address, Audience::Probes).await?;
             let measured = Measured {
                 regions: regions.clone(),
                 replica_host: Arc::clone(&replica_host),
                 router: Arc::clone(&node_router),
-                cache: Arc::clone(cache),
-                disk_space: disk_space.clone(),
+                storage: storage.clone(),
                 world: world.clone(),
                 hops: Arc::clone(hops),
             };

@@ -1,9 +1,34 @@
-//! Describes the agent types of this node's program for the catalog.
+//! The agent types of this node's program: what runs them, and their description for the catalog.
 
-use afdg_agent::host::TypeDescription;
+use crate::{executor::threads::HandlerThreads, system_types::WithSystemTypes};
+use afdg_agent::host::{AgentHost, TypeDescription};
 use afdg_catalog_client::{MethodInfo, TypeInfo};
+use afdg_region_leader::Program;
+use afdg_runtime::World;
 use afdg_types::{HostedVersions, ProgramVersions, TypeLimits};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The agent types that a node runs: those of its program, and the system types. Cheap to clone.
+#[derive(Clone)]
+pub struct Hosted {
+    pub host: Arc<dyn AgentHost>,
+    /// The types as leaders see them.
+    pub program: Arc<Program>,
+    /// The versions that the node reports, which exclude the system types.
+    pub versions: Arc<ProgramVersions>,
+    pub handler_threads: HandlerThreads,
+}
+
+impl Hosted {
+    pub fn new(host: Arc<dyn AgentHost>, world: &World) -> Self {
+        let versions = Arc::new(versions(&host.types()));
+        let host = Arc::new(WithSystemTypes::new(host));
+        let types = host.types();
+        let names = types.iter().map(|hosted| hosted.name.as_str());
+        let handler_threads = HandlerThreads::new(Arc::clone(&world.serving), names);
+        Self { host, program: Arc::new(Program::new(&types)), versions, handler_threads }
+    }
+}
 
 /// Returns the newest version of each type, by name.
 pub fn newest(types: &[TypeDescription]) -> BTreeMap<&str, &TypeDescription> {
@@ -13,7 +38,7 @@ pub fn newest(types: &[TypeDescription]) -> BTreeMap<&str, &TypeDescription> {
     types.iter().filter(is_newest).map(|description| (description.name.as_str(), description)).collect()
 }
 
-pub fn versions(types: &[TypeDescription]) -> ProgramVersions {
+fn versions(types: &[TypeDescription]) -> ProgramVersions {
     let versions = newest(types).into_iter().map(|(name, newest)| {
         let numbers = types.iter().filter(|other| other.name == name).map(|other| other.version).collect();
         (name.to_owned(), HostedVersions { numbers, is_eager: newest.is_eager })

@@ -170,7 +170,7 @@ async fn read_committed<T, F: Future<Output = Result<T, InspectError>>>(
         region,
         agent: agent.clone(),
         rows: Arc::clone(handle.replica.rows()),
-        cache: Arc::clone(&node_context.cache),
+        cache: Arc::clone(&node_context.storage.cache),
     };
     let mut attempts = 1;
     loop {
@@ -194,7 +194,7 @@ async fn read_committed<T, F: Future<Output = Result<T, InspectError>>>(
             tracer: Default::default(),
             lacks_version: false,
         };
-        let (router, program) = (Arc::clone(&node_context.router), Arc::clone(&node_context.program));
+        let (router, program) = (Arc::clone(&node_context.router), Arc::clone(&node_context.hosted.program));
         let view = Arc::new(View::of_read(rows.clone(), Calls::new(caller, router, program, None)));
         let shown = read(Arc::clone(&view) as Arc<dyn TurnView>).await;
         // A turn that is committed between two reads can make them fail, or contradict each other.

@@ -31,6 +31,7 @@ mod server;
 mod service;
 mod snapshots;
 mod steps;
+mod storage;
 mod system_types;
 pub mod type_check;
 

@@ -4,9 +4,9 @@
 //! Each name contains its unit. Agents' keys are never used as
 //! labels, because the number of time series must not grow with the number of agents.
 
-use crate::{cache::RowCache, hops::Hops, partitions, regions::Regions};
+use crate::{hops::Hops, partitions, regions::Regions, storage::Storage};
 use afdg_region_leader::Measures;
-use afdg_replication::{DiskSpace, Follower, ReplicaHost};
+use afdg_replication::{Follower, ReplicaHost};
 use afdg_router::Router;
 use afdg_runtime::{Measure, World, put_gauge, put_gauges, put_security};
 use afdg_types::RegionId;
@@ -69,9 +69,8 @@ pub struct Measured {
     /// Set once the node's data is open.
     pub replica_host: Arc<OnceLock<ReplicaHost>>,
     pub router: Arc<OnceLock<Router>>,
-    pub cache: Arc<RowCache>,
+    pub storage: Storage,
     pub hops: Arc<Hops>,
-    pub disk_space: DiskSpace,
     pub world: World,
 }
 
@@ -86,9 +85,9 @@ impl Measured {
     async fn registry(&self) -> Registry {
         let mut registry = Registry::default();
         put_security(&mut registry, &self.world);
-        self.disk_space.put(&mut registry);
+        self.storage.disk_space.put(&mut registry);
         self.hops.put(&mut registry);
-        put_gauge(&mut registry, "afdg_cache_bytes", "Memory of cached rows", self.cache.bytes());
+        put_gauge(&mut registry, "afdg_cache_bytes", "Memory of cached rows", self.storage.cache.bytes());
         if let Some(replica_host) = self.replica_host.get() {
             replica_host.put_metrics(&mut registry);
         }

@@ -4,7 +4,7 @@
 use crate::{
     handover,
     region::{self, NodeContext, RegionHandle},
-    replica::{CachedRegionMachine, NoObserver},
+    replica::NoObserver,
 };
 use afdg_catalog_client::{RouteRegion, Routes};
 use afdg_replication::{Addresses, ReplicaHost, StartError};
@@ -273,9 +273,7 @@ async fn recover(regions: &Regions, node_context: &NodeContext, route: &RouteReg
     }
     tracing::warn!(region = %route.id, "this node's replica continues without the others, which are lost");
     regions.remove(route.id);
-    let machine =
-        CachedRegionMachine::new(route.id, Arc::clone(&node_context.cache), node_context.format_version)
-            .with_readers(&node_context.readers);
+    let machine = node_context.storage.machine(route.id);
     let is_restoring = machine.is_restoring();
     match handle.replica.continue_alone(machine, Box::new(NoObserver)).await {
         Ok(replica) => {
@@ -333,9 +331,7 @@ async fn start_replica(
     node_context: &NodeContext,
     region: RegionId,
 ) {
-    let machine =
-        CachedRegionMachine::new(region, Arc::clone(&node_context.cache), node_context.format_version)
-            .with_readers(&node_context.readers);
+    let machine = node_context.storage.machine(region);
     let is_restoring = machine.is_restoring();
     match afdg_replication::Replica::start(replica_host, region.0, machine, Box::new(NoObserver)).await {
         Ok(replica) => {
@@ -445,7 +441,7 @@ async fn give_away_lead(
     is_live: impl Fn(&NodeId) -> bool,
 ) -> bool {
     let is_cut_off = catalog_is_heard && !is_live(&node_context.node);
-    if !is_cut_off && !node_context.disk_space.is_short() {
+    if !is_cut_off && !node_context.storage.disk_space.is_short() {
         return false;
     }
     let Some(handle) = regions.get(route.id).filter(|handle| handle.status().lead.is_mine) else {

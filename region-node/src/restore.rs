@@ -96,8 +96,8 @@ fn check_request(request: &RestoreRegionRequest, routes: &Routes) -> Result<(), 
 }
 
 fn check_room(handle: &RegionHandle, here: &NodeContext) -> Result<(), GridError> {
-    if here.disk_space.is_short() || !handle.replica.majority_has_disk_space() {
-        return Err(disk_space::refusal(&here.disk_space));
+    if here.storage.disk_space.is_short() || !handle.replica.majority_has_disk_space() {
+        return Err(disk_space::refusal(&here.storage.disk_space));
     }
     match handle.replica.storage_is_behind() {
         true => Err(GridError::new(Reason::Overloaded, "the node's checkpoints are behind")),

@@ -340,10 +340,14 @@ impl RegionNode for RegionService {
         respond(request, |request| async move {
             let has_replica = self.regions.get(RegionId(request.region)).is_some();
             let has_routes = self.here.routes.borrow().cluster_id.is_some();
-            if !has_replica || !has_routes || self.regions.is_stopping() || self.here.disk_space.is_short() {
+            if !has_replica
+                || !has_routes
+                || self.regions.is_stopping()
+                || self.here.storage.disk_space.is_short()
+            {
                 return Err(GridError::new(Reason::NotReady, "this node can't lead the region now"));
             }
-            Ok(OfferLeadershipResponse { versions: versions_to_wire(&self.here.versions) })
+            Ok(OfferLeadershipResponse { versions: versions_to_wire(&self.here.hosted.versions) })
         })
         .await
     }

@@ -50,7 +50,7 @@ pub async fn read(
     if request.wait_ms == 0 {
         return Ok(read_now(here, replica, &request, &ids).await);
     }
-    let mut watch = here.readers.watch(ids.iter().flatten().copied().collect())?;
+    let mut watch = here.storage.readers.watch(ids.iter().flatten().copied().collect())?;
     let first = read_now(here, replica, &request, &ids).await;
     let bytes = first.results.iter().map(|result| result.batches.len()).sum();
     let missing = (request.bytes_min.max(1) as usize).saturating_sub(bytes);
@@ -81,7 +81,7 @@ async fn read_now(
     request: &ReadPartitionsRequest,
     ids: &[Result<PartitionId, GridError>],
 ) -> ReadPartitionsResponse {
-    let _permit = here.readers.loading.acquire().await;
+    let _permit = here.storage.readers.loading.acquire().await;
     let (mut response, mut bytes) = (ReadPartitionsResponse::default(), 0);
     for (read, id) in request.reads.iter().zip(ids) {
         let left = READ_BYTES_MAX.min(request.bytes_max as usize).saturating_sub(bytes);

@@ -224,7 +224,7 @@ impl EffectRunner {
             region: self.region,
             agent: agent.clone(),
             rows: Arc::clone(self.replica.rows()),
-            cache: Arc::clone(&self.here.cache),
+            cache: Arc::clone(&self.here.storage.cache),
         }
     }
 

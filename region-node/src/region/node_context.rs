@@ -1,16 +1,11 @@
 //! What a region needs from its node.
 
-use crate::{
-    cache::RowCache, executor::threads::HandlerThreads, fail_points::FailPoints, hops::Hops,
-    partitions::Readers,
-};
-use afdg_agent::host::AgentHost;
+use crate::{fail_points::FailPoints, hops::Hops, hosted::Hosted, storage::Storage};
 use afdg_catalog_client::Routes;
-use afdg_region_leader::{NodeLoad, Now, Program};
-use afdg_replication::DiskSpace;
+use afdg_region_leader::{NodeLoad, Now};
 use afdg_router::Router;
 use afdg_runtime::{Tasks, World};
-use afdg_types::{NodeId, ProgramVersions, RegionId, RegionPrograms};
+use afdg_types::{NodeId, RegionId, RegionPrograms};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 
@@ -21,21 +16,14 @@ pub struct NodeContext {
     pub world: World,
     /// Origin of the monotonic time that leaders use.
     pub started: Instant,
-    pub host: Arc<dyn AgentHost>,
-    pub program: Arc<Program>,
-    pub versions: Arc<ProgramVersions>,
-    /// The newest format version that this node can read.
-    pub format_version: u32,
+    pub tasks: Tasks,
+    pub hosted: Hosted,
+    pub storage: Storage,
     pub router: Arc<Router>,
     pub routes: watch::Receiver<Arc<Routes>>,
-    pub cache: Arc<RowCache>,
     pub load: NodeLoad,
-    pub readers: Arc<Readers>,
     pub hops: Arc<Hops>,
-    pub handler_threads: HandlerThreads,
     pub fail_points: FailPoints,
-    pub tasks: Tasks,
-    pub disk_space: DiskSpace,
 }
 
 impl NodeContext {
@@ -47,7 +35,7 @@ impl NodeContext {
             replicas.filter_map(|node| Some((node, routes.programs.get(&node)?.clone()))).collect(),
         );
         // The routes may still describe this node's previous program.
-        programs.0.insert(self.node, Arc::clone(&self.versions));
+        programs.0.insert(self.node, Arc::clone(&self.hosted.versions));
         programs
     }
 

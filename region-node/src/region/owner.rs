@@ -438,13 +438,13 @@ impl Owner {
     }
 
     fn update_condition(&mut self) {
-        let is_short = self.here.disk_space.is_short() || !self.replica.majority_has_disk_space();
+        let is_short = self.here.storage.disk_space.is_short() || !self.replica.majority_has_disk_space();
         let condition = Condition {
             is_draining: self.is_draining,
             is_handing_over: self.holds.contains(&Hold::Admission),
             is_paused: self.holds.contains(&Hold::Proposals),
             is_storage_behind: self.replica.storage_is_behind(),
-            disk_full: is_short.then(|| disk_space::refusal(&self.here.disk_space)),
+            disk_full: is_short.then(|| disk_space::refusal(&self.here.storage.disk_space)),
         };
         if condition != self.condition {
             self.condition = condition.clone();

@@ -52,7 +52,7 @@ impl StaleReads {
     ) -> Self {
         let (handlers, current_at, is_catching_up) = Default::default();
         let (waiting, running) = Default::default();
-        let program = Program::clone(&here.program);
+        let program = Program::clone(&here.hosted.program);
         Self {
             region,
             replica,
@@ -142,7 +142,7 @@ impl StaleReads {
             region: self.region,
             agent: call.agent.clone(),
             rows: Arc::clone(self.replica.rows()),
-            cache: Arc::clone(&self.here.cache),
+            cache: Arc::clone(&self.here.storage.cache),
         };
         let start = StartRead {
             number: Default::default(),

@@ -126,12 +126,16 @@ impl RunningTask {
             origin: turn.origin.with_trace(span.context()),
             tracer: here.world.tracer.clone(),
         };
-        let calls =
-            Calls::new(caller, Arc::clone(&here.router), Arc::clone(&here.program), Some(handle.clone()));
-        let is_reentrant = !is_inner && here.program.is_reentrant(agent.agent_type());
+        let calls = Calls::new(
+            caller,
+            Arc::clone(&here.router),
+            Arc::clone(&here.hosted.program),
+            Some(handle.clone()),
+        );
+        let is_reentrant = !is_inner && here.hosted.program.is_reentrant(agent.agent_type());
         let reentry = is_reentrant.then(|| Arc::new(Reentry::default()));
         let run = run_turn(
-            (Arc::clone(&here.host), here.handler_threads.clone()),
+            (Arc::clone(&here.hosted.host), here.hosted.handler_threads.clone()),
             handle,
             turn,
             View::of_turn(rows, overlay, calls.clone()).with_reentry(reentry.clone()),
@@ -327,7 +331,7 @@ impl RunningRead {
                 lacks_version: false,
             };
             self.lock().1 = Instant::now();
-            let calls = Calls::new(caller, Arc::clone(&here.router), Arc::clone(&here.program), None);
+            let calls = Calls::new(caller, Arc::clone(&here.router), Arc::clone(&here.hosted.program), None);
             let view = Arc::new(match overlay.is_empty() {
                 true => View::of_read(rows.clone(), calls),
                 // Only if a bug is planted.
@@ -335,8 +339,8 @@ impl RunningRead {
             });
             let wait = thread_wait.clone();
             let run = executor::run(
-                &here.handler_threads,
-                Arc::clone(&here.host),
+                &here.hosted.handler_threads,
+                Arc::clone(&here.hosted.host),
                 turn.clone(),
                 Arc::clone(&view),
                 self.limit_ms,

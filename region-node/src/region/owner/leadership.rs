@@ -87,7 +87,7 @@ impl Owner {
             term,
             leadership,
             seed: self.here.world.entropy.random_u64(),
-            program: Arc::clone(&self.here.program),
+            program: Arc::clone(&self.here.hosted.program),
             node_load: self.here.load.clone(),
             cluster: self.cluster.clone(),
             condition: self.condition.clone(),
