@@ -22,6 +22,6 @@ mod service;
 
 pub use copy_in::{CopyIn, Receiving};
 pub use copy_out::CopiesOut;
-pub use link::{Client, Links, RequestError};
+pub use link::{Client, Links};
 pub(crate) use network::{Acknowledged, PeerNetworks};
 pub use service::{COPIES_ROWS, GroupHandler, PeerEndpoint, PeerService};
