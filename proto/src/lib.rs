@@ -34,8 +34,12 @@ pub mod rules;
 pub mod status;
 pub mod topics;
 pub mod versions;
+pub mod wire;
 
 /// Serialized descriptors of the package `afdg.v1`, for server reflection.
 pub const PUBLIC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.bin"));
 /// Serialized descriptors of the administration API without backups, for the console.
 pub const ADMIN_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/admin.bin"));
+/// Serialized descriptors of all packages, for tests that compare code with the `.proto` files.
+#[doc(hidden)]
+pub const ALL_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/all.bin"));

@@ -5,7 +5,7 @@ use crate::{
         calls::{Caller, Calls},
         view::{AgentRows, View},
     },
-    region::{NodeContext, RegionHandle},
+    region::{NodeContext, RegionHandle, not_leader},
 };
 use afdg_agent::{
     host::TurnView,
@@ -60,10 +60,6 @@ const LOOKED_AT_MAX: u32 = 20_000;
 
 pub fn storage(error: impl std::fmt::Display) -> GridError {
     GridError::new(Reason::Internal, format!("this node's storage can't be read: {error}"))
-}
-
-pub fn not_leader() -> GridError {
-    GridError::new(Reason::NotLeader, "this replica could not make sure that it leads")
 }
 
 /// Returns `true` if the agent has this type. An empty type selects all but the system types.
@@ -174,7 +170,7 @@ async fn read_committed<T, F: Future<Output = Result<T, InspectError>>>(
         region,
         agent: agent.clone(),
         rows: Arc::clone(handle.replica.rows()),
-        cache: Arc::clone(&node_context.cache),
+        cache: Arc::clone(&node_context.storage.cache),
     };
     let mut attempts = 1;
     loop {
@@ -198,7 +194,7 @@ async fn read_committed<T, F: Future<Output = Result<T, InspectError>>>(
             tracer: Default::default(),
             lacks_version: false,
         };
-        let (router, program) = (Arc::clone(&node_context.router), Arc::clone(&node_context.program));
+        let (router, program) = (Arc::clone(&node_context.router), Arc::clone(&node_context.hosted.program));
         let view = Arc::new(View::of_read(rows.clone(), Calls::new(caller, router, program, None)));
         let shown = read(Arc::clone(&view) as Arc<dyn TurnView>).await;
         // A turn that is committed between two reads can make them fail, or contradict each other.
