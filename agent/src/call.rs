@@ -11,7 +11,7 @@ use std::{fmt, marker::PhantomData};
 /// Nothing is sent until the call is passed to [`Context::call`](crate::Context::call),
 /// [`Context::call_all`](crate::Context::call_all), [`Context::send`](crate::Context::send) or, in tests,
 /// [`TestGrid::call`](crate::testing::TestGrid::call). That method also reports an invalid key or a request
-/// that is too large.
+/// that is too large. Programs outside the grid pass calls to the crate `afdg-client`.
 ///
 /// ```
 /// # use afdg_agent::{AgentError, Context, Schedule};
@@ -94,6 +94,20 @@ impl<R: Message + Default> Call<R> {
         R::decode(answer).map_err(|error| {
             CallError::grid(Reason::Internal, format!("the called agent's response can't be read: {error}"))
         })
+    }
+}
+
+impl<R> Call<R> {
+    /// Returns the agent, the method and the encoded request.
+    #[doc(hidden)] // For afdg-client.
+    pub fn into_parts(self) -> Result<(AgentRef, String, Bytes), CallError> {
+        self.target.map(|Target { agent, method, request }| (agent, method, request))
+    }
+}
+
+impl<R> Clone for Call<R> {
+    fn clone(&self) -> Self {
+        Self { target: self.target.clone(), response: PhantomData }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod calls;
 mod changes;
+mod client;
 mod decoders;
 mod dependencies;
 mod limits;

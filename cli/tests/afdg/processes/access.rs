@@ -4,6 +4,7 @@ use crate::processes::{
     AFDG, metrics,
     tls::{CATALOG_NAME, connect, connect_options, listen, start_with_tls, with_token},
 };
+use afdg_example_counter::v1::{CounterCalls, GetRequest};
 use afdg_proto::{
     pb::{
         admin::{
@@ -171,6 +172,7 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
 
     keep_to_its_keys(&acme).await?;
     check_tokens(&anonymous).await?;
+    the_rust_client_identifies_itself(&extension, &certificates).await?;
 
     let rotation = tokio::spawn(rotate_token(anonymous.clone(), certificates.join("tokens")));
 
@@ -319,6 +321,23 @@ async fn check_tokens(anonymous: &Client) -> Result<()> {
     }
     for token in ["third", "", "a.b.c", &"x".repeat(4_000)] {
         refused("a wrong token", with(token).call(OWN, "Get").await, Reason::NotAuthenticated)?;
+    }
+    Ok(())
+}
+
+async fn the_rust_client_identifies_itself(extension: &str, certificates: &Path) -> Result<()> {
+    let with = |folder: &str| afdg_client::Client::builder([extension]).tls(certificates.join(folder));
+    let get = |key| CounterCalls::get(key, GetRequest::default());
+    let (by_certificate, by_token) = (with("clients/acme").build()?, with(".").token("first").build()?);
+    ensure!(by_certificate.call(get("acme-1")).await?.value > 0);
+    ensure!(by_token.call(get("evil-1")).await?.value == 1);
+    for (client, reason) in [
+        (by_certificate, "ACCESS_DENIED"),
+        (with(".").build()?, "ACCESS_DENIED"),
+        (with(".").token("third").build()?, "NOT_AUTHENTICATED"),
+    ] {
+        let result = client.call(get("evil-1")).await;
+        ensure!(result.as_ref().is_err_and(|error| error.reason() == reason), "{result:?}");
     }
     Ok(())
 }

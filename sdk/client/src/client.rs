@@ -1,0 +1,106 @@
+//! The entry point of all requests.
+
+use crate::{
+    Call, CallBuilder, ClientBuilder, ConfigError, Error, Producer, Reader, SendBuilder, Start,
+    internal::{Endpoints, Failure, Identified, Retries},
+    message, reader,
+};
+use prost::Message;
+use std::{sync::Arc, time::Duration};
+use tonic::{Request, Response, Status};
+
+/// A client of one grid. Cheap to clone: all clones share their connections.
+#[derive(Clone, Debug)]
+pub struct Client {
+    endpoints: Arc<Endpoints>,
+    timeout: Duration,
+}
+
+impl Client {
+    /// Creates a client of one endpoint, with default settings. See [`Client::builder`].
+    pub fn new(endpoint: impl Into<String>) -> Result<Self, ConfigError> {
+        Self::builder([endpoint]).build()
+    }
+
+    /// Returns the settings for a client of these extensions, which must belong to the same grid.
+    ///
+    /// An endpoint is `host:port`, `http://host:port` or `https://host:port`. The client uses the first endpoint
+    /// until an attempt fails there, and then the next one.
+    pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> ClientBuilder {
+        ClientBuilder::new(endpoints.into_iter().map(Into::into).collect())
+    }
+
+    /// Returns a clone whose requests have this timeout, for all of their attempts together. The default is 30 s.
+    ///
+    /// Timeouts above 12 hours are reduced to 12 hours, because a grid forgets idempotency keys after 24.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    /// Calls an agent. Awaiting the builder returns the agent's response.
+    pub fn call<R: Message + Default + 'static>(&self, call: Call<R>) -> CallBuilder<R> {
+        CallBuilder::new(self.clone(), call)
+    }
+
+    /// Sends a message without waiting for its turn. Awaiting the builder returns once the grid has accepted the
+    /// message, which then takes effect exactly once or becomes a dead letter.
+    pub fn send<R: Message + Default + 'static>(&self, call: Call<R>) -> SendBuilder<R> {
+        SendBuilder::new(self.clone(), call)
+    }
+
+    /// Waits for the result of an earlier call or send with this idempotency key. Never starts a turn.
+    ///
+    /// `call` names the agent and the method. Its request is ignored.
+    ///
+    /// # Errors
+    ///
+    /// The reason is `NOT_FOUND` if the grid knows no such message. The outcome of an error refers to the earlier
+    /// message, and is never [`NoEffect`](crate::Outcome::NoEffect).
+    pub async fn attach<R: Message + Default>(
+        &self,
+        call: Call<R>,
+        idempotency_key: &str,
+    ) -> Result<R, Error> {
+        message::attach(self, call, idempotency_key).await
+    }
+
+    /// Creates a producer of records for a topic.
+    pub fn producer(&self, topic: impl Into<String>) -> Producer {
+        Producer::new(self.clone(), topic.into())
+    }
+
+    /// Creates a reader of one partition of a topic. Its first read resolves `start`.
+    pub fn reader(&self, topic: impl Into<String>, partition: u32, start: Start) -> Reader {
+        Reader::new(self.clone(), topic.into(), partition, start)
+    }
+
+    /// Returns the number of a topic's partitions. Needs the permission to read the topic.
+    pub async fn partitions(&self, topic: &str) -> Result<u32, Error> {
+        reader::partitions(self, topic).await
+    }
+
+    pub(crate) fn of(endpoints: Endpoints, timeout: Duration) -> Self {
+        Self { endpoints: Arc::new(endpoints), timeout }
+    }
+
+    /// Returns a clone for a request that the grid holds for `wait` on purpose.
+    pub(crate) fn waiting(&self, wait: Duration) -> Self {
+        self.with_timeout(self.timeout.saturating_add(wait))
+    }
+
+    /// Sends an idempotent request until its result is final or the timeout has passed.
+    ///
+    /// Each attempt gets all of the remaining time. When an attempt times out, the grid cancels the calls that its
+    /// turn waits for, so a shorter limit would make slow turns fail.
+    pub(crate) async fn request<Q: Clone, T, F>(
+        &self,
+        message: Q,
+        send: impl Fn(Identified, Request<Q>) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.endpoints.request(Retries::within(self.timeout), message, send, |_, _| {}).await
+    }
+}

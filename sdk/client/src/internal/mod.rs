@@ -1,0 +1,14 @@
+//! The client's connections and retry loop, for AFDG's own tools, which also use other services and streams.
+
+mod endpoints;
+mod failure;
+mod retries;
+mod token;
+mod transport;
+
+pub use endpoints::Endpoints;
+pub(crate) use failure::is_transient;
+pub use failure::{Failure, error_with_causes};
+pub use retries::Retries;
+pub use token::{Identified, ShowToken};
+pub use transport::{CONNECT_TIMEOUT, InvalidSetting, is_local, transport};

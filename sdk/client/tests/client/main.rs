@@ -1,0 +1,8 @@
+//! The client against a scripted server.
+
+#![allow(clippy::unwrap_used)]
+
+mod connections;
+mod messages;
+mod mock;
+mod topics;
