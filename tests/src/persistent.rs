@@ -1,45 +1,39 @@
-//! A client that repeats a call under its idempotency key until its outcome is known.
+//! Calls any gRPC method with the retries of `afdg-client`, and counts them.
 
-use crate::client::{Client, with_key};
-use afdg_proto::status::to_call_error;
-use afdg_types::{AgentError, CallError, Retry};
+use afdg_client::internal::{Endpoints, Failure, Retries, ShowToken, transport};
+use afdg_types::{AgentError, CallError};
 use anyhow::{Context, bail};
 use prost::Message;
 use std::{
-    sync::atomic::{AtomicU64, AtomicUsize, Ordering},
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
-use tokio::time::Instant;
-use tonic::{Request, Status};
+use tonic::{Request, Status, client::Grpc, codegen::http::uri::PathAndQuery, metadata::AsciiMetadataValue};
 
-/// Default deadline of one attempt. Until then, the grid retries by itself.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
-/// Additional time that the client waits for a response after the deadline.
-const ANSWER_GRACE: Duration = Duration::from_secs(1);
-/// How long a call is repeated before it fails.
-const CALL_LIMIT: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(20);
+/// Until an attempt's timeout, the grid retries by itself.
+const RETRIES: Retries =
+    Retries { attempt_timeout: Duration::from_secs(10), ..Retries::within(Duration::from_secs(60)) };
 
 /// Uses one extension until a call fails, and then the next one.
 pub struct Persistent {
-    clients: Vec<Client>,
-    place: AtomicUsize,
+    endpoints: Endpoints,
+    retries: Retries,
     repeats: AtomicU64,
-    attempt_limit: Duration,
 }
 
 impl Persistent {
     /// Creates a client that begins with the extension at index `first`, modulo their number.
     pub fn new(endpoints: &[String], first: usize) -> anyhow::Result<Self> {
-        let clients: Vec<_> =
-            endpoints.iter().map(|endpoint| Client::lazy(endpoint)).collect::<Result<_, _>>()?;
-        let (place, repeats) = (AtomicUsize::new(first), AtomicU64::new(0));
-        Ok(Self { clients, place, repeats, attempt_limit: ATTEMPT_LIMIT })
+        let in_order = endpoints.iter().cycle().skip(first).take(endpoints.len());
+        let transports =
+            in_order.map(|endpoint| transport(endpoint, None, false)).collect::<Result<_, _>>()?;
+        let endpoints = Endpoints::new(transports, ShowToken::default())?;
+        Ok(Self { endpoints, retries: RETRIES, repeats: AtomicU64::new(0) })
     }
 
     /// Sets the deadline of one attempt. The shorter it is, the more calls are repeated.
-    pub fn with_attempt_limit(self, attempt_limit: Duration) -> Self {
-        Self { attempt_limit, ..self }
+    pub fn with_attempt_limit(self, attempt_timeout: Duration) -> Self {
+        Self { retries: Retries { attempt_timeout, ..self.retries }, ..self }
     }
 
     /// Returns the number of attempts beyond the first of each call.
@@ -69,7 +63,7 @@ impl Persistent {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        self.repeat(path, || with_key(request.clone(), key)).await.with_context(|| the_key(key))
+        self.request(path, request, Some(key.parse()?)).await.with_context(|| the_key(key))
     }
 
     /// Calls a method that only reads, without an idempotency key. Otherwise like [`call`](Self::call).
@@ -78,56 +72,39 @@ impl Persistent {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let answer = self.repeat(path, || Ok(Request::new(request.clone()))).await?;
+        let answer = self.request(path, request, None).await?;
         answer.or_else(|refusal| refused(path, &CallError::Agent(refusal)))
     }
 
-    async fn repeat<Q, A>(
+    async fn request<Q, A>(
         &self,
         path: &str,
-        request: impl Fn() -> Result<Request<Q>, Status>,
+        message: Q,
+        key: Option<AsciiMetadataValue>,
     ) -> anyhow::Result<Result<A, AgentError>>
     where
-        Q: Message + 'static,
+        Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let give_up = Instant::now() + CALL_LIMIT;
-        loop {
-            let error = match self.attempt(path, request()?).await? {
-                Ok(answer) => return Ok(Ok(answer)),
-                Err(CallError::Agent(refusal)) => return Ok(Err(refusal)),
-                Err(error) => error,
-            };
-            match &error {
-                CallError::Grid(grid) if grid.retry() != Retry::Never => {}
-                error => return refused(path, error),
+        let method: PathAndQuery = path.parse()?;
+        let send = |channel, mut request: Request<Q>| {
+            if let Some(key) = &key {
+                request.metadata_mut().insert("afdg-idempotency-key", key.clone());
             }
-            if Instant::now() > give_up {
-                bail!("{path} was repeated for {CALL_LIMIT:?}; the last error: {error:?}");
-            }
-            self.repeats.fetch_add(1, Ordering::Relaxed);
-            // Another extension may succeed, whatever the error is.
-            self.place.fetch_add(1, Ordering::Relaxed);
-            tokio::time::sleep(PAUSE).await;
-        }
-    }
-
-    async fn attempt<Q, A>(&self, path: &str, mut request: Request<Q>) -> anyhow::Result<Result<A, CallError>>
-    where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
-    {
-        let place = self.place.load(Ordering::Relaxed) % self.clients.len().max(1);
-        let client = self.clients.get(place).context("no extension is known")?;
-        request.set_timeout(self.attempt_limit);
-        let limit = self.attempt_limit + ANSWER_GRACE;
-        let answer = tokio::time::timeout(limit, client.request(path, request)).await;
-        let status = match answer {
-            Ok(Ok(answer)) => return Ok(Ok(answer)),
-            Ok(Err(status)) => status,
-            Err(_) => Status::deadline_exceeded("no answer long after the call's own limit"),
+            let (mut grpc, method) = (Grpc::new(channel), method.clone());
+            Box::pin(async move {
+                grpc.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
+                grpc.unary(request, method, tonic_prost::ProstCodec::<Q, A>::default()).await
+            })
         };
-        Ok(Err(to_call_error(&status)))
+        let count = |_: &CallError, is_retried: bool| {
+            self.repeats.fetch_add(is_retried.into(), Ordering::Relaxed);
+        };
+        match self.endpoints.request(self.retries, message, send, count).await {
+            Ok(response) => Ok(Ok(response)),
+            Err(Failure { error: CallError::Agent(refusal), .. }) => Ok(Err(refusal)),
+            Err(failure) => bail!("{path} has failed: {failure:?}"),
+        }
     }
 }
 

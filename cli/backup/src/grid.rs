@@ -1,6 +1,7 @@
 //! Requests to the grid, with retries.
 
 use crate::Error;
+use afdg_client::internal::Retries;
 use afdg_proto::{
     pb::admin::{
         CreateSnapshotRequest, ReadSnapshotRequest, ReadSnapshotResponse, Snapshot, UpdateSnapshotRequest,
@@ -9,20 +10,17 @@ use afdg_proto::{
     status::to_call_error,
 };
 use afdg_types::{
-    AgentRef, Backoff, CallError, Retry,
+    AgentRef,
     limits::{FORMAT_VERSION, FRAME_BYTES_MAX},
 };
 use bytes::Bytes;
 use futures::future::{Either, select};
 use std::{collections::HashMap, pin::pin, time::Duration};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tonic::{Request, Response, Status, metadata::AsciiMetadataValue, transport::Channel};
 
-/// Time for which a request is repeated.
-const RETRY_TIME: Duration = Duration::from_secs(60);
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
-/// Timeout of one attempt.
-const TIMEOUT: Duration = Duration::from_secs(20);
+const RETRIES: Retries =
+    Retries { attempt_timeout: Duration::from_secs(20), ..Retries::within(Duration::from_secs(60)) };
 /// A quarter of the time for which nodes keep an unused snapshot.
 const KEEP_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -55,14 +53,14 @@ impl Grid {
 
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        request.set_timeout(TIMEOUT);
+        request.set_timeout(RETRIES.attempt_timeout);
         if let Some(value) = &self.authorization {
             request.metadata_mut().insert("authorization", value.clone());
         }
         request
     }
 
-    /// Sends a request until its result is final, for at most [`RETRY_TIME`]. The request must be idempotent.
+    /// Sends a request until its result is final or the time is over. The request must be idempotent.
     pub(crate) async fn ask<Q: Clone, T, F>(
         &self,
         message: Q,
@@ -71,16 +69,13 @@ impl Grid {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (until, mut failures) = (Instant::now() + RETRY_TIME, 0);
-        loop {
-            match send(self.request(message.clone())).await.map_err(|status| to_call_error(&status)) {
-                Err(CallError::Grid(error)) if error.retry() != Retry::Never && Instant::now() < until => {
-                    failures += 1
-                }
-                result => return Ok(result?.into_inner()),
-            }
-            sleep(BACKOFF.pause(failures)).await;
-        }
+        let attempt = |timeout| {
+            let mut request = self.request(message.clone());
+            request.set_timeout(timeout);
+            let response = send(request);
+            async { response.await.map_err(|status| to_call_error(&status).into()) }
+        };
+        Ok(RETRIES.run(attempt, |_, _| {}).await.map_err(|failure| failure.error)?.into_inner())
     }
 
     /// Takes a snapshot of the regions of `agents`. Without agents, takes one of all regions.

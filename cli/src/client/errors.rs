@@ -1,6 +1,6 @@
 //! Errors of requests to the grid, as text and as JSON.
 
-use afdg_proto::status::to_call_error;
+use afdg_client::internal::{Failure, error_with_causes};
 use afdg_types::{CallError, Reason, Retry};
 use prost::Message;
 use serde_json::{Value, json};
@@ -71,26 +71,23 @@ impl fmt::Display for LetterKnown {
 
 impl CallFailure {
     pub fn of_status(status: &Status) -> Self {
-        let mut failure = Self::of_call_error(to_call_error(status));
-        // tonic's message is only "transport error". The causes contain the details.
-        let mut cause = status.source();
-        while let Some(error) = cause {
-            let text = error.to_string();
-            if !failure.message.contains(&text) {
-                failure.message = format!("{}: {text}", failure.message);
-            }
-            cause = error.source();
-        }
-        failure
+        Self::of_call_error(error_with_causes(status))
+    }
+
+    /// Converts the failure of a request that may have had several attempts.
+    pub fn of_attempts(Failure { error, is_unknown }: Failure, purpose: Purpose) -> Self {
+        let last = Self::of_call_error(error);
+        let retry = match (purpose, last.retry) {
+            (Purpose::Read, Retry::Unknown) => Retry::Same,
+            (Purpose::Message | Purpose::Change, _) if is_unknown => Retry::Unknown,
+            (_, retry) => retry,
+        };
+        Self { purpose, retry, ..last }
     }
 
     /// Converts the status of a read, which can be repeated even if its outcome is unknown.
     pub fn of_read(status: &Status) -> Self {
-        let failure = Self { purpose: Purpose::Read, ..Self::of_status(status) };
-        match failure.retry {
-            Retry::Unknown => Self { retry: Retry::Same, ..failure },
-            _ => failure,
-        }
+        Self::of_attempts(error_with_causes(status).into(), Purpose::Read)
     }
 
     /// Converts the status of an administrator's change.
@@ -257,6 +254,13 @@ mod tests {
         let status = of_grid_error(&GridError::new(Reason::OutcomeUnknown, "leader lost"));
         assert!(CallFailure::of_read(&status).advice().starts_with("yes"));
         assert!(CallFailure::of_change(&status).advice().contains("check before"));
+    }
+
+    #[test]
+    fn a_change_that_is_refused_after_an_unknown_outcome_may_have_been_made() {
+        let failure = Failure { error: GridError::new(Reason::AccessDenied, "no").into(), is_unknown: true };
+        assert_eq!(CallFailure::of_attempts(failure.clone(), Purpose::Change).retry, Retry::Unknown);
+        assert_eq!(CallFailure::of_attempts(failure, Purpose::Read).retry, Retry::Never);
     }
 
     #[test]

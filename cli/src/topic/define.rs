@@ -3,7 +3,7 @@
 use super::{limits::LimitArgs, retry::retry, show};
 use crate::{
     arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, Purpose},
     failure::usage,
     output::Output,
 };
@@ -69,7 +69,7 @@ pub async fn create(args: CreateArgs, output: &mut Output) -> anyhow::Result<()>
     };
     let client = Client::connect(&args.endpoint).await?;
     let created =
-        retry(CallFailure::of_change, async || client.topics_admin().create_topic(request.clone()).await);
+        retry(Purpose::Change, &request, async |request| client.topics_admin().create_topic(request).await);
     print(created.await.context("can't create the topic")?.topic, args.output, output)
 }
 
@@ -99,7 +99,7 @@ pub async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<()>
     let request =
         DeleteTopicRequest { name: args.topic, actor, reason, request_id: SystemEntropy.random_u64() };
     let deleted =
-        retry(CallFailure::of_change, async || client.topics_admin().delete_topic(request.clone()).await);
+        retry(Purpose::Change, &request, async |request| client.topics_admin().delete_topic(request).await);
     let topic = deleted.await.context("can't delete the topic")?.topic;
     match format {
         Format::Json => print(topic, args.output, output),

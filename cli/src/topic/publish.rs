@@ -4,7 +4,7 @@ use super::{retry::retry, show};
 use crate::{
     admin::grouped,
     arguments::{EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, Purpose},
     failure::{Usage, tell},
     output::Output,
 };
@@ -197,7 +197,7 @@ impl Publisher<'_> {
         let request =
             PublishRequest { topic: self.args.topic.clone(), partition: Some(partition), records, producer };
         let response =
-            retry(CallFailure::of_change, async || self.client.topics().publish(request.clone()).await);
+            retry(Purpose::Change, &request, async |request| self.client.topics().publish(request).await);
         Ok((response.await?, request.records.len() as u64))
     }
 }

@@ -3,7 +3,7 @@
 use super::{printer::Printer, retry::retry, show};
 use crate::{
     arguments::{self, EndpointArgs, Format, OutputArgs, Start},
-    client::{CallFailure, Client},
+    client::{Client, Purpose},
     failure::{tell, usage},
     output::Output,
 };
@@ -227,7 +227,8 @@ impl<'a> Reader<'a> {
         let hint = if is_shared_offset { " from one offset in all partitions (see --partition)" } else { "" };
         async move {
             commit(client, args, positions).await?;
-            let response = retry(CallFailure::of_read, async || client.topics().read(request.clone()).await);
+            let response =
+                retry(Purpose::Read, &request, async |request| client.topics().read(request).await);
             Ok((index, response.await.with_context(|| format!("can't read {}{hint}", args.topic))?))
         }
     }
@@ -250,6 +251,6 @@ impl<'a> Reader<'a> {
 async fn commit(client: &Client, args: &ReadArgs, positions: Vec<Position>) -> anyhow::Result<()> {
     let Some(group) = args.group.clone().filter(|_| !positions.is_empty()) else { return Ok(()) };
     let request = CommitRequest { group, positions };
-    let committed = retry(CallFailure::of_change, async || client.topics().commit(request.clone()).await);
+    let committed = retry(Purpose::Change, &request, async |request| client.topics().commit(request).await);
     committed.await.map(drop).context("can't commit the printed records")
 }

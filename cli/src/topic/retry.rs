@@ -1,37 +1,35 @@
-//! Repeats requests that have no second effect.
+//! Repeats requests that have no second effect, and tells the user about it.
 
-use crate::{client::CallFailure, failure::tell};
-use afdg_types::Retry;
+use crate::{
+    client::{CallFailure, Purpose},
+    failure::tell,
+};
+use afdg_client::internal::{Retries, error_with_causes};
+use afdg_types::CallError;
 use std::{io::IsTerminal, time::Duration};
-use tokio::time::{Instant, sleep};
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
-/// Attempts begin for this long after the first failure. Outlasts the restart of an extension.
-const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(250);
+/// Outlasts the restart of an extension.
+const RETRIES: Retries =
+    Retries { counts_from_first_failure: true, ..Retries::within(Duration::from_secs(30)) };
 
-/// Sends a request until its result is final or the time is over. `failure_of` converts a status.
-pub async fn retry<T>(
-    failure_of: fn(&Status) -> CallFailure,
-    send: impl AsyncFn() -> Result<Response<T>, Status>,
+/// Sends a request until its result is final or the time is over.
+pub async fn retry<Q: Clone, T>(
+    purpose: Purpose,
+    message: &Q,
+    send: impl AsyncFn(Request<Q>) -> Result<Response<T>, Status>,
 ) -> Result<T, CallFailure> {
-    let (mut failed_at, mut is_unknown) = (None, false);
-    loop {
-        let failure = match send().await {
-            Ok(response) => return Ok(response.into_inner()),
-            Err(status) => failure_of(&status),
-        };
-        is_unknown |= failure.retry == Retry::Unknown;
-        if failure.retry == Retry::Never
-            || failed_at.is_some_and(|at: Instant| at.elapsed() >= RETRY_TIME_MAX)
-        {
-            // An earlier attempt may have taken effect, whatever the last one says.
-            return Err(if is_unknown { CallFailure { retry: Retry::Unknown, ..failure } } else { failure });
+    let attempt = |timeout| {
+        let mut request = Request::new(message.clone());
+        request.set_timeout(timeout);
+        async { send(request).await.map_err(|status| error_with_causes(&status).into()) }
+    };
+    let mut has_told = false;
+    let tell_once = |error: &CallError, is_retried| {
+        if is_retried && !std::mem::replace(&mut has_told, true) && std::io::stderr().is_terminal() {
+            tell(format_args!("retrying for up to {} s: {error}", RETRIES.timeout.as_secs()));
         }
-        if failed_at.is_none() && std::io::stderr().is_terminal() {
-            tell(format_args!("retrying for up to {} s: {}", RETRY_TIME_MAX.as_secs(), failure.message));
-        }
-        failed_at.get_or_insert_with(Instant::now);
-        sleep(PAUSE).await;
-    }
+    };
+    let response = RETRIES.run(attempt, tell_once).await;
+    response.map(Response::into_inner).map_err(|failure| CallFailure::of_attempts(failure, purpose))
 }
