@@ -2,7 +2,7 @@
 
 use crate::{environment, failure::usage};
 use afdg_runtime::{Clock, SystemClock};
-use afdg_types::limits;
+use afdg_types::{limits, parse_duration_ms};
 use clap::{Args, ValueEnum};
 use jiff::{Timestamp, civil::Date};
 use std::{path::PathBuf, time::Duration};
@@ -124,18 +124,7 @@ const LENGTH_MAX: Duration = Duration::from_secs(3_660 * 86_400);
 /// Parses a duration such as `500ms`, `5s`, `2m`, `1h` or `1d`. Zero is an error.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let wrong = || format!("'{text}' is not a positive duration, such as 500ms, 5s, 2m, 1h or 1d");
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(wrong()),
-    };
-    match number.checked_mul(unit_ms).map(Duration::from_millis) {
+    match parse_duration_ms(text).map(Duration::from_millis) {
         None | Some(Duration::ZERO) => Err(wrong()),
         Some(length) if length > LENGTH_MAX => {
             Err(format!("'{text}' is too long; the maximum is {} days", LENGTH_MAX.as_secs() / 86_400))

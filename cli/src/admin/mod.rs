@@ -33,7 +33,8 @@ use crate::{
 };
 use afdg_types::AgentRef;
 use anyhow::Context;
-use std::fmt;
+use jiff::civil::date;
+use std::{fmt, time::Duration};
 use tonic::{Response, Status};
 
 /// Returns the response to a request that only reads, or an error for the user. The error says that `action`
@@ -106,18 +107,11 @@ fn ids(numbers: &[u64]) -> String {
 
 /// Formats Unix time in milliseconds, such as `2024-02-29T12:34:56Z`.
 pub fn utc(at_ms: u64) -> String {
-    let seconds = at_ms / 1_000;
-    let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
-    // Days to civil date: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms".
-    let days = seconds / 86_400 + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+    // Not a `Timestamp`, whose range ends before the expiry date that certificates use for "never".
+    match date(1970, 1, 1).at(0, 0, 0, 0).checked_add(Duration::from_secs(at_ms / 1_000)) {
+        Ok(time) => format!("{time}Z"),
+        Err(_) => "after the year 9999".to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -144,5 +138,7 @@ mod tests {
         assert_eq!(utc(951_827_696_000), "2000-02-29T12:34:56Z");
         assert_eq!(utc(1_735_689_599_999), "2024-12-31T23:59:59Z");
         assert_eq!(utc(1_735_689_600_000), "2025-01-01T00:00:00Z");
+        assert_eq!(utc(253_402_300_799_000), "9999-12-31T23:59:59Z");
+        assert_eq!(utc(u64::MAX), "after the year 9999");
     }
 }

@@ -3,13 +3,13 @@
 
 use super::purchases::{COLUMNS, ROWS_MAX};
 use crate::{failure::usage, random::SplitMix};
+use jiff::{SignedDuration, civil::Date};
 use std::fmt::Write;
 
-/// Year of the first purchase.
-const FIRST_YEAR: u32 = 2017;
+/// Date of the first purchase.
+const FIRST_DAY: Date = Date::constant(2017, 1, 1);
 /// Number of days with purchases.
 const DAYS: u64 = 545;
-const MONTH_DAYS: [u32; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
 /// Returns CSV with `purchases` rows of `customers` customers, each with at least one purchase. The rows are
 /// sorted by customer and date.
@@ -38,22 +38,10 @@ pub fn csv(customers: u32, purchases: u32, seed: u64) -> anyhow::Result<String> 
     Ok(text)
 }
 
-/// Returns the date `day` days after 1 January of the first year, as YYYYMMDD.
+/// Returns the date `day` days after the first one, as YYYYMMDD.
 fn date(day: u64) -> u32 {
-    let mut year = FIRST_YEAR;
-    let mut rest = day as u32;
-    // The purchases don't reach a leap year.
-    while rest >= 365 {
-        rest -= 365;
-        year += 1;
-    }
-    for (month, days) in (1..).zip(MONTH_DAYS) {
-        if rest < days {
-            return year * 10_000 + month * 100 + rest + 1;
-        }
-        rest -= days;
-    }
-    year * 10_000 + 1_231
+    let date = FIRST_DAY.saturating_add(SignedDuration::from_hours(24 * day as i64));
+    date.year() as u32 * 10_000 + date.month() as u32 * 100 + date.day() as u32
 }
 
 fn amount(random: &mut SplitMix) -> String {

@@ -35,17 +35,8 @@ impl Date {
         if text.len() != 8 || !text.bytes().all(|b| b.is_ascii_digit()) {
             return None;
         }
-        let number: u32 = text.parse().ok()?;
-        let (year, month, day) = (number / 10_000, number / 100 % 100, number % 100);
-        let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-        let days = match month {
-            1 | 3 | 5 | 7 | 8 | 10 | 12 => 31,
-            4 | 6 | 9 | 11 => 30,
-            2 if leap => 29,
-            2 => 28,
-            _ => return None,
-        };
-        (year > 0 && (1..=days).contains(&day)).then_some(Date(number))
+        text.parse::<jiff::civil::Date>().ok().filter(|date| date.year() > 0)?;
+        text.parse().ok().map(Date)
     }
 }
 

@@ -119,7 +119,7 @@ impl std::fmt::Display for UnknownVariable {
 pub fn unknown(names: impl IntoIterator<Item = String>) -> Vec<UnknownVariable> {
     let ours = names.into_iter().filter(|name| name.starts_with(PREFIX) && !KNOWN.contains(&name.as_str()));
     let found = ours.filter_map(|name| {
-        let closest = KNOWN.into_iter().min_by_key(|known| distance(known, &name))?;
+        let closest = KNOWN.into_iter().min_by_key(|known| strsim::levenshtein(known, &name))?;
         Some(UnknownVariable { name, closest })
     });
     found.collect()
@@ -128,20 +128,6 @@ pub fn unknown(names: impl IntoIterator<Item = String>) -> Vec<UnknownVariable> 
 /// Returns the unknown variables of this process.
 pub fn unknown_here() -> Vec<UnknownVariable> {
     unknown(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()))
-}
-
-/// Returns the Levenshtein distance of two texts, in bytes.
-fn distance(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (at, letter) in one.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], at + 1);
-        for (column, other) in other.bytes().enumerate() {
-            let changed = diagonal + usize::from(letter != other);
-            diagonal = row[column + 1];
-            row[column + 1] = changed.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[other.len()]
 }
 
 #[cfg(test)]
@@ -159,13 +145,5 @@ mod tests {
             told[0]
         );
         assert!(told[1].ends_with(": AFDG_PEER_TOKEN"), "{}", told[1]);
-    }
-
-    #[test]
-    fn distances_count_changes() {
-        for (one, other, expected) in [("", "abc", 3), ("kitten", "sitting", 3), ("same", "same", 0)] {
-            assert_eq!(distance(one, other), expected);
-            assert_eq!(distance(other, one), expected);
-        }
     }
 }

@@ -121,19 +121,9 @@ fn checked(request: RecordPurchaseRequest) -> Result<Purchase, AgentError> {
 /// Returns `true` if the text is a day of the Gregorian calendar, years 0001 to 9999, written
 /// as eight digits.
 fn is_date(text: &str) -> bool {
-    if text.len() != 8 || !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return false;
-    }
-    let number = |digits: &str| digits.bytes().fold(0, |sum, digit| sum * 10 + u32::from(digit - b'0'));
-    let (year, month, day) = (number(&text[..4]), number(&text[4..6]), number(&text[6..]));
-    let leap = year % 4 == 0 && year % 100 != 0 || year % 400 == 0;
-    let days = match month {
-        1 | 3 | 5 | 7 | 8 | 10 | 12 => 31,
-        4 | 6 | 9 | 11 => 30,
-        2 => 28 + u32::from(leap),
-        _ => 0,
-    };
-    year > 0 && (1..=days).contains(&day)
+    text.len() == 8
+        && text.bytes().all(|byte| byte.is_ascii_digit())
+        && text.parse::<jiff::civil::Date>().is_ok_and(|date| date.year() > 0)
 }
 
 fn page_size(asked: i32) -> Result<u64, AgentError> {

@@ -6,6 +6,7 @@ use afdg_types::{
         CALL_TIMEOUT_MS_DEFAULT, CALL_TIMEOUT_MS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEND_DELAY_MS_MAX,
         STALENESS_MS_MAX,
     },
+    parse_duration_ms,
 };
 use http::HeaderMap;
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
@@ -173,18 +174,7 @@ pub(crate) fn sending(delay_ms: u64, now_ms: u64) -> Result<Purpose, GridError> 
 
 /// Parses a duration such as `500ms`, `5s`, `10m`, `2h` or `1d`. Returns milliseconds. `header` names its source.
 fn duration_ms(header: &'static str, text: &str) -> Result<u64, GridError> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (count, unit) = text.split_at(digits);
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => 0_u64,
-    };
-    let ms = count.parse::<u64>().ok().and_then(|count| count.checked_mul(unit_ms));
-    ms.filter(|_| unit_ms > 0).ok_or_else(|| {
+    parse_duration_ms(text).ok_or_else(|| {
         let shown = text.chars().take(20).collect::<String>().escape_debug().to_string();
         let text = format!("{header} '{shown}' is no number with one of ms s m h d, as in 500ms");
         GridError::new(Reason::RequestMalformed, text).with("field", header)
