@@ -385,13 +385,13 @@ def selects(selector, labels):
     script supports, or if it is empty and would match every pod."""
     unknown = set(selector) - {"matchLabels", "matchExpressions"}
     if unknown or not selector:
-        raise SystemExit(f"deploy/check.py can't evaluate the selector {selector}")
+        raise SystemExit(f"check.py can't evaluate the selector {selector}")
     for key, value in selector.get("matchLabels", {}).items():
         if labels.get(key) != value:
             return False
     for expression in selector.get("matchExpressions", []):
         if expression["operator"] != "In":
-            raise SystemExit(f"deploy/check.py can't evaluate the operator {expression['operator']}")
+            raise SystemExit(f"check.py can't evaluate the operator {expression['operator']}")
         if labels.get(expression["key"]) not in expression["values"]:
             return False
     return True
@@ -472,7 +472,7 @@ def main():
         sys.exit(1)
     print(
         f"deploy/helm/afdg: {len(documents)} documents of {len(RELEASES)} releases conform to the schemas of "
-        f"Kubernetes {' and '.join(KUBERNETES_VERSIONS)} and to {len(rules())} rules of deploy/check.py; "
+        f"Kubernetes {' and '.join(KUBERNETES_VERSIONS)} and to {len(rules())} rules of check.py; "
         f"{len(REFUSED)} wrong sets of values are refused"
     )
 

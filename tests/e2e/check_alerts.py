@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks the alerts and the dashboard with a real Prometheus and a grid of separate processes.
 
-    check_alerts.py --afdg target/release/afdg --prometheus prometheus
+    check_alerts.py --afdg target/debug/afdg --prometheus prometheus
 
 After the demo, every query of the dashboard and every metric of an alert must have a result, and no alert
 may be active.
@@ -11,15 +11,15 @@ as soon as their condition holds, without the delay in `for`.
 """
 
 import json
-import pathlib
 import re
 import urllib.parse
 import urllib.request
 
 import yaml
+from chart import CHART
 from local_grid import LocalGrid, argument_parser, wait_until
 
-MONITORING = pathlib.Path(__file__).parent / "helm/afdg/monitoring"
+MONITORING = CHART / "monitoring"
 # Alerts about the disk of this machine, which can be active at any time.
 ABOUT_DISK = {"AfdgDiskFillsUp", "AfdgSlowDisk"}
 # Rates over shorter times make alerts disappear sooner.

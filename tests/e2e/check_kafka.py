@@ -1,4 +1,4 @@
-"""Checks topics with unmodified Kafka software, on grids of separate processes. Use check_kafka.sh."""
+"""Checks topics with unmodified Kafka software, on grids of separate processes. test_kafka.py runs it."""
 
 import signal
 import sys

@@ -14,9 +14,11 @@ import yaml
 from chart import render
 from check import Manifests, role_of
 from local_grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
+from tools import ROOT
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
 NAME, CART = "my-shop", "my_shop.v1.Cart/alice"
+# All of AFDG that the tests of agents need.
+LIBRARIES_OF_TESTS = {"afdg_agent", "afdg_agent_build", "afdg_types"}
 
 
 def run(*command, code=0):
@@ -40,27 +42,32 @@ def locked(folder):
 def check_versions():
     run("cargo", "tree")
     untested = locked(pathlib.Path()) - locked(ROOT)
-    assert untested == {(NAME, "0.1.0")}, untested
+    assert untested == {(NAME, "0.1.0"), (f"{NAME}-server", "0.1.0")}, untested
 
 
-def reuse_dependencies():
-    """Selects the settings of the workspace's tests, so that cargo reuses their dependencies."""
-    tokio = 'tokio = { version = "1", features = ["test-util"] }'
-    edit("Cargo.toml", "[dependencies]", f"[dependencies]\n{tokio}")
-    # AFDG's crates are compiled again for another workspace, which is fastest without optimization.
-    own = {name for name, _ in locked(pathlib.Path()) if name.startswith("afdg-")}
-    levels = {"*": 1} | dict.fromkeys(own, 0)
-    lines = [f'profile.dev.package."{name}".opt-level = {level}\n' for name, level in levels.items()]
-    pathlib.Path(".cargo").mkdir()
-    pathlib.Path(".cargo/config.toml").write_text("".join(lines))
+def cargo(command):
+    """Runs a command that must not warn. Returns its output, and all that it has compiled or reused."""
+    output = run("cargo", command, "--message-format=json-render-diagnostics")
+    assert "\nwarning" not in f"\n{output}", output
+    messages = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+    return output, [message for message in messages if message["reason"] == "compiler-artifact"]
+
+
+def check_tests():
+    """The tests pass, and compile no server."""
+    output, artifacts = cargo("test")
+    assert "3 passed" in output, output
+    names = {artifact["target"]["name"] for artifact in artifacts}
+    assert {name for name in names if name.startswith("afdg")} == LIBRARIES_OF_TESTS, names
+    assert names.isdisjoint({NAME, "aws_lc_sys", "openraft", "tonic"}), names
 
 
 def build():
     """Returns the path of the program."""
-    output = run("cargo", "build", "--message-format=json-render-diagnostics")
-    assert "\nwarning" not in f"\n{output}", output
-    messages = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
-    return next(message["executable"] for message in messages if message.get("executable"))
+    _, artifacts = cargo("build")
+    [program] = [artifact["executable"] for artifact in artifacts if artifact["executable"]]
+    assert pathlib.Path(program).name == NAME, program
+    return program
 
 
 @contextlib.contextmanager
@@ -84,10 +91,7 @@ def cargo_run():
 
 
 def check_first_run(python):
-    run("cargo", "fmt", "--check")
-    output = run("cargo", "test")
-    assert "3 passed" in output and "warning" not in output, output
-    print(f"compiled {output.count('Compiling')} crates")
+    run("cargo", "fmt", "--all", "--check")
     with cargo_run() as (ready, _):
         dead_proxy = ["env", "http_proxy=http://127.0.0.1:9", "no_proxy="]
         output = run(*dead_proxy, python, "client.py", ready["endpoint"])
@@ -115,7 +119,7 @@ def check_production(afdg):
 
 def check_edits(afdg):
     """Starts other programs on the data of the first run."""
-    files = ["proto/cart.proto", "src/main.rs"]
+    files = ["proto/cart.proto", "src/lib.rs"]
     for file in files:
         # A keyword of Rust.
         edit(file, "my_shop.v1", "type.v1")
@@ -143,7 +147,7 @@ def main():
         run(arguments.afdg, "new", NAME, "--path", ROOT)
         os.chdir(NAME)
         check_versions()
-        reuse_dependencies()
+        check_tests()
         check_first_run(arguments.python)
         check_production(arguments.afdg)
         check_edits(arguments.afdg)

@@ -117,7 +117,7 @@ def main():
         print(f"WRONG: {text}", file=sys.stderr)
     if wrong:
         sys.exit(1)
-    print(f"deploy/check.py detects all {len(SPOILED)} defects added to the documents")
+    print(f"check.py detects all {len(SPOILED)} defects added to the documents")
 
 
 if __name__ == "__main__":

@@ -10,14 +10,15 @@ import pathlib
 import random
 import re
 import shlex
+import shutil
 import subprocess
 import tempfile
 import threading
 import time
 
 from local_grid import SERVERS, LocalGrid, argument_parser, field, wait_until
+from tools import ROOT, install_once
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
 UPGRADE = ["cluster", "upgrade", "--reason=test"]
 CREATE_TOPIC = ["topic", "create", "events", "--reason=test"]
 CLIENTS = 4
@@ -31,20 +32,25 @@ def binary_of(earlier):
     """Returns the path of a binary. Builds it if `earlier` is a commit."""
     if pathlib.Path(earlier).is_file():
         return pathlib.Path(earlier).resolve()
-    target = ROOT / "target/earlier"
-    with tempfile.TemporaryDirectory() as source:
-        archive = subprocess.check_output(["git", "archive", earlier], cwd=ROOT)
-        # With current modification times, cargo does not mistake the files for those of its last build.
-        subprocess.run(["tar", "-xm"], input=archive, cwd=source, check=True)
-        subprocess.run(
-            ["cargo", "build", "--release", "--locked", "--target-dir", target], cwd=source, check=True
-        )
-    return target / "release/afdg"
+    commit = subprocess.check_output(["git", "rev-parse", "--verify", earlier], cwd=ROOT, text=True).strip()
+
+    def build(folder):
+        with tempfile.TemporaryDirectory() as source:
+            archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+            subprocess.run(["tar", "-x"], input=archive, cwd=source, check=True)
+            options = ["--release", "--locked", "--config=profile.release.debug=false", "--target-dir=target"]
+            subprocess.run(["cargo", "build", *options], cwd=source, check=True)
+            folder.mkdir()
+            shutil.copy(f"{source}/target/release/afdg", folder)
+
+    return install_once(f"afdg-{commit}", build) / "afdg"
 
 
 def imitate_earlier(afdg, folder):
     """Returns a script that runs `afdg` as a program of the previous format version."""
-    version = int(re.search(r" FORMAT_VERSION: u32 = (\d+)", (ROOT / "crates/types/src/limits.rs").read_text())[1])
+    version = int(
+        re.search(r" FORMAT_VERSION: u32 = (\d+)", (ROOT / "crates/types/src/limits.rs").read_text())[1]
+    )
     script = pathlib.Path(folder) / "earlier"
     script.write_text(
         f'#!/bin/sh\nAFDG_TEST_FORMAT_VERSION={version - 1} exec {shlex.quote(str(afdg))} "$@"\n'
@@ -85,9 +91,14 @@ def roll(grid, binary):
         wait_until(f"the grid is healthy after the restart of {server}", lambda: grid.run("status"))
 
 
-def change_versions(grid, earlier, current):
+def change_versions(grid, earlier, current, same_format):
     for binary in [current, earlier, current]:
         roll(grid, binary)
+    if same_format:
+        assert "afdg cluster upgrade" not in grid.output("status"), (
+            "the earlier program has a lower format version"
+        )
+        return
     assert "afdg cluster upgrade" in grid.output("status"), "the earlier program needs a lower format version"
     grid.output("backup", "create", grid.folder / "backups")
     refused = grid.execute(*CREATE_TOPIC)
@@ -105,12 +116,21 @@ def main():
     parser.add_argument(
         "--earlier", type=binary_of, help="a commit, or a binary; by default, --afdg imitates one"
     )
+    parser.add_argument(
+        "--same-format",
+        action="store_true",
+        help="--earlier has the current format version: only update and roll back",
+    )
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        check(arguments.earlier or imitate_earlier(arguments.afdg, folder), arguments.afdg)
+        check(
+            arguments.earlier or imitate_earlier(arguments.afdg, folder),
+            arguments.afdg,
+            arguments.same_format,
+        )
 
 
-def check(earlier, current):
+def check(earlier, current, same_format):
     with (
         LocalGrid(earlier, servers=[*SERVERS, "catalog-2", "catalog-3", "extension-2"]) as grid,
         grid.connect() as channel,
@@ -119,7 +139,7 @@ def check(earlier, current):
         grid.afdg, stop = current, threading.Event()
         clients = [threads.submit(run_client, channel, b"%d" % number, stop) for number in range(CLIENTS)]
         try:
-            change_versions(grid, earlier, current)
+            change_versions(grid, earlier, current, same_format)
         finally:
             stop.set()
         rounds = sum(client.result() for client in clients)
@@ -133,6 +153,8 @@ def check(earlier, current):
         wait_until("no send waits", lambda: json.loads(grid.output(*describe))["sends"] == 0)
         assert read("counter.v1.Counter/total", "Get", "value") == rounds
         print(f"{3 * rounds} messages, no failure")
+        if same_format:
+            return
 
         restart(grid, "node-1", earlier)
         assert grid.running["node-1"].wait(timeout=60) != 0

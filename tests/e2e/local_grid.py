@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import json
 import pathlib
+import random
 import socket
 import subprocess
 import tempfile
@@ -14,6 +15,9 @@ import grpc
 SERVERS = ["catalog", "node-1", "node-2", "node-3", "extension"]
 # Time limit for everything that a check waits for.
 SECONDS_MAX = 90
+# Below the ephemeral ports: an outgoing connection could otherwise take the port of a stopped server.
+PORTS = range(20_000, 32_000)
+PORT_CLAIMS = []
 
 
 def argument_parser(description):
@@ -25,10 +29,24 @@ def argument_parser(description):
 
 
 def free_addresses(count):
-    """Returns addresses that were free just now."""
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
+    """Returns addresses on which nobody listens, and which no other grid chooses while this process runs.
+
+    Like program/dev-grid/src/ports.rs, claims each port by binding the UDP port with the same number.
+    """
+    addresses = []
+    for port in random.sample(PORTS, len(PORTS)):
+        if len(addresses) == count:
+            return addresses
+        claim = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            claim.bind(("127.0.0.1", port))
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            claim.close()
+        else:
+            PORT_CLAIMS.append(claim)
+            addresses.append(f"127.0.0.1:{port}")
+    raise OSError(f"{PORTS} has fewer than {count} free ports")
 
 
 class LocalGrid:

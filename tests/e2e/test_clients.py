@@ -3,7 +3,7 @@
 
     test_clients.py --endpoint 127.0.0.1:7400
 
-Start this program with run.sh, which generates the stubs. Exit code 1 if a test failed.
+test_python.py generates the stubs and runs this program. Exit code 1 if a test failed.
 """
 
 import argparse

@@ -10,7 +10,8 @@ import shutil
 import subprocess
 import tempfile
 
-from kafka_checks.grid import HERE, INSTALLED
+import tools
+from kafka_checks.grid import HERE
 
 CONFIGS = ["worker", "file-source", "file-sink", "postgres-source"]
 CHANGES = "shop.public.orders"
@@ -43,7 +44,7 @@ def check(grid):
         sql(f"insert into orders select n, n from generate_series(1, {rows}) n")
         main = "org.apache.kafka.connect.cli.ConnectStandalone"
         command = grid.java(
-            "-Dlog4j2.level=WARN", "-Dfile.encoding=UTF-8", "-cp", INSTALLED / "java-3/*", main
+            "-Dlog4j2.level=WARN", "-Dfile.encoding=UTF-8", "-cp", tools.kafka_3() / "*", main
         )
         files = [HERE / f"connect-config/{name}.properties" for name in CONFIGS]
         grid.spawn("connect", command + files, env=environment)
@@ -75,7 +76,7 @@ def follow_table(grid, sql, operations):
 @contextlib.contextmanager
 def postgres(grid, environment):
     """Runs a new PostgreSQL server, and yields a function that runs a statement."""
-    programs = (INSTALLED / "postgres").resolve()
+    programs = tools.postgres()
     # PostgreSQL refuses to run as root.
     user = "nobody" if os.geteuid() == 0 else None
     with tempfile.TemporaryDirectory() as folder, (grid.folder / "postgres.log").open("a") as log:

@@ -9,11 +9,10 @@ import urllib.request
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from local_grid import SECONDS_MAX, SERVERS, LocalGrid, wait_until
+from tools import kafka_3, kafka_4
 
 HERE = pathlib.Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
-# The folder that install_kafka_clients.sh has filled.
-INSTALLED = pathlib.Path(sys.prefix)
+ROOT = HERE.parents[2]
 # These options shorten the start of short-lived programs.
 JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx768m"]
 REASON = "--reason=test"
@@ -25,7 +24,7 @@ class KafkaGrid(LocalGrid):
     def __init__(self, afdg, full):
         super().__init__(afdg, tls=False, servers=[*SERVERS, "extension-2", "extension-3"], kafka=True)
         self.full, self.broker = full, self.kafka["extension"]
-        self.class_path = f"{INSTALLED}/java-{4 if full else 3}/*:{self.folder}"
+        self.class_path = f"{kafka_4() if full else kafka_3()}/*:{self.folder}"
         self.clients = {}
         # With a short log, the short form also makes nodes catch up from files.
         for config in [] if full else self.folder.glob("node-*.toml"):

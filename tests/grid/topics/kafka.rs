@@ -1,4 +1,4 @@
-//! The Kafka port while servers stop. `deploy/check_kafka.sh` checks it with independent clients.
+//! The Kafka port while servers stop. `tests/e2e/check_kafka.py` checks it with independent clients.
 
 use afdg_kafka_wire::{ErrorCode, Header, Message, messages::*};
 use afdg_records::{BatchBuilder, Batches, Producer, Record};

@@ -1,0 +1,78 @@
+"""Stops a grid of an earlier program, and starts the current program on its data.
+
+For programs with format version 1, to which check_upgrade.py does not apply: they have no TLS, and their
+clusters are upgraded automatically, so there is no rollback.
+"""
+
+import concurrent.futures
+import json
+import threading
+
+import grpc
+from check_upgrade import binary_of, run_client
+from local_grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
+
+NEWER_SETTINGS = ("drain_delay_ms ", "tokens ")
+ROUNDS_MIN = 100
+
+
+def read(grid, agent, method, name):
+    return int(json.loads(grid.output("call", agent, method)).get(name, 0))
+
+
+def balance(grid):
+    return read(grid, "bank.v1.Account/total", "GetBalance", "cents")
+
+
+def add_to_totals(grid):
+    """Returns the amount added. The last delayed sends are still waiting."""
+    stop, wanted = threading.Event(), balance(grid) + ROUNDS_MIN
+    with (
+        grpc.insecure_channel(grid.listen["extension"], [("grpc.enable_http_proxy", 0)]) as channel,
+        concurrent.futures.ThreadPoolExecutor(1) as threads,
+    ):
+        client = threads.submit(run_client, channel, b"payer", stop)
+        try:
+            wait_until(f"the balance is {wanted}", lambda: client.done() or balance(grid) >= wanted)
+        finally:
+            stop.set()
+        return client.result()
+
+
+def use_program(grid, program):
+    grid.afdg = program
+    for command in grid.commands.values():
+        command[0] = program
+
+
+def main():
+    parser = argument_parser(__doc__)
+    parser.add_argument("--earlier", required=True, type=binary_of, help="a commit, or a binary")
+    arguments = parser.parse_args()
+    grid = LocalGrid(arguments.afdg, tls=False)
+    config = grid.folder / "extension.toml"
+    settings = config.read_text().splitlines(keepends=True)
+    config.write_text("".join(line for line in settings if not line.startswith(NEWER_SETTINGS)))
+    use_program(grid, arguments.earlier)
+    with grid:
+        total = add_to_totals(grid)
+        for server in grid.running.values():
+            server.terminate()
+        for name, server in grid.running.items():
+            assert server.wait(SECONDS_MAX) == 0, name
+
+        use_program(grid, arguments.afdg)
+        grid.start(*grid.commands)
+        wait_until("the grid is healthy", lambda: grid.run("status"))
+        wait_until("topics can be created", lambda: grid.run("topic", "create", "events", "--reason=test"))
+        assert balance(grid) == total
+        total += add_to_totals(grid)
+        assert balance(grid) == total
+        describe = ["agent", "describe", "counter.v1.Counter/total", "-ojson"]
+        wait_until("no send waits", lambda: json.loads(grid.output(*describe))["sends"] == 0)
+        assert read(grid, "counter.v1.Counter/total", "Get", "value") == total
+    print(f"{3 * total} messages to both programs took effect once")
+
+
+if __name__ == "__main__":
+    main()

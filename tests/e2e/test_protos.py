@@ -1,0 +1,9 @@
+"""The style of the .proto files."""
+
+import subprocess
+
+from tools import ROOT
+
+
+def test_the_protos_pass_buf_lint(buf):
+    subprocess.run([buf, "lint"], cwd=ROOT / "proto", check=True)
