@@ -1,6 +1,7 @@
 //! `afdg new`: creates a project for an author's own agents, from the files in `cli/template`.
 
 mod folder;
+mod installation;
 mod name;
 mod source;
 mod template;
@@ -39,8 +40,8 @@ pub fn run(args: NewArgs, output: &mut Output) -> anyhow::Result<u8> {
         "Created {name}, with the agent type {}.Cart.\n\
          It uses AFDG from {source}\n\n\
          \x20 cd {}\n\
-         \x20 cargo test    # the first build takes a few minutes\n\
-         \x20 cargo run     # a grid with your agents, and its console\n\n\
+         \x20 cargo test    # the handlers, in memory\n\
+         \x20 cargo run     # a grid and its console; the first build takes a few minutes\n\n\
          README.md has the next steps.",
         name.package(),
         shell_word(&args.folder.to_string_lossy()),

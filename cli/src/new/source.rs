@@ -1,15 +1,18 @@
 //! The place from which a project gets AFDG's crates.
 
+use super::installation;
 use crate::failure::usage;
 use clap::Args;
 use std::{
-    fmt,
+    env, fmt,
     path::{Path, PathBuf},
 };
 
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 #[derive(Args, Debug)]
 pub(super) struct SourceArgs {
-    /// Folder with AFDG's source [default: where this program was built]
+    /// Folder with AFDG's source [default: the source from which this program was installed]
     #[arg(long, value_name = "DIR", conflicts_with_all = ["git", "rev"])]
     path: Option<PathBuf>,
     /// Git repository with AFDG's source
@@ -28,6 +31,8 @@ pub(super) enum Source {
         url: String,
         rev: Option<String>,
     },
+    /// The packaged crates with this program's version.
+    Registry,
 }
 
 impl SourceArgs {
@@ -38,17 +43,15 @@ impl SourceArgs {
                     "--git {url} is not a URL: write https://HOST/PATH or ssh://git@HOST/PATH"
                 ));
             }
-            return Ok(Source::Git { url: quotable(url)?, rev: self.rev.map(quotable).transpose()? });
+            return Source::git(url, self.rev);
         }
-        let built_in = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let folder = self.path.as_deref().or(built_in.parent()).unwrap_or(built_in);
-        if !folder.join("agent/build/Cargo.toml").is_file() {
-            return usage(format!(
-                "AFDG's source is not in {}: name it with --path DIR or --git URL",
-                folder.display()
-            ));
+        match self.path {
+            Some(folder) => Source::in_folder(&folder),
+            None => installation::source(
+                Path::new(env!("CARGO_MANIFEST_DIR")),
+                env::current_exe().ok().as_deref(),
+            ),
         }
-        quotable(folder.canonicalize()?.to_string_lossy().into_owned()).map(Source::Path)
     }
 }
 
@@ -60,10 +63,25 @@ fn quotable(text: String) -> anyhow::Result<String> {
 }
 
 impl Source {
+    pub(super) fn in_folder(folder: &Path) -> anyhow::Result<Self> {
+        if !folder.join("agent/build/Cargo.toml").is_file() {
+            return usage(format!(
+                "AFDG's source is not in {}: name it with --path DIR or --git URL",
+                folder.display()
+            ));
+        }
+        quotable(folder.canonicalize()?.to_string_lossy().into_owned()).map(Self::Path)
+    }
+
+    pub(super) fn git(url: String, rev: Option<String>) -> anyhow::Result<Self> {
+        Ok(Self::Git { url: quotable(url)?, rev: rev.map(quotable).transpose()? })
+    }
+
     /// Returns the TOML value of a dependency on the crate in this folder of AFDG's source.
     pub(super) fn dependency(&self, folder: &str) -> String {
         match self {
             Self::Path(root) => format!(r#"{{ path = "{root}/{folder}" }}"#),
+            Self::Registry => format!(r#""={VERSION}""#),
             Self::Git { url, rev: None } => format!(r#"{{ git = "{url}" }}"#),
             Self::Git { url, rev: Some(rev) } => format!(r#"{{ git = "{url}", rev = "{rev}" }}"#),
         }
@@ -72,7 +90,9 @@ impl Source {
 
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Path(location) | Self::Git { url: location, .. }) = self;
-        f.write_str(location)
+        match self {
+            Self::Path(location) | Self::Git { url: location, .. } => f.write_str(location),
+            Self::Registry => write!(f, "crates.io, in version {VERSION}"),
+        }
     }
 }

@@ -1,12 +1,16 @@
 //! The files of a new project, and the values of their `{{placeholders}}`.
 
-use super::{name::Name, shell_word, source::Source};
+use super::{
+    name::Name,
+    shell_word,
+    source::{Source, VERSION},
+};
 
 /// The workspace's lock file. Cargo keeps its versions, and removes the crates that the project doesn't use.
 pub(super) const LOCK_FILE: &str = include_str!("../../template/Cargo.lock.in");
 
 /// Some templates have other names, so that cargo and git don't treat them as their own files.
-const FILES: [(&str, &str); 15] = [
+const FILES: [(&str, &str); 17] = [
     (".dockerignore", include_str!("../../template/dockerignore")),
     (".gitignore", include_str!("../../template/gitignore")),
     ("Cargo.lock", LOCK_FILE),
@@ -18,8 +22,10 @@ const FILES: [(&str, &str); 15] = [
     ("proto/afdg/options.proto", include_str!("../../template/proto/afdg/options.proto")),
     ("proto/cart.proto", include_str!("../../template/proto/cart.proto")),
     ("requirements.txt", include_str!("../../template/requirements.txt")),
+    ("server/Cargo.toml", include_str!("../../template/server/Cargo.toml.in")),
+    ("server/src/main.rs", include_str!("../../template/server/src/main.rs")),
     ("src/cart.rs", include_str!("../../template/src/cart.rs")),
-    ("src/main.rs", include_str!("../../template/src/main.rs")),
+    ("src/lib.rs", include_str!("../../template/src/lib.rs")),
     ("src/tests.rs", include_str!("../../template/src/tests.rs")),
     ("values.yaml", include_str!("../../template/values.yaml")),
 ];
@@ -35,7 +41,7 @@ pub(super) fn render(name: &Name, source: &Source) -> Vec<(&'static str, String)
     let mut values = vec![
         ("{{name}}", name.to_string()),
         ("{{package}}", name.package()),
-        ("{{version}}", env!("CARGO_PKG_VERSION").to_owned()),
+        ("{{version}}", VERSION.to_owned()),
         ("{{rust_version}}", env!("CARGO_PKG_RUST_VERSION").to_owned()),
         ("{{agent}}", source.dependency("agent")),
         ("{{agent_build}}", source.dependency("agent/build")),
@@ -69,5 +75,11 @@ fn deployment(source: &Source) -> [(&'static str, String); 4] {
                 ("{{docker_build}}", format!("{VENDOR_ADVICE}\ndocker build")),
             ]
         }
+        Source::Registry => [
+            ("{{checkout}}", format!("AFDG=../afdg    # a copy of AFDG's repository at version {VERSION}")),
+            ("{{docker_stage}}", String::new()),
+            ("{{docker_copy}}", String::new()),
+            ("{{docker_build}}", "docker build".to_owned()),
+        ],
     }
 }

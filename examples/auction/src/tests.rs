@@ -55,7 +55,7 @@ fn the_page_shows_the_tested_code() {
         include_str!("invoice.rs"),
         include_str!("lib.rs"),
         include_str!("tests.rs"),
-        include_str!("../../../cli/template/src/main.rs"),
+        include_str!("../../../cli/template/server/src/main.rs"),
     ];
     let sources = compact(&sources.concat());
     let blocks = concat!(include_str!("../../../docs/agents.md"), include_str!("../../../docs/outside.md"))

@@ -1,4 +1,4 @@
-//! The files and errors of `afdg new`. `deploy/check_project.py` builds and runs a project.
+//! The files and errors of `afdg new`. `tests/e2e/check_project.py` builds and runs a project.
 
 use std::{fs, path::Path, process::Command};
 
@@ -20,6 +20,10 @@ fn awkward_names_give_valid_packages() {
         assert_eq!(new(root.path(), &[&format!("a b/{name}/")]), (0, String::new()));
         let project = root.path().join("a b").join(name);
         assert_eq!(manifest(&project)["package"]["name"].as_str(), Some(name));
+        // The name may be a keyword, so the program imports the library under a fixed name.
+        let server = manifest(&project.join("server"));
+        assert_eq!(server["bin"][0]["name"].as_str(), Some(name));
+        assert_eq!(server["dependencies"]["agents"]["package"].as_str(), Some(name));
         let protos = protox::compile(["cart.proto"], [project.join("proto")]).unwrap();
         assert_eq!(protos.file.last().unwrap().package(), package);
     }
@@ -60,9 +64,9 @@ fn an_empty_repository_is_filled_and_never_overwritten() {
     }
     let manifest = manifest(&project);
     assert_eq!(manifest["package"]["name"].as_str(), Some("shop"));
-    let program = &manifest["dependencies"]["afdg-program"];
+    let program = &manifest["workspace"]["dependencies"]["afdg-program"];
     assert_eq!((program["git"].as_str(), program["rev"].as_str()), (Some(url), Some("v1")));
-    for file in ["Dockerfile", "README.md", "values.yaml"] {
+    for file in ["Dockerfile", "README.md", "server/Cargo.toml", "src/lib.rs", "values.yaml"] {
         assert!(!fs::read_to_string(project.join(file)).unwrap().contains("{{"), "{file}");
     }
 }
