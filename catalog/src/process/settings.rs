@@ -41,7 +41,8 @@ struct BootstrapFile {
     nodes: Option<u32>,
 }
 
-const BOOTSTRAP_DEFAULT: Bootstrap = Bootstrap { regions: 64, replicas: 3, nodes: 3 };
+const BOOTSTRAP_DEFAULT: Bootstrap =
+    Bootstrap { regions: afdg_types::limits::REGIONS_DEFAULT, replicas: 3, nodes: 3 };
 
 /// Combines the file with the environment and the defaults, and validates the result.
 pub fn resolve(
