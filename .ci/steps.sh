@@ -80,7 +80,8 @@ step_demo() {
 
 background_step change old-projects 840 "the projects of each release, unchanged"
 step_old_projects() {
-  tests/e2e/run -m project -k compatibility
+  build_debug
+  AFDG_PROGRAM=$debug/afdg tests/e2e/run -m project -k compatibility
 }
 
 step change test 840 "the README's test command; none is skipped"
