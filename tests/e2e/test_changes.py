@@ -7,6 +7,7 @@ import tools
 
 # Includes a release build of the earlier commit.
 FROM_RELEASE_SECONDS_MAX = 3_600
+UNREAD = "the data folders of this release don't open: see docs/compatibility.md"
 
 
 @pytest.fixture
@@ -26,7 +27,10 @@ def test_an_upgrade_from_the_previous_format_fails_no_call(check, afdg):
 @pytest.mark.timeout(FROM_RELEASE_SECONDS_MAX, func_only=True)
 @pytest.mark.parametrize(
     ("commit", "command"),
-    [("596bf1a", "check_replacement.py"), ("7b29d74", "check_upgrade.py --same-format")],
+    [
+        pytest.param("596bf1a", "check_replacement.py", marks=pytest.mark.xfail(reason=UNREAD, strict=True)),
+        ("7b29d74", "check_upgrade.py --same-format"),
+    ],
 )
 def test_an_upgrade_from_a_release_loses_nothing(check, afdg, commit, command):
     check(*command.split(), "--afdg", afdg, "--earlier", commit)

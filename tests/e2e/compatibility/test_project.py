@@ -29,6 +29,8 @@ features = ["macros", "rt-multi-thread"]
 """
 
 
+# In .ci/run, the build gets only the CPU time that other steps leave.
+@pytest.mark.timeout(4_800, func_only=True)
 @pytest.mark.project
 def test_the_released_project_builds_and_runs(afdg, release, author_env, tmp_path):
     project = tmp_path / "project"
