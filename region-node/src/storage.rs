@@ -1,4 +1,4 @@
-//! What the replicas of a node share around their rows.
+//! The storage components that the replicas of a node share.
 
 use crate::{RegionNodeConfig, cache::RowCache, partitions::Readers, replica::CachedRegionMachine};
 use afdg_replication::DiskSpace;

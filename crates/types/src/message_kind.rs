@@ -7,7 +7,7 @@ use crate::{
     topics::{APPEND_METHOD, PARTITION_TYPE},
 };
 
-/// What a message asks of its agent. The method's name is sent and stored, and the kind is parsed from it.
+/// The kind of a message. The method's name is sent and stored, and the kind is parsed from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
     /// A turn of a method that the agent's type declares.

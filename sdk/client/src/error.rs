@@ -4,7 +4,7 @@ use crate::internal::{Failure, is_transient};
 use afdg_types::{CallError, Code, Reason};
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-/// What is known about the effect of a failed request, over all of its attempts.
+/// The known effect of a failed request, over all of its attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {

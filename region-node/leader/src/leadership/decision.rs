@@ -14,7 +14,7 @@ use afdg_types::{AgentRef, CHANGED_OTHERS, GridError, MessageKind, Reason, limit
 const EFFECT_BYTES_MAX: usize = limits::TURN_EFFECT_BYTES_MAX + limits::MESSAGE_BYTES_MAX;
 const _: () = assert!(EFFECT_BYTES_MAX + limits::ENTRY_BYTES_TARGET + 64 * 1024 < limits::FRAME_BYTES_MAX);
 
-/// What happens to the message of an ended turn.
+/// The next step for the message of an ended turn.
 pub(super) enum Decision {
     /// The turn could not read its agent's rows, so this node must stop.
     StorageFailed { why: String },
