@@ -98,8 +98,9 @@ impl Checkpoint {
     /// Applies the tables to the tree. Blocks.
     pub fn write(&self) -> Result<(), StoreError> {
         let tables = self.tables.iter().rev().map(|table| &**table);
-        let batch: Vec<Change> =
-            table::Layers::new(tables, &[], None).map(|(key, value)| (key.clone(), value.clone())).collect();
+        // A growing vector would leave as much memory behind as it uses.
+        let mut batch: Vec<Change> = Vec::with_capacity(self.rows());
+        batch.extend(table::Layers::new(tables, &[], None).map(|(key, value)| (key.clone(), value.clone())));
         // A snapshot that is taken later contains this checkpoint's tables.
         let snapshots = self.store.read().long_snapshots.clone();
         for snapshot in snapshots.iter().filter_map(Weak::upgrade) {

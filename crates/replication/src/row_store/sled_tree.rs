@@ -41,6 +41,8 @@ const STATE: &[u8] = b"\0state";
 const BLOCK: u8 = 2;
 /// Upper bound of all keys of blocks.
 const BLOCKS_END: &[u8] = &[BLOCK + 1];
+/// Number of changes that are merged into blocks at once. Merging needs about as much memory as the changes themselves.
+const MERGED_CHANGES_MAX: usize = 4_096;
 
 pub(super) struct SledTree {
     tree: DatabaseTree,
@@ -188,7 +190,7 @@ impl SledTree {
         *self.sum() = counted.sum;
         match self.redo.read()? {
             Some(batch) if batch.before == self.stored_state()? => {
-                self.change(&self.store_large(&batch.changes)?)?;
+                self.put_changes(&batch.changes)?;
                 self.end_batch(&batch.mark)?;
                 counted = self.count()?;
             }
@@ -249,6 +251,15 @@ impl SledTree {
                 whole => Ok(whole),
             },
         }
+    }
+
+    /// Stores `changes`, which must be in key order. Returns the large values that no row refers to anymore.
+    fn put_changes(&self, changes: &[Change]) -> Result<Vec<LargeValue>, StoreError> {
+        let mut replaced = Vec::new();
+        for part in changes.chunks(MERGED_CHANGES_MAX) {
+            replaced.extend(self.change(&self.store_large(part)?)?);
+        }
+        Ok(replaced)
     }
 
     /// Stores the values that don't fit into a block. Returns the changes with references to these values.
@@ -480,7 +491,7 @@ impl CheckpointTree for SledTree {
         let batch = Batch { changes: sorted(batch), before: self.stored_state()?, mark };
         // The batch's file must be durable before any of its rows reaches the disk.
         self.redo.write(&batch)?;
-        let replaced = self.change(&self.store_large(&batch.changes)?)?;
+        let replaced = self.put_changes(&batch.changes)?;
         self.end_batch(&batch.mark)?;
         self.large_values.remove(&replaced).map_err(self.writing())?;
         self.is_changing.store(false, Ordering::Relaxed);
@@ -510,7 +521,7 @@ impl TreeReplacement for SledReplacement {
         changes.extend(replaced);
         changes.extend(rows.into_iter().map(|(key, value)| (key, Some(value))));
         let changes: Vec<Change> = changes.into_iter().collect();
-        let replaced = tree.change(&tree.store_large(&changes)?)?;
+        let replaced = tree.put_changes(&changes)?;
         tree.large_values.remove(&replaced).map_err(tree.writing())
     }
 
