@@ -8,11 +8,13 @@
 //! | `duties` | what a leader has to do next |
 //! | `source` | the course of a shift in the source's leader |
 //! | `pieces` | reads the rows of the slots, and sends them |
+//! | `piece` | the size of a piece |
 //! | `changes` | the keys that change meanwhile |
 //! | `target` | requests to the target, and their handling there |
 
 mod changes;
 mod duties;
+mod piece;
 mod pieces;
 mod source;
 mod target;

@@ -5,6 +5,7 @@
 
 use super::{
     changes::{Recording, too_slow},
+    piece::{Cause, Change, Piece, piece_bytes},
     target::Target,
 };
 use crate::{inspect::storage, region::NodeContext, replica::RegionReplica};
@@ -38,14 +39,6 @@ const LONG_ROUND: Duration = Duration::from_secs(2);
 /// Bytes of a segment after which the first round sends the changes of other rows.
 const SEGMENT_BYTES_AT_ONCE: u64 = 4 * 1024 * 1024;
 
-/// A key, and the row's value unless it is deleted.
-type Change = (Bytes, Option<Bytes>);
-
-/// Returns the size at which a piece is sent. The target's turns wait while it applies one.
-pub fn piece_bytes() -> usize {
-    if simulating() { 2 * 1024 } else { 128 * 1024 }
-}
-
 /// Returns the size of a segment's chunks. They cost the target much less than as many bytes of rows.
 fn chunk_bytes() -> u64 {
     if simulating() { piece_bytes() as u64 } else { 1024 * 1024 }
@@ -77,9 +70,7 @@ pub struct Pieces<'a> {
     recording: Recording,
     /// Time for which a piece is repeated.
     patience: Duration,
-    /// The next piece.
-    rows: Vec<Change>,
-    bytes: usize,
+    next: Piece,
     sent: u64,
     sent_at: Instant,
     /// The part of each segment that is in pieces.
@@ -95,7 +86,7 @@ impl<'a> Pieces<'a> {
         recording: Recording,
         patience: Duration,
     ) -> Self {
-        let (rows, bytes, sent, segments) = Default::default();
+        let (next, sent, segments) = Default::default();
         Self {
             here,
             replica,
@@ -104,8 +95,7 @@ impl<'a> Pieces<'a> {
             attempt,
             recording,
             patience,
-            rows,
-            bytes,
+            next,
             sent,
             sent_at: Instant::now(),
             segments,
@@ -125,7 +115,7 @@ impl<'a> Pieces<'a> {
                 walked.rows.into_iter().partition(|(key, _)| segment_of(key).is_some());
             pacer.wait(self.here, rows.iter().map(|(key, value)| key.len() + value.len()).sum()).await;
             for (key, value) in rows {
-                self.add(key, Some(value)).await?;
+                self.add((key, Some(value)), Cause::FirstRound).await?;
             }
             self.add_changes(next.as_ref()).await?;
             for id in segments.iter().filter_map(|(key, _)| segment_of(key)) {
@@ -163,8 +153,8 @@ impl<'a> Pieces<'a> {
         if !planted(Bug::LastRoundBeforeSeal) {
             self.add_changes(None).await?;
         }
-        if !self.rows.is_empty() {
-            self.send().await?;
+        for rows in std::mem::take(&mut self.next).into_last() {
+            self.send_rows(rows).await?;
         }
         Ok(self.sent)
     }
@@ -179,7 +169,7 @@ impl<'a> Pieces<'a> {
             for (key, value) in changes {
                 match segment_of(&key) {
                     Some(id) => drop(self.add_segment(id, None).await?),
-                    None => self.add(key, value).await?,
+                    None => self.add((key, value), Cause::Change).await?,
                 }
             }
         }
@@ -190,7 +180,7 @@ impl<'a> Pieces<'a> {
     async fn add_segment(&mut self, id: SegmentId, pacer: Option<&Pacer>) -> Result<bool, GridError> {
         let Some(extent) = self.read(move |rows, _| segments::get(rows, id)).await? else {
             self.segments.remove(&id);
-            return self.add(id.key(), None).await.map(|()| true);
+            return self.add((id.key(), None), Cause::Change).await.map(|()| true);
         };
         let mut added = self.segments.get(&id).copied().unwrap_or_default();
         let pause_at = added.bytes + SEGMENT_BYTES_AT_ONCE;
@@ -214,7 +204,7 @@ impl<'a> Pieces<'a> {
             };
             added = added.extended(&chunk);
             self.segments.insert(id, added);
-            self.add(id.chunk_key(position), Some(chunk)).await?;
+            self.add((id.chunk_key(position), Some(chunk)), Cause::Change).await?;
         }
         if added != extent {
             self.replica.report_damaged_segment(id);
@@ -226,21 +216,24 @@ impl<'a> Pieces<'a> {
         Ok(true)
     }
 
-    async fn add(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), GridError> {
-        if is_reply(&key) && planted(Bug::RepliesNotShifted) {
+    async fn add(&mut self, row: Change, cause: Cause) -> Result<(), GridError> {
+        if is_reply(&row.0) && planted(Bug::RepliesNotShifted) {
             return Ok(());
         }
-        self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-        self.rows.push((key, value));
-        if self.bytes >= piece_bytes() { self.send().await } else { Ok(()) }
+        if self.next.push(row, cause) { self.send().await } else { Ok(()) }
     }
 
     async fn send(&mut self) -> Result<(), GridError> {
-        let (number, attempt, rows) = (self.number, self.attempt, std::mem::take(&mut self.rows));
+        let rows = self.next.take();
+        self.send_rows(rows).await
+    }
+
+    async fn send_rows(&mut self, rows: Vec<Change>) -> Result<(), GridError> {
+        let (number, attempt) = (self.number, self.attempt);
         self.target
             .commit(&ShiftStep::Fill { number, attempt, piece: self.sent, rows }, self.patience)
             .await?;
-        (self.bytes, self.sent, self.sent_at) = (0, self.sent + 1, Instant::now());
+        (self.sent, self.sent_at) = (self.sent + 1, Instant::now());
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Requests to the target of a shift, and their handling by its leader.
 
-use super::pieces::piece_bytes;
+use super::piece;
 use crate::{
     region::{NodeContext, RegionHandle, not_leader},
     restore::check_room,
@@ -73,7 +73,7 @@ pub async fn receive(
         ));
     }
     match step {
-        ShiftStep::Fill { .. } if is_busy(handle, &step) => {
+        ShiftStep::Fill { .. } if piece::is_full(&step) && handle.replica.storage_is_busy() => {
             return Err(GridError::new(Reason::Overloaded, "the target waits for a checkpoint"));
         }
         ShiftStep::Expect { .. } | ShiftStep::Fill { .. } => check_room(handle, here)?,
@@ -92,11 +92,6 @@ pub async fn receive(
     };
     let ownership = ownership_to_wire(handle.ownership().borrow().as_deref()).map_err(internal)?;
     Ok(ReceiveShiftResponse { is_done, ownership })
-}
-
-/// Small pieces are always taken. The last ones are among them, for which sealed slots wait.
-fn is_busy(handle: &RegionHandle, piece: &ShiftStep) -> bool {
-    piece.bytes() >= piece_bytes() && handle.replica.storage_is_busy()
 }
 
 fn internal(error: impl Display) -> GridError {
