@@ -176,7 +176,8 @@ impl Entries {
             self.window.record_full();
             return None;
         }
-        let (mut ops, mut follow_ups, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let most = room.min(self.waiting.len());
+        let (mut ops, mut follow_ups, mut bytes) = (Vec::with_capacity(most), Vec::with_capacity(most), 0);
         // The last operation may exceed the target. The entry still fits into a frame.
         while ops.len() < room && bytes < limits::ENTRY_BYTES_TARGET {
             let Some(Waiting { op, then }) = self.waiting.pop() else { break };

@@ -13,7 +13,8 @@ pub type TurnNumber = u64;
 /// while later turns change this one.
 #[derive(Clone, Debug, Default)]
 pub struct Overlay {
-    rows: Arc<BTreeMap<Bytes, Written>>,
+    /// `None` until the first write, so that most turns allocate nothing for their overlay.
+    rows: Option<Arc<BTreeMap<Bytes, Written>>>,
 }
 
 /// The turn that wrote a row last, and the row, or `None` if the turn deleted it.
@@ -21,12 +22,12 @@ type Written = (TurnNumber, Option<Arc<Row>>);
 
 impl Overlay {
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.rows().is_empty()
     }
 
     /// Returns `None` if the row is unchanged, and `Some(None)` if it is deleted.
     pub fn get(&self, key: &[u8]) -> Option<Option<Arc<Row>>> {
-        self.rows.get(key).map(|(_, row)| row.clone())
+        self.rows().get(key).map(|(_, row)| row.clone())
     }
 
     /// Returns the changed rows with keys from `from` (inclusive) to `to` (exclusive).
@@ -37,7 +38,7 @@ impl Overlay {
     ) -> impl DoubleEndedIterator<Item = (&Bytes, Option<&Arc<Row>>)> {
         // `BTreeMap::range` panics if the start is greater than the end.
         let to = to.max(from);
-        let range = self.rows.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+        let range = self.rows().range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
         range.map(|(key, (_, row))| (key, row.as_ref()))
     }
 
@@ -46,7 +47,7 @@ impl Overlay {
         if writes.is_empty() {
             return;
         }
-        let rows = Arc::make_mut(&mut self.rows);
+        let rows = Arc::make_mut(self.rows.get_or_insert_default());
         for write in writes {
             match write {
                 RowWrite::Put(key, row) => {
@@ -63,9 +64,14 @@ impl Overlay {
 
     /// Removes the writes of all turns up to `number`, because they are committed.
     pub fn remove_committed(&mut self, number: TurnNumber) {
-        if !self.rows.is_empty() {
-            Arc::make_mut(&mut self.rows).retain(|_, (written_by, _)| *written_by > number);
+        if let Some(rows) = self.rows.as_mut().filter(|rows| !rows.is_empty()) {
+            Arc::make_mut(rows).retain(|_, (written_by, _)| *written_by > number);
         }
+    }
+
+    fn rows(&self) -> &BTreeMap<Bytes, Written> {
+        static EMPTY: BTreeMap<Bytes, Written> = BTreeMap::new();
+        self.rows.as_deref().unwrap_or(&EMPTY)
     }
 }
 

@@ -15,9 +15,11 @@ mod paused;
 mod queue;
 mod stuck;
 mod turn;
+mod view;
 
 pub(crate) use stuck::StuckTurn;
 pub(crate) use turn::RunningTurn;
+pub(crate) use view::AgentView;
 
 use crate::{
     input::WaitingCall,
@@ -42,7 +44,8 @@ const UNCOMMITTED: &str = "uncommitted turns";
 
 #[derive(Debug, Default)]
 pub(crate) struct Agents {
-    agents: BTreeMap<AgentRef, Agent>,
+    /// Boxed, because agents are large, and the map moves its values whenever one is added or removed.
+    agents: BTreeMap<AgentRef, Box<Agent>>,
     /// Agents whose turn waits for a call.
     calling: BTreeSet<AgentRef>,
     /// Agents with messages that wait to enter.
@@ -153,7 +156,7 @@ impl Agents {
 
     /// Forgets the agent if nothing of it is in flight.
     pub fn remove_if_unused(&mut self, agent: &AgentRef) {
-        if self.agents.get(agent).is_some_and(Agent::is_unused) {
+        if self.agents.get(agent).is_some_and(|agent| agent.is_unused()) {
             self.agents.remove(agent);
         }
     }
@@ -370,11 +373,13 @@ impl Agents {
             self.underflow.subtract(UNCOMMITTED, &mut 0, 1);
             return None;
         };
-        state.overlay.remove_committed(number);
         self.underflow.subtract(UNCOMMITTED, &mut state.uncommitted, 1);
-        let outer = state.running.as_ref().filter(|turn| turn.is_reentrant).map(|turn| turn.number);
-        self.remove_if_unused(agent);
-        outer
+        if state.is_unused() {
+            self.agents.remove(agent);
+            return None;
+        }
+        state.overlay.remove_committed(number);
+        state.running.as_ref().filter(|turn| turn.is_reentrant).map(|turn| turn.number)
     }
 
     // --- re-entrant calls ---
@@ -484,7 +489,7 @@ impl Agents {
     pub fn waiting_ids(&self) -> BTreeSet<MessageId> {
         self.agents
             .values()
-            .flat_map(Agent::waiting)
+            .flat_map(|agent| agent.waiting())
             .filter(|message| message.suspended.is_none())
             .map(|message| message.id)
             .collect()
@@ -512,11 +517,11 @@ impl Agents {
     }
 
     pub fn view(&self, agent: &AgentRef) -> Option<AgentView<'_>> {
-        self.agents.get(agent).map(AgentView)
+        self.agents.get(agent).map(|state| AgentView::new(state))
     }
 
     pub fn views(&self) -> impl Iterator<Item = (&AgentRef, AgentView<'_>)> {
-        self.agents.iter().map(|(agent, state)| (agent, AgentView(state)))
+        self.agents.iter().map(|(agent, state)| (agent, AgentView::new(state)))
     }
 
     // --- validation ---
@@ -526,7 +531,7 @@ impl Agents {
         for (agent, state) in &self.agents {
             let inner = state.inner.iter().flat_map(|inner| &inner.running);
             let running = state.running.iter().chain(inner).map(|turn| &turn.message);
-            for message in running.chain(AgentView(state).queue()) {
+            for message in running.chain(AgentView::new(state).queue()) {
                 census.add_message(agent, message.bytes());
             }
             if state.running.is_some() {
@@ -547,55 +552,5 @@ impl Agents {
         }
         let mut forgotten = uncommitted.into_iter();
         forgotten.try_for_each(|(agent, actual)| Miscount::compare(UNCOMMITTED, agent.as_str(), 0, actual))
-    }
-}
-
-/// Read access to one agent.
-#[derive(Clone, Copy)]
-pub(crate) struct AgentView<'a>(&'a Agent);
-
-impl<'a> AgentView<'a> {
-    pub fn running(self) -> Option<&'a RunningTurn> {
-        self.0.running.as_ref()
-    }
-
-    pub fn is_stuck(self) -> bool {
-        self.0.stuck.is_some()
-    }
-
-    /// Returns the number of messages that have no turn yet.
-    pub fn waiting(self) -> usize {
-        self.0.waiting().count()
-    }
-
-    /// Returns the number of sends that wait behind one that is retried.
-    pub fn blocked(self) -> usize {
-        self.0.blocked.values().map(|blocked| blocked.waiting.len()).sum()
-    }
-
-    /// Returns the messages that wait for the agent's turn, or to enter it.
-    pub fn queue(self) -> impl Iterator<Item = &'a Message> {
-        self.0.queue.iter().chain(self.0.inner.iter().flat_map(|inner| &inner.waiting))
-    }
-
-    /// Returns `true` if a call of another agent waits for this agent.
-    pub fn is_called(self) -> bool {
-        let inner = self.0.inner.iter().flat_map(|inner| &inner.waiting);
-        let running = self.0.running.iter().map(|turn| &turn.message);
-        running.chain(inner).chain(self.0.queue.iter()).any(|message| !message.chain.is_empty())
-    }
-
-    /// Returns how a call waits here: `Some(true)` if it has no turn yet, `Some(false)` if its handler has begun.
-    /// Returns `None` if the call does not wait, or may enter although a turn runs.
-    pub fn waits(self, call: MessageId) -> Option<bool> {
-        if self.0.running.as_ref().is_some_and(|turn| turn.message.id == call) {
-            return Some(false);
-        }
-        let entering =
-            self.0.inner.iter().flat_map(|inner| &inner.waiting).find(|message| message.id == call);
-        if let Some(message) = entering {
-            return (!self.0.may_enter(message)).then_some(true);
-        }
-        self.0.queue.iter().find(|message| message.id == call).map(|message| message.suspended.is_none())
     }
 }

@@ -30,6 +30,10 @@ impl Queue {
 
     pub fn push_back(&mut self, message: Message) {
         self.bytes += message.bytes();
+        // Most agents have only one message, and the default would be room for four.
+        if self.messages.capacity() == 0 {
+            self.messages.reserve_exact(1);
+        }
         self.messages.push_back(message);
     }
 
