@@ -33,7 +33,7 @@ pub async fn run<G: Send + 'static>(
     begins: impl FnOnce() -> G + Send + 'static,
     limited: impl Fn() -> bool,
 ) -> RunResult {
-    let agent_type = turn.agent.agent_type().to_owned();
+    let agent = turn.agent.clone();
     // The future is dropped after a panic, and what it wrote with it: nothing half done is seen.
     let handler = Box::pin(async move {
         let _runs = begins();
@@ -48,7 +48,7 @@ pub async fn run<G: Send + 'static>(
         };
         watch.run(AssertUnwindSafe(handled).catch_unwind()).await
     });
-    let mut handler = std::pin::pin!(threads.run(&agent_type, handler));
+    let mut handler = std::pin::pin!(threads.run(agent.agent_type(), handler));
     loop {
         match tokio::time::timeout(Duration::from_millis(limit_ms), &mut handler).await {
             Ok(Ok(result)) => return result.map_err(RunFailure::Turn),

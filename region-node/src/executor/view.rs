@@ -99,8 +99,15 @@ pub struct View {
     reads: Option<Mutex<Vec<Read>>>,
     /// Present if the agent's type is re-entrant.
     reentry: Option<Arc<Reentry>>,
-    /// The rows' version when the turn began.
+    /// The rows' version when a read-only turn began.
     version: u64,
+    /// See [`View::unshared_row`].
+    last_row: Mutex<Option<KnownRow>>,
+}
+
+struct KnownRow {
+    key: Vec<u8>,
+    row: Option<Arc<Row>>,
 }
 
 /// The overlay of an outer turn after an inner turn, when all earlier effects are committed.
@@ -109,8 +116,7 @@ static NOTHING: LazyLock<Overlay> = LazyLock::new(Overlay::default);
 impl View {
     /// Returns the view of a normal turn. It includes the uncommitted rows of earlier turns.
     pub fn of_turn(rows: AgentRows, overlay: Overlay, calls: Calls) -> Self {
-        let version = rows.rows.version();
-        Self { rows, overlay, calls, reads: None, reentry: None, version }
+        Self { rows, overlay, calls, reads: None, reentry: None, version: 0, last_row: Mutex::default() }
     }
 
     /// Isolates the turn from its inner turns.
@@ -122,7 +128,15 @@ impl View {
     pub fn of_read(rows: AgentRows, calls: Calls) -> Self {
         let version = rows.rows.version();
         let reads = Some(Mutex::default());
-        Self { rows, overlay: Overlay::default(), calls, reads, reentry: None, version }
+        Self {
+            rows,
+            overlay: Overlay::default(),
+            calls,
+            reads,
+            reentry: None,
+            version,
+            last_row: Mutex::default(),
+        }
     }
 
     /// See [`Calls::check_steps`].
@@ -176,8 +190,25 @@ impl View {
         if let Some(row) = overlay.get(key) {
             return Ok(row);
         }
+        if self.reads.is_none() && self.reentry.is_none() {
+            return self.unshared_row(key);
+        }
         let row = self.rows.row(key)?;
         self.record(|| Read::Row(Bytes::copy_from_slice(key), row.clone()));
+        Ok(row)
+    }
+
+    /// Reads a committed row that no other turn can change before this turn ends. Keeps the last row, because a handler
+    /// that reads an entity and then writes it needs its head twice.
+    ///
+    /// The head of a cleared entity may be collected as garbage in the meantime. Either result is an empty entity.
+    fn unshared_row(&self, key: &[u8]) -> Result<Option<Arc<Row>>, TurnFailure> {
+        let mut last = self.last_row.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = last.as_ref().filter(|known| known.key == key) {
+            return Ok(known.row.clone());
+        }
+        let row = self.rows.row(key)?;
+        *last = Some(KnownRow { key: key.to_vec(), row: row.clone() });
         Ok(row)
     }
 

@@ -55,7 +55,7 @@ pub struct EffectRunner {
     tenure: Arc<Tenure>,
     /// The rows of the leadership's slots.
     owned: OwnedRows<Arc<RowStore>>,
-    here: NodeContext,
+    here: Arc<NodeContext>,
     events: mpsc::UnboundedSender<Event>,
     turn_events: mpsc::UnboundedSender<TurnEvent>,
     turns: BTreeMap<TurnNumber, RunningTask>,
@@ -101,7 +101,7 @@ impl EffectRunner {
             owned: OwnedRows::new(Arc::clone(replica.rows()), tenure.ownership().slots()),
             replica,
             tenure,
-            here,
+            here: Arc::new(here),
             events,
             turn_events,
             turns: BTreeMap::new(),

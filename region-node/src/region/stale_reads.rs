@@ -35,7 +35,7 @@ pub struct StaleReads {
     region: RegionId,
     replica: RegionReplica,
     ownership: PublishedOwnership,
-    here: NodeContext,
+    here: Arc<NodeContext>,
     events: mpsc::UnboundedSender<Event>,
     /// The node's program with the region's current versions.
     program: Program,
@@ -67,7 +67,7 @@ impl StaleReads {
             region,
             replica,
             ownership,
-            here,
+            here: Arc::new(here),
             events,
             program,
             handlers,

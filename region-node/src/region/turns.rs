@@ -142,7 +142,8 @@ impl RunningTask {
         );
         let is_reentrant = !is_inner && here.hosted.program.is_reentrant(agent.agent_type());
         let reentry = is_reentrant.then(|| Arc::new(Reentry::default()));
-        let run = run_turn(
+        // Boxed, because the runtime would copy the large future several times.
+        let run = Box::pin(run_turn(
             (Arc::clone(&here.hosted.host), here.hosted.handler_threads.clone(), here.gate.clone()),
             handle,
             turn,
@@ -150,7 +151,7 @@ impl RunningTask {
             calls.clone(),
             (turn_ms_max, is_send, start.digest),
             ThreadWait::new(handlers),
-        );
+        ));
         Self {
             agent,
             calls,
@@ -301,7 +302,7 @@ impl RunningRead {
     /// Starts a read-only turn. `on_end` receives the time that it waited for a thread, the message if its reads never fit
     /// together, and the error that the caller got.
     pub fn start(
-        here: &NodeContext,
+        here: &Arc<NodeContext>,
         rows: (AgentRows, Arc<Tenure>),
         start: StartRead<ReplyTo>,
         on_end: impl FnOnce(Duration, Option<Arrival<ReplyTo>>, Option<Box<CallError>>) + Send + 'static,
@@ -310,12 +311,13 @@ impl RunningRead {
         let (chain, reentries, digest) = (message.chain.clone(), message.reentries.clone(), message.digest);
         let read =
             Self { message: Arc::new(Mutex::new((Some(message), Instant::now()))), limit_ms: turn_ms_max };
-        let (running, here, thread_wait) = (read.clone(), here.clone(), ThreadWait::new(handlers));
-        tokio::spawn(async move {
+        let (running, here, thread_wait) = (read.clone(), Arc::clone(here), ThreadWait::new(handlers));
+        // Boxed for the same reason as a turn.
+        tokio::spawn(Box::pin(async move {
             let (again, error) =
                 running.run(&here, rows, turn, (chain, reentries, digest), overlay, &thread_wait).await;
             on_end(thread_wait.waited(), again, error);
-        });
+        }));
         read
     }
 

@@ -1,22 +1,22 @@
 //! Rows of agents' entities. Key: `0x10`, the agent (encoded by `put_agent`), the row key that the agent's
 //! host has chosen. Value: bytes in the host's own format.
 
-use super::{ENTITIES, put_agent, take_agent};
+use super::{ENTITIES, agent_bytes, put_agent, take_agent};
 use afdg_types::{AgentRef, Slot};
 use bytes::Bytes;
 
 /// Returns the key prefix of all rows of `agent`.
 pub fn prefix(agent: &AgentRef) -> Vec<u8> {
-    /// For the fixed fields and the host's key of a small entity.
-    const REST_BYTES: usize = 32;
-    let mut key = Vec::with_capacity(agent.as_str().len() + REST_BYTES);
+    let mut key = Vec::new();
     put_agent(ENTITIES, agent, &mut key);
     key
 }
 
 /// Returns the stored key for the host's key `row_key`.
 pub fn key(agent: &AgentRef, row_key: &[u8]) -> Bytes {
-    let mut key = prefix(agent);
+    // Exact, because the key may stay in memory for long, and `Bytes` needs another allocation for spare capacity.
+    let mut key = Vec::with_capacity(agent_bytes(agent) + row_key.len());
+    put_agent(ENTITIES, agent, &mut key);
     key.extend_from_slice(row_key);
     Bytes::from(key)
 }

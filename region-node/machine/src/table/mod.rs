@@ -70,7 +70,7 @@ const VALUE_VERSION_WITH_TYPE_VERSION: u8 = 3;
 /// key`. No agent's prefix is the beginning of another agent's prefix.
 fn put_agent(table: u8, agent: &AgentRef, out: &mut Vec<u8>) {
     let (agent_type, key) = (agent.agent_type(), agent.key());
-    out.reserve(6 + agent_type.len() + key.len());
+    out.reserve(agent_bytes(agent));
     out.put_u8(table);
     out.put_u16(Slot::of(agent).0);
     // `AgentRef` limits both lengths, so they fit into their fields.
@@ -78,6 +78,11 @@ fn put_agent(table: u8, agent: &AgentRef, out: &mut Vec<u8>) {
     out.put_slice(agent_type.as_bytes());
     out.put_u16(key.len() as u16);
     out.put_slice(key.as_bytes());
+}
+
+/// Returns the length of the prefix that [`put_agent`] writes.
+fn agent_bytes(agent: &AgentRef) -> usize {
+    6 + agent.agent_type().len() + agent.key().len()
 }
 
 /// Decodes the prefix that [`put_agent`] wrote. Returns the agent and the length of the prefix.
@@ -93,7 +98,7 @@ fn take_agent(key: &[u8]) -> Option<(AgentRef, usize)> {
 
 /// Returns a key of an agent's prefix and a number (u64 BE). An agent's rows are ordered by their numbers.
 fn put_numbered(table: u8, agent: &AgentRef, number: u64) -> Bytes {
-    let mut key = Vec::new();
+    let mut key = Vec::with_capacity(agent_bytes(agent) + size_of::<u64>());
     put_agent(table, agent, &mut key);
     key.put_u64(number);
     Bytes::from(key)

@@ -300,6 +300,18 @@ async fn a_turn_of_the_agents_own_never_has_to_run_again() {
 }
 
 #[tokio::test]
+async fn a_turn_decodes_a_row_once_if_it_reads_it_twice_in_a_row() {
+    let rows = rows_of_alice();
+    commit(&rows, &rows.agent, &[("a".into(), Some(row(1))), ("b".into(), Some(row(2)))]);
+    let view = View::of_turn(rows.clone(), Overlay::default(), calls_of(&rows.agent));
+    let first = view.row(b"a").await.unwrap().unwrap();
+    assert!(Arc::ptr_eq(&first, &view.row(b"a").await.unwrap().unwrap()));
+    assert_eq!(view.row(b"b").await.unwrap(), Some(row(2)));
+    assert_eq!(view.row(b"c").await.unwrap(), None);
+    assert_eq!(view.row(b"a").await.unwrap(), Some(row(1)));
+}
+
+#[tokio::test]
 async fn a_turn_that_was_entered_reads_what_is_committed_by_then() {
     let rows = rows_of_alice();
     let (x, y) = (Bytes::from_static(b"x"), Bytes::from_static(b"y"));
