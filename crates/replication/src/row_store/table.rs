@@ -79,23 +79,27 @@ impl Table {
 /// seldom in the processor's cache.
 #[derive(Debug)]
 struct Key {
-    head: u64,
+    head: u128,
     bytes: Bytes,
 }
 
 /// A borrowed key, for lookups.
 struct KeySlice<'a> {
-    head: u64,
+    head: u128,
     bytes: &'a [u8],
 }
 
-/// Returns the first eight bytes of a key, padded with zeros. If two keys have different heads, their heads
+/// Returns the first 16 bytes of a key, padded with zeros. If two keys have different heads, their heads
 /// have the same order as the keys.
-fn head_of(key: &[u8]) -> u64 {
-    let mut head = [0; 8];
-    let bytes = key.len().min(8);
-    head[..bytes].copy_from_slice(&key[..bytes]);
-    u64::from_be_bytes(head)
+///
+/// Eight bytes would not tell apart the many keys that begin with a table and a time of eight bytes.
+fn head_of(key: &[u8]) -> u128 {
+    if let Some(head) = key.first_chunk() {
+        return u128::from_be_bytes(*head);
+    }
+    let mut head = [0; 16];
+    head[..key.len()].copy_from_slice(key);
+    u128::from_be_bytes(head)
 }
 
 impl Key {
@@ -112,12 +116,12 @@ impl<'a> KeySlice<'a> {
 
 /// Common interface of [`Key`] and [`KeySlice`], so that a map of keys can be searched with a slice.
 trait Keyed {
-    fn head(&self) -> u64;
+    fn head(&self) -> u128;
     fn bytes(&self) -> &[u8];
 }
 
 impl Keyed for Key {
-    fn head(&self) -> u64 {
+    fn head(&self) -> u128 {
         self.head
     }
 
@@ -127,7 +131,7 @@ impl Keyed for Key {
 }
 
 impl Keyed for KeySlice<'_> {
-    fn head(&self) -> u64 {
+    fn head(&self) -> u128 {
         self.head
     }
 
@@ -297,7 +301,7 @@ mod tests {
     fn keys_are_ordered_by_their_bytes() {
         let mut keys: Vec<Vec<u8>> = vec![vec![]];
         for length in 1..=3 {
-            for at in [0, 6, 7, 8] {
+            for at in [0, 14, 15, 16] {
                 for byte in [0, 1, 255] {
                     let mut key = vec![7; at];
                     key.resize(at + length, byte);
