@@ -31,6 +31,10 @@ pub(crate) struct Share {
 impl Share {
     /// Reserves more bytes. If the budget is exhausted, returns `false` and reserves nothing.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
+        // Most requests arrive whole and reserve nothing. They don't touch the counter, which all threads share.
+        if bytes == 0 {
+            return true;
+        }
         let before = self.budget.used.fetch_add(bytes, Relaxed);
         if before.saturating_add(bytes) > self.budget.bytes_max {
             self.budget.used.fetch_sub(bytes, Relaxed);
@@ -42,8 +46,9 @@ impl Share {
 
     /// Releases all reserved bytes.
     pub(crate) fn clear(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Relaxed);
-        self.bytes = 0;
+        if self.bytes > 0 {
+            self.budget.used.fetch_sub(std::mem::take(&mut self.bytes), Relaxed);
+        }
     }
 }
 

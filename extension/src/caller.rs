@@ -60,7 +60,19 @@ impl Caller {
 
     /// Returns a caller for the client that the gateway has identified.
     pub(crate) fn of(&self, extensions: &http::Extensions) -> Self {
-        Self { who: Who::of_request(extensions), ..self.clone() }
+        self.for_client(Who::of_request(extensions))
+    }
+
+    /// Returns a caller for `who`.
+    pub(crate) fn for_client(&self, who: Who) -> Self {
+        Self {
+            router: self.router.clone(),
+            access: Arc::clone(&self.access),
+            who,
+            tracer: self.tracer.clone(),
+            origin: self.origin.clone(),
+            trace: self.trace,
+        }
     }
 
     /// Returns a caller whose messages carry the client's identity, and the metadata and trace in `headers`.
@@ -345,8 +357,6 @@ fn attached(attach: &AttachRequest, deadline: Instant) -> Result<OutgoingMessage
 /// Adds the message id to an error. The message may have taken effect under this id, and can be
 /// repeated with it.
 fn with_message_id(mut status: Status, id: MessageId) -> Status {
-    if let Ok(value) = id.to_string().parse() {
-        status.metadata_mut().insert(headers::MESSAGE_ID, value);
-    }
+    headers::put_message_id(status.metadata_mut().as_mut(), id);
     status
 }

@@ -3,34 +3,63 @@
 
 use crate::{
     caller::{Call, Caller},
-    grpc::{agent_codec::AsIs, encodings::ENCODINGS, headers, key_field},
+    grpc::{
+        agent_codec::AsIs,
+        encodings::{self, ENCODINGS},
+        gateway::Answer,
+        headers, key_field, one_message,
+    },
 };
 use afdg_proto::status::of_grid_error;
 use afdg_router::{unknown_method, unknown_type};
-use afdg_types::{GridError, Reason, limits::MESSAGE_BYTES_MAX};
+use afdg_types::{GridError, MessageId, Reason, limits::MESSAGE_BYTES_MAX};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use std::task::{Context, Poll};
-use tokio::time::Instant;
-use tonic::{Request, Response, Status, Streaming, body::Body, server::Grpc};
+use http::{HeaderMap, Uri, header::CONTENT_TYPE, request::Parts};
+use std::{
+    pin::{Pin, pin},
+    task::{Context, Poll},
+};
+use tonic::{Request, Response, Status, Streaming, body::Body, metadata::GRPC_CONTENT_TYPE, server::Grpc};
 
-/// Serves one request to any agent type. All methods are unary. The request is read as a stream of messages,
-/// so that a client that does not send exactly one message gets a clear error.
-pub(crate) async fn serve(caller: Caller, request: http::Request<Body>) -> http::Response<Body> {
-    let path = request.uri().path().to_owned();
+/// Serves one request to any agent type. All methods are unary.
+pub(crate) fn serve(caller: Caller, request: http::Request<Body>) -> Answer {
+    if encodings::has_encoding(request.headers()) {
+        return Box::pin(async move { Ok(serve_encoded(caller, request).await) });
+    }
+    let (Parts { uri, headers, .. }, body) = request.into_parts();
+    Box::pin(async move {
+        let result = call(caller, uri.path(), &headers, pin!(one_message::read_uncompressed(body))).await;
+        Ok(result.and_then(|(message, id)| respond(&message, id)).unwrap_or_else(Status::into_http))
+    })
+}
+
+fn respond(message: &[u8], id: MessageId) -> Result<http::Response<Body>, Status> {
+    let mut response = http::Response::new(one_message::write_uncompressed(message)?);
+    // hyper adds the date.
+    *response.headers_mut() = HeaderMap::with_capacity(3);
+    headers::put_message_id(response.headers_mut(), id);
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    Ok(response)
+}
+
+/// Lets tonic decompress and compress. The request is read as a stream of messages, so that a client that
+/// does not send exactly one message gets a clear error.
+async fn serve_encoded(caller: Caller, request: http::Request<Body>) -> http::Response<Body> {
     let grpc = Grpc::new(AsIs).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let mut grpc = ENCODINGS
         .into_iter()
         .fold(grpc, |grpc, encoding| grpc.accept_compressed(encoding).send_compressed(encoding));
-    grpc.client_streaming(AgentCall { caller, path }, request).await
+    grpc.client_streaming(EncodedCall { caller, uri: request.uri().clone() }, request).await
 }
 
-struct AgentCall {
+#[derive(Clone)]
+struct EncodedCall {
     caller: Caller,
-    path: String,
+    uri: Uri,
 }
 
-impl tower::Service<Request<Streaming<Bytes>>> for AgentCall {
+impl tower::Service<Request<Streaming<Bytes>>> for EncodedCall {
     type Response = Response<Bytes>;
     type Error = Status;
     type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
@@ -40,46 +69,47 @@ impl tower::Service<Request<Streaming<Bytes>>> for AgentCall {
     }
 
     fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
-        let call = Self { caller: self.caller.clone(), path: std::mem::take(&mut self.path) };
+        let Self { caller, uri } = self.clone();
         let (metadata, _, messages) = request.into_parts();
-        Box::pin(call.run(metadata.into_headers(), messages))
+        Box::pin(async move {
+            let request = pin!(one_message::read(messages));
+            let (message, id) = call(caller, uri.path(), metadata.as_ref(), request).await?;
+            let mut response = Response::new(message);
+            headers::put_message_id(response.metadata_mut().as_mut(), id);
+            Ok(response)
+        })
     }
 }
 
-impl AgentCall {
-    async fn run(
-        self,
-        headers: http::HeaderMap,
-        messages: Streaming<Bytes>,
-    ) -> Result<Response<Bytes>, Status> {
-        let refused = |error: GridError| of_grid_error(&error);
-        let timeout = headers::timeout(&headers).map_err(refused)?;
-        let deadline = headers::deadline_after(timeout);
-        let now_ms = self.caller.router.now_ms();
-        let purpose = headers::purpose(&headers, now_ms).map_err(refused)?;
-        let (agent_type, method) = split(&self.path).map_err(refused)?;
-        self.caller.access.check_type(&self.caller.who, agent_type).map_err(refused)?;
-        let info = self.caller.router.agent_type(agent_type, deadline).await.map_err(refused)?;
-        let Some(described) = info.methods.get(method) else {
-            return Err(refused(unknown_method(&info, method)));
-        };
-        let request = one_message(messages, deadline).await?;
-        let agent = {
-            let field = described.key_field.map(|number| key_field::find(&request, number)).transpose();
-            let field = field.map_err(refused)?.flatten();
-            let header = headers::key(&headers).map_err(refused)?;
-            let key = key_field::agree(field, header.as_deref()).map_err(refused)?;
-            key_field::agent(agent_type, key).map_err(refused)?
-        };
-        let idempotency_key = headers::idempotency_key(&headers).map_err(refused)?;
-        let call = Call { agent, method, request, idempotency_key, deadline, purpose };
-        let (response, id) = self.caller.with_origin(&headers).map_err(refused)?.call(call).await?;
-        let mut response = Response::new(response);
-        if let Ok(value) = id.to_string().parse() {
-            response.metadata_mut().insert(headers::MESSAGE_ID, value);
-        }
-        Ok(response)
-    }
+/// Returns the agent's response, and the id under which the call took effect. Receives the request's message
+/// only if the client may know the method.
+async fn call(
+    caller: Caller,
+    path: &str,
+    headers: &HeaderMap,
+    request: Pin<&mut impl Future<Output = Result<Bytes, Status>>>,
+) -> Result<(Bytes, MessageId), Status> {
+    let refused = |error: GridError| of_grid_error(&error);
+    let timeout = headers::timeout(headers).map_err(refused)?;
+    let deadline = headers::deadline_after(timeout);
+    let purpose = headers::purpose(headers, || caller.router.now_ms()).map_err(refused)?;
+    let (agent_type, method) = split(path).map_err(refused)?;
+    caller.access.check_type(&caller.who, agent_type).map_err(refused)?;
+    let info = caller.router.agent_type(agent_type, deadline).await.map_err(refused)?;
+    let Some(described) = info.methods.get(method) else {
+        return Err(refused(unknown_method(&info, method)));
+    };
+    let request = tokio::time::timeout_at(deadline, request).await.map_err(|_| refused(not_received()))??;
+    let agent = {
+        let field = described.key_field.map(|number| key_field::find(&request, number)).transpose();
+        let field = field.map_err(refused)?.flatten();
+        let header = headers::key(headers).map_err(refused)?;
+        let key = key_field::agree(field, header.as_deref()).map_err(refused)?;
+        key_field::agent(agent_type, key).map_err(refused)?
+    };
+    let idempotency_key = headers::idempotency_key(headers).map_err(refused)?;
+    let call = Call { agent, method, request, idempotency_key, deadline, purpose };
+    caller.with_origin(headers).map_err(refused)?.call(call).await
 }
 
 /// Splits `/bank.v1.Account/Deposit` into the agent type and the method.
@@ -88,21 +118,9 @@ fn split(path: &str) -> Result<(&str, &str), GridError> {
     names.ok_or_else(|| unknown_type(path.trim_start_matches('/')))
 }
 
-async fn one_message(mut messages: Streaming<Bytes>, deadline: Instant) -> Result<Bytes, Status> {
-    let malformed = |what: &str| of_grid_error(&GridError::new(Reason::RequestMalformed, what));
-    let receive = async {
-        let Some(message) = messages.message().await? else {
-            return Err(malformed("the method takes one request message; none was sent"));
-        };
-        match messages.message().await? {
-            None => Ok(message),
-            Some(_) => Err(malformed("the method takes one request message; more were sent")),
-        }
-    };
-    tokio::time::timeout_at(deadline, receive).await.unwrap_or_else(|_| {
-        let what = "the deadline passed before the request was received; it has had no effect";
-        Err(of_grid_error(&GridError::new(Reason::DeadlineExceeded, what)))
-    })
+fn not_received() -> GridError {
+    let what = "the deadline passed before the request was received; it has had no effect";
+    GridError::new(Reason::DeadlineExceeded, what)
 }
 
 #[cfg(test)]

@@ -13,10 +13,19 @@ pub(crate) const ENCODINGS: [CompressionEncoding; 2] = [CompressionEncoding::Gzi
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 pub(crate) const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 
+/// Returns `true` if the request names an encoding other than `identity`, whether or not it is supported.
+pub(crate) fn has_encoding(headers: &HeaderMap) -> bool {
+    encoding_of(headers).is_some()
+}
+
+fn encoding_of(headers: &HeaderMap) -> Option<&HeaderValue> {
+    headers.get(&ENCODING).filter(|encoding| *encoding != "identity")
+}
+
 /// Reduces the accepted encodings in the request's headers to those for the response. tonic uses the first
 /// one that it supports.
 pub(crate) fn choose_for_answer(headers: &mut HeaderMap) {
-    let Some(of_request) = headers.get(&ENCODING).filter(|encoding| *encoding != "identity").cloned() else {
+    let Some(of_request) = encoding_of(headers).cloned() else {
         headers.remove(&ACCEPT_ENCODING);
         return;
     };

@@ -15,6 +15,7 @@ use crate::{
         agent_calls,
         encodings::{self, ACCEPT_ENCODING, ENCODINGS},
         grid::Grid,
+        headers::GRPC_STATUS,
         health::HealthService,
         intake::Intake,
         reflection::Reflection,
@@ -78,11 +79,13 @@ macro_rules! built_in {
 }
 pub(crate) use built_in;
 
-/// The services of one port. Cheap to clone.
+/// The services of one port. Cheap to clone, which hyper does for each request.
 #[derive(Clone)]
-pub(crate) struct Gateway {
+pub(crate) struct Gateway(Arc<OfConnection>);
+
+/// The services, and what the requests of one connection share.
+struct OfConnection {
     health: HealthService,
-    /// Shared, because the gateway is cloned for each request.
     main: Arc<MainServices>,
     /// Limits the memory of requests that are being received.
     receiving: Budget,
@@ -150,30 +153,34 @@ impl Gateway {
             reflection_v1: built_in!(ReflectionV1::new(reflection.clone()), REFLECTION_BYTES_MAX),
             reflection_v1alpha: built_in!(ReflectionV1Alpha::new(reflection), REFLECTION_BYTES_MAX),
         };
-        Self {
+        Self(Arc::new(OfConnection {
             health,
             main: Arc::new(main),
             receiving,
             who: Who::nobody(),
             closing: Closing::default(),
             unread: Unread::new(),
-        }
+        }))
     }
 
     /// Returns the services for one connection.
-    pub(crate) fn of_connection(mut self, remote: &Remote, closing: &CancellationToken) -> Self {
-        self.who = Who::of_connection(remote);
-        self.closing = Closing(Arc::new(closing.clone()));
-        self.unread = self.unread.of_connection();
-        self
+    pub(crate) fn of_connection(&self, remote: &Remote, closing: &CancellationToken) -> Self {
+        Self(Arc::new(OfConnection {
+            health: self.0.health.clone(),
+            main: Arc::clone(&self.0.main),
+            receiving: self.0.receiving.clone(),
+            who: Who::of_connection(remote),
+            closing: Closing(Arc::new(closing.clone())),
+            unread: self.0.unread.of_connection(),
+        }))
     }
 
     /// Checks whether the client that sends `headers` may use the console.
     pub(crate) async fn check_console(&self, headers: &http::HeaderMap) -> Result<(), GridError> {
-        let access = &self.main.access;
+        let access = &self.0.main.access;
         access.ready().await?;
         access.fetch_key(headers).await?;
-        access.check_console(&access.identify(&self.who, headers)?)
+        access.check_console(&access.identify(&self.0.who, headers)?)
     }
 
     /// Returns an agent type, if the client that sends `headers` may know it.
@@ -182,15 +189,17 @@ impl Gateway {
         headers: &http::HeaderMap,
         name: &str,
     ) -> Result<Arc<TypeInfo>, Status> {
-        let MainServices { access, caller, .. } = &*self.main;
+        let MainServices { access, caller, .. } = &*self.0.main;
         let found = async {
             access.ready().await?;
-            access.check_type(&access.identify(&self.who, headers)?, name)?;
+            access.check_type(&access.identify(&self.0.who, headers)?, name)?;
             caller.router.agent_type(name, Instant::now() + ADMIN_TIME_DEFAULT).await
         };
         found.await.map_err(|error| of_grid_error(&error))
     }
+}
 
+impl OfConnection {
     /// Wraps the request's body in an [`Intake`], which limits memory and time while the body is received.
     fn intake<B>(&self, mut request: http::Request<B>) -> http::Request<Body>
     where
@@ -216,9 +225,9 @@ impl Gateway {
     }
 
     /// Passes the request to the service that its path names, if the client may call it.
-    fn call_service(&mut self, request: http::Request<Body>) -> Answer {
+    fn call_service(&self, request: http::Request<Body>) -> Answer {
         if service_and_method(&request).0 == "grpc.health.v1.Health" {
-            return self.health.call(request);
+            return self.health.clone().call(request);
         }
         if self.main.access.is_ready() && !self.main.access.lacks_key(request.headers()) {
             return self.main.call(&self.who, request);
@@ -274,9 +283,7 @@ impl MainServices {
     }
 
     fn call_agent(&self, who: Who, request: http::Request<Body>) -> Answer {
-        let mut caller = self.caller.clone();
-        caller.who = who;
-        agent_calls::serve(caller, request).map(Ok).boxed()
+        agent_calls::serve(self.caller.for_client(who), request)
     }
 }
 
@@ -284,7 +291,7 @@ fn is_stream(path: &str) -> bool {
     path == "/afdg.v1.Grid/Pipe" || path.starts_with("/grpc.reflection.")
 }
 
-type Answer = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+pub(crate) type Answer = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
 
 impl<B> Service<http::Request<B>> for Gateway
 where
@@ -304,9 +311,9 @@ where
         let answer = match not_grpc(request.version(), request.method(), request.headers()) {
             Some(answer) => std::future::ready(Ok(answer)).boxed(),
             None => {
-                let mut request = self.intake(request);
+                let mut request = self.0.intake(request);
                 encodings::choose_for_answer(request.headers_mut());
-                self.call_service(request)
+                self.0.call_service(request)
             }
         };
         answer.map_ok(explained)
@@ -362,7 +369,7 @@ impl http_body::Body for OneChunk {
 
 /// Adds details to an error that the framework returned because it could not read the request.
 fn explained(response: http::Response<Body>) -> http::Response<Body> {
-    let is_error = response.headers().get("grpc-status").is_some_and(|code| code != "0");
+    let is_error = response.headers().get(GRPC_STATUS).is_some_and(|code| code != "0");
     if !is_error || response.headers().contains_key("grpc-status-details-bin") {
         return response;
     }

@@ -1,14 +1,14 @@
-//! Parses and validates the metadata of a request.
+//! Parses and validates the metadata of a request, and writes that of a response.
 
 use afdg_types::{
-    ClientTrace, GridError, Purpose, Reason, Sending,
+    ClientTrace, GridError, MessageId, Purpose, Reason, Sending,
     limits::{
         CALL_TIMEOUT_MS_DEFAULT, CALL_TIMEOUT_MS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEND_DELAY_MS_MAX,
         STALENESS_MS_MAX,
     },
     parse_duration_ms,
 };
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
@@ -25,7 +25,8 @@ const PREFIX: &str = "afdg-";
 const FOR_HANDLERS: &str = "afdg-meta-";
 const TRACE_PARENT: &str = "traceparent";
 /// Response metadata: the id under which the message took effect.
-pub(crate) const MESSAGE_ID: &str = "afdg-message-id";
+const MESSAGE_ID: HeaderName = HeaderName::from_static("afdg-message-id");
+pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// Returns the deadline of a call with this timeout. A missing timeout means the default, and longer ones are
 /// limited to the maximum.
@@ -76,7 +77,7 @@ fn written_timeout(headers: &HeaderMap) -> Result<Option<Duration>, GridError> {
 /// Refuses unknown metadata with AFDG's prefix. If a misspelt idempotency key were ignored, for example, a
 /// repeated message would take effect twice.
 fn check_names(headers: &HeaderMap) -> Result<(), GridError> {
-    let is_unknown = |name: &&http::HeaderName| {
+    let is_unknown = |name: &&HeaderName| {
         name.as_str().starts_with(PREFIX)
             && !KNOWN.contains(&name.as_str())
             && !name.as_str().starts_with(FOR_HANDLERS)
@@ -108,7 +109,7 @@ pub(crate) fn client_trace(headers: &HeaderMap) -> ClientTrace {
 }
 
 /// Returns whether the message is a call or a send, and the due time of a send.
-pub(crate) fn purpose(headers: &HeaderMap, now_ms: u64) -> Result<Purpose, GridError> {
+pub(crate) fn purpose(headers: &HeaderMap, now_ms: impl FnOnce() -> u64) -> Result<Purpose, GridError> {
     check_names(headers)?;
     let delay = single(headers, DELAY)?;
     let max_staleness =
@@ -124,7 +125,7 @@ pub(crate) fn purpose(headers: &HeaderMap, now_ms: u64) -> Result<Purpose, GridE
         )),
         Some("send") => {
             let delay_ms = delay.map(|text| duration_ms(DELAY, text)).transpose()?.unwrap_or(0);
-            sending(delay_ms, now_ms).map_err(|error| error.with("field", DELAY))
+            sending(delay_ms, now_ms()).map_err(|error| error.with("field", DELAY))
         }
         Some(_) => Err(GridError::malformed(MODE, "afdg-mode is 'call', 'send' or absent")),
     }
@@ -227,6 +228,13 @@ pub(crate) fn check_idempotency_key(key: &str) -> Result<&str, GridError> {
     Err(GridError::new(Reason::RequestMalformed, message).with("field", "idempotency_key"))
 }
 
+/// Adds the id of a message to the metadata of its response.
+pub(crate) fn put_message_id(headers: &mut HeaderMap, id: MessageId) {
+    if let Ok(value) = HeaderValue::try_from(id.to_string()) {
+        headers.insert(MESSAGE_ID, value);
+    }
+}
+
 /// Returns the value of a header that must be visible ASCII and can occur only once.
 fn single<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'a str>, GridError> {
     // A request has few headers. Comparing their names costs less than a lookup, which validates and hashes `name`.
@@ -294,7 +302,7 @@ mod tests {
     fn metadata_with_a_misspelt_name_is_refused() {
         for name in ["afdg-idempotencykey", "afdg-idempotency-key-bin", "afdg-keys"] {
             let headers = headers(&[(name, "x")]);
-            for refused in [purpose(&headers, 1_000).map(drop), refuse_messaging(&headers)] {
+            for refused in [purpose(&headers, || 1_000).map(drop), refuse_messaging(&headers)] {
                 let refused = refused.unwrap_err();
                 assert_eq!(
                     (refused.reason, refused.metadata["field"].as_str()),
@@ -319,7 +327,7 @@ mod tests {
     #[test]
     fn a_message_is_a_call_or_a_send_that_may_be_held_back() {
         let of =
-            |pairs: &[(&'static str, &str)]| purpose(&headers(pairs), 1_000).map_err(|error| error.reason);
+            |pairs: &[(&'static str, &str)]| purpose(&headers(pairs), || 1_000).map_err(|error| error.reason);
         let send = |due_ms| Ok(Purpose::Send(Sending { due_ms, ..Sending::default() }));
         assert_eq!(of(&[]), Ok(Purpose::Call));
         assert_eq!(of(&[(MODE, "call")]), Ok(Purpose::Call));
