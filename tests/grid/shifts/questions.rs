@@ -45,6 +45,8 @@ const TOPIC: &str = "orders";
 const PARTITIONS: u32 = 8;
 /// Leaves the processor to the shifts.
 const PAUSE: Duration = Duration::from_millis(10);
+/// Slightly less than the shortest time for which a listing waits for a region.
+const LATE: Duration = Duration::from_millis(900);
 /// The value of the last record of each partition.
 const LAST: &[u8] = b"last";
 
@@ -156,9 +158,16 @@ async fn rest(
     Ok(found)
 }
 
-/// Repeats the request, because on a loaded machine, a region may miss the short time limit of a listing.
+/// Repeats the request only if it has used up a region's time limit, as it may on a loaded machine.
 async fn page(mail: &Mail, listing: Listing, token: String) -> Result<(Vec<String>, String)> {
-    afdg_tests::eventually(async || try_page(mail, listing, token.clone()).await).await
+    let attempt = async || {
+        let began = Instant::now();
+        match try_page(mail, listing, token.clone()).await {
+            Err(error) if began.elapsed() >= LATE => Err(error),
+            result => Ok(result),
+        }
+    };
+    afdg_tests::eventually(attempt).await?
 }
 
 async fn try_page(mail: &Mail, listing: Listing, page_token: String) -> Result<(Vec<String>, String)> {
