@@ -37,6 +37,9 @@ fn log_kept() -> Duration {
 }
 /// Maximum number of copies that a server sends at the same time.
 const COPIES_MAX: usize = 64;
+/// Maximum number of parts in one stream. The receiver then continues with a new request, which confirms them. Parts with
+/// changed rows are tiny, so a busy group has very many.
+const STREAM_PARTS_MAX: usize = if cfg!(test) { 2_048 } else { 32_768 };
 /// Default rate at which a server sends copies, over all groups.
 const BYTES_PER_S_DEFAULT: u64 = 32 * 1024 * 1024;
 
@@ -63,7 +66,9 @@ struct CopyOut {
     rows: Option<RowCopy>,
     /// Mark of the copied rows, once the last round has begun.
     mark: Option<Bytes>,
-    /// The ranges of all parts sent so far. They are read again if the receiver has not got them.
+    /// Number of parts whose arrival the receiver has confirmed.
+    confirmed: u64,
+    /// The ranges of the parts after these. They are read again if the receiver has not got them.
     sent: Vec<(Bytes, Option<Bytes>)>,
     /// Number of the stream that sends the copy. A new stream takes over from a lost one.
     stream: u64,
@@ -82,6 +87,8 @@ enum Next {
     Part(CopiedRows),
     /// The receiver has all parts that it has asked for.
     End,
+    /// The receiver has to confirm the parts before it gets more.
+    Unconfirmed,
 }
 
 impl CopiesOut {
@@ -147,6 +154,9 @@ impl CopiesOut {
                         Some((Ok(part), (!is_last).then_some(copy)))
                     }
                     Ok(Next::End) => None,
+                    Ok(Next::Unconfirmed) => {
+                        Some((Err(Status::unavailable("continue the copy with a new request")), None))
+                    }
                     Err(error) => {
                         tracing::warn!(%error, "rows could not be copied to another server");
                         Some((Err(refuse(error.to_string())), None))
@@ -159,18 +169,9 @@ impl CopiesOut {
     fn open(&self, request: &CopyRowsRequest, rows: &Arc<RowStore>) -> Result<Arc<Mutex<CopyOut>>, String> {
         let mut copies = lock(&self.copies);
         let key = (request.group, request.receiver);
-        let received = usize::try_from(request.received).unwrap_or(usize::MAX);
-        if received > 0 {
+        if request.received > 0 {
             let copy = copies.get(&key).ok_or(UNKNOWN_COPY)?;
-            let mut known = lock(copy);
-            if received > known.sent.len() || known.is_complete {
-                return Err(UNKNOWN_COPY.to_owned());
-            }
-            let lost = known.sent.split_off(received);
-            // While a lost stream still reads a part, the copy can't continue.
-            let rows = known.rows.as_mut().ok_or("the copy is busy; try again")?;
-            lost.into_iter().for_each(|(from, to)| rows.repeat(from, to));
-            known.used_at = Instant::now();
+            lock(copy).continue_after(request.received)?;
             return Ok(Arc::clone(copy));
         }
         copies.remove(&key);
@@ -180,6 +181,7 @@ impl CopiesOut {
         let copy = Arc::new(Mutex::new(CopyOut {
             rows: Some(rows.begin_copy()),
             mark: None,
+            confirmed: 0,
             sent: Vec::new(),
             stream: 0,
             used_at: Instant::now(),
@@ -194,6 +196,9 @@ impl CopiesOut {
             let rows = {
                 let mut copy = lock(copy);
                 copy.used_at = Instant::now();
+                if copy.sent.len() >= STREAM_PARTS_MAX {
+                    return Ok(Next::Unconfirmed);
+                }
                 if copy.stream == stream { copy.rows.take() } else { None }
             };
             // Another stream has taken over.
@@ -217,7 +222,7 @@ impl CopiesOut {
             if let Some(meta) = copy.mark.clone() {
                 // Drops the rows, and with them the snapshot.
                 copy.is_complete = true;
-                let part = copy.sent.len() as u64 + 1;
+                let part = copy.parts() + 1;
                 return Ok(Next::Part(CopiedRows { part, meta, ..CopiedRows::default() }));
             }
             if complete {
@@ -236,11 +241,29 @@ impl CopiesOut {
 pub const UNKNOWN_COPY: &str = "this server has no such copy any more";
 
 impl CopyOut {
+    /// Returns the number of parts sent so far.
+    fn parts(&self) -> u64 {
+        self.confirmed + self.sent.len() as u64
+    }
+
+    /// Forgets the first `received` parts, and repeats the ranges of all others. An error changes nothing.
+    fn continue_after(&mut self, received: u64) -> Result<(), &'static str> {
+        if !(self.confirmed..=self.parts()).contains(&received) || self.is_complete {
+            return Err(UNKNOWN_COPY);
+        }
+        // While a lost stream still reads a part, the copy can't continue.
+        let rows = self.rows.as_mut().ok_or("the copy is busy; try again")?;
+        let lost = self.sent.drain(..).skip((received - self.confirmed) as usize);
+        lost.for_each(|(from, to)| rows.repeat(from, to));
+        (self.confirmed, self.used_at) = (received, Instant::now());
+        Ok(())
+    }
+
     /// Returns the number of the part, and whether it belongs to the last round.
     fn note_sent(&mut self, rows: RowCopy, range: &CopiedRange) -> (u64, bool) {
         self.rows = Some(rows);
         self.sent.push((range.from.clone(), range.to.clone()));
-        (self.sent.len() as u64, self.mark.is_some())
+        (self.parts(), self.mark.is_some())
     }
 }
 
@@ -263,8 +286,83 @@ impl Rate {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::row_store::{CheckpointStore, MemoryStore};
     use afdg_runtime::TokioBlocking;
+    use afdg_types::Rows;
+    use futures::StreamExt;
+    use std::collections::BTreeMap;
     use tokio::time::timeout;
+
+    /// A copy and its receiver.
+    struct Copied {
+        copies: CopiesOut,
+        source: Arc<RowStore>,
+        rows: BTreeMap<Bytes, Bytes>,
+        received: u64,
+    }
+
+    impl Copied {
+        /// Receives the first round of a copy. Then adds `rows` rows, each of which becomes a part.
+        async fn with_changes(rows: usize) -> Self {
+            let source = Arc::new(RowStore::open(MemoryStore::default().tree(1).unwrap()).unwrap());
+            let copies = CopiesOut::new(Arc::new(TokioBlocking));
+            let mut copied = Self { copies, source, rows: BTreeMap::new(), received: 0 };
+            assert_eq!(
+                copied.request(false).await.into_iter().map(|part| part.unwrap().part).sum::<u64>(),
+                1
+            );
+            copied.received = 1;
+            let row = |number| (Bytes::from(format!("{number:04}")), Some("value".into()));
+            copied.source.write((0..rows).map(row).collect(), "mark".into());
+            copied
+        }
+
+        async fn request(&self, complete: bool) -> Vec<Result<CopiedRows, Status>> {
+            let request = CopyRowsRequest { received: self.received, complete, ..CopyRowsRequest::default() };
+            self.copies.send(&request, &self.source).unwrap().collect().await
+        }
+
+        fn sender(&self) -> Arc<Mutex<CopyOut>> {
+            Arc::clone(&lock(&self.copies.copies)[&(0, 0)])
+        }
+
+        /// Receives the rest, and checks that no row is missing.
+        async fn complete(mut self) {
+            loop {
+                for part in self.request(true).await {
+                    assert!(lock(&self.sender()).sent.len() <= STREAM_PARTS_MAX);
+                    match part {
+                        Ok(part) if part.meta.is_empty() => {
+                            self.received += 1;
+                            assert_eq!(part.part, self.received);
+                            codec::decode_range(&part.range).unwrap().replace_in(&mut self.rows);
+                        }
+                        Ok(_) => {
+                            let expected = self.source.scan(b"", None, usize::MAX).unwrap();
+                            return assert_eq!(Vec::from_iter(self.rows), expected);
+                        }
+                        Err(status) => assert_eq!(status.code(), tonic::Code::Unavailable),
+                    }
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_copy_with_many_parts_remembers_only_the_unconfirmed_ones() {
+        Copied::with_changes(2 * STREAM_PARTS_MAX + 1).await.complete().await;
+    }
+
+    #[tokio::test]
+    async fn lost_parts_are_repeated_although_the_copy_was_busy_at_first() {
+        let copied = Copied::with_changes(2 * STREAM_PARTS_MAX).await;
+        let _lost = copied.request(true).await;
+        let sender = copied.sender();
+        let being_read = lock(&sender).rows.take();
+        assert!(lock(&sender).continue_after(copied.received).is_err());
+        lock(&sender).rows = being_read;
+        copied.complete().await;
+    }
 
     #[tokio::test(start_paused = true)]
     async fn cancelled_requests_do_not_delay_later_ones() {
