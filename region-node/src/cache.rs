@@ -24,8 +24,9 @@ use std::{
 const STRIPES: usize = 256;
 /// Size of the filter `ever_cached` in bits: 16 KiB.
 const FILTER_BITS: usize = 1 << 17;
-/// Estimated memory of an entry in addition to its row and its row key.
-const ENTRY_BYTES: usize = 160;
+/// Estimated memory of an entry in addition to its row and its row key: moka's seven allocations, the reference
+/// counts of the key and the row, and rounding.
+const ENTRY_BYTES: usize = 400;
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {

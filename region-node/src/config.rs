@@ -7,7 +7,7 @@ use afdg_types::{InvalidAdvertised, check_advertised};
 use std::{net::SocketAddr, path::PathBuf};
 
 /// Default size of the cache of decoded rows.
-pub const CACHE_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
+pub const CACHE_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
 
 #[derive(Clone, Debug)]
 pub struct RegionNodeConfig {

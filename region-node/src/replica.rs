@@ -171,6 +171,8 @@ impl RowsMut for TrackedRows<'_> {
     }
 
     fn delete(&mut self, key: Bytes) {
+        // A key from a scan is a slice of a stored block, and would keep all of it in memory until the next checkpoint.
+        let key = Bytes::copy_from_slice(&key);
         self.track(&key, None);
         self.rows.delete(key);
     }
