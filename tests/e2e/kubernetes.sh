@@ -122,6 +122,21 @@ wait_until_healthy() {
   done
 }
 
+# Waits until the splits and merges for a number of region nodes are complete. With `bootstrap.regions`, there are none.
+wait_for_regions() {
+  local end=$((SECONDS + timeout)) status per_node
+  while true; do
+    status=$(run_in_pod 'afdg status -o json' | tr -d ' \n') || true
+    if [[ $status =~ \"regions_per_node\":([0-9]+) ]]; then
+      per_node=${BASH_REMATCH[1]}
+      [ "$per_node" -gt 0 ] || return 0
+      [[ $status != *\"regions\":$((per_node * $1))[!0-9]* || $status != *'"region_changes":[]'* ]] || return 0
+    fi
+    [ "$SECONDS" -lt "$end" ] || fail "the regions don't match $1 nodes after $timeout s: $status" || return
+    sleep 2
+  done
+}
+
 wait_until_ready() {
   k rollout status "statefulset/$name-catalog" --timeout "${timeout}s" >/dev/null &&
     k rollout status "statefulset/$name-region-node" --timeout "${timeout}s" >/dev/null &&
@@ -175,11 +190,12 @@ lose-volume() {
   wait_until_ready
 }
 
-# Changes the number of region nodes. No other pod may restart.
+# Changes the number of region nodes, and with it that of the regions. No other pod may restart.
 scale_to() {
   local before after
   before=$(servers)
   helm_upgrade --set "regionNode.replicas=$1"
+  wait_for_regions "$1"
   wait_until_ready
   after=$(servers)
   if comm -3 <(echo "$before" | sort) <(echo "$after" | sort) | grep -vE "$name-region-node-[34] "; then

@@ -3,7 +3,6 @@
 import contextlib
 import functools
 import json
-import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,9 +28,6 @@ def one_machine() -> dict[str, Any]:
     values: dict[str, Any] = {"separateMachines": False}
     for role in ["catalog", "regionNode", "extension"]:
         values[role] = {"resources": {"requests": {"cpu": "100m", "memory": "256Mi"}}}
-    # For programs that are not optimized.
-    if regions := os.environ.get("AFDG_KUBERNETES_REGIONS"):
-        values["bootstrap"] = {"regions": int(regions)}
     return values
 
 

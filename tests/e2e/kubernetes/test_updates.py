@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 import tools
-from compatibility.release import RELEASES
+from compatibility.release import FIRST, RELEASES
 
 from . import documents
 from .grid import CHART, NAME, Grid
@@ -14,9 +14,11 @@ pytestmark = pytest.mark.kubernetes
 
 COUNTER = "counter.v1.Counter/updates"
 SETS = {"catalog": "afdg-catalog", "regionNode": "afdg-region-node"}
+# The first release had no chart.
+WITH_CHART = sorted({release.name for release in RELEASES.iterdir()} - {FIRST})
 
 
-@pytest.mark.parametrize("commit", sorted(release.name for release in RELEASES.iterdir()))
+@pytest.mark.parametrize("commit", WITH_CHART)
 def test_a_released_chart_is_upgraded_with_its_values(grid: Grid, commit: str) -> None:
     archive = shlex.join(["git", "-C", str(tools.ROOT), "archive", f"{commit}:{CHART}"])
     grid.cluster.shell(f"mkdir released && {archive} | tar --extract --directory released")
