@@ -26,7 +26,7 @@ IN_NAMESPACE = "CHECK_SPACE_HAS_NAMESPACE"
 
 
 class SmallDisks(LocalGrid):
-    def __init__(self, afdg: Path, regions: int, disk_mib: int) -> None:
+    def __init__(self, afdg: Path, regions: int | None, disk_mib: int) -> None:
         super().__init__(afdg, tls=False, regions=regions)
         self.agents: list[int] = []
         for node in NODES:
@@ -61,8 +61,9 @@ class SmallDisks(LocalGrid):
             return True
         self.delete(numbers)
         # While disks fill up, leaders change, and an import can run out of time.
-        assert "nearly full" in done.stderr or "deadline" in done.stderr, done.stderr
-        return "nearly full" not in done.stderr
+        error = " ".join(done.stderr.split())
+        assert "nearly full" in error or "deadline" in error, error
+        return "nearly full" not in error
 
     def fill(self) -> None:
         """Imports until the disks stay full. The first refusal only makes the nodes shorten their logs."""
@@ -133,7 +134,7 @@ def exported(number: int) -> dict[str, object]:
     return {"agent": agent(number), "entities": {"purchases": purchases}}
 
 
-def check_full_disks(afdg: Path, regions: int, tenths: int) -> None:
+def check_full_disks(afdg: Path, regions: int | None, tenths: int) -> None:
     with SmallDisks(afdg, regions, 256) as grid:
         grid.fill()
         grid.delete_and_wait(tenths)
@@ -144,7 +145,7 @@ def check_full_disks(afdg: Path, regions: int, tenths: int) -> None:
         assert grid.add()
 
 
-def check_large_disks(afdg: Path, regions: int) -> None:
+def check_large_disks(afdg: Path, regions: int | None) -> None:
     with SmallDisks(afdg, regions, 2_048) as grid:
         for _ in range(15):
             assert grid.add()
@@ -157,7 +158,7 @@ def check_large_disks(afdg: Path, regions: int) -> None:
 def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("disks", choices=["full", "large"])
-    parser.add_argument("--regions", type=int, default=64)
+    parser.add_argument("--regions", type=int, help="default: one per node")
     parser.add_argument("--tenths", type=int, default=5, help="part of the agents that is deleted first")
     arguments = parser.parse_args()
     if IN_NAMESPACE not in os.environ:

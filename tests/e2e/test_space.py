@@ -2,6 +2,9 @@
 
 import pytest
 
+# Each check waits up to three times for a step that may take ten minutes.
+pytestmark = pytest.mark.timeout(2_400, func_only=True)
+
 
 @pytest.mark.release
 def test_full_disks_regain_the_space_of_deleted_agents(check, afdg):
