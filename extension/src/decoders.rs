@@ -1,5 +1,5 @@
 //! Properties of a request's key that must hold for any input. Used by property tests and fuzzers
-//! (`tests/grid/decoders.rs`, `tests/fuzz`), and available only with the feature `fuzzing`.
+//! (`tests/grid/decoders.rs`, `tests/fuzz`).
 
 use crate::grpc::key_field;
 

@@ -1,5 +1,5 @@
 //! All decoders of bytes from clients, peers and the disk, for property tests (`tests/grid/decoders.rs`) and
-//! the fuzzer (`tests/fuzz`). The checks are next to the decoders, behind their crates' feature `fuzzing`.
+//! the fuzzer (`tests/fuzz`). The checks are next to the decoders.
 
 use crate::kafka_decoders;
 
@@ -11,7 +11,22 @@ pub fn all() -> Vec<Decoder> {
     let (region, catalog) = (afdg_region_machine::decoders::command, afdg_catalog_machine::decoders::command);
     all.push(("region_command", region, afdg_region_machine::decoders::commands));
     all.push(("entity_key", afdg_region_machine::decoders::entity_key, none));
-    all.push(("catalog_command", catalog, none));
+    all.push((
+        "shift_step",
+        afdg_region_machine::decoders::shift_step,
+        afdg_region_machine::decoders::shift_steps,
+    ));
+    all.push((
+        "ownership_row",
+        afdg_region_machine::decoders::ownership_row,
+        afdg_region_machine::decoders::ownership_rows,
+    ));
+    all.push(("catalog_command", catalog, afdg_catalog_machine::decoders::shift_commands));
+    all.push((
+        "catalog_shift_command",
+        afdg_catalog_machine::decoders::shift_command,
+        afdg_catalog_machine::decoders::shift_commands,
+    ));
     all.push((
         "key_in_request",
         afdg_extension::decoders::key_in_request,

@@ -1,8 +1,23 @@
 //! Properties of the catalog's log entries that must hold for arbitrary bytes. Used by property tests
-//! (`tests/grid/decoders.rs`) and fuzzers (`tests/fuzz`). Compiled only with the feature `fuzzing`.
+//! (`tests/grid/decoders.rs`) and fuzzers (`tests/fuzz`).
 
-use crate::{CatalogMachine, Command};
-use std::collections::BTreeMap;
+use crate::{
+    AddRegions, AssignSlots, CatalogMachine, Command, DissolveRegions, EndShift, FindRegions, FormCluster,
+    KeepRegions, MergeRegion, Outcome, PlacePerNode, RaiseFormat, RegionReady, RegisterNode, RemoveRegion,
+    RequestedBy, SplitRegion, StartShift,
+};
+use afdg_types::{ClusterId, NodeId, RegionId, Slot, shift::SHIFT_FORMAT_VERSION};
+use bytes::Bytes;
+use std::{collections::BTreeMap, sync::LazyLock};
+
+/// A log index above those that have created the example rows.
+const INDEX: u64 = 100;
+
+/// The rows of a cluster during a shift, first with verified slots and then with unverified ones.
+static SHIFTING: LazyLock<[BTreeMap<Bytes, Bytes>; 2]> = LazyLock::new(|| {
+    let doubt = Command::FindRegions(FindRegions { regions: BTreeMap::new(), at_ms: 1 });
+    [None, Some(doubt)].map(|last| rows_after(commands_until_shift().into_iter().chain(last)))
+});
 
 /// Asserts that a machine fails only for bytes that are no command, and that its rows restore the same state.
 pub fn command(data: &[u8]) {
@@ -18,4 +33,92 @@ pub fn command(data: &[u8]) {
     let mut restored = CatalogMachine::new();
     assert!(restored.restore(&rows).is_ok());
     assert_eq!(machine.state(), restored.state());
+}
+
+/// Asserts that every command of shifts keeps the invariants of a running cluster, and that the rows restore the result.
+pub fn shift_command(data: &[u8]) {
+    if !Command::decode(data).is_ok_and(|command| command.format_version() == SHIFT_FORMAT_VERSION) {
+        return;
+    }
+    for mut rows in SHIFTING.iter().cloned() {
+        let mut machine = restored(&rows);
+        let before = machine.state().clone();
+        let outcome = machine.apply(INDEX, data, &mut rows);
+        assert!(outcome.is_ok(), "{outcome:?}");
+        assert_eq!(machine.state().validate_after(&before), Ok(()));
+        assert_eq!(machine.state(), restored(&rows).state());
+    }
+}
+
+pub fn shift_commands() -> Vec<Vec<u8>> {
+    let unverified = restored(&SHIFTING[1]);
+    let (state, at_ms, reason) = (unverified.state(), 2, "why".to_owned());
+    let requested_by = RequestedBy { actor: "ann".to_owned(), reason: reason.clone() };
+    let slots = state.regions.iter().map(|(id, region)| (*id, region.slot_set())).collect();
+    let (region, empty) = (RegionId(3), RegionId(4));
+    let commands = [
+        Command::PlacePerNode(PlacePerNode { nodes_min: 3, at_ms }),
+        Command::SplitRegion(SplitRegion { region, requested_by: requested_by.clone(), at_ms }),
+        Command::MergeRegion(MergeRegion { region, into: Some(RegionId(2)), requested_by, at_ms }),
+        Command::AddRegions(AddRegions { count: 2, avoid: vec![NodeId(5)], reason: reason.clone(), at_ms }),
+        Command::DissolveRegions(DissolveRegions { regions: vec![region], reason: reason.clone(), at_ms }),
+        Command::KeepRegions(KeepRegions { regions: vec![empty], at_ms }),
+        Command::RemoveRegion(RemoveRegion { region: empty, given_up: Some(reason), at_ms }),
+        Command::StartShift(StartShift {
+            number: 2,
+            from: region,
+            to: empty,
+            slots: Slot(16_000).into(),
+            at_ms,
+        }),
+        Command::EndShift(EndShift { number: 1, is_adopted: true, at_ms }),
+        Command::FindRegions(FindRegions { regions: [(RegionId(9), [NodeId(1)].into())].into(), at_ms }),
+        Command::AssignSlots(AssignSlots { epoch: state.epoch, slots, open: vec![1], last_shift: 1, at_ms }),
+    ];
+    commands.iter().flat_map(Command::encode).map(|bytes| bytes.to_vec()).collect()
+}
+
+/// Returns the commands that create four regions, of which the last is empty, and start a shift between the first two.
+fn commands_until_shift() -> Vec<Command> {
+    let (cluster, at_ms) = (ClusterId("0".repeat(32)), 1);
+    let mut commands = vec![Command::FormCluster(FormCluster { cluster, regions: 64, replicas: 3, at_ms })];
+    commands.extend((1..=3).map(|number| {
+        Command::RegisterNode(RegisterNode {
+            cluster: None,
+            node: None,
+            name: format!("node-{number}"),
+            incarnation: format!("data-{number}"),
+            address: format!("node-{number}:7200"),
+            zone: String::new(),
+            types: Vec::new(),
+            format_version: SHIFT_FORMAT_VERSION,
+            at_ms,
+            reached: true,
+        })
+    }));
+    commands.extend([
+        Command::RaiseFormat(RaiseFormat { version: SHIFT_FORMAT_VERSION, at_ms }),
+        Command::PlacePerNode(PlacePerNode { nodes_min: 3, at_ms }),
+        Command::AddRegions(AddRegions { count: 1, avoid: Vec::new(), reason: "why".to_owned(), at_ms }),
+    ]);
+    commands.extend((1..=4).map(|id| Command::RegionReady(RegionReady { region: RegionId(id), at_ms })));
+    let shift = StartShift { number: 1, from: RegionId(1), to: RegionId(2), slots: Slot(5).into(), at_ms };
+    commands.push(Command::StartShift(shift));
+    commands
+}
+
+/// Applies commands that must succeed.
+fn rows_after(commands: impl Iterator<Item = Command>) -> BTreeMap<Bytes, Bytes> {
+    let (mut rows, mut machine) = (BTreeMap::new(), CatalogMachine::new());
+    for (index, command) in (1..).zip(commands) {
+        let outcome = command.encode().map(|entry| machine.apply(index, &entry, &mut rows));
+        assert!(matches!(outcome, Ok(Ok(Outcome::Done(_)))), "{command:?}: {outcome:?}");
+    }
+    rows
+}
+
+fn restored(rows: &BTreeMap<Bytes, Bytes>) -> CatalogMachine {
+    let mut machine = CatalogMachine::new();
+    assert_eq!(machine.restore(rows), Ok(()));
+    machine
 }

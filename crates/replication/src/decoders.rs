@@ -1,6 +1,5 @@
 //! Properties that every decoder of bytes from the disk or from a peer must have, for any input. Property
-//! tests and fuzzers share these checks (`tests/grid/decoders.rs`, `tests/fuzz`). Requires the feature
-//! `fuzzing`.
+//! tests and fuzzers share these checks (`tests/grid/decoders.rs`, `tests/fuzz`).
 //!
 //! A decoder does not panic, and allocates no more memory than its input accounts for. A decoded value
 //! encodes to bytes that decode to the same value.

@@ -1,14 +1,16 @@
 //! Properties of a region's log entries that must hold for arbitrary bytes. Used by property tests
-//! (`tests/grid/decoders.rs`) and fuzzers (`tests/fuzz`). Compiled only with the feature `fuzzing`.
+//! (`tests/grid/decoders.rs`) and fuzzers (`tests/fuzz`).
 
 use crate::{
     CallsMade, Command, Op, RegionMachine,
     op::{
-        CollectGarbage, CommitTurn, Content, Event, FireSchedule, ForgetIds, MarkStuck, NewSchedule,
-        Publication, RecordTurn, RowChange, ScheduleChange, TrimPartition,
+        CollectGarbage, CommitTurn, Content, Counters, Event, FireSchedule, ForgetIds, MarkStuck,
+        NewSchedule, Publication, RecordTurn, RowChange, ScheduleChange, ShiftStep, TrimPartition,
     },
     table::{
         entities,
+        fence::Fence,
+        ownership,
         partitions::Rollover,
         recorded_turns::{RecordedTurn, Stuck},
         replies::TurnReply,
@@ -17,7 +19,10 @@ use crate::{
 };
 use afdg_records::{BatchBuilder, Producer, Record};
 use afdg_types::{
-    AgentRef, MessageId, Missed, Origin, Reason, Slot, Timing, TopicId, When, topics::PartitionId,
+    AgentRef, MessageId, Missed, Origin, Reason, RegionId, SLOTS, Slot, SlotRange, SlotSet, Timing, TopicId,
+    When,
+    shift::{Ownership, Transfer},
+    topics::PartitionId,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -145,6 +150,93 @@ pub fn commands() -> Vec<Vec<u8>> {
         .flat_map(Command::encode)
         .map(|bytes| bytes.to_vec())
         .collect()
+}
+
+/// Asserts that no step from another region stops an idle, a receiving or a sealed region, or gives a slot two roles.
+pub fn shift_step(data: &[u8]) {
+    let Ok(step) = ShiftStep::decode(data) else { return };
+    let again = step.encode().ok().and_then(|bytes| ShiftStep::decode(&bytes).ok());
+    assert_eq!(again.as_ref(), Some(&step));
+    // Only the first operation of a leadership may change the served slots.
+    let command = Command { term: 1, sequence: Fence::first_of(1), ops: vec![Op::Shift(step)] };
+    let Ok(entry) = command.encode() else { return };
+    for before in example_ownerships() {
+        let (mut rows, mut machine) = (BTreeMap::new(), RegionMachine::default());
+        assert_eq!(ownership::put(&mut rows, &before), Ok(()));
+        assert_eq!(machine.restore(&rows), Ok(()));
+        let outcome = machine.apply(1, &entry, &mut rows);
+        assert!(outcome.is_ok(), "{outcome:?}");
+        assert_eq!(validate(&rows), Ok(()));
+        let after = machine.ownership();
+        assert!(after.is_some_and(|after| has_disjoint_slots(after)), "{after:?}");
+    }
+}
+
+fn has_disjoint_slots(ownership: &Ownership) -> bool {
+    let mut sets: Vec<&SlotSet> = ownership.held.values().chain([&ownership.leftover]).collect();
+    if let Some(Transfer::Receiving { slots, .. }) = &ownership.transfer {
+        sets.push(slots);
+    }
+    let all = sets.iter().fold(SlotSet::default(), |all, some| all.union(some));
+    all.len() == sets.iter().map(|some| some.len()).sum::<usize>()
+}
+
+/// Returns steps that each change one of the regions of [`shift_step`].
+pub fn shift_steps() -> Vec<Vec<u8>> {
+    let Ok(agent) = "bank.v1.Account/alice".parse::<AgentRef>() else { return Vec::new() };
+    let key = entities::key(&agent, b"key");
+    let rows = vec![(key.clone(), Some(Bytes::from("value"))), (key, None)];
+    let steps = [
+        ShiftStep::Follow { slots: slots(0, 4), settled: 1 },
+        ShiftStep::Expect { number: 2, attempt: 7, slots: slots(30, 39).union(&slots(50, 59)) },
+        ShiftStep::Fill { number: 1, attempt: 7, piece: 0, rows },
+        ShiftStep::Seal { number: 2, slots: slots(5, 9), to: RegionId(2) },
+        ShiftStep::Adopt { number: 1, attempt: 7, pieces: 0, counters: Counters::default() },
+        ShiftStep::Refuse { number: 1 },
+        ShiftStep::Reopen { number: 1 },
+        ShiftStep::Purge,
+    ];
+    steps.iter().flat_map(ShiftStep::encode).map(|bytes| bytes.to_vec()).collect()
+}
+
+/// Asserts that any stored list of slots has only valid ranges, and serves exactly the slots that it says.
+pub fn ownership_row(data: &[u8]) {
+    let Ok(decoded) = ownership::decode(data) else { return };
+    for set in decoded.held.values().chain([&decoded.leftover]) {
+        assert_eq!(set.len() + set.complement().len(), usize::from(SLOTS), "{set}");
+    }
+    let served = decoded.slots();
+    for slot in decoded.held_slots().ranges().iter().flat_map(|range| [range.first, range.last]) {
+        assert_eq!(decoded.check(RegionId(1), slot).is_ok(), served.contains(slot), "{slot} of {decoded:?}");
+    }
+    let mut rows = BTreeMap::new();
+    assert_eq!(ownership::put(&mut rows, &decoded), Ok(()));
+    assert_eq!(ownership::get(&rows), Ok(Some(decoded)));
+}
+
+pub fn ownership_rows() -> Vec<Vec<u8>> {
+    let row = |example: &Ownership| {
+        let mut rows: BTreeMap<Bytes, Bytes> = BTreeMap::new();
+        ownership::put(&mut rows, example).ok()?;
+        rows.get(ownership::KEY).map(|value| value.to_vec())
+    };
+    example_ownerships().iter().filter_map(row).collect()
+}
+
+/// Returns the ownerships of an idle, a receiving and a sealed region.
+fn example_ownerships() -> [Ownership; 3] {
+    let receiving = Transfer::Receiving { slots: slots(20, SLOTS - 1), attempt: 7, pieces: 0, bytes: 0 };
+    let sealed = Transfer::Sealed { slots: slots(5, 9), to: RegionId(2) };
+    [None, Some(receiving), Some(sealed)].map(|transfer| Ownership {
+        last_shift: 1,
+        transfer,
+        leftover: slots(10, 19),
+        ..Ownership::of(slots(0, 9))
+    })
+}
+
+fn slots(first: u16, last: u16) -> SlotSet {
+    SlotRange { first: Slot(first), last: Slot(last) }.into()
 }
 
 pub fn entity_key(data: &[u8]) {
