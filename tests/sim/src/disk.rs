@@ -17,7 +17,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::Waker,
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
@@ -172,8 +172,16 @@ impl SimDisk {
         self.lock().fuse = Some(calls.max(1));
     }
 
-    pub fn wake_when_blown(&self, waker: &Waker) {
-        self.lock().blown_waker = Some(waker.clone());
+    /// Is ready once [`is_blown`](Self::is_blown) holds.
+    pub fn poll_blown(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut shared = self.lock();
+        if shared.fuse == Some(0) {
+            return Poll::Ready(());
+        }
+        if !shared.blown_waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            shared.blown_waker = Some(cx.waker().clone());
+        }
+        Poll::Pending
     }
 
     /// Returns `true` if the change set by [`set_fuse`](Self::set_fuse) has been reached.

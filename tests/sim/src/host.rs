@@ -26,6 +26,7 @@ use std::{
     future::Future,
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
+    task::Poll,
     time::Duration,
 };
 use tokio::{runtime::Runtime, sync::Notify, time::Instant};
@@ -230,7 +231,7 @@ impl Host {
         let Some(process) = &mut self.process else { return };
         let missed = until.saturating_duration_since(process.ran_to);
         process.ran_to = until;
-        let disk = self.disk.clone();
+        let disk = &self.disk;
         process.runtime.block_on(async move {
             if was_frozen {
                 // The process's clock jumps: all timers that expired while it was frozen fire at once.
@@ -239,13 +240,10 @@ impl Host {
             }
             let slept = tokio::time::sleep_until(until);
             tokio::pin!(slept);
-            std::future::poll_fn(|cx| {
-                // The host died during a write, so no task may run any more.
-                if disk.is_blown() {
-                    return std::task::Poll::Ready(());
-                }
-                disk.wake_when_blown(cx.waker());
-                slept.as_mut().poll(cx)
+            std::future::poll_fn(|cx| match slept.as_mut().poll(cx) {
+                // If the host has died during a write, no task may run any more.
+                Poll::Pending => disk.poll_blown(cx),
+                ready => ready,
             })
             .await;
         });

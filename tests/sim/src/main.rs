@@ -37,8 +37,11 @@ pub struct Arguments {
     /// The first of them
     #[arg(long, default_value_t = 1)]
     first: u64,
+    /// Skip the seeds whose regions never split or merge. They don't count for --seeds
+    #[arg(long, conflicts_with = "bugs")]
+    only_shifts: bool,
     /// Simulate this seed alone and print what happens in it
-    #[arg(long, conflicts_with_all = ["seeds", "first", "twice", "bugs"])]
+    #[arg(long, conflicts_with_all = ["seeds", "first", "only_shifts", "twice", "bugs"])]
     seed: Option<u64>,
     /// Simulate each seed twice and compare what happened
     #[arg(long)]

@@ -2,13 +2,14 @@
 
 use crate::{
     Arguments, bugs,
+    cluster::Shifts,
     events::Events,
     invariants::slot_owners::{ADOPTED, REFUSED},
     simulation::Simulation,
 };
 use afdg_types::planted::{self, Bug};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::Write,
     process::{Command, ExitCode, Output, Stdio},
     sync::{
@@ -19,7 +20,9 @@ use std::{
 };
 
 /// A batch with this many seeds has tested too little unless some shifts were adopted and some were refused.
-const SEEDS_WITH_SHIFTS_MIN: u64 = 10;
+const SEEDS_WITH_SHIFTS_MIN: usize = 10;
+/// Seeds between two lines of progress.
+const PROGRESS_EVERY: usize = 20;
 
 pub fn run(arguments: &Arguments) -> ExitCode {
     if !planted::BUILT_IN {
@@ -48,7 +51,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let total = simulate(arguments, bug);
     total.print();
     let missing = [ADOPTED, REFUSED].into_iter().find(|what| !total.counts.contains_key(*what));
-    if let Some(what) = missing.filter(|_| total.seeds >= SEEDS_WITH_SHIFTS_MIN) {
+    if let Some(what) = missing.filter(|_| total.seeds.len() >= SEEDS_WITH_SHIFTS_MIN) {
         say(&format!("there were no {what}: the operator or the faults no longer cause them\n"));
         return ExitCode::FAILURE;
     }
@@ -128,7 +131,9 @@ fn one(seed: u64, bug: Option<Bug>, keep: bool) -> Events {
 /// The combined results of several seeds.
 #[derive(Default)]
 struct Total {
-    seeds: u64,
+    seeds: BTreeSet<u64>,
+    /// Number of seeds in which a shift has ended.
+    with_shifts: u64,
     counts: BTreeMap<String, u64>,
     /// Seed and first failure.
     failed: Vec<(u64, String)>,
@@ -136,17 +141,27 @@ struct Total {
 }
 
 impl Total {
+    /// Describes the results so far. `batch` yields all seeds in their order.
+    fn progress(&self, mut batch: impl Iterator<Item = u64>) -> String {
+        let (failed, with_shifts) = (self.failed.len(), self.with_shifts);
+        let passed = self.seeds.len() - failed;
+        let next = batch.find(|seed| !self.seeds.contains(seed));
+        let next = next.map(|seed| format!("; to resume: --first {seed}")).unwrap_or_default();
+        format!("{passed} seeds passed, {failed} failed, {with_shifts} had shifts{next}\n")
+    }
+
     fn print(&self) {
         let mut said = String::new();
         for (what, count) in &self.counts {
             said.push_str(&format!("{count:>12} {what}\n"));
         }
+        said.push_str(&format!("{:>12} seeds with shifts\n", self.with_shifts));
         let minutes = self.took.as_secs_f64() / 60.0;
         said.push_str(&format!(
             "{} seeds in {:.1} s: {:.0} seeds a minute\n",
-            self.seeds,
+            self.seeds.len(),
             self.took.as_secs_f64(),
-            self.seeds as f64 / minutes.max(f64::EPSILON),
+            self.seeds.len() as f64 / minutes.max(f64::EPSILON),
         ));
         for (seed, what) in &self.failed {
             said.push_str(&format!("seed {seed}: {what}\n"));
@@ -173,25 +188,35 @@ pub fn in_parallel(arguments: &Arguments, count: u64, work: impl Fn(u64) + Sync)
 fn simulate(arguments: &Arguments, bug: Option<Bug>) -> Total {
     let (began, total) = (Instant::now(), Mutex::new(Total::default()));
     in_parallel(arguments, arguments.seeds, |number| {
-        let seed = arguments.first + number;
+        let Some(seed) = batch(arguments).nth(number as usize) else { return };
         let once = run_seed(seed, bug);
         let differs = arguments.twice && run_seed(seed, bug).digest != once.digest;
         let failure = differs.then(|| "two runs differ".to_owned()).or(once.failures.into_iter().next());
-        if failure.is_some() {
+        if let Some(failure) = &failure {
             // At once, because a long batch may be interrupted.
-            say(&format!("seed {seed} fails\n"));
+            say(&format!("seed {seed} fails: {failure:.200}\n"));
         }
         let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
-        total.seeds += 1;
+        total.seeds.insert(seed);
+        total.with_shifts += u64::from([ADOPTED, REFUSED].iter().any(|what| once.counts.contains_key(*what)));
         total.failed.extend(failure.map(|failure| (seed, failure)));
         for (what, count) in once.counts {
             *total.counts.entry(what).or_default() += count;
+        }
+        if total.seeds.len().is_multiple_of(PROGRESS_EVERY) {
+            say(&total.progress(batch(arguments)));
         }
     });
     let mut total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
     total.failed.sort();
     total.took = began.elapsed();
     total
+}
+
+/// Returns the seeds that the arguments select, in ascending order.
+fn batch(arguments: &Arguments) -> impl Iterator<Item = u64> {
+    let is_selected = |seed: &u64| !arguments.only_shifts || Shifts::of_seed(*seed) != Shifts::None;
+    (arguments.first..=u64::MAX).filter(is_selected).take(arguments.seeds as usize)
 }
 
 /// Simulates a seed in a new process. Exits if there can be none, which says nothing about the seed.
@@ -240,4 +265,22 @@ fn told(output: &Output) -> Told {
         told.failures.push(format!("the process ended with {}: {last}", output.status));
     }
     told
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[test]
+    fn a_batch_resumes_at_its_first_unfinished_seed() {
+        let arguments = Arguments::parse_from(["afdg-sim", "--first", "3", "--seeds", "5", "--only-shifts"]);
+        assert_eq!(batch(&arguments).collect::<Vec<_>>(), [3, 5, 6, 7, 9]);
+        let failed = vec![(5, String::new())];
+        let total = Total { seeds: [3, 5, 7].into(), with_shifts: 2, failed, ..Total::default() };
+        assert_eq!(
+            total.progress(batch(&arguments)),
+            "2 seeds passed, 1 failed, 2 had shifts; to resume: --first 6\n"
+        );
+    }
 }

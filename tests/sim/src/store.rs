@@ -137,8 +137,9 @@ impl CheckpointStore for SimStore {
 
     fn make_durable(&self) -> Result<(), StoreError> {
         let mut shared = self.lock();
-        shared.durable = shared.now.clone();
-        shared.unsynced.clear();
+        for (group, step) in std::mem::take(&mut shared.unsynced) {
+            step.apply(group, &mut shared.durable);
+        }
         shared.events.count("checkpoints");
         Ok(())
     }

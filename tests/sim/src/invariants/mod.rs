@@ -15,3 +15,4 @@ pub mod segment_files;
 pub mod slot_owners;
 pub mod state_machine_safety;
 pub mod unowned_rows;
+pub mod valid_rows;

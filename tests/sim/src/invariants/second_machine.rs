@@ -4,17 +4,20 @@
 //! every restore. The rows must be valid after each entry. A region must not apply an entry that was
 //! proposed in another term.
 
-use super::unowned_rows::Recording;
+use super::{
+    unowned_rows::{Change, Recording},
+    valid_rows,
+};
 use crate::events::Events;
 use afdg_catalog_machine::{CatalogMachine, CatalogState};
-use afdg_region_machine::{Command, Op, Outcome, RegionMachine, op::ForgetIds, validate};
+use afdg_region_machine::{Command, Op, Outcome, RegionMachine, Violation, op::ForgetIds, validate};
 use afdg_replication::{Position, RowStore};
 use afdg_types::{Rows, segments::CHUNKS, shift::Ownership};
 use bytes::Bytes;
 use std::{collections::BTreeMap, fmt};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Rows are compared at entries whose index is a multiple of this.
+/// All rows are compared and validated at entries whose index is a multiple of this.
 const COMPARE_EVERY: u64 = 16;
 
 type RowMap = BTreeMap<Bytes, Bytes>;
@@ -35,12 +38,12 @@ impl Machine {
     }
 
     /// Applies a command and returns the outcome as text.
-    fn apply(&mut self, at: Position, command: &Bytes, rows: &mut RowMap, events: &Events) -> String {
+    fn apply(&mut self, at: Position, command: &Bytes, rows: &mut Recording<'_>, events: &Events) -> String {
         match self {
             Self::Catalog(machine) => format!("{:?}", machine.apply(at.index, command, rows)),
             Self::Region(machine, forgotten) => {
-                let (before, mut rows) = (machine.ownership().cloned(), Recording::new(rows));
-                let outcome = machine.apply(at.term, command, &mut rows);
+                let before = machine.ownership().cloned();
+                let outcome = machine.apply(at.term, command, rows);
                 if let (Ok(applied @ Outcome::Applied(_)), Ok(command)) = (&outcome, Command::decode(command))
                 {
                     // Checked here, because clients notice only the few such entries that overwrite newer data.
@@ -72,9 +75,8 @@ pub struct SecondMachine {
     machine: Machine,
     rows: RowMap,
     reached: Option<u64>,
-    /// All entries so far, to reconstruct the rows at any index.
-    entries: Vec<(Position, Option<Bytes>)>,
     outcomes: BTreeMap<u64, u64>,
+    /// The [`digest`] of the rows after each entry, by index.
     digests: BTreeMap<u64, u64>,
 }
 
@@ -85,7 +87,6 @@ impl SecondMachine {
             machine: Machine::new(group),
             rows: BTreeMap::new(),
             reached: None,
-            entries: Vec::new(),
             outcomes: BTreeMap::new(),
             digests: BTreeMap::new(),
         }
@@ -149,20 +150,32 @@ impl SecondMachine {
 
     fn go_on(&mut self, at: Position, command: Option<&Bytes>, events: &Events) {
         self.reached = Some(at.index);
-        self.entries.push((at, command.cloned()));
+        let mut digest = self.digest_at(at);
         if let Some(command) = command {
-            let outcome = self.machine.apply(at, command, &mut self.rows, events);
+            let mut rows = Recording::new(&mut self.rows);
+            let outcome = self.machine.apply(at, command, &mut rows, events);
+            let changes = rows.into_changes();
             self.outcomes.insert(at.index, xxh3_64(outcome.as_bytes()));
-            if self.group > 0
-                && let Err(violation) = validate(&self.rows)
-            {
+            digest = digest_after(digest, &changes);
+            if let Err(violation) = self.check_rows(at, &changes) {
                 let what = format_args!("group {} at {at:?}: {violation}", self.group);
                 events.violation("valid rows", what);
             }
         }
-        if at.index.is_multiple_of(COMPARE_EVERY) {
-            self.digests.insert(at.index, digest(&self.rows));
+        self.digests.insert(at.index, digest);
+    }
+
+    fn check_rows(&self, at: Position, changes: &[Change]) -> Result<(), Violation> {
+        match self.machine {
+            Machine::Catalog(_) => Ok(()),
+            Machine::Region(..) if at.index.is_multiple_of(COMPARE_EVERY) => validate(&self.rows),
+            Machine::Region(..) => valid_rows::check_changed(&self.rows, changes),
         }
+    }
+
+    /// Returns the digest of the rows after the last known entry up to `at`.
+    fn digest_at(&self, at: Position) -> u64 {
+        self.digests.range(..=at.index).next_back().map_or(0, |(_, digest)| *digest)
     }
 
     pub fn restored(&self, host: &str, group: u64, at: Position, rows: &RowStore, events: &Events) {
@@ -173,33 +186,53 @@ impl SecondMachine {
             }
             return;
         }
-        let mut machine = Machine::new(self.group);
-        let mut then = BTreeMap::new();
-        for (index, command) in self.entries.iter().take_while(|(entry, _)| entry.index <= at.index) {
-            if let Some(command) = command {
-                machine.apply(*index, command, &mut then, events);
-            }
-        }
-        if digest(rows) != digest(&then) {
+        if digest(rows) != self.digest_at(at) {
             let what = format_args!("{host} restores other rows of group {group} than were there at {at:?}");
             events.violation("second machine", what);
         }
     }
 }
 
+/// Returns the sum of the rows' hashes. A sum can be updated without reading the unchanged rows.
 fn digest(rows: &dyn Rows) -> u64 {
-    let mut hash = Xxh3::new();
     // Replicas keep the chunks in files. The rows contain their checksums.
     match rows.scan(b"", Some(&[CHUNKS]), usize::MAX) {
-        Ok(all) => {
-            for (key, value) in all {
-                hash.update(&(key.len() as u64).to_le_bytes());
-                hash.update(&key);
-                hash.update(&(value.len() as u64).to_le_bytes());
-                hash.update(&value);
-            }
-        }
-        Err(error) => hash.update(error.to_string().as_bytes()),
+        Ok(all) => all.iter().map(|(key, value)| hash_of(key, value)).fold(0, u64::wrapping_add),
+        Err(error) => xxh3_64(error.to_string().as_bytes()),
     }
-    hash.digest()
+}
+
+fn digest_after(before: u64, changes: &[Change]) -> u64 {
+    changes.iter().fold(before, |sum, Change { key, value, is_written }| {
+        if *is_written {
+            sum.wrapping_add(hash_of(key, value))
+        } else {
+            sum.wrapping_sub(hash_of(key, value))
+        }
+    })
+}
+
+fn hash_of(key: &[u8], value: &[u8]) -> u64 {
+    xxh3_64_with_seed(value, xxh3_64(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_types::RowsMut;
+
+    #[test]
+    fn an_updated_digest_equals_that_of_all_rows() {
+        let mut rows = RowMap::from([("\x01a".into(), "1".into()), ("\x01b".into(), "2".into())]);
+        let before = digest(&rows);
+        let mut recording = Recording::new(&mut rows);
+        recording.put("\x01a".into(), "2".into());
+        recording.put("\x01b".into(), "1".into());
+        recording.put("\x01c".into(), "3".into());
+        recording.delete("\x01c".into());
+        recording.delete("\x01d".into());
+        let after = digest_after(before, &recording.into_changes());
+        assert_eq!(after, digest(&rows));
+        assert_ne!(after, before);
+    }
 }

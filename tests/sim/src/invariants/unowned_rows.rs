@@ -22,15 +22,20 @@ pub struct Recording<'a> {
 }
 
 /// A value that was written, or one that was replaced or deleted.
-struct Change {
-    key: Bytes,
-    value: Bytes,
-    is_written: bool,
+pub struct Change {
+    pub key: Bytes,
+    pub value: Bytes,
+    pub is_written: bool,
 }
 
 impl<'a> Recording<'a> {
     pub fn new(rows: &'a mut BTreeMap<Bytes, Bytes>) -> Self {
         Self { rows, changes: Vec::new() }
+    }
+
+    /// Returns the changes in their order, except for those of the chunks of segments.
+    pub fn into_changes(self) -> Vec<Change> {
+        self.changes
     }
 
     /// Checks the changes that an entry with `ops` has made. `before` and `after` are the region's ownership.
