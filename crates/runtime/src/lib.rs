@@ -27,6 +27,7 @@ mod reloads;
 mod sealed;
 mod serve;
 mod serving;
+mod sets;
 mod tasks;
 mod tracer;
 
@@ -51,6 +52,7 @@ pub use reloads::{Reload, Reloads};
 pub use sealed::{SealError, seal, unseal};
 pub use serve::{cut_when, serve};
 pub use serving::{LentThread, ServingThreads};
+pub use sets::{next_of, poll_next_of};
 pub use tasks::{OnEnd, Tasks};
 pub use tracer::{Hop, Span, Tracer};
 

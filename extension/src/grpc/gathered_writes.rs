@@ -1,14 +1,10 @@
 //! Combines the responses of one moment into one write.
 
-use futures::{FutureExt, future::BoxFuture, task::AtomicWaker};
+use futures::{FutureExt, future::BoxFuture, stream::FuturesUnordered};
 use std::{
     io,
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
-    task::{Context, Poll, Wake, Waker, ready},
+    task::{Context, Poll, ready},
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -20,58 +16,25 @@ const LARGE_BYTES: usize = 8 * 1024;
 /// HTTP/2 tries to write as soon as one response is ready. While a write waits, it collects further responses.
 pub(crate) struct GatheredWrites<I> {
     io: I,
-    gathering: Option<Gathering>,
+    /// Contains at most one future. Unlike the future alone, the set ignores wake-ups of its task by others.
+    gathering: FuturesUnordered<BoxFuture<'static, ()>>,
     has_gathered: bool,
 }
 
 impl<I> GatheredWrites<I> {
     pub(crate) fn new(io: I) -> Self {
-        Self { io, gathering: None, has_gathered: false }
+        Self { io, gathering: FuturesUnordered::new(), has_gathered: false }
     }
 
     fn poll_gathered(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<()> {
         if !self.has_gathered && bytes < LARGE_BYTES {
-            ready!(self.gathering.get_or_insert_with(Gathering::new).poll(cx));
-            (self.gathering, self.has_gathered) = (None, true);
+            if self.gathering.is_empty() {
+                self.gathering.push(afdg_runtime::gather().boxed());
+            }
+            ready!(afdg_runtime::poll_next_of(&mut self.gathering, cx));
+            self.has_gathered = true;
         }
         Poll::Ready(())
-    }
-}
-
-/// One [`afdg_runtime::gather`] that ignores wake-ups of its task by others.
-///
-/// A `FuturesUnordered` would do the same. But it wakes its own task whenever it has polled all its futures,
-/// and tokio then wakes another thread.
-struct Gathering {
-    future: BoxFuture<'static, ()>,
-    signal: Arc<Signal>,
-}
-
-/// The waker of a [`Gathering`].
-struct Signal {
-    should_poll: AtomicBool,
-    task: AtomicWaker,
-}
-
-impl Gathering {
-    fn new() -> Self {
-        let signal = Arc::new(Signal { should_poll: AtomicBool::new(true), task: AtomicWaker::new() });
-        Self { future: afdg_runtime::gather().boxed(), signal }
-    }
-
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.signal.task.register(cx.waker());
-        if !self.signal.should_poll.swap(false, SeqCst) {
-            return Poll::Pending;
-        }
-        self.future.poll_unpin(&mut Context::from_waker(&Waker::from(Arc::clone(&self.signal))))
-    }
-}
-
-impl Wake for Signal {
-    fn wake(self: Arc<Self>) {
-        self.should_poll.store(true, SeqCst);
-        self.task.wake();
     }
 }
 
@@ -138,19 +101,5 @@ mod tests {
             theirs.read_exact(&mut buffer).await.unwrap();
         }
         assert!(poll!(Box::pin(writes.write(&[0; LARGE_BYTES]))).is_ready());
-    }
-
-    #[tokio::test]
-    async fn a_waiting_write_wakes_its_task_only_after_the_round() {
-        let mut writes = GatheredWrites::new(tokio::io::sink());
-        let woken = Arc::new(Signal { should_poll: AtomicBool::new(false), task: AtomicWaker::new() });
-        let waker = Waker::from(Arc::clone(&woken));
-        let mut write = || Pin::new(&mut writes).poll_write(&mut Context::from_waker(&waker), b"some");
-        assert!(write().is_pending());
-        assert!(!woken.should_poll.load(SeqCst));
-        while !woken.should_poll.load(SeqCst) {
-            tokio::task::yield_now().await;
-        }
-        assert!(write().is_ready());
     }
 }

@@ -18,9 +18,9 @@ use afdg_proto::{
     pb::v1::{CallResponse, PipeRequest, PipeResponse, call_result, pipe_request},
     status::{of_grid_error, to_call_error},
 };
-use afdg_runtime::{OnEnd, Tasks};
+use afdg_runtime::{OnEnd, Tasks, next_of};
 use afdg_types::{CallError, GridError, Reason, limits::PIPE_IN_FLIGHT_CALLS_MAX};
-use futures::{FutureExt, Stream, StreamExt, stream::FuturesUnordered};
+use futures::{FutureExt, Stream, stream::FuturesUnordered};
 use std::{
     pin::Pin,
     sync::Arc,
@@ -118,7 +118,7 @@ impl Pipe {
             tokio::select! {
                 // Results have priority, since they release permits. New requests come last.
                 biased;
-                Some(queued) = calls.next() => {
+                Some(queued) = next_of(&mut calls) => {
                     let queued: Queued = queued;
                     let failed = queued.result.is_err();
                     if queued.refused {

@@ -24,9 +24,9 @@ use afdg_region_leader::{
 use afdg_region_machine::{Command, Op, OpOutcome, Outcome, table::owned_rows::OwnedRows};
 use afdg_replication::{RowStore, WriteError};
 use afdg_router::{OutgoingMessage, Router};
-use afdg_runtime::{OnEnd, in_order};
+use afdg_runtime::{OnEnd, in_order, next_of};
 use afdg_types::{AgentRef, CallError, Cancel, Control, MessageId, NodeId, Reason, RegionId, Rows};
-use futures::{StreamExt, future::BoxFuture, stream::FuturesOrdered};
+use futures::{future::BoxFuture, stream::FuturesOrdered};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -305,7 +305,7 @@ impl EffectRunner {
     /// Waits for the outcome of the oldest entry in flight. Never returns while there is none.
     pub async fn next_entry(&mut self) -> Result<Outcome, WriteError> {
         match self.entries.is_empty() {
-            false => match self.entries.next().await {
+            false => match next_of(&mut self.entries).await {
                 Some(outcome) => outcome,
                 None => std::future::pending().await,
             },

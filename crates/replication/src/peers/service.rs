@@ -12,7 +12,7 @@ use afdg_proto::{
     peer_auth::{PeerToken, PeersOnly},
     status::of_grid_error,
 };
-use afdg_runtime::{Refusals, in_order};
+use afdg_runtime::{Refusals, in_order, next_of};
 use afdg_types::{GridError, Reason, Role, limits::FRAME_BYTES_MAX};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -234,7 +234,7 @@ async fn serve_connection(
     loop {
         tokio::select! {
             biased;
-            Some(answer) = under_way.next() => {
+            Some(answer) = next_of(&mut under_way) => {
                 if answers.send(answer).await.is_err() {
                     return;
                 }
