@@ -356,7 +356,7 @@ impl AnyReplica {
     /// Returns `true` if writes that can wait should do so, long before [`Self::storage_is_behind`] refuses all others.
     pub fn storage_is_busy(&self) -> bool {
         const EARLIER: usize = 3;
-        self.host.is_behind(EARLIER * self.rows.dirty_bytes())
+        self.host.is_behind(EARLIER * self.rows.dirty_bytes()) || self.host.is_memory_full()
     }
 
     /// Returns `true` if a majority of the group's members have disk space for more entries, as last

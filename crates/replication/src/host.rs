@@ -258,6 +258,11 @@ impl ReplicaHost {
         self.shared.checkpoints.is_behind(dirty_bytes, self.wal_bytes())
     }
 
+    /// Returns `true` if the changed rows of all groups together exceed the limit of memory.
+    pub(crate) fn is_memory_full(&self) -> bool {
+        self.shared.checkpoints.is_memory_full()
+    }
+
     /// Returns `true` if `server`, which may be this one, has disk space for more entries, as last reported.
     pub(crate) fn has_disk_space(&self, server: u64) -> bool {
         if server == self.server_id() {

@@ -89,6 +89,14 @@ impl CheckpointScheduler {
             || wal_bytes > BEHIND_FACTOR as u64 * self.policy.wal_bytes
     }
 
+    /// Returns `true` if the changed rows of all groups together exceed the limit of memory.
+    ///
+    /// Log entries don't count, because a checkpoint can't always purge them. A tiny limit is raised, because a group under
+    /// load always has some changed rows.
+    pub fn is_memory_full(&self) -> bool {
+        self.memory_use().0 > self.policy.memory_bytes.max(self.policy.group_dirty_bytes)
+    }
+
     /// Checkpoints the groups that are due, in rounds. Calls `before_round` at the start of each, and lets
     /// `compactor` work at the end. Never returns.
     ///
@@ -326,6 +334,12 @@ mod tests {
         assert_eq!(scheduler(&[9, 9, 2]).due_for_memory(true), [].into());
         assert_eq!(scheduler(&[1, 10]).due_for_memory(true), [2].into());
         assert_eq!(scheduler(&[7, 9, 8]).due_for_memory(true), [2].into());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_rows_of_all_groups_together_fill_the_memory() {
+        assert!(!scheduler(&[9, 9, 2]).is_memory_full());
+        assert!(scheduler(&[7, 7, 7]).is_memory_full());
     }
 
     #[tokio::test(start_paused = true)]

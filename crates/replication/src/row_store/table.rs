@@ -12,7 +12,7 @@ use std::{
 
 /// Memory used by a row besides the bytes of its key and value: two handles, its share of a map node, and the
 /// rounding of two allocations.
-pub(super) const ROW_BYTES: usize = 160;
+pub(super) const ROW_BYTES: usize = 176;
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
