@@ -431,7 +431,7 @@ impl RegionNode for RegionService {
         request: Request<ReceiveShiftRequest>,
     ) -> Result<Response<ReceiveShiftResponse>, Status> {
         respond(request, |request| async move {
-            crate::shift::receive(&self.leading(request.region)?, &self.here, &request.step).await
+            crate::shift::receive(&self.leading(request.region)?, &self.here, &request).await
         })
         .await
     }

@@ -1,6 +1,5 @@
 //! The size of a piece. Every commit of the target may wait for one, and a turn that calls an agent needs three commits.
 
-use afdg_region_machine::op::ShiftStep;
 use afdg_types::planted::simulating;
 use bytes::Bytes;
 
@@ -13,11 +12,6 @@ pub type Change = (Bytes, Option<Bytes>);
 /// Returns the size at which a piece is sent.
 pub fn piece_bytes() -> usize {
     if simulating() { 2 * 1024 } else { 128 * 1024 }
-}
-
-/// Returns `true` for a piece that waits while the target's storage is busy. [`Piece::into_last`] returns none of them.
-pub fn is_full(step: &ShiftStep) -> bool {
-    matches!(step, ShiftStep::Fill { rows, .. } if rows.len() >= PIECE_ROWS || step.bytes() >= piece_bytes())
 }
 
 /// Why a row is sent.
@@ -47,9 +41,8 @@ impl Piece {
         std::mem::take(self).rows
     }
 
-    /// Divides the rows into pieces that the target always takes, because sealed slots wait for them.
-    pub fn into_last(self) -> Vec<Vec<Change>> {
-        self.rows.chunks(PIECE_ROWS - 1).map(<[_]>::to_vec).collect()
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
     }
 }
 
@@ -61,12 +54,8 @@ mod tests {
         ((number as u64).to_be_bytes().to_vec().into(), Some(vec![0; bytes - 8].into()))
     }
 
-    fn fill(rows: Vec<Change>) -> ShiftStep {
-        ShiftStep::Fill { number: 1, attempt: 1, piece: 0, rows }
-    }
-
     #[test]
-    fn only_changes_exceed_the_number_of_rows_and_every_due_piece_waits_for_a_busy_target() {
+    fn only_changes_exceed_the_number_of_rows() {
         for (cause, row_bytes, expected) in
             [(Cause::FirstRound, 32, 512), (Cause::FirstRound, 1_024, 128), (Cause::Change, 32, 4_096)]
         {
@@ -74,19 +63,8 @@ mod tests {
             for _ in 0..2 {
                 let rows = (1..10_000).find(|number| piece.push(row(*number, row_bytes), cause));
                 assert_eq!(rows, Some(expected));
-                assert!(is_full(&fill(piece.take())));
+                assert_eq!(piece.take().len(), expected);
             }
-        }
-    }
-
-    #[test]
-    fn the_last_pieces_keep_the_order_of_rows_and_wait_for_no_checkpoint() {
-        for (count, pieces) in [(0, 0), (511, 1), (512, 2), (4_095, 9)] {
-            let (mut piece, rows) = (Piece::default(), Vec::from_iter((0..count).map(|it| row(it, 32))));
-            assert!(!rows.iter().any(|row| piece.push(row.clone(), Cause::Change)));
-            let last = piece.into_last();
-            assert_eq!((last.len(), last.concat()), (pieces, rows));
-            assert!(!last.into_iter().any(|rows| is_full(&fill(rows))));
         }
     }
 }

@@ -70,6 +70,7 @@ pub struct Pieces<'a> {
     recording: Recording,
     /// Time for which a piece is repeated.
     patience: Duration,
+    is_sealed: bool,
     next: Piece,
     sent: u64,
     sent_at: Instant,
@@ -95,6 +96,7 @@ impl<'a> Pieces<'a> {
             attempt,
             recording,
             patience,
+            is_sealed: false,
             next,
             sent,
             sent_at: Instant::now(),
@@ -149,12 +151,12 @@ impl<'a> Pieces<'a> {
 
     /// Sends the last changes, after the slots are sealed. Returns the number of pieces.
     pub async fn finish(mut self, patience: Duration) -> Result<u64, GridError> {
-        self.patience = patience;
+        (self.patience, self.is_sealed) = (patience, true);
         if !planted(Bug::LastRoundBeforeSeal) {
             self.add_changes(None).await?;
         }
-        for rows in std::mem::take(&mut self.next).into_last() {
-            self.send_rows(rows).await?;
+        if !self.next.is_empty() {
+            self.send().await?;
         }
         Ok(self.sent)
     }
@@ -220,17 +222,18 @@ impl<'a> Pieces<'a> {
         if is_reply(&row.0) && planted(Bug::RepliesNotShifted) {
             return Ok(());
         }
-        if self.next.push(row, cause) { self.send().await } else { Ok(()) }
+        if self.next.push(row, cause) { self.send_piece(!self.is_sealed).await } else { Ok(()) }
     }
 
+    /// Sends a piece that is not full.
     async fn send(&mut self) -> Result<(), GridError> {
-        let rows = self.next.take();
-        self.send_rows(rows).await
+        self.send_piece(false).await
     }
 
-    async fn send_rows(&mut self, rows: Vec<Change>) -> Result<(), GridError> {
-        let (number, attempt) = (self.number, self.attempt);
+    async fn send_piece(&mut self, can_wait: bool) -> Result<(), GridError> {
+        let (number, attempt, rows) = (self.number, self.attempt, self.next.take());
         self.target
+            .waiting(can_wait)
             .commit(&ShiftStep::Fill { number, attempt, piece: self.sent, rows }, self.patience)
             .await?;
         (self.sent, self.sent_at) = (self.sent + 1, Instant::now());

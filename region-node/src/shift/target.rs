@@ -1,6 +1,5 @@
 //! Requests to the target of a shift, and their handling by its leader.
 
-use super::piece;
 use crate::{
     region::{NodeContext, RegionHandle, not_leader},
     restore::check_room,
@@ -23,11 +22,17 @@ use tokio::time::Instant;
 pub struct Target<'a> {
     here: &'a NodeContext,
     region: RegionId,
+    can_wait: bool,
 }
 
 impl<'a> Target<'a> {
     pub fn new(here: &'a NodeContext, region: RegionId) -> Self {
-        Self { here, region }
+        Self { here, region, can_wait: false }
+    }
+
+    /// Returns the same target for pieces that wait, or don't, while its storage is busy.
+    pub fn waiting(&self, can_wait: bool) -> Self {
+        Self { can_wait, ..*self }
     }
 
     /// Like [`Self::ask`], and fails if the target refuses the step.
@@ -47,7 +52,8 @@ impl<'a> Target<'a> {
         step: &ShiftStep,
         patience: Duration,
     ) -> Result<(bool, Option<Ownership>), GridError> {
-        let request = &ReceiveShiftRequest { region: self.region.0, step: step.encode().map_err(internal)? };
+        let step = step.encode().map_err(internal)?;
+        let request = &ReceiveShiftRequest { region: self.region.0, step, can_wait: self.can_wait };
         let ask = |node: RegionClient, time| async move { node.receive_shift(request.clone(), time).await };
         match ask_leader(&self.here.router, self.region, Instant::now() + patience, ask).await {
             Ok((_, answer)) => {
@@ -63,9 +69,9 @@ impl<'a> Target<'a> {
 pub async fn receive(
     handle: &RegionHandle,
     here: &NodeContext,
-    step: &[u8],
+    request: &ReceiveShiftRequest,
 ) -> Result<ReceiveShiftResponse, GridError> {
-    let step = ShiftStep::decode(step).map_err(|error| GridError::malformed("step", error))?;
+    let step = ShiftStep::decode(&request.step).map_err(|error| GridError::malformed("step", error))?;
     if here.routes.borrow().format_version < SHIFT_FORMAT_VERSION {
         return Err(GridError::new(
             Reason::NotReady,
@@ -73,7 +79,7 @@ pub async fn receive(
         ));
     }
     match step {
-        ShiftStep::Fill { .. } if piece::is_full(&step) && handle.replica.storage_is_busy() => {
+        ShiftStep::Fill { .. } if request.can_wait && handle.replica.storage_is_busy() => {
             return Err(GridError::new(Reason::Overloaded, "the target waits for a checkpoint"));
         }
         ShiftStep::Expect { .. } | ShiftStep::Fill { .. } => check_room(handle, here)?,

@@ -94,7 +94,21 @@ impl CheckpointScheduler {
     /// Log entries don't count, because a checkpoint can't always purge them. A tiny limit is raised, because a group under
     /// load always has some changed rows.
     pub fn is_memory_full(&self) -> bool {
-        self.memory_use().0 > self.policy.memory_bytes.max(self.policy.group_dirty_bytes)
+        !self.overflowing().is_empty()
+    }
+
+    /// Returns the groups with the most changed rows, without which the memory would not be full.
+    fn overflowing(&self) -> Vec<u64> {
+        let bytes_max = self.policy.memory_bytes.max(self.policy.group_dirty_bytes);
+        let groups = lock(&self.groups);
+        let mut sizes: Vec<_> = groups.iter().map(|(id, group)| (group.replica.dirty_bytes(), *id)).collect();
+        sizes.sort_unstable();
+        let mut sum = 0;
+        sizes.retain(|(bytes, _)| {
+            sum += bytes;
+            sum > bytes_max
+        });
+        sizes.into_iter().map(|(_, group)| group).collect()
     }
 
     /// Checkpoints the groups that are due, in rounds. Calls `before_round` at the start of each, and lets
@@ -159,6 +173,7 @@ impl CheckpointScheduler {
     fn due_for_memory(&self, with_idle: bool) -> BTreeSet<u64> {
         let memory_bytes = self.disk.at_most_part(self.policy.memory_bytes as u64, MEMORY_DISK_PART);
         let mut due: BTreeSet<u64> = self.largest(memory_bytes as usize).into_iter().collect();
+        due.extend(self.overflowing());
         let mut idle = None;
         for (id, group) in lock(&self.groups).iter_mut() {
             if group.replica.dirty_bytes() >= self.policy.group_dirty_bytes {
@@ -340,6 +355,7 @@ mod tests {
     async fn the_rows_of_all_groups_together_fill_the_memory() {
         assert!(!scheduler(&[9, 9, 2]).is_memory_full());
         assert!(scheduler(&[7, 7, 7]).is_memory_full());
+        assert_eq!(scheduler(&[5, 8, 6, 9, 7]).due_for_memory(true), [2, 4].into());
     }
 
     #[tokio::test(start_paused = true)]
