@@ -45,7 +45,8 @@ Location = tuple[int, ...]
 
 def generate() -> str:
     files = compile_protos()
-    names = {constant.expression.strip('"') for constant in constants(HEADERS).values()}
+    expressions = [constant.expression for constant in constants(HEADERS).values()]
+    names = {name for expression in expressions for name in re.findall(r'"([^"]*)"', expression)}
     require_same([name for name in names if re.fullmatch(r"afdg-.+", name)], METADATA, __file__)
     services = [
         (link(name), code(*(method.name for method in service.method)))
