@@ -6,7 +6,7 @@ No call may fail, all balances must be exact, and all records must arrive once a
 
 from check_upgrade import binary_of
 from local_grid import argument_parser
-from shifts import merging, scaling
+from shifts import churn, merging, scaling
 
 
 def main() -> None:
@@ -20,11 +20,14 @@ def main() -> None:
     merge.add_argument("--earlier", required=True, type=binary_of, help="a commit, or a binary")
     merge.add_argument("--runs", type=int, default=5, help="measurements of each cluster")
     merge.add_argument("--ratio-min", type=float, default=0.9, help="of the rate of a new cluster")
+    parts.add_parser("churn", help=churn.__doc__)
     arguments = parser.parse_args()
     if arguments.agents < 100:
         parser.error("--agents must be at least 100")
     if arguments.part == "scaling":
         scaling.check(arguments.afdg, arguments.agents, arguments.wait_seconds_max, arguments.memory_mib_max)
+    elif arguments.part == "churn":
+        churn.check(arguments.afdg, arguments.agents)
     else:
         merging.check(
             arguments.afdg, arguments.earlier, arguments.agents, arguments.runs, arguments.ratio_min

@@ -13,6 +13,11 @@ def test_nodes_are_added_and_removed_without_a_failed_call(check, afdg):
     check("check_shifts.py", "--afdg", afdg, "scaling")
 
 
+@pytest.mark.release
+def test_stock_clients_miss_nothing_during_splits_merges_and_a_crash(check, afdg):
+    check("check_shifts.py", "--afdg", afdg, "churn")
+
+
 @pytest.mark.long
 @pytest.mark.timeout(LONG_SECONDS_MAX, func_only=True)
 def test_a_million_agents_are_shifted_with_short_waits_and_bounded_memory(check, afdg):
