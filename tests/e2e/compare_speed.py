@@ -188,6 +188,16 @@ def print_table(results):
         print(f"{row:30}" + "".join(f"{cell:>10}" for cell in cells))
 
 
+def machine_ticks() -> tuple[int, int]:
+    """Returns the CPU time that this machine has wanted, and the part that its host has withheld.
+
+    Waiting for the host costs most where many processes wake each other, so it changes the ratios too.
+    """
+    ticks = map(int, pathlib.Path("/proc/stat").read_text().split()[1:9])
+    user, nice, system, _idle, _waiting, interrupts, soft_interrupts, stolen = ticks
+    return user + nice + system + interrupts + soft_interrupts + stolen, stolen
+
+
 def program(text):
     path = pathlib.Path(text).resolve()
     if not (path.is_file() and os.access(path, os.X_OK)):
@@ -220,9 +230,12 @@ def main():
         # The order changes, because the speed of a machine drifts.
         first = number % len(systems)
         for name, measure, path in systems[first:] + systems[:first]:
+            used_before, stolen_before = machine_ticks()
             results[name].append(measure(path, arguments))
+            used, stolen = machine_ticks()
+            share = (stolen - stolen_before) / (used - used_before)
             figures = "".join(f"{figure:9,.0f}" for figure in results[name][-1].values())
-            print(f"round {number + 1}, {name:6}{figures}", file=sys.stderr)
+            print(f"round {number + 1}, {name:6}{figures}{share:6.0%} stolen", file=sys.stderr)
     print_table(results)
 
 
