@@ -65,7 +65,7 @@ impl Default for CheckpointPolicy {
         Self {
             group_dirty_bytes: 32 * 1024 * 1024,
             wal_bytes: 256 * 1024 * 1024,
-            memory_bytes: 48 * 1024 * 1024,
+            memory_bytes: 64 * 1024 * 1024,
             idle_ms: 60_000,
             look_every_ms: 500,
             time_max_ms: 10 * 60 * 1_000,
