@@ -109,8 +109,10 @@ impl<R> Callers<R> {
     pub fn add_caller(&mut self, id: MessageId, caller: Caller<R>) {
         if let Some(message) = self.messages.get_mut(&id) {
             message.was_called = true;
-            // Further callers are rare.
-            message.callers.reserve_exact(1);
+            // Most messages have only one caller, and the default would be room for four.
+            if message.callers.capacity() == 0 {
+                message.callers.reserve_exact(1);
+            }
             message.callers.push(caller);
             self.called.push(id);
         }

@@ -91,13 +91,13 @@ impl CheckpointScheduler {
 
     /// Returns `true` if the changed rows of all groups together exceed the limit of memory.
     ///
-    /// Log entries don't count, because a checkpoint can't always purge them. A tiny limit is raised, because a group under
-    /// load always has some changed rows.
+    /// Log entries don't count, because a checkpoint can't always purge them. The limit is at least that of one group,
+    /// because a group under load always has some changed rows.
     pub fn is_memory_full(&self) -> bool {
         !self.overflowing().is_empty()
     }
 
-    /// Returns the groups with the most changed rows, without which the memory would not be full.
+    /// Returns the largest groups, as many as need a checkpoint to bring the changed rows within the limit.
     fn overflowing(&self) -> Vec<u64> {
         let bytes_max = self.policy.memory_bytes.max(self.policy.group_dirty_bytes);
         let groups = lock(&self.groups);

@@ -1,4 +1,4 @@
-//! What the leader's other parts may read of an agent.
+//! A read-only view of one agent's running turn and waiting messages.
 
 use super::{Agent, RunningTurn};
 use crate::message::Message;
