@@ -25,6 +25,10 @@ const LAST_RANGES_MAX: usize = 2_000;
 /// Maximum number of rounds over changed ranges before the last one, for rows that change faster than they are copied.
 const ROUNDS_MAX: usize = 8;
 
+/// Two changed ranges share a part if the rows between them are smaller than this. Another part would cost the receiver
+/// a change of threads, and a block.
+const GAP_BYTES_MAX: usize = 4 * 1024;
+
 /// Number of rows that are read first for a range. It doubles with every read, so few large values are read in vain.
 const READ_ROWS_MIN: usize = 2;
 /// Maximum number of rows that are read at once. Their values may be large.
@@ -131,12 +135,8 @@ impl RowCopy {
     /// Returns the next range, or `None` if only the last round is left: see [`Self::begin_last`]. The rows have about
     /// `bytes_target` bytes, and at least one row. Blocks.
     pub fn next_range(&mut self, bytes_target: usize) -> Result<Option<CopiedRange>, RowsError> {
-        if let Some((from, to)) = self.early.pop_front() {
-            let (range, next) = read_range(&*self.store, from, to.clone(), bytes_target)?;
-            if let Some(next) = next {
-                self.early.push_front((next, to));
-            }
-            return Ok(Some(range));
+        if !self.early.is_empty() {
+            return read_ranges(&*self.store, &mut self.early, bytes_target);
         }
         if let Some(from) = self.next.take() {
             self.early = exclusive(self.with_changes(|changes| {
@@ -160,15 +160,10 @@ impl RowCopy {
             self.rounds += 1;
             self.changed = exclusive(ranges);
         }
-        let Some((from, to)) = self.changed.pop_front() else { return Ok(None) };
-        let (range, next) = match &self.last {
-            Some(snapshot) => read_range(snapshot, from, to.clone(), bytes_target)?,
-            None => read_range(&*self.store, from, to.clone(), bytes_target)?,
-        };
-        if let Some(next) = next {
-            self.changed.push_front((next, to));
+        match &self.last {
+            Some(snapshot) => read_ranges(snapshot, &mut self.changed, bytes_target),
+            None => read_ranges(&*self.store, &mut self.changed, bytes_target),
         }
-        Ok(Some(range))
     }
 
     /// Takes a snapshot for the last round, and returns its mark. The mark is `None` if the store was never written to.
@@ -212,6 +207,43 @@ fn replaced() -> RowsError {
 /// Converts ranges with an inclusive end into ranges with an exclusive one.
 fn exclusive(ranges: BTreeMap<Bytes, Bytes>) -> VecDeque<(Bytes, Option<Bytes>)> {
     ranges.into_iter().map(|(first, last)| (first, Some(merge::after(&last).into()))).collect()
+}
+
+/// Takes the first of `ranges`, and those that follow it closely, and reads them as one. `None` if there is no range.
+fn read_ranges(
+    rows: &dyn Rows,
+    ranges: &mut VecDeque<(Bytes, Option<Bytes>)>,
+    bytes_target: usize,
+) -> Result<Option<CopiedRange>, RowsError> {
+    let Some((from, _)) = ranges.front() else { return Ok(None) };
+    let (mut joined, mut bytes) = (CopiedRange { from: from.clone(), to: None, rows: Vec::new() }, 0);
+    let size = |range: &CopiedRange| range.rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+    while let Some((from, to)) = ranges.pop_front() {
+        let (range, rest) = read_range(rows, from, to.clone(), bytes_target - bytes)?;
+        bytes += size(&range);
+        joined.to = range.to;
+        joined.rows.extend(range.rows);
+        if let Some(rest) = rest {
+            ranges.push_front((rest, to));
+            break;
+        }
+        // Repeated ranges are out of order.
+        let (Some(end), Some((next, _))) = (&joined.to, ranges.front()) else { break };
+        if next < end {
+            break;
+        }
+        if next > end {
+            let (gap, rest) = read_range(rows, end.clone(), Some(next.clone()), GAP_BYTES_MAX)?;
+            bytes += size(&gap);
+            if rest.is_some() || size(&gap) > GAP_BYTES_MAX || bytes >= bytes_target {
+                break;
+            }
+            joined.rows.extend(gap.rows);
+        } else if bytes >= bytes_target {
+            break;
+        }
+    }
+    Ok(Some(joined))
 }
 
 /// Reads rows from `from` on until they have `bytes_target` bytes. Returns them with the range that they cover, and the
@@ -277,6 +309,23 @@ mod tests {
             let is_inside = |key: &Bytes| *key >= range.from && range.to.as_ref().is_none_or(|to| key < to);
             assert!(range.rows.iter().all(|(key, _)| is_inside(key)));
             range.replace_in(&mut self.0);
+        }
+    }
+
+    #[test]
+    fn close_changes_share_a_part_and_distant_ones_do_not() {
+        for (step, parts) in [(10, 1), (1_000, 5)] {
+            let store = store_with(5_000);
+            let (mut copy, mut received) = (store.begin_copy(), Received::default());
+            while let Some(range) = copy.next_range(1 << 20).unwrap() {
+                received.put(range);
+            }
+            store.write((0..5_000).step_by(step).map(|at| (key(at), None)).collect(), mark(1));
+            copy.begin_last().unwrap();
+            let ranges = Vec::from_iter(std::iter::from_fn(|| copy.next_range(1 << 20).unwrap()));
+            assert_eq!(ranges.len(), parts);
+            ranges.into_iter().for_each(|range| received.put(range));
+            assert_eq!(Vec::from_iter(received.0), store.scan(b"", None, usize::MAX).unwrap());
         }
     }
 
