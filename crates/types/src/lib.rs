@@ -35,6 +35,7 @@ mod slot;
 mod slot_set;
 mod standing;
 pub mod steps;
+pub mod topic_options;
 pub mod topics;
 mod trace_context;
 mod type_limits;

@@ -3,7 +3,9 @@
 //! A partition covers a range of slots, and is stored by the region that owns the first of them. Partitions and consumer
 //! groups receive messages as agents of [system types](is_system_type).
 
-use crate::{AgentRef, AgentRefError, GridError, Reason, SLOTS, Slot, ids::TopicId};
+use crate::{
+    AgentRef, AgentRefError, GridError, Reason, SLOTS, Slot, ids::TopicId, topic_options::TopicOptions,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,14 +65,20 @@ pub fn check_format_version(version: u32) -> Result<(), GridError> {
     Err(GridError::new(Reason::InvalidRequest, text))
 }
 
-/// The definition of a topic.
+/// The definition of a topic. Its encoding is that of format version 7, so the catalog stores the later fields apart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
     pub id: TopicId,
     pub name: String,
-    /// Number of partitions, 1 to [`TOPIC_PARTITIONS_MAX`]. Never changes.
+    /// Number of partitions, 1 to [`TOPIC_PARTITIONS_MAX`]. Never decreases.
     pub partitions: u32,
     pub limits: TopicLimits,
+    #[serde(skip)]
+    pub options: TopicOptions,
+    /// Number of the last partitions that were added after the creation. They cover no slots, so that the records of an
+    /// agent stay in one partition.
+    #[serde(skip)]
+    pub added_partitions: u32,
 }
 
 /// Limits for each partition of a topic. `None` means no limit.
@@ -85,6 +93,19 @@ pub struct TopicLimits {
 }
 
 impl Topic {
+    /// Returns a topic with the default options.
+    pub fn new(id: TopicId, name: String, partitions: u32, limits: TopicLimits) -> Self {
+        Self { id, name, partitions, limits, options: TopicOptions::default(), added_partitions: 0 }
+    }
+
+    /// Returns the limits that apply. A topic that is only compacted ignores its retention.
+    pub fn effective_limits(&self) -> TopicLimits {
+        if self.options.cleanup.deletes() {
+            return self.limits;
+        }
+        TopicLimits { retain_ms: None, retain_bytes: None, ..self.limits }
+    }
+
     /// Returns the partition with this index, or the error [`Reason::UnknownTopic`].
     pub fn partition(&self, index: u32) -> Result<PartitionId, GridError> {
         if index >= self.partitions {
@@ -102,11 +123,21 @@ impl Topic {
 
     /// Returns the partition that covers `slot`. The ranges are those of [`crate::SlotRange::split_all`].
     pub fn partition_of(&self, slot: Slot) -> PartitionId {
-        self.partition_at(((u32::from(slot.0) + 1) * self.partitions - 1) / u32::from(SLOTS))
+        self.partition_at(((u32::from(slot.0) + 1) * self.first_partitions() - 1) / u32::from(SLOTS))
+    }
+
+    fn first_partitions(&self) -> u32 {
+        self.partitions - self.added_partitions
     }
 
     fn partition_at(&self, index: u32) -> PartitionId {
-        PartitionId { slot: Slot((index * u32::from(SLOTS) / self.partitions) as u16), topic: self.id, index }
+        let slot = if index < self.first_partitions() {
+            index * u32::from(SLOTS) / self.first_partitions()
+        } else {
+            // Reversed bits spread any run of indexes evenly, and don't depend on later additions.
+            index.reverse_bits() >> (u32::BITS - SLOTS.ilog2())
+        };
+        PartitionId { slot: Slot(slot as u16), topic: self.id, index }
     }
 }
 
@@ -127,6 +158,7 @@ impl Topics {
                 && (1..=self.last_id.0).contains(&topic.id.0)
                 && ids.insert(topic.id)
                 && (1..=TOPIC_PARTITIONS_MAX).contains(&topic.partitions)
+                && topic.added_partitions < topic.partitions
         })
     }
 
@@ -286,10 +318,18 @@ mod tests {
     }
 
     #[test]
+    fn added_partitions_are_spread_and_move_no_other_partition_or_agent() {
+        let first = Topic::new(TopicId(5), "t".into(), 3, TopicLimits::default());
+        let grown = Topic { partitions: 8, added_partitions: 5, ..first.clone() };
+        let slots: Vec<_> = grown.all_partitions().map(|partition| partition.slot.0).collect();
+        assert_eq!(slots, [0, 5_461, 10_922, 12_288, 2_048, 10_240, 6_144, 14_336]);
+        assert!((0..SLOTS).all(|slot| grown.partition_of(Slot(slot)) == first.partition_of(Slot(slot))));
+    }
+
+    #[test]
     fn partitions_cover_the_ranges_of_regions_and_have_agents_in_their_first_slot() {
         for partitions in [1, 3, 7, 12, 1_000, 1_024] {
-            let topic =
-                Topic { id: TopicId(5), name: "t".into(), partitions, limits: TopicLimits::default() };
+            let topic = Topic::new(TopicId(5), "t".into(), partitions, TopicLimits::default());
             for (partition, range) in topic.all_partitions().zip(SlotRange::split_all(partitions as u16)) {
                 assert_eq!(partition.slot, range.first);
                 assert_eq!([range.first, range.last].map(|slot| topic.partition_of(slot)), [partition; 2]);

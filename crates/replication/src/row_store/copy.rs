@@ -217,7 +217,8 @@ fn read_ranges(
 ) -> Result<Option<CopiedRange>, RowsError> {
     let Some((from, _)) = ranges.front() else { return Ok(None) };
     let (mut joined, mut bytes) = (CopiedRange { from: from.clone(), to: None, rows: Vec::new() }, 0);
-    let size = |range: &CopiedRange| range.rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+    let size =
+        |range: &CopiedRange| range.rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
     while let Some((from, to)) = ranges.pop_front() {
         let (range, rest) = read_range(rows, from, to.clone(), bytes_target - bytes)?;
         bytes += size(&range);
