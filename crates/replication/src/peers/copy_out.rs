@@ -38,8 +38,8 @@ fn log_kept() -> Duration {
 /// Maximum number of copies that a server sends at the same time.
 const COPIES_MAX: usize = 64;
 /// Maximum number of parts in one stream. The receiver then continues with a new request, which confirms them. Parts with
-/// changed rows are tiny, so a busy group has very many.
-const STREAM_PARTS_MAX: usize = if cfg!(test) { 2_048 } else { 32_768 };
+/// changed rows can be tiny, so a busy group can have very many.
+const STREAM_PARTS_MAX: usize = if cfg!(test) { 64 } else { 32_768 };
 /// Default rate at which a server sends copies, over all groups.
 const BYTES_PER_S_DEFAULT: u64 = 32 * 1024 * 1024;
 
@@ -137,12 +137,7 @@ impl CopiesOut {
         request: &CopyRowsRequest,
         rows: &Arc<RowStore>,
     ) -> Result<impl Stream<Item = Result<CopiedRows, Status>> + Send + 'static, Status> {
-        let copy = self.open(request, rows).map_err(refuse)?;
-        let stream = {
-            let mut copy = lock(&copy);
-            copy.stream += 1;
-            copy.stream
-        };
+        let (copy, stream) = self.open(request, rows).map_err(refuse)?;
         let (this, complete) = (self.clone(), request.complete);
         Ok(futures::stream::unfold(Some(copy), move |copy| {
             let this = this.clone();
@@ -166,13 +161,18 @@ impl CopiesOut {
         }))
     }
 
-    fn open(&self, request: &CopyRowsRequest, rows: &Arc<RowStore>) -> Result<Arc<Mutex<CopyOut>>, String> {
+    /// Returns the copy, and the number of the stream that sends it from now on.
+    fn open(
+        &self,
+        request: &CopyRowsRequest,
+        rows: &Arc<RowStore>,
+    ) -> Result<(Arc<Mutex<CopyOut>>, u64), String> {
         let mut copies = lock(&self.copies);
         let key = (request.group, request.receiver);
         if request.received > 0 {
             let copy = copies.get(&key).ok_or(UNKNOWN_COPY)?;
-            lock(copy).continue_after(request.received)?;
-            return Ok(Arc::clone(copy));
+            let stream = lock(copy).continue_after(request.received)?;
+            return Ok((Arc::clone(copy), stream));
         }
         copies.remove(&key);
         if copies.len() >= COPIES_MAX {
@@ -188,7 +188,7 @@ impl CopiesOut {
             is_complete: false,
         }));
         copies.insert(key, Arc::clone(&copy));
-        Ok(copy)
+        Ok((copy, 0))
     }
 
     async fn next(&self, copy: &Arc<Mutex<CopyOut>>, stream: u64, complete: bool) -> Result<Next, RowsError> {
@@ -202,15 +202,14 @@ impl CopiesOut {
                 if copy.stream == stream { copy.rows.take() } else { None }
             };
             // Another stream has taken over.
-            let Some(mut rows) = rows else { return Ok(Next::End) };
-            let read = blocking(&self.threads, move || {
-                let range = rows.next_range(PART_BYTES);
-                (rows, range)
-            });
-            let (mut rows, range) = read.await.map_err(|error| RowsError(error.to_string()))?;
-            if let Some(range) = range? {
+            let Some(rows) = rows else { return Ok(Next::End) };
+            // Returns the rows to the copy even if this stream is dropped meanwhile.
+            let reading = Arc::clone(copy);
+            let read = blocking(&self.threads, move || read_part(&reading, rows));
+            if let Some((range, part, is_last_round)) =
+                read.await.map_err(|error| RowsError(error.to_string()))??
+            {
                 let range = if planted(Bug::SnapshotWithoutReplies) { without_replies(range) } else { range };
-                let (part, is_last_round) = lock(copy).note_sent(rows, &range);
                 let range = codec::encode_range(&range);
                 if !is_last_round {
                     self.rate.wait(range.len()).await;
@@ -219,6 +218,8 @@ impl CopiesOut {
                 return Ok(Next::Part(CopiedRows { part, range, checksum, meta: Bytes::new() }));
             }
             let mut copy = lock(copy);
+            let rows = if copy.stream == stream { copy.rows.take() } else { None };
+            let Some(mut rows) = rows else { return Ok(Next::End) };
             if let Some(meta) = copy.mark.clone() {
                 // Drops the rows, and with them the snapshot.
                 copy.is_complete = true;
@@ -237,6 +238,21 @@ impl CopiesOut {
     }
 }
 
+/// Reads the next range, and returns `rows` to the copy. Returns the range, the number of its part, and whether it belongs
+/// to the last round. Blocks.
+fn read_part(
+    copy: &Mutex<CopyOut>,
+    mut rows: RowCopy,
+) -> Result<Option<(CopiedRange, u64, bool)>, RowsError> {
+    let range = rows.next_range(PART_BYTES)?;
+    let mut copy = lock(copy);
+    copy.rows = Some(rows);
+    Ok(range.map(|range| {
+        copy.sent.push((range.from.clone(), range.to.clone()));
+        (range, copy.parts(), copy.mark.is_some())
+    }))
+}
+
 /// The error for a receiver that continues a copy which this server does not have. The receiver starts again.
 pub const UNKNOWN_COPY: &str = "this server has no such copy any more";
 
@@ -246,8 +262,9 @@ impl CopyOut {
         self.confirmed + self.sent.len() as u64
     }
 
-    /// Forgets the first `received` parts, and repeats the ranges of all others. An error changes nothing.
-    fn continue_after(&mut self, received: u64) -> Result<(), &'static str> {
+    /// Forgets the first `received` parts, and repeats the ranges of all others. Returns the number of the new stream. An
+    /// error changes nothing.
+    fn continue_after(&mut self, received: u64) -> Result<u64, &'static str> {
         if !(self.confirmed..=self.parts()).contains(&received) || self.is_complete {
             return Err(UNKNOWN_COPY);
         }
@@ -256,14 +273,8 @@ impl CopyOut {
         let lost = self.sent.drain(..).skip((received - self.confirmed) as usize);
         lost.for_each(|(from, to)| rows.repeat(from, to));
         (self.confirmed, self.used_at) = (received, Instant::now());
-        Ok(())
-    }
-
-    /// Returns the number of the part, and whether it belongs to the last round.
-    fn note_sent(&mut self, rows: RowCopy, range: &CopiedRange) -> (u64, bool) {
-        self.rows = Some(rows);
-        self.sent.push((range.from.clone(), range.to.clone()));
-        (self.parts(), self.mark.is_some())
+        self.stream += 1;
+        Ok(self.stream)
     }
 }
 
@@ -305,12 +316,12 @@ mod tests {
         /// Receives the first round of a copy. Then adds `rows` rows, each of which becomes a part.
         async fn with_changes(rows: usize) -> Self {
             let source = Arc::new(RowStore::open(MemoryStore::default().tree(1).unwrap()).unwrap());
+            let gap = |number| (Bytes::from(format!("{number:04} gap")), Some(vec![0; 5_000].into()));
+            source.write((0..rows).map(gap).collect(), "mark".into());
             let copies = CopiesOut::new(Arc::new(TokioBlocking));
             let mut copied = Self { copies, source, rows: BTreeMap::new(), received: 0 };
-            assert_eq!(
-                copied.request(false).await.into_iter().map(|part| part.unwrap().part).sum::<u64>(),
-                1
-            );
+            let [Ok(first)] = &copied.request(false).await[..] else { panic!("expected one part") };
+            codec::decode_range(&first.range).unwrap().replace_in(&mut copied.rows);
             copied.received = 1;
             let row = |number| (Bytes::from(format!("{number:04}")), Some("value".into()));
             copied.source.write((0..rows).map(row).collect(), "mark".into());
@@ -361,6 +372,23 @@ mod tests {
         let being_read = lock(&sender).rows.take();
         assert!(lock(&sender).continue_after(copied.received).is_err());
         lock(&sender).rows = being_read;
+        copied.complete().await;
+    }
+
+    #[tokio::test]
+    async fn a_copy_continues_after_its_stream_was_dropped_during_a_read() {
+        let copied = Copied::with_changes(2 * STREAM_PARTS_MAX).await;
+        let request = CopyRowsRequest { received: 1, complete: true, ..CopyRowsRequest::default() };
+        let mut stream = Box::pin(copied.copies.send(&request, &copied.source).unwrap());
+        while let Some(Some(Ok(_))) = futures::FutureExt::now_or_never(stream.next()) {}
+        drop(stream);
+        let sender = copied.sender();
+        let returned = async {
+            while lock(&sender).rows.is_none() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), returned).await.unwrap();
         copied.complete().await;
     }
 
