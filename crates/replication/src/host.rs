@@ -120,10 +120,10 @@ impl ReplicaHost {
             let addresses =
                 Addresses::open(Arc::clone(&world.disk), &config.folder, config.configured_addresses.clone());
             let addresses = addresses.await.map_err(|error| folder_error(&config.folder, error))?;
-            let (wal, recovered) =
-                Wal::open(Arc::clone(&world.disk), wal_folder, wal_options(config.checkpoints)).await?;
-            let storage =
-                RowStorage::open(&world.threads, rows_folder, config.substitutes.store.clone()).await?;
+            let wal = Wal::open(Arc::clone(&world.disk), wal_folder, wal_options(config.checkpoints));
+            let (wal, recovered) = reporting_delay("the log", wal).await?;
+            let storage = RowStorage::open(&world.threads, rows_folder, config.substitutes.store.clone());
+            let storage = reporting_delay("the rows", storage).await?;
             let look_every = Duration::from_millis(config.checkpoints.look_every_ms);
             let shared = Shared {
                 raft_config: Arc::new(raft_config(config.timing).map_err(StartError::Timing)?),
@@ -380,6 +380,18 @@ impl ReplicaHost {
         self.shared.peers.service.remove(group);
         self.shared.checkpoints.remove(group);
         self.shared.heartbeats.remove(group);
+    }
+}
+
+/// Awaits the opening of `what`, and logs regularly that it continues.
+async fn reporting_delay<T>(what: &str, opening: impl Future<Output = T>) -> T {
+    const REPORT_EVERY: Duration = Duration::from_secs(15);
+    let (mut opening, began) = (std::pin::pin!(opening), tokio::time::Instant::now());
+    loop {
+        match tokio::time::timeout(REPORT_EVERY, &mut opening).await {
+            Ok(opened) => return opened,
+            Err(_) => tracing::warn!(seconds = began.elapsed().as_secs(), "still opening {what}"),
+        }
     }
 }
 

@@ -52,7 +52,8 @@ impl ReplicaHost {
 
     /// Returns `true` if this server has left the group, and has no data of the group.
     pub fn has_left(&self, group: u64) -> bool {
-        self.logs().keeps_promise_only(group) && matches!(self.stored_rows(group), Ok((_, None)))
+        let is_empty = || self.storage().rows(group).is_ok_and(|rows| rows.mark().is_none());
+        self.logs().keeps_promise_only(group) && (self.storage().lacks(group) || is_empty())
     }
 
     /// Deletes a group whose replica was not started. Does nothing if there is no such group.

@@ -45,8 +45,13 @@ impl RowStorage {
         dropped.map_err(StartError::of_group(group))?.map_err(StartError::of_group(group))
     }
 
+    /// Returns `true` if the store certainly has no rows of the group. Unlike [`Self::rows`], creates no tree.
+    pub fn lacks(&self, group: u64) -> bool {
+        self.store.trees().is_ok_and(|groups| !groups.contains(&group))
+    }
+
     /// Returns the rows of a group as of its last checkpoint.
-    pub(super) fn rows(&self, group: u64) -> Result<RowStore, StartError> {
+    pub fn rows(&self, group: u64) -> Result<RowStore, StartError> {
         let tree = self.store.tree(group).map_err(StartError::of_group(group))?;
         RowStore::open(tree).map_err(StartError::of_group(group))
     }

@@ -37,6 +37,11 @@ impl SegmentStore {
         self.all().values().map(|files| files.ledger().damaged_count()).sum()
     }
 
+    async fn may_have_files(&self, group: u64) -> bool {
+        let names = self.disk.list(&segments_folder(&self.data_folder, group)).await;
+        names.map_or_else(|error| error.kind() != io::ErrorKind::NotFound, |names| !names.is_empty())
+    }
+
     fn all(&self) -> BTreeMap<u64, Arc<SegmentFiles>> {
         lock(&self.groups).clone()
     }
@@ -70,7 +75,12 @@ impl ReplicaHost {
     pub(crate) async fn start_segment_upkeep(&self, look_every: Duration) -> Result<(), StartError> {
         // The server may have crashed while it left a group.
         for group in self.recovered_groups().into_iter().filter(|group| self.has_left(*group)) {
-            self.reconcile_segments(group, &self.stored_rows(group)?.0).await?;
+            if self.segment_store().may_have_files(group).await {
+                self.reconcile_segments(group, &self.stored_rows(group)?.0).await?;
+            }
+            if !self.storage().lacks(group) {
+                self.storage().delete(group).await?;
+            }
         }
         let host = self.clone();
         self.tasks().spawn("remove-segments", OnEnd::StopServer, async move {

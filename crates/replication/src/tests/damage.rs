@@ -423,6 +423,31 @@ async fn a_replica_may_leave_during_its_checkpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_start_leaves_no_tree_for_a_group_that_the_server_has_left() {
+    let folder = tempfile::tempdir().unwrap();
+    let store: Arc<dyn CheckpointStore> = Arc::new(MemoryStore::default());
+    let start = async || {
+        let mut config = config_alone(folder.path()).await;
+        config.substitutes.store = Some(Arc::clone(&store));
+        Server::start_with(config).await.unwrap()
+    };
+    let server = start().await;
+    for group in [GROUP + 1, GROUP + 2] {
+        let replica = Replica::start(&server.host, group, Keeping, Box::new(Nobody)).await.unwrap();
+        replica.initialize([1].into()).await.unwrap();
+        write_to([&replica].into_iter(), large_command(10)).await;
+        replica.leave().await.unwrap();
+    }
+    server.stop().await;
+    // As an earlier program has left it.
+    store.tree(GROUP + 2).unwrap();
+
+    let server = start().await;
+    assert!(server.host.has_left(GROUP + 1) && server.host.has_left(GROUP + 2));
+    assert_eq!(store.trees().unwrap(), [GROUP]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_of_a_folder_is_refused_and_an_empty_one_is_filled() {
     let group = Group::start().await;
     let (folder, old_copy) = (group.folder_of(DOWN), group.folder.path().join("old-copy"));
