@@ -30,7 +30,8 @@ pub struct SledOptions {
 
 impl SledOptions {
     pub fn new(folder: PathBuf) -> Self {
-        Self { folder, cache_bytes: 64 << 20 }
+        // The operating system caches the file too. sled counts a page's stored size, which is below its size in memory.
+        Self { folder, cache_bytes: 32 << 20 }
     }
 }
 
