@@ -361,7 +361,10 @@ async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<u8> {
             (None, None) => break,
         };
         if dry_run {
-            agents.iter().try_for_each(|agent| output.line(crate::output::plain(agent)))?;
+            agents.iter().try_for_each(|agent| match args.output.output {
+                Format::Json => output.json_line(&json!({"agent": agent})),
+                _ => output.line(crate::output::plain(agent)),
+            })?;
             deleted += agents.len() as u64;
         } else if !agents.is_empty() {
             let (actor, reason, filter) = (actor.clone(), reason.clone(), filter.clone());

@@ -98,6 +98,11 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
+/// Formats a number of log entries.
+pub fn entries(number: u64) -> String {
+    format!("{} {}", grouped(number), if number == 1 { "entry" } else { "entries" })
+}
+
 /// Formats a number of bytes in a readable unit, such as `1.5 KiB`.
 pub fn bytes(number: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];

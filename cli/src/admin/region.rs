@@ -1,7 +1,7 @@
 //! `afdg region`: regions, the Raft groups that store agents.
 
 use super::{
-    bytes, grouped, ids,
+    bytes, entries, grouped, ids,
     members::{self, MoveArgs},
     node,
     node_names::{find, label, name},
@@ -247,7 +247,7 @@ pub fn progress(region: &Region, nodes: &[Node]) -> String {
     let since = planned.started_ms_ago / 1_000;
     let copied = match region.followers.iter().find(|follower| follower.node == planned.to_node) {
         Some(follower) if !follower.is_copying && follower.silent_ms.is_some() => {
-            format!("{} entries behind", grouped(follower.lag_entries))
+            format!("{} behind", entries(follower.lag_entries))
         }
         _ => "copying data".to_owned(),
     };
@@ -264,8 +264,8 @@ fn followers(region: &Region, nodes: &[Node]) -> Vec<String> {
         let silent =
             follower.silent_ms.map_or("no answer yet".to_owned(), |ms| format!("last answer {ms} ms ago"));
         let problem = if follower.problem.is_empty() { "" } else { "; " };
-        let lag = grouped(follower.lag_entries);
-        format!("{node}: {lag} entries behind, {silent}{problem}{}", follower.problem)
+        let lag = entries(follower.lag_entries);
+        format!("{node}: {lag} behind, {silent}{problem}{}", follower.problem)
     });
     followers.collect()
 }

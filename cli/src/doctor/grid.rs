@@ -2,7 +2,7 @@
 
 use super::report::{Check, Report};
 use crate::{
-    admin::{bytes, grouped, node, node_names::label, region, shifts, status, zones},
+    admin::{bytes, entries, grouped, node, node_names::label, region, shifts, status, zones},
     client::{CallFailure, Client},
     context::Target,
 };
@@ -158,6 +158,6 @@ fn check_troubles(status: &GetStatusResponse, regions: &[Region], report: &mut R
     if let Some(lag) =
         regions.iter().flat_map(|region| &region.followers).map(|follower| follower.lag_entries).max()
     {
-        report.ok(Check::Lag, format!("the largest lag of a replica is {} entries", grouped(lag)));
+        report.ok(Check::Lag, format!("the largest lag of a replica is {}", entries(lag)));
     }
 }

@@ -56,7 +56,7 @@ struct CheckpointsFile {
     /// Size of the log that triggers checkpoints. At most an eighth of the disk is used.
     wal_bytes: Option<u64>,
     /// Memory for changed rows and log entries. Above it, or above a sixteenth of the disk's size, the largest
-    /// region is checkpointed.
+    /// regions are checkpointed.
     memory_bytes: Option<u64>,
 }
 

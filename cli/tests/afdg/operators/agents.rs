@@ -171,6 +171,8 @@ async fn a_deleted_agent_has_no_data_and_no_schedules() -> Result<()> {
     assert_eq!(marks(&client, "0").await?, ["later"]);
     let dry = afdg.well(&["agent", "delete", "--type", "relay.v1.Relay", "--dry-run"]).await?;
     assert!(dry.contains("4 would be deleted"), "{dry}");
+    let dry = afdg.well(&["agent", "delete", "--type", "relay.v1.Relay", "--dry-run", "-o", "json"]).await?;
+    assert_eq!(dry.matches(r#"{"agent":"relay.v1.Relay/"#).count(), 4, "{dry}");
     let rest = ["agent", "delete", "--type", "relay.v1.Relay", "--reason", "a test"];
     assert!(afdg.well(&rest).await?.contains("4 deleted"));
     until_told(&afdg, &["agent", "delete", "--type", "relay.v1.Relay", "--dry-run"], "0 would be deleted")
