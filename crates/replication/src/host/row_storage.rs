@@ -38,10 +38,11 @@ impl RowStorage {
         &self.checkpointer
     }
 
-    /// Deletes the rows of a group.
+    /// Deletes the rows of a group durably, so that they can't return without their segments.
     pub async fn delete(&self, group: u64) -> Result<(), StartError> {
         let store = Arc::clone(&self.store);
-        let dropped = blocking(&self.threads, move || store.drop_tree(group)).await;
+        let dropped =
+            blocking(&self.threads, move || store.drop_tree(group).and_then(|()| store.make_durable())).await;
         dropped.map_err(StartError::of_group(group))?.map_err(StartError::of_group(group))
     }
 
