@@ -15,7 +15,9 @@ import secrets
 import subprocess
 import threading
 
-from local_grid import SERVERS, LocalGrid, argument_parser, field, free_addresses, wait_until
+from connect_cases.stores import Bucket
+from connect_cases.supervisor import Supervisor
+from local_grid import SERVERS, LocalGrid, argument_parser, field, wait_until
 
 BUCKET = "s3://backups/grid"
 SECOND = BUCKET + "2 ü#?%20+"
@@ -44,43 +46,9 @@ LARGE = {
 @contextlib.contextmanager
 def s3_server(folder):
     """Runs SeaweedFS with the bucket `backups`, and sets the variables with which `afdg` reaches it."""
-    options = [f"{part}.port{kind}" for part in ["master", "volume", "filer", "s3"] for kind in ["", ".grpc"]]
-    ports = {
-        option: address.split(":")[1] for option, address in zip(options, free_addresses(8), strict=True)
-    }
-    os.environ.update(
-        AWS_ACCESS_KEY_ID="test",
-        AWS_SECRET_ACCESS_KEY=secrets.token_hex(),
-        AWS_ENDPOINT=f"http://127.0.0.1:{ports['s3.port']}",
-        AWS_ALLOW_HTTP="true",
-    )
-    command = [
-        "weed",
-        "server",
-        "-s3",
-        "-dir=.",
-        "-ip=127.0.0.1",
-        "-s3.port.iceberg=0",
-        "-volume.max=100",
-        "-volume.minFreeSpace=100MiB",
-    ]
-    command += [f"-{option}={port}" for option, port in ports.items()]
-    folder.mkdir()
-    log = folder.with_suffix(".log").open("w")
-    with subprocess.Popen(command, cwd=folder, stdout=log, stderr=log) as server:
-        try:
-            shell = ["weed", "shell", f"-master=127.0.0.1:{ports['master.port']}.{ports['master.port.grpc']}"]
-
-            def create_bucket():
-                done = subprocess.run(
-                    shell, input=b"s3.bucket.create -name backups", capture_output=True, timeout=60
-                )
-                return b"created" in done.stdout
-
-            wait_until("the bucket exists", create_bucket)
-            yield
-        finally:
-            server.kill()
+    with Supervisor(folder) as supervisor:
+        os.environ.update(Bucket(supervisor, pathlib.Path("weed"), "backups").variables)
+        yield
 
 
 def backup(grid, *arguments, code=0):
@@ -221,7 +189,7 @@ def check_types(grid):
 
 def main():
     afdg = argument_parser(__doc__).parse_args().afdg
-    with LocalGrid(afdg) as old, old.connect() as channel, s3_server(old.folder / "s3"):
+    with LocalGrid(afdg) as old, old.connect() as channel, s3_server(old.folder):
         os.environ["AFDG_BACKUP_KEY_FILE"] = str(old.folder / "backup.key")
         pathlib.Path(os.environ["AFDG_BACKUP_KEY_FILE"]).write_text(secrets.token_hex(32) + "\r\n", "utf-16")
         fill(old)

@@ -4,20 +4,16 @@ import argparse
 import contextlib
 import json
 import pathlib
-import random
-import socket
 import subprocess
 import tempfile
 import time
 
 import grpc
+from connect_cases.ports import free_port
 
 SERVERS = ["catalog", "node-1", "node-2", "node-3", "extension"]
 # Time limit for everything that a check waits for.
 SECONDS_MAX = 90
-# Below the ephemeral ports: an outgoing connection could otherwise take the port of a stopped server.
-PORTS = range(20_000, 32_000)
-PORT_CLAIMS = []
 
 
 def argument_parser(description):
@@ -29,24 +25,7 @@ def argument_parser(description):
 
 
 def free_addresses(count):
-    """Returns addresses on which nobody listens, and which no other grid chooses while this process runs.
-
-    Like program/dev-grid/src/ports.rs, claims each port by binding the UDP port with the same number.
-    """
-    addresses = []
-    for port in random.sample(PORTS, len(PORTS)):
-        if len(addresses) == count:
-            return addresses
-        claim = socket.socket(type=socket.SOCK_DGRAM)
-        try:
-            claim.bind(("127.0.0.1", port))
-            socket.create_server(("127.0.0.1", port)).close()
-        except OSError:
-            claim.close()
-        else:
-            PORT_CLAIMS.append(claim)
-            addresses.append(f"127.0.0.1:{port}")
-    raise OSError(f"{PORTS} has fewer than {count} free ports")
+    return [f"127.0.0.1:{free_port()}" for _ in range(count)]
 
 
 class LocalGrid:
