@@ -232,6 +232,8 @@ pub fn channel_to(
         .connect_timeout(connect_timeout)
         .initial_stream_window_size(8 * 1024 * 1024)
         .initial_connection_window_size(16 * 1024 * 1024)
+        // With the default of 16 KiB, a large response costs many system calls.
+        .max_frame_size(256 * 1024)
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(4))
         .keep_alive_while_idle(true);
