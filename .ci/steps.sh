@@ -31,13 +31,13 @@ step_format() {
 
 step change scripts 40 "shellcheck, ruff, mypy, biome"
 step_scripts() {
-  local scripts options=(--no-cache --line-length=110) folders=(.ci cli/template examples tests/e2e)
+  local scripts options=(--no-cache --line-length=110) folders=(.ci cli/template deploy/connect examples tests/e2e)
   mapfile -t scripts < <(git ls-files '*.sh' '*.bash')
-  run_python_tool shellcheck --external-sources .ci/run tests/e2e/run "${scripts[@]}"
+  run_python_tool shellcheck --external-sources .ci/run deploy/connect/run tests/e2e/run "${scripts[@]}"
   run_python_tool ruff check --quiet "${options[@]}" --select=E,F,B,UP,SIM,RET "${folders[@]}"
   run_python_tool ruff format --quiet "${options[@]}" --check "${folders[@]}"
   # The excluded file is older than this check.
-  run_python_tool mypy --strict --cache-dir=/dev/null --exclude check_packages.py .ci
+  run_python_tool mypy --strict --cache-dir=/dev/null --exclude check_packages.py .ci deploy/connect
   (cd extension/console && run_npm_tool biome ci --error-on-warnings --colors=off)
 }
 
