@@ -139,8 +139,9 @@ impl DevGrid {
                 console: options.console.clone().map(|listen| ConsoleConfig { listen, hosts: Vec::new() }),
                 kafka: options.kafka.clone().map(|listen| KafkaConfig {
                     listen,
-                    advertise: None,
+                    advertise: options.kafka_advertise.clone(),
                     brokers: Vec::new(),
+                    uses_tls: false,
                     create_topics: true,
                 }),
                 catalog_addresses: layout.catalogs.clone(),

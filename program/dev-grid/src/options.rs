@@ -16,6 +16,8 @@ pub struct DevGridOptions {
     pub console: Option<String>,
     /// `host:port` for Kafka clients, which create topics by using them. `None` disables the port.
     pub kafka: Option<String>,
+    /// `host:port` to which Kafka clients are sent after their first request. `None` means `kafka`.
+    pub kafka_advertise: Option<String>,
     pub size: Size,
     /// The data folder. If it has the data of an earlier grid, the new grid continues with it. `None` creates
     /// a temporary folder.
@@ -48,6 +50,7 @@ impl DevGridOptions {
             listen: "127.0.0.1:0".to_owned(),
             console: None,
             kafka: None,
+            kafka_advertise: None,
             size: Size::default(),
             data: None,
             peer_token: None,

@@ -5,7 +5,11 @@ use afdg_dev_grid::{DevGridOptions, Size};
 use afdg_process::{Collector, environment};
 use afdg_proto::peer_auth::PeerToken;
 use clap::Args;
-use std::{net::TcpListener, path::PathBuf, sync::Arc};
+use std::{
+    net::{SocketAddr, TcpListener},
+    path::PathBuf,
+    sync::Arc,
+};
 
 pub(super) const LISTEN_DEFAULT: &str = "127.0.0.1:7400";
 const CONSOLE_DEFAULT: &str = "127.0.0.1:7480";
@@ -34,6 +38,9 @@ pub struct DevArgs {
         value_parser = address,
     )]
     kafka_listen: Option<String>,
+    /// Address to which Kafka clients are sent, such as host.docker.internal:9092; its port is the default of --kafka-listen
+    #[arg(long, value_name = "HOST:PORT", value_parser = reachable_address)]
+    pub(super) kafka_advertise: Option<String>,
     #[arg(
         long,
         help = format!("Number of region nodes, up to 16 [default: {}]", Size::NODES),
@@ -77,13 +84,22 @@ impl DevArgs {
         DevGridOptions {
             listen: self.listen.clone(),
             console: Some(self.console_listen.clone().unwrap_or_else(|| self.if_free(CONSOLE_DEFAULT))),
-            kafka: Some(self.kafka_listen.clone().unwrap_or_else(|| self.if_free(KAFKA_DEFAULT))),
+            kafka: Some(self.kafka_listen.clone().unwrap_or_else(|| self.kafka_default())),
+            kafka_advertise: self.kafka_advertise.clone(),
             size: Size { catalogs: self.catalogs, nodes: self.nodes, regions: self.regions },
             data: self.data.clone(),
             peer_token: self.peer_token.clone(),
             // The author gets a warning instead.
             accept_incompatible_types: true,
             ..DevGridOptions::new(agents, None)
+        }
+    }
+
+    /// Stays on the loopback interface. Only `--kafka-listen` opens the port to other machines.
+    fn kafka_default(&self) -> String {
+        match self.kafka_advertise.as_ref().and_then(|address| address.rsplit_once(':')) {
+            Some((_, port)) => format!("127.0.0.1:{port}"),
+            None => self.if_free(KAFKA_DEFAULT),
         }
     }
 
@@ -100,6 +116,13 @@ fn address(text: &str) -> Result<String, String> {
         Some((host, port)) if port.parse::<u16>().is_ok() && is_host(host) => Ok(text.to_owned()),
         _ => Err("expected host:port, such as 127.0.0.1:7400".to_owned()),
     }
+}
+
+fn reachable_address(text: &str) -> Result<String, String> {
+    let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse() != Ok(0_u16));
+    let is_wildcard = text.parse().is_ok_and(|at: SocketAddr| at.ip().is_unspecified());
+    let address = address(text).ok().filter(|_| has_port && !is_wildcard && !text.contains(['/', ',']));
+    address.ok_or_else(|| "expected a host:port that clients can connect to, such as afdg:9092".to_owned())
 }
 
 /// Returns `true` if the text can be a host. An IPv6 address needs brackets.

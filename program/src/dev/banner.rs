@@ -2,11 +2,16 @@
 
 use afdg_agent::host::TypeDescription;
 use afdg_dev_grid::DevGrid;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::SocketAddr};
 
 const LABEL_COLUMNS: usize = 10;
 
-pub(super) fn banner(grid: &DevGrid, types: &[TypeDescription], example: Option<&str>) -> String {
+pub(super) fn banner(
+    grid: &DevGrid,
+    types: &[TypeDescription],
+    example: Option<&str>,
+    kafka_advertise: Option<&str>,
+) -> String {
     let endpoint = grid.endpoint();
     let (folder, is_kept) = grid.data();
     let kept = if is_kept { "kept" } else { "deleted at the end; --data DIR keeps it" };
@@ -14,7 +19,10 @@ pub(super) fn banner(grid: &DevGrid, types: &[TypeDescription], example: Option<
     let mut lines = vec![format!("The grid is ready: {}\n", grid.size())];
     lines.extend(grid.console_url().map(|url| field("console", &url)));
     lines.push(field("endpoint", &format!("{endpoint}   (gRPC, with reflection)")));
-    lines.extend(grid.kafka_address().map(|at| field("kafka", &format!("{at}   (bootstrap server)"))));
+    if let Some(bound) = grid.kafka_address() {
+        lines.push(field("kafka", &format!("{}   (bootstrap server)", kafka_advertise.unwrap_or(&bound))));
+        lines.extend(kafka_note(&bound, kafka_advertise.is_some()).map(|note| field("", &note)));
+    }
     lines.push(field("data", &format!("{}   ({kept})", folder.display())));
     let names: BTreeSet<_> = types.iter().map(|hosted| &hosted.name).collect();
     let labels = std::iter::once("agents").chain(std::iter::repeat(""));
@@ -28,6 +36,16 @@ pub(super) fn banner(grid: &DevGrid, types: &[TypeDescription], example: Option<
     lines.extend(types.first().map(|first| format!("  afdg type describe {}", first.name)));
     lines.push("  afdg status\nctrl-c stops the grid.".to_owned());
     lines.join("\n")
+}
+
+/// Says who can reach the Kafka port, unless that is the default.
+fn kafka_note(bound: &str, is_advertised: bool) -> Option<String> {
+    let at: SocketAddr = bound.parse().ok()?;
+    if !at.ip().is_loopback() {
+        return Some(format!("listens on {at}: other machines can connect, without TLS"));
+    }
+    is_advertised
+        .then(|| format!("listens on {at}; containers may need --kafka-listen 0.0.0.0:{}", at.port()))
 }
 
 /// Returns the arguments of a harmless `afdg call`.

@@ -94,7 +94,11 @@ async fn announce(
         Ready::of(grid).write(file).map_err(|error| ProcessError::Server(failed(error)))?;
     }
     // The grid also runs if nobody reads its output.
-    let _ = writeln!(std::io::stdout(), "{}", banner(grid, &agents.types(), example));
+    let _ = writeln!(
+        std::io::stdout(),
+        "{}",
+        banner(grid, &agents.types(), example, args.kafka_advertise.as_deref())
+    );
     Ok(())
 }
 

@@ -7,8 +7,10 @@ import json
 import subprocess
 import sys
 
+from connect_cases.ports import free_port
 from kafka_checks.agents import call_all
 from kafka_checks.grid import ROOT
+from kafka_checks.wire import Connection
 
 CDNOW = ROOT.parent / "shared/data/cdnow.csv"
 
@@ -26,10 +28,14 @@ def load_purchases(full):
 def check(grid):
     """Orders publish their events, and report.py adds them up."""
     ready_file = grid.folder / "ready.json"
-    ports = ["--listen=127.0.0.1:0", "--kafka-listen=127.0.0.1:0"]
+    # The advertised port is also the one on which the grid listens.
+    port = free_port()
+    ports = ["--listen=127.0.0.1:0", f"--kafka-advertise=localhost:{port}"]
     grid.spawn("dev", [grid.afdg, "dev", *ports, "--data=dev", "--ready-file", ready_file])
     grid.wait("the development grid is ready", lambda: ready_file.exists() and ready_file.read_text())
     ready = json.loads(ready_file.read_text())
+    with Connection(ready["kafka"]) as client:
+        assert [(one.host, one.port) for one in client.ask("Metadata").brokers] == [("localhost", port)]
     address = ready["endpoint"].removeprefix("http://")
     subprocess.check_output([grid.afdg, "topic", "create", "orders", "--endpoint", address])
 
