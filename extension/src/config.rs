@@ -44,8 +44,10 @@ pub struct KafkaConfig {
     pub listen: String,
     /// `host:port` at which clients reach this extension or its load balancer. The default is `listen`.
     pub advertise: Option<String>,
-    /// The advertised addresses of all extensions. Clients turn to them if this extension fails.
+    /// The advertised addresses of all extensions. Partitions and groups are spread over those that answer.
     pub brokers: Vec<String>,
+    /// Whether the ports of `brokers` expect TLS.
+    pub uses_tls: bool,
     /// Creates a missing topic when a client that may create topics asks for it.
     pub create_topics: bool,
 }

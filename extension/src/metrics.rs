@@ -1,6 +1,6 @@
 //! The metrics of an extension for Prometheus.
 
-use crate::kafka::KafkaMetrics;
+use crate::{groups::RefusedCommits, kafka::KafkaMetrics};
 use afdg_router::Router;
 use afdg_runtime::{Measure, World, durations, put_gauge, put_security};
 use afdg_types::{CallError, Reason};
@@ -25,6 +25,7 @@ pub(crate) struct Metrics {
     errors: Family<Labels, Counter>,
     refusals: Family<Labels, Counter>,
     pub(crate) kafka: KafkaMetrics,
+    pub(crate) refused_commits: RefusedCommits,
 }
 
 impl Metrics {
@@ -40,6 +41,7 @@ impl Metrics {
             errors: Family::default(),
             refusals,
             kafka: KafkaMetrics::new(),
+            refused_commits: RefusedCommits::new(),
         }
     }
 
@@ -74,6 +76,7 @@ impl Metrics {
             let mut registry = Registry::default();
             put_security(&mut registry, &world);
             self.kafka.register(&mut registry);
+            self.refused_commits.register(&mut registry);
             let help = "Time from the receipt of a message to an agent until its response";
             registry.register("afdg_extension_message_seconds", help, self.durations.clone());
             let help = "Messages to agents that ended with an error. The reason AGENT stands for all errors of handlers";

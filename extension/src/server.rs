@@ -242,6 +242,7 @@ impl Running {
         let caller = Caller::new(self.router.clone(), access, world.tracer.clone());
         if let Some(((listener, config), address)) = listeners.kafka.zip(self.kafka_address) {
             let (brokers, threads) = (Brokers::new(&config, address), Arc::clone(&world.threads));
+            brokers.spawn_probes(&self.serving);
             let port = KafkaPort::new(brokers, config.create_topics, &caller, directory.clone(), threads);
             let task =
                 self.connections.clone().serve_kafka(listener, Arc::new(port), self.serving.draining());

@@ -143,7 +143,7 @@ fn print_list(groups: &[Group], format: Format, output: &mut Output) -> std::io:
         return output.line("none found");
     }
     let mut table = Table::new(&["GROUP", "STATE", "#MEMBERS", "#LAG", "TOPICS"]);
-    for Group { name, state, members, topics, lag, more_topics } in groups {
+    for Group { name, state, members, topics, lag, more_topics, .. } in groups {
         let mut topics = topics.join(", ");
         if *more_topics > 0 {
             topics += &format!(" and {more_topics} more; see 'afdg group describe'");
@@ -155,8 +155,18 @@ fn print_list(groups: &[Group], format: Format, output: &mut Output) -> std::io:
 
 async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
     let client = Client::connect(&target.endpoint).await?;
-    let found = client.groups().describe_group(DescribeGroupRequest { name: target.name.clone() }).await;
-    let found = response_of_read(found, &client, target.action("describe"))?;
+    let page_after = async |after_topic| {
+        let request = DescribeGroupRequest { name: target.name.clone(), after_topic };
+        response_of_read(client.groups().describe_group(request).await, &client, target.action("describe"))
+    };
+    let mut found = page_after(String::new()).await?;
+    while found.more_positions > 0
+        && let Some(last) = found.positions.last().map(|position| position.topic.clone())
+    {
+        let page = page_after(last).await?;
+        found.positions.extend(page.positions);
+        found.more_positions = page.more_positions;
+    }
     match target.output.output {
         Format::Json => output.json(&description_json(found))?,
         Format::Table => print_description(found, output)?,
@@ -165,9 +175,13 @@ async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
 }
 
 fn print_description(found: DescribeGroupResponse, output: &mut Output) -> std::io::Result<()> {
-    let DescribeGroupResponse { group, generation, protocol, members, positions } = found;
+    let DescribeGroupResponse { group, generation, protocol, members, positions, .. } = found;
     let (group, mut fields) = (group.unwrap_or_default(), Table::fields());
-    fields.field("group", group.name).field("state", group.state).field("lag", number(group.lag));
+    let mut lag = number(group.lag);
+    if group.lag.is_some() && group.lag_without_offset > 0 {
+        lag += &format!(" ({} in partitions without an offset)", grouped(group.lag_without_offset));
+    }
+    fields.field("group", group.name).field("state", group.state).field("lag", lag);
     if !protocol.is_empty() {
         fields.field("assignor", protocol).field("generation", generation);
     }
@@ -216,11 +230,14 @@ fn warning(position: &GroupPosition) -> Option<String> {
     Some(format!("partition {partition} of {topic}: {text}"))
 }
 
-fn group_json(Group { name, state, members, topics, lag, more_topics }: &Group) -> Value {
+fn group_json(Group { name, state, members, topics, lag, more_topics, lag_without_offset }: &Group) -> Value {
     let mut value =
         json!({"name": name, "state": state, "member_count": members, "topics": topics, "lag": lag});
     if *more_topics > 0 {
         value["more_topics"] = (*more_topics).into();
+    }
+    if *lag_without_offset > 0 {
+        value["lag_without_offset"] = (*lag_without_offset).into();
     }
     value
 }

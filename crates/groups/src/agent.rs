@@ -1,7 +1,7 @@
 //! The agent type of groups. Each turn loads the state machine, applies one request, and stores the differences.
 
 use crate::{
-    GroupError,
+    GroupError, OffsetDeletion, Offsets,
     group::Group,
     list, offsets,
     payloads::Payload,
@@ -12,7 +12,7 @@ use afdg_agent::{
     host::{MethodDescription, TurnFailure, TypeDescription},
     native::{Handlers, Reply},
 };
-use afdg_types::{GridError, topics::GROUP_TYPE};
+use afdg_types::{GridError, TopicId, topics::GROUP_TYPE};
 use bytes::Bytes;
 use serde::Serialize;
 use std::time::{Duration, SystemTime};
@@ -22,6 +22,8 @@ const MEMBERS: &str = "members";
 const PAYLOADS: &str = "payloads";
 const ALARM: &str = "alarm";
 const MESSAGE: &str = "google.protobuf.BytesValue";
+/// A page of offsets takes no further topic once it has this size. One more topic with all metadata fits into a response.
+const PAGE_BYTES_TARGET: usize = 512 * 1024;
 
 /// Returns the agent type [`GROUP_TYPE`].
 pub fn group_type() -> AgentType {
@@ -110,7 +112,17 @@ async fn apply(ctx: &mut Context, group: &mut Group, change: Change) -> Reply {
         Change::Forget(topics) => respond(offsets::forget(ctx, &topics).await.map(Ok)?),
         Change::Touch => respond(group.check_exists().map(|()| group.touch())),
         Change::Tick => respond(Ok(())),
+        Change::DeleteOffsets(deletions) => delete_offsets(ctx, group, &deletions).await,
     }
+}
+
+async fn delete_offsets(ctx: &mut Context, group: &mut Group, deletions: &[OffsetDeletion]) -> Reply {
+    let payloads: Vec<Payload> = list::load(ctx, PAYLOADS).await?;
+    let subscribed = group.admit_offset_deletion(&payloads, deletions.iter().map(|deletion| &*deletion.name));
+    let Ok(subscribed) = subscribed else { return respond(subscribed) };
+    let removed =
+        OffsetDeletion::keys(deletions.iter().filter(|deletion| !subscribed.contains(&*deletion.name)));
+    respond(offsets::write(ctx, &Offsets::new(), &removed).await?.map(|()| subscribed))
 }
 
 async fn query(ctx: &mut Context, query: Query) -> Reply {
@@ -128,17 +140,23 @@ async fn query(ctx: &mut Context, query: Query) -> Reply {
         }
         Query::Positions(topic) => {
             let topics = offsets::topics(ctx).await?;
-            let offsets =
-                offsets::read(ctx, if topic.is_some() { topic.as_slice() } else { &topics }).await?;
-            respond(Ok(Positions {
-                offsets,
-                topics,
-                is_paused: group.is_paused(),
-                needs_touch: group.needs_touch(),
-            }))
+            let wanted = if topic.is_some() { topic.as_slice() } else { &topics };
+            let (mut offsets, _) = offsets::read(ctx, wanted, usize::MAX).await?;
+            offsets.retain(|_, committed| committed.offset >= 0);
+            respond(Ok(positions(&group, offsets, topics, Vec::new())))
+        }
+        Query::Page(wanted) => {
+            let topics = if wanted.is_none() { offsets::topics(ctx).await? } else { Vec::new() };
+            let wanted = wanted.as_ref().unwrap_or(&topics);
+            let (offsets, remaining) = offsets::read(ctx, wanted, PAGE_BYTES_TARGET).await?;
+            respond(Ok(positions(&group, offsets, topics, remaining)))
         }
         Query::Describe => respond(group.describe(&list::load(ctx, PAYLOADS).await?)),
     }
+}
+
+fn positions(group: &Group, offsets: Offsets, topics: Vec<TopicId>, remaining: Vec<TopicId>) -> Positions {
+    Positions { offsets, topics, remaining, is_paused: group.is_paused(), needs_touch: group.needs_touch() }
 }
 
 async fn load(ctx: &mut Context) -> Result<Group, AgentError> {

@@ -33,8 +33,8 @@ pub enum GroupError {
     #[error("a group has at most {MEMBERS_MAX} members")]
     Full,
     #[error(
-        "names have at most {NAME_BYTES_MAX} bytes; metadata and assignments have at most \
-         {MEMBER_PAYLOAD_BYTES_MAX} bytes per member and {GROUP_PAYLOAD_BYTES_MAX} per group"
+        "names have at most {NAME_BYTES_MAX} bytes, a member's metadata {MEMBER_PAYLOAD_BYTES_MAX}, its assignment \
+         {ASSIGNMENT_BYTES_MAX}, and either {GROUP_PAYLOAD_BYTES_MAX} in the whole group"
     )]
     MemberTooLarge,
     #[error("the metadata of an offset has at most {OFFSET_METADATA_BYTES_MAX} bytes")]

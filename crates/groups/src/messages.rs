@@ -71,16 +71,24 @@ pub struct Synced {
 /// The position of a group in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
-    /// Offset of the next record to process.
-    pub offset: u64,
+    /// Offset of the next record to process. Kafka's clients also commit negative numbers, which need format version 10.
+    pub offset: i64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub metadata: String,
 }
 
 impl Committed {
-    /// Returns a position without metadata.
+    /// The number by which Kafka's clients commit the oldest record.
+    pub const BEGINNING: i64 = -2;
+
+    /// Returns a position without metadata. `offset` is below 2^63.
     pub fn at(offset: u64) -> Self {
-        Self { offset, metadata: String::new() }
+        Self { offset: offset.cast_signed(), metadata: String::new() }
+    }
+
+    /// Returns the offset in a partition that begins at `first_offset`. Other negative numbers stand for no offset.
+    pub fn resolve(&self, first_offset: u64) -> Option<u64> {
+        if self.offset == Self::BEGINNING { Some(first_offset) } else { self.offset.try_into().ok() }
     }
 }
 
@@ -102,6 +110,24 @@ impl CommitRequest {
     /// Returns the commit of a consumer that chooses its partitions itself.
     pub fn without_membership(offsets: Offsets) -> Self {
         Self { generation: -1, offsets, ..Self::default() }
+    }
+}
+
+/// Partitions of one topic whose offsets are to be deleted.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OffsetDeletion {
+    pub topic: TopicId,
+    /// The name by which members subscribe to the topic.
+    pub name: String,
+    pub partitions: Vec<u32>,
+}
+
+impl OffsetDeletion {
+    /// Returns the keys of all their partitions in [`Offsets`].
+    pub fn keys<'a>(deletions: impl Iterator<Item = &'a Self>) -> BTreeSet<(TopicId, u32)> {
+        deletions
+            .flat_map(|deletion| deletion.partitions.iter().map(|index| (deletion.topic, *index)))
+            .collect()
     }
 }
 

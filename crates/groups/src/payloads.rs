@@ -24,7 +24,10 @@ pub(crate) fn metadata<'a>(protocols: &'a [Protocol], name: &str) -> Option<&'a 
 }
 
 /// Checks the sizes of all members' metadata, or of their assignments.
-pub(crate) fn check_sizes(mut sizes: impl Iterator<Item = usize>) -> Result<(), GroupError> {
-    let total = sizes.try_fold(0, |total, size| (size <= MEMBER_PAYLOAD_BYTES_MAX).then_some(total + size));
+pub(crate) fn check_sizes(
+    mut sizes: impl Iterator<Item = usize>,
+    member_bytes_max: usize,
+) -> Result<(), GroupError> {
+    let total = sizes.try_fold(0, |total, size| (size <= member_bytes_max).then_some(total + size));
     total.filter(|total| *total <= GROUP_PAYLOAD_BYTES_MAX).map(drop).ok_or(GroupError::MemberTooLarge)
 }

@@ -3,7 +3,7 @@
 //! They are MessagePack with field names inside a `google.protobuf.BytesValue`. Each response is a
 //! `Result<T, GroupError>`. Servers of different versions exchange them, so a new field needs a default.
 
-use crate::{CommitRequest, JoinRequest, MemberRef, Offsets, SyncRequest};
+use crate::{CommitRequest, JoinRequest, MemberRef, OffsetDeletion, Offsets, SyncRequest};
 use afdg_agent::prost::Message;
 use afdg_types::{GridError, Reason, TopicId};
 use bytes::Bytes;
@@ -37,6 +37,8 @@ pub enum Change {
     Touch,
     /// Applies the timeouts that are due, as every other change does too.
     Tick,
+    /// Returns the names of the topics whose offsets stay, because a member subscribes. Needs format version 10.
+    DeleteOffsets(Vec<OffsetDeletion>),
 }
 
 /// A request that changes nothing. Large results are queried, because the region stores the response of each turn.
@@ -46,10 +48,12 @@ pub enum Query {
     Joined(Ticket),
     /// Returns the [`Progress`] towards [`Synced`](crate::Synced).
     Synced { member: MemberRef, generation: i32, wait: u64 },
-    /// Returns the [`Positions`] in one topic, or in all.
+    /// Returns the [`Positions`] in one topic, or in all, without negative offsets, which older servers can't read.
     Positions(Option<TopicId>),
     /// Returns a [`Description`](crate::Description).
     Describe,
+    /// Returns the [`Positions`] in these topics, or in all, as far as they fit. Needs format version 10.
+    Page(Option<Vec<TopicId>>),
 }
 
 /// An accepted join.
@@ -80,8 +84,11 @@ pub enum Progress<T> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Positions {
     pub offsets: Offsets,
-    /// All topics in which the group has offsets.
+    /// All topics in which the group has offsets. Empty in a [`Query::Page`] of given topics.
     pub topics: Vec<TopicId>,
+    /// The topics of the next [`Query::Page`].
+    #[serde(default)]
+    pub remaining: Vec<TopicId>,
     pub is_paused: bool,
     /// A reader that has nothing to commit should send a [`Change::Touch`].
     pub needs_touch: bool,

@@ -3,7 +3,7 @@
 use super::{
     Groups,
     client::GROUPS_AT_ONCE,
-    report::{report, state_of},
+    report::{report, shorten, state_of},
 };
 use crate::{
     access::{Access, Who, signed},
@@ -55,7 +55,11 @@ impl groups_server::Groups for GroupsAdmin {
         request: Request<DescribeGroupRequest>,
     ) -> Result<Response<DescribeGroupResponse>, Status> {
         let who = Who::of_request(request.extensions());
-        respond(self.for_request(&request)?.describe(&who, &request.get_ref().name, "").await)
+        let DescribeGroupRequest { name, after_topic } = request.get_ref();
+        let mut report =
+            self.for_request(&request)?.describe(&who, name, |topic| topic > after_topic.as_str()).await;
+        report.iter_mut().for_each(shorten);
+        respond(report)
     }
 
     async fn seek_group(
@@ -101,14 +105,16 @@ impl GroupsAdmin {
         let (mut names, token) = self.groups.page_of_names(&token, wanted).await?;
         names.retain(|name| self.access.may_observe(who) || self.access.may_use_group(who, name));
         names.sort_unstable();
-        let reports = stream::iter(names).map(|name| async move { self.describe(who, &name, topic).await });
+        let reports = stream::iter(names).map(|name| async move {
+            self.describe(who, &name, |other| topic.is_empty() || other == topic)
+                .await
+                .map(|report| report.group)
+        });
         let (mut reports, mut groups) = (reports.buffered(GROUPS_AT_ONCE), Vec::new());
         while let Some(report) = reports.next().await {
             match report {
                 Err(GroupError::NotFound) => {}
-                report => {
-                    groups.extend(report?.group.filter(|group| topic.is_empty() || !group.topics.is_empty()))
-                }
+                report => groups.extend(report?.filter(|group| topic.is_empty() || !group.topics.is_empty())),
             }
         }
         for group in &mut groups {
@@ -118,13 +124,17 @@ impl GroupsAdmin {
         Ok(ListGroupsResponse { groups, next_page_token: self.access.page_tokens.seal(token)? })
     }
 
-    /// Describes a group with one topic, or with all if `only` is empty.
-    async fn describe(&self, who: &Who, name: &str, only: &str) -> Result<DescribeGroupResponse, GroupError> {
+    /// Describes a group with the wanted topics.
+    async fn describe(
+        &self,
+        who: &Who,
+        name: &str,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<DescribeGroupResponse, GroupError> {
         if !self.access.may_observe(who) {
             self.access.check_group(who, name)?;
         }
-        report(&self.groups, name, |topic| (only.is_empty() || topic == only) && self.shows_topic(who, topic))
-            .await
+        report(&self.groups, name, |topic| is_wanted(topic) && self.shows_topic(who, topic)).await
     }
 
     fn shows_topic(&self, who: &Who, topic: &str) -> bool {
@@ -147,7 +157,7 @@ impl GroupsAdmin {
                 description => description?.seek?,
             }
         }
-        let old = self.groups.offsets(&name).await?;
+        let old = self.groups.offsets(&name, Some(vec![topic.id])).await?;
         let reads =
             partitions.iter().map(|&partition| PartitionRead { partition, start, bytes_max: 0 }).collect();
         let results = self.groups.router().read_partitions(reads, ReadLimits::default(), deadline).await;
@@ -157,7 +167,9 @@ impl GroupsAdmin {
                 .map_err(|error| GridError { message: format!("partition {partition}: {error}"), ..error })?;
             offsets.push(MovedOffset {
                 partition,
-                old_offset: old.get(&(topic.id, partition)).map(|committed| committed.offset),
+                old_offset: old
+                    .get(&(topic.id, partition))
+                    .and_then(|committed| committed.resolve(data.first_offset)),
                 new_offset: data.offset,
                 lag: data.records_from(data.offset),
             });

@@ -2,17 +2,14 @@
 
 use crate::admin::region_questions::{self, listing};
 use afdg_groups::{
-    CommitRequest, Description, GroupError, JoinRequest, Joined, MemberRef, Offsets, Pause, SyncRequest,
-    Synced,
-    wire::{self, CHANGE_METHOD, Change, Positions, Progress, QUERY_METHOD, Query},
+    Description, GroupError, JoinRequest, Joined, MemberRef, Offsets, Pause, SyncRequest, Synced,
+    wire::{self, CHANGE_METHOD, Change, Progress, QUERY_METHOD, Query},
 };
 use afdg_proto::pb::internal::ListAgentsRequest;
 use afdg_region_client::RegionClient;
 use afdg_router::{OutgoingMessage, Router, grid_error};
 use afdg_types::{
-    Backoff, GridError, Origin, Purpose, Reason, RegionId, TopicId,
-    limits::LIST_AGENTS_MAX,
-    topics::{GROUP_TYPE, PartitionId},
+    Backoff, GridError, Origin, Purpose, RegionId, limits::LIST_AGENTS_MAX, topics::GROUP_TYPE,
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -28,22 +25,16 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 /// Added to the longest interval for each member, which limits the rate of queries to a large group.
 const POLL_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(2);
-/// Maximum number of groups that [`Groups::list`] returns.
-const LISTED_GROUPS_MAX: usize = 10_000;
 /// Maximum number of groups that one listing queries at the same time.
 pub(super) const GROUPS_AT_ONCE: usize = 16;
+/// The same for a listing without offsets, whose queries are small.
+const DESCRIBED_AT_ONCE: usize = 64;
 
 /// The client of all groups. Cheap to clone. Callers check the access rules, and may drop any future.
 #[derive(Clone)]
 pub(crate) struct Groups {
     router: Router,
     deadline: Option<Instant>,
-}
-
-/// The position of a group in one partition.
-pub(crate) struct Position {
-    pub(crate) offset: Option<u64>,
-    pub(crate) is_paused: bool,
 }
 
 impl Groups {
@@ -87,46 +78,17 @@ impl Groups {
         self.change(group, &Change::Leave(members)).await
     }
 
-    /// Stores all offsets or none. The caller has checked that their partitions exist.
-    pub(crate) async fn commit(&self, group: &str, request: CommitRequest) -> Result<(), GroupError> {
-        let commit = Change::Commit(request);
-        match self.change(group, &commit).await {
-            Err(GroupError::TooManyOffsets) => {
-                // Reading removes the offsets of deleted topics, which may make room.
-                self.positions(group, None).await?;
-                self.change(group, &commit).await
-            }
-            result => result,
-        }
-    }
-
-    /// Returns all offsets. An unknown group has none.
-    pub(crate) async fn offsets(&self, group: &str) -> Result<Offsets, GroupError> {
-        Ok(self.positions(group, None).await?.offsets)
-    }
-
-    /// Returns the position for a reader, and keeps the group from expiring.
-    pub(crate) async fn position(&self, group: &str, partition: PartitionId) -> Result<Position, GroupError> {
-        let positions = self.positions(group, Some(partition.topic)).await?;
-        if positions.needs_touch {
-            self.maintain(group, Change::Touch).await;
-        }
-        let committed = positions.offsets.get(&(partition.topic, partition.index));
-        Ok(Position { offset: committed.map(|committed| committed.offset), is_paused: positions.is_paused })
-    }
-
     /// Describes a group, or returns [`GroupError::NotFound`].
     pub(crate) async fn describe(&self, group: &str) -> Result<Description, GroupError> {
         self.query(group, &Query::Describe).await
     }
 
-    /// Returns up to [`LISTED_GROUPS_MAX`] groups by name, without their members.
+    /// Returns the wanted groups by name, without their members.
     pub(crate) async fn list(
         &self,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<Vec<(String, Description)>, GroupError> {
-        let mut names = self.names().await?;
-        names.retain(|name| is_wanted(name));
+        let names = self.names(is_wanted).await?;
         let described = stream::iter(names).map(|name| async move {
             match self.describe(&name).await {
                 Ok(description) => Ok(Some((name, Description { members: Vec::new(), ..description }))),
@@ -134,7 +96,7 @@ impl Groups {
                 Err(error) => Err(error),
             }
         });
-        let described: Vec<_> = described.buffered(GROUPS_AT_ONCE).try_collect().await?;
+        let described: Vec<_> = described.buffered(DESCRIBED_AT_ONCE).try_collect().await?;
         Ok(described.into_iter().flatten().collect())
     }
 
@@ -170,17 +132,18 @@ impl Groups {
         }
     }
 
-    /// Returns the sorted names of up to [`LISTED_GROUPS_MAX`] groups.
-    pub(super) async fn names(&self) -> Result<Vec<String>, GridError> {
-        let (mut names, mut token) = self.page_of_names("", LIST_AGENTS_MAX).await?;
-        while !token.is_empty() && names.len() < LISTED_GROUPS_MAX {
-            let (more, next) = self.page_of_names(&token, LIST_AGENTS_MAX).await?;
-            names.extend(more);
+    /// Returns the sorted names of the wanted groups.
+    pub(super) async fn names(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<String>, GridError> {
+        let (mut names, mut token) = (Vec::new(), String::new());
+        loop {
+            let (page, next) = self.page_of_names(&token, LIST_AGENTS_MAX).await?;
+            names.extend(page.into_iter().filter(|name| is_wanted(name)));
+            if next.is_empty() {
+                names.sort_unstable();
+                return Ok(names);
+            }
             token = next;
         }
-        names.sort_unstable();
-        names.truncate(LISTED_GROUPS_MAX);
-        Ok(names)
     }
 
     /// Returns a page of names, and the token of the next page.
@@ -208,28 +171,6 @@ impl Groups {
         self.deadline.unwrap_or_else(|| Instant::now() + MESSAGE_TIMEOUT)
     }
 
-    /// Reads positions, and removes those of deleted topics. The agent does not know which topics exist.
-    async fn positions(&self, group: &str, topic: Option<TopicId>) -> Result<Positions, GroupError> {
-        let mut positions: Positions = self.query(group, &Query::Positions(topic)).await?;
-        let routes = self.router.routes();
-        let is_deleted = |id: &TopicId| {
-            routes.topics.with_id(*id).is_err_and(|error| error.reason == Reason::UnknownTopic)
-        };
-        let deleted: Vec<_> = positions.topics.iter().copied().filter(is_deleted).collect();
-        if !deleted.is_empty() {
-            positions.offsets.retain(|(topic, _), _| !deleted.contains(topic));
-            self.maintain(group, Change::Forget(deleted)).await;
-        }
-        Ok(positions)
-    }
-
-    /// Makes a change that the next read repeats if it fails.
-    async fn maintain(&self, group: &str, change: Change) {
-        if let Err(error) = self.change::<()>(group, &change).await {
-            tracing::debug!(group, %error, "the maintenance of a consumer group has failed");
-        }
-    }
-
     /// Repeats a query until it has a result. The group's timeouts limit the wait.
     async fn wait<T: DeserializeOwned + Send>(&self, group: &str, query: Query) -> Result<T, GroupError> {
         let (mut queries, mut members) = (0, 0);
@@ -244,11 +185,19 @@ impl Groups {
         }
     }
 
-    async fn change<T: DeserializeOwned>(&self, group: &str, change: &Change) -> Result<T, GroupError> {
+    pub(super) async fn change<T: DeserializeOwned>(
+        &self,
+        group: &str,
+        change: &Change,
+    ) -> Result<T, GroupError> {
         wire::decode(self.call(group, CHANGE_METHOD, wire::encode(change)?).await?)?
     }
 
-    async fn query<T: DeserializeOwned>(&self, group: &str, query: &Query) -> Result<T, GroupError> {
+    pub(super) async fn query<T: DeserializeOwned>(
+        &self,
+        group: &str,
+        query: &Query,
+    ) -> Result<T, GroupError> {
         wire::decode(self.call(group, QUERY_METHOD, wire::encode(query)?).await?)?
     }
 

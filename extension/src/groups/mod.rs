@@ -5,8 +5,11 @@
 mod admin;
 mod client;
 mod lag;
+mod offsets;
+mod refused_commits;
 mod report;
 
 pub(crate) use admin::GroupsAdmin;
 pub(crate) use client::Groups;
 pub(crate) use lag::measure_lag;
+pub(crate) use refused_commits::RefusedCommits;

@@ -16,6 +16,11 @@ use afdg_proto::pb::admin::DeleteGroupRequest;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
+/// Kafka's name for groups with the protocol of `JoinGroup`.
+const GROUP_TYPE: &str = "classic";
+/// The first version of `DescribeGroups` in which an unknown group is an error (KIP-1043).
+const NOT_FOUND_VERSION: i16 = 6;
+
 pub(super) async fn join(
     port: &KafkaPort,
     who: &Who,
@@ -113,14 +118,22 @@ pub(super) async fn leave(port: &KafkaPort, who: &Who, request: LeaveGroupReques
 pub(super) async fn list(port: &KafkaPort, who: &Who, request: ListGroupsRequest) -> ListGroupsResponse {
     let is_listed = |name: &str| port.brokers.lists(name) && port.access.may_use_group(who, name);
     let groups = port.groups.until(Instant::now() + REQUEST_TIMEOUT_MAX);
+    let has_type =
+        request.types.is_empty() || request.types.iter().any(|name| name.eq_ignore_ascii_case(GROUP_TYPE));
     // A listing is expensive, and would show a stranger nothing.
-    let result = if port.access.may_anything(who) { groups.list(is_listed).await } else { Ok(Vec::new()) };
+    let result =
+        if has_type && port.access.may_anything(who) { groups.list(is_listed).await } else { Ok(Vec::new()) };
     let states: BTreeSet<_> = request.states.iter().map(|state| state.to_lowercase()).collect();
     let error = code_of(&result);
     let groups = result.into_iter().flatten().filter_map(|(name, group)| {
         let state = group.phase.kafka_name().to_owned();
         let is_wanted = states.is_empty() || states.contains(&state.to_lowercase());
-        is_wanted.then_some(ListedGroup { name, protocol_type: group.protocol_type, state })
+        is_wanted.then_some(ListedGroup {
+            name,
+            protocol_type: group.protocol_type,
+            state,
+            group_type: GROUP_TYPE.to_owned(),
+        })
     });
     ListGroupsResponse { error, groups: groups.collect(), ..Default::default() }
 }
@@ -128,6 +141,7 @@ pub(super) async fn list(port: &KafkaPort, who: &Who, request: ListGroupsRequest
 pub(super) async fn describe(
     port: &KafkaPort,
     who: &Who,
+    header: &Header,
     request: DescribeGroupsRequest,
 ) -> Result<DescribeGroupsResponse, Closed> {
     let (mut groups, mut bytes, mut share) = (Vec::new(), 0, None);
@@ -135,10 +149,16 @@ pub(super) async fn describe(
     for name in request.names {
         let group = match async { permitted(port, who, &name)?.until(deadline).describe(&name).await }.await {
             Ok(description) => described(name, description),
-            Err(GroupError::NotFound) => {
+            Err(GroupError::NotFound) if header.version < NOT_FOUND_VERSION => {
                 DescribedGroup { name, state: "Dead".to_owned(), ..Default::default() }
             }
-            failed => DescribedGroup { name, error: code_of(&failed), ..Default::default() },
+            Err(error) => DescribedGroup {
+                name,
+                error: ErrorCode(error.kafka_code()),
+                error_message: Some(error.to_string()),
+                state: if error == GroupError::NotFound { "Dead" } else { "" }.to_owned(),
+                ..Default::default()
+            },
         };
         // A short name can stand for megabytes.
         let sizes = group

@@ -1,19 +1,26 @@
 //! `Metadata`, `FindCoordinator` and `DescribeCluster`.
 //!
-//! The extension names itself as the leader of all partitions and the coordinator of all groups, since it is the only
-//! one of which it knows that the client can reach it.
+//! Leaders and coordinators only tell clients where to connect. Every extension serves all partitions and groups.
 
 use super::{
     KafkaPort,
+    brokers::LiveBrokers,
     errors::Refusal,
     limits::{ANSWER_TIMEOUT, CREATED_TOPICS_MAX},
-    lookup::Lookup,
+    lookup::{Lookup, uuid_of},
     topics::actor,
 };
 use crate::access::Who;
-use afdg_kafka_wire::{ErrorCode, Header, messages::*};
+use afdg_kafka_wire::{ErrorCode, Header, Uuid, messages::*};
 use afdg_proto::pb::admin::CreateTopicRequest;
+use afdg_types::topics::Topic;
+use std::collections::BTreeSet;
 use tokio::time::Instant;
+
+/// The first version of `Metadata` whose response can have a topic without a name.
+const NAMELESS_VERSION: i16 = 12;
+const BROKER_ENDPOINTS: i8 = 1;
+const CONTROLLER_ENDPOINTS: i8 = 2;
 
 pub(super) async fn metadata(
     port: &KafkaPort,
@@ -21,57 +28,57 @@ pub(super) async fn metadata(
     header: &Header,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    let named = request.topics.filter(|topics| header.version > 0 || !topics.is_empty());
-    let may_create = port.creates_topics && request.allow_topic_creation && named.is_some();
-    let mut names: Vec<_> = match named {
-        Some(topics) => topics.into_iter().map(|topic| topic.name).collect(),
-        None => {
-            let routes = port.router.routes();
-            routes
-                .topics
-                .by_name
-                .keys()
-                .filter(|name| port.access.may_know_topic(who, name))
-                .cloned()
-                .collect()
-        }
-    };
-    names.sort_unstable();
-    names.dedup();
-    let lookup = Lookup::new(port, who, names.iter().collect()).await;
+    let wanted = request.topics.filter(|topics| header.version > 0 || !topics.is_empty());
+    let may_create = port.creates_topics && request.allow_topic_creation && wanted.is_some();
+    let (names, ids) = wanted.map_or_else(|| (known_topics(port, who), Vec::new()), names_and_ids);
+    let (lookup, live) =
+        (Lookup::with_ids(port, who, names.iter().collect(), ids.clone()).await, port.brokers.live());
     let (mut topics, mut created, deadline) = (Vec::new(), 0, Instant::now() + ANSWER_TIMEOUT);
     for name in names {
-        let mut partitions = lookup.topic(&name).map(|topic| topic.partitions);
-        let is_missing =
-            matches!(partitions, Err(Refusal { code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, .. }));
+        let mut found = lookup.topic(&name).map(|topic| describe_topic(topic, &live));
+        let is_missing = matches!(found, Err(Refusal { code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, .. }));
         if is_missing && may_create && created < CREATED_TOPICS_MAX {
             created += 1;
             let reason = "first use by a Kafka client".to_owned();
             let request =
                 CreateTopicRequest { name: name.clone(), actor: actor(header), reason, ..Default::default() };
-            partitions = port
-                .directory
-                .create(who, request, deadline)
-                .await
-                .map(|topic| topic.partitions)
-                .map_err(Refusal::from);
+            let result = port.directory.create(who, request, deadline).await;
+            found = result.map(|topic| describe_topic(&topic, &live)).map_err(Refusal::from);
         }
-        topics.push(describe_topic(name, partitions, port.brokers.own().id));
+        topics.push(found.unwrap_or_else(|refusal| missing_topic(Some(name), Uuid::ZERO, &refusal)));
     }
+    topics.extend(ids.into_iter().map(|id| match lookup.topic_by_id(id) {
+        Ok(topic) => describe_topic(topic, &live),
+        Err(refusal) => missing_topic((header.version < NAMELESS_VERSION).then(String::new), id, &refusal),
+    }));
     MetadataResponse {
         brokers: port.brokers.all().to_vec(),
         cluster_id: Some(cluster_id(port)),
-        controller_id: port.brokers.own().id,
+        controller_id: live.controller().id,
         topics,
         ..Default::default()
     }
 }
 
-pub(super) fn describe_cluster(port: &KafkaPort) -> DescribeClusterResponse {
+pub(super) fn describe_cluster(
+    port: &KafkaPort,
+    request: &DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    if request.endpoint_type != BROKER_ENDPOINTS {
+        return DescribeClusterResponse {
+            error: match request.endpoint_type {
+                CONTROLLER_ENDPOINTS => ErrorCode::MISMATCHED_ENDPOINT_TYPE,
+                _ => ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
+            },
+            error_message: Some("AFDG has only brokers; use 'bootstrap.servers'".to_owned()),
+            controller_id: -1,
+            ..Default::default()
+        };
+    }
     let brokers = port.brokers.all().iter().cloned();
     DescribeClusterResponse {
         cluster_id: cluster_id(port),
-        controller_id: port.brokers.own().id,
+        controller_id: port.brokers.live().controller().id,
         brokers: brokers
             .map(|Broker { id, host, port, rack }| DescribedBroker { id, host, port, rack })
             .collect(),
@@ -84,38 +91,71 @@ pub(super) fn find_coordinator(
     who: &Who,
     request: &FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let allowed = match request.key_type {
-        0 => (port.access.check_group(who, &request.key))
-            .map_err(|error| Refusal::new(ErrorCode::GROUP_AUTHORIZATION_FAILED, error.message)),
-        1 => Err(Refusal::of_transaction()),
-        _ => Err(Refusal::new(ErrorCode::INVALID_REQUEST, "only consumer groups have coordinators")),
-    };
-    match allowed.map(|()| port.brokers.own().clone()) {
-        Ok(Broker { id, host, port, .. }) => FindCoordinatorResponse { id, host, port, ..Default::default() },
-        Err(Refusal { code, message }) => {
-            FindCoordinatorResponse { error: code, error_message: message, ..Default::default() }
+    let live = port.brokers.live();
+    let find = |key: &String| {
+        let allowed = match request.key_type {
+            0 => (port.access.check_group(who, key))
+                .map_err(|error| Refusal::new(ErrorCode::GROUP_AUTHORIZATION_FAILED, error.message)),
+            1 => Err(Refusal::of_transaction()),
+            _ => Err(Refusal::new(ErrorCode::INVALID_REQUEST, "only consumer groups have coordinators")),
+        };
+        let key = key.clone();
+        match allowed.map(|()| live.coordinator(&key).clone()) {
+            Ok(Broker { id, host, port, .. }) => Coordinator { key, id, host, port, ..Default::default() },
+            Err(Refusal { code, message }) => {
+                Coordinator { key, error: code, error_message: message, ..Default::default() }
+            }
         }
+    };
+    if !request.keys.is_empty() {
+        return FindCoordinatorResponse {
+            coordinators: request.keys.iter().map(find).collect(),
+            ..Default::default()
+        };
+    }
+    // Old versions have one key.
+    let Coordinator { id, host, port, error, error_message, .. } = find(&request.key);
+    FindCoordinatorResponse { id, host, port, error, error_message, ..Default::default() }
+}
+
+fn known_topics(port: &KafkaPort, who: &Who) -> Vec<String> {
+    let routes = port.router.routes();
+    routes.topics.by_name.keys().filter(|name| port.access.may_know_topic(who, name)).cloned().collect()
+}
+
+/// Removes repeats, since each can stand for a thousand partitions.
+fn names_and_ids(topics: Vec<WantedTopic>) -> (Vec<String>, Vec<Uuid>) {
+    let (by_name, by_id): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| topic.id.is_zero());
+    let names: BTreeSet<_> = by_name.into_iter().map(|topic| topic.name.unwrap_or_default()).collect();
+    let ids: BTreeSet<_> = by_id.into_iter().map(|topic| topic.id.0).collect();
+    (names.into_iter().collect(), ids.into_iter().map(Uuid).collect())
+}
+
+fn describe_topic(topic: &Topic, live: &LiveBrokers<'_>) -> TopicMetadata {
+    // Without leader epochs, clients accept the leader that any extension names, and don't check for truncated logs.
+    let partitions = (0..topic.partitions).map(|index| {
+        let leader_id = live.leader(topic.id, index).id;
+        PartitionMetadata {
+            index: index.cast_signed(),
+            leader_id,
+            replicas: vec![leader_id],
+            in_sync_replicas: vec![leader_id],
+            ..Default::default()
+        }
+    });
+    TopicMetadata {
+        name: Some(topic.name.clone()),
+        id: uuid_of(topic.id),
+        partitions: partitions.collect(),
+        ..Default::default()
     }
 }
 
-fn describe_topic(name: String, partitions: Result<u32, Refusal>, leader_id: i32) -> TopicMetadata {
-    let error = match &partitions {
-        Ok(_) => ErrorCode::NONE,
-        // The client asks again. The topic already exists if two clients have created it at the same time.
-        Err(refusal) if refusal.is_transient() || refusal.code == ErrorCode::TOPIC_ALREADY_EXISTS => {
-            ErrorCode::LEADER_NOT_AVAILABLE
-        }
-        Err(refusal) => refusal.code,
-    };
-    // Without leader epochs, clients accept the leader that any extension names, and don't check for truncated logs.
-    let partitions = (0..partitions.unwrap_or(0).cast_signed()).map(|index| PartitionMetadata {
-        index,
-        leader_id,
-        replicas: vec![leader_id],
-        in_sync_replicas: vec![leader_id],
-        ..Default::default()
-    });
-    TopicMetadata { error, name, partitions: partitions.collect(), ..Default::default() }
+fn missing_topic(name: Option<String>, id: Uuid, refusal: &Refusal) -> TopicMetadata {
+    // The client asks again. The topic already exists if two clients have created it at the same time.
+    let may_appear = refusal.is_transient() || refusal.code == ErrorCode::TOPIC_ALREADY_EXISTS;
+    let error = if may_appear { ErrorCode::LEADER_NOT_AVAILABLE } else { refusal.code };
+    TopicMetadata { error, name, id, ..Default::default() }
 }
 
 fn cluster_id(port: &KafkaPort) -> String {

@@ -146,7 +146,8 @@ fn kafka(
         return settings
             .invalid("kafka_brokers", format!("must contain this extension's address too, {own}"));
     }
-    Ok(Some(KafkaConfig { listen, advertise, brokers, create_topics }))
+    let uses_tls = matches!(process.protection, Protection::Tls(_)) && !process.protection.allows_plaintext();
+    Ok(Some(KafkaConfig { listen, advertise, brokers, uses_tls, create_topics }))
 }
 
 /// Combines the file with the environment and the defaults, and validates the result.

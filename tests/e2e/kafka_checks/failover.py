@@ -1,10 +1,13 @@
 """Producers and consumer groups while servers are killed."""
 
 import collections
+import contextlib
 import functools
+import signal
 
 from kafka_checks.client import CODECS
 from kafka_checks.grid import finish
+from kafka_checks.wire import Connection
 
 # Time limit for producers and consumers to finish.
 FINISH_SECONDS_MAX = 300
@@ -117,6 +120,51 @@ def check_leaders(grid):
     return f"{len(regions)} leaders killed, both groups counted {sources} once"
 
 
+def named_brokers(address):
+    """Returns the ports of some leaders, of some coordinators, and of the controller."""
+    with Connection(address) as client:
+        found = client.ask("Metadata", topics=[{"name": "spread"}])
+        groups = client.ask("FindCoordinator", coordinator_keys=[f"g{number}" for number in range(64)])
+    ports = {broker.node_id: broker.port for broker in found.brokers}
+    leaders = [ports[partition.leader_id] for partition in found.topics[0].partitions]
+    return leaders, [coordinator.port for coordinator in groups.coordinators], ports[found.controller_id]
+
+
+def wait_for_agreement(grid, *alive):
+    """Waits until these extensions give the same answer, which names all of them and no other."""
+    ports = {int(grid.kafka[name].rpartition(":")[2]) for name in alive}
+
+    def agree():
+        with contextlib.suppress(ConnectionError):
+            first, *others = (named_brokers(grid.kafka[name]) for name in alive)
+            leaders, coordinators, controller = first
+            return all(one == first for one in others) and {*leaders} == {*coordinators, controller} == ports
+        return False
+
+    grid.wait(f"{alive} agree", agree)
+
+
+def check_brokers(grid):
+    """All extensions name the same leaders and coordinators, and only live ones, also without a catalog."""
+    grid.create_topic("spread", "--partitions=64")
+    first, second, third = grid.kafka
+    wait_for_agreement(grid, first, second, third)
+    catalogs = [name for name in grid.running if name.startswith("catalog")]
+    grid.kill(*catalogs, third)
+    wait_for_agreement(grid, first, second)
+    # Both accept connections, but one has no routes, and the other is frozen.
+    grid.start(third)
+    grid.running[second].send_signal(signal.SIGSTOP)
+    try:
+        wait_for_agreement(grid, first)
+    finally:
+        grid.running[second].send_signal(signal.SIGCONT)
+    wait_for_agreement(grid, first, second)
+    grid.start(*catalogs)
+    wait_for_agreement(grid, first, second, third)
+    return "extensions agree while others are killed, frozen or without routes"
+
+
 def check_extensions(grid):
     """A group on three extensions loses each in turn, and misses nothing."""
     grid.create_topic("shared", "--partitions=6")
@@ -132,7 +180,7 @@ def check_extensions(grid):
         group.wait_for_progress(len(CODECS))
 
     wait_for_shares(members)
-    # Clients move to other extensions on their own, so only killing each in turn is sure to hit them.
+    # Each extension leads some partitions or coordinates the group.
     for extension in (3 if grid.full else 1) * list(members.values()):
         grid.kill(extension)
         # Records that were fetched before the kill can't explain two rounds of progress.

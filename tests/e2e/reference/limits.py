@@ -161,12 +161,9 @@ SECTIONS = [
             "MEMBERS_MAX PROTOCOLS_MAX SESSION_MS_MIN SESSION_MS_MAX REBALANCE_MS_MAX OFFSETS_MAX "
             "OFFSET_METADATA_BYTES_MAX GROUP_OFFSET_METADATA_BYTES_MAX UNUSED_MS_MAX "
             "UNUSED_WITHOUT_OFFSETS_MS_MAX",
-            MEMBER_PAYLOAD_BYTES_MAX="Largest subscription of one member, and largest assignment.",
+            MEMBER_PAYLOAD_BYTES_MAX="Largest subscription of one member.",
+            ASSIGNMENT_BYTES_MAX="Largest assignment of one member.",
             GROUP_PAYLOAD_BYTES_MAX="Total size of the subscriptions of a group, and of its assignments.",
-        )
-        + of(
-            "extension/src/groups/client.rs",
-            LISTED_GROUPS_MAX="Groups that Kafka clients can list, and that the metric of the lag checks.",
         )
         + of(
             "extension/src/groups/lag.rs",

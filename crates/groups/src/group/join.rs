@@ -200,6 +200,7 @@ impl Group {
         let all = others.chain([&request.protocols]);
         payloads::check_sizes(
             all.map(|protocols| protocols.iter().map(|protocol| protocol.metadata.len()).sum()),
+            MEMBER_PAYLOAD_BYTES_MAX,
         )
     }
 

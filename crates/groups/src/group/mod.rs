@@ -23,7 +23,7 @@ use crate::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Group {
@@ -128,7 +128,7 @@ impl Group {
                 .ok_or(GroupError::RebalanceInProgress);
         }
         if self.head.phase == Phase::Syncing && request.member.id == self.head.leader {
-            payloads::check_sizes(request.assignments.values().map(Bytes::len))?;
+            payloads::check_sizes(request.assignments.values().map(Bytes::len), ASSIGNMENT_BYTES_MAX)?;
             for payload in payloads {
                 // A fetch does not name its group, so only an empty assignment can stop a consumer.
                 payload.assignment = match self.head.is_paused && self.is_pausable() {
@@ -214,6 +214,29 @@ impl Group {
         self.head.is_moved = self.head.is_paused;
         self.touch();
         Ok(())
+    }
+
+    /// Checks that offsets can be deleted. Returns those of `topics` whose offsets stay, because a member subscribes.
+    pub(crate) fn admit_offset_deletion<'a>(
+        &mut self,
+        payloads: &[Payload],
+        topics: impl Iterator<Item = &'a str>,
+    ) -> Result<BTreeSet<&'a str>, GroupError> {
+        self.check_exists()?;
+        if !self.members.is_empty() && self.head.protocol_type != consumer::PROTOCOL_TYPE {
+            return Err(GroupError::NotEmpty);
+        }
+        self.touch();
+        let current = self.members.iter().filter_map(|member| payloads::find(payloads, &member.identity.id));
+        let mut subscribed = BTreeSet::new();
+        for protocol in current.flat_map(|payload| &payload.protocols) {
+            match consumer::subscribed_topics(&protocol.metadata) {
+                Some(names) => subscribed.extend(names),
+                // As in Kafka, a subscription that can't be read may contain any topic.
+                None => return Ok(topics.collect()),
+            }
+        }
+        Ok(topics.filter(|topic| subscribed.contains(topic)).collect())
     }
 
     pub(crate) fn set_paused(&mut self, is_paused: bool) -> Result<(), GroupError> {

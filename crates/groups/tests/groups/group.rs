@@ -2,7 +2,7 @@
 
 use afdg_agent::{Call, testing::TestGrid};
 use afdg_groups::{limits::*, wire::*, *};
-use afdg_types::{AgentRef, TopicId, topics::GROUP_TYPE};
+use afdg_types::{AgentRef, TopicId, limits::MESSAGE_BYTES_MAX, topics::GROUP_TYPE};
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use std::time::Duration;
@@ -125,6 +125,20 @@ impl Group {
 
     pub async fn positions(&self) -> Positions {
         self.call(QUERY_METHOD, &Query::Positions(None)).await.unwrap()
+    }
+
+    /// Returns the pages of the offsets in these topics, or in all.
+    pub async fn pages(&self, topics: Option<Vec<TopicId>>) -> Vec<Offsets> {
+        let (mut query, mut pages) = (Query::Page(topics), Vec::new());
+        loop {
+            let page: Positions = self.call(QUERY_METHOD, &query).await.unwrap();
+            assert!(encode(&page).unwrap().len() < MESSAGE_BYTES_MAX);
+            pages.push(page.offsets);
+            if page.remaining.is_empty() {
+                return pages;
+            }
+            query = Query::Page(Some(page.remaining));
+        }
     }
 
     pub async fn describe(&self) -> Answer<Description> {

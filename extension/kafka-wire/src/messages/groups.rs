@@ -83,6 +83,7 @@ structures! {
     LeavingMember {
         member_id: String,
         instance_id: Option<String>,
+        reason: Option<String> [5..],
     }
 
     LeaveGroupResponse {
@@ -125,16 +126,33 @@ structures! {
     }
 
     OffsetFetchRequest {
+        group: String [0..=7],
+        /// `None` stands for all topics.
+        topics: Option<Vec<ByTopic<i32>>> [0..=7],
+        groups: Vec<WantedOffsets> [8..],
+        require_stable: bool [7..],
+    }
+
+    WantedOffsets {
         group: String,
+        /// Only members of the new group protocol identify themselves.
+        member_id: Option<String> [9..],
+        member_epoch: i32 [9..] = -1,
         /// `None` stands for all topics.
         topics: Option<Vec<ByTopic<i32>>>,
-        require_stable: bool [7..],
     }
 
     OffsetFetchResponse {
         throttle_time_ms: i32 [3..],
+        topics: Vec<ByTopic<FetchedOffset>> [0..=7],
+        error: ErrorCode [2..=7],
+        groups: Vec<GroupOffsets> [8..],
+    }
+
+    GroupOffsets {
+        group: String,
         topics: Vec<ByTopic<FetchedOffset>>,
-        error: ErrorCode [2..],
+        error: ErrorCode,
     }
 
     FetchedOffset {
@@ -145,8 +163,20 @@ structures! {
         error: ErrorCode,
     }
 
+    OffsetDeleteRequest {
+        group: String,
+        topics: Vec<ByTopic<i32>>,
+    }
+
+    OffsetDeleteResponse {
+        error: ErrorCode,
+        throttle_time_ms: i32,
+        topics: Vec<ByTopic<CommitResult>>,
+    }
+
     ListGroupsRequest {
         states: Vec<String> [4..],
+        types: Vec<String> [5..],
     }
 
     ListGroupsResponse {
@@ -159,6 +189,7 @@ structures! {
         name: String,
         protocol_type: String,
         state: String [4..],
+        group_type: String [5..],
     }
 
     DescribeGroupsRequest {
@@ -173,6 +204,7 @@ structures! {
 
     DescribedGroup {
         error: ErrorCode,
+        error_message: Option<String> [6..],
         name: String,
         state: String,
         protocol_type: String,
