@@ -18,7 +18,7 @@ use afdg_proto::{
 use afdg_region_machine::{
     op::{Restore, RestoreStep},
     table::{
-        backup_row::BackupRow,
+        backup_row::{BackupRow, is_of_compaction},
         ownership,
         restore::{self, Gap},
     },
@@ -27,6 +27,7 @@ use afdg_types::{
     GridError, Reason, Rows, SlotSet,
     limits::{RESTORE_FORMAT_VERSION, TURN_EFFECT_BYTES_MAX},
     shift::SHIFT_FORMAT_VERSION,
+    topic_options::check_options_version,
 };
 use bytes::Bytes;
 use prost::Message;
@@ -148,6 +149,9 @@ fn check_row(
         RowKey::parse(key)
             .and_then(|_| Row::decode(value))
             .map_err(|error| GridError::malformed("rows", error))?;
+    }
+    if is_of_compaction(&row.key, &row.value) {
+        check_options_version("a backup with compacted or deleted records", routes.format_version)?;
     }
     // Topics exist only in clusters with their format version, so this checks that too.
     if decoded.partition().is_some_and(|partition| partition.topic > routes.topics.last_id) {

@@ -46,6 +46,8 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         | Op::Restore(_)
         | Op::Shift(_)
         | Op::TrimPartition(_)
+        | Op::CompactRecords(_)
+        | Op::RemoveTombstones(_)
         | Op::ReleaseVersion(_) => {
             return None;
         }

@@ -5,6 +5,10 @@ use afdg_replication::DiskSpace;
 use afdg_runtime::{OnEnd, Tasks, World};
 use afdg_types::RegionId;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Maximum number of partitions that a node compacts at the same time. Each compaction needs up to about 50 MiB.
+const COMPACTIONS_MAX: usize = 4;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -12,6 +16,8 @@ pub struct Storage {
     pub cache: Arc<RowCache>,
     /// Requests that wait for new records of partitions.
     pub readers: Arc<Readers>,
+    /// Never closed.
+    pub compactions: Arc<Semaphore>,
     pub disk_space: DiskSpace,
     /// The newest format version that this node can read.
     format_version: u32,
@@ -26,6 +32,7 @@ impl Storage {
         Self {
             cache: Arc::new(RowCache::new(config.cache_bytes)),
             readers: Arc::default(),
+            compactions: Arc::new(Semaphore::new(COMPACTIONS_MAX)),
             disk_space,
             format_version: config.substitutes.format_version,
         }

@@ -8,7 +8,10 @@ use afdg_agent::{
     native::{Handlers, Reply},
 };
 use afdg_records::Batch;
-use afdg_types::topics::{APPEND_METHOD, PARTITION_TYPE, is_system_type};
+use afdg_types::{
+    segments::DELETE_RECORDS_METHOD,
+    topics::{APPEND_METHOD, PARTITION_TYPE, is_system_type},
+};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -53,18 +56,17 @@ impl AgentHost for WithSystemTypes {
 }
 
 fn partition_type() -> AgentType {
-    let (request, response) = (String::new(), String::new());
-    let append = MethodDescription {
-        name: APPEND_METHOD.to_owned(),
+    let method = |name: &str| MethodDescription {
+        name: name.to_owned(),
         read_only: false,
         key_field: None,
-        request,
-        response,
+        request: String::new(),
+        response: String::new(),
     };
     let description = TypeDescription {
         name: PARTITION_TYPE.to_owned(),
         descriptors: Bytes::new(),
-        methods: vec![append],
+        methods: vec![method(APPEND_METHOD), method(DELETE_RECORDS_METHOD)],
         send_retry: Default::default(),
         reentrancy: Default::default(),
         version: 1,
@@ -73,12 +75,15 @@ fn partition_type() -> AgentType {
     AgentType::new(description, CheckBatch)
 }
 
-/// Only checks that a batch has arrived intact. The leader adds it to the turn's effects.
+/// Only checks that a batch has arrived intact. The leader adds the request to the turn's effects.
 struct CheckBatch;
 
 #[async_trait]
 impl Handlers for CheckBatch {
-    async fn handle(&self, _: &mut Context, _method: &str, request: Bytes) -> Result<Reply, TurnFailure> {
+    async fn handle(&self, _: &mut Context, method: &str, request: Bytes) -> Result<Reply, TurnFailure> {
+        if method == DELETE_RECORDS_METHOD {
+            return Ok(Ok(Bytes::new()));
+        }
         match Batch::new(request).and_then(|batch| batch.verify_checksum()) {
             Ok(()) => Ok(Ok(Bytes::new())),
             Err(error) => Err(TurnFailure::RequestMalformed {

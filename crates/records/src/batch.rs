@@ -5,7 +5,10 @@ use crate::{
     compression::{LZ4, decompress},
     lz4_rules,
 };
-use afdg_types::topics::{BATCH_BYTES_MAX, RECORD_BYTES_MAX};
+use afdg_types::{
+    topic_options::TopicOptions,
+    topics::{BATCH_BYTES_MAX, RECORD_BYTES_MAX},
+};
 use bytes::{Buf, Bytes};
 
 /// Size of a batch without its records.
@@ -29,6 +32,8 @@ pub(crate) mod at {
 }
 
 const COMPRESSION_BITS: u16 = 0x07;
+/// Kafka's `LogAppendTime`: the header's latest time replaces the times of all records.
+const APPEND_TIME_BIT: u16 = 0x08;
 const TRANSACTION_BITS: u16 = 0x30;
 
 /// The sender of a batch. Partitions recognize repeated batches by it.
@@ -103,6 +108,27 @@ impl Batch {
         Ok(Self::seal(bytes))
     }
 
+    /// Applies a topic's options to a batch that has passed [`Batch::validate`]. Decompresses the records if the topic is
+    /// compacted.
+    pub fn admit(self, options: &TopicOptions, now_ms: u64) -> Result<Self, BatchError> {
+        let bytes_max = options.batch_bytes_max as usize;
+        if self.0.len() > bytes_max {
+            return Err(BatchError::TooLarge { what: "the batch", bytes_max });
+        }
+        if options.cleanup.compacts() {
+            self.records()?.check_keys()?;
+        }
+        Ok(if options.append_times { self.with_append_time(now_ms as i64) } else { self })
+    }
+
+    /// Returns a copy in which all records have this time, marked as the time of the append.
+    pub fn with_append_time(&self, time_ms: i64) -> Self {
+        let (mut bytes, attributes) = (self.0.to_vec(), self.attributes() | APPEND_TIME_BIT);
+        bytes[at::ATTRIBUTES..at::LAST_OFFSET_DELTA].copy_from_slice(&attributes.to_be_bytes());
+        bytes[at::MAX_TIME..at::PRODUCER].copy_from_slice(&time_ms.to_be_bytes());
+        Self::seal(bytes)
+    }
+
     /// Returns the size of the batch that `bytes` begin with, which may be incomplete.
     pub fn length_of(bytes: &[u8]) -> Result<usize, BatchError> {
         let version = *bytes.get(at::VERSION).ok_or(BatchError::Incomplete)?;
@@ -165,6 +191,11 @@ impl Batch {
         self.field(at::MAX_TIME).get_i64()
     }
 
+    /// Returns the time of all records, if it is that of their append instead of the producer's.
+    pub fn append_time_ms(&self) -> Option<i64> {
+        (self.attributes() & APPEND_TIME_BIT != 0).then(|| self.max_time_ms())
+    }
+
     pub fn producer(&self) -> Option<Producer> {
         let mut fields = self.field(at::PRODUCER);
         let (id, epoch, sequence) = (fields.get_i64(), fields.get_i16(), fields.get_i32());
@@ -182,7 +213,7 @@ impl Batch {
     /// Decompresses the records.
     pub fn records(&self) -> Result<Records, BatchError> {
         let body = decompress(self.attributes() & COMPRESSION_BITS, self.0.slice(HEADER_BYTES..))?;
-        Ok(Records::new(body, self.base_offset(), self.field(at::BASE_TIME).get_i64()))
+        Ok(Records::new(body, self.base_offset(), self.field(at::BASE_TIME).get_i64(), self.append_time_ms()))
     }
 
     fn attributes(&self) -> u16 {

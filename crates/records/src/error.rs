@@ -17,6 +17,8 @@ pub enum BatchError {
     Transactional,
     #[error("{what} has more than {bytes_max} bytes")]
     TooLarge { what: &'static str, bytes_max: usize },
+    #[error("a record has no key; a compacted topic needs one")]
+    NoKey,
     #[error("the record batch is malformed: {0}")]
     Malformed(&'static str),
 }

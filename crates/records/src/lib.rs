@@ -17,4 +17,4 @@ pub use batch::{Batch, Batches, HEADER_BYTES, Producer};
 pub use builder::BatchBuilder;
 pub use compression::UNCOMPRESSED_BYTES_MAX;
 pub use error::BatchError;
-pub use record::{HEADERS_MAX, Header, Record, Records};
+pub use record::{HEADERS_MAX, Header, Record, RecordKey, Records};

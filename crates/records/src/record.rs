@@ -10,7 +10,7 @@ pub const HEADERS_MAX: usize = 1_024;
 pub struct Record {
     /// Position in the partition. A [`crate::BatchBuilder`] ignores it.
     pub offset: u64,
-    /// Milliseconds since the Unix epoch, as the producer has set them.
+    /// Milliseconds since the Unix epoch, as the producer has set them, or [`crate::Batch::append_time_ms`].
     pub time_ms: i64,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
@@ -22,6 +22,14 @@ pub struct Header {
     /// Should be UTF-8, which Kafka does not enforce.
     pub name: Bytes,
     pub value: Option<Bytes>,
+}
+
+/// The key of a record that is not decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordKey<'a> {
+    pub key: Option<&'a [u8]>,
+    /// Size of all the record's fields as they are encoded.
+    pub record_bytes: usize,
 }
 
 impl Record {
@@ -39,19 +47,30 @@ pub struct Records {
     position: usize,
     base_offset: u64,
     base_time_ms: i64,
+    append_time_ms: Option<i64>,
     decoded: u32,
 }
 
 impl Records {
-    pub(crate) fn new(body: Bytes, base_offset: u64, base_time_ms: i64) -> Self {
-        Self { body, position: 0, base_offset, base_time_ms, decoded: 0 }
+    pub(crate) fn new(body: Bytes, base_offset: u64, base_time_ms: i64, append_time_ms: Option<i64>) -> Self {
+        Self { body, position: 0, base_offset, base_time_ms, append_time_ms, decoded: 0 }
+    }
+
+    /// Returns the keys of the remaining records. Much faster than decoding them, and checks nothing after the key.
+    pub fn keys(&self) -> impl Iterator<Item = Result<RecordKey<'_>, BatchError>> {
+        let mut rest = &self.body[self.position..];
+        std::iter::from_fn(move || {
+            (!rest.is_empty()).then(|| take_key(&mut rest).inspect_err(|_| rest = &[]))
+        })
+    }
+
+    pub(crate) fn check_keys(&self) -> Result<(), BatchError> {
+        self.keys().try_for_each(|key| key?.key.map(drop).ok_or(BatchError::NoKey))
     }
 
     fn decode_next(&mut self) -> Result<Record, BatchError> {
         let mut rest = &self.body[self.position..];
-        // A record's first byte is unused.
-        let fields = varint::take_bytes(&mut rest)?.and_then(|fields| fields.get(1..));
-        let input = &mut fields.ok_or(BatchError::Malformed("a record is empty"))?;
+        let input = &mut take_fields(&mut rest)?;
         let take = |input: &mut &[u8]| {
             varint::take_bytes(input).map(|bytes| bytes.map(|bytes| self.body.slice_ref(bytes)))
         };
@@ -71,7 +90,7 @@ impl Records {
         }
         let offset = self.base_offset.wrapping_add(u64::from(self.decoded));
         (self.position, self.decoded) = (self.body.len() - rest.len(), self.decoded + 1);
-        Ok(Record { offset, time_ms, key, value, headers })
+        Ok(Record { offset, time_ms: self.append_time_ms.unwrap_or(time_ms), key, value, headers })
     }
 }
 
@@ -82,4 +101,21 @@ impl Iterator for Records {
         (self.position < self.body.len())
             .then(|| self.decode_next().inspect_err(|_| self.position = self.body.len()))
     }
+}
+
+/// Takes a record, and returns its fields from the time on.
+fn take_fields<'a>(records: &mut &'a [u8]) -> Result<&'a [u8], BatchError> {
+    // A record's first byte is unused.
+    let fields = varint::take_bytes(records)?.and_then(|fields| fields.get(1..));
+    fields.ok_or(BatchError::Malformed("a record is empty"))
+}
+
+/// Takes a record, and returns its key.
+fn take_key<'a>(records: &mut &'a [u8]) -> Result<RecordKey<'a>, BatchError> {
+    let input = &mut take_fields(records)?;
+    let record_bytes = input.len();
+    // The time and the offset.
+    varint::take(input)?;
+    varint::take_short(input)?;
+    Ok(RecordKey { key: varint::take_bytes(input)?, record_bytes })
 }

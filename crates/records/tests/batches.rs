@@ -6,7 +6,10 @@ use afdg_records::{
     Batch, BatchBuilder, BatchError, Batches, HEADER_BYTES, HEADERS_MAX, Header, Producer, Record,
     UNCOMPRESSED_BYTES_MAX,
 };
-use afdg_types::topics::{BATCH_BYTES_MAX, RECORD_BYTES_MAX};
+use afdg_types::{
+    topic_options::{Cleanup, TopicOptions},
+    topics::{BATCH_BYTES_MAX, RECORD_BYTES_MAX},
+};
 use lz4_flex::frame::{BlockMode, BlockSize, FrameInfo};
 use std::io::Write;
 
@@ -239,4 +242,41 @@ fn lz4_frames_that_the_java_consumer_fails_on_are_refused() {
         [&lz4_frame(FrameInfo::new(), body)[..7], &with_length(&block), &[0; 4]].concat()
     });
     assert!(late_match.contains("too close to its end"), "{late_match}");
+}
+
+#[test]
+fn a_topic_admits_batches_by_their_size_and_keys() {
+    let compacted = TopicOptions { cleanup: Cleanup::Compact, ..TopicOptions::default() };
+    for (name, bytes) in samples() {
+        let batch = Batch::validate(bytes.clone().into()).unwrap();
+        let admit = |options| batch.clone().admit(&options, 5);
+        let limited =
+            |bytes_max: usize| TopicOptions { batch_bytes_max: bytes_max as u32, ..TopicOptions::default() };
+        assert_eq!(admit(limited(bytes.len())).as_ref(), Ok(&batch), "{name}");
+        assert!(matches!(admit(limited(bytes.len() - 1)), Err(BatchError::TooLarge { .. })), "{name}");
+        assert_eq!(admit(compacted), Err(BatchError::NoKey), "{name}");
+        let decompressed = batch.records().unwrap();
+        let keys: Vec<_> = decompressed.keys().map(|record| record.unwrap().key).collect();
+        assert_eq!(keys, [Some(&b"k"[..]), None, Some(&b""[..])], "{name}");
+    }
+    let keyed: Vec<_> = records().into_iter().filter(|record| record.key.is_some()).collect();
+    let batch = Batch::validate(build(&keyed, None).into()).unwrap();
+    assert_eq!(batch.clone().admit(&compacted, 5), Ok(batch), "an empty key is a key");
+}
+
+#[test]
+fn the_time_of_the_append_replaces_the_times_of_all_records() {
+    let options = TopicOptions { append_times: true, ..TopicOptions::default() };
+    let expected: Vec<_> = records().into_iter().map(|record| Record { time_ms: 5, ..record }).collect();
+    for (name, bytes) in samples() {
+        let sent = Batch::validate(bytes.into()).unwrap();
+        let stamped = sent.clone().admit(&options, 5).unwrap();
+        assert_eq!((sent.append_time_ms(), stamped.append_time_ms()), (None, Some(5)), "{name}");
+        assert_eq!(
+            (stamped.verify_checksum(), stamped.bytes()[22] ^ sent.bytes()[22]),
+            (Ok(()), 0x08),
+            "{name}"
+        );
+        assert_eq!(stamped.records().unwrap().flatten().collect::<Vec<_>>(), expected, "{name}");
+    }
 }

@@ -136,6 +136,8 @@ bugs! {
     BackupWithUnownedRows = "backup-with-unowned-rows";
     /// A scatter takes a region as done although some of its slots have been shifted away.
     ScatterByRegion = "scatter-by-region";
+    /// Compaction keeps a key's compacted record, and drops the newer one.
+    CompactionKeepsOldest = "compaction-keeps-oldest";
 }
 
 /// Whether this build supports planted bugs.

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 pub const SEGMENTS: u8 = 0xf0;
 /// First byte of the keys under which the content of segments is kept where there are no files: see [`SegmentId::chunk_key`].
 pub const CHUNKS: u8 = 0xf1;
+/// The method of a partition's agent that deletes the records before an offset. The request is that offset, or `u64::MAX`
+/// for the end. The response is the partition's first offset afterwards. Both are u64, big-endian.
+pub const DELETE_RECORDS_METHOD: &str = "DeleteRecords";
 const VALUE_VERSION: u8 = 1;
 
 /// Identifies a segment. Never reused for other content.

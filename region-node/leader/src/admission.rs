@@ -114,6 +114,12 @@ impl Admission {
         self.condition.is_paused
     }
 
+    /// Returns `true` unless checkpoints are behind, or the leader is about to be replaced.
+    pub fn may_compact(&self) -> bool {
+        let Condition { is_draining, is_handing_over, is_storage_behind, .. } = self.condition;
+        !(is_draining || is_handing_over || is_storage_behind)
+    }
+
     pub fn set_cluster(&mut self, cluster: Cluster) {
         self.program = Arc::new(self.program.with_current(&cluster.versions));
         self.scale = cluster.limit_scale();

@@ -1,11 +1,12 @@
 //! Effects: the actions that the leader requests from the region's task.
 
 use crate::{
+    compactions::Compaction,
     input::{Arrival, Signal, Ticket},
     lane::LaneKey,
     overlay::{Overlay, TurnNumber},
     pace::RunningHandlers,
-    partitions::Review,
+    review::Review,
 };
 use afdg_agent::host::Turn;
 use afdg_region_machine::{
@@ -52,6 +53,9 @@ pub enum Effect<R> {
     /// Appends an entry to the log. Entries are committed in the order in which they are proposed.
     Propose(Command),
     ReadRows(ReadRows),
+    /// Reads segments, hands their surviving records to the leader as [`crate::OperatorCommand::Compact`], one operation at
+    /// a time, and reports [`crate::Input::CompactionEnded`].
+    Compact(Compaction),
     /// Sends messages from the outbox to their receiver's region.
     Deliver {
         lane: LaneKey,

@@ -5,11 +5,11 @@
 
 use crate::{
     history::Handled, input::Ticket, lane::LaneKey, miscount::Miscount, now::Now, overlay::TurnNumber,
-    window::Window,
+    review::Trim, window::Window,
 };
 use afdg_region_machine::{
     Command, Op,
-    op::{CommitTurn, ForgetIds, Next, RowChange, ScheduleChange, TrimPartition},
+    op::{CommitTurn, ForgetIds, Next, RowChange, ScheduleChange},
     table::{fence::Fence, replies::TurnReply, schedules::Schedule, steps::StepState},
 };
 use afdg_types::{
@@ -92,7 +92,10 @@ pub(crate) enum Then {
     },
     IdsForgotten(ForgetIds),
     GarbageCollected,
-    PartitionTrimmed(TrimPartition),
+    PartitionTrimmed(Trim),
+    Compacted {
+        ticket: Ticket,
+    },
     Shifted {
         ticket: Ticket,
     },
@@ -239,6 +242,7 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
             op.turn.request.len() + chain.sum::<usize>()
         }
         Op::Shift(step) => step.bytes(),
+        Op::CompactRecords(op) => op.bytes(),
         Op::MarkStuck(op) => op.stuck.calls.bytes(),
         Op::AcceptSend(op) => op.send.request.len(),
         Op::FailAttempt(op) => op.failure.bytes() + op.run.as_ref().map_or(0, |run| run.calls.bytes()),
@@ -260,6 +264,7 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         | Op::Recover(_)
         | Op::Restore(_)
         | Op::TrimPartition(_)
+        | Op::RemoveTombstones(_)
         | Op::ReleaseVersion(_) => 0,
     };
     OP_BYTES + large + op.origin().map_or(0, Origin::bytes)

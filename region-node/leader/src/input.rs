@@ -1,10 +1,10 @@
 //! Inputs: the events that the region's task reports to the leader.
 
-use crate::{lane::LaneKey, overlay::TurnNumber, partitions::Reviewed};
+use crate::{lane::LaneKey, overlay::TurnNumber, review::Reviewed};
 use afdg_agent::host::{TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, OpOutcome,
-    op::{CancelSchedule, RecordStep, SettleDeadLetter, ShiftStep},
+    op::{CancelSchedule, CompactRecords, RecordStep, SettleDeadLetter, ShiftStep},
     table::{
         dead_letters::DeadLetter,
         inbox::AcceptedSend,
@@ -15,7 +15,10 @@ use afdg_region_machine::{
 };
 use afdg_types::{
     AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, Origin, Probe, Sending, TraceContext,
-    TypeLimits, holds::Holds, shift::Ownership, topics::Topics,
+    TypeLimits,
+    holds::Holds,
+    shift::Ownership,
+    topics::{PartitionId, Topics},
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -93,6 +96,11 @@ pub enum Input<R> {
         agent: AgentRef,
         message_id: MessageId,
         is_known: bool,
+    },
+    /// The response to [`crate::Effect::Compact`].
+    CompactionEnded {
+        partition: PartitionId,
+        has_failed: bool,
     },
     /// The response to [`crate::Effect::ConfirmLead`].
     LeadConfirmed {
@@ -335,6 +343,8 @@ pub enum OperatorCommand {
     },
     /// A step of a shift that leaves the served slots as they are.
     Shift(ShiftStep),
+    /// A step of a [`crate::Compaction`]. Refused if that has to stop.
+    Compact(CompactRecords),
 }
 
 impl OperatorCommand {
@@ -344,7 +354,7 @@ impl OperatorCommand {
             Self::SettleDeadLetter(op) => Some(&op.agent),
             Self::CancelSchedule(op) => Some(&op.agent),
             Self::SettleStuck { agent, .. } | Self::CancelMessage { agent, .. } => Some(agent),
-            Self::Shift(_) => None,
+            Self::Shift(_) | Self::Compact(_) => None,
         }
     }
 }

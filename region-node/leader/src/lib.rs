@@ -16,7 +16,8 @@
 //! | `agents` | queues, running turns, uncommitted rows |
 //! | `inbox`, `outbox`, `schedules` | sends on both sides, and messages that are sent at set times |
 //! | `suspensions` | messages whose handlers have released their agents |
-//! | `partitions` | sizes and retention of topics' partitions |
+//! | `partitions`, `review` | sizes and retention of topics' partitions |
+//! | `compactions` | partitions that wait for compaction, or are being compacted |
 //! | `cleanups` | operations that delete old rows |
 //! | `reads` | read-only calls |
 //! | `entries`, `window` | operations on their way into the log |
@@ -31,6 +32,7 @@ mod admission;
 mod agents;
 mod callers;
 mod cleanups;
+mod compactions;
 mod effect;
 mod entries;
 mod history;
@@ -50,6 +52,7 @@ mod partitions;
 mod program;
 mod quota;
 mod reads;
+mod review;
 mod schedules;
 mod stored;
 mod suspensions;
@@ -57,6 +60,7 @@ mod window;
 
 pub use admission::check_region;
 pub use callers::check_method;
+pub use compactions::Compaction;
 pub use effect::{Effect, Known, ReadRows, Role, StartRead, StartTurn};
 pub use history::{AgentHistory, Failure, Handled, History, Rates, Traffic};
 pub use inbox::unfinished::UnfinishedSend;
@@ -75,5 +79,6 @@ pub use now::Now;
 pub use outbox::{UndeliveredSend, maybe_accepted};
 pub use overlay::{Overlay, TurnNumber};
 pub use pace::{RunningHandler, RunningHandlers};
-pub use partitions::{Review, Reviewed};
+pub use partitions::requested_partition;
 pub use program::Program;
+pub use review::{Review, Reviewed};

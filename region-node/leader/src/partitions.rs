@@ -1,14 +1,15 @@
-//! The sizes of the region's partitions, and their retention.
+//! The sizes of the region's partitions, and the operations that delete their records.
 
-use crate::{Backlog, cleanups::cleanups_max};
-use afdg_region_machine::{
-    op::TrimPartition,
-    table::partitions::{self, Head},
+use crate::{
+    Backlog,
+    cleanups::cleanups_max,
+    review::{Review, Reviewed, Trim},
 };
+use afdg_region_machine::op::TrimPartition;
 use afdg_types::{
-    AgentRef, GridError, Reason, Rows, RowsError,
+    AgentRef, GridError, Reason,
     limits::LimitScale,
-    topics::{PartitionId, TopicLimits, Topics, topic_full},
+    topics::{PartitionId, Topic, TopicLimits, Topics, topic_full},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,17 +19,17 @@ use std::{
 
 /// Partitions that one [`Review`] covers, per unit of the region. There is a review every second.
 const PARTITIONS_PER_REVIEW: usize = 256;
-/// Segments that one review selects for deletion in each partition.
-const SEGMENTS_PER_REVIEW: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Partitions {
     /// The size at the last review, plus the size of the values that were published since.
     sizes: BTreeMap<PartitionId, u64>,
+    /// See [`Reviewed::is_crowded`].
+    crowded: BTreeSet<PartitionId>,
     /// The next review begins after this partition.
     reviewed: Option<PartitionId>,
     /// Unfinished operations. Few are proposed at a time, so that turns are not delayed.
-    trims: BTreeMap<PartitionId, TrimPartition>,
+    trims: BTreeMap<PartitionId, Trim>,
     /// The partition of the last proposed operation.
     trimmed: Option<PartitionId>,
     /// Partitions with an operation in flight.
@@ -36,24 +37,6 @@ pub(crate) struct Partitions {
     scale: LimitScale,
     /// Agents whose events were on their way to a partition when the leadership began.
     senders: BTreeMap<PartitionId, BTreeSet<AgentRef>>,
-}
-
-/// A request to compare some partitions with their topics' limits.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Review {
-    after: Option<PartitionId>,
-    partitions_max: usize,
-    topics: Arc<Topics>,
-    /// The time by which records expire, milliseconds since the Unix epoch.
-    now_ms: u64,
-}
-
-/// The result of a [`Review`] for one partition.
-#[derive(Debug)]
-pub struct Reviewed {
-    partition: PartitionId,
-    bytes: u64,
-    trim: Option<TrimPartition>,
 }
 
 impl Partitions {
@@ -91,26 +74,42 @@ impl Partitions {
         self.sizes.get(&partition).copied().unwrap_or(0)
     }
 
+    /// Returns `true` if the partition is compacted as early as its topic allows.
+    pub fn is_crowded(&self, partition: PartitionId) -> bool {
+        self.crowded.contains(&partition)
+    }
+
     pub fn add_bytes(&mut self, partition: PartitionId, bytes: usize) {
         *self.sizes.entry(partition).or_default() += bytes as u64;
     }
 
     /// Returns the next review, if the region has partitions.
-    pub fn next_review(&self, topics: &Arc<Topics>, now_ms: u64) -> Option<Review> {
+    pub fn next_review(&self, topics: &Arc<Topics>, now_ms: u64, is_disk_full: bool) -> Option<Review> {
         let (after, partitions_max) = (self.reviewed, self.scale.of(PARTITIONS_PER_REVIEW));
-        (!self.sizes.is_empty()).then(|| Review { after, partitions_max, topics: Arc::clone(topics), now_ms })
+        (!self.sizes.is_empty()).then(|| Review {
+            after,
+            partitions_max,
+            topics: Arc::clone(topics),
+            now_ms,
+            is_disk_full,
+        })
     }
 
     pub fn end_review(&mut self, results: Vec<Reviewed>) {
         self.reviewed = results.get(self.scale.of(PARTITIONS_PER_REVIEW) - 1).map(|last| last.partition);
-        for Reviewed { partition, bytes, trim } in results {
+        for Reviewed { partition, bytes, trim, is_crowded, .. } in results {
             self.sizes.insert(partition, bytes);
+            if is_crowded {
+                self.crowded.insert(partition);
+            } else {
+                self.crowded.remove(&partition);
+            }
             self.trims.extend(trim.map(|trim| (partition, trim)));
         }
     }
 
     /// Returns the operation to propose now. Partitions take turns.
-    pub fn start_trim(&mut self) -> Option<TrimPartition> {
+    pub fn start_trim(&mut self) -> Option<Trim> {
         if self.trimming.len() >= cleanups_max(self.scale) {
             return None;
         }
@@ -123,59 +122,21 @@ impl Partitions {
         self.trims.remove(&partition)
     }
 
-    pub fn end_trim(&mut self, trim: TrimPartition, has_more: bool) {
-        self.trimming.remove(&trim.partition);
+    pub fn end_trim(&mut self, trim: Trim, has_more: bool) {
+        self.trimming.remove(&trim.partition());
         if has_more {
-            self.trims.entry(trim.partition).or_insert(trim);
-        } else if trim.keep_from.is_none() {
-            self.sizes.remove(&trim.partition);
+            self.trims.entry(trim.partition()).or_insert(trim);
+        } else if let Trim::Oldest(TrimPartition { partition, keep_from: None }) = trim {
+            self.sizes.remove(&partition);
         }
     }
 }
 
-impl Review {
-    pub(crate) fn partitions_max(&self) -> usize {
-        self.partitions_max
-    }
-
-    pub(crate) fn read(&self, rows: &dyn Rows) -> Result<Vec<Reviewed>, RowsError> {
-        let review = |(partition, head): (PartitionId, Head)| {
-            let trim = match self.topics.with_id(partition.topic) {
-                Ok(topic) => {
-                    let offset = self.first_retained(rows, partition, head, topic.limits)?;
-                    (offset > head.first_offset)
-                        .then_some(TrimPartition { partition, keep_from: Some(offset) })
-                }
-                Err(error) => (error.reason == Reason::UnknownTopic)
-                    .then_some(TrimPartition { partition, keep_from: None }),
-            };
-            Ok(Reviewed { partition, bytes: head.bytes, trim })
-        };
-        partitions::heads(rows, self.after, self.partitions_max)?.into_iter().map(review).collect()
-    }
-
-    /// Returns the offset of the first record that the limits retain.
-    fn first_retained(
-        &self,
-        rows: &dyn Rows,
-        partition: PartitionId,
-        head: Head,
-        limits: TopicLimits,
-    ) -> Result<u64, RowsError> {
-        let (mut offset, mut bytes) = (head.first_offset, head.bytes);
-        for _ in 0..SEGMENTS_PER_REVIEW {
-            let Some((_, first)) = partitions::next_segment(rows, partition, offset)? else { break };
-            bytes = bytes.saturating_sub(first.bytes);
-            let age_ms = self.now_ms.saturating_sub(first.changed_ms);
-            if limits.retain_ms.is_none_or(|ms| age_ms < ms)
-                && limits.retain_bytes.is_none_or(|min| bytes < min)
-            {
-                break;
-            }
-            offset = first.end_offset;
-        }
-        Ok(offset)
-    }
+/// Returns the partition that a request names. Its sender has checked the index, so an unknown partition is a new one.
+pub fn requested_partition(topic: &Topic, index: u32) -> Result<PartitionId, GridError> {
+    topic.partition(index).map_err(|_| {
+        GridError::new(Reason::NotReady, "the new partition is not known here yet; try again shortly")
+    })
 }
 
 #[cfg(test)]
@@ -187,17 +148,18 @@ mod tests {
     fn a_large_region_reviews_and_trims_more_partitions_at_a_time() {
         let reviewed = |index| {
             let partition = PartitionId { slot: Slot(0), topic: TopicId(1), index };
-            Reviewed { partition, bytes: 1, trim: Some(TrimPartition { partition, keep_from: Some(1) }) }
+            let trim = Some(Trim::Oldest(TrimPartition { partition, keep_from: Some(1) }));
+            Reviewed { trim, ..Reviewed::new(partition, 1) }
         };
         let mut partitions = Partitions::default();
         partitions.set_scale(LimitScale::new(512, 64));
         partitions.end_review((0..512).map(reviewed).collect());
-        let review = partitions.next_review(&Arc::default(), 0).unwrap();
+        let review = partitions.next_review(&Arc::default(), 0, false).unwrap();
         assert_eq!((review.after.map(|after| after.index), review.partitions_max), (Some(511), 512));
         let started: Vec<_> = std::iter::from_fn(|| partitions.start_trim()).collect();
-        assert_eq!(started.iter().map(|trim| trim.partition.index).collect::<Vec<_>>(), [0, 1]);
+        assert_eq!(started.iter().map(|trim| trim.partition().index).collect::<Vec<_>>(), [0, 1]);
         partitions.end_trim(started[0], true);
-        assert_eq!(partitions.start_trim().unwrap().partition.index, 2, "partitions take turns");
+        assert_eq!(partitions.start_trim().unwrap().partition().index, 2, "partitions take turns");
         assert!(partitions.start_trim().is_none());
     }
 }

@@ -22,7 +22,7 @@ impl ReadRows {
         match self {
             Self::DueSends(ids) => 2 * ids.len(),
             Self::ParkedSends(sends) => 2 * sends.len(),
-            Self::Partitions(review) => 2 * review.partitions_max(),
+            Self::Partitions(review) => 2 * review.partitions_max,
             _ => 2,
         }
     }

@@ -4,10 +4,12 @@
 use crate::{
     CallsMade, Command, Op, RegionMachine,
     op::{
-        CollectGarbage, CommitTurn, Content, Counters, Event, FireSchedule, ForgetIds, MarkStuck,
-        NewSchedule, Publication, RecordTurn, RowChange, ScheduleChange, ShiftStep, TrimPartition,
+        CollectGarbage, CommitTurn, CompactRecords, Content, Counters, Event, FireSchedule, ForgetIds,
+        MarkStuck, NewSchedule, Publication, RecordTurn, RemoveTombstones, RowChange, ScheduleChange,
+        ShiftStep, TrimPartition,
     },
     table::{
+        compacted::CompactedRecord,
         entities,
         fence::Fence,
         ownership,
@@ -144,8 +146,14 @@ pub fn commands() -> Vec<Vec<u8>> {
             content,
         });
     }
+    let mut with_compaction = with_records.clone();
     with_records.ops.push(Op::TrimPartition(TrimPartition { partition, keep_from: Some(1) }));
-    [command, with_origins, with_records]
+    let records = vec![(0, CompactedRecord { key: Some("key".into()), ..CompactedRecord::default() })];
+    with_compaction.ops.extend([
+        Op::CompactRecords(CompactRecords { partition, offsets: 0..1, records, now_ms: 6 }),
+        Op::RemoveTombstones(RemoveTombstones { partition, until_ms: 6 }),
+    ]);
+    [command, with_origins, with_records, with_compaction]
         .iter()
         .flat_map(Command::encode)
         .map(|bytes| bytes.to_vec())

@@ -22,6 +22,7 @@
 //! | replies | [`table::replies`] | the ids of answered messages, with the replies and their expiry |
 //! | garbage | [`table::garbage`] | prefixes of entity rows that are never read again |
 //! | partitions | [`table::partitions`] | the offsets, segments and index of each partition of a topic |
+//! | compacted records | [`table::compacted`] | the records of partitions that have survived compaction |
 //! | producers | [`table::producers`] | the last batches of each partition's producers |
 //! | refusals | [`table::refusals`] | agents whose turn was refused in this leadership |
 //!

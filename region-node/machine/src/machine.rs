@@ -173,6 +173,8 @@ impl RegionMachine {
             }
             Op::ReleaseVersion(op) => op.apply(rows)?,
             Op::TrimPartition(op) => op.apply(rows)?,
+            Op::CompactRecords(op) => op.apply(rows)?,
+            Op::RemoveTombstones(op) => op.apply(rows)?,
             Op::Recover(op) => {
                 // Includes sealed slots, because they may be reopened.
                 let held = self.ownership.as_deref().map_or_else(SlotSet::all, Ownership::held_slots);

@@ -1,9 +1,14 @@
-//! Serves reads of topics' partitions. They run beside the region's owner, so readers don't delay turns.
+//! Serves reads of topics' partitions, and compacts them. Both run beside the region's owner, so they don't delay turns.
 
+mod compacted;
+mod compaction;
 mod metrics;
 mod readers;
 mod stored;
+mod survivors;
+mod times;
 
+pub use compaction::compact;
 pub use metrics::put_metrics;
 pub use readers::Readers;
 
@@ -21,6 +26,7 @@ use afdg_proto::{
     },
     status::grid_error_to_wire,
 };
+use afdg_region_leader::requested_partition;
 use afdg_region_machine::table::partitions::{self, Head};
 use afdg_replication::AnyReplica;
 use afdg_types::{
@@ -31,8 +37,8 @@ use afdg_types::{
 use std::{pin::pin, sync::Arc, time::Duration};
 use stored::{Budget, LoadError, StoredPartition};
 
-/// Attempts to read a partition whose first records are deleted meanwhile.
-const ATTEMPTS_MAX: usize = 4;
+/// Attempts to read a partition whose first records are deleted or compacted meanwhile.
+const ATTEMPTS_MAX: usize = 8;
 
 /// Reads partitions. If they have too few records, waits for more or until one of them leaves, and reads again.
 pub async fn read(
@@ -85,7 +91,7 @@ pub async fn read(
 }
 
 fn resolve(routes: &Routes, read: &PartitionRead) -> Result<PartitionId, GridError> {
-    routes.topics.with_id(TopicId(read.topic))?.partition(read.partition)
+    requested_partition(routes.topics.with_id(TopicId(read.topic))?, read.partition)
 }
 
 /// Fails unless the region serves the first partition, so that the sender follows it. Others get `STALE_ROUTE`.
@@ -119,16 +125,16 @@ async fn read_now(
 ) -> ReadPartitionsResponse {
     let _permit = here.storage.readers.loading.acquire().await;
     let (mut response, mut bytes) = (ReadPartitionsResponse::default(), 0);
+    let has_limit = request.bytes_max > 0;
+    let bytes_max = if has_limit { READ_BYTES_MAX.min(request.bytes_max as usize) } else { READ_BYTES_MAX };
     for (read, id) in request.reads.iter().zip(ids) {
-        let left = READ_BYTES_MAX.min(request.bytes_max as usize).saturating_sub(bytes);
-        let budget =
-            Budget { bytes: left.min(read.bytes_max as usize), needs_one: bytes == 0 && read.bytes_max > 0 };
+        let left = bytes_max.saturating_sub(bytes).min(read.bytes_max as usize);
+        let budget = Budget { bytes: left, needs_one: bytes == 0 && read.bytes_max > 0 && has_limit };
         let result = async { read_partition(here, replica, id.clone()?, read.from, budget).await };
         response.results.push(match result.await {
             Ok((result, next_offset)) => {
                 bytes += result.batches.len();
-                response.has_more |=
-                    (read.bytes_max > 0 || request.bytes_max == 0) && next_offset < result.end_offset;
+                response.has_more |= (read.bytes_max > 0 || !has_limit) && next_offset < result.end_offset;
                 result
             }
             Err(error) => {
@@ -156,7 +162,7 @@ async fn read_partition(
     }
     Err(GridError::new(
         Reason::NotReady,
-        "retention deletes the partition's first records at the moment; try again",
+        "the partition's first records are being deleted or compacted; try again",
     ))
 }
 
@@ -172,16 +178,18 @@ async fn try_read(
     let skipped = partitions::skipped(replica.rows().as_ref(), id)?;
     let (partition, Head { first_offset, end_offset, .. }) =
         (StoredPartition { replica, id, head, skipped: &skipped }, head);
+    let or_end =
+        |found: Option<(u64, i64)>| found.map_or((end_offset, None), |(offset, ms)| (offset, Some(ms)));
     let (offset, time_ms) = match from {
         None => (first_offset, None),
         Some(From::End(_)) => (end_offset, None),
         Some(From::Offset(offset)) => (offset, None),
-        Some(From::TimeMs(time_ms)) => {
-            let found = partition.find_time(&here.world, time_ms).await?;
-            found.map_or((end_offset, None), |(offset, time_ms)| (offset, Some(time_ms)))
-        }
+        Some(From::TimeMs(time_ms)) => or_end(times::find(&here.world, &partition, time_ms).await?),
+        Some(From::LatestTime(_)) => or_end(times::find_latest(&here.world, &partition).await?),
     };
-    if !(first_offset..=head.next_offset()).contains(&offset) {
+    // The record with the latest time can be newer than the head.
+    let end_offset = if time_ms.is_some() { end_offset.max(offset + 1) } else { end_offset };
+    if !(first_offset..=head.next_offset().max(end_offset)).contains(&offset) {
         let text = format!(
             "partition {} has no offset {offset}; read from {first_offset} to {end_offset}",
             id.index
@@ -192,7 +200,7 @@ async fn try_read(
         ));
     }
     let offset = if offset < end_offset { skipped.resolve(offset) } else { offset };
-    let (batches, next_offset) = partition.load(offset, budget).await?;
+    let (batches, next_offset) = partition.load_any(&here.world, offset, budget).await?;
     Ok((
         PartitionResult {
             batches,

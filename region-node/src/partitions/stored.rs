@@ -1,11 +1,13 @@
-//! Loads the batches of one partition from its segments.
+//! Loads the batches of one partition from its segments and its compacted records.
 
+use super::compacted;
 use afdg_records::{Batch, BatchError, Batches, HEADER_BYTES};
 use afdg_region_machine::table::partitions::{self, Head, INDEX_INTERVAL_BYTES, Location};
 use afdg_replication::{AnyReplica, SegmentError};
 use afdg_runtime::{World, blocking};
-use afdg_types::{GridError, Reason, RowsError, SkippedOffsets, topics::PartitionId};
+use afdg_types::{GridError, Reason, Rows, RowsError, SkippedOffsets, topics::PartitionId};
 use bytes::Bytes;
+use std::ops::Range;
 
 /// A partition as of one moment. Later records are ignored.
 pub(super) struct StoredPartition<'a> {
@@ -16,7 +18,7 @@ pub(super) struct StoredPartition<'a> {
 }
 
 pub(super) enum LoadError {
-    /// Retention has deleted the records since the head was read.
+    /// The records were deleted or compacted since the head was read.
     Trimmed,
     Failed(GridError),
 }
@@ -28,7 +30,7 @@ impl From<RowsError> for LoadError {
 }
 
 impl LoadError {
-    fn internal(error: impl ToString) -> Self {
+    pub fn internal(error: impl ToString) -> Self {
         Self::Failed(GridError::new(Reason::Internal, error.to_string()))
     }
 
@@ -49,7 +51,45 @@ pub(super) struct Budget {
 }
 
 impl StoredPartition<'_> {
-    /// Returns the batches from the one that contains `offset`, and the offset after them.
+    /// Returns the batches from the first record at or after `offset`, and the offset from which a reader continues.
+    pub async fn load_any(
+        &self,
+        world: &World,
+        offset: u64,
+        budget: Budget,
+    ) -> Result<(Bytes, u64), LoadError> {
+        let (id, end) = (self.id, self.head.uncompacted_from());
+        if offset >= end {
+            return self.load(offset, budget).await;
+        }
+        if !budget.needs_one && budget.bytes <= HEADER_BYTES {
+            return Ok((Bytes::new(), offset));
+        }
+        let (batches, next) =
+            self.read_rows(world, move |rows| compacted::load(rows, id, offset..end, budget)).await?;
+        // Deleted records must not look like compacted ones. The last record is only missing if a newer one has replaced it.
+        if self.current_head()?.first_offset > offset || (batches.is_empty() && next == self.head.end_offset)
+        {
+            return Err(LoadError::Trimmed);
+        }
+        if next < end {
+            return Ok((batches, next));
+        }
+        if batches.is_empty() {
+            return self.load(end, budget).await;
+        }
+        let left = Budget { bytes: budget.bytes.saturating_sub(batches.len()), needs_one: false };
+        // A batch that is partly compacted would repeat offsets, so it begins the next response. So does an error.
+        let follows = |more: &Bytes| {
+            Batches(more.clone()).flatten().next().is_some_and(|first| first.base_offset() >= end)
+        };
+        Ok(match self.load(end, left).await {
+            Ok((more, next)) if follows(&more) => ([batches, more].concat().into(), next),
+            _ => (batches, end),
+        })
+    }
+
+    /// Returns the batches of the segments from the one that contains `offset`, and the offset after them.
     pub async fn load(&self, mut offset: u64, mut budget: Budget) -> Result<(Bytes, u64), LoadError> {
         let mut parts = Vec::new();
         while offset < self.head.end_offset && (budget.needs_one || budget.bytes > HEADER_BYTES) {
@@ -67,25 +107,30 @@ impl StoredPartition<'_> {
         Ok((if let [part] = &parts[..] { part.clone() } else { parts.concat().into() }, offset))
     }
 
-    /// Returns the offset and the time of the first record whose time is at least `time_ms`.
-    pub async fn find_time(&self, world: &World, time_ms: i64) -> Result<Option<(u64, i64)>, LoadError> {
-        let (rows, id) = (self.replica.rows().clone(), self.id);
-        let indexed = blocking(&world.threads, move || partitions::find_time(rows.as_ref(), id, time_ms));
-        let mut offset = indexed.await.map_err(LoadError::internal)??.unwrap_or(u64::MAX);
-        while offset < self.head.end_offset {
-            let (batches, end) =
-                self.load(offset, Budget { bytes: INDEX_INTERVAL_BYTES as usize, needs_one: true }).await?;
-            let search = move || {
-                let batch = Batches(batches).flatten().find(|batch| batch.max_time_ms() >= time_ms)?;
-                let record = batch.records().ok()?.flatten().find(|record| record.time_ms >= time_ms)?;
-                Some((record.offset, record.time_ms))
-            };
-            if let Some(found) = blocking(&world.threads, search).await.map_err(LoadError::internal)? {
-                return Ok(Some(found));
-            }
-            offset = end;
-        }
-        Ok(None)
+    /// Returns the offsets whose records are in rows.
+    pub fn compacted_offsets(&self) -> Range<u64> {
+        self.head.first_offset..self.head.uncompacted_from()
+    }
+
+    pub fn current_head(&self) -> Result<Head, LoadError> {
+        partitions::head(self.replica.rows().as_ref(), self.id)?.ok_or(LoadError::Trimmed)
+    }
+
+    /// Fails if a segment has been deleted since the head was read.
+    pub fn check_segments_unchanged(&self) -> Result<(), LoadError> {
+        (self.current_head()?.first_segment() == self.head.first_segment())
+            .then_some(())
+            .ok_or(LoadError::Trimmed)
+    }
+
+    /// Reads many rows, on a thread that may block.
+    pub async fn read_rows<T: Send + 'static>(
+        &self,
+        world: &World,
+        read: impl FnOnce(&dyn Rows) -> Result<T, RowsError> + Send + 'static,
+    ) -> Result<T, LoadError> {
+        let rows = self.replica.rows().clone();
+        Ok(blocking(&world.threads, move || read(rows.as_ref())).await.map_err(LoadError::internal)??)
     }
 
     /// Skips the batches between `at` and `offset`. Returns the following ones that fit, and the location after them.

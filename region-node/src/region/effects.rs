@@ -3,7 +3,7 @@
 use super::{
     NodeContext, ReplyTo,
     delivery::deliver,
-    event::Event,
+    event::{Event, Question},
     rows::{Batch, RowReader},
     turns::{RunningRead, RunningTask},
 };
@@ -14,12 +14,14 @@ use crate::{
         view::AgentRows,
     },
     fail_points::Moment,
+    partitions,
     replica::RegionReplica,
     steps,
     tenure::Tenure,
 };
 use afdg_region_leader::{
-    Effect, Input, Known, ReadRows, Role, RowsRead, Signal, Ticket, TurnEnd, TurnNumber,
+    Compaction, Effect, Input, Known, OperatorCommand, ReadRows, Role, RowsRead, Signal, Ticket, TurnEnd,
+    TurnNumber,
 };
 use afdg_region_machine::{Command, Op, OpOutcome, Outcome, table::owned_rows::OwnedRows};
 use afdg_replication::{RowStore, WriteError};
@@ -63,6 +65,7 @@ pub struct EffectRunner {
     /// Each waits for the end of a message to another agent.
     awaited: JoinSet<()>,
     awaited_permits: Arc<Semaphore>,
+    compactions: JoinSet<()>,
     /// Entries in flight, oldest first. With fail points, also their operations.
     entries: FuturesOrdered<BoxFuture<'static, Result<Outcome, WriteError>>>,
     operations: VecDeque<Vec<Op>>,
@@ -108,6 +111,7 @@ impl EffectRunner {
             reads: BTreeMap::new(),
             awaited: JoinSet::new(),
             awaited_permits: Arc::new(Semaphore::new(scale.of(AWAITED_MAX))),
+            compactions: JoinSet::new(),
             entries: FuturesOrdered::new(),
             operations: VecDeque::new(),
             rows: RowReader::default(),
@@ -178,6 +182,7 @@ impl EffectRunner {
                 }
                 self.read_batch();
             }
+            Effect::Compact(compaction) => self.compact(compaction),
             Effect::Deliver { lane, numbers, oldest_ms } => {
                 let (rows, router) = (Arc::clone(self.replica.rows()), Arc::clone(&self.here.router));
                 let (events, leadership, fail_points) =
@@ -269,6 +274,26 @@ impl EffectRunner {
                 tokio::time::sleep_until(until).await;
             };
             let input = Input::MessageEnded { agent, message_id, is_known };
+            let _ = events.send(Event::Input { leadership, input });
+        });
+    }
+
+    fn compact(&mut self, compaction: Compaction) {
+        let (here, replica) = (Arc::clone(&self.here), self.replica.clone());
+        let (events, leadership) = (self.events.clone(), self.leadership);
+        while self.compactions.try_join_next().is_some() {}
+        self.compactions.spawn(async move {
+            let propose = |op| {
+                let (command, (answer, is_applied)) = (OperatorCommand::Compact(op), oneshot::channel());
+                let _ = events.send(Event::Question(Question::Command { command, answer }));
+                is_applied
+            };
+            let (partition, result) =
+                (compaction.partition, partitions::compact(&here, &replica, compaction, propose).await);
+            if let Err(error) = &result {
+                tracing::warn!(%partition, %error, "a partition can't be compacted; retrying");
+            }
+            let input = Input::CompactionEnded { partition, has_failed: result.is_err() };
             let _ = events.send(Event::Input { leadership, input });
         });
     }

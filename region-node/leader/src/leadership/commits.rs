@@ -148,14 +148,17 @@ impl<R> Leadership<R> {
                 self.turn_committed(turn, first_send, AfterTurn::Suspended(send));
             }
             (Then::BatchAppended(turn), OpOutcome::Appended(appended)) => {
-                if appended.offset.is_ok() {
+                if appended.first_offset.is_some() {
                     self.partitions.add_bytes(appended.partition, turn.bytes);
                 }
-                self.turn_committed(turn, None, AfterTurn::Ended(appended.to_reply()));
+                self.turn_committed(turn, None, AfterTurn::Ended(appended.to_sent_reply()));
             }
             (Then::PartitionTrimmed(trim), OpOutcome::Done { more }) => {
                 self.partitions.end_trim(trim, more);
                 self.trim_next();
+            }
+            (Then::Compacted { ticket }, OpOutcome::Done { .. }) => {
+                self.effects.push(Effect::OperatorDone { ticket, is_done: true });
             }
             (Then::PromiseCompleted { promise, bytes }, outcome) => {
                 self.promise_completed(&promise, bytes, &outcome)

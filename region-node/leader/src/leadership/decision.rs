@@ -1,6 +1,6 @@
 //! The decision about an ended turn. Nothing here changes the leader's state: `turns` carries the decision out.
 
-use super::{Leadership, output::Output};
+use super::{Leadership, output::Output, topics::deletes_records};
 use crate::{
     agents::RunningTurn,
     input::{CallSummary, TurnEnd},
@@ -48,7 +48,10 @@ impl<R> Leadership<R> {
         calls: Option<&CallSummary>,
     ) -> Decision {
         // Turns that have called other agents are finished even if the disk is nearly full.
-        let may_reject = end.needs_space && !turn.is_recorded && turn.message.send.is_none();
+        let may_reject = end.needs_space
+            && !deletes_records(agent, &turn.message.method)
+            && !turn.is_recorded
+            && turn.message.send.is_none();
         if let Some(error) = self.admission.disk_full().filter(|_| may_reject) {
             return Decision::Reject(error.clone());
         }

@@ -7,7 +7,7 @@
 //! | `decision` | an ended turn is committed, suspended, retried, rejected or stuck |
 //! | `stuck` | recorded turns that can't finish block their agents |
 //! | `pauses` | calls to paused handlers are refused, and sends wait |
-//! | `topics` | records are placed in partitions, and old ones are deleted |
+//! | `topics` | records are placed in partitions, and old ones are deleted or compacted |
 //! | `steps` | actions and promises are recorded, and messages are suspended |
 //! | `commits` | operations are applied: replies are sent, and sends leave |
 //! | `due` | what happens at a set time: delayed sends, retries, deliveries, schedules |
@@ -42,6 +42,7 @@ use crate::{
     admission::Admission,
     agents::Agents,
     callers::{Acceptance, Callers, refuse},
+    compactions::Compactions,
     effect::Effect,
     entries::Entries,
     history::History,
@@ -85,6 +86,7 @@ pub struct Leadership<R> {
     schedules: Schedules,
     suspensions: Suspensions,
     partitions: Partitions,
+    compactions: Compactions,
     reads: Reads<R>,
     entries: Entries,
     history: History,
@@ -148,6 +150,7 @@ impl<R> Leadership<R> {
             schedules: Schedules::default(),
             suspensions: Suspensions::new(),
             partitions: Partitions::new(&backlog),
+            compactions: Compactions::default(),
             reads: Reads::new(),
             entries: Entries::new(term, leadership, now),
             waits: waits::Waits::default(),
@@ -196,6 +199,7 @@ impl<R> Leadership<R> {
             Input::MessageEnded { agent, message_id, is_known } => {
                 self.awaited_message_ended(agent, message_id, is_known);
             }
+            Input::CompactionEnded { partition, has_failed } => self.compaction_ended(partition, has_failed),
             Input::LeadConfirmed { is_confirmed } => self.lead_confirmed(is_confirmed),
             Input::Operator { ticket, command } => self.operator(ticket, command),
             Input::ClusterChanged(cluster) => self.set_cluster(cluster),
@@ -319,10 +323,7 @@ impl<R> Leadership<R> {
                 }
                 self.start_next(&agent);
             }
-            RowsRead::Partitions(results) => {
-                self.partitions.end_review(results);
-                self.trim_next();
-            }
+            RowsRead::Partitions(results) => self.partitions_reviewed(results),
             RowsRead::Housekeeping { has_expired_ids, has_garbage } => {
                 self.start_housekeeping(has_expired_ids, has_garbage);
             }

@@ -223,7 +223,8 @@ impl<R> Leadership<R> {
         self.history.adjust_share();
         // Until the cluster's time is known, this node's clock can be wrong by any amount.
         let retained_ms = retained_ms.unwrap_or(0);
-        let review = self.partitions.next_review(&self.admission.cluster().topics, retained_ms);
+        let (topics, is_disk_full) = (&self.admission.cluster().topics, self.admission.disk_full().is_some());
+        let review = self.partitions.next_review(topics, retained_ms, is_disk_full);
         self.effects.extend(review.map(|review| Effect::ReadRows(ReadRows::Partitions(review))));
         let kept_ms =
             self.admission.settings().id_kept_ms(MessageIdKind::Router) + 2 * limits::CLOCK_SKEW_MS_MAX;

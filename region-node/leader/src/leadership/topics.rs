@@ -1,30 +1,43 @@
-//! Records are placed in partitions, and old ones are deleted. See docs/internals/adr/0029-topics.md.
+//! Records are placed in partitions, and old ones are deleted or compacted. See docs/internals/adr/0029-topics.md.
 
 use super::{Leadership, output::Output};
-use crate::{agents::RunningTurn, entries::Then, input::Arrival, load::overloaded};
+use crate::{
+    agents::RunningTurn,
+    effect::Effect,
+    entries::Then,
+    input::{Arrival, Ticket},
+    load::overloaded,
+    partitions::requested_partition,
+    review::Reviewed,
+};
 use afdg_agent::host::{TurnRecord, TurnSend};
 use afdg_records::BatchBuilder;
 use afdg_region_machine::{
     Op,
-    op::{Content, Event, Publication},
+    op::{CompactRecords, Content, Event, Publication},
     table::{partitions::Rollover, replies::TurnReply},
 };
 use afdg_types::{
     AgentRef, GridError, MessageKind, Reason, Slot,
-    topics::{APPEND_METHOD, PartitionId, TopicLimits, check_format_version},
+    segments::DELETE_RECORDS_METHOD,
+    topic_options::{OPTIONS_FORMAT_VERSION, check_options_version},
+    topics::{APPEND_METHOD, PARTITION_TYPE, PartitionId, Topic, TopicLimits, check_format_version},
 };
 
 impl<R> Leadership<R> {
     /// Checks a new message if it is for a partition's agent. Sends contain events of other regions.
     pub(super) fn check_append(&self, arrival: &Arrival<R>) -> Result<(), GridError> {
         let Some(partition) = PartitionId::of_agent(&arrival.agent) else { return Ok(()) };
+        if deletes_records(&arrival.agent, &arrival.method) {
+            check_options_version("the deletion of records", self.admission.cluster().format_version)?;
+        }
         let is_event = arrival.send.is_some();
         // Unlike other sends of agents, events never free any space.
         if let Some(error) = self.admission.disk_full().filter(|_| is_event) {
             return Err(error.clone());
         }
         match self.admission.cluster().topics.with_id(partition.topic) {
-            Ok(topic) if topic.partition(partition.index)? != partition => {
+            Ok(topic) if requested_partition(topic, partition.index)? != partition => {
                 Err(GridError::malformed("key", "the partition has another slot"))
             }
             // The event's turn is committed, so the event waits in its outbox.
@@ -46,23 +59,26 @@ impl<R> Leadership<R> {
         mut output: Output,
     ) -> Result<Output, GridError> {
         let cluster = self.admission.cluster();
-        let place = |partition, limits, content| Publication {
+        let place = |partition, topic: Option<&Topic>, content| Publication {
             partition,
-            rollover: Rollover::new(limits, self.partitions.bytes(partition), self.now.wall_ms()),
+            rollover: self.rollover(partition, topic),
             content,
         };
-        if let (MessageKind::Append, TurnReply::Response(_)) = (turn.message.kind, &output.reply)
+        if let TurnReply::Response(_) = &output.reply
             && let Some(partition) = PartitionId::of_agent(agent)
         {
             // An earlier leader with newer routes may have accepted the message.
-            let limits =
-                cluster.topics.with_id(partition.topic).map_or(TopicLimits::default(), |topic| topic.limits);
-            let bytes_max = limits.bytes_max.filter(|_| turn.message.is_call());
-            output.publications.push(place(
-                partition,
-                limits,
-                Content::Batch { batch: turn.message.request.clone(), bytes_max },
-            ));
+            let (topic, message) = (cluster.topics.with_id(partition.topic).ok(), &turn.message);
+            if message.kind == MessageKind::Append {
+                let bytes_max = topic.and_then(|topic| topic.limits.bytes_max).filter(|_| message.is_call());
+                let content = Content::Batch { batch: message.request.clone(), bytes_max };
+                output.publications.push(place(partition, topic, content));
+            } else if deletes_records(agent, &message.method) {
+                let before = <[u8; 8]>::try_from(&message.request[..])
+                    .map_err(|_| GridError::malformed("request", "an offset has 8 bytes"))?;
+                let content = Content::DeleteRecords { before: u64::from_be_bytes(before) };
+                output.publications.push(place(partition, topic, content));
+            }
         }
         for TurnRecord { ordinal, topic, message, value } in std::mem::take(&mut output.records) {
             check_format_version(cluster.format_version)?;
@@ -80,16 +96,66 @@ impl<R> Leadership<R> {
                 };
                 self.partitions.check_room(partition, topic.limits).map_err(named)?;
             }
-            output.publications.push(place(partition, topic.limits, Content::Event(event)));
+            output.publications.push(place(partition, Some(topic), Content::Event(event)));
         }
         Ok(output)
     }
 
-    pub(super) fn trim_next(&mut self) {
-        while let Some(trim) = self.partitions.start_trim() {
-            self.entries.push(Op::TrimPartition(trim), Then::PartitionTrimmed(trim));
+    fn rollover(&self, partition: PartitionId, topic: Option<&Topic>) -> Rollover {
+        let limits = topic.map_or(TopicLimits::default(), Topic::effective_limits);
+        let rollover = Rollover::new(limits, self.partitions.bytes(partition), self.now.wall_ms());
+        match topic.filter(|topic| topic.options.cleanup.compacts()) {
+            Some(topic) => rollover.for_compaction(&topic.options, self.partitions.is_crowded(partition)),
+            None => rollover,
         }
     }
+
+    pub(super) fn partitions_reviewed(&mut self, results: Vec<Reviewed>) {
+        for reviewed in &results {
+            self.compactions.set_due(self.now, reviewed.partition, reviewed.compact_until);
+        }
+        self.partitions.end_review(results);
+        self.trim_next();
+        self.compact_next();
+    }
+
+    pub(super) fn trim_next(&mut self) {
+        while let Some(trim) = self.partitions.start_trim() {
+            self.entries.push(trim.to_op(), Then::PartitionTrimmed(trim));
+        }
+    }
+
+    fn compact_next(&mut self) {
+        let (scale, is_disk_full) = (self.admission.scale(), self.admission.disk_full().is_some());
+        while self.admission.may_compact()
+            && let Some(compaction) = self.compactions.start(scale, is_disk_full)
+        {
+            self.effects.push(Effect::Compact(compaction));
+        }
+    }
+
+    /// Proposes a step of a compaction, unless the topic or the node's condition has changed since it began.
+    pub(super) fn compact(&mut self, ticket: Ticket, op: CompactRecords) {
+        let cluster = self.admission.cluster();
+        let may_continue = cluster.format_version >= OPTIONS_FORMAT_VERSION
+            && cluster.topics.with_id(op.partition.topic).is_ok_and(|topic| topic.options.cleanup.compacts())
+            && self.admission.may_compact()
+            && self.compactions.may_continue(op.partition, self.admission.disk_full().is_some());
+        match may_continue {
+            true => self.entries.push(Op::CompactRecords(op), Then::Compacted { ticket }),
+            false => self.effects.push(Effect::OperatorDone { ticket, is_done: false }),
+        }
+    }
+
+    pub(super) fn compaction_ended(&mut self, partition: PartitionId, has_failed: bool) {
+        self.compactions.end(self.now, partition, has_failed);
+        self.compact_next();
+    }
+}
+
+/// Returns `true` for a request to delete a partition's records.
+pub(super) fn deletes_records(agent: &AgentRef, method: &str) -> bool {
+    method == DELETE_RECORDS_METHOD && agent.agent_type() == PARTITION_TYPE
 }
 
 fn to_send(

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // Helpers of tests count as tests.
 
 mod calls;
+mod compaction;
 mod history;
 mod limits;
 mod operators;

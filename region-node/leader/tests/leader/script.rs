@@ -6,7 +6,7 @@
 //!
 //! | line | input |
 //! | --- | --- |
-//! | `call AGENT ID CALLER [read\|append\|delete] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
+//! | `call AGENT ID CALLER [read\|append\|delete\|before:OFFSET] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
 //! | `send AGENT ID CALLER [from:AGENT] [after:ID] [due:MS] [bytes:N]` | a send |
 //! | `attach AGENT ID CALLER` | a caller that waits for an earlier message |
 //! | `cancel AGENT ID CALLER` | the caller is gone |
@@ -25,7 +25,9 @@
 //! | `limit NAME VALUE` | changes a limit of the type |
 //! | `units N` | the region has this many units |
 //! | `slots none\|sealed\|arriving` | the region serves no slot |
-//! | `topic here\|away\|gone [LIMIT:VALUE]...` | the place and the limits of the topic's only partition |
+//! | `topic here\|away\|gone [compact] [delete] [LIMIT:VALUE]...` | the place and the options of the topic's only partition |
+//! | `compact END [OFFSET]...` | the partition is compacted up to `END`, and tombstones with these offsets survive |
+//! | `compacted [failed]` | the partition's compaction has ended |
 //! | `pause [AGENT\|method METHOD]`, `resume` | pauses the type, an agent or a method; ends all pauses |
 //! | `drain` | the node is stopping |
 //! | `slow`, `rows` | rows are read from now on without being handed over, or are handed over |
@@ -64,6 +66,7 @@ use afdg_types::{
     AgentError, AgentRef, Cancel, DELETE_METHOD, GridError, MessageId, Missed, NodeId, Origin, Reason,
     RegionId, Sending, SlotSet, Timing, TypeLimit, TypeLimits, When,
     holds::{Pause, Scope},
+    segments::DELETE_RECORDS_METHOD,
     shift::{Ownership, Transfer},
     topics::{APPEND_METHOD, PARTITION_TYPE},
 };
@@ -157,7 +160,12 @@ fn program() -> Arc<Program> {
     Arc::new(Program::new(&hosted.map(|(name, reentrancy)| TypeDescription {
         name: name.to_owned(),
         descriptors: Bytes::new(),
-        methods: vec![method("Do", false), method("Read", true), method(APPEND_METHOD, false)],
+        methods: vec![
+            method("Do", false),
+            method("Read", true),
+            method(APPEND_METHOD, false),
+            method(DELETE_RECORDS_METHOD, false),
+        ],
         send_retry: SendRetry { attempts_max: 2, pause_ms_min: 50, pause_ms_max: 50 },
         reentrancy,
         is_eager: false,
@@ -274,6 +282,13 @@ impl Region {
             ["topic", place, limits @ ..] => {
                 crate::topics::define(&mut self.cluster, place, limits);
                 self.handle(Input::ClusterChanged(self.cluster.clone()));
+            }
+            ["compact", offsets @ ..] => {
+                self.operator(crate::compaction::step(&self.rows, offsets, self.now().wall_ms()))
+            }
+            ["compacted", failed @ ..] => {
+                let (partition, has_failed) = (crate::topics::PARTITION, !failed.is_empty());
+                self.handle(Input::CompactionEnded { partition, has_failed });
             }
             ["pause", scope @ ..] => {
                 let scope = match scope {
@@ -427,6 +442,10 @@ impl Region {
                     };
                     call.digest = replies::digest(&call.agent, method, &request);
                     (call.method, call.request) = (method.to_owned(), request);
+                }
+                Some(("before", offset)) => {
+                    call.method = DELETE_RECORDS_METHOD.to_owned();
+                    call.request = offset.parse::<u64>().unwrap().to_be_bytes().to_vec().into();
                 }
                 Some(("chain", chain)) => call.chain = chain.split(',').map(agent).collect(),
                 Some(("via", id)) => call.reentries.push(self.id(id)),

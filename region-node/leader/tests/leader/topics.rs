@@ -6,24 +6,40 @@ use afdg_region_leader::Cluster;
 use afdg_types::{
     SLOTS, Slot, SlotRange, TopicId,
     shift::Ownership,
+    topic_options::{Cleanup, OPTIONS_FORMAT_VERSION, TopicOptions},
     topics::{PartitionId, TOPICS_FORMAT_VERSION, Topic, TopicLimits, Topics},
 };
 use bytes::Bytes;
 
+pub const PARTITION: PartitionId = PartitionId { slot: Slot(0), topic: TopicId(1), index: 0 };
+
 /// Defines the topic `t`, with one partition in slot 0.
 pub fn define(cluster: &mut Cluster, place: &str, limits: &[&str]) {
     let limit = |name| limits.iter().find_map(|limit| limit.strip_prefix(name)?.parse().ok());
+    let (defaults, has) = (TopicOptions::default(), |word| limits.contains(&word));
+    let options = TopicOptions {
+        cleanup: match (has("compact"), has("delete")) {
+            (true, true) => Cleanup::CompactAndDelete,
+            (true, false) => Cleanup::Compact,
+            (false, _) => Cleanup::Delete,
+        },
+        compact_after_ms: limit("after_ms:").unwrap_or(defaults.compact_after_ms),
+        compact_within_ms: limit("within_ms:").unwrap_or(defaults.compact_within_ms),
+        tombstone_retain_ms: limit("tombstones_ms:").unwrap_or(defaults.tombstone_retain_ms),
+        ..defaults
+    };
+    cluster.format_version =
+        if has("compact") || has("delete") { OPTIONS_FORMAT_VERSION } else { TOPICS_FORMAT_VERSION };
     let limits = TopicLimits {
         retain_ms: limit("retain_ms:"),
         retain_bytes: limit("retain_bytes:"),
         bytes_max: limit("bytes_max:"),
     };
     let topic = (place != "gone")
-        .then(|| ("t".into(), Topic { id: TopicId(1), name: "t".into(), partitions: 1, limits }));
+        .then(|| ("t".into(), Topic { options, ..Topic::new(TopicId(1), "t".into(), 1, limits) }));
     cluster.topics = Topics { by_name: topic.into_iter().collect(), last_id: TopicId(1) }.into();
     let slots = SlotRange { first: Slot((place == "away").into()), last: Slot(SLOTS - 1) };
     cluster.ownership = Ownership::of(slots.into()).into();
-    cluster.format_version = TOPICS_FORMAT_VERSION;
 }
 
 /// Returns a batch of one record.
@@ -34,9 +50,8 @@ pub fn batch() -> Bytes {
 }
 
 /// Checks a script in which `PART` stands for the partition's agent.
-fn check(script: &str) {
-    let partition = PartitionId { slot: Slot(0), topic: TopicId(1), index: 0 };
-    script::check(&script.replace("PART", partition.agent().unwrap().key()));
+pub fn check(script: &str) {
+    script::check(&script.replace("PART", PARTITION.agent().unwrap().key()));
 }
 
 #[test]
@@ -126,7 +141,7 @@ fn a_batch_gets_its_offset_or_its_refusal_when_it_is_applied_and_again_when_it_i
         end PART 1
         > propose turn PART 1 ok +record
         commit
-        > reply c1 offset 0
+        > reply c1 offset 0 of 0..
         call PART 2 c2 append
         > start PART 2
         call PART 3 c3 append
@@ -136,7 +151,7 @@ fn a_batch_gets_its_offset_or_its_refusal_when_it_is_applied_and_again_when_it_i
         end PART 3
         > propose turn PART 3 ok +record
         commit
-        > reply c2 offset 1
+        > reply c2 offset 1 of 0..
         commit
         > reply c3 TOPIC_FULL
         call PART 2 c4 append

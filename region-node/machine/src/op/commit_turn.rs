@@ -62,9 +62,9 @@ pub enum RowChange {
 }
 
 impl CommitTurn {
-    /// Returns `true` if the turn appends a batch, so that its outcome is [`OpOutcome::Appended`].
+    /// Returns `true` if the turn appends a batch or deletes records, so that its outcome is [`OpOutcome::Appended`].
     pub fn has_batch(&self) -> bool {
-        self.publications.first().is_some_and(|first| matches!(first.content, Content::Batch { .. }))
+        self.publications.first().is_some_and(|first| !matches!(first.content, Content::Event(_)))
     }
 
     pub(crate) fn apply(
@@ -90,7 +90,7 @@ impl CommitTurn {
             leave_inbox(rows);
             return Ok(OpOutcome::Duplicate { digest: known.digest, reply: known.reply });
         }
-        let appended = self.publications.first().map_or(Ok(None), |first| first.append_batch(rows))?;
+        let appended = self.publications.first().map_or(Ok(None), |first| first.apply_request(rows))?;
         let reply = Reply {
             slot: Slot::of(&self.agent),
             digest: self.digest,

@@ -13,6 +13,7 @@ mod accept_send;
 mod cancel_schedule;
 mod collect_garbage;
 mod commit_turn;
+mod compact_records;
 mod complete_promise;
 mod fail_attempt;
 mod fire_schedule;
@@ -24,6 +25,7 @@ mod record_step;
 mod record_turn;
 mod recover;
 mod release_version;
+mod remove_tombstones;
 mod restore;
 mod schedule_change;
 mod settle_dead_letter;
@@ -36,6 +38,7 @@ pub use accept_send::AcceptSend;
 pub use cancel_schedule::CancelSchedule;
 pub use collect_garbage::{CollectGarbage, GARBAGE_ROWS_PER_OP};
 pub use commit_turn::{CommitTurn, RowChange};
+pub use compact_records::CompactRecords;
 pub use complete_promise::CompletePromise;
 pub use fail_attempt::{FailAttempt, Next};
 pub use fire_schedule::{FireSchedule, Placed};
@@ -48,6 +51,7 @@ pub use record_step::RecordStep;
 pub use record_turn::RecordTurn;
 pub use recover::Recover;
 pub use release_version::ReleaseVersion;
+pub use remove_tombstones::RemoveTombstones;
 pub use restore::{Restore, RestoreStep};
 pub use schedule_change::{NewSchedule, ScheduleChange};
 pub use settle_dead_letter::{LetterVerdict, SettleDeadLetter};
@@ -61,6 +65,7 @@ use afdg_types::{
     AgentRef, HostedVersions, MessageId, Origin, Slot, SlotSet,
     limits::{RECOVERY_FORMAT_VERSION, STEPS_FORMAT_VERSION},
     shift::SHIFT_FORMAT_VERSION,
+    topic_options::OPTIONS_FORMAT_VERSION,
     topics::TOPICS_FORMAT_VERSION,
 };
 use serde::{Deserialize, Serialize};
@@ -91,12 +96,18 @@ pub enum Op {
     TrimPartition(TrimPartition),
     Recover(Recover),
     Shift(ShiftStep),
+    CompactRecords(CompactRecords),
+    RemoveTombstones(RemoveTombstones),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::CompactRecords(_) | Self::RemoveTombstones(_) => OPTIONS_FORMAT_VERSION,
+            op if op.turn().is_some_and(|turn| turn.publications.iter().any(Publication::is_deletion)) => {
+                OPTIONS_FORMAT_VERSION
+            }
             Self::Shift(_) => SHIFT_FORMAT_VERSION,
             Self::Recover(_) => RECOVERY_FORMAT_VERSION,
             Self::TrimPartition(_) => TOPICS_FORMAT_VERSION,
@@ -141,6 +152,8 @@ impl Op {
             | Self::ForgetIds(_)
             | Self::CollectGarbage(_)
             | Self::TrimPartition(_)
+            | Self::CompactRecords(_)
+            | Self::RemoveTombstones(_)
             | Self::Recover(_)
             | Self::Restore(_)
             | Self::Shift(_) => None,
@@ -149,8 +162,11 @@ impl Op {
 
     /// Returns `true` if the agent and the partitions that the operation names are in `slots`.
     pub(crate) fn is_within(&self, slots: &SlotSet) -> bool {
-        if let Self::TrimPartition(op) = self {
-            return slots.contains(op.partition.slot);
+        if let Self::TrimPartition(TrimPartition { partition, .. })
+        | Self::CompactRecords(CompactRecords { partition, .. })
+        | Self::RemoveTombstones(RemoveTombstones { partition, .. }) = self
+        {
+            return slots.contains(partition.slot);
         }
         let publications = self.turn().into_iter().flat_map(|turn| &turn.publications);
         let mut named = publications.map(|one| one.partition.slot).chain(self.agent().map(Slot::of));
@@ -192,6 +208,8 @@ impl Op {
             | Self::Shift(_)
             | Self::ReleaseVersion(_)
             | Self::TrimPartition(_)
+            | Self::CompactRecords(_)
+            | Self::RemoveTombstones(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -217,6 +235,8 @@ impl Op {
             | Self::Shift(_)
             | Self::ReleaseVersion(_)
             | Self::TrimPartition(_)
+            | Self::CompactRecords(_)
+            | Self::RemoveTombstones(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -244,6 +264,8 @@ impl Op {
             | Self::Shift(_)
             | Self::ReleaseVersion(_)
             | Self::TrimPartition(_)
+            | Self::CompactRecords(_)
+            | Self::RemoveTombstones(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -269,6 +291,8 @@ impl Op {
             | Self::Shift(_)
             | Self::ReleaseVersion(_)
             | Self::TrimPartition(_)
+            | Self::CompactRecords(_)
+            | Self::RemoveTombstones(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -281,7 +305,7 @@ pub enum OpOutcome {
     /// The turn's effects are committed. Its sends have consecutive numbers, starting with `first_send`, which
     /// is `None` if the turn has no sends.
     Committed { first_send: Option<u64> },
-    /// The turn of a partition's agent is committed, and its batch is appended or refused.
+    /// The turn of a partition's agent is committed, and its batch or deletion is carried out or refused.
     Appended(Appended),
     /// Like `Committed`, but the message waits in the inbox as `send`.
     Suspended { first_send: Option<u64>, send: Box<AcceptedSend> },

@@ -1,13 +1,13 @@
 //! The records that a turn appends to partitions of its own region.
 
 use crate::table::{
-    partitions::{self, Rollover},
+    partitions::{self, Head, Rollover},
     producers::{self, Verdict},
     replies::TurnReply,
 };
 use afdg_records::{Batch, BatchBuilder, Header, Record};
 use afdg_types::{
-    AgentRef, GridError, RowsError, RowsMut,
+    AgentRef, GridError, Reason, RowsError, RowsMut,
     planted::{Bug, planted},
     topics::{AGENT_TYPE_HEADER, MESSAGE_HEADER, PartitionId, topic_deleted, topic_full},
 };
@@ -34,6 +34,10 @@ pub enum Content {
         batch: Bytes,
         bytes_max: Option<u64>,
     },
+    /// The other request to a partition's agent: see [`afdg_types::segments::DELETE_RECORDS_METHOD`].
+    DeleteRecords {
+        before: u64,
+    },
 }
 
 /// A record of a handler.
@@ -46,20 +50,33 @@ pub struct Event {
     pub value: Bytes,
 }
 
-/// The result of appending a batch.
+/// The result of appending a batch, or of deleting records.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Appended {
     pub partition: PartitionId,
-    /// The offset of the batch's first record, or the partition's refusal.
+    /// The offset of the batch's first record, the partition's first offset after a deletion, or the partition's refusal.
     pub offset: Result<u64, GridError>,
+    /// The partition's first offset, if it has accepted a batch.
+    pub first_offset: Option<u64>,
 }
 
 impl Appended {
-    /// Returns the reply that is recorded and sent: see [`afdg_types::topics::APPEND_METHOD`].
+    /// Returns the reply that is recorded: see [`afdg_types::topics::APPEND_METHOD`].
     pub fn to_reply(&self) -> TurnReply {
         match &self.offset {
             Ok(offset) => TurnReply::Response(Bytes::copy_from_slice(&offset.to_be_bytes())),
             Err(error) => TurnReply::of(Err(error.clone().into())),
+        }
+    }
+
+    /// Returns the reply that is sent at once. The partition's first offset follows the offset of a batch. It is not
+    /// recorded, because replicas with older programs must store the same bytes.
+    pub fn to_sent_reply(&self) -> TurnReply {
+        match (&self.offset, self.first_offset) {
+            (Ok(offset), Some(first)) => {
+                TurnReply::Response([offset.to_be_bytes(), first.to_be_bytes()].concat().into())
+            }
+            _ => self.to_reply(),
         }
     }
 }
@@ -85,27 +102,64 @@ impl Publication {
         match &self.content {
             Content::Event(event) => event.message.len() + event.value.len(),
             Content::Batch { batch, .. } => batch.len(),
+            Content::DeleteRecords { .. } => 0,
         }
     }
 
-    /// Appends the content if it is a batch, unless the partition has it already.
-    pub(super) fn append_batch(&self, rows: &mut dyn RowsMut) -> Result<Option<Appended>, RowsError> {
-        let Content::Batch { batch, bytes_max } = &self.content else { return Ok(None) };
-        let offset = match Batch::new(batch.clone()) {
-            Ok(batch) => self.append(rows, &batch, *bytes_max)?,
-            Err(error) => Err(error.into()),
-        };
-        Ok(Some(Appended { partition: self.partition, offset }))
+    pub(super) fn is_deletion(&self) -> bool {
+        matches!(self.content, Content::DeleteRecords { .. })
     }
 
+    /// Carries out the content if it is a request to the partition's agent.
+    pub(super) fn apply_request(&self, rows: &mut dyn RowsMut) -> Result<Option<Appended>, RowsError> {
+        let partition = self.partition;
+        let (offset, first_offset) = match &self.content {
+            Content::Event(_) => return Ok(None),
+            Content::Batch { batch, bytes_max } => {
+                match (Batch::new(batch.clone()), partitions::head(rows, partition)?) {
+                    (Ok(batch), Some(head)) => {
+                        (self.append(rows, head, &batch, *bytes_max)?, Some(head.first_offset))
+                    }
+                    (Ok(_), None) => (Err(topic_deleted()), None),
+                    (Err(error), _) => (Err(error.into()), None),
+                }
+            }
+            Content::DeleteRecords { before } => (self.delete_records(rows, *before)?, None),
+        };
+        Ok(Some(Appended { partition, first_offset: first_offset.filter(|_| offset.is_ok()), offset }))
+    }
+
+    /// Only raises the first offset. The leader trims the partition afterwards.
+    fn delete_records(
+        &self,
+        rows: &mut dyn RowsMut,
+        before: u64,
+    ) -> Result<Result<u64, GridError>, RowsError> {
+        let Some(mut head) = partitions::head(rows, self.partition)? else { return Ok(Err(topic_deleted())) };
+        if before > head.next_offset() && before != u64::MAX {
+            // Replicas store this text, which must not change.
+            let text = format!(
+                "partition {} ends at offset {}, before {before}",
+                self.partition.index, head.end_offset
+            );
+            return Ok(Err(GridError::new(Reason::OffsetOutOfRange, text)));
+        }
+        if before.min(head.end_offset) > head.first_offset {
+            head.raise_first_offset(before);
+            partitions::put_head(rows, self.partition, head)?;
+        }
+        Ok(Ok(head.first_offset))
+    }
+
+    /// Appends a batch, unless the partition has it already.
     fn append(
         &self,
         rows: &mut dyn RowsMut,
+        mut head: Head,
         batch: &Batch,
         bytes_max: Option<u64>,
     ) -> Result<Result<u64, GridError>, RowsError> {
         let (partition, producer) = (self.partition, batch.producer());
-        let Some(mut head) = partitions::head(rows, partition)? else { return Ok(Err(topic_deleted())) };
         match producer.map_or(Ok(Verdict::Append), |producer| {
             producers::check(rows, partition, producer, batch.count())
         })? {

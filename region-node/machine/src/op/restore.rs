@@ -5,7 +5,7 @@
 
 use super::OpOutcome;
 use crate::table::{
-    backup_row::{BackupRow, is_of_recovery, is_of_topic},
+    backup_row::{BackupRow, is_of_compaction, is_of_recovery, is_of_topic},
     numbers::Numbers,
     restore::{self, Gap, RestoreState},
 };
@@ -13,6 +13,7 @@ use afdg_types::{
     RowsError, RowsMut,
     limits::{RECOVERY_FORMAT_VERSION, RESTORE_FORMAT_VERSION},
     shift::Ownership,
+    topic_options::OPTIONS_FORMAT_VERSION,
     topics::TOPICS_FORMAT_VERSION,
 };
 use bytes::Bytes;
@@ -36,6 +37,9 @@ pub enum RestoreStep {
 impl Restore {
     pub(crate) fn format_version(&self) -> u32 {
         match &self.step {
+            RestoreStep::Put(rows) if rows.iter().any(|(key, value)| is_of_compaction(key, value)) => {
+                OPTIONS_FORMAT_VERSION
+            }
             RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_recovery(key)) => {
                 RECOVERY_FORMAT_VERSION
             }

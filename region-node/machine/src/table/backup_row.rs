@@ -2,9 +2,10 @@
 //! other regions.
 
 use super::{
-    ACCEPTED, DEAD_LETTERS, ENTITIES, EXPIRIES, FENCE, GARBAGE, INBOX, INHERITED_GAP, LASTING_REPLIES,
-    NUMBERS, OUTBOX, OWNERSHIP, PARTITION_HEADS, PURGE_POSITION, RECORDED_TURNS, REFUSALS, RESTORE,
-    ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS,
+    ACCEPTED, COMPACTED_RECORDS, DEAD_LETTERS, ENTITIES, EXPIRIES, FENCE, GARBAGE, INBOX, INHERITED_GAP,
+    LASTING_REPLIES, NUMBERS, OUTBOX, OWNERSHIP, PARTITION_HEADS, PURGE_POSITION, RECORDED_TURNS, REFUSALS,
+    RESTORE, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS,
+    TOMBSTONES, VALUE_VERSION_WITH_FRONT,
     dead_letters::{self, DeadLetter},
     decode_value, decode_with_origin, entities, garbage,
     inbox::{self, AcceptedSend, Place},
@@ -38,12 +39,20 @@ pub fn is_backed_up(key: &[u8]) -> bool {
 
 /// Returns `true` if the key belongs to one of the tables of topics.
 pub(crate) fn is_of_topic(key: &[u8]) -> bool {
-    matches!(key.first().copied(), Some(PARTITION_HEADS..=SKIPPED_OFFSETS | SEGMENTS | CHUNKS))
+    matches!(key.first().copied(), Some(PARTITION_HEADS..=TOMBSTONES | SEGMENTS | CHUNKS))
 }
 
 /// Returns `true` if only a recovery creates rows like the one with this key.
 pub(crate) fn is_of_recovery(key: &[u8]) -> bool {
     key.first() == Some(&SKIPPED_OFFSETS)
+}
+
+/// Returns `true` if only compaction or the deletion of records creates such a row.
+pub fn is_of_compaction(key: &[u8], value: &[u8]) -> bool {
+    matches!(
+        (key.first().copied(), value.first().copied()),
+        (Some(COMPACTED_RECORDS..=TOMBSTONES), _) | (Some(PARTITION_HEADS), Some(VALUE_VERSION_WITH_FRONT))
+    )
 }
 
 /// Returns the key prefixes of an agent's entities, unfinished messages and schedules, in order. Without an agent, returns
@@ -117,7 +126,7 @@ pub enum BackupRow {
         key: Bytes,
         value: Bytes,
     },
-    /// A row of [`partitions`] or of their producers.
+    /// A row of [`partitions`], of their producers or of their compacted records.
     Partition {
         partition: PartitionId,
         key: Bytes,
@@ -190,7 +199,7 @@ impl BackupRow {
                 let agent = garbage::agent_of(key, value)?.ok_or_else(malformed)?;
                 Self::Garbage { agent, key: key.clone(), value: value.clone() }
             }
-            PARTITION_HEADS..=SKIPPED_OFFSETS => {
+            PARTITION_HEADS..=TOMBSTONES => {
                 let partition = partitions::check_row(key, value).ok_or_else(malformed)?;
                 Self::Partition { partition, key: key.clone(), value: value.clone() }
             }

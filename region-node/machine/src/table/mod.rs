@@ -2,11 +2,13 @@
 //! reused for another one.
 //!
 //! In [`entities`], [`recorded_turns`], [`inbox`], [`outbox`], [`dead_letters`], [`schedules`], [`steps`] and
-//! [`refusals`], the agent's slot comes next in the key, and in [`partitions`] and [`producers`] the partition's, so that the rows of a slot are one range. Rows in
+//! [`refusals`], the agent's slot comes next in the key, and in [`partitions`], [`producers`] and [`compacted`] the partition's, so that the rows of a slot are one range. Rows in
 //! [`garbage`] contain prefixes of entity keys. Replies and the index of accepted sends have keys with the
 //! message id, and their values contain the slot or the agent. [`owned_rows`] has to know every table.
 
 pub mod backup_row;
+pub mod compacted;
+mod compacted_record;
 pub mod dead_letters;
 pub mod entities;
 pub mod fence;
@@ -16,6 +18,7 @@ pub mod numbers;
 pub mod outbox;
 pub mod owned_rows;
 pub mod ownership;
+mod partition_head;
 pub mod partitions;
 pub mod producers;
 pub mod recorded_turns;
@@ -58,6 +61,10 @@ const PRODUCERS: u8 = 0x63;
 const PRODUCERS_BY_USE: u8 = 0x64;
 const DELETED_PARTITIONS: u8 = 0x65;
 const SKIPPED_OFFSETS: u8 = 0x66;
+const COMPACTED_RECORDS: u8 = 0x67;
+const COMPACTED_KEYS: u8 = 0x68;
+const COMPACTED_SPANS: u8 = 0x69;
+const TOMBSTONES: u8 = 0x6a;
 
 /// First byte of every value that [`encode_value`] writes.
 const VALUE_VERSION: u8 = 1;
@@ -65,6 +72,8 @@ const VALUE_VERSION: u8 = 1;
 const VALUE_VERSION_WITH_ORIGIN: u8 = 2;
 /// First byte of a value that is followed by an [`Origin`] and the version of an agent type.
 const VALUE_VERSION_WITH_TYPE_VERSION: u8 = 3;
+/// First byte of a partition's head that is followed by its [`partitions::Front`].
+const VALUE_VERSION_WITH_FRONT: u8 = 4;
 
 /// Appends the key prefix of an agent: `table, slot (u16 BE), type length (u8), type, key length (u16 BE),
 /// key`. No agent's prefix is the beginning of another agent's prefix.

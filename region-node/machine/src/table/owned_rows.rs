@@ -5,7 +5,7 @@
 
 use super::{
     ACCEPTED, DEAD_LETTERS, ENTITIES, GARBAGE, INBOX, LASTING_REPLIES, OUTBOX, PARTITION_HEADS,
-    RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS, decode_value,
+    RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS, TOMBSTONES, decode_value,
     inbox::Place, replies::Reply,
 };
 use afdg_types::{
@@ -45,7 +45,7 @@ fn slot_in(key: &[u8]) -> SlotIn {
             | SCHEDULES
             | SCHEDULE_PROGRESS
             | STEPS
-            | PARTITION_HEADS..=SKIPPED_OFFSETS
+            | PARTITION_HEADS..=TOMBSTONES
             | SEGMENTS
             | CHUNKS,
         ) => SlotIn::Key(1),

@@ -11,14 +11,17 @@
 //! Offsets in keys are u64 BE. The row of a deleted partition stays, so that a leader with old routes can't create the
 //! partition and its segments again.
 
+pub use super::partition_head::{Front, Head};
+
 use super::{
-    BATCH_INDEX, DELETED_PARTITIONS, PARTITION_HEADS, SEGMENT_SUMMARIES, SKIPPED_OFFSETS, decode_value,
-    encode_value, producers, restore::Gap,
+    BATCH_INDEX, COMPACTED_RECORDS, DELETED_PARTITIONS, PARTITION_HEADS, SEGMENT_SUMMARIES, SKIPPED_OFFSETS,
+    TOMBSTONES, compacted, decode_value, encode_value, producers, restore::Gap,
 };
 use afdg_records::Batch;
 use afdg_types::{
     Rows, RowsError, RowsMut, SkippedOffsets,
     segments::{self, SegmentId},
+    topic_options::TopicOptions,
     topics::{PartitionId, TopicLimits},
 };
 use bytes::Bytes;
@@ -37,27 +40,6 @@ const SEGMENT_MS_MIN: u64 = 250;
 const SEGMENTS_PER_BACKLOG: u64 = 16;
 /// Rows per read.
 const ROWS_AT_ONCE: usize = 256;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Head {
-    /// Offset of the oldest record, or of skipped offsets before it.
-    pub first_offset: u64,
-    /// The offset after the last record.
-    pub end_offset: u64,
-    /// Total size of the segments.
-    pub bytes: u64,
-    /// Base offset of the last segment, which retention may have deleted. After a recovery, that of the next one.
-    pub last_segment: u64,
-    /// Number of [`producers`].
-    pub producers: u32,
-}
-
-impl Head {
-    /// Returns the offset of the next record. Exceeds `end_offset` from a recovery until the next append.
-    pub fn next_offset(&self) -> u64 {
-        self.end_offset.max(self.last_segment)
-    }
-}
 
 /// Describes one segment. Times are milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +96,17 @@ impl Rollover {
         Self { now_ms, after_bytes, after_ms }
     }
 
+    /// Returns the rule for a compacted partition. `is_crowded` tells whether it is compacted as early as possible.
+    ///
+    /// A segment is compacted by the time of its last append, so it has to end soon even if appends don't.
+    pub fn for_compaction(self, options: &TopicOptions, is_crowded: bool) -> Self {
+        let ms = match is_crowded {
+            true => options.compact_after_ms / 2,
+            false => options.compact_within_ms.max(options.compact_after_ms) / SEGMENTS_PER_LIMIT,
+        };
+        Self { after_ms: Some(ms.max(SEGMENT_MS_MIN).min(self.after_ms.unwrap_or(u64::MAX))), ..self }
+    }
+
     fn is_due(self, last: &Summary) -> bool {
         last.bytes >= self.after_bytes
             || self.after_ms.is_some_and(|ms| self.now_ms.saturating_sub(last.created_ms) >= ms)
@@ -132,9 +125,9 @@ pub struct Location {
 
 /// Returns the head of a partition, or `None` if the partition is deleted.
 pub fn head(rows: &dyn Rows, partition: PartitionId) -> Result<Option<Head>, RowsError> {
-    match get(rows, &prefix(PARTITION_HEADS, partition))? {
+    match rows.get(&prefix(PARTITION_HEADS, partition))? {
         None => Ok(rows.get(&prefix(DELETED_PARTITIONS, partition))?.is_none().then(Head::default)),
-        head => Ok(head),
+        Some(value) => Head::decode(&value).map(Some),
     }
 }
 
@@ -148,7 +141,7 @@ pub fn heads(
     let found = rows.scan(&from, Some(&[PARTITION_HEADS + 1]), limit)?;
     let decode = |(key, value): &(Bytes, Bytes)| {
         let (partition, _) = PartitionId::from_bytes(&key[1..]).ok_or_else(|| malformed(key))?;
-        Ok((partition, decode_value("head of a partition", value)?))
+        Ok((partition, Head::decode(value)?))
     };
     found.iter().map(decode).collect()
 }
@@ -175,6 +168,33 @@ pub fn next_segment(
     Ok(summary(rows, partition, base_offset)?.map(|found| (base_offset, found)))
 }
 
+/// Returns the base offset and the summary of the segment that contains `offset`.
+pub fn segment_at(
+    rows: &dyn Rows,
+    partition: PartitionId,
+    offset: u64,
+) -> Result<Option<(u64, Summary)>, RowsError> {
+    let Some((_, entry)) = index_entry(rows, partition, offset)? else { return Ok(None) };
+    let found = summary(rows, partition, entry.segment)?.filter(|summary| offset < summary.end_offset);
+    Ok(found.map(|summary| (entry.segment, summary)))
+}
+
+/// Returns the latest time in the segments that begin at or after `offset`.
+pub fn latest_time(
+    rows: &dyn Rows,
+    partition: PartitionId,
+    mut offset: u64,
+) -> Result<Option<i64>, RowsError> {
+    let mut latest = None;
+    loop {
+        let page: Vec<(u64, Summary)> =
+            scan(rows, SEGMENT_SUMMARIES, partition, offset..u64::MAX, ROWS_AT_ONCE)?;
+        let Some((last, _)) = page.last() else { return Ok(latest) };
+        latest = latest.max(page.iter().map(|(_, summary)| summary.max_time_ms).max());
+        offset = last + 1;
+    }
+}
+
 pub fn skipped(rows: &dyn Rows, partition: PartitionId) -> Result<SkippedOffsets, RowsError> {
     Ok(get(rows, &prefix(SKIPPED_OFFSETS, partition))?.unwrap_or_default())
 }
@@ -193,10 +213,15 @@ pub fn locate(rows: &dyn Rows, partition: PartitionId, offset: u64) -> Result<Op
     }))
 }
 
-/// Returns the offset of the last indexed batch before which no record has a time of at least `time_ms`. Returns `None` if
-/// no record has such a time.
-pub fn find_time(rows: &dyn Rows, partition: PartitionId, time_ms: i64) -> Result<Option<u64>, RowsError> {
-    let mut from = 0;
+/// Searches the first segment that ends after `offset` and has a time of at least `time_ms`. Returns the offsets from its
+/// last indexed batch before which it has no such time, to its end.
+pub fn find_time(
+    rows: &dyn Rows,
+    partition: PartitionId,
+    offset: u64,
+    time_ms: i64,
+) -> Result<Option<Range<u64>>, RowsError> {
+    let mut from = segment_at(rows, partition, offset)?.map_or(offset, |(base_offset, _)| base_offset);
     let (mut low, mut high) = loop {
         let page: Vec<(u64, Summary)> =
             scan(rows, SEGMENT_SUMMARIES, partition, from..u64::MAX, ROWS_AT_ONCE)?;
@@ -207,7 +232,7 @@ pub fn find_time(rows: &dyn Rows, partition: PartitionId, time_ms: i64) -> Resul
         let Some((last, _)) = page.last() else { return Ok(None) };
         from = last + 1;
     };
-    let mut found = low;
+    let (mut found, end_offset) = (low, high);
     while low < high {
         let middle = low.midpoint(high);
         match index_entry(rows, partition, middle)? {
@@ -219,7 +244,7 @@ pub fn find_time(rows: &dyn Rows, partition: PartitionId, time_ms: i64) -> Resul
             None => break,
         }
     }
-    Ok(Some(found))
+    Ok(Some(found..end_offset))
 }
 
 fn index_entry(
@@ -277,7 +302,8 @@ pub(crate) fn skip_to(
 ) -> Result<(), RowsError> {
     let mut offsets = skipped(rows, partition)?;
     // The new range includes an earlier one that no record follows.
-    offsets.0.retain(|range| (head.first_offset..head.end_offset).contains(&range.start));
+    let stored = head.first_offset.min(head.first_segment())..head.end_offset;
+    offsets.0.retain(|range| stored.contains(&range.start));
     offsets.0.push(head.end_offset..next_offset);
     rows.put(prefix(SKIPPED_OFFSETS, partition), encode_value(&offsets)?);
     put_head(rows, partition, Head { last_segment: next_offset, ..head })
@@ -295,12 +321,16 @@ pub(crate) fn delete_first(
     index.iter().for_each(|(offset, _)| rows.delete(key(BATCH_INDEX, partition, *offset)));
     rows.delete(key(SEGMENT_SUMMARIES, partition, base_offset));
     segments::delete(rows, SegmentId { partition, base_offset });
-    (head.first_offset, head.bytes) = (first.end_offset, head.bytes.saturating_sub(first.bytes));
+    head.bytes = head.bytes.saturating_sub(first.bytes);
+    match &mut head.front {
+        Some(front) => front.first_segment = first.end_offset,
+        None => head.first_offset = first.end_offset,
+    }
     put_head(rows, partition, *head)?;
     Ok(index.len())
 }
 
-/// Deletes a partition that has no segments.
+/// Deletes a partition that has no segments and no compacted records.
 pub(crate) fn delete(rows: &mut dyn RowsMut, partition: PartitionId) -> Result<(), RowsError> {
     rows.delete(prefix(PARTITION_HEADS, partition));
     if !skipped(rows, partition)?.0.is_empty() {
@@ -310,18 +340,22 @@ pub(crate) fn delete(rows: &mut dyn RowsMut, partition: PartitionId) -> Result<(
     producers::forget_oldest(rows, partition, usize::MAX)
 }
 
-fn put_head(rows: &mut dyn RowsMut, partition: PartitionId, head: Head) -> Result<(), RowsError> {
-    rows.put(prefix(PARTITION_HEADS, partition), encode_value(&head)?);
+pub(crate) fn put_head(rows: &mut dyn RowsMut, partition: PartitionId, head: Head) -> Result<(), RowsError> {
+    rows.put(prefix(PARTITION_HEADS, partition), head.encode()?);
     Ok(())
 }
 
-/// Returns the partition of an untrusted row, if it is a valid row of these tables or of [`producers`].
+/// Returns the partition of an untrusted row, if it is a valid row of these tables, of [`producers`] or of [`compacted`].
 pub fn check_row(key: &[u8], value: &[u8]) -> Option<PartitionId> {
     let (partition, rest) = PartitionId::from_bytes(key.get(1..)?)?;
     // Leaves room for counting on.
     let has_room = |head: Head| head.next_offset().max(head.bytes) < u64::MAX / 4;
+    let fits = |head: Head| {
+        head.front.is_none() || (head.first_segment()..=head.end_offset).contains(&head.uncompacted_from())
+    };
     let is_valid = match (key[0], rest.len()) {
-        (PARTITION_HEADS, 0) => decode_value("head", value).is_ok_and(has_room),
+        (PARTITION_HEADS, 0) => Head::decode(value).is_ok_and(|head| has_room(head) && fits(head)),
+        (table @ COMPACTED_RECORDS..=TOMBSTONES, _) => compacted::is_valid_row(table, rest, value),
         (DELETED_PARTITIONS, 0) => value.is_empty(),
         (SKIPPED_OFFSETS, 0) => decode_value::<SkippedOffsets>("skipped offsets", value).is_ok(),
         (SEGMENT_SUMMARIES, 8) => decode_value::<Summary>("summary", value).is_ok(),
@@ -343,15 +377,19 @@ pub(super) fn restore_row(
         let [created_ms, changed_ms] = [summary.created_ms, summary.changed_ms].map(|ms| gap.skip(ms));
         value = encode_value(&Summary { created_ms, changed_ms, ..summary })?;
     }
+    let value = compacted::skip_gap(&key, value, gap)?;
     rows.put(key, value);
     Ok(())
 }
 
 /// Describes a partition whose rows contradict each other, if there is one. Reads the rows of all segments.
 pub(crate) fn unmatched(rows: &dyn Rows) -> Result<Option<String>, RowsError> {
-    let mut expected = Vec::new();
-    for (partition, head) in heads(rows, None, usize::MAX)? {
-        let (mut offset, mut bytes) = (head.first_offset, 0);
+    let (mut expected, heads) = (Vec::new(), heads(rows, None, usize::MAX)?);
+    if let Some(what) = compacted::unmatched(rows, &heads)? {
+        return Ok(Some(what));
+    }
+    for (partition, head) in heads {
+        let (mut offset, mut bytes) = (head.first_segment(), head.compacted_bytes());
         for (base_offset, summary) in
             scan::<Summary>(rows, SEGMENT_SUMMARIES, partition, 0..u64::MAX, usize::MAX)?
         {
@@ -364,7 +402,9 @@ pub(crate) fn unmatched(rows: &dyn Rows) -> Result<Option<String>, RowsError> {
             expected.push((SegmentId { partition, base_offset }, summary.bytes));
             (offset, bytes) = (summary.end_offset, bytes + summary.bytes);
         }
-        if (offset, bytes) != (head.end_offset, head.bytes) {
+        if (offset, bytes) != (head.end_offset, head.bytes)
+            || !(head.first_segment()..=offset).contains(&head.uncompacted_from())
+        {
             return Ok(Some(format!("{partition} has {head:?}, and {bytes} bytes up to offset {offset}")));
         }
     }
@@ -373,7 +413,7 @@ pub(crate) fn unmatched(rows: &dyn Rows) -> Result<Option<String>, RowsError> {
     Ok((stored != expected).then(|| format!("the segments are {stored:?} instead of {expected:?}")))
 }
 
-fn prefix(table: u8, partition: PartitionId) -> Bytes {
+pub(super) fn prefix(table: u8, partition: PartitionId) -> Bytes {
     [&[table][..], &partition.to_bytes()].concat().into()
 }
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod compaction;
 mod frozen_bytes;
 mod frozen_bytes_schedules;
 mod frozen_bytes_sends;

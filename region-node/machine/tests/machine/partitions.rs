@@ -20,28 +20,34 @@ use afdg_types::{
 };
 use bytes::{Buf, Bytes};
 
-const PARTITION: PartitionId = PartitionId { slot: Slot(4), topic: TopicId(2), index: 1 };
+pub const PARTITION: PartitionId = PartitionId { slot: Slot(4), topic: TopicId(2), index: 1 };
 const ROLLOVER: Rollover = Rollover { now_ms: 9, after_bytes: 300_000, after_ms: None };
 
 #[derive(Default)]
-struct Log {
-    region: Region,
+pub struct Log {
+    pub region: Region,
     entries: u64,
     messages: u64,
     bytes_max: Option<u64>,
 }
 
 impl Log {
-    fn apply(&mut self, ops: Vec<Op>) -> Vec<OpOutcome> {
+    pub fn apply(&mut self, ops: Vec<Op>) -> Vec<OpOutcome> {
         self.entries += 1;
         self.region.apply_ops(1, self.entries, ops)
     }
 
     /// Appends batches in one entry, and returns their offsets or refusals.
-    fn append(&mut self, batches: impl IntoIterator<Item = Bytes>) -> String {
-        let ops = batches.into_iter().map(|batch| {
+    pub fn append(&mut self, batches: impl IntoIterator<Item = Bytes>) -> String {
+        let bytes_max = self.bytes_max;
+        self.request(batches.into_iter().map(|batch| Content::Batch { batch, bytes_max }))
+    }
+
+    /// Applies requests to the partition's agent in one entry, and returns their offsets or refusals.
+    pub fn request(&mut self, requests: impl IntoIterator<Item = Content>) -> String {
+        let ops = requests.into_iter().map(|content| {
             self.messages += 1;
-            publish("p", self.messages, Content::Batch { batch, bytes_max: self.bytes_max })
+            publish("p", self.messages, content)
         });
         let ops = ops.collect();
         let results = self.apply(ops).into_iter().map(|outcome| {
@@ -54,7 +60,7 @@ impl Log {
         results.collect::<Vec<_>>().join(" ")
     }
 
-    fn batches(&self) -> Vec<Batch> {
+    pub fn batches(&self) -> Vec<Batch> {
         let chunks: Vec<_> = self
             .region
             .rows
@@ -66,7 +72,7 @@ impl Log {
     }
 }
 
-fn publish(key: &str, message: u64, content: Content) -> Op {
+pub fn publish(key: &str, message: u64, content: Content) -> Op {
     let publications = vec![Publication { partition: PARTITION, rollover: ROLLOVER, content }];
     Op::CommitTurn(CommitTurn {
         agent: agent(key),
@@ -80,7 +86,7 @@ fn event(value: &'static str) -> Content {
     Content::Event(Event { time_ms: 7, message: "m.M".into(), value: value.into() })
 }
 
-fn trim(keep_from: Option<u64>) -> Op {
+pub fn trim(keep_from: Option<u64>) -> Op {
     Op::TrimPartition(TrimPartition { partition: PARTITION, keep_from })
 }
 
@@ -208,7 +214,7 @@ fn the_index_leads_close_to_each_offset_and_time() {
         );
         let time_ms = number as i64;
         assert_close(
-            partitions::find_time(rows, PARTITION, time_ms).unwrap(),
+            partitions::find_time(rows, PARTITION, 0, time_ms).unwrap().map(|offsets| offsets.start),
             batches.iter().find(|batch| batch.max_time_ms() >= time_ms),
         );
     }
@@ -241,7 +247,7 @@ fn a_tiny_retention_does_not_give_each_batch_a_segment() {
 }
 
 /// A recovery this long after the start of 2020 continues at offset 10,000 times `ms`.
-fn recover(ms: u64) -> Op {
+pub fn recover(ms: u64) -> Op {
     Op::Recover(Recover { now_ms: 1_577_836_800_000 + ms, partitions: vec![PARTITION] })
 }
 

@@ -78,6 +78,10 @@ impl Region {
                 Effect::AwaitEnd { agent, message_id } => {
                     format!("await {} {}", agent.key(), self.name(message_id))
                 }
+                Effect::Compact(compaction) => {
+                    let condition = if compaction.must_free_space { " if it frees space" } else { "" };
+                    format!("compact until {}{condition}", compaction.until)
+                }
                 Effect::ConfirmLead => "confirm?".to_owned(),
                 Effect::OperatorDone { is_done, .. } => format!("operator {is_done}"),
                 Effect::Found { known, .. } => format!("found {}", known.is_some()),
@@ -124,6 +128,8 @@ impl Region {
             Op::Restore(_) => "restore".to_owned(),
             Op::RecordStep(_) | Op::CompletePromise(_) | Op::SuspendTurn(_) => format!("{op:?}"),
             Op::ReleaseVersion(_) => "release version".to_owned(),
+            Op::CompactRecords(op) => format!("compact {:?}", op.offsets),
+            Op::RemoveTombstones(op) => format!("remove tombstones until {}", op.until_ms - START_MS),
             Op::TrimPartition(op) => {
                 op.keep_from.map_or("delete partition".to_owned(), |offset| format!("trim to {offset}"))
             }
@@ -135,6 +141,9 @@ fn render_result(result: &Result<Bytes, CallError>) -> String {
     match result {
         Ok(response) if response.is_empty() => "accepted".to_owned(),
         // Other responses are text, which does not begin with a zero.
+        Ok(response) if response[0] == 0 && response.len() == 16 => {
+            format!("offset {} of {}..", response.clone().get_u64(), response.slice(8..).get_u64())
+        }
         Ok(response) if response[0] == 0 => format!("offset {}", response.clone().get_u64()),
         Ok(_) => "ok".to_owned(),
         Err(CallError::Agent(error)) => error.reason.clone(),
