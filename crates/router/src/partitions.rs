@@ -8,6 +8,8 @@ use afdg_proto::{
 use afdg_records::Batch;
 use afdg_types::{
     CallError, GridError, Origin, Purpose, Reason, RegionId, SkippedOffsets, Slot,
+    segments::DELETE_RECORDS_METHOD,
+    topic_options::check_options_version,
     topics::{APPEND_METHOD, PartitionId, READ_WAIT_MS_MAX, REGION_PARTITIONS_MAX},
 };
 use bytes::{Buf, Bytes};
@@ -34,6 +36,8 @@ pub enum Start {
     Offset(u64),
     /// The first record whose time in milliseconds since the Unix epoch is at least this. The end if there is none.
     Time(i64),
+    /// The first record with the latest time. The end if there is none. Needs format version 10.
+    LatestTime,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +52,10 @@ pub struct PartitionRead {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadLimits {
     /// The first batch from each region is returned even if it exceeds this limit or that of its partition.
-    /// With 0, the read waits for any record without loading it.
+    /// The regions share it in proportion to the limits of their partitions.
+    ///
+    /// With 0, the read waits for any record. It then returns only batches that fit the limit of their partition, which
+    /// must be 0 before format version 10.
     pub bytes_max: u32,
     /// The wait ends once this many bytes are available, at least 1, or a partition has an error.
     pub bytes_min: u32,
@@ -61,7 +68,7 @@ pub struct PartitionData {
     pub batches: Bytes,
     /// The offset that the read's [`Start`] stands for.
     pub offset: u64,
-    /// For [`Start::Time`]: the time of the record at `offset`, if there is one.
+    /// For [`Start::Time`] and [`Start::LatestTime`]: the time of the record at `offset`, if there is one.
     pub time_ms: Option<i64>,
     /// Offset of the oldest record.
     pub first_offset: u64,
@@ -93,10 +100,49 @@ impl Router {
         batch: Batch,
         deadline: Instant,
     ) -> Result<u64, GridError> {
+        self.append_with_start(partition, batch, deadline).await.map(|(offset, _)| offset)
+    }
+
+    /// Like [`Router::append`], but also returns the offset of the partition's oldest record, if the node has sent it.
+    pub async fn append_with_start(
+        &self,
+        partition: PartitionId,
+        batch: Batch,
+        deadline: Instant,
+    ) -> Result<(u64, Option<u64>), GridError> {
+        let mut reply =
+            self.call_partition(partition, APPEND_METHOD, batch.bytes().clone(), deadline).await?;
+        Ok((reply.try_get_u64().map_err(internal)?, reply.try_get_u64().ok()))
+    }
+
+    /// Deletes the records before an offset, or all records. Returns the partition's new first offset.
+    ///
+    /// # Errors
+    /// Those of a call, `UNKNOWN_TOPIC`, `OFFSET_OUT_OF_RANGE` for an offset beyond the end, and `INVALID_REQUEST` if the
+    /// cluster's format version is too old.
+    pub async fn delete_records(
+        &self,
+        partition: PartitionId,
+        before: Option<u64>,
+        deadline: Instant,
+    ) -> Result<u64, GridError> {
+        check_options_version("deleting records", self.routes().format_version)?;
+        let request = Bytes::copy_from_slice(&before.unwrap_or(u64::MAX).to_be_bytes());
+        let mut reply = self.call_partition(partition, DELETE_RECORDS_METHOD, request, deadline).await?;
+        reply.try_get_u64().map_err(internal)
+    }
+
+    async fn call_partition(
+        &self,
+        partition: PartitionId,
+        method: &str,
+        request: Bytes,
+        deadline: Instant,
+    ) -> Result<Bytes, GridError> {
         let message = OutgoingMessage {
             agent: partition.agent().map_err(internal)?,
-            method: APPEND_METHOD.to_owned(),
-            request: batch.bytes().clone(),
+            method: method.to_owned(),
+            request,
             id: self.new_message_id(),
             deadline: Some(deadline),
             chain: Vec::new(),
@@ -104,10 +150,11 @@ impl Router {
             purpose: Purpose::Call,
             origin: Origin::EMPTY,
         };
-        self.call(message).await.map_err(grid_error)?.try_get_u64().map_err(internal)
+        self.call(message).await.map_err(grid_error)
     }
 
     /// Reads partitions of any regions, and returns one result for each read. `deadline` should be well after the wait.
+    /// Within a region, earlier reads get room first.
     ///
     /// `OFFSET_OUT_OF_RANGE` has the metadata `first_offset` and `end_offset`. If other regions have records, a region
     /// that fails is not tried until the deadline: its partitions get `NO_LEADER`.
@@ -121,11 +168,13 @@ impl Router {
             let wait_end =
                 deadline.min(Instant::now() + limits.wait.min(Duration::from_millis(READ_WAIT_MS_MAX)));
             let groups = self.group_by_region(&reads, 0..reads.len());
-            let limits =
-                ReadLimits { bytes_max: limits.bytes_max.div_ceil(groups.len().max(1) as u32), ..limits };
+            let all_bytes: u64 = reads.iter().map(|read| u64::from(read.bytes_max)).sum();
             let failures = Notify::new();
             let ask = |group: Vec<usize>, reads: &[PartitionRead], wait_end| {
                 let slot = reads[group[0]].partition.slot;
+                let bytes: u128 = group.iter().map(|index| u128::from(reads[*index].bytes_max)).sum();
+                let share = (bytes * u128::from(limits.bytes_max)).div_ceil(all_bytes.max(1).into());
+                let limits = ReadLimits { bytes_max: share as u32, ..limits };
                 let reads = group.iter().map(|index| to_wire(reads[*index])).collect();
                 self.read_region(slot, reads, limits, (wait_end, deadline), &failures)
                     .map(move |results| (group, results))
@@ -243,6 +292,7 @@ fn to_wire(PartitionRead { partition, start, bytes_max }: PartitionRead) -> inte
         Start::End => Some(partition_read::From::End(true)),
         Start::Offset(offset) => Some(partition_read::From::Offset(offset)),
         Start::Time(time_ms) => Some(partition_read::From::TimeMs(time_ms)),
+        Start::LatestTime => Some(partition_read::From::LatestTime(true)),
     };
     internal::PartitionRead { topic: partition.topic.0, partition: partition.index, from, bytes_max }
 }

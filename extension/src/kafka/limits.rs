@@ -8,7 +8,7 @@ const MIB: usize = 1024 * KIB;
 /// Largest `Produce` request.
 pub(super) const FRAME_BYTES_MAX: usize = 16 * MIB;
 /// Largest request of any other type.
-pub(super) const OTHER_FRAME_BYTES_MAX: usize = 2 * MIB;
+pub(super) const OTHER_FRAME_BYTES_MAX: usize = 4 * MIB;
 /// Largest request that needs no reservation. A *stranger*, a client without any rights, can send no larger one.
 pub(super) const SMALL_FRAME_BYTES_MAX: usize = 16 * KIB;
 /// Maximum number of array elements in a stranger's request.
@@ -46,7 +46,7 @@ pub(super) const APPENDING_PARTITIONS_MAX: usize = 64;
 /// Maximum number of batches that are decompressed at the same time.
 pub(super) const DECOMPRESSIONS_MAX: usize = 4;
 /// Maximum size of the records in a response.
-pub(super) const FETCH_BYTES_MAX: usize = 16 * MIB;
+pub(super) const FETCH_BYTES_MAX: usize = 8 * MIB;
 /// Size of a read for a consumer that is behind.
 pub(super) const CATCH_UP_READ_BYTES: usize = 4 * MIB;
 /// Size of a read that may wait, and so reserves no memory in advance.

@@ -2,7 +2,7 @@
 //!
 //! The producer would otherwise get their acknowledgement after the recovery.
 
-use super::errors::Refusal;
+use super::{errors::Refusal, produce::Appended};
 use afdg_kafka_wire::ErrorCode;
 use afdg_router::{PartitionRead, ReadLimits, Router, Start};
 use afdg_types::{SkippedOffsets, topics::PartitionId};
@@ -22,7 +22,7 @@ pub(super) async fn is_lost(router: &Router, partition: PartitionId, offset: u64
 /// Replaces the offsets of lost batches by [`refusal`].
 pub(super) async fn refuse(
     router: &Router,
-    results: &mut BTreeMap<PartitionId, Vec<Result<u64, Refusal>>>,
+    results: &mut BTreeMap<PartitionId, Vec<Appended>>,
     deadline: Instant,
 ) {
     let stored = results.iter().filter(|(_, results)| results.iter().any(Result::is_ok));
@@ -30,7 +30,7 @@ pub(super) async fn refuse(
     let skipped = skipped(router, partitions.clone(), deadline).await;
     for (partition, skipped) in partitions.into_iter().zip(skipped) {
         for result in results.get_mut(&partition).into_iter().flatten() {
-            if result.as_ref().is_ok_and(|offset| skipped.resolve(*offset) != *offset) {
+            if result.as_ref().is_ok_and(|stored| skipped.resolve(stored.offset) != stored.offset) {
                 *result = Err(refusal());
             }
         }

@@ -1,5 +1,6 @@
-"""Full topics and stalled consumers affect nobody else."""
+"""Full topics, backlogs and stalled consumers affect nobody else."""
 
+import collections
 import contextlib
 import pathlib
 import re
@@ -8,13 +9,17 @@ import socket
 import struct
 import time
 
-from kafka_checks.grid import REASON
+from confluent_kafka import Consumer, TopicPartition
+from local_grid import SECONDS_MAX
+
+from kafka_checks.grid import REASON, KafkaGrid
 
 RECORD = {"value": 100_000 * "x"}
 BACKLOG_RECORDS = 160
 FETCHES_EACH = 50
 # Without a limit, each stalled connection would hold a response of 4 MiB. The large form has 200 of them.
 GROWTH_MIB_MAX = 512
+PARTITIONS = 64
 
 
 def check_full_topic(grid):
@@ -40,6 +45,43 @@ def check_full_topic(grid):
     for name, value in metrics.items():
         grid.wait_for_metric(f"afdg_partition_{name}", 'topic="small",partition="0"', value)
     return "librdkafka, Java and afdg are refused until the limit is raised"
+
+
+def check_fair_fetch(grid):
+    """Small records don't wait for the backlog of another topic."""
+    results = [read_beside_backlog(grid)]
+    if grid.full:
+        with KafkaGrid(grid.afdg, full=True, regions=PARTITIONS) as large:
+            results.append(read_beside_backlog(large))
+    return "; ".join(results)
+
+
+def read_beside_backlog(grid):
+    topics, partitions = {"deep": (12, 20_000), "shallow": (1, 10)}, range(PARTITIONS)
+    for topic, (count, size) in topics.items():
+        grid.create_topic(topic, f"--partitions={PARTITIONS}")
+        records = [{"partition": index, "value": size * "x"} for index in count * list(partitions)]
+        assert not grid.produce(topic, records, {"batch.num.messages": 1})
+    settings = {"bootstrap.servers": grid.broker, "group.id": "unused", "enable.auto.commit": False}
+    settings |= {"fetch.max.bytes": 50_000, "message.max.bytes": 50_000}
+    with contextlib.closing(Consumer(settings)) as consumer:
+        leaders = {
+            topic: consumer.list_topics(topic, SECONDS_MAX).topics[topic].partitions for topic in topics
+        }
+        consumer.assign([TopicPartition(topic, index, 0) for topic in topics for index in partitions])
+        # The connections to the extensions begin at different times, so each is judged alone.
+        read, waits = collections.Counter(), []
+        while len(waits) < PARTITIONS:
+            record = consumer.poll(SECONDS_MAX)
+            assert record is not None and not record.error(), record and record.error()
+            leader = leaders[record.topic()][record.partition()].leader
+            if record.topic() == "deep":
+                read[leader] += 1
+            else:
+                waits.append(read[leader])
+    # A response has room for two records of the backlog, and a region's part of it for none.
+    assert max(waits) <= 8 * 2, waits
+    return f"with {grid.regions} regions, small records came after at most {max(waits)} large ones"
 
 
 def check_stalled_consumers(grid):

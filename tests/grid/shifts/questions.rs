@@ -4,7 +4,7 @@ use super::{merge, split};
 use crate::sends::mail::{Mail, agent, letter};
 use afdg_kafka_wire::{
     ErrorCode, Header, Message,
-    messages::{ByTopic, FetchPartition, FetchRequest},
+    messages::{ByNameOrId, FetchPartition, FetchRequest},
 };
 use afdg_proto::pb::{
     admin::{
@@ -252,7 +252,8 @@ async fn read(mail: &Mail, partition: u32) -> Result<u64> {
 async fn fetch(mail: &Mail) -> Result<Vec<u64>> {
     let mut socket = TcpStream::connect(mail.grid.kafka_address().context("no Kafka port")?).await?;
     let api = FetchRequest::API;
-    let header = Header { api, version: *api.versions().end(), correlation_id: 1, client_id: String::new() };
+    // The last version that names topics.
+    let header = Header { api, version: 12, correlation_id: 1, client_id: String::new() };
     let (mut next, mut ended) = (vec![0_u64; PARTITIONS as usize], 0);
     while ended < PARTITIONS {
         let partitions = (0..).zip(&next).map(|(index, offset)| FetchPartition {
@@ -261,7 +262,11 @@ async fn fetch(mail: &Mail) -> Result<Vec<u64>> {
             max_bytes: i32::MAX,
             ..Default::default()
         });
-        let topics = vec![ByTopic { name: TOPIC.to_owned(), partitions: partitions.collect() }];
+        let topics = vec![ByNameOrId {
+            name: TOPIC.to_owned(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        }];
         let request = FetchRequest { max_wait_ms: 10_000, min_bytes: 1, topics, ..Default::default() };
         let began = Instant::now();
         socket.write_all(&header.encode_request(&request.into()).concat()).await?;

@@ -1,12 +1,19 @@
 //! Messages that write and read records.
 
-use crate::{ErrorCode, field::structures};
+use crate::{ErrorCode, Uuid, field::structures};
 use bytes::Bytes;
 
 structures! {
     /// The part of a message that concerns one topic.
     ByTopic<P> {
         name: String,
+        partitions: Vec<P>,
+    }
+
+    /// Like [`ByTopic`], for the messages in which ids replace names at version 13.
+    ByNameOrId<P> {
+        name: String [0..=12],
+        id: Uuid [13..],
         partitions: Vec<P>,
     }
 
@@ -29,7 +36,7 @@ structures! {
         /// With 0, the client expects no response.
         acks: i16,
         timeout_ms: i32,
-        topics: Vec<ByTopic<ProducePartition>>,
+        topics: Vec<ByNameOrId<ProducePartition>>,
     }
 
     ProducePartition {
@@ -38,7 +45,7 @@ structures! {
     }
 
     ProduceResponse {
-        topics: Vec<ByTopic<Produced>>,
+        topics: Vec<ByNameOrId<Produced>>,
         throttle_time_ms: i32 [1..],
     }
 
@@ -58,15 +65,15 @@ structures! {
     }
 
     FetchRequest {
-        replica_id: i32 = -1,
+        replica_id: i32 [0..=14] = -1,
         max_wait_ms: i32,
         min_bytes: i32,
         max_bytes: i32 = i32::MAX,
         isolation_level: i8,
         session_id: i32 [7..],
         session_epoch: i32 [7..] = -1,
-        topics: Vec<ByTopic<FetchPartition>>,
-        forgotten_topics: Vec<ByTopic<i32>> [7..],
+        topics: Vec<ByNameOrId<FetchPartition>>,
+        forgotten_topics: Vec<ByNameOrId<i32>> [7..],
         rack: String [11..],
     }
 
@@ -83,7 +90,7 @@ structures! {
         throttle_time_ms: i32,
         error: ErrorCode [7..],
         session_id: i32 [7..],
-        topics: Vec<ByTopic<Fetched>>,
+        topics: Vec<ByNameOrId<Fetched>>,
     }
 
     Fetched {
@@ -105,19 +112,20 @@ structures! {
     ListOffsetsRequest {
         replica_id: i32 = -1,
         isolation_level: i8 [2..],
-        topics: Vec<ByTopic<OffsetQuery>>,
+        topics: Vec<ByNameOrId<OffsetQuery>>,
+        timeout_ms: i32 [10..],
     }
 
     OffsetQuery {
         index: i32,
         leader_epoch: i32 [4..] = -1,
-        /// -1 stands for the end, and -2 for the beginning.
+        /// Negative values are the constants of this type.
         time_ms: i64,
     }
 
     ListOffsetsResponse {
         throttle_time_ms: i32 [2..],
-        topics: Vec<ByTopic<ListedOffset>>,
+        topics: Vec<ByNameOrId<ListedOffset>>,
     }
 
     ListedOffset {
@@ -126,6 +134,33 @@ structures! {
         time_ms: i64 = -1,
         offset: i64 = -1,
         leader_epoch: i32 [4..] = -1,
+    }
+}
+
+impl OffsetQuery {
+    pub const END: i64 = -1;
+    pub const BEGINNING: i64 = -2;
+    /// The first record with the latest time (KIP-734).
+    pub const LATEST_TIME: i64 = -3;
+    /// The first record that is not only in tiered storage (KIP-405).
+    pub const FIRST_LOCAL: i64 = -4;
+    /// The last record in tiered storage (KIP-1005).
+    pub const LAST_TIERED: i64 = -5;
+}
+
+impl<P> ByNameOrId<P> {
+    pub fn is_by_id(&self) -> bool {
+        self.name.is_empty()
+    }
+
+    /// Converts each partition of a request to its part of the response, in order. `convert` also gets the topic.
+    pub fn map_all<R>(topics: &[Self], mut convert: impl FnMut(&Self, &P) -> R) -> Vec<ByNameOrId<R>> {
+        let converted = topics.iter().map(|topic| ByNameOrId {
+            name: topic.name.clone(),
+            id: topic.id,
+            partitions: topic.partitions.iter().map(|partition| convert(topic, partition)).collect(),
+        });
+        converted.collect()
     }
 }
 
