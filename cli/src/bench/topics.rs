@@ -6,7 +6,8 @@ use super::{
     grid::Grid,
     one_run,
     recorder::{Recorder, Run, Window},
-    workload::WorkloadKind,
+    unary::one_call,
+    workload::{Targets, WorkloadKind},
 };
 use crate::{
     admin::grouped,
@@ -17,7 +18,7 @@ use crate::{
 };
 use afdg_example_bank::DEPOSITS_TOPIC;
 use afdg_proto::pb::{
-    admin::CreateTopicRequest,
+    admin::{Cleanup, CreateTopicRequest, TopicOptions},
     v1::{Producer, PublishRequest, ReadRequest, Record, TopicPartition, read_request},
 };
 use anyhow::{Context, ensure};
@@ -25,6 +26,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use serde::Serialize;
 use std::time::{Duration, Instant};
+use tonic::client::Grpc;
 
 const VALUE: Bytes = Bytes::from_static(&[b'x'; 200]);
 /// Records in one request of a producer.
@@ -41,6 +43,9 @@ const READ_WAIT_MS: u32 = 30_000;
 /// Rounds with one run of each kind of update. An even number, so that each kind runs first equally often.
 const ROUNDS: usize = 8;
 const UPDATES_IN_FLIGHT_DEFAULT: usize = 64;
+/// Number of keys that the producers of the compacted topic overwrite. A multiple of [`WRITE_RECORDS`].
+const KEYS: u32 = 1_000;
+const COMPACTED_TOPIC: &str = "compacted";
 const BULK_TOPIC: &str = "bulk";
 const DELAY_TOPIC: &str = "delay";
 
@@ -53,35 +58,65 @@ struct Figures {
     publishing_ratio: f64,
     /// The rate of updates that publish, divided by that of updates that don't, in ascending order.
     round_ratios: [f64; ROUNDS],
+    /// The median of `delay`, divided by that of `update`.
+    delay_ratio: f64,
+    /// The rate of `overwrite`, divided by that of `write`.
+    compacted_ratio: f64,
     write: Run,
     read: Run,
     delay: Run,
+    update: Run,
+    overwrite: Run,
 }
 
 /// Measures a new grid and prints the results. Fails at the first failed request.
 pub async fn run(args: &BenchArgs, grid: &Grid, output: &mut Output) -> anyhow::Result<()> {
     let client = &grid.connect().await?;
-    for (name, partitions) in [(DEPOSITS_TOPIC, 0), (DELAY_TOPIC, 1), (BULK_TOPIC, 1)] {
+    // By default, compaction would only begin after the measurement.
+    let compacted =
+        TopicOptions { cleanup: Cleanup::Compact.into(), compact_after_ms: Some(0), ..Default::default() };
+    for (name, partitions, options) in [
+        (DEPOSITS_TOPIC, 0, None),
+        (DELAY_TOPIC, 1, None),
+        (BULK_TOPIC, 1, None),
+        (COMPACTED_TOPIC, 1, Some(compacted)),
+    ] {
         let (actor, reason) = ("afdg bench".to_owned(), "a measurement".to_owned());
-        let request =
-            CreateTopicRequest { name: name.to_owned(), partitions, actor, reason, ..Default::default() };
+        let request = CreateTopicRequest {
+            name: name.to_owned(),
+            partitions,
+            options,
+            actor,
+            reason,
+            ..Default::default()
+        };
         client.topics_admin().create_topic(request).await.context("can't create a topic")?;
     }
     let delay =
         measure("delay", 1, args.seconds, grid.servers(), |_, window| await_records(client, window)).await?;
+    let update =
+        measure("update", 1, args.seconds, grid.servers(), |_, window| update(client, window)).await?;
     let round_ratios = compare_updates(client, args, grid).await?;
     let seconds = args.seconds.min(WRITE_SECONDS_MAX);
-    let write =
-        measure("write", PRODUCERS, seconds, grid.servers(), |id, window| write(client, id, window)).await?;
+    let append = |name, topic| {
+        measure(name, PRODUCERS, seconds, grid.servers(), move |id, window| write(client, topic, id, window))
+    };
+    let write = append("write", BULK_TOPIC).await?;
     let read = measure("read", 1, args.seconds, grid.servers(), |_, window| read(client, window)).await?;
+    // Last, because compaction continues afterwards.
+    let overwrite = append("compact", COMPACTED_TOPIC).await?;
     let figures = Figures {
         written_records_per_s: write.rate_per_s * f64::from(WRITE_RECORDS),
         read_records_per_s: read.rate_per_s * f64::from(READ_RECORDS),
         publishing_ratio: round_ratios[ROUNDS / 2 - 1].midpoint(round_ratios[ROUNDS / 2]),
         round_ratios,
+        delay_ratio: delay.p50_us as f64 / update.p50_us as f64,
+        compacted_ratio: overwrite.rate_per_s / write.rate_per_s,
         write,
         read,
         delay,
+        update,
+        overwrite,
     };
     if args.output.output == Format::Json {
         output.json_line(&figures)?;
@@ -148,7 +183,7 @@ async fn await_records(client: &Client, window: Window) -> anyhow::Result<Record
         };
         let publisher = async {
             tokio::time::sleep(READER_HEAD_START).await;
-            publish(client, DELAY_TOPIC, 1, None).await
+            publish(client, DELAY_TOPIC, vec![record(None)], None).await
         };
         let (seen, sent) = tokio::try_join!(reader, publisher)?;
         recorder.answered(sent, seen);
@@ -157,10 +192,27 @@ async fn await_records(client: &Client, window: Window) -> anyhow::Result<Record
     Ok(recorder)
 }
 
-async fn write(client: &Client, id: u64, window: Window) -> anyhow::Result<Recorder> {
+/// Measures updates of one agent, with the same pauses as [`await_records`].
+async fn update(client: &Client, window: Window) -> anyhow::Result<Recorder> {
+    let (mut recorder, mut grpc) = (Recorder::new(window), Grpc::new(client.identified()));
+    let mut targets = Targets::of(WorkloadKind::Hot, 1, 0);
+    let path = targets.path()?;
+    while Instant::now() < window.end {
+        tokio::time::sleep(READER_HEAD_START).await;
+        let sent = Instant::now();
+        one_call(&mut grpc, targets.next_message(), &path, false).await?;
+        recorder.answered(sent, Instant::now());
+    }
+    Ok(recorder)
+}
+
+async fn write(client: &Client, topic: &str, id: u64, window: Window) -> anyhow::Result<Recorder> {
+    let key = |number: u32| (topic == COMPACTED_TOPIC).then(|| format!("key-{number}").into());
+    let all: Vec<_> = (0..KEYS).map(|number| record(key(number))).collect();
     let (mut recorder, mut producer) = (Recorder::new(window), Producer { id, epoch: 0, sequence: 0 });
     while Instant::now() < window.end {
-        let sent = publish(client, BULK_TOPIC, WRITE_RECORDS, Some(producer)).await?;
+        let records = all[(producer.sequence % KEYS) as usize..][..WRITE_RECORDS as usize].to_vec();
+        let sent = publish(client, topic, records, Some(producer)).await?;
         recorder.answered(sent, Instant::now());
         producer.sequence += WRITE_RECORDS;
     }
@@ -180,15 +232,18 @@ async fn read(client: &Client, window: Window) -> anyhow::Result<Recorder> {
     Ok(recorder)
 }
 
-/// Publishes `count` records, and returns the time at which it began.
+fn record(key: Option<Bytes>) -> Record {
+    Record { key, value: Some(VALUE), ..Default::default() }
+}
+
+/// Publishes records, and returns the time at which it began.
 async fn publish(
     client: &Client,
     topic: &str,
-    count: u32,
+    records: Vec<Record>,
     producer: Option<Producer>,
 ) -> anyhow::Result<Instant> {
     let sent = Instant::now();
-    let records = vec![Record { value: Some(VALUE), ..Default::default() }; count as usize];
     client
         .topics()
         .publish(PublishRequest { topic: topic.to_owned(), partition: Some(0), records, producer })
@@ -234,6 +289,16 @@ impl Figures {
             ("records/s read", rate(self.read_records_per_s), batches(READ_RECORDS, &self.read)),
             ("publishing / plain updates", format!("{:.2}", self.publishing_ratio), rounds),
             ("p50 us to a waiting reader", grouped(self.delay.p50_us), p99(&self.delay)),
+            (
+                "waiting reader / update",
+                format!("{:.2}", self.delay_ratio),
+                format!("p50 of an update {} us", grouped(self.update.p50_us)),
+            ),
+            (
+                "compacted / plain writes",
+                format!("{:.2}", self.compacted_ratio),
+                format!("overwrites of {} keys", grouped(KEYS.into())),
+            ),
         ] {
             table.row([name.to_owned(), result, details]);
         }
