@@ -46,7 +46,8 @@ async fn dying_extension(endpoint: &str) -> Result<(String, JoinHandle<io::Resul
 
 async fn create_topic(endpoint: String, name: &str) -> Result<()> {
     let [name, actor, reason] = [name, "ann", "test"].map(str::to_owned);
-    let request = CreateTopicRequest { name, partitions: 3, actor, reason, request_id: 1, limits: None };
+    let request =
+        CreateTopicRequest { name, partitions: 3, actor, reason, request_id: 1, ..Default::default() };
     let admin = Persistent::new(&[endpoint], 0)?;
     admin.read::<_, CreateTopicResponse>("/afdg.admin.v1.Topics/CreateTopic", request).await.map(drop)
 }

@@ -28,6 +28,11 @@ pub fn all() -> Vec<Decoder> {
         afdg_catalog_machine::decoders::shift_commands,
     ));
     all.push((
+        "catalog_topic_command",
+        afdg_catalog_machine::decoders::topic_command,
+        afdg_catalog_machine::decoders::topic_commands,
+    ));
+    all.push((
         "key_in_request",
         afdg_extension::decoders::key_in_request,
         afdg_extension::decoders::requests,

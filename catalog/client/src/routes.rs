@@ -371,7 +371,7 @@ mod tests {
         use afdg_proto::pb::admin::Topic;
         let with =
             |epoch, topics| RoutingTable { topics: Some(TopicList { topics, last_id: 2 }), ..table(epoch) };
-        let topic = |id, partitions| Topic { id, name: "t".to_owned(), partitions, limits: None };
+        let topic = |id, partitions| Topic { id, name: "t".to_owned(), partitions, ..Topic::default() };
         let held = Routes::from_table(with(3, vec![topic(1, 1)])).unwrap();
         assert!(held.next(table(4)).unwrap().unwrap().topics.get("t").is_ok());
         assert_eq!(held.next(with(2, vec![])), Ok(None));

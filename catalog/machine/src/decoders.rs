@@ -2,11 +2,16 @@
 //! (`tests/grid/decoders.rs`) and fuzzers (`tests/fuzz`).
 
 use crate::{
-    AddRegions, AssignSlots, CatalogMachine, Command, DissolveRegions, EndShift, FindRegions, FormCluster,
-    KeepRegions, MergeRegion, Outcome, PlacePerNode, RaiseFormat, RegionReady, RegisterNode, RemoveRegion,
-    RequestedBy, SplitRegion, StartShift,
+    AddRegions, AssignSlots, CatalogMachine, ChangeTopics, Command, DissolveRegions, EndShift, FindRegions,
+    FormCluster, KeepRegions, MergeRegion, OptionsChange, Outcome, PlacePerNode, RaiseFormat, RegionReady,
+    RegisterNode, RemoveRegion, RequestedBy, SplitRegion, StartShift, TopicChange,
 };
-use afdg_types::{ClusterId, NodeId, RegionId, Slot, shift::SHIFT_FORMAT_VERSION};
+use afdg_types::{
+    ClusterId, NodeId, RegionId, Slot, TopicId,
+    shift::SHIFT_FORMAT_VERSION,
+    topic_options::Cleanup,
+    topics::{Topic, TopicLimits, Topics},
+};
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -17,6 +22,13 @@ const INDEX: u64 = 100;
 static SHIFTING: LazyLock<[BTreeMap<Bytes, Bytes>; 2]> = LazyLock::new(|| {
     let doubt = Command::FindRegions(FindRegions { regions: BTreeMap::new(), at_ms: 1 });
     [None, Some(doubt)].map(|last| rows_after(commands_until_shift().into_iter().chain(last)))
+});
+
+/// The rows of a running cluster, first without topics and then with one.
+static WITH_TOPICS: LazyLock<[BTreeMap<Bytes, Bytes>; 2]> = LazyLock::new(|| {
+    let create = TopicChange::create("t".to_owned(), 2, TopicLimits::default(), OptionsChange::default());
+    [None, Some(topic_command_of(create))]
+        .map(|last| rows_after(commands_until_shift().into_iter().chain(last)))
 });
 
 /// Asserts that a machine fails only for bytes that are no command, and that its rows restore the same state.
@@ -37,10 +49,39 @@ pub fn command(data: &[u8]) {
 
 /// Asserts that every command of shifts keeps the invariants of a running cluster, and that the rows restore the result.
 pub fn shift_command(data: &[u8]) {
-    if !Command::decode(data).is_ok_and(|command| command.format_version() == SHIFT_FORMAT_VERSION) {
-        return;
+    if Command::decode(data).is_ok_and(|command| command.format_version() == SHIFT_FORMAT_VERSION) {
+        apply_to_each(data, &*SHIFTING);
     }
-    for mut rows in SHIFTING.iter().cloned() {
+}
+
+/// Like [`shift_command`], for the changes of topics.
+pub fn topic_command(data: &[u8]) {
+    if matches!(Command::decode(data), Ok(Command::ChangeTopics(_))) {
+        apply_to_each(data, &*WITH_TOPICS);
+    }
+}
+
+pub fn topic_commands() -> Vec<Vec<u8>> {
+    let (name, limits) = (|| "t".to_owned(), TopicLimits::default());
+    let options =
+        OptionsChange { cleanup: Some(Cleanup::Compact), batch_bytes_max: Some(100), ..Default::default() };
+    let topic = Topic { added_partitions: 1, ..Topic::new(TopicId(1), name(), 3, limits) };
+    let changes = [
+        TopicChange::create(name(), 2, limits, options),
+        TopicChange::update(name(), 3, limits, options),
+        TopicChange::Delete { name: name() },
+        TopicChange::restore(Topics { by_name: [(name(), topic)].into(), last_id: TopicId(1) }),
+    ];
+    changes.map(topic_command_of).iter().flat_map(Command::encode).map(|bytes| bytes.to_vec()).collect()
+}
+
+fn topic_command_of(change: TopicChange) -> Command {
+    let (actor, reason) = ("ann".to_owned(), "why".to_owned());
+    Command::ChangeTopics(ChangeTopics { actor, reason, request_id: 1, change, at_ms: 1 })
+}
+
+fn apply_to_each(data: &[u8], clusters: &[BTreeMap<Bytes, Bytes>]) {
+    for mut rows in clusters.iter().cloned() {
         let mut machine = restored(&rows);
         let before = machine.state().clone();
         let outcome = machine.apply(INDEX, data, &mut rows);

@@ -63,6 +63,13 @@ impl CatalogState {
         hold!(numbers.0 <= numbers.1, "last shift {numbers:?}");
         let ids = (before.topics.last_id, self.topics.last_id);
         hold!(ids.0 <= ids.1, "last topic id {ids:?}");
+        for old in before.topics.by_name.values() {
+            let Some(new) = self.topics.by_name.get(&old.name).filter(|new| new.id == old.id) else {
+                continue;
+            };
+            let first = [old, new].map(|topic| topic.partitions - topic.added_partitions);
+            hold!(old.partitions <= new.partitions && first[0] == first[1], "{old:?} has become {new:?}");
+        }
         hold!(before.cluster.is_none() || self.cluster.is_some(), "the cluster is gone");
         Ok(())
     }

@@ -22,15 +22,16 @@ mod planning;
 mod reshaping;
 mod rows;
 mod state;
+mod topic_additions;
 
 pub use command::{
     AddRegions, AdminAction, AssignSlots, ChangePause, ChangeRules, ChangeTopics, Command, DissolveRegions,
     DrainNode, EndMove, EndRecovery, EndShift, FIRST_FORMAT_VERSION, FindRegions, ForgetNode, FormCluster,
-    KeepRegions, ManyAction, MergeRegion, NoteCrash, NoteProgress, PauseChange, PlacePerNode, PlaceRegions,
-    PreferLeaders, PutServer, RaiseFormat, Rebuild, RecordAction, RecoverRegion, RegionReady, RegisterNode,
-    RemoveRegion, RemoveServer, RemoveType, RequestedBy, RuleChange, SetClusterSettings, SetNodeState,
-    SetNodeVersions, SetTypeLimits, SplitRegion, StartMove, StartShift, TopicChange, TopicChanged,
-    UpgradeCluster,
+    KeepRegions, ManyAction, MergeRegion, NoteCrash, NoteProgress, OptionsChange, PauseChange, PlacePerNode,
+    PlaceRegions, PreferLeaders, PutServer, RaiseFormat, Rebuild, RecordAction, RecoverRegion, RegionReady,
+    RegisterNode, RemoveRegion, RemoveServer, RemoveType, RequestedBy, RuleChange, SetClusterSettings,
+    SetNodeState, SetNodeVersions, SetTypeLimits, SplitRegion, StartMove, StartShift, TopicChange,
+    TopicChanged, UpgradeCluster,
 };
 pub use invariants::InvariantBroken;
 pub use machine::CatalogMachine;
@@ -42,3 +43,4 @@ pub use state::{
     AgentType, AuditRecord, CATALOG_ACTOR, CatalogState, Cluster, MUST_REGISTER, Method, Move, MoveCause,
     Node, NodeState, Progress, Region, RegionPhase,
 };
+pub use topic_additions::TopicAdditions;

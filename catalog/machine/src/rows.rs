@@ -17,6 +17,7 @@
 //! | `settings` | the cluster settings that were set |
 //! | `rules` | the access rules; absent until the first one |
 //! | `topics` | the topics and their latest changes; absent until the first topic |
+//! | `topic-additions` | the options and added partitions of both; absent while all have the defaults |
 //! | `holds` | pauses and crashes; absent until the first one |
 //! | `audit/` and the record's index (u64 BE) | one audit record |
 //!
@@ -24,8 +25,8 @@
 //! separate rows because they are large and rarely change, whereas the `state` row is written with every
 //! change.
 
-use crate::{AgentType, AuditRecord, CatalogState};
-use afdg_types::{Rows, RowsError, RowsMut, TypeLimit, encoding, prefix_end};
+use crate::{AgentType, AuditRecord, CatalogState, TopicAdditions};
+use afdg_types::{Rows, RowsError, RowsMut, TopicId, TypeLimit, encoding, prefix_end};
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, sync::Arc};
@@ -46,9 +47,13 @@ const VERSIONS: &[u8] = b"versions";
 const SETTINGS: &[u8] = b"settings";
 const RULES: &[u8] = b"rules";
 const TOPICS: &[u8] = b"topics";
+const TOPIC_ADDITIONS: &[u8] = b"topic-additions";
 const HOLDS: &[u8] = b"holds";
 const AUDIT: &[u8] = b"audit/";
 const SCAN_ROWS_MAX: usize = 256;
+
+/// The additions of topics by id, and those of the latest changes by position.
+type AdditionsRow = (BTreeMap<TopicId, TopicAdditions>, BTreeMap<usize, TopicAdditions>);
 
 /// Writes the rows that differ between `old` and `new`, and always the `state` row.
 pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsMut) -> Result<(), RowsError> {
@@ -103,6 +108,12 @@ pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsM
     }
     if old.topics != new.topics || old.topic_changes != new.topic_changes {
         rows.put(Bytes::from_static(TOPICS), encode(&(&new.topics, &new.topic_changes))?);
+        let additions = topic_additions(new);
+        if additions != AdditionsRow::default() {
+            rows.put(Bytes::from_static(TOPIC_ADDITIONS), encode(&additions)?);
+        } else if additions != topic_additions(old) {
+            rows.delete(Bytes::from_static(TOPIC_ADDITIONS));
+        }
     }
     if old.holds != new.holds {
         rows.put(Bytes::from_static(HOLDS), encode(&new.holds)?);
@@ -167,12 +178,28 @@ pub(crate) fn load(rows: &dyn Rows) -> Result<CatalogState, RowsError> {
     if let Some(row) = rows.get(TOPICS)? {
         (state.topics, state.topic_changes) = decode(TOPICS, &row)?;
     }
+    if let Some(row) = rows.get(TOPIC_ADDITIONS)? {
+        set_topic_additions(&mut state, decode(TOPIC_ADDITIONS, &row)?);
+    }
     if let Some(row) = rows.get(HOLDS)? {
         state.holds = decode(HOLDS, &row)?;
     }
     scan(rows, AUDIT, |record: AuditRecord| state.audit.push_back(record))?;
     state.validate().map_err(|broken| RowsError(broken.to_string()))?;
     Ok(state)
+}
+
+fn topic_additions(state: &CatalogState) -> AdditionsRow {
+    let changes = state.topic_changes.iter().enumerate();
+    let changes = changes.filter_map(|(position, done)| Some((position, TopicAdditions::of(&done.topic)?)));
+    (TopicAdditions::of_all(&state.topics), changes.collect())
+}
+
+fn set_topic_additions(state: &mut CatalogState, (of_topics, of_changes): AdditionsRow) {
+    TopicAdditions::set_all(Arc::make_mut(&mut state.topics), &of_topics);
+    for (position, done) in Arc::make_mut(&mut state.topic_changes).iter_mut().enumerate() {
+        TopicAdditions::set(&mut done.topic, of_changes.get(&position));
+    }
 }
 
 fn scan<T: DeserializeOwned>(

@@ -27,6 +27,7 @@ impl Core {
             Action::PauseGroup => ManyAction::PauseGroup,
             Action::ResumeGroup => ManyAction::ResumeGroup,
             Action::DeleteGroup => ManyAction::DeleteGroup,
+            Action::DeleteRecords => ManyAction::DeleteRecords,
             Action::Unspecified => {
                 let text = "the action to be recorded is missing, or this catalog is too old to know it";
                 return Err(GridError::new(Reason::InvalidRequest, text).with("field", "action"));

@@ -1,13 +1,16 @@
 //! Changes and reads the definitions of topics, for extensions.
 
 use super::Core;
-use afdg_catalog_machine::{CatalogState, ChangeTopics, Command, Reply, TopicChange};
+use afdg_catalog_machine::{CatalogState, ChangeTopics, Command, OptionsChange, Reply, TopicChange};
 use afdg_proto::{
-    pb::internal::{
-        ChangeTopicsRequest, ChangeTopicsResponse, ReadTopicsRequest, ReadTopicsResponse,
-        change_topics_request::Change,
+    pb::{
+        admin,
+        internal::{
+            ChangeTopicsRequest, ChangeTopicsResponse, ReadTopicsRequest, ReadTopicsResponse,
+            change_topics_request::Change,
+        },
     },
-    topics::{topic_from_wire, topic_to_wire, topics_from_wire, topics_to_wire},
+    topics::{cleanup_from_wire, topic_from_wire, topic_to_wire, topics_from_wire, topics_to_wire},
 };
 use afdg_runtime::Clock;
 use afdg_types::{
@@ -25,18 +28,22 @@ impl Core {
         let mut change =
             match change.ok_or_else(|| GridError::malformed("change", "the request changes no topic"))? {
                 Change::Create(topic) => {
+                    let options = options_change(topic.options.unwrap_or_default());
                     let Topic { name, partitions, limits, .. } = topic_from_wire(topic);
-                    TopicChange::Create { name, partitions, limits }
+                    TopicChange::create(name, partitions, limits, options)
                 }
                 Change::Update(topic) => {
-                    let Topic { name, limits, .. } = topic_from_wire(topic);
-                    TopicChange::Update { name, limits }
+                    let options = options_change(topic.options.unwrap_or_default());
+                    let Topic { name, partitions, limits, .. } = topic_from_wire(topic);
+                    TopicChange::update(name, partitions, limits, options)
                 }
                 Change::Delete(name) => TopicChange::Delete { name },
-                Change::Restore(topics) => TopicChange::Restore(topics_from_wire(topics)?),
+                Change::Restore(topics) => TopicChange::restore(topics_from_wire(topics)?),
             };
         self.confirm_lead().await?;
-        if let TopicChange::Create { partitions: partitions @ 0, .. } = &mut change {
+        if let TopicChange::Create { partitions: partitions @ 0, .. }
+        | TopicChange::CreateWithOptions { partitions: partitions @ 0, .. } = &mut change
+        {
             *partitions = default_partitions(&self.state());
         }
         let command = ChangeTopics { actor, reason, request_id, change, at_ms: self.clock.now_ms() };
@@ -55,6 +62,17 @@ impl Core {
         let state = self.state();
         let topics = (!request.epoch_only).then(|| topics_to_wire(&state.topics));
         Ok(ReadTopicsResponse { topics, epoch: state.epoch.0 })
+    }
+}
+
+fn options_change(wire: admin::TopicOptions) -> OptionsChange {
+    OptionsChange {
+        cleanup: cleanup_from_wire(wire.cleanup()),
+        compact_after_ms: wire.compact_after_ms,
+        compact_within_ms: wire.compact_within_ms,
+        tombstone_retain_ms: wire.tombstone_retain_ms,
+        append_times: wire.append_times,
+        batch_bytes_max: wire.batch_bytes_max,
     }
 }
 

@@ -42,7 +42,7 @@ const RETAIN_MS: u64 = 3_600_000;
 async fn create_topic(client: &Client, name: &str, partitions: u32, retain_ms: u64) -> Result<u64> {
     let limits = Some(TopicLimits { retain_ms: Some(retain_ms), ..Default::default() });
     let (name, actor, reason) = (name.into(), "a test".into(), "a test".into());
-    let request = CreateTopicRequest { name, partitions, limits, actor, reason, request_id: 0 };
+    let request = CreateTopicRequest { name, partitions, limits, actor, reason, ..Default::default() };
     let created = admin::topics_client::TopicsClient::new(client.channel()).create_topic(request).await?;
     Ok(created.into_inner().topic.context("no topic")?.id)
 }

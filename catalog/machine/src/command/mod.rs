@@ -43,7 +43,7 @@ pub use add_regions::AddRegions;
 pub use assign_slots::AssignSlots;
 pub use change_pause::{ChangePause, PauseChange};
 pub use change_rules::{ChangeRules, RuleChange};
-pub use change_topics::{ChangeTopics, TopicChange, TopicChanged};
+pub use change_topics::{ChangeTopics, OptionsChange, TopicChange, TopicChanged};
 pub use dissolve_regions::DissolveRegions;
 pub use drain_node::DrainNode;
 pub use end_move::EndMove;
@@ -83,7 +83,6 @@ use afdg_types::{
     encoding::{self, DecodeError, EncodeError},
     holds::HOLDS_FORMAT_VERSION,
     shift::SHIFT_FORMAT_VERSION,
-    topics::TOPICS_FORMAT_VERSION,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -173,7 +172,7 @@ impl Command {
             | Command::EndShift(_)
             | Command::FindRegions(_)
             | Command::AssignSlots(_) => SHIFT_FORMAT_VERSION,
-            Command::ChangeTopics(_) => TOPICS_FORMAT_VERSION,
+            Command::ChangeTopics(command) => command.format_version(),
             Command::ChangePause(_) | Command::NoteCrash(_) => HOLDS_FORMAT_VERSION,
             Command::SetNodeVersions(_) => HostedVersions::FORMAT_VERSION,
             Command::RecordAction(command) => command.format_version(),

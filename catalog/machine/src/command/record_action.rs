@@ -7,7 +7,10 @@ use crate::{
     AuditRecord, CatalogState, Refusal, Reply,
     limits::{ACTION_PART_BYTES_MAX, ACTOR_BYTES_MAX, REASON_BYTES_MAX},
 };
-use afdg_types::{NodeId, RegionId, limits::RESTORE_FORMAT_VERSION, topics::TOPICS_FORMAT_VERSION};
+use afdg_types::{
+    NodeId, RegionId, limits::RESTORE_FORMAT_VERSION, topic_options::OPTIONS_FORMAT_VERSION,
+    topics::TOPICS_FORMAT_VERSION,
+};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -48,6 +51,7 @@ pub enum ManyAction {
     PauseGroup,
     ResumeGroup,
     DeleteGroup,
+    DeleteRecords,
 }
 
 impl ManyAction {
@@ -67,6 +71,7 @@ impl ManyAction {
             Self::PauseGroup => ["pause", "group", "groups"],
             Self::ResumeGroup => ["resume", "group", "groups"],
             Self::DeleteGroup => ["delete", "group", "groups"],
+            Self::DeleteRecords => ["delete records of", "partition", "partitions"],
         }
     }
 }
@@ -102,6 +107,7 @@ impl RecordAction {
                     | ManyAction::DeleteGroup,
                 ..
             } => TOPICS_FORMAT_VERSION,
+            AdminAction::Many { kind: ManyAction::DeleteRecords, .. } => OPTIONS_FORMAT_VERSION,
             AdminAction::Many { .. } | AdminAction::TransferLeader { .. } => 1,
         }
     }
@@ -178,6 +184,10 @@ mod tests {
             }),
             "010503616e6e037768790104ac020d72656e74206f6620742e542f61087479706520742e5480d095ffbc31",
         );
+        let (first, filter) = ("t".to_owned(), String::new());
+        let action = AdminAction::Many { kind: ManyAction::DeleteRecords, count: 1, first, filter };
+        let command = RecordAction { actor: "ann".to_owned(), reason: "why".to_owned(), action, at_ms: 8 };
+        assert_frozen(Command::RecordAction(command), "010503616e6e03776879010d0101740008");
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! The definitions of topics.
 
 use super::{Script, place, register};
-use afdg_catalog_machine::{ChangeTopics, Command, TopicChange};
+use afdg_catalog_machine::{CatalogState, ChangeTopics, Command, OptionsChange, TopicChange};
 use afdg_types::{
     TopicId,
+    topic_options::{Cleanup, TopicOptions},
     topics::{RETAIN_MS_DEFAULT, TOPICS_MAX, Topic, TopicLimits, Topics},
 };
 
@@ -28,6 +29,14 @@ impl Script {
 
 fn create(name: &str, partitions: u32) -> TopicChange {
     TopicChange::Create { name: name.to_owned(), partitions, limits: TopicLimits::default() }
+}
+
+fn update(name: &str, partitions: u32, options: OptionsChange) -> TopicChange {
+    TopicChange::update(name.to_owned(), partitions, TopicLimits::default(), options)
+}
+
+fn compact() -> OptionsChange {
+    OptionsChange { cleanup: Some(Cleanup::Compact), ..OptionsChange::default() }
 }
 
 fn delete(name: &str) -> TopicChange {
@@ -94,12 +103,7 @@ fn names_and_partitions_are_limited() {
 
 #[test]
 fn a_restore_keeps_the_ids_and_replaces_nothing() {
-    let topic = |id: u64| Topic {
-        id: TopicId(id),
-        name: id.to_string(),
-        partitions: 1,
-        limits: TopicLimits::default(),
-    };
+    let topic = |id: u64| Topic::new(TopicId(id), id.to_string(), 1, TopicLimits::default());
     let by_name = || (1..=TOPICS_MAX as u64).map(|id| (id.to_string(), topic(id))).collect();
     let restore = |last_id| TopicChange::Restore(Topics { by_name: by_name(), last_id: TopicId(last_id) });
     let mut script = Script::placed(1);
@@ -120,4 +124,69 @@ fn the_stored_row_never_changes() {
     let row: String = script.rows[&b"topics"[..]].iter().map(|byte| format!("{byte:02x}")).collect();
     let topic = "01017403018088b2a0020000";
     assert_eq!(row, format!("01010174{topic}01010900017403000000{topic}"));
+    assert!(!script.rows.contains_key(&b"topic-additions"[..]));
+
+    script.change(10, update("t", 5, OptionsChange { compact_after_ms: Some(7), ..compact() }));
+    let row: String = script.rows[&b"topic-additions"[..]].iter().map(|byte| format!("{byte:02x}")).collect();
+    let additions = "010780dddb0180b899290080804102";
+    assert_eq!(row, format!("010101{additions}0100{additions}"));
+}
+
+#[test]
+fn an_update_changes_only_the_given_options_and_never_removes_partitions() {
+    let mut script = Script::placed(3);
+    let none = OptionsChange::default();
+    let stamped = OptionsChange { append_times: Some(true), tombstone_retain_ms: Some(0), ..none };
+    for (request_id, change, outcome) in [
+        (1, TopicChange::create("t".to_owned(), 2, TopicLimits::default(), compact()), "topic 1"),
+        (2, update("t", 3, stamped), "topic 1"),
+        (3, update("t", 5, none), "topic 1"),
+        (2, update("t", 3, stamped), "topic 1"),
+        (4, update("t", 4, none), "can't decrease: the topic has 5; got 4"),
+        (5, update("t", 1_025, none), "at most 1024"),
+        (6, update("t", 0, OptionsChange { batch_bytes_max: Some(0), ..none }), "must be 1 to 1064960"),
+        (7, update("t", 0, OptionsChange { compact_after_ms: Some(1 << 63), ..none }), "below 2^63"),
+        (8, update("u", 0, stamped), "no topic 'u'"),
+    ] {
+        let result = script.change(request_id, change);
+        assert!(result.contains(outcome), "{result}");
+    }
+    let state = script.machine.state();
+    assert_eq!(state.topics.get("t").unwrap().added_partitions, 3);
+    assert_eq!(
+        Vec::from_iter(state.audit.iter().map(|record| record.action.replace(", retain_ms 604800000", ""))),
+        [
+            "create the topic t: partitions 2, cleanup compact",
+            "update the topic t: partitions 3, cleanup compact, tombstone_retain_ms 0, append_times",
+            "update the topic t: partitions 5, cleanup compact, tombstone_retain_ms 0, append_times",
+        ]
+    );
+}
+
+#[test]
+fn added_partitions_count_towards_the_limit_of_a_unit() {
+    let mut script = Script::placed(1);
+    for (name, partitions) in [("a", 1_024), ("b", 1_024), ("c", 1_024), ("d", 1_022), ("e", 1)] {
+        script.change(1, create(name, partitions));
+    }
+    assert_eq!(script.change(1, update("e", 2, OptionsChange::default())), "topic 5");
+    assert!(script.change(1, update("e", 3, OptionsChange::default())).contains("4096 partitions"));
+}
+
+#[test]
+fn copies_and_restores_keep_options_and_added_partitions() {
+    let mut script = Script::placed(1);
+    script.change(1, create("t", 1));
+    script.change(2, update("t", 2, compact()));
+    let state = script.machine.state();
+    let topic = state.topics.get("t").unwrap();
+    let options = TopicOptions { cleanup: Cleanup::Compact, ..TopicOptions::default() };
+    assert_eq!((topic.options, topic.added_partitions), (options, 1));
+    assert_eq!(CatalogState::from_copy(&state.to_copy().unwrap()).unwrap().topics, state.topics);
+
+    let mut restored = Script::placed(1);
+    for _ in 0..2 {
+        assert_eq!(restored.change(0, TopicChange::restore((*state.topics).clone())), "topics restored");
+    }
+    assert_eq!(restored.machine.state().topics, state.topics);
 }
