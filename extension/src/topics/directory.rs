@@ -10,13 +10,14 @@ use afdg_proto::{
         admin::{self, CreateTopicRequest, DeleteTopicRequest, UpdateTopicRequest},
         internal::{AwaitRoutesRequest, ChangeTopicsRequest, change_topics_request::Change},
     },
-    topics::topic_from_wire,
+    topics::{changed_options, topic_from_wire},
 };
 use afdg_router::Router;
 use afdg_types::{
     Epoch, GridError, NodeId, Reason,
     access::TopicUse,
-    topics::{Topic, check_format_version, check_topic_name},
+    topic_options::{OPTIONS_FORMAT_VERSION, TopicOptions, check_options_version},
+    topics::{PartitionId, TOPIC_PARTITIONS_MAX, Topic, check_format_version, check_topic_name},
 };
 use futures::future::join_all;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -75,6 +76,20 @@ impl TopicDirectory {
         Ok(topic)
     }
 
+    /// Returns a partition of `topic`, even one that was just added through another extension. Updates `topic` then.
+    pub(crate) async fn find_partition(
+        &self,
+        topic: &mut Topic,
+        index: u32,
+        until: Instant,
+    ) -> Result<PartitionId, GridError> {
+        if (topic.partitions..TOPIC_PARTITIONS_MAX).contains(&index) {
+            self.catch_up(until).await?;
+            *topic = self.router.routes().topics.with_id(topic.id)?.clone();
+        }
+        topic.partition(index)
+    }
+
     /// Waits until the routes contain all changes of topics so far. Concurrent callers share one request to the catalog.
     pub(crate) async fn catch_up(&self, until: Instant) -> Result<(), GridError> {
         let (called_at, until) = (Instant::now(), region_deadline(until));
@@ -100,9 +115,12 @@ impl TopicDirectory {
         request: CreateTopicRequest,
         until: Instant,
     ) -> Result<Topic, GridError> {
-        let CreateTopicRequest { name, partitions, limits, actor, reason, request_id } = request;
+        let CreateTopicRequest { name, partitions, limits, actor, reason, request_id, options } = request;
         check_topic_name(&name)?;
-        let change = Some(Change::Create(admin::Topic { id: 0, name, partitions, limits }));
+        self.access.check_administer(who)?;
+        let options = self.check_options(options, until).await?;
+        let change =
+            Some(Change::Create(admin::Topic { name, partitions, limits, options, ..Default::default() }));
         self.change(who, ChangeTopicsRequest { actor, reason, request_id, change }, until).await
     }
 
@@ -112,9 +130,15 @@ impl TopicDirectory {
         request: UpdateTopicRequest,
         until: Instant,
     ) -> Result<Topic, GridError> {
-        let UpdateTopicRequest { name, limits, actor, reason } = request;
+        let UpdateTopicRequest { name, limits, actor, reason, options, partitions } = request;
         check_topic_name(&name)?;
-        let change = Some(Change::Update(admin::Topic { name, limits, ..admin::Topic::default() }));
+        self.access.check_administer(who)?;
+        let options = self.check_options(options, until).await?;
+        if partitions != 0 {
+            check_options_version("adding partitions", self.format_version(until).await?)?;
+        }
+        let change =
+            Some(Change::Update(admin::Topic { name, partitions, limits, options, ..Default::default() }));
         self.change(who, ChangeTopicsRequest { actor, reason, request_id: 0, change }, until).await
     }
 
@@ -126,17 +150,46 @@ impl TopicDirectory {
     ) -> Result<Topic, GridError> {
         let DeleteTopicRequest { name, actor, reason, request_id } = request;
         check_topic_name(&name)?;
+        self.access.check_administer(who)?;
         let change = Some(Change::Delete(name));
         self.change(who, ChangeTopicsRequest { actor, reason, request_id, change }, until).await
     }
 
+    /// Returns the options to pass to the catalog. A catalog of an earlier format version would ignore them.
+    async fn check_options(
+        &self,
+        options: Option<admin::TopicOptions>,
+        until: Instant,
+    ) -> Result<Option<admin::TopicOptions>, GridError> {
+        let Some(options) = options.filter(|given| *given != admin::TopicOptions::default()) else {
+            return Ok(None);
+        };
+        if admin::Cleanup::try_from(options.cleanup).is_err() {
+            return Err(GridError::malformed("cleanup", format!("there is no cleanup {}", options.cleanup)));
+        }
+        let (version, default) = (self.format_version(until).await?, TopicOptions::default());
+        // All topics of such a cluster have the defaults already.
+        if version < OPTIONS_FORMAT_VERSION && changed_options(default, options) == default {
+            return Ok(None);
+        }
+        check_options_version("a topic with options such as compaction", version).map(|()| Some(options))
+    }
+
+    /// Returns the cluster's format version. Asks the catalog unless the version already allows options.
+    async fn format_version(&self, until: Instant) -> Result<u32, GridError> {
+        if self.router.routes().format_version < OPTIONS_FORMAT_VERSION {
+            self.catch_up(until).await?;
+        }
+        Ok(self.router.routes().format_version)
+    }
+
+    /// Does not check access.
     async fn change(
         &self,
         who: &Who,
         mut request: ChangeTopicsRequest,
         until: Instant,
     ) -> Result<Topic, GridError> {
-        self.access.check_administer(who)?;
         who.sign(&mut request.actor);
         if request.request_id == 0 {
             request.request_id = self.router.random_u64();

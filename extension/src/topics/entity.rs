@@ -32,7 +32,7 @@ impl<'a> EntitySource<'a> {
         from: (Start, Option<String>),
     ) -> Result<Self, GridError> {
         let index = match from {
-            (Start::Time(_), _) | (_, Some(_)) => {
+            (Start::Time(_) | Start::LatestTime, _) | (_, Some(_)) => {
                 let text =
                     "an entity has neither times nor groups; read from an offset, the beginning or the end";
                 return Err(GridError::malformed("from", text));
@@ -89,7 +89,7 @@ impl Source for EntitySource<'_> {
         Ok(page)
     }
 
-    async fn changed(&self, _: &ReadResponse, _: Instant) {
+    async fn changed(&mut self, _: &ReadResponse, _: Instant) {
         sleep(POLL_EVERY).await;
     }
 }

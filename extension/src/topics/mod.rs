@@ -7,6 +7,7 @@ mod page;
 mod partition;
 mod publish;
 mod read;
+mod read_ahead;
 mod service;
 mod unread;
 

@@ -44,7 +44,9 @@ impl Page {
     /// Adds the records of stored batches, as far as they fit.
     pub(super) fn with_batches(mut self, batches: Bytes) -> Result<Self, BatchError> {
         for batch in Batches(batches) {
-            for record in batch?.records()? {
+            let batch = batch?;
+            self.response.records.reserve(PARTS_MAX.min(batch.count().min(self.records_max) as usize));
+            for record in batch.records()? {
                 let record = record?;
                 if record.offset >= self.response.next_offset && !self.push(to_wire(record)) {
                     return Ok(self);
@@ -58,6 +60,12 @@ impl Page {
     pub(super) fn is_enough(&self, bytes_min: u32) -> bool {
         let is_cut = self.has_all_records() || self.response.next_offset < self.response.end_offset;
         self.parts > 0 && (is_cut || self.bytes >= bytes_min.min(self.bytes_max) as usize)
+    }
+
+    /// Returns the offset after a page of at least `bytes_min` bytes, if the partition has more records.
+    pub(super) fn continuation(&self, bytes_min: usize) -> Option<u64> {
+        let ReadResponse { next_offset, end_offset, .. } = self.response;
+        (self.bytes >= bytes_min && next_offset < end_offset).then_some(next_offset)
     }
 
     pub(super) fn into_response(self) -> ReadResponse {

@@ -23,7 +23,7 @@ pub(super) async fn publish(
     let hashes: Vec<_> = records.iter().filter_map(|record| record.key.as_deref()).map(key_hash).collect();
     // Before any wait, because decoded records can be many times larger than their batch.
     let batch = encode(records, producer, router.now_ms())?;
-    let topic = directory.find(&topic, deadline).await?;
+    let mut topic = directory.find(&topic, deadline).await?;
     let mut by_key = hashes.into_iter().map(|hash| hash % topic.partitions);
     let partition = match (partition, by_key.next()) {
         (Some(index), _) => index,
@@ -33,16 +33,16 @@ pub(super) async fn publish(
                 "the keys belong to different partitions; send a request for each key, or set 'partition'";
             return Err(GridError::malformed("records", text));
         }
-        // A producer's repeat has to reach the same partition.
-        (None, None) => {
-            (producer.map_or_else(|| router.random_u64(), |producer| producer.id)
-                % u64::from(topic.partitions)) as u32
-        }
+        (None, None) => match producer {
+            // A repeat has to reach the same partition, even if partitions were added meanwhile.
+            Some(producer) => (producer.id % u64::from(topic.partitions - topic.added_partitions)) as u32,
+            None => (router.random_u64() % u64::from(topic.partitions)) as u32,
+        },
     };
-    Ok(PublishResponse {
-        partition,
-        offset: router.append(topic.partition(partition)?, batch, deadline).await?,
-    })
+    let id = directory.find_partition(&mut topic, partition, deadline).await?;
+    // The batch is not compressed, so this costs less than its encoding did, and needs no other thread.
+    let batch = batch.admit(&topic.options, router.now_ms())?;
+    Ok(PublishResponse { partition, offset: router.append(id, batch, deadline).await? })
 }
 
 fn check_producer(v1::Producer { id, epoch, sequence }: v1::Producer) -> Result<Producer, GridError> {

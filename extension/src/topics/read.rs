@@ -1,6 +1,6 @@
 //! `afdg.v1.Topics/Read`: loads records, and waits if there are too few.
 //!
-//! Loading needs a permit, and a waiting read holds neither a permit nor records. So the memory stays bounded when one
+//! Loading needs a permit, and a waiting read holds no permit and few records. So the memory stays bounded when one
 //! batch wakes thousands of readers.
 
 use super::{
@@ -8,6 +8,7 @@ use super::{
     entity::EntitySource,
     page::Page,
     partition::{Decoder, PartitionSource},
+    read_ahead::ReadAhead,
 };
 use crate::{access::Who, admin::region_questions::bounded, caller::deadline_of};
 use afdg_proto::pb::v1::{
@@ -58,12 +59,13 @@ pub(super) trait Source {
     /// Returns the records that fit into a page like `empty`.
     async fn load(&mut self, empty: &Page, deadline: Instant) -> Result<Page, GridError>;
     /// Waits until a load may have another result than `last`.
-    async fn changed(&self, last: &ReadResponse, deadline: Instant);
+    async fn changed(&mut self, last: &ReadResponse, deadline: Instant);
 }
 
 pub(super) struct Readers {
     directory: TopicDirectory,
     decoder: Decoder,
+    ahead: ReadAhead,
     /// The semaphores are never closed.
     loading: Semaphore,
     loading_by_region: Mutex<BTreeMap<Option<RegionId>, Share>>,
@@ -90,6 +92,7 @@ impl Readers {
         Self {
             directory,
             decoder: Decoder::new(threads),
+            ahead: ReadAhead::new(),
             loading: Semaphore::new(LOADING_MAX),
             loading_by_region: Mutex::default(),
             waiting: Semaphore::new(WAITING_MAX),
@@ -107,12 +110,21 @@ impl Readers {
         let from = start_of(request.from)?;
         match request.source {
             Some(read_request::Source::Partition(wanted)) => {
-                let topic = self
+                let mut topic = self
                     .directory
                     .find_readable(who, &wanted.topic, request.topic_id, limits.deadline)
                     .await?;
-                let source =
-                    PartitionSource::new(&self.directory, &self.decoder, who, topic, wanted.partition, from)?;
+                let partition =
+                    self.directory.find_partition(&mut topic, wanted.partition, limits.deadline).await?;
+                let source = PartitionSource::new(
+                    &self.directory,
+                    &self.decoder,
+                    &self.ahead,
+                    who,
+                    topic,
+                    partition,
+                    from,
+                );
                 self.read_from(source, limits).await
             }
             Some(read_request::Source::Entity(wanted)) => {

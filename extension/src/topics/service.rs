@@ -85,16 +85,17 @@ impl TopicsService {
         }
         let mut offsets = Offsets::new();
         for position in request.positions {
-            let topic =
+            let mut topic =
                 self.directory.find_readable(who, &position.topic, position.topic_id, deadline).await?;
-            let id = topic.partition(position.partition)?;
+            let id = self.directory.find_partition(&mut topic, position.partition, deadline).await?;
             // Kafka's clients read the same positions as signed numbers.
             i64::try_from(position.offset)
                 .map_err(|_| GridError::malformed("offset", "an offset must be below 2^63"))?;
             offsets.insert((id.topic, id.index), Committed::at(position.offset));
         }
         let commit = afdg_groups::CommitRequest::without_membership(offsets);
-        Groups::new(router.clone()).until(deadline).commit(&request.group, commit).await?;
+        let committed = Groups::new(router.clone()).until(deadline).commit(&request.group, commit).await;
+        committed.inspect_err(|error| access.metrics.refused_commits.report(&request.group, error))?;
         Ok(CommitResponse {})
     }
 }

@@ -2,5 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // Helpers of tests count as tests.
 
+mod compaction;
+mod definitions;
 mod grpc;
 mod kafka;

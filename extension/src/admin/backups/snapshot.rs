@@ -27,7 +27,8 @@ use afdg_proto::{
 use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_leader};
 use afdg_types::{
-    CallError, GridError, NodeId, Reason, RegionId, SLOTS, Slot, SlotSet, topics::TOPICS_FORMAT_VERSION,
+    CallError, GridError, NodeId, Reason, RegionId, SLOTS, Slot, SlotSet,
+    topic_options::OPTIONS_FORMAT_VERSION, topics::TOPICS_FORMAT_VERSION,
 };
 use futures::future::{join_all, try_join_all};
 use std::{
@@ -158,6 +159,12 @@ async fn read_topics(
     let topics = catalog.read_topics(until.saturating_duration_since(Instant::now())).await?;
     if topics.last_id > 0 && request.format_version < TOPICS_FORMAT_VERSION {
         let text = "the cluster has topics, which this version of afdg would leave out; use a newer one";
+        return Err(GridError::new(Reason::InvalidRequest, text));
+    }
+    let has_additions =
+        topics.topics.iter().any(|topic| topic.options.is_some() || topic.added_partitions > 0);
+    if has_additions && request.format_version < OPTIONS_FORMAT_VERSION {
+        let text = "topics have options or added partitions, which this version of afdg would leave out; use a newer one";
         return Err(GridError::new(Reason::InvalidRequest, text));
     }
     Ok((topics.last_id > 0).then_some(topics))

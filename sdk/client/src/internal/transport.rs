@@ -46,6 +46,8 @@ pub fn transport(address: &str, tls: Option<&Path>, has_token: bool) -> Result<E
         .tcp_nodelay(true)
         .initial_stream_window_size(8 * 1024 * 1024)
         .initial_connection_window_size(16 * 1024 * 1024)
+        // With the default of 16 KiB, a page of records takes 64 system calls on each side.
+        .max_frame_size(256 * 1024)
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE))
 }
