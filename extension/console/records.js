@@ -18,6 +18,8 @@ const BINARY_BYTES_MAX = 24;
 /** Headers of the records that agents publish. */
 const [TYPE_HEADER, MESSAGE_HEADER] = ["afdg-agent-type", "afdg-message"];
 
+export const isCompacted = ({ options }) => options?.cleanup.startsWith("CLEANUP_COMPACT");
+
 /** Returns a panel for the partition `chosen`, or for all. `describe` returns the state of the topic. */
 export function recordsPanel(describe, chosen) {
   const tails = new Map();
@@ -42,6 +44,8 @@ export function recordsPanel(describe, chosen) {
     const retained = (state) =>
       BigInt(state.end_offset) - BigInt(state.first_offset) - BigInt(state.skipped_offsets);
     const hasOlder = filled.reduce((sum, state) => sum + retained(state), 0n) > rows.length;
+    // The offsets of a compacted topic can lack records.
+    const older = isCompacted(topic) ? "There may be older records." : "There are older records.";
     return [
       silent > 0 && notice("warn", `Incomplete: no answer from ${plural(silent, "partition")}.`),
       chosen !== undefined &&
@@ -50,7 +54,7 @@ export function recordsPanel(describe, chosen) {
         detail(`From ${found.length} of the partitions. Select another one to see its records.`),
       found.some(({ isCut }) => isCut) && detail("Partitions with large records show only their last one."),
       recordTable(rows, silent === 0 && "No records."),
-      hasOlder && detail("There are older records. 'afdg topic read' prints them."),
+      hasOlder && detail(`${older} 'afdg topic read' prints them.`),
     ];
   });
 }

@@ -20,7 +20,9 @@ from local_grid import SERVERS, LocalGrid, argument_parser, field, wait_until
 from tools import ROOT, install_once
 
 UPGRADE = ["cluster", "upgrade", "--reason=test"]
-# Needs the newest format version, 9.
+# Needs the newest format version, 10.
+COMPACT = ["topic", "create", "totals", "--compact", "--reason=test"]
+# Needs format version 9.
 SPLIT = ["region", "split", "1", "--reason=test"]
 # Needs format version 8.
 PAUSE = ["agent", "pause", "counter.v1.Counter/paused", "--reason=test"]
@@ -103,11 +105,12 @@ def change_versions(grid, earlier, current, same_format):
         return
     wait_until("an upgrade is offered", lambda: "afdg cluster upgrade" in grid.execute("status").stdout)
     grid.output("backup", "create", grid.folder / "backups")
-    refused = grid.execute(*SPLIT)
+    refused = grid.execute(*COMPACT)
     assert refused.returncode != 0 and "cluster upgrade" in " ".join(refused.stderr.split()), refused
     print(grid.output(*UPGRADE), end="")
     grid.output(*PAUSE)
     grid.output(*CREATE_TOPIC)
+    grid.output(*COMPACT)
     grid.output("topic", "publish", "events", "upgraded")
     # The catalog refuses a split while a node is suspect.
     wait_until("the split is accepted", lambda: grid.run(*SPLIT))
@@ -115,6 +118,7 @@ def change_versions(grid, earlier, current, same_format):
     # The servers now read logs and rows with both format versions.
     roll(grid, current)
     assert grid.output("topic", "read", "events").count("upgraded") == 1
+    assert json.loads(grid.output("topic", "describe", "totals", "-ojson"))["topic"]["cleanup"] == "compact"
     assert "is paused" in " ".join(grid.execute("call", PAUSE[2], "Get").stderr.split())
 
 

@@ -1,16 +1,24 @@
 //! `afdg topic create`, `afdg topic update` and `afdg topic delete`.
 
-use super::{limits::LimitArgs, retry::retry, show};
+use super::{
+    limits::LimitArgs,
+    options::{self, OptionArgs},
+    retry::retry,
+    show,
+};
 use crate::{
+    admin::status,
     arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client, Purpose},
     failure::usage,
     output::Output,
 };
-use afdg_proto::pb::admin::{CreateTopicRequest, DeleteTopicRequest, Topic, TopicLimits, UpdateTopicRequest};
+use afdg_proto::pb::admin::{
+    Cleanup, CreateTopicRequest, DeleteTopicRequest, Topic, TopicLimits, TopicOptions, UpdateTopicRequest,
+};
 use afdg_runtime::{Entropy, SystemEntropy};
-use afdg_types::topics::TOPIC_PARTITIONS_MAX;
-use anyhow::Context;
+use afdg_types::{topic_options::OPTIONS_FORMAT_VERSION, topics::TOPIC_PARTITIONS_MAX};
+use anyhow::{Context, ensure};
 use clap::Args;
 
 #[derive(Args, Debug)]
@@ -18,11 +26,13 @@ use clap::Args;
 pub struct CreateArgs {
     /// Name of letters, digits, '.', '_' and '-'
     name: String,
-    /// Number of partitions; can't be changed later [default: 64, or `bootstrap.regions` if set]
+    /// Number of partitions; can't decrease later [default: 64, or `bootstrap.regions` if set]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=i64::from(TOPIC_PARTITIONS_MAX)))]
     partitions: Option<u32>,
     #[command(flatten)]
     limits: LimitArgs,
+    #[command(flatten)]
+    options: OptionArgs,
     #[command(flatten)]
     actor: ActorArgs,
     #[command(flatten)]
@@ -35,14 +45,31 @@ pub struct CreateArgs {
 pub struct UpdateArgs {
     /// Name of the topic
     topic: String,
+    /// Add partitions up to this number; keys then map to other partitions, and old records stay where they are
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=i64::from(TOPIC_PARTITIONS_MAX)))]
+    partitions: Option<u32>,
     #[command(flatten)]
-    limits: LimitArgs,
+    changes: TopicChangeArgs,
     #[command(flatten)]
     actor: ActorArgs,
     #[command(flatten)]
     endpoint: EndpointArgs,
     #[command(flatten)]
     output: OutputArgs,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+struct TopicChangeArgs {
+    #[command(flatten)]
+    limits: LimitArgs,
+    #[command(flatten)]
+    options: OptionArgs,
+    /// Stop compacting
+    #[arg(long, conflicts_with = "compact")]
+    no_compact: bool,
+    /// Keep the times that producers give their records
+    #[arg(long, conflicts_with = "append_times")]
+    no_append_times: bool,
 }
 
 #[derive(Args, Debug)]
@@ -59,30 +86,75 @@ pub struct DeleteArgs {
 
 pub async fn create(args: CreateArgs, output: &mut Output) -> anyhow::Result<()> {
     let (actor, reason) = args.actor.checked()?;
+    if args.options.has_compaction_times() && !args.options.compact {
+        return usage("--compact-after, --compact-within and --retain-tombstones need --compact");
+    }
+    let mut limits = args.limits.into();
+    let options = Some(args.options.into_wire(&mut limits)).filter(|given| *given != TopicOptions::default());
     let request = CreateTopicRequest {
         name: args.name,
         partitions: args.partitions.unwrap_or(0),
-        limits: Some(args.limits.into()),
+        limits: Some(limits),
+        options,
         actor,
         reason,
         request_id: SystemEntropy.random_u64(),
     };
     let client = Client::connect(&args.endpoint).await?;
+    if options.is_some() {
+        check_version(&client).await?;
+    }
     let created =
         retry(Purpose::Change, &request, async |request| client.topics_admin().create_topic(request).await);
     print(created.await.context("can't create the topic")?.topic, args.output, output)
 }
 
 pub async fn update(args: UpdateArgs, output: &mut Output) -> anyhow::Result<()> {
-    let ((actor, reason), limits) = (args.actor.checked()?, args.limits.into());
-    if limits == TopicLimits::default() {
-        return usage("nothing to change; give --retain, --retain-bytes or --bytes-max");
+    let (actor, reason) = args.actor.checked()?;
+    let (limits, options) = changes(args.changes, false);
+    if limits == TopicLimits::default() && options.is_none() && args.partitions.is_none() {
+        return usage("nothing to change; give a flag such as --retain, --compact or --partitions");
     }
-    let request = UpdateTopicRequest { name: args.topic, limits: Some(limits), actor, reason };
-    let updated = Client::connect(&args.endpoint).await?.topics_admin().update_topic(request).await;
+    let client = Client::connect(&args.endpoint).await?;
+    let old = show::fetch(&client).await?.into_iter().find(|topic| topic.name == args.topic);
+    let (limits, options) =
+        changes(args.changes, old.is_some_and(|old| !options::of(&old).cleanup.deletes()));
+    if options.is_some() || args.partitions.is_some() {
+        check_version(&client).await?;
+    }
+    let partitions = args.partitions.unwrap_or(0);
+    let request =
+        UpdateTopicRequest { name: args.topic, limits: Some(limits), actor, reason, options, partitions };
+    let updated = client.topics_admin().update_topic(request).await;
     let updated =
         updated.map_err(|status| CallFailure::of_change(&status)).context("can't update the topic")?;
     print(updated.into_inner().topic, args.output, output)
+}
+
+/// Returns the limits and options to send, for a topic that `ignores_retention` so far or not.
+fn changes(args: TopicChangeArgs, ignores_retention: bool) -> (TopicLimits, Option<TopicOptions>) {
+    let (mut limits, mut given) = (TopicLimits::from(args.limits), args.options);
+    // The ignored limits were not shown, so they must not begin to apply.
+    given.compact |= ignores_retention && (args.no_compact || options::sets_retention(limits));
+    let mut options = given.into_wire(&mut limits);
+    if args.no_compact {
+        options.set_cleanup(Cleanup::Delete);
+    }
+    if args.no_append_times {
+        options.append_times = Some(false);
+    }
+    (limits, Some(options).filter(|options| *options != TopicOptions::default()))
+}
+
+/// Checks that the cluster knows options and added partitions. An extension of an earlier version would ignore them.
+async fn check_version(client: &Client) -> anyhow::Result<()> {
+    let version = status::fetch(client).await?.format_version;
+    ensure!(
+        version >= OPTIONS_FORMAT_VERSION,
+        "options of topics and added partitions need format version {OPTIONS_FORMAT_VERSION}, and the cluster has \
+         {version}: update all servers, then run 'afdg cluster upgrade'"
+    );
+    Ok(())
 }
 
 pub async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<()> {
@@ -111,6 +183,6 @@ fn print(topic: Option<Topic>, format: OutputArgs, output: &mut Output) -> anyho
     let topic = topic.unwrap_or_default();
     match format.output {
         Format::Json => Ok(output.json(&show::as_json(&topic))?),
-        Format::Table => Ok(output.table(&show::table(&[topic]))?),
+        Format::Table => Ok(show::print_definition(&topic, output)?),
     }
 }

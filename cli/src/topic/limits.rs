@@ -28,13 +28,18 @@ impl From<LimitArgs> for TopicLimits {
 
 /// Formats the limits in the order of [`LimitArgs`].
 pub fn texts(limits: TopicLimits) -> [String; 3] {
-    let time = |ms: u64| {
-        let mut units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")].into_iter();
-        let (length, unit) = units.find(|(length, _)| ms.is_multiple_of(*length)).unwrap_or((1, "ms"));
-        format!("{}{unit}", ms / length)
-    };
     let size = |size: Option<u64>| size.map_or(UNLIMITED.to_owned(), bytes);
-    [limits.retain_ms.map_or(FOREVER.to_owned(), time), size(limits.retain_bytes), size(limits.bytes_max)]
+    [
+        limits.retain_ms.map_or(FOREVER.to_owned(), time_text),
+        size(limits.retain_bytes),
+        size(limits.bytes_max),
+    ]
+}
+
+pub fn time_text(ms: u64) -> String {
+    let mut units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")].into_iter();
+    let (length, unit) = units.find(|(length, _)| ms > 0 && ms.is_multiple_of(*length)).unwrap_or((1, "ms"));
+    format!("{}{unit}", ms / length)
 }
 
 fn parse_time(text: &str) -> Result<u64, String> {
@@ -46,7 +51,7 @@ fn parse_time(text: &str) -> Result<u64, String> {
         .map_err(|error| format!("{error}; '{FOREVER}' sets no limit"))
 }
 
-fn parse_size(text: &str) -> Result<u64, String> {
+pub fn parse_size(text: &str) -> Result<u64, String> {
     if text == UNLIMITED {
         return Ok(0);
     }

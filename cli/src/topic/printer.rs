@@ -61,6 +61,7 @@ impl<'a> Printer<'a> {
     pub fn print(&mut self, partition: Option<u32>, record: &Record) -> io::Result<()> {
         self.printed += 1;
         let (key, value, offset) = (Shown::of(record.key.as_deref()), self.value_of(record), record.offset);
+        let is_tombstone = record.key.is_some() && record.value.is_none();
         match (self.format, partition) {
             (Format::Table, None) => self.output.line(format_args!("{offset}: {}", value.into_text())),
             (Format::Json, None) => self.output.line(value.into_line(json!({ "offset": offset }))),
@@ -68,14 +69,9 @@ impl<'a> Printer<'a> {
                 if self.printed == 1 {
                     self.row(["PARTITION", "OFFSET", "TIME", "KEY", "VALUE"].map(str::to_owned))?;
                 }
+                let value = if is_tombstone { "(tombstone)".to_owned() } else { value.into_text() };
                 let time = record.time_ms.try_into().map_or("-".to_owned(), utc);
-                self.row([
-                    partition.to_string(),
-                    offset.to_string(),
-                    time,
-                    key.into_text(),
-                    value.into_text(),
-                ])
+                self.row([partition.to_string(), offset.to_string(), time, key.into_text(), value])
             }
             (Format::Json, Some(partition)) => {
                 let headers: Value = record
@@ -85,9 +81,13 @@ impl<'a> Printer<'a> {
                         Shown::of(header.value.as_deref()).add_to(json!({ "name": header.name }), "value")
                     })
                     .collect();
-                let fields = json!({
+                let mut fields = json!({
                     "partition": partition, "offset": offset, "time_ms": record.time_ms, "headers": headers,
                 });
+                // The value alone looks like the JSON `null`.
+                if is_tombstone {
+                    fields["tombstone"] = true.into();
+                }
                 self.output.line(value.into_line(key.add_to(fields, "key")))
             }
         }

@@ -1,11 +1,11 @@
 //! `afdg topic publish`. Each run is a new producer, so its retries store no record twice.
 
-use super::{retry::retry, screening::Screening, show};
+use super::{options, retry::retry, screening::Screening, show};
 use crate::{
     admin::grouped,
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client, Purpose},
-    failure::{Usage, tell, tell_prose},
+    failure::{Usage, tell, tell_prose, usage},
     output::Output,
 };
 use afdg_proto::pb::v1::{Producer, PublishRequest, PublishResponse, Record, RecordHeader};
@@ -24,6 +24,8 @@ use std::{collections::BTreeMap, io::IsTerminal};
 const PENDING_BYTES_MAX: usize = 512 * 1024;
 /// Upper bound of the size that a batch adds to a record.
 const RECORD_OVERHEAD_BYTES: usize = 16;
+/// Size of a batch without its records.
+const BATCH_OVERHEAD_BYTES: usize = 61;
 
 #[derive(Args, Debug)]
 #[command(after_help = r#"Each record is stored once, even if a server fails meanwhile. Records with the
@@ -34,7 +36,8 @@ lines are dropped, and with --key-separator also lines of only separators.
 
 Examples:
   afdg topic publish orders --key o1 '{"cents":500}'
-  afdg topic publish orders --key-separator , < orders.csv"#)]
+  afdg topic publish orders --key-separator , < orders.csv
+  afdg topic publish totals --tombstone ann bob"#)]
 pub struct PublishArgs {
     /// Name of the topic
     topic: String,
@@ -47,6 +50,9 @@ pub struct PublishArgs {
     /// Split each value into a key and a value where this text first occurs
     #[arg(long, value_name = "TEXT", conflicts_with = "key", value_parser = NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
+    /// Delete keys from a compacted topic: publish --key, or each VALUE or line, as a key without a value
+    #[arg(long, conflicts_with = "key_separator")]
+    tombstone: bool,
     /// Split standard input at line feeds only, and change no other byte; for binary records
     #[arg(long)]
     raw: bool,
@@ -68,14 +74,19 @@ fn parse_header(text: &str) -> Result<RecordHeader, &'static str> {
 }
 
 pub async fn run(args: PublishArgs, output: &mut Output) -> anyhow::Result<()> {
+    if args.tombstone && args.key.is_some() && !args.values.is_empty() {
+        return usage("a tombstone has no value; give either --key, or the keys as arguments");
+    }
     let client = Client::connect(&args.endpoint).await?;
     let topic = show::find(&client, &args.topic, args.partition).await?;
+    let batch_bytes_max = options::of(&topic).batch_bytes_max as usize;
     let mut publisher = Publisher {
         args: &args,
         client,
         id: SystemEntropy.random_u64() >> 1,
         pending: BTreeMap::new(),
         pending_bytes: 0,
+        pending_bytes_max: PENDING_BYTES_MAX.min(batch_bytes_max.saturating_sub(BATCH_OVERHEAD_BYTES)),
         published: vec![0; topic.partitions as usize],
         first: None,
     };
@@ -115,6 +126,7 @@ struct Publisher<'a> {
     /// By partition.
     pending: BTreeMap<u32, Vec<Record>>,
     pending_bytes: usize,
+    pending_bytes_max: usize,
     /// Number of acknowledged records of each partition.
     published: Vec<u64>,
     first: Option<PublishResponse>,
@@ -122,7 +134,9 @@ struct Publisher<'a> {
 
 impl Publisher<'_> {
     async fn publish_all(&mut self) -> anyhow::Result<()> {
-        if self.args.values.is_empty() || self.args.values == ["-"] {
+        if let Some(key) = self.args.key.as_ref().filter(|_| self.args.tombstone) {
+            self.push(key.as_bytes(), "key", 1).await?;
+        } else if self.args.values.is_empty() || self.args.values == ["-"] {
             self.push_lines().await?;
         } else {
             for (number, value) in (1..).zip(&self.args.values) {
@@ -169,7 +183,7 @@ impl Publisher<'_> {
     async fn push(&mut self, text: &[u8], noun: &str, number: u64) -> anyhow::Result<()> {
         let record = self.record_of(text);
         let bytes = record.as_ref().map_or(0, Message::encoded_len) + RECORD_OVERHEAD_BYTES;
-        if record.is_err() || self.pending_bytes + bytes > PENDING_BYTES_MAX {
+        if record.is_err() || self.pending_bytes + bytes > self.pending_bytes_max {
             self.flush().await?;
         }
         let record = record.map_err(|problem| Usage(format!("{noun} {number} {problem}")))?;
@@ -185,14 +199,15 @@ impl Publisher<'_> {
             return Err(format!("has more than {RECORD_BYTES_MAX} bytes, the maximum of a record"));
         }
         let (key, value) = match &self.args.key_separator {
-            None => (self.args.key.as_deref().map(str::as_bytes), text),
+            None if self.args.tombstone => (Some(text), None),
+            None => (self.args.key.as_deref().map(str::as_bytes), Some(text)),
             Some(separator) => {
                 let at = text.windows(separator.len()).position(|part| part == separator.as_bytes());
                 let at = at.ok_or_else(|| format!("lacks the key separator '{separator}'"))?;
-                (Some(&text[..at]), &text[at + separator.len()..])
+                (Some(&text[..at]), Some(&text[at + separator.len()..]))
             }
         };
-        let [key, value] = [key, Some(value)].map(|part| part.map(Bytes::copy_from_slice));
+        let [key, value] = [key, value].map(|part| part.map(Bytes::copy_from_slice));
         Ok(Record { key, value, headers: self.args.headers.clone(), ..Record::default() })
     }
 

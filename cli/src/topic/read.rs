@@ -115,6 +115,8 @@ struct Cursor {
     /// The end in the first response. A read that does not wait stops there, however fast records are published.
     end_offset: Option<u64>,
     has_backlog: bool,
+    /// The partition was added during the read, so all its records are new.
+    is_added: bool,
     /// Offset after the printed records, until it is committed.
     uncommitted: Option<u64>,
 }
@@ -162,11 +164,17 @@ impl<'a> Reader<'a> {
                 None => fetches.next().await,
             };
             let Some(fetched) = fetched else { break };
-            let index = self.receive(fetched?);
+            let fetched = fetched?;
+            let partitions = if self.args.partition.is_some() { 0 } else { fetched.1.partitions };
+            let index = self.receive(fetched);
             while self.wanted() > 0 && self.print_next(index)? {
                 printed_at = Instant::now();
             }
             fetches.push(self.fetch(index, WAIT_MS));
+            for partition in self.cursors.len() as u32..partitions {
+                self.cursors.push(Cursor { partition, is_added: true, ..Cursor::default() });
+                fetches.push(self.fetch(partition as usize, WAIT_MS));
+            }
         }
         Ok(())
     }
@@ -206,7 +214,8 @@ impl<'a> Reader<'a> {
                 Source::Partition(TopicPartition { topic: args.topic.clone(), partition: cursor.partition })
             }
         };
-        let from = match cursor.next_offset.map_or(args.from, Start::Offset) {
+        let first = if cursor.is_added { Start::Beginning } else { args.from };
+        let from = match cursor.next_offset.map_or(first, Start::Offset) {
             Start::Beginning => From::Edge(Edge::Beginning.into()),
             Start::End => From::Edge(Edge::End.into()),
             Start::Offset(offset) => From::Offset(offset),

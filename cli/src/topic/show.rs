@@ -1,6 +1,6 @@
 //! `afdg topic list` and `afdg topic describe`.
 
-use super::limits;
+use super::{limits, options};
 use crate::{
     admin::{bytes, grouped, response_of_read},
     arguments::{EndpointArgs, Format, OutputArgs},
@@ -8,9 +8,10 @@ use crate::{
     failure::usage,
     output::{Output, Table},
 };
-use afdg_proto::pb::admin::{DescribeTopicRequest, ListTopicsRequest, PartitionState, Topic};
+use afdg_proto::pb::admin::{DescribeTopicRequest, ListTopicsRequest, PartitionState, Topic, TopicLimits};
 use clap::Args;
 use serde_json::{Value, json};
+use std::io;
 
 #[derive(Args, Debug)]
 pub struct ListArgs {
@@ -85,8 +86,10 @@ pub async fn print_partitions(
         let partitions: Vec<_> = partitions.iter().map(partition_as_json).collect();
         output.json(&json!({ "topic": as_json(&topic), "partitions": partitions }))?;
     } else {
+        // Compaction leaves offsets without a record.
+        let count = if options::of(&topic).cleanup.compacts() { "#OFFSETS" } else { "#RECORDS" };
         let mut states =
-            Table::new(&["#PARTITION", "#REGION", "#FIRST OFFSET", "#END OFFSET", "#RECORDS", "#SIZE"]);
+            Table::new(&["#PARTITION", "#REGION", "#FIRST OFFSET", "#END OFFSET", count, "#SIZE"]);
         for state in &partitions {
             let (first, end) = (state.first_offset, state.end_offset);
             let values = [
@@ -98,7 +101,7 @@ pub async fn print_partitions(
             let values = values.map(|value| if state.problem.is_empty() { value } else { "?".to_owned() });
             states.row([state.partition.to_string(), state.region.to_string()].into_iter().chain(values));
         }
-        output.table(&table(&[topic]))?;
+        print_definition(&topic, output)?;
         output.line("")?;
         output.table(&states)?;
     }
@@ -108,20 +111,41 @@ pub async fn print_partitions(
     }
 }
 
-pub fn table(topics: &[Topic]) -> Table {
-    let mut table = Table::new(&["TOPIC", "#PARTITIONS", "#RETAIN", "#RETAIN BYTES", "#BYTES MAX"]);
+pub fn print_definition(topic: &Topic, output: &mut Output) -> io::Result<()> {
+    output.table(&table(std::slice::from_ref(topic)))?;
+    let lines = options::lines(topic);
+    if !lines.is_empty() {
+        output.line("")?;
+    }
+    lines.into_iter().try_for_each(|line| output.line(line))
+}
+
+/// Shows the limits that apply. The last column appears only if a topic is compacted.
+fn table(topics: &[Topic]) -> Table {
+    let headings = ["TOPIC", "#PARTITIONS", "#RETAIN", "#RETAIN BYTES", "#BYTES MAX", "COMPACT"];
+    let has_compacted = topics.iter().any(|topic| options::of(topic).cleanup.compacts());
+    let mut table = Table::new(&headings[..headings.len() - usize::from(!has_compacted)]);
     for topic in topics {
-        let limits = limits::texts(topic.limits.unwrap_or_default());
-        table.row([topic.name.clone(), topic.partitions.to_string()].into_iter().chain(limits));
+        let (cleanup, mut limits) = (options::of(topic).cleanup, topic.limits.unwrap_or_default());
+        if !cleanup.deletes() {
+            limits = TopicLimits { retain_ms: None, retain_bytes: None, ..limits };
+        }
+        let compact = has_compacted.then(|| if cleanup.compacts() { "yes" } else { "no" }.to_owned());
+        let first = [topic.name.clone(), topic.partitions.to_string()];
+        table.row(first.into_iter().chain(limits::texts(limits)).chain(compact));
     }
     table
 }
 
 pub fn as_json(topic: &Topic) -> Value {
-    let limits = topic.limits.unwrap_or_default();
+    let (limits, options) = (topic.limits.unwrap_or_default(), options::of(topic));
     json!({
         "id": topic.id, "name": topic.name, "partitions": topic.partitions,
         "retain_ms": limits.retain_ms, "retain_bytes": limits.retain_bytes, "bytes_max": limits.bytes_max,
+        "cleanup": options::cleanup_name(options.cleanup), "compact_after_ms": options.compact_after_ms,
+        "compact_within_ms": options.compact_within_ms, "tombstone_retain_ms": options.tombstone_retain_ms,
+        "append_times": options.append_times, "batch_bytes_max": options.batch_bytes_max,
+        "added_partitions": topic.added_partitions,
     })
 }
 

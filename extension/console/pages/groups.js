@@ -9,8 +9,13 @@ import { badge, detail, failure, figures, link, muted, table } from "../widgets.
 const TONES = { stable: "good", empty: "plain" };
 
 const stateBadge = ({ state }) => badge(state, TONES[state] ?? "warn");
-const lagOf = ({ lag }) => (lag === undefined ? muted("unknown") : count(lag));
 const topicLink = (topic) => link(topic, "topic", { topic });
+
+function lagOf({ lag, lag_without_offset }) {
+  if (lag === undefined) return muted("unknown");
+  if (!Number(lag_without_offset)) return count(lag);
+  return [count(lag), detail(`${count(lag_without_offset)} in partitions without an offset`)];
+}
 
 /** Returns a panel with all groups, or with those of a topic and their lag in it. */
 export function groupsPanel(topic) {
@@ -51,8 +56,8 @@ function summary({ group, generation }) {
   });
 }
 
-function positionTable({ positions }) {
-  return table(
+function positionTable({ positions, more_positions }) {
+  const shown = table(
     positions,
     { key: (row) => `${row.topic}/${row.partition}`, none: "The group has no offsets yet." },
     {
@@ -64,6 +69,10 @@ function positionTable({ positions }) {
       Member: (row) => (row.member_id ? h("code", {}, row.member_id) : muted("none")),
     },
   );
+  return [
+    shown,
+    more_positions > 0 && detail(`And ${count(more_positions)} more. 'afdg group describe' prints them.`),
+  ];
 }
 
 function partitionLag(row) {

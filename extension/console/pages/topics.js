@@ -3,7 +3,7 @@
 import { read } from "../api.js";
 import { count, duration, size } from "../format.js";
 import { ifEmpty, pageOf, pager, panel } from "../live.js";
-import { recordsPanel } from "../records.js";
+import { isCompacted, recordsPanel } from "../records.js";
 import { badge, columns, failure, figures, filterForm, link, muted, table } from "../widgets.js";
 import { groupsPanel } from "./groups.js";
 
@@ -53,13 +53,21 @@ async function topicTable(filter, token) {
 }
 
 function summary(state) {
-  const { bytes_max } = state.topic.limits;
+  const { limits, options } = state.topic;
   return figures({
     Records: totalRecords(state),
     Size: totalSize(state),
     Partitions: count(state.topic.partitions),
     Retention: retention(state),
-    "Size limit of a partition": bytes_max ? size(bytes_max) : "none",
+    "Size limit of a partition": limits.bytes_max ? size(limits.bytes_max) : "none",
+    ...(isCompacted(state.topic) && {
+      Compaction: `after ${duration(options.compact_after_ms)}, within ${duration(options.compact_within_ms)}`,
+      "Retention of tombstones": duration(options.tombstone_retain_ms),
+    }),
+    ...(options && {
+      "Time of records": options.append_times ? "arrival" : "producer's",
+      "Size limit of a batch": size(options.batch_bytes_max),
+    }),
   });
 }
 
@@ -79,9 +87,11 @@ function partitionTable({ topic, partitions }) {
   );
 }
 
-function totalRecords({ partitions }) {
+function totalRecords({ topic, partitions }) {
   const records = (row) => BigInt(row.end_offset) - BigInt(row.first_offset) - BigInt(row.skipped_offsets);
-  return total(partitions, records, count);
+  return total(partitions, records, (sum) =>
+    isCompacted(topic) && sum > 1n ? `≤ ${count(sum)}` : count(sum),
+  );
 }
 
 function totalSize({ topic, partitions }) {
@@ -102,5 +112,7 @@ function fullBadge({ limits }, partitions) {
 function retention({ topic }) {
   const { retain_ms, retain_bytes } = topic.limits;
   const limits = [retain_ms && duration(retain_ms), retain_bytes && `${size(retain_bytes)} per partition`];
-  return limits.filter(Boolean).join(" or ") || "forever";
+  const text = topic.options?.cleanup === "CLEANUP_COMPACT" ? "" : limits.filter(Boolean).join(" or ");
+  if (isCompacted(topic)) return text ? `newest of each key, up to ${text}` : "newest of each key";
+  return text || "forever";
 }

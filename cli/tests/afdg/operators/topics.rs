@@ -56,6 +56,9 @@ async fn records_are_published_once_and_read_as_asked() -> Result<()> {
     let afdg = Afdg::new(grid.endpoint());
     lost_responses_have_no_second_effect(&afdg).await?;
     values_are_shown_by_their_content(&afdg).await?;
+    only_the_retention_that_is_named_applies_with_compaction(&afdg).await?;
+    tombstones_and_small_batches_are_published(&afdg).await?;
+    a_read_follows_added_partitions(&afdg).await?;
     grid.stop().await;
     Ok(())
 }
@@ -112,4 +115,58 @@ async fn values_are_shown_by_their_content(afdg: &Afdg) -> Result<()> {
     afdg.well(&["call", "bank.v1.Account/a", "Deposit", r#"{"cents":5}"#]).await?;
     assert_eq!(values(afdg, "read bank.v1.Account/a --entity balance").await?, [5]);
     Ok(())
+}
+
+async fn only_the_retention_that_is_named_applies_with_compaction(afdg: &Afdg) -> Result<()> {
+    afdg.fails_with(&topic("create c --compact-after 1s"), 2, &["need --compact"]).await?;
+    for (line, expected) in [
+        (
+            "create c --compact --retain-bytes 1kB --append-times",
+            json!(["compact,delete", null, 1_000, true]),
+        ),
+        ("update c --compact --compact-after 0", json!(["compact", null, null, true])),
+        ("update c --retain 1s --no-append-times", json!(["compact,delete", 1_000, null, false])),
+        ("update c --no-compact", json!(["delete", 1_000, null, false])),
+    ] {
+        let shown = afdg.json_value(&topic(&format!("{line} --reason test"))).await?;
+        let fields = ["cleanup", "retain_ms", "retain_bytes", "append_times"].map(|name| &shown[name]);
+        assert_eq!(json!(fields), expected, "{line}");
+    }
+    Ok(())
+}
+
+async fn tombstones_and_small_batches_are_published(afdg: &Afdg) -> Result<()> {
+    let created = afdg.well(&topic("create k --partitions 1 --compact --batch-bytes-max 200")).await?;
+    ensure!(created.contains("compacts after 30s and within 1h"), "{created}");
+    afdg.fails_with(&topic("publish k keyless"), 2, &["key"]).await?;
+    let lines: String = (0..20).map(|number| format!("k{number},null\n")).collect();
+    assert_eq!(with_input(afdg, "publish k --key-separator ,", lines.as_bytes()).await?.0, 0);
+    afdg.well(&topic("publish k --tombstone a b")).await?;
+    afdg.well(&topic("publish k --tombstone --key c")).await?;
+    let read = afdg.json(&topic("read k --from 19")).await?;
+    assert_eq!(
+        Value::from_iter(read.iter().map(|record| json!([record["key"], record["tombstone"]]))),
+        json!([["k19", null], ["a", true], ["b", true], ["c", true]])
+    );
+    ensure!(afdg.well(&topic("read k --from 22")).await?.contains("(tombstone)"));
+    Ok(())
+}
+
+async fn a_read_follows_added_partitions(afdg: &Afdg) -> Result<()> {
+    afdg.well(&topic("create p --partitions 1")).await?;
+    afdg.well(&topic("publish p 1")).await?;
+    let grow = async {
+        // A commit shows that the reader has begun with one partition.
+        afdg_tests::until("the reader waits", async || {
+            Ok(afdg.well(&["group", "list"]).await?.contains("growing"))
+        })
+        .await?;
+        afdg.well(&topic("update p --partitions 2 --reason test")).await?;
+        afdg.well(&topic("publish p 2 --partition 1")).await?;
+        // Ends the wait in the first partition.
+        afdg.well(&topic("publish p 3 --partition 0")).await
+    };
+    let (read, _) = tokio::try_join!(values(afdg, "read p --group growing --follow --max 3"), grow)?;
+    ensure!(read.contains(&json!(2)), "{read:?}");
+    afdg.fails_with(&topic("update p --partitions 1 --reason test"), 2, &["can't decrease"]).await
 }
