@@ -5,6 +5,7 @@
 
 mod alarms;
 mod bugs;
+mod changelog;
 mod clients;
 mod clock;
 mod cluster;

@@ -2,6 +2,7 @@
 
 use crate::{
     Arguments, bugs,
+    changelog::COMPACTED,
     cluster::Shifts,
     events::Events,
     invariants::slot_owners::{ADOPTED, REFUSED},
@@ -21,6 +22,8 @@ use std::{
 
 /// A batch with this many seeds has tested too little unless some shifts were adopted and some were refused.
 const SEEDS_WITH_SHIFTS_MIN: usize = 10;
+/// The same for compaction, which about every second seed has.
+const SEEDS_WITH_COMPACTION_MIN: usize = 20;
 /// Seeds between two lines of progress.
 const PROGRESS_EVERY: usize = 20;
 
@@ -50,8 +53,14 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
     let total = simulate(arguments, bug);
     total.print();
-    let missing = [ADOPTED, REFUSED].into_iter().find(|what| !total.counts.contains_key(*what));
-    if let Some(what) = missing.filter(|_| total.seeds.len() >= SEEDS_WITH_SHIFTS_MIN) {
+    let expected = [
+        (ADOPTED, SEEDS_WITH_SHIFTS_MIN),
+        (REFUSED, SEEDS_WITH_SHIFTS_MIN),
+        (COMPACTED, SEEDS_WITH_COMPACTION_MIN),
+    ];
+    let is_missing =
+        |(what, seeds): &(&str, usize)| total.seeds.len() >= *seeds && !total.counts.contains_key(*what);
+    if let Some((what, _)) = expected.into_iter().find(is_missing) {
         say(&format!("there were no {what}: the operator or the faults no longer cause them\n"));
         return ExitCode::FAILURE;
     }

@@ -356,6 +356,7 @@ impl World {
                     self.violation = Some(format!("the leader has to start over: {why}"))
                 }
                 Effect::AbortTurn { .. }
+                | Effect::Compact(_)
                 | Effect::InnerTurnsCommitted { .. }
                 | Effect::PromiseCompleted { .. }
                 | Effect::OperatorDone { .. }

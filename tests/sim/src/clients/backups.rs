@@ -69,7 +69,10 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
     {
         let mut shared = board.lock();
         (shared.kept, shared.alarms, shared.is_restored, shared.stage) = (kept, alarms, true, Stage::Settle);
-        shared.published = published;
+        let last = std::mem::replace(&mut shared.published, published);
+        for (changelog, later) in shared.published.changelogs.iter_mut().zip(&last.changelogs) {
+            changelog.may_continue_as(later);
+        }
     }
     client.audit_topics().await;
     for number in 0..CLIENTS {

@@ -6,6 +6,7 @@
 
 pub mod backups;
 mod census;
+mod compacted;
 mod operator;
 mod posting;
 mod shopping;

@@ -3,10 +3,10 @@
 use super::{Board, Stage};
 use crate::cluster::Shifts;
 use afdg_proto::pb::admin::{
-    CreateTopicRequest, DeleteTopicRequest, DrainNodesRequest, ForgetNodeRequest, GetStatusRequest,
+    Cleanup, CreateTopicRequest, DeleteTopicRequest, DrainNodesRequest, ForgetNodeRequest, GetStatusRequest,
     ListNodesRequest, ListRegionsRequest, MergeRegionsRequest, MoveReplicaRequest, Node, Region,
-    SetSettingsRequest, SplitRegionRequest, TopicLimits, UpgradeClusterRequest,
-    cluster_client::ClusterClient, topics_client::TopicsClient,
+    SetSettingsRequest, SplitRegionRequest, TopicLimits, TopicOptions, UpdateTopicRequest,
+    UpgradeClusterRequest, cluster_client::ClusterClient, topics_client::TopicsClient,
 };
 use afdg_runtime::{World, channel_to};
 use afdg_types::Role;
@@ -125,9 +125,45 @@ impl Operator {
         retain_bytes: Option<u64>,
     ) -> Result<(), Code> {
         let (name, limits) = (name.to_owned(), Some(TopicLimits { retain_bytes, ..Default::default() }));
-        let request =
-            CreateTopicRequest { name, partitions, limits, actor: actor(), reason: actor(), request_id: 0 };
+        let request = CreateTopicRequest {
+            name,
+            partitions,
+            limits,
+            actor: actor(),
+            reason: actor(),
+            ..Default::default()
+        };
         self.topics.create_topic(limited(request)).await.map(drop).map_err(|status| status.code())
+    }
+
+    /// Creates a topic with one partition, which is compacted almost immediately. Returns `true` if it exists.
+    pub async fn create_compacted(&mut self, name: &str) -> bool {
+        let options = TopicOptions {
+            cleanup: Cleanup::Compact.into(),
+            compact_after_ms: Some(self.random(200) as u64),
+            compact_within_ms: Some(200 + self.random(800) as u64),
+            tombstone_retain_ms: Some(self.random(3_000) as u64),
+            ..Default::default()
+        };
+        let (name, options) = (name.to_owned(), Some(options));
+        let request = CreateTopicRequest {
+            name,
+            partitions: 1,
+            options,
+            actor: actor(),
+            reason: actor(),
+            ..Default::default()
+        };
+        let created = self.topics.create_topic(limited(request)).await;
+        created.err().is_none_or(|status| status.code() == Code::AlreadyExists)
+    }
+
+    /// Returns `true` if the topic has this number of partitions now.
+    pub async fn add_partitions(&mut self, name: &str, partitions: u32) -> bool {
+        let name = name.to_owned();
+        let request =
+            UpdateTopicRequest { name, partitions, actor: actor(), reason: actor(), ..Default::default() };
+        self.topics.update_topic(limited(request)).await.is_ok()
     }
 
     pub async fn delete_topic(&mut self, name: &str) {

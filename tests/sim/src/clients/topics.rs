@@ -1,7 +1,10 @@
 //! Clients of topics: agents that publish, producers, a reader, a consumer group, and an operator who deletes a topic.
 
 use super::{Client, Stage, limited, operator::Operator};
-use crate::records::{Known, numbered};
+use crate::{
+    changelog::Changelog,
+    records::{Known, numbered},
+};
 use afdg_proto::{
     pb::v1::{
         CallRequest, CommitRequest, Position, Producer, PublishRequest, ReadRequest, ReadResponse,
@@ -35,7 +38,7 @@ const RETAIN_BYTES: u64 = 6_000;
 const LARGE_BYTES: usize = 1_000;
 const GROUP: &str = "readers";
 const TICKERS: [&str; 3] = ["a", "b", "c"];
-const TIMEOUT_MS: u64 = 2_000;
+pub(super) const TIMEOUT_MS: u64 = 2_000;
 /// Maximum pause between two steps of a client.
 const PAUSE_MS_MAX: u64 = 400;
 /// Maximum number of times that a topic is read, one second apart, until it is complete.
@@ -51,6 +54,8 @@ pub(super) struct Published {
     committed: u64,
     /// Positions whose commit has failed, and may still take effect.
     maybe_committed: BTreeSet<u64>,
+    /// The partitions of the compacted topic. Empty until it exists.
+    pub(super) changelogs: Vec<Changelog>,
 }
 
 impl Client {
@@ -60,6 +65,10 @@ impl Client {
             sleep(Duration::from_millis(50)).await;
         }
         let mut exist = self.create_topics(&mut operator).await;
+        let compacts = self.random(3) > 0;
+        if compacts {
+            self.create_compacted(&mut operator).await;
+        }
         self.board.finish(Stage::Open).await;
         while !exist && self.pause().await {
             exist = self.create_topics(&mut operator).await;
@@ -70,6 +79,7 @@ impl Client {
             self.keep_producing(SHORT, LARGE_BYTES),
             self.keep_reading(),
             self.keep_consuming(),
+            self.keep_compacting(compacts.then(|| operator.clone())),
             self.keep_recreating(operator),
         );
         self.report(worked.map(drop));
@@ -88,6 +98,7 @@ impl Client {
             for topic in [LOCAL, SINGLE, SHORT] {
                 self.audit_topic(topic).await.context(topic)?;
             }
+            self.audit_compacted().await?;
             self.consume().await
         };
         if !self.board.lock().published.records.is_empty() {
@@ -358,7 +369,7 @@ impl Client {
         self.random(self.grids.len() as u64) as usize
     }
 
-    fn any_topics(&self) -> TopicsClient<Channel> {
+    pub(super) fn any_topics(&self) -> TopicsClient<Channel> {
         self.topics[self.any_extension()].clone()
     }
 
@@ -369,7 +380,7 @@ impl Client {
     }
 }
 
-fn read_request(topic: &str, partition: u32) -> ReadRequest {
+pub(super) fn read_request(topic: &str, partition: u32) -> ReadRequest {
     let source = Source::Partition(TopicPartition { topic: topic.to_owned(), partition });
     ReadRequest { source: Some(source), ..Default::default() }
 }
