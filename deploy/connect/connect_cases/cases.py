@@ -13,7 +13,7 @@ from .installer import Installer
 from .ports import free_port
 from .stores import Bucket
 from .supervisor import Supervisor
-from .workers import Workers, connector_file
+from .workers import Workers
 
 LINES = ["first line", "second line", "third line"]
 FIRST_ROWS = "insert into orders values (1, 'pen', 150), (2, 'ink', 400)"
@@ -53,7 +53,7 @@ class Case:
         print("Creating the connectors, each through another worker")
         for connector, worker in zip(connectors, workers.running, strict=True):
             url = f"http://{workers.addresses[worker]}/connectors/{connector}/config"
-            show(f"curl -X PUT --json {quoted([f'@{connector_file(connector)}'])} {url}")
+            show(f"curl -X PUT --json {quoted([f'@{workers.file_of(connector)}'])} {url}")
             workers.create(connector, worker)
         workers.wait_for_tasks(*connectors)
         return workers

@@ -134,6 +134,9 @@ class MariaDb(Database):
         server = [f"{root}/usr/sbin/mariadbd", *options, f"--init-file={setup}"]
         server += ["--bind-address=127.0.0.1", f"--port={self._port}", f"--socket={self._folder}/socket"]
         server += ["--log-bin=binlog", "--binlog-format=ROW", "--server-id=1", "--default-time-zone=+00:00"]
+        # For the MySQL connector (see workers.py). If the version names MariaDB, the connector asks for a
+        # log without BEGIN events. It then stores positions within transactions, and can't resume there.
+        server += ["--version=5.6.51-log"]
         client = [f"{root}/usr/bin/mariadb", "--no-defaults", "--default-character-set=utf8mb4"]
         client += ["--host=127.0.0.1", f"--port={self._port}", f"--user={USER}", "--database=shop"]
         self._start(server, signal.SIGKILL, client, "MYSQL_PWD")

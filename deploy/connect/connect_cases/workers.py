@@ -21,6 +21,9 @@ JAVA_OPTIONS = [
     "-Dfile.encoding=UTF-8",
 ]
 MAIN_CLASS = "org.apache.kafka.connect.cli.ConnectDistributed"
+# The installed jars lack Debezium's MariaDB connector. Its MySQL connector has the same settings.
+MARIADB_CLASS = "io.debezium.connector.mariadb.MariaDbConnector"
+MYSQL_CLASS = "io.debezium.connector.mysql.MySqlConnector"
 
 
 class Workers:
@@ -58,7 +61,16 @@ class Workers:
 
     def create(self, connector: str, through: str) -> None:
         """Creates a connector from its file."""
-        self.request("PUT", f"connectors/{connector}/config", f"@{connector_file(connector)}", through)
+        self.request("PUT", f"connectors/{connector}/config", f"@{self.file_of(connector)}", through)
+
+    def file_of(self, connector: str) -> Path:
+        """Returns a connector's file, or a copy with a class that these workers have."""
+        file = CONFIGS / f"connectors/{connector}.json"
+        if MARIADB_CLASS not in file.read_text():
+            return file
+        copy = self._supervisor.folder / file.name
+        copy.write_text(file.read_text().replace(MARIADB_CLASS, MYSQL_CLASS))
+        return copy
 
     def wait_for_tasks(self, *connectors: str) -> None:
         for connector in connectors:
@@ -93,7 +105,3 @@ class Workers:
         except Failure as failure:
             raise Failure(f"{method} {url}: {failure}\nThe last answer: {answer}") from None
         return json.loads(answer or "null")
-
-
-def connector_file(connector: str) -> Path:
-    return CONFIGS / f"connectors/{connector}.json"

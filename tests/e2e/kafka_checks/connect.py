@@ -24,7 +24,7 @@ def check(grid):
         faults = [functools.partial(scenario.kill_worker, table) for table in scenario.tables]
         if grid.full:
             faults += [scenario.kill_leader, scenario.kill_exporters]
-        # Each fault has one round of changes before it and two after it.
+        # There is a first round of changes, and each fault has one before, during and after it.
         changes_per_round = (100_000 if grid.full else 1_000) // (
             len(scenario.tables) * (1 + 3 * len(faults))
         )
