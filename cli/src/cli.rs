@@ -226,6 +226,10 @@ mod tests {
             if matches!((name, value), ("from" | "to", Some("POSITION")) | ("wait", Some("DURATION"))) {
                 continue;
             }
+            // The target of an export.
+            if (name, value) == ("to", Some("LOCATION")) {
+                continue;
+            }
             // Both take the last server that stays. Catalog servers have only ids.
             if name != "above" {
                 let meaning = (flag.get_short(), flag.get_value_names(), flag.get_action().takes_values());

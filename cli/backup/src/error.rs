@@ -41,7 +41,7 @@ impl From<object_store::Error> for Error {
     }
 }
 
-fn explained(error: &object_store::Error) -> String {
+pub(crate) fn explained(error: &object_store::Error) -> String {
     Failure::below(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 

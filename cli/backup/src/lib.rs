@@ -14,8 +14,10 @@
 //! | `segments` | checks the records of topics |
 //! | `create`, `restore`, `prune` | the operations on backups |
 //! | `agents` | export and import as JSON lines |
+//! | `archive` | the objects of exported topics |
 
 pub mod agents;
+pub mod archive;
 mod create;
 mod envelope;
 mod error;

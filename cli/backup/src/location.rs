@@ -1,4 +1,4 @@
-//! The location of backups, as users type it or keep it in a variable.
+//! The location of backups or exports, as users type it or keep it in a variable.
 //!
 //! A location may contain credentials by mistake, so errors never repeat a URL.
 
@@ -27,7 +27,12 @@ pub(crate) struct Prefix {
 
 impl Location {
     pub fn parse(given: &str) -> Result<Self, Error> {
-        let invalid = |what: &str| Err(Error::Invalid(format!("the location of the backups {what}")));
+        Self::parse_for("the backups", given)
+    }
+
+    /// Like [`Self::parse`]. Errors name the location's `content`.
+    pub fn parse_for(content: &str, given: &str) -> Result<Self, Error> {
+        let invalid = |what: &str| Err(Error::Invalid(format!("the location of {content} {what}")));
         let text = unwrapped(given);
         let Some((scheme, path)) = text.split_once("://") else {
             return match text {

@@ -1,7 +1,9 @@
 //! `afdg topic`: topics and their records.
 
 mod define;
+mod export;
 mod limits;
+mod options;
 mod printer;
 mod publish;
 mod read;
@@ -23,6 +25,7 @@ Examples:
   afdg topic create orders
   afdg topic publish orders --key o1 '{"cents":500}'
   afdg topic read orders --from 10m --max 20
+  afdg topic export orders --to s3://bucket/archive --follow
   afdg topic update orders --retain 30d --reason 'monthly report'"#)]
 pub struct TopicArgs {
     #[command(subcommand)]
@@ -37,12 +40,14 @@ enum TopicCommand {
     List(show::ListArgs),
     /// Show the offsets and sizes of a topic's partitions
     Describe(show::DescribeArgs),
-    /// Change the limits of a topic
+    /// Change the limits and options of a topic, or add partitions
     Update(define::UpdateArgs),
     /// Publish records from arguments or lines of standard input
     Publish(publish::PublishArgs),
     /// Print the records of a topic, or the items of an agent's entity
     Read(read::ReadArgs),
+    /// Write each record once to a folder or to S3, as JSON lines
+    Export(export::ExportArgs),
     /// Delete a topic with all its records
     Delete(define::DeleteArgs),
 }
@@ -55,6 +60,7 @@ pub async fn run(args: TopicArgs, output: &mut Output) -> anyhow::Result<u8> {
         TopicCommand::Update(args) => define::update(args, output).await,
         TopicCommand::Publish(args) => publish::run(args, output).await,
         TopicCommand::Read(args) => read::run(args, output).await,
+        TopicCommand::Export(args) => export::run(args, output).await,
         TopicCommand::Delete(args) => define::delete(args, output).await,
     }?;
     Ok(process::EXIT_OK)

@@ -187,6 +187,7 @@ def topics(c: Collector, label: str) -> None:
     c.run("topic", "list")
     c.run("topic", "describe", label)
     c.run("topic", "read", label, "--from=beginning")
+    c.run("topic", "export", "other", f"--to={c.grid.folder / 'topic-exports'}")
     c.run("topic", "delete", "other", REASON)
 
 

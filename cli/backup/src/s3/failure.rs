@@ -46,6 +46,12 @@ impl Failure {
         successors(error.source(), |&cause| cause.source()).find_map(|cause| cause.downcast_ref())
     }
 
+    /// Returns the status of the response, if there was one.
+    pub fn status(&self) -> Option<u16> {
+        let Cause::Refused(refusal) = &self.cause else { return None };
+        Some(refusal.status.as_u16())
+    }
+
     /// Returns `true` if the store may have refused the request because of a header that it does not know. Stores have
     /// no common code for that, and some leave such a header out of the signature.
     pub fn may_refuse_a_header(&self) -> bool {

@@ -19,7 +19,7 @@ pub(crate) use variables::Variables;
 
 use crate::{Error, location::Prefix, repository::MANIFESTS};
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload, aws::AmazonS3, path::Path, prefix::PrefixStore};
+use object_store::{ObjectStore, PutMode, PutPayload, aws::AmazonS3, path::Path, prefix::PrefixStore};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::OnceCell;
 
@@ -52,25 +52,35 @@ impl Bucket {
     }
 
     pub fn put(&self, name: Path, object: PutPayload) -> BoxFuture<'_, Result<(), Error>> {
+        self.put_as(PutMode::Overwrite, name, object)
+    }
+
+    pub fn put_as(&self, mode: PutMode, name: Path, object: PutPayload) -> BoxFuture<'_, Result<(), Error>> {
         async move {
             let Some(without_checksum) = &self.client_without_checksum else {
-                return self.put_with(&self.client, &name, object).await;
+                return self.put_with(&self.client, &mode, &name, object).await;
             };
             if !self.refuses_checksums.load(Relaxed) {
-                match self.put_with(&self.client, &name, object.clone()).await {
+                match self.put_with(&self.client, &mode, &name, object.clone()).await {
                     Err(error) if Failure::of(&error).is_some_and(Failure::may_refuse_a_header) => {}
                     result => return result,
                 }
             }
-            self.put_with(without_checksum, &name, object).await?;
+            self.put_with(without_checksum, &mode, &name, object).await?;
             self.refuses_checksums.store(true, Relaxed);
             Ok(())
         }
         .boxed()
     }
 
-    async fn put_with(&self, client: &AmazonS3, name: &Path, object: PutPayload) -> Result<(), Error> {
-        self.objects_of(client).await?.put(name, object).await?;
+    async fn put_with(
+        &self,
+        client: &AmazonS3,
+        mode: &PutMode,
+        name: &Path,
+        object: PutPayload,
+    ) -> Result<(), Error> {
+        self.objects_of(client).await?.put_opts(name, object, mode.clone().into()).await?;
         Ok(())
     }
 

@@ -103,8 +103,8 @@ impl HttpService for Transport {
             return Ok(HttpResponse::from_parts(head, refusal.code.into()));
         }
         // The library retries the first kind. Unlike the library, this does not repeat what is not implemented.
-        let is_temporary =
-            matches!(head.status.as_u16(), 408 | 429 | 500 | 502..) || refusal.code == "RequestTimeout";
+        let is_temporary = matches!(head.status.as_u16(), 408 | 429 | 500 | 502..)
+            || matches!(refusal.code.as_str(), "RequestTimeout" | "ConditionalRequestConflict");
         fail(
             if is_temporary { HttpErrorKind::Request } else { HttpErrorKind::Unknown },
             Cause::Refused(refusal),

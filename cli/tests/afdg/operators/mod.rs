@@ -21,4 +21,5 @@ mod questions;
 mod regions;
 mod repeats;
 mod schedules;
+mod topic_exports;
 mod topics;

@@ -1,16 +1,26 @@
 //! An S3 store on loopback, with the bucket `bucket`. It lacks `DeleteObjects`, and checks no signatures.
 
-use crate::{Repository, location::Location};
+use crate::{
+    Repository,
+    archive::Archive,
+    location::{Location, Prefix},
+    s3::Variables,
+};
 use object_store::signer::Url;
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
 };
+
+const PAGE_OBJECTS: usize = 1_000;
 
 pub struct Request {
     pub method: String,
@@ -18,6 +28,8 @@ pub struct Request {
     pub name: String,
     /// The prefix in a request for a list.
     pub prefix: Option<String>,
+    /// The name after which a list begins.
+    pub after: String,
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
 }
@@ -29,6 +41,7 @@ type Rule = Box<dyn FnMut(&Request) -> Option<(u16, String)> + Send>;
 pub struct Mock {
     endpoint: String,
     pub objects: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
+    pub ignores_conditions: Arc<AtomicBool>,
     rule: Arc<Mutex<Rule>>,
 }
 
@@ -36,7 +49,12 @@ impl Mock {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        let mock = Self { endpoint, objects: Arc::default(), rule: Arc::new(Mutex::new(Box::new(|_| None))) };
+        let mock = Self {
+            endpoint,
+            objects: Arc::default(),
+            ignores_conditions: Arc::default(),
+            rule: Arc::new(Mutex::new(Box::new(|_| None))),
+        };
         let server = mock.clone();
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
@@ -51,11 +69,21 @@ impl Mock {
     }
 
     pub fn open(&self, location: &str, changes: &[(&str, &str)]) -> Repository {
+        let (name, prefix, variables) = self.settings(location, changes);
+        Repository::in_bucket(&name, prefix, &variables, None).unwrap()
+    }
+
+    pub fn archive(&self, location: &str) -> Archive {
+        let (name, prefix, variables) = self.settings(location, &[]);
+        Archive::in_bucket(&name, prefix, &variables).unwrap()
+    }
+
+    fn settings(&self, location: &str, changes: &[(&str, &str)]) -> (String, Prefix, Variables) {
         let Ok(Location::Bucket { name, prefix }) = Location::parse(location) else { panic!("{location}") };
         // A proxy that is never used, in place of the machine's.
         let direct = [("AWS_PROXY_URL", &*self.endpoint), ("AWS_PROXY_EXCLUDES", "127.0.0.1")];
         let changes = [&direct, changes].concat();
-        Repository::in_bucket(&name, prefix, &super::read(&self.endpoint, &changes).unwrap(), None).unwrap()
+        (name, prefix, super::read(&self.endpoint, &changes).unwrap())
     }
 
     pub fn names(&self) -> Vec<String> {
@@ -64,9 +92,20 @@ impl Mock {
 
     async fn serve(self, mut socket: BufReader<TcpStream>) -> io::Result<()> {
         let request = read_request(&mut socket).await?;
-        let (status, body) = self.respond(request);
+        let range = request.headers.get("range").and_then(|range| {
+            let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
+            Some((first.parse::<usize>().ok()?, last.parse::<usize>().ok()?))
+        });
+        let (status, body, header) = match (self.respond(request), range) {
+            ((200, all), Some((first, last))) => (
+                206,
+                all[first..=last].to_vec(),
+                format!("content-range: bytes {first}-{last}/{}\r\n", all.len()),
+            ),
+            ((status, body), _) => (status, body, String::new()),
+        };
         let head = format!(
-            "HTTP/1.1 {status} -\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n",
+            "HTTP/1.1 {status} -\r\nconnection: close\r\n{header}etag: \"1\"\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
         socket.write_all(&[head.as_bytes(), &body].concat()).await
@@ -77,24 +116,31 @@ impl Mock {
         if let Some((status, content)) = self.rule.lock().unwrap()(&request) {
             return error(status, &content);
         }
+        let has_condition =
+            request.headers.contains_key("if-none-match") && !self.ignores_conditions.load(Relaxed);
         let mut objects = self.objects.lock().unwrap();
         match (request.method.as_str(), request.prefix) {
             ("GET", Some(prefix)) => {
                 let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";
                 let found =
-                    objects.iter().filter(|(name, _)| name.starts_with(&prefix)).map(|(name, bytes)| {
-                        format!("<Contents><Key>{name}</Key><Size>{}</Size>{time}</Contents>", bytes.len())
-                    });
-                (
-                    200,
-                    format!("<ListBucketResult>{}</ListBucketResult>", found.collect::<String>())
-                        .into_bytes(),
-                )
+                    objects.iter().filter(|(name, _)| name.starts_with(&prefix) && **name > request.after);
+                let mut page = String::new();
+                for (index, (name, bytes)) in found.take(PAGE_OBJECTS).enumerate() {
+                    page +=
+                        &format!("<Contents><Key>{name}</Key><Size>{}</Size>{time}</Contents>", bytes.len());
+                    if index + 1 == PAGE_OBJECTS {
+                        page += &format!("<NextContinuationToken>{name}</NextContinuationToken>");
+                    }
+                }
+                (200, format!("<ListBucketResult>{page}</ListBucketResult>").into_bytes())
             }
             ("GET", None) => match objects.get(&request.name) {
                 Some(bytes) => (200, bytes.clone()),
                 None => error(404, "<Code>NoSuchKey</Code>"),
             },
+            ("PUT", _) if has_condition && objects.contains_key(&request.name) => {
+                error(412, "<Code>PreconditionFailed</Code>")
+            }
             ("PUT", _) => {
                 objects.insert(request.name, request.body);
                 (200, Vec::new())
@@ -120,6 +166,12 @@ async fn read_request(socket: &mut BufReader<TcpStream>) -> io::Result<Request> 
     socket.read_exact(&mut body).await?;
     let url = Url::parse(&format!("http://127.0.0.1{target}")).unwrap();
     let name = object_store::path::Path::from_url_path(url.path().strip_prefix("/bucket").unwrap()).unwrap();
-    let prefix = url.query_pairs().find(|(name, _)| name == "prefix").map(|(_, prefix)| prefix.into_owned());
-    Ok(Request { method: method.to_owned(), name: name.into(), prefix, headers, body })
+    let parameter = |wanted: &str| {
+        url.query_pairs().find(|(name, _)| name == wanted).map(|(_, value)| value.into_owned())
+    };
+    let (prefix, after) = (
+        parameter("prefix"),
+        parameter("continuation-token").or(parameter("start-after")).unwrap_or_default(),
+    );
+    Ok(Request { method: method.to_owned(), name: name.into(), prefix, after, headers, body })
 }

@@ -1,5 +1,6 @@
 //! All clients here have dummy credentials and an endpoint on loopback. Tests of other variables create no client.
 
+mod archives;
 mod mock;
 mod slow_links;
 mod stores;
