@@ -7,6 +7,7 @@ checked together, because they must not disturb each other in one namespace.
 
 import sys
 import tomllib
+from itertools import filterfalse
 
 import kubernetes_validate
 from chart import RELEASES, Refused, render
@@ -68,6 +69,16 @@ REFUSED = {
         "either backup.location or backup.existingClaim",
     ),
     "backups in a folder of the pod": ({"backup": {"location": "/backups"}}, "at '/backup/location'"),
+    "an export without a place": ({"exports": [{"topic": "a"}]}, "either location or existingClaim"),
+    "two exports with one name": (
+        {"exports": [{"topic": topic, "location": "s3://bucket"} for topic in ["a.b", "A_b"]]},
+        "the export of A_b needs a name",
+    ),
+    "Connect without the Kafka port": ({"connect": {"enabled": True}}, "set extension.kafka.enabled"),
+    "Connect without an image": (
+        {"connect": {"enabled": True}, "extension": {"kafka": {"enabled": True}}},
+        "set connect.image.repository",
+    ),
     "more replicas than nodes": ({"bootstrap": {"replicas": 5}}, "bootstrap.nodes is only 3"),
     "own agents without a version": (
         {"regionNode": {"image": {"repository": "shop/agents"}}},
@@ -106,6 +117,10 @@ def role_of(workload):
     return pod_labels(workload).get("app.kubernetes.io/component")
 
 
+def is_export(workload):
+    return (role_of(workload) or "").startswith("export-")
+
+
 class Manifests:
     """The rules. Each rule is a method that yields a message for each violation."""
 
@@ -142,7 +157,9 @@ class Manifests:
     def each_release_has_three_workloads(self):
         found = {}
         for workload in self.workloads:
-            found.setdefault(pod_labels(workload)["app.kubernetes.io/instance"], set()).add(role_of(workload))
+            roles = found.setdefault(pod_labels(workload)["app.kubernetes.io/instance"], set())
+            if role_of(workload) != "connect" and not is_export(workload):
+                roles.add(role_of(workload))
         for release, roles in found.items():
             if roles != ROLES:
                 yield f"the release {release} has the roles {sorted(roles)}, not {sorted(ROLES)}"
@@ -214,7 +231,8 @@ class Manifests:
 
     def every_workload_has_one_disruption_budget(self):
         budgets = self.of_kind("PodDisruptionBudget")
-        for workload in self.workloads:
+        # An export has one pod, and loses nothing while it is down.
+        for workload in filterfalse(is_export, self.workloads):
             matching = [
                 budget for budget in budgets if selects(budget["spec"]["selector"], pod_labels(workload))
             ]
@@ -297,8 +315,9 @@ class Manifests:
                 if "from" not in rule
                 for port in rule.get("ports", [])
             ]
-            if open_ports != ["health"]:
-                yield f"{policy['metadata']['name']} opens {open_ports} to everyone, not only health"
+            expected = [] if policy["metadata"]["name"].endswith("-connect") else ["health"]
+            if open_ports != expected:
+                yield f"{policy['metadata']['name']} opens {open_ports} to everyone, not {expected}"
 
     def network_policies_select_pods(self):
         for policy in self.of_kind("NetworkPolicy"):

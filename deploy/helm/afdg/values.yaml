@@ -26,7 +26,7 @@ peerToken:
   # Create a secret there.
   existingSecret: ""
 
-# With access rules, the chart's jobs and tests need the permission `admin`. Their identity is cert:afdg-client, or that of
+# With access rules, the chart's jobs, tests and exports need the permission `admin`. Their identity is cert:afdg-client, or that of
 # a token in an existing secret with the key `token`.
 operatorToken:
   existingSecret: ""
@@ -182,7 +182,57 @@ backup:
   # Merged after jobs.podTemplate.
   podTemplate: {}
 
-# The pods of hooks, tests and backups. Their container has the name `afdg`.
+# Topics whose records are written to S3 or a volume, each by one pod: see "Exports of topics" in the README.
+# - topic: orders
+#   # Either s3://BUCKET/PREFIX, or the name of a volume claim.
+#   location: s3://bucket/archive
+#   existingClaim: ""
+#   # The other fields are optional. Name of a secret whose keys become variables, such as AWS_ACCESS_KEY_ID.
+#   environmentSecret: bucket
+#   # Longest wait of a new record.
+#   writeWithin: 60s
+#   # Continues if records were deleted before they were exported. Otherwise, the pod then fails.
+#   skipDeleted: false
+#   # End of the deployment's name. Default: derived from the topic.
+#   name: orders
+#   # Merged after jobs.podTemplate.
+#   podTemplate: {}
+exports: []
+
+# Distributed workers of Kafka Connect: see "Kafka Connect" in the README. They need extension.kafka.enabled.
+connect:
+  enabled: false
+  replicas: 2
+  # An image with Kafka 3.9 or newer and your connectors, such as quay.io/debezium/connect or apache/kafka.
+  image:
+    repository: ""
+    tag: ""
+    digest: ""
+    pullPolicy: IfNotPresent
+  # Starts a worker with /etc/connect/worker.properties. The default needs `sh`, `java`, and Kafka's jars in
+  # $KAFKA_HOME/libs or /opt/kafka/libs. It passes $KAFKA_OPTS to Java.
+  command: []
+  # The folders with connectors, separated by commas. The default is that of Debezium's image.
+  pluginPath: /kafka/connect
+  # Changes to the properties of deploy/connect/worker.properties. "" removes one. Example: {group.id: second}
+  properties: {}
+  # Properties of all Kafka clients of a worker, also those of connectors. Example: {client.rack: a}
+  clientProperties: {}
+  # Name of a secret whose keys become variables. Properties and connectors refer to them as ${env:NAME}.
+  environmentSecret: ""
+  # Name of a secret with the key `token`, which identifies the workers instead of cert:afdg-connect.
+  tokenSecret: ""
+  # Who can use REST besides `kubectl port-forward`, as a list of `from` peers. They control the workers.
+  clients: []
+  # Prefers the machines of extensions.
+  nearExtensions: true
+  resources:
+    requests: {cpu: 500m, memory: 2Gi}
+    limits: {cpu: "2", memory: 2Gi}
+  # The container has the name `worker`.
+  podTemplate: {}
+
+# The pods of hooks, tests, backups and exports. Their container has the name `afdg`.
 jobs:
   # They run where extensions may run, unless this says otherwise: see "Changing pods" in the README.
   podTemplate: {}

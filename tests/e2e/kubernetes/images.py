@@ -14,6 +14,7 @@ import tools
 
 PAUSE = "registry.example.com/pause:1"
 KCAT = "registry.example.com/kcat:1"
+CONNECT = "registry.example.com/connect:1"
 # The name in the docs.
 AFDG_REPOSITORY = "registry.example.com/afdg"
 USER = 65532
@@ -39,15 +40,34 @@ def write_kcat(archive: Path) -> None:
     _write(archive, KCAT, programs, ["kcat"], libraries=":".join(map(str, root.glob("usr/lib/*"))))
 
 
+def write_connect(archive: Path) -> None:
+    """Writes an image with the layout of Apache Kafka's, from this machine's Java and the tests' jars."""
+    jars = {f"opt/kafka/libs/{jar.name}": jar for jar in tools.kafka_3().glob("*.jar")}
+    home = Path(shutil.which("java") or "java").resolve().parents[1]
+    # Some of Debian's links lead to optional packages.
+    files = [file for part in ["conf", "lib"] for file in (home / part).rglob("*") if file.is_file()]
+    # The image's PATH has /usr/local/bin, and Java finds its files beside that.
+    java = {f"usr/local/{file.relative_to(home)}": file for file in files}
+    programs = {"usr/local/bin/java": home / "bin/java"} | _of_machine("sh")
+    for library in ["server/libjvm.so", "libzip.so"]:
+        java |= _libraries_of(home / "lib" / library, "")
+    _write(archive, CONNECT, programs, ["sh"], data=jars | java)
+
+
 def _of_machine(*names: str) -> dict[str, Path]:
     return {f"bin/{name}": Path(shutil.which(name) or name) for name in names}
 
 
 def _write(
-    archive: Path, name: str, programs: dict[str, Path], entry_point: list[str], libraries: str = ""
+    archive: Path,
+    name: str,
+    programs: dict[str, Path],
+    entry_point: list[str],
+    libraries: str = "",
+    data: dict[str, Path] | None = None,
 ) -> None:
-    """Writes an image with one layer. `programs` are by their paths in the image."""
-    files = dict(programs)
+    """Writes an image with one layer. `programs` and `data` are by their paths in the image."""
+    files = programs | (data or {})
     for program in programs.values():
         files |= _libraries_of(program, libraries)
     with tempfile.TemporaryDirectory() as work:
@@ -55,9 +75,9 @@ def _write(
         with tarfile.open(layer, "w", dereference=True) as tar:
             for path, source in files.items():
                 tar.add(source, path)
-            data = tarfile.TarInfo("var/lib/afdg")
-            data.type, data.mode, data.uid, data.gid = tarfile.DIRTYPE, 0o750, USER, USER
-            tar.addfile(data)
+            folder = tarfile.TarInfo("var/lib/afdg")
+            folder.type, folder.mode, folder.uid, folder.gid = tarfile.DIRTYPE, 0o750, USER, USER
+            tar.addfile(folder)
         with layer.open("rb") as file:
             digest = hashlib.file_digest(file, "sha256").hexdigest()
         config = {
@@ -66,7 +86,7 @@ def _write(
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
             "config": {
                 "User": f"{USER}:{USER}",
-                "WorkingDir": f"/{data.name}",
+                "WorkingDir": f"/{folder.name}",
                 "Env": ["PATH=/usr/local/bin:/bin"],
                 "Entrypoint": entry_point,
             },

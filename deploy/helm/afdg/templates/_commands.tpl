@@ -1,4 +1,4 @@
-{{/* Pods that run `afdg` once: those of hooks, tests and backups. */}}
+{{/* Pods that run a command of `afdg`: those of hooks, tests, backups and exports. */}}
 
 {{/* The pod template of a command. Its container has the name `afdg`.
 (dict "root" . "role" "drain" "arguments" (list "status"))

@@ -13,7 +13,7 @@
 {{/* DNS names in a certificate, as JSON: (dict "root" . "role" "extension") */}}
 {{- define "afdg.tlsNames" -}}
 {{- $names := list }}
-{{- if ne .role "client" }}
+{{- if not (has .role (list "client" "connect")) }}
 {{- $names = append $names (printf "%s.%s.afdg.internal" .role (include "afdg.tlsCluster" .root)) }}
 {{- end }}
 {{- if eq .role "extension" }}
@@ -80,4 +80,22 @@
 {{/* `true` if clients connect to extensions with TLS. */}}
 {{- define "afdg.clientsUseTls" -}}
 {{- if and (ne .Values.tls.mode "off") .Values.tls.clients }}true{{ end }}
+{{- end }}
+
+{{/* Converts a PEM key of Helm, which is RSA in PKCS #1, to PKCS #8 (RFC 5208). Java reads only that. */}}
+{{- define "afdg.pkcs8" -}}
+{{- $key := regexReplaceAll "-----[A-Z ]+-----|\\s" . "" | b64dec }}
+{{- $versionAndAlgorithm := "\x02\x01\x00\x30\x0d\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00" }}
+{{- $content := print $versionAndAlgorithm "\x04" (include "afdg.derLength" (len $key) | b64dec) $key }}
+{{- $sequence := print "\x30" (include "afdg.derLength" (len $content) | b64dec) $content -}}
+-----BEGIN PRIVATE KEY-----
+{{ regexFindAll ".{1,64}" (b64enc $sequence) -1 | join "\n" }}
+-----END PRIVATE KEY-----
+{{ end }}
+
+{{/* The three bytes with which DER encodes a length from 256 to 65,535, in Base64. Templates can't compute raw bytes. */}}
+{{- define "afdg.derLength" -}}
+{{- $digits := splitList "" "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/" }}
+{{- $number := add 0x820000 . }}
+{{- range list 262144 4096 64 1 }}{{ index $digits (mod (div $number .) 64) }}{{ end }}
 {{- end }}

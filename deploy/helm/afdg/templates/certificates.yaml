@@ -1,4 +1,7 @@
 {{- $roles := list "catalog" "region-node" "extension" "client" }}
+{{- if and (.Values.connect).enabled (include "afdg.clientsUseTls" .) }}
+{{- $roles = append $roles "connect" }}
+{{- end }}
 {{- if eq .Values.tls.mode "generated" }}
 {{- $authorityName := printf "%s-tls-authority" (include "afdg.fullname" .) }}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace $authorityName }}
@@ -44,7 +47,7 @@ data:
   {{- else }}
   {{- $certificate := genSignedCert (printf "afdg-%s" $role) nil (fromJsonArray $names) 3650 $authority }}
   tls.crt: {{ $certificate.Cert | b64enc }}
-  tls.key: {{ $certificate.Key | b64enc }}
+  tls.key: {{ eq $role "connect" | ternary (include "afdg.pkcs8" $certificate.Key) $certificate.Key | b64enc }}
   ca.crt: {{ $authority.Cert | b64enc }}
   {{- end }}
 {{- end }}
@@ -65,7 +68,7 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   usages: [digital signature, server auth, client auth]
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always{{ if eq $role "connect" }}, encoding: PKCS8{{ end }}}
   issuerRef:
     name: {{ required "tls.issuer.name is missing: set it to an issuer that signs with a private authority" $.Values.tls.issuer.name }}
     kind: {{ $.Values.tls.issuer.kind }}

@@ -23,6 +23,8 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "afdg.selector" (dict "root" .) | nindent 14 }}
+            matchExpressions:
+              - {key: app.kubernetes.io/component, operator: NotIn, values: [connect]}
       ports:
         - port: grpc
     # Health and metrics are open to monitoring in all namespaces. /metrics shows the names of agent types, topics
@@ -44,7 +46,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - from:
-        # The jobs and tests of this chart.
+        # The jobs, tests, exports and Connect workers of this chart.
         - podSelector:
             matchLabels:
               {{- include "afdg.selector" (dict "root" $) | nindent 14 }}

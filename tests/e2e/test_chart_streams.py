@@ -1,0 +1,103 @@
+"""The chart's Connect workers and exports, rendered without a cluster."""
+
+import base64
+import re
+import subprocess
+
+import pytest
+from chart import EVERYTHING, render
+from check import pod_spec
+from tools import ROOT
+
+pytestmark = pytest.mark.usefixtures("helm")
+
+CONNECT = {"enabled": True, "image": {"repository": "apache/kafka", "tag": "4.0.0"}}
+CLIENTS = ["", "producer.", "consumer.", "admin."]
+
+
+def documents(connect=None, **values):
+    values = {"tls": {"mode": "secrets"}, "extension": {"kafka": {"enabled": True}}} | values
+    rendered = render(values=values | {"connect": CONNECT | (connect or {})})
+    return {(document["kind"], document["metadata"]["name"]): document for document in rendered}
+
+
+def parse(text):
+    return dict(line.split("=", 1) for line in text.splitlines() if line and not line.startswith("#"))
+
+
+def properties_of(found):
+    return parse(found["ConfigMap", "afdg-connect"]["data"]["worker.properties"])
+
+
+def test_the_workers_have_the_shipped_properties():
+    shipped = parse((ROOT / "deploy/connect/worker.properties").read_text())
+    assert properties_of(documents(tls={"mode": "off"})) == shipped | {
+        "bootstrap.servers": "afdg-extension.grid.svc:9092",
+        "listeners": "http://:8083",
+        "rest.advertised.host.name": "${env:WORKER_HOST}",
+        "plugin.path": "/kafka/connect",
+    } | {f"{client}security.protocol": "PLAINTEXT" for client in CLIENTS}
+
+
+def test_properties_can_be_changed_and_removed():
+    changes = {"producer.buffer.memory": 67_108_864, "producer.enable.idempotence": False, "a": "\\d\nb"}
+    connect = {"properties": changes | {"plugin.path": ""}, "clientProperties": {"ssl.keystore.key": ""}}
+    properties = properties_of(documents(connect))
+    assert [properties[name] for name in changes] == ["67108864", "false", r"\\d\nb"]
+    assert not [name for name in properties if name.endswith(("plugin.path", "ssl.keystore.key"))]
+
+
+@pytest.mark.parametrize(
+    ("uses_tls", "token", "protocol"),
+    [(True, "", "SSL"), (True, "token", "SASL_SSL"), (False, "token", "SASL_PLAINTEXT")],
+)
+def test_all_clients_of_a_worker_have_its_identity(uses_tls, token, protocol):
+    found = documents({"tokenSecret": token}, tls={"mode": "secrets", "clients": uses_tls})
+    properties = properties_of(found)
+    for client in CLIENTS:
+        assert properties[f"{client}security.protocol"] == protocol
+        assert (f"{client}sasl.jaas.config" in properties) == bool(token)
+        assert (f"{client}ssl.keystore.key" in properties) != bool(token)
+    [worker] = pod_spec(found["Deployment", "afdg-connect"])["containers"]
+    used = set(re.findall(r"\$\{env:(\w+)}", " ".join(properties.values())))
+    assert used == {variable["name"] for variable in worker["env"] if "valueFrom" in variable}
+
+
+def test_the_key_of_the_workers_is_in_the_format_that_java_reads():
+    data = documents(tls={"mode": "generated"})["Secret", "afdg-tls-connect"]["data"]
+    key, certificate = (base64.b64decode(data[name]) for name in ["tls.key", "tls.crt"])
+
+    def openssl(text, *arguments):
+        return subprocess.run(["openssl", *arguments], input=text, capture_output=True, check=True).stdout
+
+    assert openssl(key, "pkcs8", "-topk8", "-nocrypt") == key
+    assert openssl(key, "pkey", "-pubout") == openssl(certificate, "x509", "-noout", "-pubkey")
+    issued = documents(tls=EVERYTHING["tls"])["Certificate", "afdg-tls-connect"]["spec"]
+    assert (issued["commonName"], issued["privateKey"]["encoding"]) == ("afdg-connect", "PKCS8")
+
+
+def test_only_workers_and_named_clients_reach_rest():
+    clients = EVERYTHING["connect"]["clients"]
+    extension = {"kafka": {"enabled": True}, "service": {"type": "LoadBalancer"}}
+    found = documents({"clients": clients}, extension=extension)
+    policy = found["NetworkPolicy", "afdg-connect"]["spec"]
+    assert policy["ingress"] == [
+        {"from": [{"podSelector": policy["podSelector"]}, *clients], "ports": [{"port": "rest"}]}
+    ]
+    assert "type" not in found["Service", "afdg-connect"]["spec"]
+
+
+def test_each_export_has_a_pod_that_follows_its_topic():
+    found = documents(exports=EVERYTHING["exports"])
+    bucket, volume = (found["Deployment", f"afdg-export-{name}"] for name in ["shop-orders-1", "local"])
+    [container] = pod_spec(bucket)["containers"]
+    assert " ".join(container["args"]) == (
+        "topic export --follow --endpoint https://afdg-extension:7400 --to s3://bucket/archive "
+        "--write-within 10s --skip-deleted -- shop.Orders_1"
+    )
+    assert container["envFrom"] == [{"secretRef": {"name": "bucket"}}]
+    [container] = pod_spec(volume)["containers"]
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    assert container["args"][-3].startswith(mounts["exports"] + "/") and "tls" in mounts
+    assert volume["spec"]["strategy"] == {"type": "Recreate"}
+    assert pod_spec(volume)["restartPolicy"] == "Always"
