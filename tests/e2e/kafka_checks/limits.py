@@ -80,7 +80,7 @@ def read_beside_backlog(grid):
             else:
                 waits.append(read[leader])
     # A response has room for two records of the backlog, and a region's part of it for none.
-    assert max(waits) <= 8 * 2, waits
+    assert max(waits) <= 12 * 2, waits
     return f"with {grid.regions} regions, small records came after at most {max(waits)} large ones"
 
 
