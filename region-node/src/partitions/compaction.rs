@@ -16,7 +16,7 @@ use afdg_region_machine::{
 };
 use afdg_replication::AnyReplica;
 use afdg_runtime::{World, blocking};
-use afdg_types::{GridError, Reason};
+use afdg_types::{GridError, Reason, topics::Topic};
 use tokio::sync::oneshot;
 
 /// The first pass reads all batches. The second one skips most, unless most records survive.
@@ -33,16 +33,21 @@ pub async fn compact(
     propose: impl Fn(CompactRecords) -> oneshot::Receiver<bool>,
 ) -> Result<(), GridError> {
     let _permit = here.storage.compactions.acquire().await;
-    match try_compact(&here.world, replica, compaction, propose).await {
+    let limits = here.router.routes().topics.with_id(compaction.partition.topic).map(Topic::effective_limits);
+    let bytes_max =
+        limits.ok().and_then(|limits| limits.retain_bytes.into_iter().chain(limits.bytes_max).min());
+    match try_compact(&here.world, replica, compaction, bytes_max, propose).await {
         Ok(()) | Err(LoadError::Trimmed) => Ok(()),
         Err(LoadError::Failed(error)) => Err(error),
     }
 }
 
+/// Fails if the partition would grow beyond `bytes_max`. It would refuse records, or retention would delete live keys.
 async fn try_compact(
     world: &World,
     replica: &AnyReplica,
     Compaction { partition: id, until, must_free_space }: Compaction,
+    bytes_max: Option<u64>,
     propose: impl Fn(CompactRecords) -> oneshot::Receiver<bool>,
 ) -> Result<(), LoadError> {
     let head = partitions::head(replica.rows().as_ref(), id)?.ok_or(LoadError::Trimmed)?;
@@ -54,13 +59,18 @@ async fn try_compact(
     let check = move || {
         // If a row can't be read, applying the operation stops the node.
         let replaces = |key: &[u8]| compacted::has_key(rows.as_ref(), id, key).unwrap_or(false);
-        (!must_free_space || newest.frees_space(replaces)).then(|| newest.into_survivors())
+        if must_free_space && !newest.frees_space(replaces) {
+            let text = "disks are nearly full, and too many records would survive";
+            return Err(GridError::new(Reason::DiskFull, text));
+        }
+        if bytes_max.is_some_and(|max| newest.growth_bytes(replaces) > max.saturating_sub(head.bytes)) {
+            let text = "without compression, the surviving records would exceed the topic's limit in bytes";
+            return Err(GridError::new(Reason::TopicFull, text));
+        }
+        Ok(newest.into_survivors())
     };
     let mut survivors =
-        blocking(&world.threads, check).await.map_err(LoadError::internal)?.ok_or_else(|| {
-            let text = "disks are nearly full, and too many records would survive";
-            LoadError::Failed(GridError::new(Reason::DiskFull, text))
-        })?;
+        blocking(&world.threads, check).await.map_err(LoadError::internal)?.map_err(LoadError::Failed)?;
     while from < end {
         let segment = partitions::segment_at(replica.rows().as_ref(), id, skipped.resolve(from))?;
         let (_, segment) = segment.ok_or(LoadError::Trimmed)?;

@@ -94,9 +94,20 @@ impl NewestRecords {
     /// Returns `true` if the survivors that replace no compacted record are much smaller than the batches. Rows need more
     /// space than segments.
     pub fn frees_space(&self, replaces: impl Fn(&[u8]) -> bool) -> bool {
-        let new = self.keyed.iter().filter(|(key, _)| !replaces(key)).map(|(_, newest)| newest);
-        let bytes: usize = new.chain(&self.keyless).map(|(_, bytes)| KEY_OVERHEAD_BYTES + bytes).sum();
-        2 * bytes <= self.batches_bytes
+        2 * self.added_bytes(replaces) <= self.batches_bytes
+    }
+
+    /// Returns about how much larger the compaction makes the partition. Survivors are not compressed.
+    pub fn growth_bytes(&self, replaces: impl Fn(&[u8]) -> bool) -> u64 {
+        self.added_bytes(replaces).saturating_sub(self.batches_bytes) as u64
+    }
+
+    /// Returns the size of the survivors that replace no compacted record.
+    fn added_bytes(&self, replaces: impl Fn(&[u8]) -> bool) -> usize {
+        let new = self.keyed.iter().filter(|(key, _)| !replaces(key));
+        let keyed = new.map(|(key, (_, bytes))| key.len() + bytes);
+        let keyless = self.keyless.iter().map(|(_, bytes)| *bytes);
+        keyed.chain(keyless).map(|bytes| KEY_OVERHEAD_BYTES + bytes).sum()
     }
 
     pub fn into_survivors(self) -> Survivors {
@@ -197,6 +208,8 @@ mod tests {
         (0..30).for_each(|number| newest.add(batch(number * 100, keys(number * 100))).unwrap());
         assert_eq!((newest.is_full(), newest.end()), (true, 2_077));
         assert_eq!([false, true].map(|replaces| newest.frees_space(|_| replaces)), [false, true]);
+        let [of_new_keys, of_known_keys] = [false, true].map(|replaces| newest.growth_bytes(|_| replaces));
+        assert_eq!((of_new_keys / 2_077 / 1_000, of_known_keys), (8, 0), "each key is stored twice");
         let mut survivors = newest.into_survivors();
         survivors.set_batches(batch(0, keys(0)));
         assert_eq!(survivors.copy(2_077), Ok(Copied::Until(31)));
