@@ -60,7 +60,11 @@ class Bucket:
         options += ["-volume.max=100", "-volume.minFreeSpace=100MiB"]
         options += ["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]
         options += [f"-{option}={port}" for option, port in ports.items()]
-        supervisor.start("seaweedfs", [weed, "server", *options], self.variables, cwd=data)
+        for part in parts:
+            # SeaweedFS has no option for these sockets, and leaves them behind.
+            socket = Path(f"/tmp/seaweedfs-{part}-grpc-{ports[f'{part}.port.grpc']}.sock")
+            supervisor.callback(socket.unlink, missing_ok=True)
+        supervisor.start("seaweedfs", [weed, "-logdir=.", "server", *options], self.variables, cwd=data)
 
         def create() -> bool:
             subprocess.run([*self._curl, "--request", "PUT", self.url], capture_output=True)
