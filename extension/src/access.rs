@@ -5,7 +5,7 @@
 use crate::{
     admin::{page_tokens::PageTokens, permissions::Permission},
     metrics::Metrics,
-    tokens::Tokens,
+    tokens::{Tokens, time_left},
 };
 use afdg_router::Router;
 use afdg_runtime::LogLimiter;
@@ -70,6 +70,15 @@ impl Who {
     /// Returns the verified identity, or `None` for an anonymous client.
     pub(crate) fn identity(&self) -> Option<Arc<str>> {
         (*self.name != *ANONYMOUS).then(|| Arc::clone(&self.name))
+    }
+
+    pub(crate) fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
+    /// Returns the time until the client's token expires, or `None` if it has no token that does.
+    pub(crate) fn token_time_left(&self) -> Option<Duration> {
+        self.token.as_ref().filter(|_| self.name.starts_with("jwt:")).and_then(bearer).and_then(time_left)
     }
 
     /// Fails if the identity rests on a certificate that is no longer valid. The connection is being closed then, but a

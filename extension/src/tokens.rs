@@ -8,6 +8,7 @@ mod provider_keys;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use key_set::time_left;
 pub use key_url::KeyUrl;
 pub use names::token_line;
 

@@ -1,6 +1,6 @@
 //! Properties of Kafka's frames and record batches that must hold for any input: see [`crate::decoders`].
 
-use afdg_kafka_wire::{Api, Header, Request, messages::*};
+use afdg_kafka_wire::{Api, Header, Request, Uuid, messages::*};
 use afdg_records::{Batch, BatchBuilder, Batches, HEADER_BYTES, Record};
 use bytes::Bytes;
 
@@ -16,11 +16,36 @@ pub(crate) fn frames() -> Vec<Vec<u8>> {
     fn topics<P: Clone + Default>() -> Vec<ByTopic<P>> {
         vec![ByTopic { name: "orders".to_owned(), partitions: vec![P::default(); 2] }]
     }
+    fn with_ids<P: Clone + Default>() -> Vec<ByNameOrId<P>> {
+        vec![ByNameOrId { name: "orders".to_owned(), id: Uuid([7; 16]), partitions: vec![P::default(); 2] }]
+    }
+    fn resources<C: Clone + Default>() -> Vec<ResourceChange<C>> {
+        vec![ResourceChange { resource_type: 2, name: "orders".to_owned(), configs: vec![C::default(); 2] }]
+    }
     let of_api = |&api: &Api| {
         let request = match api {
-            Api::Produce => ProduceRequest { topics: topics(), ..Default::default() }.into(),
-            Api::Fetch => FetchRequest { topics: topics(), ..Default::default() }.into(),
+            Api::Produce => ProduceRequest { topics: with_ids(), ..Default::default() }.into(),
+            Api::Fetch => FetchRequest { topics: with_ids(), ..Default::default() }.into(),
             Api::OffsetCommit => OffsetCommitRequest { topics: topics(), ..Default::default() }.into(),
+            Api::OffsetFetch => {
+                let groups = vec![WantedOffsets { topics: Some(topics()), ..Default::default() }];
+                OffsetFetchRequest { topics: Some(topics()), groups, ..Default::default() }.into()
+            }
+            Api::OffsetDelete => OffsetDeleteRequest { topics: topics(), ..Default::default() }.into(),
+            Api::DeleteRecords => DeleteRecordsRequest { topics: topics(), ..Default::default() }.into(),
+            Api::DeleteTopics => {
+                let topics = vec![TopicToDelete { name: None, id: Uuid([7; 16]) }];
+                DeleteTopicsRequest { topics, names: vec!["orders".to_owned()], timeout_ms: 1 }.into()
+            }
+            Api::CreatePartitions => {
+                let assignments = Some(vec![NewPartitionAssignment { brokers: vec![1, 2] }]);
+                let topics = vec![NewPartitions { assignments, ..Default::default() }];
+                CreatePartitionsRequest { topics, ..Default::default() }.into()
+            }
+            Api::AlterConfigs => AlterConfigsRequest { resources: resources(), validate_only: true }.into(),
+            Api::IncrementalAlterConfigs => {
+                IncrementalAlterConfigsRequest { resources: resources(), validate_only: true }.into()
+            }
             _ => api.default_request(),
         };
         api.versions().map(move |version| {

@@ -86,32 +86,37 @@ macro_rules! apis {
     };
 }
 
-// The ranges end before the versions that identify topics by UUIDs. `Produce` begins at 0, although records of that
-// time are refused, because librdkafka does not compress otherwise (KAFKA-18659).
+// `Produce` begins at 0, although records of that time are refused, because librdkafka does not compress otherwise
+// (KAFKA-18659).
 //
-// librdkafka decodes `Metadata` into a buffer of four times the response's size. Version 9 is too compact for that if
-// topics have short names and few partitions.
+// The range of `Metadata` must not end at 9. librdkafka decodes it into a buffer of four times the response's size, and
+// from 2.3 on, that is too small unless the response has topic ids (ADR 0032).
 apis! {
-    Produce = 0, 0..=9, flexible from 9: ProduceRequest => ProduceResponse;
-    Fetch = 1, 4..=12, flexible from 12: FetchRequest => FetchResponse;
-    ListOffsets = 2, 1..=6, flexible from 6: ListOffsetsRequest => ListOffsetsResponse;
-    Metadata = 3, 0..=8, flexible from 9: MetadataRequest => MetadataResponse;
-    OffsetCommit = 8, 2..=8, flexible from 8: OffsetCommitRequest => OffsetCommitResponse;
-    OffsetFetch = 9, 1..=7, flexible from 6: OffsetFetchRequest => OffsetFetchResponse;
-    FindCoordinator = 10, 0..=3, flexible from 3: FindCoordinatorRequest => FindCoordinatorResponse;
+    Produce = 0, 0..=13, flexible from 9: ProduceRequest => ProduceResponse;
+    Fetch = 1, 4..=17, flexible from 12: FetchRequest => FetchResponse;
+    ListOffsets = 2, 1..=10, flexible from 6: ListOffsetsRequest => ListOffsetsResponse;
+    Metadata = 3, 0..=13, flexible from 9: MetadataRequest => MetadataResponse;
+    OffsetCommit = 8, 2..=9, flexible from 8: OffsetCommitRequest => OffsetCommitResponse;
+    OffsetFetch = 9, 1..=9, flexible from 6: OffsetFetchRequest => OffsetFetchResponse;
+    FindCoordinator = 10, 0..=6, flexible from 3: FindCoordinatorRequest => FindCoordinatorResponse;
     JoinGroup = 11, 0..=9, flexible from 6: JoinGroupRequest => JoinGroupResponse;
     Heartbeat = 12, 0..=4, flexible from 4: HeartbeatRequest => HeartbeatResponse;
-    LeaveGroup = 13, 0..=4, flexible from 4: LeaveGroupRequest => LeaveGroupResponse;
+    LeaveGroup = 13, 0..=5, flexible from 4: LeaveGroupRequest => LeaveGroupResponse;
     SyncGroup = 14, 0..=5, flexible from 4: SyncGroupRequest => SyncGroupResponse;
-    DescribeGroups = 15, 0..=5, flexible from 5: DescribeGroupsRequest => DescribeGroupsResponse;
-    ListGroups = 16, 0..=4, flexible from 3: ListGroupsRequest => ListGroupsResponse;
+    DescribeGroups = 15, 0..=6, flexible from 5: DescribeGroupsRequest => DescribeGroupsResponse;
+    ListGroups = 16, 0..=5, flexible from 3: ListGroupsRequest => ListGroupsResponse;
     SaslHandshake = 17, 0..=1, flexible from 2: SaslHandshakeRequest => SaslHandshakeResponse;
     ApiVersions = 18, 0..=4, flexible from 3: ApiVersionsRequest => ApiVersionsResponse;
-    CreateTopics = 19, 2..=6, flexible from 5: CreateTopicsRequest => CreateTopicsResponse;
-    DeleteTopics = 20, 1..=5, flexible from 4: DeleteTopicsRequest => DeleteTopicsResponse;
-    InitProducerId = 22, 0..=4, flexible from 2: InitProducerIdRequest => InitProducerIdResponse;
+    CreateTopics = 19, 2..=7, flexible from 5: CreateTopicsRequest => CreateTopicsResponse;
+    DeleteTopics = 20, 1..=6, flexible from 4: DeleteTopicsRequest => DeleteTopicsResponse;
+    DeleteRecords = 21, 0..=2, flexible from 2: DeleteRecordsRequest => DeleteRecordsResponse;
+    InitProducerId = 22, 0..=5, flexible from 2: InitProducerIdRequest => InitProducerIdResponse;
     DescribeConfigs = 32, 1..=4, flexible from 4: DescribeConfigsRequest => DescribeConfigsResponse;
+    AlterConfigs = 33, 0..=2, flexible from 2: AlterConfigsRequest => AlterConfigsResponse;
     SaslAuthenticate = 36, 0..=2, flexible from 2: SaslAuthenticateRequest => SaslAuthenticateResponse;
+    CreatePartitions = 37, 0..=3, flexible from 2: CreatePartitionsRequest => CreatePartitionsResponse;
     DeleteGroups = 42, 0..=2, flexible from 2: DeleteGroupsRequest => DeleteGroupsResponse;
-    DescribeCluster = 60, 0..=0, flexible from 0: DescribeClusterRequest => DescribeClusterResponse;
+    IncrementalAlterConfigs = 44, 0..=1, flexible from 1: IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
+    OffsetDelete = 47, 0..=0, flexible from 1: OffsetDeleteRequest => OffsetDeleteResponse;
+    DescribeCluster = 60, 0..=1, flexible from 0: DescribeClusterRequest => DescribeClusterResponse;
 }

@@ -9,9 +9,11 @@ mod field;
 mod frame;
 pub mod messages;
 mod reader;
+mod uuid;
 mod writer;
 
 pub use api::{Api, Message, Request, Response};
 pub use error_code::ErrorCode;
 pub use frame::{Decoded, Header};
 pub use reader::{DecodeError, ELEMENTS_MAX};
+pub use uuid::Uuid;

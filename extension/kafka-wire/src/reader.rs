@@ -3,8 +3,8 @@
 use bytes::{Buf, Bytes, TryGetError};
 
 /// Maximum number of elements in all arrays of a message, including its tagged fields. One byte can decode to an
-/// element of many, so a limit on the frame's size is not enough.
-pub const ELEMENTS_MAX: usize = 32 * 1024;
+/// element of many, so a limit on the frame's size is not enough. One consumer can name 1,024 topics of 64 partitions.
+pub const ELEMENTS_MAX: usize = 80 * 1024;
 
 /// Bytes are not a supported message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -74,8 +74,13 @@ impl Refusal {
 
     /// Returns `true` if a producer may send the refused records again, as they are or in smaller batches.
     pub(super) fn invites_repeat(&self) -> bool {
-        [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::CORRUPT_MESSAGE, ErrorCode::MESSAGE_TOO_LARGE]
-            .contains(&self.code)
+        [
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            ErrorCode::UNKNOWN_TOPIC_ID,
+            ErrorCode::CORRUPT_MESSAGE,
+            ErrorCode::MESSAGE_TOO_LARGE,
+        ]
+        .contains(&self.code)
     }
 
     /// Returns `true` if the grid could not handle the request now. Clients repeat such requests.
@@ -121,7 +126,9 @@ impl From<BatchError> for Refusal {
             BatchError::Version(_) => ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT,
             BatchError::Compression(_) => ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
             BatchError::TooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,
-            BatchError::Transactional | BatchError::Malformed(_) => ErrorCode::INVALID_RECORD,
+            BatchError::Transactional | BatchError::NoKey | BatchError::Malformed(_) => {
+                ErrorCode::INVALID_RECORD
+            }
         };
         Self::new(code, error.to_string())
     }

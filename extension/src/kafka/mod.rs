@@ -4,10 +4,13 @@
 //! and sends responses, `session` passes each request to its handler, and `afdg-kafka-wire` encodes the messages.
 
 mod brokers;
+mod by_name_or_id;
 mod configs;
 mod connection;
+mod delete_records;
 mod errors;
 mod fetch;
+mod fetch_order;
 mod groups;
 mod limits;
 mod lookup;
@@ -17,7 +20,9 @@ mod metadata;
 mod metrics;
 mod offsets;
 mod port;
+mod probe;
 mod produce;
+mod properties;
 mod sasl;
 mod session;
 mod socket;

@@ -17,7 +17,7 @@ use afdg_kafka_wire::ErrorCode;
 use afdg_records::Batch;
 use afdg_router::Router;
 use afdg_runtime::{Blocking, LogLimiter, blocking};
-use afdg_types::Remote;
+use afdg_types::{Remote, topic_options::TopicOptions};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::{sync::Semaphore, time::Instant};
@@ -83,8 +83,13 @@ impl KafkaPort {
         if bytes <= UNCOUNTED_BYTES_MAX || share.grow(bytes) { Ok(share) } else { Err(Closed::Unavailable) }
     }
 
-    /// Validates a producer's batch without delaying other tasks.
-    pub(super) async fn validate(&self, bytes: Bytes, deadline: Instant) -> Result<Batch, Refusal> {
+    /// Validates a producer's batch and applies the topic's options, without delaying other tasks.
+    pub(super) async fn validate(
+        &self,
+        bytes: Bytes,
+        options: TopicOptions,
+        deadline: Instant,
+    ) -> Result<Batch, Refusal> {
         // A small request can contain gigabytes of compressed records.
         if Instant::now() >= deadline {
             return Err(Refusal::new(
@@ -92,13 +97,16 @@ impl KafkaPort {
                 "the batches before this one have taken all the time",
             ));
         }
-        if !Batch::new(bytes.clone())?.is_compressed() && bytes.len() <= INLINE_BATCH_BYTES_MAX {
-            return Ok(Batch::validate(bytes)?);
+        let is_quick = !Batch::new(bytes.clone())?.is_compressed() && bytes.len() <= INLINE_BATCH_BYTES_MAX;
+        let now_ms = self.router.now_ms();
+        let admit = move || Batch::validate(bytes)?.admit(&options, now_ms);
+        if is_quick {
+            return Ok(admit()?);
         }
         let permit = Arc::clone(&self.decompressions).acquire_owned().await;
         let validated = blocking(&self.threads, move || {
             let _permit = permit;
-            Batch::validate(bytes)
+            admit()
         })
         .await;
         Ok(validated.map_err(|error| Refusal::new(ErrorCode::UNKNOWN_SERVER_ERROR, error.to_string()))??)

@@ -1,4 +1,6 @@
 //! SASL, by which a client presents one of the grid's tokens. It is optional, as tokens are for gRPC.
+//!
+//! A client learns when its token expires, and can present a new one on the same connection (KIP-368).
 
 use super::errors::{Closed, Refusal};
 use crate::access::{Access, Who};
@@ -7,6 +9,16 @@ use afdg_kafka_wire::{
     messages::{SaslAuthenticateResponse, SaslHandshakeResponse},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
+use std::time::Duration;
+
+/// The shortest lifetime that is reported. A token is accepted for a while after its expiry, and 0 would mean never.
+const LIFETIME_MIN: Duration = Duration::from_secs(1);
+/// The longest one. Clients overflow when they convert large values to their own units (KAFKA-14604).
+const LIFETIME_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// Separates the answer to a later handshake from the responses before it. While the Java client authenticates again, it
+/// handles one response each time that its socket is readable. So if it decrypts all of them at once, it stalls until its
+/// request timeout.
+const RENEWAL_DELAY: Duration = Duration::from_millis(200);
 
 /// Extracts the token from a client's message.
 type Mechanism = fn(&str) -> Option<&str>;
@@ -25,7 +37,10 @@ pub(super) enum Sasl {
 }
 
 impl Sasl {
-    pub(super) fn begin(&mut self, name: &str, version: i16) -> SaslHandshakeResponse {
+    pub(super) async fn begin(&mut self, who: &Who, name: &str, version: i16) -> SaslHandshakeResponse {
+        if who.has_token() {
+            tokio::time::sleep(RENEWAL_DELAY).await;
+        }
         let known = MECHANISMS.into_iter().find(|(known, _)| *known == name);
         *self = known.map_or(Self::Failed, |(_, mechanism)| Self::Begun { mechanism, version });
         SaslHandshakeResponse {
@@ -50,8 +65,14 @@ impl Sasl {
     ) -> SaslAuthenticateResponse {
         let result = self.identify(access, who, message).map(|holder| *who = holder);
         *self = if result.is_ok() { Self::Idle } else { Self::Failed };
-        let Refusal { code, message } = result.err().unwrap_or_default();
-        SaslAuthenticateResponse { error: code, error_message: message, ..Default::default() }
+        match result {
+            Ok(()) => {
+                SaslAuthenticateResponse { session_lifetime_ms: lifetime_ms(who), ..Default::default() }
+            }
+            Err(Refusal { code, message }) => {
+                SaslAuthenticateResponse { error: code, error_message: message, ..Default::default() }
+            }
+        }
     }
 
     pub(super) fn expects_bare_token(&self) -> bool {
@@ -63,7 +84,13 @@ impl Sasl {
     }
 
     fn identify(&self, access: &Access, who: &Who, message: &[u8]) -> Result<Who, Refusal> {
-        access.identify(who, &self.headers(message)?).map_err(|error| failed(&error.message))
+        let holder = access.identify(who, &self.headers(message)?).map_err(|error| failed(&error.message))?;
+        if who.has_token() && holder.identity() != who.identity() {
+            return Err(failed(&format!(
+                "this connection belongs to '{who}'; open another one for '{holder}'"
+            )));
+        }
+        Ok(holder)
     }
 
     /// Returns the metadata in which a gRPC client would send the token.
@@ -76,6 +103,11 @@ impl Sasl {
         let value = value.ok_or_else(|| failed("the SASL message contains no token"))?;
         Ok(HeaderMap::from_iter([(AUTHORIZATION, value)]))
     }
+}
+
+/// Returns the time within which the client has to authenticate again, or 0 if it need not.
+fn lifetime_ms(who: &Who) -> i64 {
+    who.token_time_left().map_or(0, |left| left.clamp(LIFETIME_MIN, LIFETIME_MAX).as_millis() as i64)
 }
 
 fn failed(text: &str) -> Refusal {

@@ -1,7 +1,8 @@
 //! The state of one client's connection, and the choice of a handler for each request.
 
 use super::{
-    KafkaPort,
+    KafkaPort, configs,
+    delete_records::delete_records,
     errors::Closed,
     fetch::{self, Fetcher},
     groups,
@@ -94,27 +95,39 @@ impl<'a> Session<'a> {
             }
             Request::ListOffsets(request) => fetch::list_offsets(port, who, request).await.into(),
             Request::InitProducerId(request) => produce::init_producer_id(port, &request).into(),
-            Request::ApiVersions(_) => api_versions(ErrorCode::NONE).into(),
-            Request::SaslHandshake(request) => self.sasl.begin(&request.mechanism, version).into(),
+            Request::ApiVersions(request) => {
+                self.appender.set_software(&request.software_name);
+                api_versions(ErrorCode::NONE).into()
+            }
+            Request::SaslHandshake(request) => self.sasl.begin(who, &request.mechanism, version).await.into(),
             Request::SaslAuthenticate(request) => {
                 self.sasl.fetch_key(&port.access, &request.message).await?;
                 self.sasl.authenticate(&port.access, &mut self.who, &request.message).into()
             }
             Request::Metadata(request) => metadata::metadata(port, who, header, request).await.into(),
-            Request::DescribeCluster(_) => metadata::describe_cluster(port).into(),
+            Request::DescribeCluster(request) => metadata::describe_cluster(port, &request).into(),
             Request::FindCoordinator(request) => metadata::find_coordinator(port, who, &request).into(),
             Request::CreateTopics(request) => topics::create(port, who, header, request).await.into(),
             Request::DeleteTopics(request) => topics::delete(port, who, header, request).await.into(),
-            Request::DescribeConfigs(request) => topics::describe_configs(port, who, request).await.into(),
+            Request::CreatePartitions(request) => {
+                topics::add_partitions(port, who, header, request).await.into()
+            }
+            Request::DeleteRecords(request) => delete_records(port, who, header, request).await.into(),
+            Request::DescribeConfigs(request) => configs::describe(port, who, request).await.into(),
+            Request::AlterConfigs(request) => configs::alter(port, who, header, request).await.into(),
+            Request::IncrementalAlterConfigs(request) => {
+                configs::alter_incrementally(port, who, header, request).await.into()
+            }
             Request::JoinGroup(request) => groups::join(port, who, header, &self.host, request).await.into(),
             Request::SyncGroup(request) => groups::sync(port, who, request).await.into(),
             Request::Heartbeat(request) => groups::heartbeat(port, who, request).await.into(),
             Request::LeaveGroup(request) => groups::leave(port, who, request).await.into(),
             Request::ListGroups(request) => groups::list(port, who, request).await.into(),
-            Request::DescribeGroups(request) => groups::describe(port, who, request).await?.into(),
+            Request::DescribeGroups(request) => groups::describe(port, who, header, request).await?.into(),
             Request::DeleteGroups(request) => groups::delete(port, who, header, request).await.into(),
             Request::OffsetCommit(request) => offsets::commit(port, who, request).await.into(),
             Request::OffsetFetch(request) => offsets::fetch(port, who, request).await.into(),
+            Request::OffsetDelete(request) => offsets::delete(port, who, header, request).await.into(),
         };
         Ok((response, Reservation::default()))
     }

@@ -3,7 +3,9 @@
 use super::{Content, Hash, JwtSettings, KeySource, TokenFileError};
 use afdg_runtime::Loaded;
 use jsonwebtoken::{
-    Algorithm, DecodingKey, Validation, decode, decode_header,
+    Algorithm, DecodingKey, Validation,
+    dangerous::insecure_decode_claims,
+    decode, decode_header,
     jwk::{Jwk, KeyOperations, PublicKeyUse},
 };
 use moka::sync::Cache;
@@ -131,6 +133,13 @@ impl KeySet {
     fn fitting(&self, id: Option<&str>) -> impl Iterator<Item = &Key> {
         self.keys.iter().filter(move |key| id.is_none() || key.id.as_deref() == id)
     }
+}
+
+/// Returns the time until a JSON web token expires. The token must have been verified.
+pub(crate) fn time_left(token: &str) -> Option<Duration> {
+    let Claims { exp, .. } = insecure_decode_claims(token).ok()?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
+    Some(Duration::from_millis((exp * 1_000.0) as u64).saturating_sub(now))
 }
 
 impl Key {

@@ -1,24 +1,69 @@
-"""Each admin client creates a topic, fails to create it again, describes it and deletes it."""
+"""Stock admin clients create, describe, change and delete topics, and delete records and offsets."""
 
 import contextlib
+import uuid
+import warnings
 
 import kafka.admin
-from confluent_kafka import KafkaError
-from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+from confluent_kafka import OFFSET_END, TIMESTAMP_LOG_APPEND_TIME, KafkaError, TopicPartition
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    ConfigSource,
+    NewPartitions,
+    NewTopic,
+)
 from local_grid import SECONDS_MAX
 
 from kafka_checks.client import CODECS
 from kafka_checks.grid import finish
+from kafka_checks.wire import Connection
 
 # Client.java has the same values.
 PARTITIONS, CONFIG = 5, {"retention.ms": "3600000"}
+BATCH_BYTES_MAX = 1_040 * 1_024
+# The properties that programs create their topics with, and those that then differ from the defaults.
+PROGRAMS = {
+    "connect": ({"cleanup.policy": "compact"}, {"cleanup.policy": "compact"}),
+    "streams-repartition": (
+        {
+            "cleanup.policy": "delete",
+            "segment.bytes": "52428800",
+            "retention.ms": "-1",
+            "message.timestamp.type": "CreateTime",
+        },
+        {"retention.ms": "-1"},
+    ),
+    "streams-versioned": (
+        {"cleanup.policy": "compact", "min.compaction.lag.ms": "90000000"},
+        {"cleanup.policy": "compact", "min.compaction.lag.ms": "90000000"},
+    ),
+    "mirror": (
+        {
+            "cleanup.policy": " delete , compact",
+            "max.message.bytes": "20971520",
+            "min.cleanable.dirty.ratio": "0.01",
+            "index.interval.bytes": "1024",
+            "preallocate": "TRUE",
+            "message.timestamp.difference.max.ms": str(2**63 - 1),
+        },
+        {"cleanup.policy": "compact,delete"},
+    ),
+}
 
 
 def check(grid):
-    """Admin clients create, describe and delete topics."""
+    """Admin clients create, describe, change and delete topics."""
     java = grid.client("java", "admin", "made-by-java")
     use_librdkafka(grid, "made-by-librdkafka")
     use_kafka_python(grid, "made-by-kafka-python")
+    admin = AdminClient({"bootstrap.servers": grid.broker})
+    create_as_programs(admin)
+    alter_with_librdkafka(grid, admin, "made-by-alter")
+    resize_with_librdkafka(grid, admin, "made-by-resize")
+    change_with_kafka_python(grid, "made-by-change")
     assert finish(java).split() == [str(PARTITIONS), CONFIG["retention.ms"]]
     grid.wait("the topics are deleted", lambda: "made-by" not in grid.output("topic", "list"))
     assert "made-by-java" in grid.output("audit", "list", "-ojson")
@@ -30,7 +75,7 @@ def use_librdkafka(grid, topic):
     wanted = [NewTopic(topic, PARTITIONS, config=CONFIG)]
     admin.create_topics(wanted)[topic].result()
     assert admin.create_topics(wanted)[topic].exception().args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS
-    assert len(admin.list_topics(timeout=SECONDS_MAX).topics[topic].partitions) == PARTITIONS
+    assert count_partitions(admin, topic) == PARTITIONS
     [config] = admin.describe_configs([ConfigResource("topic", topic)]).values()
     assert config.result()["retention.ms"].value == CONFIG["retention.ms"]
     # librdkafka silently stops compressing if it concludes from a broker's versions that a codec is missing.
@@ -60,3 +105,135 @@ def use_kafka_python(grid, topic):
         [record] = grid.records(topic)
         assert (record.key(), record.value(), record.headers()) == (b"", None, [("a", b"b")])
         admin.delete_topics([topic])
+
+
+def count_partitions(admin, topic):
+    return len(admin.list_topics(topic, SECONDS_MAX).topics[topic].partitions)
+
+
+def describe(admin, kind, name):
+    [config] = admin.describe_configs([ConfigResource(kind, name)]).values()
+    return config.result()
+
+
+def overrides(admin, topic):
+    """Returns the properties that MirrorMaker would copy, and that consoles highlight."""
+    entries = describe(admin, "topic", topic).values()
+    return {one.name: one.value for one in entries if one.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
+
+
+def outcome(futures):
+    """Returns the error code of the only operation, or None."""
+    [future] = futures.values()
+    return future.exception() and future.exception().args[0].code()
+
+
+def create_as_programs(admin):
+    topics = {f"made-by-{name}": properties for name, properties in PROGRAMS.items()}
+    for topic, (given, kept) in topics.items():
+        assert not outcome(admin.create_topics([NewTopic(topic, 1, 3, config=given)]))
+        assert overrides(admin, topic) == kept, topic
+        assert not outcome(admin.delete_topics([topic]))
+    cluster = admin.describe_cluster().result()
+    broker = describe(admin, "broker", str(cluster.controller.id))
+    expected = {"default.replication.factor": "1", "message.max.bytes": str(BATCH_BYTES_MAX)}
+    assert cluster.cluster_id and {name: broker[name].value for name in expected} == expected
+
+
+def alter_with_librdkafka(grid, admin, topic):
+    def change(operation, name, value=None, **options):
+        entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType[operation])
+        resource = ConfigResource("topic", topic, incremental_configs=[entry])
+        return outcome(admin.incremental_alter_configs([resource], **options))
+
+    def replace(config, **options):
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            return outcome(admin.alter_configs([ConfigResource("topic", topic, config)], **options))
+
+    def refusals(**record):
+        return [error.code() for error in grid.produce(topic, [record])]
+
+    assert not outcome(admin.create_topics([NewTopic(topic, 1, config=CONFIG)]))
+    assert not change("SET", "retention.ms", "1", validate_only=True) and not replace({}, validate_only=True)
+    assert change("SET", "retention.mz", "1", validate_only=True) == KafkaError.INVALID_CONFIG
+    assert not change("APPEND", "cleanup.policy", "compact")
+    assert overrides(admin, topic) == CONFIG | {"cleanup.policy": "compact,delete"}
+    assert not change("SUBTRACT", "cleanup.policy", "delete") and not change("DELETE", "retention.ms")
+    assert not change("SET", "max.message.bytes", "1000")
+    assert overrides(admin, topic) == {"cleanup.policy": "compact", "max.message.bytes": "1000"}
+    grid.wait("all extensions have the limit", lambda: has_everywhere(grid, topic, "max.message.bytes"))
+    assert refusals(key="k", value=1_000 * "x") == [KafkaError.MSG_SIZE_TOO_LARGE]
+    assert refusals(value="no key") == [KafkaError.INVALID_RECORD]
+    # The older request resets what it omits.
+    stamped = {"message.timestamp.type": "LogAppendTime"}
+    assert not replace(stamped) and overrides(admin, topic) == stamped
+    grid.wait("all extensions stamp", lambda: has_everywhere(grid, topic, "message.timestamp.type"))
+    assert not refusals(value=1_000 * "x", timestamp=5)
+    [record] = grid.records(topic)
+    assert record.timestamp()[0] == TIMESTAMP_LOG_APPEND_TIME and record.timestamp()[1] > 5
+    # MirrorMaker repeats its changes every few minutes.
+    audit = grid.output("audit", "list", "-ojson").count(topic)
+    assert not replace(stamped) and grid.output("audit", "list", "-ojson").count(topic) == audit
+    assert not outcome(admin.delete_topics([topic]))
+
+
+def has_everywhere(grid, topic, key):
+    """Returns whether all extensions know that the topic overrides a property."""
+    resource = {"resource_type": 2, "resource_name": topic, "configuration_keys": [key]}
+    sources = set()
+    for broker in grid.kafka.values():
+        with Connection(broker) as client:
+            sources.add(
+                client.ask("DescribeConfigs", resources=[resource]).results[0].configs[0].config_source
+            )
+    return sources == {ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
+
+
+def resize_with_librdkafka(grid, admin, topic):
+    def delete_before(index, offset):
+        [future] = admin.delete_records([TopicPartition(topic, index, offset)]).values()
+        return future.result().low_watermark
+
+    assert not outcome(admin.create_topics([NewTopic(topic, 1)]))
+    assert not grid.produce(topic, [{"value": str(number)} for number in range(10)])
+    assert not outcome(admin.create_partitions([NewPartitions(topic, 9)], validate_only=True))
+    assert not outcome(admin.create_partitions([NewPartitions(topic, 3)]))
+    assert outcome(admin.create_partitions([NewPartitions(topic, 3)])) == KafkaError.INVALID_PARTITIONS
+    grid.wait("the client sees the partitions", lambda: count_partitions(admin, topic) == 3)
+    assert not grid.produce(topic, [{"partition": 2, "value": "new"}])
+    # The first offset can be inside a batch, and never decreases.
+    assert [delete_before(0, offset) for offset in [7, 2]] == [7, 7]
+    assert sorted(one.value() for one in grid.records(topic)) == [b"7", b"8", b"9", b"new"]
+    assert [delete_before(index, OFFSET_END) for index in range(3)] == [10, 0, 1]
+    assert not list(grid.records(topic))
+    assert not outcome(admin.delete_topics([topic]))
+
+
+def change_with_kafka_python(grid, topic):
+    def alter(configs, **options):
+        resource = kafka.admin.ConfigResource("topic", topic, configs)
+        assert admin.alter_configs([resource], **options) == {"topic": {topic: "OK"}}
+
+    with contextlib.closing(kafka.KafkaAdminClient(bootstrap_servers=grid.broker)) as admin:
+        [created] = admin.create_topics({topic: {"num_partitions": 1, "configs": CONFIG}})["topics"]
+        # This client changes only properties that are described, and keeps the others itself if it must.
+        alter({"retention.bytes": "5000000", "segment.ms": "60000"})
+        alter({"delete.retention.ms": "0"}, incremental=False)
+        described = admin.describe_configs([kafka.admin.ConfigResource("topic", topic)])["topic"][topic]
+        values = {name: entry["value"] for name, entry in described.items()}
+        assert values == CONFIG | {"retention.bytes": "5000000", "delete.retention.ms": "0"}, values
+
+        admin.create_partitions({topic: 2})
+        grid.wait("the partition is there", lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 2)
+        first, second = (kafka.TopicPartition(topic, index) for index in range(2))
+        assert not grid.produce(topic, 3 * [{"partition": 0, "value": "x"}])
+        assert admin.delete_records({first: 2})[first]["low_watermark"] == 2
+
+        with contextlib.closing(
+            kafka.KafkaConsumer(bootstrap_servers=grid.broker, group_id=topic)
+        ) as consumer:
+            consumer.assign([first, second])
+            consumer.commit({one: kafka.OffsetAndMetadata(0, "", -1) for one in [first, second]})
+        assert admin.delete_group_offsets(topic, [first]) == {first: kafka.errors.NoError}
+        assert admin.list_group_offsets(topic)[topic].keys() == {second}
+        admin.delete_topics([uuid.UUID(str(created["topic_id"]))])

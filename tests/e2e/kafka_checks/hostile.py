@@ -24,7 +24,12 @@ FIRST_COUNTS = {
     "DescribeGroups": (0, 0),
     "CreateTopics": (2, 0),
     "DeleteTopics": (1, 0),
+    "DeleteRecords": (0, 0),
     "DescribeConfigs": (1, 0),
+    "AlterConfigs": (0, 0),
+    "IncrementalAlterConfigs": (0, 0),
+    "CreatePartitions": (0, 0),
+    "OffsetDelete": (0, 2),
     "SaslAuthenticate": (0, 0),
     "DeleteGroups": (0, 0),
 }
@@ -69,13 +74,13 @@ def malformed_frames():
     # Wrong sizes, and other protocols.
     yield from [HUGE, b"\xff\xff\xff\xff", bytes(4), b"\0\0\0\1\0", b"GET / HTTP/1.1\r\n", b"\x16\3\1\2\0"]
     # Unknown request types and versions.
-    yield from (frame(key, version, bytes(40)) for key, version in [(-1, 0), (26, 0), (1, 13), (3, -1)])
+    yield from (frame(key, version, bytes(40)) for key, version in [(-1, 0), (26, 0), (1, 99), (3, -1)])
     # DeleteGroups: the number of tags, the size of a tag, the number of groups, and the size of a name.
     yield from (frame(42, 2, start + HUGE_VARINT) for start in [b"", b"\1\0", b"\0", b"\0\2"])
     # An endless number, a name that is not UTF-8, and too many topics that are really there.
     yield frame(42, 2, 20 * b"\x80")
     yield frame(3, 1, b"\0\0\0\1\0\1\xff")
-    yield frame(3, 1, struct.pack(">i", 40_000) + bytes(80_000))
+    yield frame(3, 1, struct.pack(">i", 90_000) + bytes(180_000))
 
 
 def malformed_batches():

@@ -2,6 +2,7 @@
 
 import re
 import string
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -19,7 +20,11 @@ def check(grid):
         advertised, used = client.versions, set()
         check_pipelining(client)
         check_fetches(grid, client)
+        check_special_offsets(client)
+        check_refused_changes(client)
         check_refusals(client)
+    check_ids(grid)
+    check_other_extension(grid)
     check_metrics(grid)
 
     def use_versions(step):
@@ -34,7 +39,7 @@ def check(grid):
             use_cluster(grid, client, name)
             use_records(client, name)
             use_group(grid, client, name)
-            assert succeeded(client.ask("DeleteTopics", topic_names=[name], timeout_ms=30_000).responses)
+            change_topic(client, name)
             assert (
                 "PLAIN" in client.ask("SaslHandshake", mechanism="GSSAPI").mechanisms and client.is_closed()
             )
@@ -71,15 +76,53 @@ def use_cluster(grid, client, name):
     metadata = client.ask("Metadata", topics=[{"name": name}])
     brokers = {broker.node_id: f"{broker.host}:{broker.port}" for broker in metadata.brokers}
     assert sorted(brokers.values()) == sorted(grid.kafka.values())
-    assert [brokers[one.leader_id] for one in succeeded(metadata.topics).partitions] == 2 * [grid.broker]
+    assert [one.leader_id in brokers for one in succeeded(metadata.topics).partitions] == [True, True]
     assert {broker.broker_id for broker in client.ask("DescribeCluster").brokers} == brokers.keys()
-    assert brokers[client.ask("FindCoordinator", key=name).node_id] == grid.broker
-    resource = {"resource_type": 2, "resource_name": name, "configuration_keys": ["retention.bytes"]}
-    [config] = succeeded(client.ask("DescribeConfigs", resources=[resource]).results).configs
-    assert config.value == "123456789"
+    found = client.ask("FindCoordinator", key=name, coordinator_keys=[name])
+    assert succeeded(found.coordinators or [found]).node_id in brokers
+    assert config_of(client, name, "retention.bytes") == "123456789"
+
+
+def config_of(client, name, key):
+    resource = {"resource_type": 2, "resource_name": name, "configuration_keys": [key]}
+    described = client.ask("DescribeConfigs", resources=[resource], include_synonyms=True)
+    [config] = succeeded(described.results).configs
+    assert config.synonyms[0].value == config.value
+    return config.value
+
+
+def alter(client, request, name, *configs, resource_type=2):
+    resource = {"resource_type": resource_type, "resource_name": name, "configs": list(configs)}
+    return client.ask(request, resources=[resource]).responses
+
+
+def add_partitions(client, name, count, **fields):
+    return client.ask("CreatePartitions", topics=[{"name": name, "count": count} | fields]).results
+
+
+def delete_records(client, name, offset, index=0):
+    topics = [{"name": name, "partitions": [{"partition_index": index, "offset": offset}]}]
+    return client.ask("DeleteRecords", topics=topics, timeout_ms=30_000).topics[0].partitions
+
+
+def delete(client, name=None, topic_id=None):
+    topics = [{"name": name, "topic_id": topic_id}]
+    return client.ask("DeleteTopics", topics=topics, timeout_ms=30_000).responses
+
+
+def change_topic(client, name):
+    succeeded(alter(client, "AlterConfigs", name, {"name": "max.message.bytes", "value": "9999"}))
+    appended = {"name": "cleanup.policy", "config_operation": 2, "value": "compact"}
+    succeeded(alter(client, "IncrementalAlterConfigs", name, appended))
+    keys = ["retention.bytes", "max.message.bytes", "cleanup.policy"]
+    assert [config_of(client, name, key) for key in keys] == ["-1", "9999", "compact,delete"]
+    succeeded(add_partitions(client, name, 3))
+    assert succeeded(delete_records(client, name, 3)).low_watermark == 3
+    assert succeeded(delete(client, name)).name == name
 
 
 def use_records(client, name):
+    client.topic_id(name)
     producer_id = succeeded([client.ask("InitProducerId", transactional_id=None)]).producer_id
     for sequence in [0, 2, 2]:
         records = batch(b"a", b"b", producer_id=producer_id, sequence=sequence)
@@ -88,8 +131,21 @@ def use_records(client, name):
     first, second = client.fetch(name, [3, 0])
     assert (values(first), first.high_watermark, values(second)) == ([b"a", b"b"], 4, [])
     for time_ms, offset in {-2: 0, -1: 4, FIRST_TIME_MS + 1: 1, FIRST_TIME_MS + 2: -1}.items():
-        topics = [{"name": name, "partitions": [{"partition_index": 0, "timestamp": time_ms}]}]
-        assert succeeded(client.ask("ListOffsets", topics=topics).topics[0].partitions).offset == offset
+        assert succeeded(list_offsets(client, name, time_ms)).offset == offset
+
+
+def list_offsets(client, name, time_ms):
+    topics = [{"name": name, "partitions": [{"partition_index": 0, "timestamp": time_ms}]}]
+    return client.ask("ListOffsets", topics=topics).topics[0].partitions
+
+
+def check_special_offsets(client):
+    """The latest time (KIP-734), the first local record (KIP-405), and the last tiered one (KIP-1005)."""
+    succeeded(create(client, "times"))
+    assert succeeded(list_offsets(client, "times", -3)).offset == -1
+    for records in [batch(b"a", b"b"), batch(b"c")]:
+        succeeded([client.produce("times", records)])
+    assert [succeeded(list_offsets(client, "times", kind)).offset for kind in [-3, -4, -5]] == [1, 0, -1]
 
 
 def use_group(grid, client, name):
@@ -111,14 +167,11 @@ def use_group(grid, client, name):
     topics = [{"name": name, "partitions": [offset]}]
     committed = client.ask("OffsetCommit", **member, generation_id_or_member_epoch=generation, topics=topics)
     succeeded(committed.topics[0].partitions)
-    [topic] = client.ask(
-        "OffsetFetch", group_id=name, topics=[{"name": name, "partition_indexes": [0, 1]}]
-    ).topics
-    assert [(one.committed_offset, one.metadata) for one in topic.partitions] == [(-1, ""), (7, "note")]
+    assert committed_offsets(client, name) == [(-1, ""), (7, "note")]
+    # Kafka stores any number, and kafkajs commits this one for the beginning.
     offset["committed_offset"] = -2
     client.ask("OffsetCommit", **member, generation_id_or_member_epoch=generation, topics=topics)
-    reset = client.ask("OffsetFetch", group_id=name, topics=[{"name": name, "partition_indexes": [1]}])
-    assert reset.topics[0].partitions[0].committed_offset == -1
+    assert committed_offsets(client, name) == [(-1, ""), (-2, "note")]
 
     described = succeeded(client.ask("DescribeGroups", groups=[name]).groups)
     assert (described.group_state, described.members[0].member_assignment) == ("Stable", b"all")
@@ -128,7 +181,46 @@ def use_group(grid, client, name):
             listed += [group.group_id for group in other.ask("ListGroups").groups]
     assert listed.count(name) == 1
     succeeded([client.ask("LeaveGroup", **member, members=[own])])
+    topics = [{"name": name, "partitions": [{"partition_index": 0}]}]
+    succeeded(succeeded([client.ask("OffsetDelete", group_id=name, topics=topics)]).topics[0].partitions)
     succeeded(client.ask("DeleteGroups", groups_names=[name]).results)
+
+
+def committed_offsets(client, name):
+    wanted = {"group_id": name, "topics": [{"name": name, "partition_indexes": [0, 1]}]}
+    fetched = client.ask("OffsetFetch", **wanted, groups=[wanted])
+    [topic] = succeeded(fetched.groups or [fetched]).topics
+    return [(one.committed_offset, one.metadata) for one in topic.partitions]
+
+
+def check_ids(grid):
+    """The id of a deleted topic never stands for a new topic with its name."""
+    with Connection(grid.broker, lambda kind: client.versions[kind.API_KEY][-1]) as client:
+        old = succeeded(create(client, "reborn")).topic_id
+        assert client.topic_id("reborn") == old
+        assert succeeded(delete(client, topic_id=old)).name == "reborn"
+        new = succeeded(create(client, "reborn")).topic_id
+        for result in [
+            *client.fetch("reborn", [0]),
+            *delete(client, topic_id=old),
+            *delete(client, topic_id=uuid.UUID(int=7)),
+            *client.ask("Metadata", topics=[{"name": None, "topic_id": old}]).topics,
+            client.produce("reborn", batch(b"")),
+        ]:
+            assert result.error_code == errors.UnknownTopicIdError.errno, result
+    with Connection(grid.broker) as client:
+        assert client.topic_id("reborn") == new != old
+        succeeded(delete(client, topic_id=new))
+
+
+def check_other_extension(grid):
+    """What was added through one extension can be used through another one at once."""
+    with Connection(grid.broker) as client, Connection(grid.kafka["extension-2"]) as other:
+        topic_id = succeeded(create(client, "growing")).topic_id
+        succeeded(other.ask("Metadata", topics=[{"name": None, "topic_id": topic_id}]).topics)
+        for index in range(1, 4):
+            succeeded(add_partitions(client, "growing", index + 1))
+            assert succeeded([other.produce("growing", batch(b"new"), index=index)]).base_offset == 0
 
 
 def check_short_names(grid):
@@ -194,12 +286,55 @@ def check_fetches(grid, client):
         starving.discard(served.partition_index)
 
 
+def check_refused_changes(client):
+    """The codes are those of Kafka's ConfigAdminManager, ControllerApis, LogConfig and Partition."""
+    succeeded(create(client, "table", 2, config=("cleanup.policy", "compact")))
+    hour, new = {"name": "retention.ms", "value": "3600000"}, {"name": "new", "replication_factor": 1}
+    resource = {"resource_type": 2, "resource_name": "table", "configs": [hour]}
+    refusals = {
+        errors.InvalidConfigurationError: [
+            *create(client, "new", config=("segment.bytez", "1048576")),
+            *create(client, "new", config=("segment.bytes", "1 GB")),
+            *create(client, "new", config=("retention.ms", "-2")),
+            *create(client, "new", config=("cleanup.policy", "compact,remove")),
+            *create(client, "new", config=("message.timestamp.type", "logappendtime")),
+            *alter(client, "IncrementalAlterConfigs", "table", hour | {"config_operation": 2}),
+            # Kafka accepts this one, and then refuses records that AFDG would store.
+            *create(client, "new", config=("message.timestamp.after.max.ms", "1000")),
+        ],
+        errors.InvalidRequestError: [
+            *client.ask("CreateTopics", topics=2 * [new | {"num_partitions": 1}]).topics,
+            *client.ask("AlterConfigs", resources=2 * [resource]).responses,
+            *alter(client, "AlterConfigs", "table", hour, hour),
+            *alter(client, "AlterConfigs", "table", hour | {"value": None}),
+            *alter(client, "IncrementalAlterConfigs", "table", hour | {"config_operation": 4}),
+            *alter(client, "IncrementalAlterConfigs", "", hour, resource_type=4),
+            *delete(client),
+            *delete(client, "table", client.topic_id("table")),
+        ],
+        errors.UnknownTopicOrPartitionError: [
+            *alter(client, "AlterConfigs", "new", hour),
+            *add_partitions(client, "new", 2),
+            *delete_records(client, "new", 0),
+            *delete_records(client, "pipelined", 0, index=1),
+        ],
+        errors.InvalidPartitionsError: [
+            add_partitions(client, "table", count)[0] for count in [-1, 0, 1, 2, 2**31 - 1]
+        ],
+        errors.InvalidReplicationAssignmentError: add_partitions(
+            client, "table", 3, assignments=[{"broker_ids": [1]}]
+        ),
+        errors.OffsetOutOfRangeError: [delete_records(client, "pipelined", at)[0] for at in [-2, 61]],
+        errors.PolicyViolationError: delete_records(client, "table", -1),
+    }
+    for error, results in refusals.items():
+        assert [one.error_code for one in results] == len(results) * [error.errno], (error, results)
+    assert config_of(client, "table", "retention.ms") == "604800000"
+    succeeded(delete(client, "table"))
+
+
 def check_refusals(client):
     refusals = [
-        (
-            errors.InvalidConfigurationError,
-            *create(client, "compacted", config=("cleanup.policy", "compact")),
-        ),
         (errors.InvalidPartitionsError, *create(client, "huge", 2**31 - 1)),
         (errors.InvalidTopicError, *create(client, "../up")),
         (errors.UnknownTopicOrPartitionError, *client.ask("Metadata", topics=[{"name": "missing"}]).topics),
@@ -210,7 +345,10 @@ def check_refusals(client):
             client.produce("pipelined", batch(b"", producer_id=7, sequence=99)),
         ),
         (errors.OffsetOutOfRangeError, *client.fetch("pipelined", [61])),
-        (errors.TransactionalIdAuthorizationFailedError, client.ask("FindCoordinator", key="t", key_type=1)),
+        (
+            errors.TransactionalIdAuthorizationFailedError,
+            *client.ask("FindCoordinator", coordinator_keys=["t"], key_type=1).coordinators,
+        ),
         (errors.TransactionalIdAuthorizationFailedError, client.ask("InitProducerId", transactional_id="t")),
     ]
     for error, result in refusals:

@@ -1,14 +1,19 @@
 """TLS, SASL and access rules on the Kafka port, on a separate grid."""
 
+import base64
 import contextlib
 import hashlib
+import hmac
+import json
 import ssl
 import struct
+import time
 
 import kafka
 from confluent_kafka import Producer
 from kafka import errors
 from kafka_checks.grid import REASON
+from kafka_checks.protocol import add_partitions, alter, delete, delete_records
 from kafka_checks.wire import Connection, batch
 from local_grid import SECONDS_MAX, LocalGrid, wait_until
 
@@ -18,28 +23,37 @@ RULES = [
     "token:reader read orders",
     "token:reader join billing",
     "token:leaver read orders",
+    "token:operator admin",
+    "jwt:ann publish sessions",
 ]
+JWT_SECRET = 32 * b"k"
 TOPIC_DENIED, GROUP_DENIED = (errors.TopicAuthorizationFailedError, errors.GroupAuthorizationFailedError)
 
 
 def check(shared):
     """Certificates, tokens and access rules apply to Kafka clients."""
     grid = LocalGrid(shared.afdg, kafka=True, regions=1)
-    accept_tokens(grid, "writer", "reader", "leaver")
+    accept_tokens(grid, "writer", "reader", "operator", "leaver")
+    accept_jwts(grid)
     with grid:
-        wait_until("a topic is created", lambda: grid.run("topic", "create", "secrets", REASON))
+        grid.wait_for_newest_format()
+        for topic in ["secrets", "sessions"]:
+            grid.output("topic", "create", topic, REASON)
         for rule in RULES:
             grid.output("rule", "add", *rule.split(), REASON)
         # The extension has the rules once it knows this topic.
         grid.output("topic", "create", "orders", REASON)
         with connect(grid, "leaver") as leaver:
             assert can_read(leaver)
-            accept_tokens(grid, "writer", "reader")
+            accept_tokens(grid, "writer", "reader", "operator")
             use_stock_clients(grid)
             check_strangers(grid)
             check_rules(grid)
             wait_until("a revoked token ends its connection", lambda: not can_read(leaver))
-    return "certificates, PLAIN, OAUTHBEARER, rules and revocation"
+        check_audit(grid)
+        check_lifetimes(grid)
+        authenticate_again(grid)
+    return "certificates, PLAIN, OAUTHBEARER, rules, revocation and re-authentication"
 
 
 def accept_tokens(grid, *names):
@@ -47,6 +61,24 @@ def accept_tokens(grid, *names):
     new = grid.folder / "tokens.new"
     new.write_text("".join(f"{name} {hashlib.sha256(name.encode()).hexdigest()}\n" for name in names))
     new.replace(grid.folder / "tokens")
+
+
+def accept_jwts(grid):
+    key = {"kty": "oct", "alg": "HS256", "k": encode(JWT_SECRET)}
+    (grid.folder / "keys.json").write_text(json.dumps({"keys": [key]}))
+    with (grid.folder / "extension.toml").open("a") as file:
+        file.write('jwt = { keys = "keys.json", issuer = "login", audience = "grid" }\n')
+
+
+def jwt(seconds, subject="ann"):
+    """Returns a token that expires after this time. The extension accepts it for another minute."""
+    claims = {"sub": subject, "iss": "login", "aud": "grid", "exp": int(time.time() + seconds)}
+    signed = ".".join(encode(json.dumps(part).encode()) for part in [{"alg": "HS256"}, claims])
+    return f"{signed}.{encode(hmac.digest(JWT_SECRET, signed.encode(), 'sha256'))}"
+
+
+def encode(data):
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
 def connect(grid, token=None):
@@ -124,6 +156,8 @@ def check_rules(grid):
         assert reader.ask("ListGroups").groups and not writer.ask("ListGroups").groups
         secrets, orders = ([{"name": name, "partitions": [{}]}] for name in ["secrets", "orders"])
         new = {"name": "new", "num_partitions": 1, "replication_factor": 1}
+        with connect(grid, "operator") as operator:
+            secret_id = reader.topic_ids["secrets"] = operator.topic_id("secrets")
         for result in [
             reader.produce("orders", batch(b"")),
             *writer.fetch("orders", [0]),
@@ -135,15 +169,89 @@ def check_rules(grid):
                 "DescribeConfigs", resources=[{"resource_type": 2, "resource_name": "secrets"}]
             ).results,
             *writer.ask("CreateTopics", topics=[new]).topics,
-            *writer.ask("DeleteTopics", topic_names=["orders"]).responses,
+            *writer.ask("CreateTopics", topics=[new], validate_only=True).topics,
+            *delete(writer, "orders"),
+            *delete(writer, topic_id=writer.topic_id("orders")),
+            *alter(writer, "AlterConfigs", "orders"),
+            *alter(writer, "IncrementalAlterConfigs", "missing"),
+            *add_partitions(writer, "orders", 100),
+            *delete_records(writer, "orders", -1),
+            *delete_records(reader, "orders", -1),
+            *reader.ask("OffsetDelete", group_id="billing", topics=secrets).topics[0].partitions,
         ]:
             assert result.error_code == TOPIC_DENIED.errno, result
-        of_members = ["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup", "OffsetFetch"]
+        [of_broker] = alter(writer, "AlterConfigs", "", resource_type=4)
+        assert of_broker.error_code == errors.ClusterAuthorizationFailedError.errno
+        # An id gives no access, and does not reveal its name.
+        reader.choose = lambda kind: reader.versions[kind.API_KEY][-1]
+        for result in [
+            *reader.ask("Metadata", topics=[{"name": None, "topic_id": secret_id}]).topics,
+            *reader.fetch("secrets", [0]),
+            *delete(reader, topic_id=secret_id),
+            reader.produce("secrets", batch(b"")),
+        ]:
+            assert result.error_code == TOPIC_DENIED.errno and "secrets" not in str(result), result
+        of_members = ["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup", "OffsetDelete"]
         for result in [
             *(writer.ask(name, group_id="billing") for name in of_members),
-            writer.ask("FindCoordinator", key="billing"),
+            *writer.ask("OffsetFetch", groups=[{"group_id": "billing"}]).groups,
+            *writer.ask("FindCoordinator", coordinator_keys=["billing"]).coordinators,
             *writer.ask("DescribeGroups", groups=["billing"]).groups,
             *reader.ask("OffsetCommit", group_id="other", topics=orders).topics[0].partitions,
             *reader.ask("DeleteGroups", groups_names=["billing"]).results,
         ]:
             assert result.error_code == GROUP_DENIED.errno, result
+
+
+def check_audit(grid):
+    """Deletions of records are audited, but those of Kafka Streams don't displace the other entries."""
+    grid.output("topic", "create", "app-repartition", REASON)
+    with connect(grid, "operator") as operator:
+        for topic in 4 * ["orders", "app-repartition"]:
+            assert delete_records(operator, topic, -1)[0].error_code == 0
+    entries = [line for line in grid.output("audit", "list").splitlines() if "delete records" in line]
+    assert all("token:operator" in entry for entry in entries), entries
+    assert [sum(name in entry for entry in entries) for name in ["orders/0", "repartition/0"]] == [4, 2]
+
+
+def check_lifetimes(grid):
+    """A session lasts as long as its token, and continues with a new token of the same identity."""
+    with connect(grid) as client:
+        assert authenticate(client, "reader").session_lifetime_ms == 0
+    with connect(grid) as client:
+        for seconds in [600, 7_200]:
+            assert 0 <= seconds - authenticate(client, jwt(seconds)).session_lifetime_ms / 1_000 < SECONDS_MAX
+        # 0 would stand for no limit, and the Java client overflows at 292 years.
+        assert authenticate(client, jwt(-1)).session_lifetime_ms == 1_000
+        assert 0 < authenticate(client, jwt(2**40)).session_lifetime_ms < 2**31
+        assert client.produce("sessions", batch(b"")).error_code == 0
+        assert authenticate(client, jwt(600, "bob")).error_code == errors.SaslAuthenticationFailedError.errno
+        assert client.is_closed()
+    with connect(grid, jwt(600)) as client:
+        assert authenticate(client, jwt(-600)).error_code == errors.SaslAuthenticationFailedError.errno
+        assert client.is_closed()
+
+
+def authenticate_again(grid):
+    """librdkafka authenticates several times on one connection, and loses no record meanwhile."""
+    brokers, results = {}, []
+    settings = {
+        "bootstrap.servers": grid.kafka["extension"],
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.location": str(grid.admin / "ca.crt"),
+        "sasl.mechanism": "OAUTHBEARER",
+        "oauth_cb": lambda _: (jwt(1), time.time() + 50),
+        "statistics.interval.ms": 200,
+        "stats_cb": lambda text: brokers.update(json.loads(text)["brokers"]),
+        "on_delivery": lambda error, _: results.append(error),
+    }
+    producer = Producer(settings)
+
+    def has_repeated():
+        producer.produce("sessions", b"")
+        assert producer.flush(SECONDS_MAX) == 0
+        producer.poll(0)
+        return any(one["req"]["SaslAuthenticate"] >= one["connects"] + 2 for one in brokers.values())
+
+    wait_until("librdkafka authenticates again", has_repeated)
+    assert results and not any(results), results

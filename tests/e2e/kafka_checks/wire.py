@@ -11,20 +11,25 @@ from local_grid import SECONDS_MAX
 
 CLASSES = vars(admin) | vars(consumer) | vars(metadata) | vars(producer) | vars(sasl)
 FIRST_TIME_MS = 1_000
+# Later versions of these requests have the ids of topics instead of their names.
+LAST_WITH_NAMES = {producer.ProduceRequest: 12, consumer.FetchRequest: 12}
 
 
 class Connection(contextlib.AbstractContextManager):
-    """Sends each request in the version that `choose` returns for its class."""
+    """Sends each request in the version that `choose` returns for its class.
+
+    The default is the newest version that names topics. Later ones use the ids that `Metadata` has returned.
+    """
 
     def __init__(self, address, choose=None, tls=None):
         self.socket = socket.create_connection(tuple(address.split(":")), SECONDS_MAX)
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_hostname="localhost")
         self.input, self.ids, self.waiting = (self.socket.makefile("rb"), itertools.count(), [])
-        self.choose = lambda _: 0
+        self.choose, self.topic_ids = lambda _: 0, {}
         apis = self.ask("ApiVersions").api_keys
         self.versions = {api.api_key: range(api.min_version, api.max_version + 1) for api in apis}
-        self.choose = choose or (lambda request: self.versions[request.API_KEY][-1])
+        self.choose = choose or (lambda kind: LAST_WITH_NAMES.get(kind, self.versions[kind.API_KEY][-1]))
 
     def __exit__(self, *_):
         self.input.close()
@@ -35,6 +40,11 @@ class Connection(contextlib.AbstractContextManager):
         kind, number = CLASSES[f"{name}Request"], next(self.ids)
         request, version = build(kind, fields), self.choose(kind)
         request.API_VERSION = version
+        if version > LAST_WITH_NAMES.get(kind, version):
+            for topic in request.topics if name == "Fetch" else request.topic_data:
+                topic.topic_id = (
+                    topic.topic_id or self.topic_ids[topic.topic if name == "Fetch" else topic.name]
+                )
         request.with_header(correlation_id=number)
         if fields.get("acks") != 0:
             self.waiting.append((name, version, number))
@@ -52,6 +62,8 @@ class Connection(contextlib.AbstractContextManager):
         response = CLASSES[f"{name}Response"].decode(frame, version=version, header=True)
         response.with_header(correlation_id=number)
         assert response.encode(header=True) == frame, f"version {version} of {name}: {frame[:200]}"
+        if name == "Metadata":
+            self.topic_ids |= {topic.name: topic.topic_id for topic in response.topics if topic.topic_id}
         return response
 
     def ask(self, name, **fields):
@@ -63,6 +75,13 @@ class Connection(contextlib.AbstractContextManager):
 
     def fetch(self, topic, offsets, **fields):
         return self.ask("Fetch", **fetch_fields(topic, offsets) | fields).responses[0].partitions
+
+    def topic_id(self, topic):
+        """Asks for the id of a topic, whichever versions the other requests have."""
+        choose, self.choose = self.choose, lambda kind: self.versions[kind.API_KEY][-1]
+        self.ask("Metadata", topics=[{"name": topic}])
+        self.choose = choose
+        return self.topic_ids[topic]
 
     def is_closed(self):
         """Waits until the server closes the connection or sends something."""

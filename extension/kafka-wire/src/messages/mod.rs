@@ -1,12 +1,14 @@
 //! Requests and responses, with the fields of their [supported versions](crate::Api::versions).
 
 mod cluster;
+mod configs;
 mod connection;
 mod groups;
 mod records;
 mod topics;
 
 pub use cluster::*;
+pub use configs::*;
 pub use connection::*;
 pub use groups::*;
 pub use records::*;

@@ -1,6 +1,7 @@
 //! Messages that administer topics.
 
-use crate::{ErrorCode, field::structures};
+use super::{ByTopic, NewConfig};
+use crate::{ErrorCode, Uuid, field::structures};
 
 structures! {
     CreateTopicsRequest {
@@ -22,11 +23,6 @@ structures! {
         brokers: Vec<i32>,
     }
 
-    NewConfig {
-        name: String,
-        value: Option<String>,
-    }
-
     CreateTopicsResponse {
         throttle_time_ms: i32,
         topics: Vec<CreatedTopic>,
@@ -34,6 +30,7 @@ structures! {
 
     CreatedTopic {
         name: String,
+        id: Uuid [7..],
         error: ErrorCode,
         error_message: Option<String>,
         partitions: i32 [5..] = -1,
@@ -50,8 +47,15 @@ structures! {
     }
 
     DeleteTopicsRequest {
-        names: Vec<String>,
+        topics: Vec<TopicToDelete> [6..],
+        names: Vec<String> [0..=5],
         timeout_ms: i32,
+    }
+
+    /// Has either a name or an id.
+    TopicToDelete {
+        name: Option<String>,
+        id: Uuid,
     }
 
     DeleteTopicsResponse {
@@ -60,50 +64,60 @@ structures! {
     }
 
     DeletedTopic {
-        name: String,
+        /// Absent only for an id that is not resolved.
+        name: Option<String>,
+        id: Uuid [6..],
         error: ErrorCode,
         error_message: Option<String> [5..],
     }
 
-    DescribeConfigsRequest {
-        resources: Vec<ConfigResource>,
-        include_synonyms: bool,
-        include_documentation: bool [3..],
+    CreatePartitionsRequest {
+        topics: Vec<NewPartitions>,
+        timeout_ms: i32,
+        validate_only: bool,
     }
 
-    ConfigResource {
-        resource_type: i8,
+    NewPartitions {
         name: String,
-        keys: Option<Vec<String>>,
+        /// Includes the existing partitions.
+        count: i32,
+        assignments: Option<Vec<NewPartitionAssignment>>,
     }
 
-    DescribeConfigsResponse {
+    NewPartitionAssignment {
+        brokers: Vec<i32>,
+    }
+
+    CreatePartitionsResponse {
         throttle_time_ms: i32,
-        resources: Vec<DescribedResource>,
+        topics: Vec<GrownTopic>,
     }
 
-    DescribedResource {
+    GrownTopic {
+        name: String,
         error: ErrorCode,
         error_message: Option<String>,
-        resource_type: i8,
-        name: String,
-        configs: Vec<DescribedConfig>,
     }
 
-    DescribedConfig {
-        name: String,
-        value: Option<String>,
-        is_read_only: bool,
-        source: i8,
-        is_sensitive: bool,
-        synonyms: Vec<ConfigSynonym>,
-        config_type: i8 [3..],
-        documentation: Option<String> [3..],
+    DeleteRecordsRequest {
+        topics: Vec<ByTopic<RecordsToDelete>>,
+        timeout_ms: i32,
     }
 
-    ConfigSynonym {
-        name: String,
-        value: Option<String>,
-        source: i8,
+    RecordsToDelete {
+        index: i32,
+        /// The first offset that remains. -1 stands for the end of the partition.
+        offset: i64,
+    }
+
+    DeleteRecordsResponse {
+        throttle_time_ms: i32,
+        topics: Vec<ByTopic<DeletedRecords>>,
+    }
+
+    DeletedRecords {
+        index: i32,
+        low_watermark: i64 = -1,
+        error: ErrorCode,
     }
 }
