@@ -8,14 +8,21 @@ import traceback
 from kafka_checks import (
     admin,
     catch_up,
+    compaction,
     connect,
     deposits,
     failover,
     groups,
     hostile,
+    known_faults,
     limits,
+    node,
+    offsets,
     protocol,
+    recreated,
+    refusals,
     report,
+    restored_tables,
     security,
     seek,
 )
@@ -29,7 +36,15 @@ PARTS = {
     "admin": admin.check,
     "seek": seek.check,
     "groups": groups.check,
+    "offsets": offsets.check,
+    "node": node.check,
+    "recreated": recreated.check,
+    "compaction": compaction.check,
+    "brokers": failover.check_brokers,
     "full-topic": limits.check_full_topic,
+    "refusals": refusals.check,
+    "fair-fetch": limits.check_fair_fetch,
+    "known-faults": known_faults.check,
     "stalled": limits.check_stalled_consumers,
     "connect": connect.check,
     "report": report.check,
@@ -37,19 +52,26 @@ PARTS = {
     "extensions": failover.check_extensions,
     "deposits": deposits.check,
     "catch-up": catch_up.check,
+    "overwrites": compaction.check_overwrites,
+    "tables": restored_tables.check,
 }
+# These parts have no short form.
+FULL_ONLY = {"overwrites", "tables"}
+SHORT_PARTS = [name for name in PARTS if name not in FULL_ONLY]
 # Time limits of a part. They end clients that would retry forever.
 SHORT_SECONDS_MAX, FULL_SECONDS_MAX = 400, 3_000
 
 
 def parse_arguments():
     parser = argument_parser(__doc__)
-    parser.epilog = "parts:\n" + "\n".join(f"  {name:11}{part.__doc__}" for name, part in PARTS.items())
+    parser.epilog = "parts:\n" + "\n".join(f"  {name:13}{part.__doc__}" for name, part in PARTS.items())
     parser.add_argument("--full", action="store_true", help="use large sizes, and the Java client 4")
     parser.add_argument("parts", nargs="*", metavar="PART", help="default: all")
     arguments = parser.parse_intermixed_args()
     for unknown in set(arguments.parts) - PARTS.keys():
         parser.error(f"there is no part '{unknown}'; choose from {', '.join(PARTS)}")
+    for part in [] if arguments.full else FULL_ONLY.intersection(arguments.parts):
+        parser.error(f"the part '{part}' needs --full")
     return arguments
 
 
@@ -72,7 +94,7 @@ def main():
     arguments = parse_arguments()
     signal.signal(signal.SIGALRM, time_out)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped by a signal"))
-    waiting = list(dict.fromkeys(arguments.parts or PARTS))
+    waiting = list(dict.fromkeys(arguments.parts or (PARTS if arguments.full else SHORT_PARTS)))
     total, failed = len(waiting), []
     # The parts share a grid. After a failure, the remaining ones get a new grid.
     while waiting:

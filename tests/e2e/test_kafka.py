@@ -2,26 +2,38 @@
 
 import pytest
 import tools
-from check_kafka import FULL_SECONDS_MAX, PARTS
+from check_kafka import FULL_SECONDS_MAX, PARTS, SHORT_PARTS
+from kafka_checks.restored_tables import PROCESSORS
+from kafka_checks.software import node_clients, stream_processor
 
-# The slowest parts are the last in the list, and should start first.
-each_part = pytest.mark.parametrize("part", list(reversed(PARTS)))
+
+def each_part(parts):
+    # The slowest parts are the last in the list, and should start first.
+    return pytest.mark.parametrize("part", list(reversed(parts)))
 
 
 @pytest.fixture
 def software(request, part):
     """Installs what the part needs before its time limit starts."""
-    tools.kafka_4() if request.node.get_closest_marker("long") else tools.kafka_3()
+    is_full = request.node.get_closest_marker("long")
+    tools.kafka_4() if is_full else tools.kafka_3()
+    if part in {"node", "recreated", "compaction"}:
+        node_clients()
+    for name in PROCESSORS if part == "tables" else []:
+        stream_processor(name)
     if part == "connect":
         tools.postgres()
+        if is_full:
+            tools.mariadb()
+            tools.weed()
 
 
-@each_part
+@each_part(SHORT_PARTS)
 def test_short_form(check, afdg, software, part):
     check("check_kafka.py", "--afdg", afdg, part)
 
 
-@each_part
+@each_part(PARTS)
 @pytest.mark.long
 @pytest.mark.timeout(FULL_SECONDS_MAX + 300, func_only=True)
 def test_full_form(check, afdg, software, part):

@@ -13,6 +13,7 @@ import org.apache.kafka.common.serialization.*;
 /** Kafka's Java client as a process: VERB BROKER TOPIC ... client.py describes the verbs, and admin.py the verb admin. */
 public class Client {
     static final List<String> CODECS = List.of("snappy", "zstd", "lz4", "gzip");
+    static final int FETCH_BYTES = 300;
     static final int KEYS = 101;
     static final String PADDING = "x".repeat(60);
     static final Duration POLL = Duration.ofMillis(100);
@@ -31,6 +32,7 @@ public class Client {
             case "produce" -> produce(settings, topic, Long.parseLong(arguments[3]), Long.parseLong(arguments[4]));
             case "consume" -> consume(settings, topic, arguments[3]);
             case "read" -> read(settings, new TopicPartition(topic, 0));
+            case "drain" -> drain(settings, List.of(topic.split(",")), arguments[3], Integer.parseInt(arguments[4]));
             case "admin" -> admin(settings, topic);
             default -> throw new IllegalArgumentException(arguments[0]);
         }
@@ -113,6 +115,28 @@ public class Client {
                 }
                 emit(List.of(String.join(" ", records)));
             }
+        }
+    }
+
+    static void drain(Map<String, Object> settings, List<String> topics, String group, int count) {
+        settings.putAll(Map.of("group.id", group, "auto.offset.reset", "earliest"));
+        settings.putAll(Map.of("max.partition.fetch.bytes", FETCH_BYTES, "fetch.max.wait.ms", (int) POLL.toMillis()));
+        try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            consumer.subscribe(topics);
+            var lines = new ArrayList<String>();
+            while (lines.size() < count) {
+                for (var one : consumer.poll(POLL)) {
+                    var position = one.topic() + " " + one.partition() + " " + one.offset();
+                    var time = one.timestamp() + " " + one.timestampType().id;
+                    lines.add(position + " " + time + " " + one.key() + " " + one.value());
+                }
+            }
+            // Kafka Connect and Kafka Streams wait for this when they restore their state.
+            consumer.endOffsets(consumer.assignment()).forEach((partition, end) -> {
+                if (consumer.position(partition) != end) throw new AssertionError(partition + " is not at its end");
+            });
+            consumer.commitSync();
+            emit(lines);
         }
     }
 

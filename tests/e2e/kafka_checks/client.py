@@ -7,19 +7,25 @@ consume GROUP            Reads and commits until its input ends. Prints `assigne
                          Java and librdkafka take settings as further arguments: NAME=VALUE.
 read                     Answers each line `offset|time FROM MAX WAIT_MS` of its input with the line `ready`,
                          and then a line with `OFFSET,TIME,KEY,VALUE` for each record of partition 0.
+drain GROUP COUNT        Reads COUNT records in small fetches, and commits. TOPIC can be a list with commas.
+                         Prints `TOPIC PARTITION OFFSET TIME IS_APPEND_TIME KEY VALUE` for each record.
 """
 
+import asyncio
 import os
 import sys
 import threading
 import time
 
+import aiokafka
 import confluent_kafka
 import kafka
 
 from kafka_checks.grid import enqueue
 
 CODECS = ["snappy", "zstd", "lz4", "gzip"]
+# Holds one or two records, so that many fetches begin and end at gaps.
+FETCH_BYTES = 300
 KEYS = 101
 # Clients send a batch uncompressed unless compression makes it smaller.
 PADDING = 60 * "x"
@@ -70,6 +76,8 @@ def consume_with_librdkafka(broker, topic, group, *others):
     is_open, is_committed = watch_input(), True
     while is_open():
         records = consumer.consume(10_000, POLL_MS / 1_000)
+        # librdkafka reports that a topic was deleted, and keeps waiting for it.
+        records = [one for one in records if not (one.error() and "UNKNOWN_" in one.error().name())]
         for record in records:
             assert not record.error(), record.error()
         emit(f"record {one.partition()} {one.offset()} {one.value().decode()}" for one in records)
@@ -137,9 +145,58 @@ def read(broker, topic):
     consumer.close()
 
 
+def print_record(*fields):
+    *numbers, key, value = fields
+    print(*numbers, key.decode(), "null" if value is None else value.decode())
+
+
+def drain_with_librdkafka(broker, topics, group, count):
+    settings = {"bootstrap.servers": broker, "group.id": group, "auto.offset.reset": "earliest"}
+    settings |= {"max.partition.fetch.bytes": FETCH_BYTES, "fetch.wait.max.ms": POLL_MS, "check.crcs": True}
+    consumer = confluent_kafka.Consumer(settings)
+    consumer.subscribe(topics.split(","))
+    for _ in range(int(count)):
+        one = consumer.poll()
+        assert not one.error(), one.error()
+        kind, time_ms = one.timestamp()
+        is_append_time = int(kind == confluent_kafka.TIMESTAMP_LOG_APPEND_TIME)
+        print_record(
+            one.topic(), one.partition(), one.offset(), time_ms, is_append_time, one.key(), one.value()
+        )
+    consumer.close()
+
+
+def drain_settings(broker, group):
+    """Returns the settings for kafka-python and aiokafka."""
+    settings = {"bootstrap_servers": broker, "group_id": group, "auto_offset_reset": "earliest"}
+    return settings | {"max_partition_fetch_bytes": FETCH_BYTES, "fetch_max_wait_ms": POLL_MS}
+
+
+def drain_with_kafka_python(broker, topics, group, count):
+    consumer = kafka.KafkaConsumer(*topics.split(","), **drain_settings(broker, group))
+    for _ in range(int(count)):
+        one = next(consumer)
+        print_record(
+            one.topic, one.partition, one.offset, one.timestamp, one.timestamp_type, one.key, one.value
+        )
+    consumer.commit()
+    consumer.close()
+
+
+async def drain_with_aiokafka(broker, topics, group, count):
+    async with aiokafka.AIOKafkaConsumer(*topics.split(","), **drain_settings(broker, group)) as consumer:
+        for _ in range(int(count)):
+            one = await consumer.getone()
+            print_record(
+                one.topic, one.partition, one.offset, one.timestamp, one.timestamp_type, one.key, one.value
+            )
+        await consumer.commit()
+
+
 VERBS = {
-    "librdkafka": {"produce": produce, "consume": consume_with_librdkafka},
-    "kafka-python": {"consume": consume_with_kafka_python, "read": read},
+    "librdkafka": {"produce": produce, "consume": consume_with_librdkafka, "drain": drain_with_librdkafka},
+    "kafka-python": {"consume": consume_with_kafka_python, "read": read, "drain": drain_with_kafka_python},
+    "aiokafka": {"drain": lambda *arguments: asyncio.run(drain_with_aiokafka(*arguments))},
 }
 
 if __name__ == "__main__":

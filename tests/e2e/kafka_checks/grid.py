@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import pathlib
 import subprocess
 import sys
@@ -11,18 +12,22 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 from local_grid import SECONDS_MAX, SERVERS, LocalGrid, wait_until
 from tools import kafka_3, kafka_4
 
+from kafka_checks.software import node_clients
+
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 # These options shorten the start of short-lived programs.
 JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx768m"]
+NODE_LIBRARIES = ["kafkajs", "platformatic"]
 REASON = "--reason=test"
 
 
 class KafkaGrid(LocalGrid):
     """Three region nodes and three extensions. `full` selects the large form of the checks."""
 
-    def __init__(self, afdg, full):
-        super().__init__(afdg, tls=False, servers=[*SERVERS, "extension-2", "extension-3"], kafka=True)
+    def __init__(self, afdg, full, regions=3):
+        servers = [*SERVERS, "extension-2", "extension-3"]
+        super().__init__(afdg, tls=False, servers=servers, regions=regions, kafka=True)
         self.full, self.broker = full, self.kafka["extension"]
         self.class_path = f"{kafka_4() if full else kafka_3()}/*:{self.folder}"
         self.clients = {}
@@ -91,8 +96,11 @@ class KafkaGrid(LocalGrid):
         return ["java", *JVM_OPTIONS, f"-Djava.io.tmpdir={self.folder}", *arguments]
 
     def client(self, library, verb, *arguments, through="extension", stdout=subprocess.PIPE):
-        """Starts Client.java or client.py."""
-        program = [sys.executable, "-m", "kafka_checks.client", library]
+        """Starts Client.java, client.py or a client for Node."""
+        program, env = [sys.executable, "-m", "kafka_checks.client", library], None
+        if library in NODE_LIBRARIES:
+            program = ["node", HERE / f"{library}_client.cjs"]
+            env = os.environ | {"NODE_PATH": str(node_clients())}
         if library == "java":
             program = self.java("-cp", self.class_path, "Client")
             if not (self.folder / "Client.class").exists():
@@ -100,7 +108,7 @@ class KafkaGrid(LocalGrid):
                 subprocess.run([*javac, "-cp", self.class_path, HERE / "Client.java"], check=True)
         name = f"{library}-{verb}-{len(self.clients)}"
         return self.spawn(
-            name, [*program, verb, self.kafka[through], *arguments], stdout=stdout, cwd=HERE.parent
+            name, [*program, verb, self.kafka[through], *arguments], stdout=stdout, cwd=HERE.parent, env=env
         )
 
     def json(self, *arguments, until=lambda _: True):

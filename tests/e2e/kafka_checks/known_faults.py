@@ -1,0 +1,125 @@
+"""Faults that were reported for other brokers with Kafka's protocol, tried with librdkafka."""
+
+from confluent_kafka import OFFSET_END, KafkaError, TopicPartition
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    ConfigSource,
+    NewPartitions,
+    NewTopic,
+    OffsetSpec,
+)
+
+COMPACT_AT_ONCE = {"cleanup.policy": "compact", "min.compaction.lag.ms": 0, "max.compaction.lag.ms": 1_000}
+FIRST_MS = 1_700_000_000_000
+
+
+def check(grid):
+    """Faults that other brokers had in deletion, compaction and administration."""
+    admin = AdminClient({"bootstrap.servers": grid.broker})
+    cases = [delete_records, compact, alter_configs, add_partitions]
+    for case in cases:
+        case(grid, admin, f"known-{case.__name__}")
+    return f"{len(cases)} topics behave as in Kafka"
+
+
+def result(futures):
+    [future] = futures.values()
+    return future.result()
+
+
+def refusal(futures):
+    [future] = futures.values()
+    assert future.exception(), f"not refused: {future.result()}"
+    return future.exception().args[0].code()
+
+
+def offset(admin, topic, spec):
+    return result(admin.list_offsets({TopicPartition(topic, 0): spec})).offset
+
+
+def delete_records(grid, admin, topic):
+    def delete(before):
+        return admin.delete_records([TopicPartition(topic, 0, before)])
+
+    result(admin.create_topics([NewTopic(topic, 1)]))
+    # redpanda#10061: an empty partition, and an offset beyond the end.
+    assert result(delete(OFFSET_END)).low_watermark == 0
+    assert not grid.produce(topic, [{"value": "v", "timestamp": FIRST_MS + n} for n in range(10)])
+    assert refusal(delete(11)) == KafkaError.OFFSET_OUT_OF_RANGE
+    # rskafka#97: within a batch.
+    assert result(delete(4)).low_watermark == 4
+    assert [record.offset() for record in grid.records(topic)] == list(range(4, 10))
+    # redpanda#22905: at or below the beginning.
+    assert [result(delete(before)).low_watermark for before in [4, 2]] == [4, 4]
+    # redpanda#19937: times of deleted records, and of a partition that has become empty.
+    assert offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS)) == 4
+    assert result(delete(OFFSET_END)).low_watermark == 10
+    assert offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS)) == -1
+    assert not grid.produce(topic, [{"value": "v"}])
+    assert [record.offset() for record in grid.records(topic)] == [10]
+
+
+def compact(grid, admin, topic):
+    result(admin.create_topics([NewTopic(topic, 1, config=COMPACT_AT_ONCE | {"delete.retention.ms": 1_000})]))
+    # redpanda#2435: a missing key is refused. An empty key is a key, and an empty value is no tombstone.
+    [error] = grid.produce(topic, [{"value": "v"}])
+    assert error.code() == KafkaError.INVALID_RECORD, error
+    pairs = [(b"", b"old"), (b"gone", b"old"), (b"empty", b""), (b"", b"new"), (b"gone", None), (b"z", b"z")]
+    records = [
+        {"key": key, "value": value, "timestamp": FIRST_MS + n} for n, (key, value) in enumerate(pairs)
+    ]
+    for batch in [records[:-1], records[-1:]]:
+        assert not grid.produce(topic, batch)
+    remaining = [pairs[2], pairs[3], pairs[5]]
+    grid.wait("compaction", lambda: [(one.key(), one.value()) for one in grid.records(topic)] == remaining)
+    # karafka#2608: the time of a removed record.
+    assert [offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS + n)) for n in [0, 3, 4]] == [2, 3, 5]
+    assert [offset(admin, topic, spec) for spec in [OffsetSpec.earliest(), OffsetSpec.max_timestamp()]] == [
+        0,
+        5,
+    ]
+    assert refusal(admin.delete_records([TopicPartition(topic, 0, 3)])) == KafkaError.POLICY_VIOLATION
+
+
+def alter_configs(grid, admin, topic):
+    def describe():
+        return result(admin.describe_configs([ConfigResource("topic", topic)]))
+
+    def wait_for(wanted):
+        def is_described():
+            return wanted.items() <= {name: entry.value for name, entry in describe().items()}.items()
+
+        grid.wait(f"{topic} has {wanted}", is_described)
+
+    def change(operation, name, value):
+        entry = ConfigEntry(name, value, incremental_operation=operation)
+        result(admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[entry])]))
+
+    result(admin.create_topics([NewTopic(topic, 1)]))
+    # redpanda#18284: a property that nobody has set.
+    assert describe()["cleanup.policy"].source == ConfigSource.DEFAULT_CONFIG.value
+    # redpanda#1502: an incremental change keeps the other properties.
+    change(AlterConfigOpType.SET, "cleanup.policy", "compact")
+    change(AlterConfigOpType.SET, "max.message.bytes", "5000")
+    wait_for({"cleanup.policy": "compact", "max.message.bytes": "5000"})
+    # redpanda#21291, redpanda#10380: the older request resets them.
+    result(admin.alter_configs([ConfigResource("topic", topic, {"retention.ms": "3600000"})]))
+    wait_for({"cleanup.policy": "delete", "retention.ms": "3600000"})
+    assert describe()["max.message.bytes"].value != "5000"
+
+
+def add_partitions(grid, admin, topic):
+    result(admin.create_topics([NewTopic(topic, 2)]))
+    # redpanda#7946 and KAFKA-13861: a validation finds the errors, and changes nothing.
+    duplicate = admin.create_topics([NewTopic(topic, 2)], validate_only=True)
+    assert refusal(duplicate) == KafkaError.TOPIC_ALREADY_EXISTS
+    for count in [1, 2]:
+        too_few = admin.create_partitions([NewPartitions(topic, count)], validate_only=True)
+        assert refusal(too_few) == KafkaError.INVALID_PARTITIONS
+    result(admin.create_partitions([NewPartitions(topic, 9)], validate_only=True))
+    result(admin.create_partitions([NewPartitions(topic, 3)]))
+    assert not grid.produce(topic, [{"partition": 2, "value": "v"}])
+    assert grid.end_offsets(topic) == {0: 0, 1: 0, 2: 1}
