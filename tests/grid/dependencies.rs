@@ -1,4 +1,4 @@
-//! Checks that the crates' dependencies are those in `docs/internals/architecture.md`. The dependencies are read from
+//! Checks that the crates' dependencies are those in `crates.md` beside this file. The dependencies are read from
 //! cargo, so that an unwanted one fails here before other code relies on it.
 
 use anyhow::{Context, Result, ensure};
@@ -104,7 +104,7 @@ fn wrong_edges(edges: &Edges, table: &Edges) -> Vec<String> {
         let from = from.as_str();
 
         match table.get(from) {
-            None => wrong.push(format!("{from} has no row in the table of docs/internals/architecture.md")),
+            None => wrong.push(format!("{from} has no row in the table of tests/grid/crates.md")),
             Some(row) => {
                 let row: BTreeSet<&str> = row.iter().map(String::as_str).collect();
                 wrong
@@ -175,7 +175,7 @@ fn edges_of_the_workspace() -> Result<Edges> {
 
 /// Reads the table `| crate | folder | depends on |`. Its dependencies lack the prefix `afdg-`.
 fn table_of_the_architecture() -> Result<Edges> {
-    let text = std::fs::read_to_string(root().join("docs/internals/architecture.md"))?;
+    let text = std::fs::read_to_string(root().join("tests/grid/crates.md"))?;
     let rows = text.lines().skip_while(|line| *line != "| crate | folder | depends on |").skip(2);
     let table: Edges = rows
         .map_while(|line| line.strip_prefix("| ")?.strip_suffix('|'))

@@ -5,6 +5,9 @@
 //! The region nodes run this program too, because they host agents of the tests and sometimes need a wrong
 //! clock. Therefore the test has its own `main`. Its arguments select cases by parts of their names:
 //! `cargo test -p afdg-cli --test fail_points -- before-accept`.
+//!
+//! In builds with debug assertions, `AFDG_FAIL_POINTS=before-accept:bank.v1.Account/alice` enables a point. The agent is
+//! optional, and commas separate points.
 
 mod arena;
 mod cases;

@@ -1,1 +1,14 @@
-"""Checks that the programs and the data of every release still work. See docs/reference/compatibility.md."""
+"""Checks that the programs and the data of every release still work. See docs/reference/compatibility.md.
+
+- To rename something, keep the old name as a visible alias.
+- Run each new command with `-o json` in json_fields.py. Fields of `afdg bench --topics`, and fields and
+  metrics that appear only during moves or faults, are not checked.
+- Keep the stored data of the agents `bank`, `counter`, `relay`, `alarm` and `checkout` readable.
+- test_migration.py checks the data of `596bf1a`, which first_data.py has written.
+- Write a new kind of stored data in contents.py, and check it in test_data.py.
+
+To add a release, build its commit with `cargo test --workspace`, and run this in its tests/e2e. Commit the
+new folder, list the release on the compatibility page, and never change earlier fixtures.
+
+    ./run --python -m compatibility.add_release "$(git rev-parse --short HEAD)"
+"""
