@@ -17,7 +17,7 @@ def software(request, part):
     """Installs what the part needs before its time limit starts."""
     is_full = request.node.get_closest_marker("long")
     tools.kafka_4() if is_full else tools.kafka_3()
-    if part in {"node", "recreated", "compaction"}:
+    if part in {"node", "recreated", "compaction", "refusals"}:
         node_clients()
     for name in PROCESSORS if part == "tables" else []:
         stream_processor(name)

@@ -98,6 +98,11 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
+/// Formats a number with a noun whose plural ends with an added "s".
+pub fn counted(number: u64, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(number), if number == 1 { "" } else { "s" })
+}
+
 /// Formats a number of log entries.
 pub fn entries(number: u64) -> String {
     format!("{} {}", grouped(number), if number == 1 { "entry" } else { "entries" })

@@ -131,7 +131,7 @@ pub async fn update(args: UpdateArgs, output: &mut Output) -> anyhow::Result<()>
     print(updated.into_inner().topic, args.output, output)
 }
 
-/// Returns the limits and options to send, for a topic that `ignores_retention` so far or not.
+/// Returns the limits and options to send. `ignores_retention` is `true` if the topic currently only compacts.
 fn changes(args: TopicChangeArgs, ignores_retention: bool) -> (TopicLimits, Option<TopicOptions>) {
     let (mut limits, mut given) = (TopicLimits::from(args.limits), args.options);
     // The ignored limits were not shown, so they must not begin to apply.

@@ -2,7 +2,7 @@
 
 use super::{options, retry::retry, screening::Screening, show};
 use crate::{
-    admin::grouped,
+    admin::counted,
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client, Purpose},
     failure::{Usage, tell, tell_prose, usage},
@@ -92,7 +92,7 @@ pub async fn run(args: PublishArgs, output: &mut Output) -> anyhow::Result<()> {
     };
     let result = publisher.publish_all().await;
     let count: u64 = publisher.published.iter().sum();
-    let published = format!("published {} record{}", grouped(count), if count == 1 { "" } else { "s" });
+    let published = format!("published {}", counted(count, "record"));
     match result {
         // Not the exit code of invalid input, which promises that nothing was done.
         Err(error) if count > 0 => anyhow::bail!("{published}, then failed: {error:#}"),

@@ -5,7 +5,7 @@ use afdg_groups::{
     CommitRequest, GroupError, OffsetDeletion, Offsets,
     wire::{Change, Positions, Query},
 };
-use afdg_types::{Reason, TopicId, topic_options::OPTIONS_FORMAT_VERSION, topics::PartitionId};
+use afdg_types::{TopicId, topic_options::OPTIONS_FORMAT_VERSION, topics::PartitionId};
 use std::{collections::BTreeSet, mem::take};
 
 /// No topic has this id. Its positions contain only the list of the group's topics.
@@ -107,10 +107,7 @@ impl Groups {
         }
         let routes = self.router().routes();
         let existing: BTreeSet<_> = routes.topics.by_name.values().map(|topic| topic.id).collect();
-        let is_deleted = |id: &TopicId| {
-            !existing.contains(id)
-                && routes.topics.with_id(*id).is_err_and(|error| error.reason == Reason::UnknownTopic)
-        };
+        let is_deleted = |id: &TopicId| *id <= routes.topics.last_id && !existing.contains(id);
         let deleted: BTreeSet<_> = positions.topics.iter().copied().filter(is_deleted).collect();
         if deleted.is_empty() {
             return false;

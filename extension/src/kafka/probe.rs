@@ -6,7 +6,7 @@ use afdg_kafka_wire::{
     Api, Header,
     messages::{ApiVersionsRequest, Broker},
 };
-use afdg_runtime::{Net, TcpNet};
+use afdg_runtime::{Io, Net, TcpNet};
 use afdg_types::Role;
 use rustls::{
     ClientConfig, DigitallySignedStruct, SignatureScheme,
@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{AsyncReadExt, AsyncWriteExt},
     time::{Instant, sleep, timeout},
 };
 use tokio_rustls::TlsConnector;
@@ -32,7 +32,7 @@ use tokio_rustls::TlsConnector;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for connecting, and for each answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// No request is sent on an older connection. The probe is a stranger, and closes it before the broker would.
+/// No request is sent on an older connection. The broker would close it, because the probe has no identity.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: u32 = 16 * 1024;
 
@@ -44,9 +44,6 @@ pub(super) struct Probe {
     /// The state in the last line of the log.
     logged: Option<bool>,
 }
-
-trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 impl Probe {
     pub(super) fn new(Broker { host, port, .. }: &Broker, uses_tls: bool, is_alive: Arc<AtomicBool>) -> Self {
@@ -81,7 +78,7 @@ impl Probe {
         }
     }
 
-    async fn connect(&self) -> io::Result<Box<dyn Socket>> {
+    async fn connect(&self) -> io::Result<Box<dyn Io>> {
         // The server's own network would expect the certificate for servers, and present this extension's.
         let socket = TcpNet.connect(&self.address, Role::Extension).await?;
         if !self.uses_tls {
@@ -112,7 +109,7 @@ impl Probe {
     }
 }
 
-async fn ask(socket: &mut impl Socket) -> io::Result<()> {
+async fn ask(socket: &mut impl Io) -> io::Result<()> {
     let header =
         Header { api: Api::ApiVersions, version: 0, correlation_id: 0, client_id: "afdg-probe".to_owned() };
     let request = header.encode_request(&header.api.default_request()).concat();

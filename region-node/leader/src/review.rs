@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 /// Segments, or spans of compacted records, that one review selects in each partition.
 const SEGMENTS_PER_REVIEW: usize = 1_024;
-/// A compaction gets no further segment beyond this size. The more it reads, the fewer records survive only to be replaced
-/// by the next one, and the longer other partitions wait.
+/// A compaction gets no further segment beyond this size. A larger compaction copies fewer records that are soon
+/// replaced, but delays other partitions.
 const COMPACTION_BYTES_TARGET: u64 = 512 * 1024 * 1024;
 
 /// A request to review some partitions.

@@ -30,11 +30,11 @@ BATCHES = [
 # The committed offset of each partition when a group starts.
 STARTS = [
     None,
-    0,  # The first offset is removed (aiokafka#71).
-    3,  # The rest of the batch is removed (kafkajs#562, kafka-python#1390, brod#263).
+    0,  # The first offset is removed.
+    3,  # The rest of the batch is removed.
     6,  # Within a run of remaining records.
-    12,  # Whole batches are removed (ruby-kafka#555).
-    27,  # Only tombstones precede the last record, and can expire (redpanda#8698).
+    12,  # Whole batches are removed.
+    27,  # Only tombstones precede the last record, and can expire.
     30,
 ]
 PRODUCED_MS = 1_700_000_000_000
@@ -178,11 +178,13 @@ def overwrite(grid, name, *options):
                 sizes[node] = sizes.get(node, 0) + file.stat().st_size
         return max(sizes.values()) < BYTES_MAX
 
-    grid.wait(f"{topic} is small", is_small, 300)
+    # Checked first, because compaction may remove all files.
+    is_small()
     assert len(sizes) == 4, f"the segment files of three nodes were not found: {sizes}"
+    grid.wait(f"{topic} is small", is_small, 300)
     newest = {int(record.key()): int(record.value()) for record in grid.records(topic)}
     assert newest == {key: OVERWRITES - KEYS + key for key in range(KEYS)}
-    stored, on_disk = sizes.pop("stored") / 2**20, max(sizes.values()) / 2**20
+    stored, on_disk = sizes.pop("stored") / 2**20, max(sizes.values(), default=0) / 2**20
     return f"{len(grid.partitions(topic))} partitions: {stored:.1f} MiB stored, {on_disk:.1f} MiB in files"
 
 

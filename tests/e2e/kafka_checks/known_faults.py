@@ -45,16 +45,16 @@ def delete_records(grid, admin, topic):
         return admin.delete_records([TopicPartition(topic, 0, before)])
 
     result(admin.create_topics([NewTopic(topic, 1)]))
-    # redpanda#10061: an empty partition, and an offset beyond the end.
+    # Deletes from an empty partition, and beyond the end.
     assert result(delete(OFFSET_END)).low_watermark == 0
     assert not grid.produce(topic, [{"value": "v", "timestamp": FIRST_MS + n} for n in range(10)])
     assert refusal(delete(11)) == KafkaError.OFFSET_OUT_OF_RANGE
-    # rskafka#97: within a batch.
+    # The first offset can be inside a batch.
     assert result(delete(4)).low_watermark == 4
     assert [record.offset() for record in grid.records(topic)] == list(range(4, 10))
-    # redpanda#22905: at or below the beginning.
+    # Deletes at or below the beginning.
     assert [result(delete(before)).low_watermark for before in [4, 2]] == [4, 4]
-    # redpanda#19937: times of deleted records, and of a partition that has become empty.
+    # Searches for the times of deleted records, also in a partition that has become empty.
     assert offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS)) == 4
     assert result(delete(OFFSET_END)).low_watermark == 10
     assert offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS)) == -1
@@ -64,7 +64,7 @@ def delete_records(grid, admin, topic):
 
 def compact(grid, admin, topic):
     result(admin.create_topics([NewTopic(topic, 1, config=COMPACT_AT_ONCE | {"delete.retention.ms": 1_000})]))
-    # redpanda#2435: a missing key is refused. An empty key is a key, and an empty value is no tombstone.
+    # A missing key is refused. An empty key is a key, and an empty value is no tombstone.
     [error] = grid.produce(topic, [{"value": "v"}])
     assert error.code() == KafkaError.INVALID_RECORD, error
     pairs = [(b"", b"old"), (b"gone", b"old"), (b"empty", b""), (b"", b"new"), (b"gone", None), (b"z", b"z")]
@@ -75,7 +75,7 @@ def compact(grid, admin, topic):
         assert not grid.produce(topic, batch)
     remaining = [pairs[2], pairs[3], pairs[5]]
     grid.wait("compaction", lambda: [(one.key(), one.value()) for one in grid.records(topic)] == remaining)
-    # karafka#2608: the time of a removed record.
+    # Searches for the time of a removed record.
     assert [offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS + n)) for n in [0, 3, 4]] == [2, 3, 5]
     assert [offset(admin, topic, spec) for spec in [OffsetSpec.earliest(), OffsetSpec.max_timestamp()]] == [
         0,
@@ -99,13 +99,13 @@ def alter_configs(grid, admin, topic):
         result(admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[entry])]))
 
     result(admin.create_topics([NewTopic(topic, 1)]))
-    # redpanda#18284: a property that nobody has set.
+    # Changes a property that nobody has set.
     assert describe()["cleanup.policy"].source == ConfigSource.DEFAULT_CONFIG.value
-    # redpanda#1502: an incremental change keeps the other properties.
+    # An incremental change keeps the other properties.
     change(AlterConfigOpType.SET, "cleanup.policy", "compact")
     change(AlterConfigOpType.SET, "max.message.bytes", "5000")
     wait_for({"cleanup.policy": "compact", "max.message.bytes": "5000"})
-    # redpanda#21291, redpanda#10380: the older request resets them.
+    # The older request resets them.
     result(admin.alter_configs([ConfigResource("topic", topic, {"retention.ms": "3600000"})]))
     wait_for({"cleanup.policy": "delete", "retention.ms": "3600000"})
     assert describe()["max.message.bytes"].value != "5000"
@@ -113,7 +113,7 @@ def alter_configs(grid, admin, topic):
 
 def add_partitions(grid, admin, topic):
     result(admin.create_topics([NewTopic(topic, 2)]))
-    # redpanda#7946 and KAFKA-13861: a validation finds the errors, and changes nothing.
+    # A validation finds the errors, and changes nothing.
     duplicate = admin.create_topics([NewTopic(topic, 2)], validate_only=True)
     assert refusal(duplicate) == KafkaError.TOPIC_ALREADY_EXISTS
     for count in [1, 2]:

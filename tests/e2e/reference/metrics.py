@@ -29,6 +29,7 @@ REGISTERED = {
     "afdg_extension_errors": "counter type reason",
     "afdg_extension_message_seconds": "histogram type",
     "afdg_extension_refusals": "counter reason",
+    "afdg_group_refused_commits": "counter error",
     "afdg_kafka_batch_bytes": "counter request",
     "afdg_kafka_closed_connections": "counter reason",
     "afdg_kafka_errors": "counter request error",

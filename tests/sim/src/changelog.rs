@@ -32,7 +32,7 @@ impl Changelog {
     }
 
     /// Adds the records of a later state, some of which a backup may contain.
-    pub fn may_continue_as(&mut self, later: &Self) {
+    pub fn add_sent_records_of(&mut self, later: &Self) {
         self.sent.clone_from(&later.sent);
     }
 

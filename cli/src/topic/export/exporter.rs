@@ -100,7 +100,7 @@ impl<'a> Exporter<'a> {
 
     /// Reports a failure and pauses. Returns the failure instead if it needs an operator, or if the export is ending.
     pub async fn wait_out(&self, error: anyhow::Error) -> anyhow::Result<()> {
-        if self.is_stopping.get() || !may_pass(&error) {
+        if self.is_stopping.get() || !is_transient(&error) {
             return Err(error);
         }
         let cause = match error.downcast_ref::<CallFailure>() {
@@ -201,7 +201,7 @@ pub fn has_reason(failure: &CallFailure, reason: Reason) -> bool {
 }
 
 /// Returns `true` if the failure can end without a change of the export's settings or permissions.
-fn may_pass(error: &anyhow::Error) -> bool {
+fn is_transient(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<CallFailure>() {
         // The next view decides whether the topic is gone.
         Some(failure) if has_reason(failure, Reason::UnknownTopic) => true,

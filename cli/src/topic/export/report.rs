@@ -2,7 +2,7 @@
 
 use super::ExportArgs;
 use crate::{
-    admin::{bytes, grouped},
+    admin::{bytes, counted},
     arguments::Format,
     failure::{tell, tell_prose},
     output::Output,
@@ -117,8 +117,4 @@ impl<'a> Report<'a> {
             Format::Table => tell_prose(format_args!("{kind}: {text}")),
         }
     }
-}
-
-fn counted(number: u64, noun: &str) -> String {
-    format!("{} {noun}{}", grouped(number), if number == 1 { "" } else { "s" })
 }

@@ -25,7 +25,7 @@ const OBJECT_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum number of objects in memory, whatever the number of partitions.
 const OBJECTS_AT_ONCE: usize = 8;
 
-/// What the writers of one topic share.
+/// The destination and the memory limit, which are common to the writers of all of a topic's partitions.
 pub struct Shared<'a> {
     exporter: &'a Exporter<'a>,
     archive: &'a TopicArchive<'a>,

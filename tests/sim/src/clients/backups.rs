@@ -71,7 +71,7 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
         (shared.kept, shared.alarms, shared.is_restored, shared.stage) = (kept, alarms, true, Stage::Settle);
         let last = std::mem::replace(&mut shared.published, published);
         for (changelog, later) in shared.published.changelogs.iter_mut().zip(&last.changelogs) {
-            changelog.may_continue_as(later);
+            changelog.add_sent_records_of(later);
         }
     }
     client.audit_topics().await;
