@@ -83,12 +83,14 @@ impl Groups {
         self.query(group, &Query::Describe).await
     }
 
-    /// Returns the wanted groups by name, without their members.
-    pub(crate) async fn list(
+    /// Returns the wanted groups of one page, without their members, and the token of the next page.
+    pub(crate) async fn list_page(
         &self,
+        token: &str,
         is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<Vec<(String, Description)>, GroupError> {
-        let names = self.names(is_wanted).await?;
+    ) -> Result<(Vec<(String, Description)>, String), GroupError> {
+        let (mut names, next) = self.page_of_names(token, LIST_AGENTS_MAX).await?;
+        names.retain(|name| is_wanted(name));
         let described = stream::iter(names).map(|name| async move {
             match self.describe(&name).await {
                 Ok(description) => Ok(Some((name, Description { members: Vec::new(), ..description }))),
@@ -97,7 +99,7 @@ impl Groups {
             }
         });
         let described: Vec<_> = described.buffered(DESCRIBED_AT_ONCE).try_collect().await?;
-        Ok(described.into_iter().flatten().collect())
+        Ok((described.into_iter().flatten().collect(), next))
     }
 
     /// Deletes a group without members.

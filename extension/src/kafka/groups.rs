@@ -115,27 +115,43 @@ pub(super) async fn leave(port: &KafkaPort, who: &Who, request: LeaveGroupReques
     }
 }
 
-pub(super) async fn list(port: &KafkaPort, who: &Who, request: ListGroupsRequest) -> ListGroupsResponse {
-    let is_listed = |name: &str| port.brokers.lists(name) && port.access.may_use_group(who, name);
-    let groups = port.groups.until(Instant::now() + REQUEST_TIMEOUT_MAX);
+pub(super) async fn list(
+    port: &KafkaPort,
+    who: &Who,
+    request: ListGroupsRequest,
+) -> Result<ListGroupsResponse, Closed> {
     let has_type =
         request.types.is_empty() || request.types.iter().any(|name| name.eq_ignore_ascii_case(GROUP_TYPE));
     // A listing is expensive, and would show a stranger nothing.
-    let result =
-        if has_type && port.access.may_anything(who) { groups.list(is_listed).await } else { Ok(Vec::new()) };
+    if !has_type || !port.access.may_anything(who) {
+        return Ok(ListGroupsResponse::default());
+    }
+    let is_listed = |name: &str| port.brokers.lists(name) && port.access.may_use_group(who, name);
+    let client = port.groups.until(Instant::now() + REQUEST_TIMEOUT_MAX);
     let states: BTreeSet<_> = request.states.iter().map(|state| state.to_lowercase()).collect();
-    let error = code_of(&result);
-    let groups = result.into_iter().flatten().filter_map(|(name, group)| {
-        let state = group.phase.kafka_name().to_owned();
-        let is_wanted = states.is_empty() || states.contains(&state.to_lowercase());
-        is_wanted.then_some(ListedGroup {
-            name,
-            protocol_type: group.protocol_type,
-            state,
-            group_type: GROUP_TYPE.to_owned(),
-        })
-    });
-    ListGroupsResponse { error, groups: groups.collect(), ..Default::default() }
+    let (mut groups, mut token, mut bytes, mut share) = (Vec::new(), String::new(), 0, None);
+    loop {
+        let (page, next) = match client.list_page(&token, is_listed).await {
+            Ok(listed) => listed,
+            failed => return Ok(ListGroupsResponse { error: code_of(&failed), ..Default::default() }),
+        };
+        for (name, Description { phase, protocol_type, .. }) in page {
+            let state = phase.kafka_name().to_owned();
+            if states.is_empty() || states.contains(&state.to_lowercase()) {
+                bytes += ELEMENT_BYTES + name.len() + protocol_type.len();
+                groups.push(ListedGroup { name, protocol_type, state, group_type: GROUP_TYPE.to_owned() });
+            }
+        }
+        // The protocol has no pages, and each region can have thousands of groups.
+        drop(share.take());
+        share = Some(port.charge(bytes)?);
+        if next.is_empty() {
+            break;
+        }
+        token = next;
+    }
+    groups.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    Ok(ListGroupsResponse { groups, ..Default::default() })
 }
 
 pub(super) async fn describe(

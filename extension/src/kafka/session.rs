@@ -122,7 +122,7 @@ impl<'a> Session<'a> {
             Request::SyncGroup(request) => groups::sync(port, who, request).await.into(),
             Request::Heartbeat(request) => groups::heartbeat(port, who, request).await.into(),
             Request::LeaveGroup(request) => groups::leave(port, who, request).await.into(),
-            Request::ListGroups(request) => groups::list(port, who, request).await.into(),
+            Request::ListGroups(request) => groups::list(port, who, request).await?.into(),
             Request::DescribeGroups(request) => groups::describe(port, who, header, request).await?.into(),
             Request::DeleteGroups(request) => groups::delete(port, who, header, request).await.into(),
             Request::OffsetCommit(request) => offsets::commit(port, who, request).await.into(),
