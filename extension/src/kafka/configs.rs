@@ -48,10 +48,11 @@ pub(super) async fn describe(
     let topics = resources.iter().filter(|resource| resource.resource_type == RESOURCE_TOPIC);
     let topics: Vec<_> = topics.map(|resource| &resource.name).collect();
     // Clients read the properties, change one, and write all of them back, each time through any extension.
-    if topics.iter().any(|name| port.access.may_know_topic(who, name)) {
-        let _ = port.directory.catch_up(Instant::now() + CATCH_UP_TIME_MAX).await;
-    }
-    let (lookup, mut described) = (Lookup::new(port, who, topics).await, 0);
+    let is_current = topics.iter().any(|name| port.access.may_know_topic(who, name))
+        && port.directory.catch_up(Instant::now() + CATCH_UP_TIME_MAX).await.is_ok();
+    let lookup =
+        if is_current { Lookup::after_catch_up(port, who) } else { Lookup::new(port, who, topics).await };
+    let mut described = 0;
     let resources = resources.into_iter().map(|ConfigResource { resource_type, name, keys }| {
         let configs = match resource_type {
             _ if described == DESCRIBED_MAX => {

@@ -63,6 +63,11 @@ impl<'a> Lookup<'a> {
         Self::in_routes(port, who, &named, caught_up)
     }
 
+    /// Returns a lookup by name for a caller that has just caught up with the catalog.
+    pub(super) fn after_catch_up(port: &'a KafkaPort, who: &'a Who) -> Self {
+        Self::in_routes(port, who, &[], Ok(()))
+    }
+
     /// Returns a topic that the client may use in any way.
     pub(super) fn topic(&self, name: &str) -> Result<&Topic, Refusal> {
         self.check_known(name)?;
