@@ -5,6 +5,7 @@ produce RATE MINIMUM     Publishes `LIBRARY-CODEC NUMBER PADDING` with all codec
 consume GROUP            Reads and commits until its input ends. Prints `assigned LIBRARY PARTITIONS`,
                          `record PARTITION OFFSET VALUE` and `committed PARTITION OFFSET`.
                          Java and librdkafka take settings as further arguments: NAME=VALUE.
+follow GROUP             librdkafka: like consume, but tolerates the deletion of the topic.
 read                     Answers each line `offset|time FROM MAX WAIT_MS` of its input with the line `ready`,
                          and then a line with `OFFSET,TIME,KEY,VALUE` for each record of partition 0.
 drain GROUP COUNT        Reads COUNT records in small fetches, and commits. TOPIC can be a list with commas.
@@ -12,6 +13,7 @@ drain GROUP COUNT        Reads COUNT records in small fetches, and commits. TOPI
 """
 
 import asyncio
+import functools
 import os
 import sys
 import threading
@@ -30,6 +32,12 @@ KEYS = 101
 # Clients send a batch uncompressed unless compression makes it smaller.
 PADDING = 60 * "x"
 POLL_MS = 100
+# librdkafka reports these errors for a deleted topic and its assigned partitions, and keeps waiting for them.
+DELETION_ERRORS = {
+    confluent_kafka.KafkaError.UNKNOWN_TOPIC_OR_PART,
+    confluent_kafka.KafkaError.UNKNOWN_TOPIC_ID,
+    confluent_kafka.KafkaError._UNKNOWN_PARTITION,
+}
 
 
 def watch_input():
@@ -68,7 +76,7 @@ def produce(broker, topic, rate, minimum):
     print(number)
 
 
-def consume_with_librdkafka(broker, topic, group, *others):
+def consume_with_librdkafka(broker, topic, group, *others, tolerated=()):
     settings = {"auto.offset.reset": "earliest", "enable.auto.commit": False, "heartbeat.interval.ms": 500}
     settings |= {"bootstrap.servers": broker, "group.id": group} | dict(one.split("=") for one in others)
     consumer = confluent_kafka.Consumer(settings | {"check.crcs": True, "reconnect.backoff.max.ms": 1_000})
@@ -76,8 +84,7 @@ def consume_with_librdkafka(broker, topic, group, *others):
     is_open, is_committed = watch_input(), True
     while is_open():
         records = consumer.consume(10_000, POLL_MS / 1_000)
-        # librdkafka reports that a topic was deleted, and keeps waiting for it.
-        records = [one for one in records if not (one.error() and "UNKNOWN_" in one.error().name())]
+        records = [one for one in records if not (one.error() and one.error().code() in tolerated)]
         for record in records:
             assert not record.error(), record.error()
         emit(f"record {one.partition()} {one.offset()} {one.value().decode()}" for one in records)
@@ -194,7 +201,12 @@ async def drain_with_aiokafka(broker, topics, group, count):
 
 
 VERBS = {
-    "librdkafka": {"produce": produce, "consume": consume_with_librdkafka, "drain": drain_with_librdkafka},
+    "librdkafka": {
+        "produce": produce,
+        "consume": consume_with_librdkafka,
+        "follow": functools.partial(consume_with_librdkafka, tolerated=DELETION_ERRORS),
+        "drain": drain_with_librdkafka,
+    },
     "kafka-python": {"consume": consume_with_kafka_python, "read": read, "drain": drain_with_kafka_python},
     "aiokafka": {"drain": lambda *arguments: asyncio.run(drain_with_aiokafka(*arguments))},
 }

@@ -20,7 +20,7 @@ def check(grid):
     """Running consumers notice that their topic was deleted and created again."""
     create(grid, OLD)
     files, clients = {}, {}
-    for library, verb in {"java": "consume", "librdkafka": "consume", "platformatic": "follow"}.items():
+    for library, verb in {"java": "consume", "librdkafka": "follow", "platformatic": "follow"}.items():
         files[library] = grid.folder / f"{TOPIC}-{library}.lines"
         with files[library].open("w") as output:
             clients[library] = grid.client(library, verb, TOPIC, f"{TOPIC}-{library}", stdout=output)
