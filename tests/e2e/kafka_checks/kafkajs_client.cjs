@@ -112,7 +112,10 @@ async function refresh(topic, refreshes) {
   const producer = await newProducer({ idempotent: true, ...options });
   const [arrivals, missing] = [new EventEmitter(), new Set()];
   let seen = 0;
-  consumer.on(consumer.events.REQUEST, ({ payload }) => (seen += payload.apiName === "Metadata"));
+  // Requests before the first round has arrived belong to the consumer's start, and are no refreshes.
+  arrivals.once("all", () =>
+    consumer.on(consumer.events.REQUEST, ({ payload }) => (seen += payload.apiName === "Metadata")),
+  );
   await consumer.subscribe({ topic, fromBeginning: true });
   await consumer.run({
     eachMessage: async ({ message }) => missing.delete(`${message.value}`) && !missing.size && arrivals.emit("all"),

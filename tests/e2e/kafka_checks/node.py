@@ -2,8 +2,9 @@
 
 tour                          Creates the topic, publishes, reads in a group, changes the topic, deletes both.
 refresh COUNT                 kafkajs: waits until the brokers name the same leaders. Then passes records
-                              through all partitions during COUNT refreshes of the metadata. Prints the
-                              longest delay in milliseconds.
+                              through all partitions until the running consumer has requested metadata COUNT
+                              times. All must arrive. Prints the longest delay in milliseconds, which
+                              depends on the machine's load and is not asserted.
 follow GROUP                  platformatic: prints values until the topic's id is unknown.
 """
 
