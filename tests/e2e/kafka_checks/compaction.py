@@ -156,15 +156,15 @@ def start_group(grid, library, count):
 
 
 def check_overwrites(grid):
-    """A million overwrites of 1,000 keys leave less than 32 MiB, with default options."""
-    results = [overwrite(grid, "one", "--partitions=1"), overwrite(grid, "default")]
-    return "; ".join(results)
+    """A million overwrites of 1,000 keys leave less than 32 MiB, in 1 and in 64 partitions."""
+    # 64 is the default of a default cluster. The default of this grid is 3.
+    return "; ".join(overwrite(grid, partitions) for partitions in [1, 64])
 
 
-def overwrite(grid, name, *options):
-    topic = f"overwritten-{name}"
+def overwrite(grid, partitions):
+    topic = f"overwritten-{partitions}"
     files_before = {*segment_files(grid)}
-    grid.create_topic(topic, "--compact", *options)
+    grid.create_topic(topic, "--compact", f"--partitions={partitions}")
     records = ({"key": str(number % KEYS), "value": f"{number:0100}"} for number in range(OVERWRITES))
     assert not grid.produce(topic, records)
     sizes = {}
