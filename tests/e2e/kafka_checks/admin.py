@@ -1,6 +1,7 @@
 """Stock admin clients create, describe, change and delete topics, and delete records and offsets."""
 
 import contextlib
+import functools
 import uuid
 import warnings
 
@@ -76,8 +77,7 @@ def use_librdkafka(grid, topic):
     admin.create_topics(wanted)[topic].result()
     assert admin.create_topics(wanted)[topic].exception().args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS
     assert count_partitions(admin, topic) == PARTITIONS
-    [config] = admin.describe_configs([ConfigResource("topic", topic)]).values()
-    assert config.result()["retention.ms"].value == CONFIG["retention.ms"]
+    assert describe(admin, "topic", topic)["retention.ms"].value == CONFIG["retention.ms"]
     # librdkafka silently stops compressing if it concludes from a broker's versions that a codec is missing.
     for index, codec in enumerate(CODECS):
         record = {"partition": index, "value": 100_000 * "x"}
@@ -112,14 +112,32 @@ def count_partitions(admin, topic):
 
 
 def describe(admin, kind, name):
-    [config] = admin.describe_configs([ConfigResource(kind, name)]).values()
-    return config.result()
+    return result(admin.describe_configs([ConfigResource(kind, name)]))
 
 
 def overrides(admin, topic):
     """Returns the properties that MirrorMaker would copy, and that consoles highlight."""
     entries = describe(admin, "topic", topic).values()
     return {one.name: one.value for one in entries if one.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
+
+
+def change_config(admin, topic, operation, name, value=None, **options):
+    """Changes one property, and returns the error code or None."""
+    entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType[operation])
+    resource = ConfigResource("topic", topic, incremental_configs=[entry])
+    return outcome(admin.incremental_alter_configs([resource], **options))
+
+
+def replace_config(admin, topic, config, **options):
+    """Replaces all properties with the older request, and returns the error code or None."""
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        return outcome(admin.alter_configs([ConfigResource("topic", topic, config)], **options))
+
+
+def result(futures):
+    """Returns the result of the only operation, which must succeed."""
+    [future] = futures.values()
+    return future.result()
 
 
 def outcome(futures):
@@ -141,14 +159,8 @@ def create_as_programs(admin):
 
 
 def alter_with_librdkafka(grid, admin, topic):
-    def change(operation, name, value=None, **options):
-        entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType[operation])
-        resource = ConfigResource("topic", topic, incremental_configs=[entry])
-        return outcome(admin.incremental_alter_configs([resource], **options))
-
-    def replace(config, **options):
-        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-            return outcome(admin.alter_configs([ConfigResource("topic", topic, config)], **options))
+    change = functools.partial(change_config, admin, topic)
+    replace = functools.partial(replace_config, admin, topic)
 
     def refusals(**record):
         return [error.code() for error in grid.produce(topic, [record])]
@@ -191,8 +203,7 @@ def has_everywhere(grid, topic, key):
 
 def resize_with_librdkafka(grid, admin, topic):
     def delete_before(index, offset):
-        [future] = admin.delete_records([TopicPartition(topic, index, offset)]).values()
-        return future.result().low_watermark
+        return result(admin.delete_records([TopicPartition(topic, index, offset)])).low_watermark
 
     assert not outcome(admin.create_topics([NewTopic(topic, 1)]))
     assert not grid.produce(topic, [{"value": str(number)} for number in range(10)])

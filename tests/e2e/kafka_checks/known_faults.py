@@ -1,16 +1,9 @@
 """Faults that were reported for other brokers with Kafka's protocol, tried with librdkafka."""
 
 from confluent_kafka import OFFSET_END, KafkaError, TopicPartition
-from confluent_kafka.admin import (
-    AdminClient,
-    AlterConfigOpType,
-    ConfigEntry,
-    ConfigResource,
-    ConfigSource,
-    NewPartitions,
-    NewTopic,
-    OffsetSpec,
-)
+from confluent_kafka.admin import AdminClient, ConfigSource, NewPartitions, NewTopic, OffsetSpec
+
+from kafka_checks.admin import change_config, describe, outcome, replace_config, result
 
 COMPACT_AT_ONCE = {"cleanup.policy": "compact", "min.compaction.lag.ms": 0, "max.compaction.lag.ms": 1_000}
 FIRST_MS = 1_700_000_000_000
@@ -25,17 +18,6 @@ def check(grid):
     return f"{len(cases)} topics behave as in Kafka"
 
 
-def result(futures):
-    [future] = futures.values()
-    return future.result()
-
-
-def refusal(futures):
-    [future] = futures.values()
-    assert future.exception(), f"not refused: {future.result()}"
-    return future.exception().args[0].code()
-
-
 def offset(admin, topic, spec):
     return result(admin.list_offsets({TopicPartition(topic, 0): spec})).offset
 
@@ -48,7 +30,7 @@ def delete_records(grid, admin, topic):
     # Deletes from an empty partition, and beyond the end.
     assert result(delete(OFFSET_END)).low_watermark == 0
     assert not grid.produce(topic, [{"value": "v", "timestamp": FIRST_MS + n} for n in range(10)])
-    assert refusal(delete(11)) == KafkaError.OFFSET_OUT_OF_RANGE
+    assert outcome(delete(11)) == KafkaError.OFFSET_OUT_OF_RANGE
     # The first offset can be inside a batch.
     assert result(delete(4)).low_watermark == 4
     assert [record.offset() for record in grid.records(topic)] == list(range(4, 10))
@@ -81,44 +63,38 @@ def compact(grid, admin, topic):
         0,
         5,
     ]
-    assert refusal(admin.delete_records([TopicPartition(topic, 0, 3)])) == KafkaError.POLICY_VIOLATION
+    assert outcome(admin.delete_records([TopicPartition(topic, 0, 3)])) == KafkaError.POLICY_VIOLATION
 
 
 def alter_configs(grid, admin, topic):
-    def describe():
-        return result(admin.describe_configs([ConfigResource("topic", topic)]))
-
     def wait_for(wanted):
         def is_described():
-            return wanted.items() <= {name: entry.value for name, entry in describe().items()}.items()
+            entries = describe(admin, "topic", topic)
+            return all(entries[name].value == value for name, value in wanted.items())
 
         grid.wait(f"{topic} has {wanted}", is_described)
 
-    def change(operation, name, value):
-        entry = ConfigEntry(name, value, incremental_operation=operation)
-        result(admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[entry])]))
-
     result(admin.create_topics([NewTopic(topic, 1)]))
     # Changes a property that nobody has set.
-    assert describe()["cleanup.policy"].source == ConfigSource.DEFAULT_CONFIG.value
+    assert describe(admin, "topic", topic)["cleanup.policy"].source == ConfigSource.DEFAULT_CONFIG.value
     # An incremental change keeps the other properties.
-    change(AlterConfigOpType.SET, "cleanup.policy", "compact")
-    change(AlterConfigOpType.SET, "max.message.bytes", "5000")
+    assert not change_config(admin, topic, "SET", "cleanup.policy", "compact")
+    assert not change_config(admin, topic, "SET", "max.message.bytes", "5000")
     wait_for({"cleanup.policy": "compact", "max.message.bytes": "5000"})
     # The older request resets them.
-    result(admin.alter_configs([ConfigResource("topic", topic, {"retention.ms": "3600000"})]))
+    assert not replace_config(admin, topic, {"retention.ms": "3600000"})
     wait_for({"cleanup.policy": "delete", "retention.ms": "3600000"})
-    assert describe()["max.message.bytes"].value != "5000"
+    assert describe(admin, "topic", topic)["max.message.bytes"].value != "5000"
 
 
 def add_partitions(grid, admin, topic):
     result(admin.create_topics([NewTopic(topic, 2)]))
     # A validation finds the errors, and changes nothing.
     duplicate = admin.create_topics([NewTopic(topic, 2)], validate_only=True)
-    assert refusal(duplicate) == KafkaError.TOPIC_ALREADY_EXISTS
+    assert outcome(duplicate) == KafkaError.TOPIC_ALREADY_EXISTS
     for count in [1, 2]:
         too_few = admin.create_partitions([NewPartitions(topic, count)], validate_only=True)
-        assert refusal(too_few) == KafkaError.INVALID_PARTITIONS
+        assert outcome(too_few) == KafkaError.INVALID_PARTITIONS
     result(admin.create_partitions([NewPartitions(topic, 9)], validate_only=True))
     result(admin.create_partitions([NewPartitions(topic, 3)]))
     assert not grid.produce(topic, [{"partition": 2, "value": "v"}])
