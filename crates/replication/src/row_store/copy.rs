@@ -44,6 +44,10 @@ pub struct CopiedRange {
 }
 
 impl CopiedRange {
+    fn bytes(&self) -> usize {
+        self.rows.iter().map(|(key, value)| key.len() + value.len()).sum()
+    }
+
     /// Replaces the rows of this range in a map.
     pub fn replace_in(self, rows: &mut BTreeMap<Bytes, Bytes>) {
         let end = self.to.map_or(Bound::Unbounded, Bound::Excluded);
@@ -106,6 +110,9 @@ pub struct RowCopy {
     next: Option<Bytes>,
     /// Changed ranges that are read before the first round continues.
     early: VecDeque<(Bytes, Option<Bytes>)>,
+    /// Bytes that the first round reads before it is interrupted again: as many as the last interruption has read. So it
+    /// ends even if rows change faster than they are copied.
+    owed_bytes: usize,
     /// Ranges of the current round over changed keys.
     changed: VecDeque<(Bytes, Option<Bytes>)>,
     rounds: usize,
@@ -124,6 +131,7 @@ impl RowStore {
             id,
             next: Some(Bytes::new()),
             early: VecDeque::new(),
+            owed_bytes: 0,
             changed: VecDeque::new(),
             rounds: 0,
             last: None,
@@ -136,16 +144,19 @@ impl RowCopy {
     /// `bytes_target` bytes, and at least one row. Blocks.
     pub fn next_range(&mut self, bytes_target: usize) -> Result<Option<CopiedRange>, RowsError> {
         if !self.early.is_empty() {
-            return read_ranges(&*self.store, &mut self.early, bytes_target);
+            let range = read_ranges(&*self.store, &mut self.early, bytes_target)?;
+            self.owed_bytes += range.as_ref().map_or(0, CopiedRange::bytes);
+            return Ok(range);
         }
         if let Some(from) = self.next.take() {
             self.early = exclusive(self.with_changes(|changes| {
                 changes.forget_from(&from);
-                let are_many = changes.ranges.len() >= EARLY_RANGES;
-                if are_many { std::mem::take(&mut changes.ranges) } else { BTreeMap::new() }
+                let is_due = changes.ranges.len() >= EARLY_RANGES && self.owed_bytes == 0;
+                if is_due { std::mem::take(&mut changes.ranges) } else { BTreeMap::new() }
             })?);
             let (range, next) = read_range(&*self.store, from, None, bytes_target)?;
             self.next = next;
+            self.owed_bytes = self.owed_bytes.saturating_sub(range.bytes());
             return Ok(Some(range));
         }
         if self.last.is_none() && self.changed.is_empty() {
@@ -217,11 +228,9 @@ fn read_ranges(
 ) -> Result<Option<CopiedRange>, RowsError> {
     let Some((from, _)) = ranges.front() else { return Ok(None) };
     let (mut joined, mut bytes) = (CopiedRange { from: from.clone(), to: None, rows: Vec::new() }, 0);
-    let size =
-        |range: &CopiedRange| range.rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
     while let Some((from, to)) = ranges.pop_front() {
         let (range, rest) = read_range(rows, from, to.clone(), bytes_target - bytes)?;
-        bytes += size(&range);
+        bytes += range.bytes();
         joined.to = range.to;
         joined.rows.extend(range.rows);
         if let Some(rest) = rest {
@@ -235,8 +244,8 @@ fn read_ranges(
         }
         if next > end {
             let (gap, rest) = read_range(rows, end.clone(), Some(next.clone()), GAP_BYTES_MAX)?;
-            bytes += size(&gap);
-            if rest.is_some() || size(&gap) > GAP_BYTES_MAX || bytes >= bytes_target {
+            bytes += gap.bytes();
+            if rest.is_some() || gap.bytes() > GAP_BYTES_MAX || bytes >= bytes_target {
                 break;
             }
             joined.rows.extend(gap.rows);
@@ -366,28 +375,46 @@ mod tests {
     #[test]
     fn a_busy_group_is_not_copied_again_as_a_whole() {
         const ROWS: u32 = 160_000;
-        let store = store_with(ROWS);
+        // The two rows between changed ones are too large to travel with them.
+        let [old, new] = [0, 1].map(|byte| Bytes::from(vec![byte; GAP_BYTES_MAX / 2]));
+        let (store, part_bytes) = (store_with(0), 600 * (key(0).len() + old.len()));
+        store.write((0..ROWS).map(|number| (key(number), Some(old.clone()))).collect(), mark(0));
         let (mut copy, mut received) = (store.begin_copy(), Received::default());
         let (mut changed, mut copied) = (0, 0);
-        while let Some(range) = copy.next_range(7_000).unwrap() {
+        while let Some(range) = copy.next_range(part_bytes).unwrap() {
             copied += range.rows.len();
             // Every third row of a part changes after it was read: more than can be recorded separately.
             if range.rows.len() > 100 && copy.rounds == 0 {
                 let rows: Vec<_> =
-                    range.rows.iter().step_by(3).map(|(key, _)| (key.clone(), Some("new".into()))).collect();
+                    range.rows.iter().step_by(3).map(|(key, _)| (key.clone(), Some(new.clone()))).collect();
                 changed += rows.len();
                 store.write(rows, mark(1));
             }
             received.put(range);
         }
         copy.begin_last().unwrap();
-        while let Some(range) = copy.next_range(7_000).unwrap() {
+        while let Some(range) = copy.next_range(part_bytes).unwrap() {
             copied += range.rows.len();
             received.put(range);
         }
         assert!(changed > CHANGED_RANGES_MAX);
         assert_eq!(copied, ROWS as usize + changed);
         assert!(received.0.into_iter().eq(store.scan(b"", None, usize::MAX).unwrap()));
+    }
+
+    #[test]
+    fn the_first_round_ends_although_rows_change_as_fast_as_they_are_copied() {
+        const ROWS: u32 = 80_000;
+        let store = store_with(ROWS);
+        let (mut copy, mut copied) = (store.begin_copy(), 0);
+        while copy.next.is_some() {
+            let rows = copy.next_range(7_000).unwrap().unwrap().rows;
+            copied += rows.len();
+            assert!(copied <= 3 * ROWS as usize);
+            let changes = rows.into_iter().step_by(3).map(|(key, _)| (key, Some("new".into())));
+            store.write(changes.collect(), mark(1));
+        }
+        assert!(copied > ROWS as usize);
     }
 
     /// A range has to fit into one message, whatever the sizes of its values are.
