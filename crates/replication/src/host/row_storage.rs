@@ -77,3 +77,49 @@ async fn open_sled(
     let (store, aside) = opened.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
     Ok((Arc::new(store), aside))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::row_store::{CheckpointTree, MemoryStore, StoreError};
+    use afdg_runtime::TokioBlocking;
+    use std::sync::Mutex;
+
+    /// Remembers which trees a power failure would leave.
+    #[derive(Default)]
+    struct Volatile {
+        store: MemoryStore,
+        durable: Mutex<Vec<u64>>,
+    }
+
+    impl CheckpointStore for Volatile {
+        fn tree(&self, group: u64) -> Result<Arc<dyn CheckpointTree>, StoreError> {
+            self.store.tree(group)
+        }
+
+        fn drop_tree(&self, group: u64) -> Result<(), StoreError> {
+            self.store.drop_tree(group)
+        }
+
+        fn make_durable(&self) -> Result<(), StoreError> {
+            *self.durable.lock().unwrap() = self.trees()?;
+            Ok(())
+        }
+
+        fn trees(&self) -> Result<Vec<u64>, StoreError> {
+            self.store.trees()
+        }
+    }
+
+    #[tokio::test]
+    async fn deleted_rows_do_not_return_after_a_power_failure() {
+        let (store, threads) = (Arc::new(Volatile::default()), Arc::new(TokioBlocking) as Arc<dyn Blocking>);
+        let storage = RowStorage::open(&threads, PathBuf::new(), Some(store.clone())).await.unwrap();
+        for group in [1, 2] {
+            storage.rows(group).unwrap();
+        }
+        store.make_durable().unwrap();
+        storage.delete(1).await.unwrap();
+        assert_eq!(*store.durable.lock().unwrap(), [2]);
+    }
+}
