@@ -7,8 +7,9 @@ use std::{
     time::Duration,
 };
 
-/// Pause after a failed compaction, which may have read many segments in vain.
-const BACKOFF: Duration = Duration::from_secs(10);
+/// Pause after a failed compaction, which may have read many segments in vain. It doubles with every further failure.
+const BACKOFF_MIN: Duration = Duration::from_secs(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(320);
 
 /// A request to compact a partition's oldest segments. It may end before `until`, to bound its memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +21,13 @@ pub struct Compaction {
     pub must_free_space: bool,
 }
 
+#[derive(Debug)]
+struct Backoff {
+    pause: Duration,
+    /// Monotonic time before which the partition is not tried again.
+    end: Duration,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Compactions {
     /// The offset up to which each waiting partition is due.
@@ -27,17 +35,15 @@ pub(crate) struct Compactions {
     /// The partitions in the order in which they became due. Some may no longer be.
     queue: VecDeque<PartitionId>,
     running: BTreeMap<PartitionId, Compaction>,
-    /// Monotonic time before which a partition is not tried again.
-    backoffs: BTreeMap<PartitionId, Duration>,
+    /// The partitions whose last compaction has failed.
+    backoffs: BTreeMap<PartitionId, Backoff>,
 }
 
 impl Compactions {
     /// Records the result of a review.
     pub fn set_due(&mut self, now: Now, partition: PartitionId, until: Option<u64>) {
-        if self.backoffs.get(&partition).is_some_and(|end| *end <= now.elapsed()) {
-            self.backoffs.remove(&partition);
-        }
-        let is_free = !self.running.contains_key(&partition) && !self.backoffs.contains_key(&partition);
+        let backs_off = self.backoffs.get(&partition).is_some_and(|backoff| backoff.end > now.elapsed());
+        let is_free = !self.running.contains_key(&partition) && !backs_off;
         match until.filter(|_| is_free) {
             Some(until) => {
                 self.queue.extend(self.due.insert(partition, until).is_none().then_some(partition))
@@ -66,10 +72,12 @@ impl Compactions {
 
     pub fn end(&mut self, now: Now, partition: PartitionId, has_failed: bool) {
         self.running.remove(&partition);
+        let last = self.backoffs.remove(&partition);
         if has_failed {
-            // Deleted partitions get no further review that would remove them.
-            self.backoffs.retain(|_, end| *end > now.elapsed());
-            self.backoffs.insert(partition, now.elapsed() + BACKOFF);
+            // Deleted partitions get no further compaction that would remove them.
+            self.backoffs.retain(|_, backoff| backoff.end + BACKOFF_MAX > now.elapsed());
+            let pause = last.map_or(BACKOFF_MIN, |last| (2 * last.pause).min(BACKOFF_MAX));
+            self.backoffs.insert(partition, Backoff { pause, end: now.elapsed() + pause });
         }
     }
 }

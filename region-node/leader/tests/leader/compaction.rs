@@ -139,6 +139,12 @@ fn compaction_stops_for_a_change_of_policy_and_a_full_disk_and_backs_off_after_a
         wait 1
         house
         > compact until 1 if it frees space
+        compacted failed
+        wait 19999
+        house
+        wait 1
+        house
+        > compact until 1 if it frees space
         compact 1 0
         > propose compact 0..1
         ",
