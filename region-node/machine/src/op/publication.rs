@@ -136,12 +136,10 @@ impl Publication {
         before: u64,
     ) -> Result<Result<u64, GridError>, RowsError> {
         let Some(mut head) = partitions::head(rows, self.partition)? else { return Ok(Err(topic_deleted())) };
-        if before > head.next_offset() && before != u64::MAX {
+        let next = head.next_offset();
+        if before > next && before != u64::MAX {
             // Replicas store this text, which must not change.
-            let text = format!(
-                "partition {} ends at offset {}, before {before}",
-                self.partition.index, head.end_offset
-            );
+            let text = format!("partition {} ends at offset {next}, before {before}", self.partition.index);
             return Ok(Err(GridError::new(Reason::OffsetOutOfRange, text)));
         }
         if before.min(head.end_offset) > head.first_offset {
