@@ -18,7 +18,11 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use futures::future::join_all;
 use prost::Message;
 use serde_json::json;
-use std::{collections::BTreeMap, io::IsTerminal};
+use std::{
+    collections::BTreeMap,
+    io::IsTerminal,
+    time::{Duration, Instant},
+};
 
 /// Maximum size of the records that are sent together, unless one record is larger.
 const PENDING_BYTES_MAX: usize = 512 * 1024;
@@ -26,6 +30,8 @@ const PENDING_BYTES_MAX: usize = 512 * 1024;
 const RECORD_OVERHEAD_BYTES: usize = 16;
 /// Size of a batch without its records.
 const BATCH_OVERHEAD_BYTES: usize = 61;
+/// Age at which the number of partitions is looked up again, so that keys go where other producers send them.
+const PARTITIONS_AGE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 #[command(after_help = r#"Each record is stored once, even if a server fails meanwhile. Records with the
@@ -80,10 +86,13 @@ pub async fn run(args: PublishArgs, output: &mut Output) -> anyhow::Result<()> {
     let client = Client::connect(&args.endpoint).await?;
     let topic = show::find(&client, &args.topic, args.partition).await?;
     let batch_bytes_max = options::of(&topic).batch_bytes_max as usize;
+    let id = SystemEntropy.random_u64() >> 1;
     let mut publisher = Publisher {
         args: &args,
         client,
-        id: SystemEntropy.random_u64() >> 1,
+        id,
+        keyless_partition: id as u32 % topic.partitions,
+        looked_up: Instant::now(),
         pending: BTreeMap::new(),
         pending_bytes: 0,
         pending_bytes_max: PENDING_BYTES_MAX.min(batch_bytes_max.saturating_sub(BATCH_OVERHEAD_BYTES)),
@@ -123,6 +132,10 @@ struct Publisher<'a> {
     args: &'a PublishArgs,
     client: Client,
     id: u64,
+    /// Gets all records without a key, so that they keep their order.
+    keyless_partition: u32,
+    /// When the number of partitions was looked up.
+    looked_up: Instant,
     /// By partition.
     pending: BTreeMap<u32, Vec<Record>>,
     pending_bytes: usize,
@@ -187,11 +200,26 @@ impl Publisher<'_> {
             self.flush().await?;
         }
         let record = record.map_err(|problem| Usage(format!("{noun} {number} {problem}")))?;
-        let hash = record.key.as_deref().map_or(self.id as u32, key_hash);
-        let partition = self.args.partition.unwrap_or(hash % self.published.len() as u32);
+        let partition = match (self.args.partition, &record.key) {
+            (Some(partition), _) => partition,
+            (None, Some(key)) => key_hash(key) % self.partitions().await,
+            (None, None) => self.keyless_partition,
+        };
         self.pending.entry(partition).or_default().push(record);
         self.pending_bytes += bytes;
         Ok(())
+    }
+
+    /// Returns the number of partitions, which can grow. It stays the same for records that are sent together.
+    async fn partitions(&mut self) -> u32 {
+        if self.pending.is_empty() && self.looked_up.elapsed() > PARTITIONS_AGE_MAX {
+            // Publishing reports or outlasts whatever makes this fail.
+            if let Ok(topic) = show::find(&self.client, &self.args.topic, None).await {
+                self.published.resize(self.published.len().max(topic.partitions as usize), 0);
+            }
+            self.looked_up = Instant::now();
+        }
+        self.published.len() as u32
     }
 
     fn record_of(&self, text: &[u8]) -> Result<Record, String> {

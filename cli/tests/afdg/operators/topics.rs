@@ -1,12 +1,17 @@
 //! `afdg topic`.
 
 use crate::operators::afdg::{Afdg, PROGRAM, finish, isolated};
-use anyhow::{Result, ensure};
+use afdg_types::topics::key_hash;
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use std::io::{Seek, Write};
+use std::{
+    io::{Seek, Write},
+    process::Stdio,
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional},
     net::{TcpListener, TcpStream},
+    sync::Mutex,
 };
 
 fn topic(line: &str) -> Vec<&str> {
@@ -59,6 +64,7 @@ async fn records_are_published_once_and_read_as_asked() -> Result<()> {
     only_the_retention_that_is_named_applies_with_compaction(&afdg).await?;
     tombstones_and_small_batches_are_published(&afdg).await?;
     a_read_follows_added_partitions(&afdg).await?;
+    a_running_publisher_uses_added_partitions(&afdg).await?;
     grid.stop().await;
     Ok(())
 }
@@ -169,4 +175,23 @@ async fn a_read_follows_added_partitions(afdg: &Afdg) -> Result<()> {
     let (read, _) = tokio::try_join!(values(afdg, "read p --group growing --follow --max 3"), grow)?;
     ensure!(read.contains(&json!(2)), "{read:?}");
     afdg.fails_with(&topic("update p --partitions 1 --reason test"), 2, &["can't decrease"]).await
+}
+
+async fn a_running_publisher_uses_added_partitions(afdg: &Afdg) -> Result<()> {
+    afdg.well(&topic("create q --partitions 1")).await?;
+    let key = (0..).map(|number: u32| number.to_string()).find(|key| key_hash(key.as_bytes()) % 2 == 1);
+    let mut command = isolated(PROGRAM);
+    command.args(topic("publish q --key")).args(key).args(["--endpoint", &afdg.endpoint]);
+    let mut publisher = command.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(true).spawn()?;
+    let input = Mutex::new(publisher.stdin.take().context("no standard input")?);
+    let reaches = async |partition: u32| {
+        input.lock().await.write_all(b"line\n").await?;
+        Ok(!values(afdg, &format!("read q --partition {partition}")).await?.is_empty())
+    };
+    afdg_tests::until("the publisher runs", async || reaches(0).await).await?;
+    afdg.well(&topic("update q --partitions 2 --reason test")).await?;
+    afdg_tests::until("the key has moved", async || reaches(1).await).await?;
+    drop(input);
+    ensure!(publisher.wait().await?.success());
+    Ok(())
 }
