@@ -180,7 +180,7 @@ async fn a_read_follows_added_partitions(afdg: &Afdg) -> Result<()> {
 async fn a_running_publisher_uses_added_partitions(afdg: &Afdg) -> Result<()> {
     afdg.well(&topic("create q --partitions 1")).await?;
     let key = (0..).map(|number: u32| number.to_string()).find(|key| key_hash(key.as_bytes()) % 2 == 1);
-    let mut command = isolated(PROGRAM);
+    let mut command = tokio::process::Command::from(isolated(PROGRAM));
     command.args(topic("publish q --key")).args(key).args(["--endpoint", &afdg.endpoint]);
     let mut publisher = command.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(true).spawn()?;
     let input = Mutex::new(publisher.stdin.take().context("no standard input")?);
