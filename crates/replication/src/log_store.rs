@@ -43,6 +43,8 @@ struct GroupLog {
     vote: Option<Vote>,
     /// The last entry that this server had when it left the group. See [`crate::leave`].
     promised: Option<LogId>,
+    /// The server has left the group since this log was opened.
+    is_deleted: bool,
     committed: Option<LogId>,
     /// `committed` has changed since it was last passed to the write-ahead log.
     is_committed_new: bool,
@@ -195,10 +197,10 @@ impl LogStore {
     /// acknowledged to the leader of `term`.
     ///
     /// Returns `None` if this server knows a later term, since the leader of that term may have truncated the
-    /// entry.
+    /// entry. Also if the log is deleted: a request that has arrived before may be handled afterwards.
     pub fn ends_before(&self, acknowledged: u64, term: u64) -> Option<LogEnd> {
         let log = self.read();
-        if log.vote.as_ref().is_some_and(|vote| vote.leader_id.term > term) {
+        if log.is_deleted || log.vote.as_ref().is_some_and(|vote| vote.leader_id.term > term) {
             return None;
         }
         let last = log.last_index();
@@ -241,6 +243,7 @@ impl LogStore {
             let last = log.entries.back().map(|entry| entry.log_id).or(log.purged);
             // The server may leave again before it has all entries that it had when it left before.
             let last = last.max(log.promised);
+            log.is_deleted = true;
             (log.vote.unwrap_or_else(|| Vote::new(0, 0)), last, log.purged, log.remove(..))
         };
         drop(removed);

@@ -294,3 +294,15 @@ async fn a_server_that_leaves_twice_keeps_its_first_promise() {
     assert_eq!(promised_by(&left), Ok(Some(id(1, 7))));
     wal.close().await;
 }
+
+#[tokio::test]
+async fn a_deleted_log_is_not_taken_for_an_old_copy() {
+    let folder = tempfile::tempdir().unwrap();
+    let (wal, mut log) = open_log(folder.path()).await;
+    append(&mut log, (0..8).map(|index| blank(1, index)).collect()).await.unwrap();
+    assert!(log.ends_before(7, 1).is_none());
+    assert!(log.ends_before(8, 1).is_some());
+    log.delete_entries().await.unwrap();
+    assert!(log.ends_before(7, 1).is_none());
+    wal.close().await;
+}
