@@ -39,6 +39,7 @@ use std::{
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
+use tokio_util::sync::CancellationToken;
 
 pub(crate) type GroupRaft = Raft<Types, StateMachine>;
 
@@ -79,6 +80,8 @@ pub struct AnyReplica {
     /// This replica has a log of its own, or has received all of its group's. See [`Self::has_followed`].
     is_complete: Arc<AtomicBool>,
     host: ReplicaHost,
+    /// Cancelled once the replica has stopped, and applies nothing more.
+    stopped: CancellationToken,
 }
 
 /// Interval at which a new replica checks whether it may stand for election.
@@ -111,7 +114,7 @@ impl AnyReplica {
         let failed = |error: &dyn std::fmt::Display| StartError::Group { group, why: error.to_string() };
         let checkpointer = host.storage().checkpointer().clone();
         let witness = (group, host.witness());
-        let state_machine = StateMachine::open(
+        let mut state_machine = StateMachine::open(
             machine,
             Arc::clone(&rows),
             checkpointer.clone(),
@@ -119,6 +122,7 @@ impl AnyReplica {
             host.measurements(),
         )
         .map_err(|error| failed(&error))?;
+        let stopped = state_machine.watch_end();
         let networks = host.peers().networks(group, log.clone());
         let raft = Raft::new(host.server_id(), host.raft_config(), networks, log.clone(), state_machine)
             .await
@@ -136,11 +140,15 @@ impl AnyReplica {
             followed: followed.clone(),
             is_complete: Arc::new(AtomicBool::new(known)),
             host: host.clone(),
+            stopped: stopped.clone(),
         };
         let elections = replica.clone();
         host.tasks().spawn("allow-elections", afdg_runtime::OnEnd::PanicStopsServer, async move {
             tokio::time::sleep_until(votes_from).await;
             while !elections.is_complete.load(Ordering::Relaxed) && !elections.has_followed() {
+                if elections.stopped.is_cancelled() {
+                    return;
+                }
                 tokio::time::sleep(LOOK_FOLLOWED_EVERY).await;
             }
             elections.allow_elections();
@@ -160,6 +168,7 @@ impl AnyReplica {
             copying,
             is_complete: Arc::clone(&replica.is_complete),
             host: host.clone(),
+            stopped,
         };
         host.register(group, Arc::new(handler), &replica);
         Ok(replica)
@@ -399,12 +408,18 @@ impl AnyReplica {
         .boxed()
     }
 
+    /// Also waits for the task that applies entries and installs snapshots, which openraft leaves running.
+    async fn shutdown_fully(&self) {
+        self.shutdown().await;
+        self.stopped.cancelled().await;
+    }
+
     pub(crate) fn continue_alone(
         &self,
         machine: Box<dyn AnyMachine>,
     ) -> BoxFuture<'_, Result<Self, StartError>> {
         async move {
-            self.shutdown().await;
+            self.shutdown_fully().await;
             let appended = self.log.append_only_member(self.server_id()).await;
             appended.map_err(|error| StartError::Group { group: self.group, why: error.to_string() })?;
             let state = (self.log.clone(), Arc::clone(&self.rows));
@@ -417,7 +432,7 @@ impl AnyReplica {
     /// replica may be added again later.
     pub fn leave(&self) -> BoxFuture<'_, Result<(), StartError>> {
         async move {
-            self.shutdown().await;
+            self.shutdown_fully().await;
             self.host.delete_group(self.group, &self.log).await
         }
         .boxed()

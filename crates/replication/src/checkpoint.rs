@@ -10,6 +10,7 @@ use afdg_runtime::{Blocking, blocking};
 use afdg_types::planted::{Bug, planted};
 use bytes::Bytes;
 use std::{io, sync::Arc};
+use tokio::sync::OwnedMutexGuard;
 
 /// Makes the checkpoints of a server's groups, one at a time, because all groups share one store and its
 /// flush.
@@ -23,6 +24,11 @@ pub struct Checkpointer {
 impl Checkpointer {
     pub fn new(store: Arc<dyn CheckpointStore>, threads: Arc<dyn Blocking>) -> Self {
         Self { store, threads, turn: Arc::new(tokio::sync::Mutex::new(())) }
+    }
+
+    /// Waits for the running checkpoint or installation. No other begins until the result is dropped.
+    pub async fn take_turn(&self) -> OwnedMutexGuard<()> {
+        Arc::clone(&self.turn).lock_owned().await
     }
 
     /// Makes all changes that were applied so far durable, and returns the mark of the durable rows.
@@ -64,8 +70,10 @@ impl Checkpointer {
     pub async fn install(&self, replacement: Replacement, mark: Bytes) -> io::Result<()> {
         let rows = replacement.store();
         sync_segments(&rows).await?;
-        let _turn = self.turn.lock().await;
-        blocking(&self.threads, move || replacement.finish(mark)).await?.map_err(io::Error::other)?;
+        // The thread holds the turn, because it continues if this future is dropped.
+        let turn = self.take_turn().await;
+        let (finished, _turn) = blocking(&self.threads, move || (replacement.finish(mark), turn)).await?;
+        finished.map_err(io::Error::other)?;
         let Some(files) = rows.segments() else { return Ok(()) };
         files.adopt(&*rows, rows.version()).await
     }

@@ -22,6 +22,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// The replica as seen by its peers.
 pub(crate) struct Handler {
@@ -39,6 +40,8 @@ pub(crate) struct Handler {
     pub copying: Arc<Copying>,
     pub is_complete: Arc<AtomicBool>,
     pub host: ReplicaHost,
+    /// Cancelled once the replica has stopped.
+    pub stopped: CancellationToken,
 }
 
 pub(crate) const DISK_EXHAUSTED: &str = "its disk is full, so it takes no more entries";
@@ -150,7 +153,11 @@ impl GroupHandler for Handler {
             host: self.host.clone(),
         };
         // A separate task, because the leader may stop waiting while rows are being written.
-        let installed = tokio::spawn(install.run(request));
+        let stopped = self.stopped.clone();
+        let installed = tokio::spawn(async move {
+            let installed = stopped.run_until_cancelled(install.run(request)).await;
+            installed.unwrap_or_else(|| Err("its replica has stopped".to_owned()))
+        });
         async move { installed.await.map_err(|error| error.to_string())? }.boxed()
     }
 

@@ -21,6 +21,7 @@ use openraft::{
 };
 use std::{io, sync::Arc};
 use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The rows of a snapshot.
 pub enum SnapshotRows {
@@ -38,6 +39,8 @@ pub struct StateMachine {
     checkpointer: Checkpointer,
     witness: (u64, Arc<dyn Witness>),
     measurements: Measurements,
+    /// See [`Self::watch_end`].
+    end: Option<DropGuard>,
 }
 
 impl StateMachine {
@@ -51,7 +54,14 @@ impl StateMachine {
         let (applied, membership) = read_mark(&rows)?;
         machine.restore(rows.as_ref()).map_err(io::Error::other)?;
         witness.1.restored(witness.0, position(applied.as_ref()), &rows);
-        Ok(Self { machine, rows, applied, membership, checkpointer, witness, measurements })
+        Ok(Self { machine, rows, applied, membership, checkpointer, witness, measurements, end: None })
+    }
+
+    /// Returns a token that is cancelled when this machine is dropped, and so changes no more rows.
+    pub fn watch_end(&mut self) -> CancellationToken {
+        let ended = CancellationToken::new();
+        self.end = Some(ended.clone().drop_guard());
+        ended
     }
 
     #[cfg(test)]

@@ -40,6 +40,8 @@ impl RowStorage {
 
     /// Deletes the rows of a group durably, so that they can't return without their segments.
     pub async fn delete(&self, group: u64) -> Result<(), StartError> {
+        // An installation that ended later would bring rows back.
+        let _turn = self.checkpointer.take_turn().await;
         let store = Arc::clone(&self.store);
         let dropped =
             blocking(&self.threads, move || store.drop_tree(group).and_then(|()| store.make_durable())).await;

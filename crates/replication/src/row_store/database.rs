@@ -76,7 +76,8 @@ impl Database {
     }
 
     pub fn drop_tree(&self, name: &[u8]) -> Result<(), sled::Error> {
-        self.write(0, |db| db.drop_tree(name)).map(|_| ())
+        // Frees pages of any size, after which sled may truncate its file.
+        self.write(UNWRITTEN_BYTES_MAX, |db| db.drop_tree(name)).map(|_| ())
     }
 
     pub fn set_tight(&self, is_tight: bool) {

@@ -144,7 +144,8 @@ impl SegmentFiles {
             if let Some(id) = names::parse(&name) {
                 ledger.add_stray(id);
             } else if let Some(id) = name.strip_suffix(DAMAGED).and_then(names::parse) {
-                let missing = self.disk.read(&self.damage_path(id)).await?;
+                // A repair may have ended since the listing.
+                let missing = default_if_absent(self.disk.read(&self.damage_path(id)).await)?;
                 let missing = encoding::decode(DAMAGED_VERSION, "the damage of a segment", &missing);
                 ledger.add_stray(id);
                 ledger.note_damage(id, missing.unwrap_or_default());

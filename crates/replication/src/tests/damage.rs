@@ -422,6 +422,38 @@ async fn a_replica_may_leave_during_its_checkpoint() {
     }
 }
 
+/// Takes long for the first entry that it is told of.
+struct SlowObserver {
+    has_begun: Arc<AtomicBool>,
+}
+
+impl Observer<()> for SlowObserver {
+    fn applied(&mut self, _: Position, _: Option<()>) {
+        if !self.has_begun.swap(true, Ordering::Relaxed) {
+            tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(500)));
+        }
+    }
+
+    fn restored(&mut self, _: Position) {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_is_deleted_only_after_its_machine_has_ended() {
+    let (folder, has_begun) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+    let server = Server::start_alone(folder.path()).await;
+    let slow = Box::new(SlowObserver { has_begun: Arc::clone(&has_begun) });
+    let replica = Replica::start(&server.host, GROUP + 1, Keeping, slow).await.unwrap();
+    replica.initialize([1].into()).await.unwrap();
+    let begun = async {
+        while !has_begun.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(LIMIT, begun).await.unwrap();
+    replica.leave().await.unwrap();
+    assert_eq!(Arc::strong_count(&has_begun), 1, "the machine still has its observer");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_leaves_no_tree_for_a_group_that_the_server_has_left() {
     let folder = tempfile::tempdir().unwrap();
