@@ -13,6 +13,8 @@ from kafka_checks.grid import ROOT
 from kafka_checks.wire import Connection
 
 CDNOW = ROOT.parent / "shared/data/cdnow.csv"
+# All orders are placed before the first is paid, which can take longer than their default.
+PAY_WITHIN_MS = 24 * 60 * 60 * 1000
 
 
 def load_purchases(full):
@@ -69,6 +71,7 @@ def place_orders(address, purchases, spent):
             3: customer,
             4: {1: f"p{cents}", 2: 1},
             5: number % 10 > 0,
+            6: PAY_WITHIN_MS,
             7: 1,
         }
 
