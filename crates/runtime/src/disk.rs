@@ -109,7 +109,7 @@ impl Disk for RealDisk {
         blocking(move || {
             let opened = fs::File::open(&folder)?;
             rustix::fs::flock(&opened, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
-            Ok(Arc::new(RealLock { _folder: opened }) as Arc<dyn FolderLock>)
+            Ok(Arc::new(RealLock { folder: opened }) as Arc<dyn FolderLock>)
         })
         .await
     }
@@ -226,10 +226,17 @@ impl Disk for RealDisk {
 /// to lock another program's folder leaves no file there.
 #[derive(Debug)]
 struct RealLock {
-    _folder: fs::File,
+    folder: fs::File,
 }
 
 impl FolderLock for RealLock {}
+
+impl Drop for RealLock {
+    fn drop(&mut self) {
+        // Closing is not enough while a child process that is being started has a copy of the descriptor.
+        let _ = rustix::fs::flock(&self.folder, rustix::fs::FlockOperation::Unlock);
+    }
+}
 
 struct RealAppendFile {
     /// `None` only while a write runs on a blocking thread, or after a write that panicked or was

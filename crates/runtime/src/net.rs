@@ -21,6 +21,10 @@ use tonic::transport::{Channel, Endpoint, server::Connected};
 /// Maximum number of connections that the system holds until the server accepts them. With the usual 128, a burst of
 /// connections makes clients wait a second for their next attempt.
 const BACKLOG_MAX: u32 = 1_024;
+/// A port that is in use is tried this often. A stopped server's socket can stay open for a moment: in its last tasks, or in
+/// a child process that was being started.
+const BIND_ATTEMPTS: u32 = 20;
+const BIND_PAUSE: Duration = Duration::from_millis(50);
 
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
@@ -95,7 +99,7 @@ impl Net for TcpNet {
     async fn bind(&self, address: &str, _: Audience) -> io::Result<Box<dyn Listener>> {
         let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
         for address in tokio::net::lookup_host(address).await? {
-            match listen(address) {
+            match listen_patiently(address).await {
                 Ok(listener) => return Ok(Box::new(listener)),
                 Err(error) => failure = error,
             }
@@ -109,6 +113,16 @@ impl Net for TcpNet {
         let remote = Remote { address: stream.peer_addr().ok(), ..Remote::default() };
         Ok(BoxIo::new(stream, remote))
     }
+}
+
+async fn listen_patiently(address: SocketAddr) -> io::Result<TcpListener> {
+    for _ in 1..BIND_ATTEMPTS {
+        match listen(address) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => tokio::time::sleep(BIND_PAUSE).await,
+            result => return result,
+        }
+    }
+    listen(address)
 }
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -263,3 +277,22 @@ impl std::fmt::Display for InvalidAddress {
 }
 
 impl std::error::Error for InvalidAddress {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_port_is_awaited_briefly() {
+        let first = TcpNet.bind("127.0.0.1:0", Audience::Probes).await.unwrap();
+        let address = first.local_address().unwrap().to_string();
+        let refused = TcpNet.bind(&address, Audience::Probes).await;
+        assert_eq!(refused.err().map(|error| error.kind()), Some(io::ErrorKind::AddrInUse));
+        let close = async {
+            tokio::time::sleep(3 * BIND_PAUSE).await;
+            drop(first);
+        };
+        let (second, ()) = tokio::join!(TcpNet.bind(&address, Audience::Probes), close);
+        assert_eq!(second.unwrap().local_address().unwrap().to_string(), address);
+    }
+}
