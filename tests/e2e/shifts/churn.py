@@ -70,6 +70,7 @@ def interrupt_split_and_merge_back(grid: ShiftGrid, clients: Observers, large: s
     clients.wait("the target has a part of the large agent", lambda: is_copying(1, ITEM_BYTES))
     leader = answer(grid, "agent", "describe", large)["leader_name"]
     grid.kill(leader)
+    clients.kills += 1
     # The deletion waits for the next leader, and so usually precedes the next shift.
     delete(grid, IDLE[0::3])
     grid.start(leader)

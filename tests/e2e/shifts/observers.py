@@ -37,6 +37,8 @@ class Observers(Clients):
         self.accounts = sorted(f"{ACCOUNT}/{key}" for key in range(agents))
         # The partitions and numbers of the records that kafka-python's group has read.
         self.polled: list[tuple[int, int]] = []
+        # Number of nodes that were killed.
+        self.kills = 0
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -133,7 +135,7 @@ class Observers(Clients):
                 table = self.grid.output("agent", "list", "--type", ACCOUNT, "--limit=0", *options)
                 listed = [word for word in table.split() if word.startswith(ACCOUNT)]
                 assert sorted(listed) == self.accounts, f"{len(listed)} accounts are listed with {options}"
-            self._check_export(self.grid.output("agent", "export", "--type", ACCOUNT))
+            self._check_export(self._from_snapshot("agent", "export", "--type", ACCOUNT))
 
     def _back_up(self, stop: threading.Event) -> None:
         def without_grid(*arguments: str | Path) -> str:
@@ -142,11 +144,19 @@ class Observers(Clients):
         location, backups = self.grid.folder / "backups", 0
         while not stop.wait(COMMAND_PAUSE_SECONDS):
             with self._measured("backup"):
-                self.grid.output("backup", "create", location)
+                self._from_snapshot("backup", "create", location)
             without_grid("backup", "verify", location)
             self._check_export(without_grid("agent", "export", "--type", ACCOUNT, "--location", location))
             backups += 1
         print(f"{backups} backups are verified")
+
+    def _from_snapshot(self, *arguments: str | Path) -> str:
+        """Runs a command, and repeats it only if a node that was killed meanwhile has lost its snapshot."""
+        kills, done = self.kills, self.grid.execute(*arguments)
+        if done.returncode != 0 and self.kills > kills and "its node has restarted" in done.stderr:
+            done = self.grid.execute(*arguments)
+        assert done.returncode == 0, f"{arguments}: {done.stderr}"
+        return str(done.stdout)
 
     def _check_export(self, lines: str) -> None:
         exported = [json.loads(line)["agent"] for line in lines.splitlines()]
