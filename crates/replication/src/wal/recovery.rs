@@ -48,18 +48,21 @@ pub(super) async fn recover(disk: &dyn Disk, folder: &Path) -> Result<Recovered,
     }
     sequences.sort_unstable();
     let mut replay = Replay::default();
+    // The previous segment and the end of its records, if zeros follow them.
+    let mut reserved_from = None;
     for (at, &sequence) in sequences.iter().enumerate() {
         let file = folder.join(file_name(sequence));
         let bytes = disk.read(&file).await.map_err(failed("read", &file))?;
         replay.check_sequence(sequence, &file)?;
         let last = at + 1 == sequences.len();
+        let previous = reserved_from.take();
         match replay.segment(sequence, &bytes, &file, last)? {
             End::Whole => {}
             End::Reserved { keep } if last => {
                 disk.truncate(&file, keep).await.map_err(failed("cut", &file))?;
             }
             // The sequence number of the next segment shows that no record is missing.
-            End::Reserved { .. } => {}
+            End::Reserved { keep } => reserved_from = Some((file, keep)),
             End::Torn { keep: Some(offset), found } => {
                 tracing::warn!(file = %file.display(), offset, found, "cut off the torn end of the log");
                 disk.truncate(&file, offset).await.map_err(failed("cut", &file))?;
@@ -67,6 +70,10 @@ pub(super) async fn recover(disk: &dyn Disk, folder: &Path) -> Result<Recovered,
             End::Torn { keep: None, found } => {
                 tracing::warn!(file = %file.display(), offset = 0, found, "removed an unfinished segment");
                 disk.remove(&file).await.map_err(failed("remove", &file))?;
+                // The log continues in the previous segment. Records behind its zeros would count as a torn end.
+                if let Some((file, keep)) = previous {
+                    disk.truncate(&file, keep).await.map_err(failed("cut", &file))?;
+                }
             }
         }
     }

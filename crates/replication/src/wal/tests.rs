@@ -67,6 +67,25 @@ async fn what_was_acknowledged_comes_back_from_real_files() {
 }
 
 #[tokio::test]
+async fn appends_after_an_unfinished_segment_are_not_written_behind_zeros() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = || Wal::open(Arc::new(RealDisk), folder.path().to_owned(), options(1 << 24));
+    let (wal, _) = open().await.unwrap();
+    entry(&wal, 7, 1, "before").await.unwrap();
+    wal.close().await;
+    // The file of the next segment, as a full disk leaves it.
+    std::fs::write(folder.path().join(segment::file_name(wal.durable_records())), []).unwrap();
+    let first = std::fs::read(folder.path().join(segment::file_name(0))).unwrap();
+    assert!(first.ends_with(&[0; 1_024]));
+
+    let (wal, _) = open().await.unwrap();
+    entry(&wal, 7, 2, "after").await.unwrap();
+    wal.close().await;
+    let (_, found) = open().await.unwrap();
+    assert_eq!(found[&7].entries, entries(&[(1, "before"), (2, "after")]));
+}
+
+#[tokio::test]
 async fn what_waits_is_written_with_one_append() {
     let disk = TestDisk::default();
     let (wal, _) = open(&disk, 1 << 20).await.unwrap();
