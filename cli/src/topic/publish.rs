@@ -213,7 +213,7 @@ impl Publisher<'_> {
     /// Returns the number of partitions, which can grow. It stays the same for records that are sent together.
     async fn partitions(&mut self) -> u32 {
         if self.pending.is_empty() && self.looked_up.elapsed() > PARTITIONS_AGE_MAX {
-            // Publishing reports or outlasts whatever makes this fail.
+            // A failed lookup keeps the old number. The next publication retries or reports the cause.
             if let Ok(topic) = show::find(&self.client, &self.args.topic, None).await {
                 self.published.resize(self.published.len().max(topic.partitions as usize), 0);
             }

@@ -408,7 +408,7 @@ impl AnyReplica {
         .boxed()
     }
 
-    /// Also waits for the task that applies entries and installs snapshots, which openraft leaves running.
+    /// Stops this replica, and waits for the task that applies entries and installs snapshots. openraft does not wait for it.
     async fn shutdown_fully(&self) {
         self.shutdown().await;
         self.stopped.cancelled().await;

@@ -70,7 +70,7 @@ impl Checkpointer {
     pub async fn install(&self, replacement: Replacement, mark: Bytes) -> io::Result<()> {
         let rows = replacement.store();
         sync_segments(&rows).await?;
-        // The thread holds the turn, because it continues if this future is dropped.
+        // The blocking job owns the guard, because the job continues even if this future is dropped.
         let turn = self.take_turn().await;
         let (finished, _turn) = blocking(&self.threads, move || (replacement.finish(mark), turn)).await?;
         finished.map_err(io::Error::other)?;

@@ -197,7 +197,7 @@ impl LogStore {
     /// acknowledged to the leader of `term`.
     ///
     /// Returns `None` if this server knows a later term, since the leader of that term may have truncated the
-    /// entry. Also if the log is deleted: a request that has arrived before may be handled afterwards.
+    /// entry. Also returns `None` for a deleted log, because a queued request may be handled after the deletion.
     pub fn ends_before(&self, acknowledged: u64, term: u64) -> Option<LogEnd> {
         let log = self.read();
         if log.is_deleted || log.vote.as_ref().is_some_and(|vote| vote.leader_id.term > term) {

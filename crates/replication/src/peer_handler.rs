@@ -152,8 +152,8 @@ impl GroupHandler for Handler {
             copying: Arc::clone(&self.copying),
             host: self.host.clone(),
         };
-        // A separate task, because the leader may stop waiting while rows are being written.
         let stopped = self.stopped.clone();
+        // A separate task, because the leader may stop waiting while rows are being written.
         let installed = tokio::spawn(async move {
             let installed = stopped.run_until_cancelled(install.run(request)).await;
             installed.unwrap_or_else(|| Err("its replica has stopped".to_owned()))

@@ -21,8 +21,8 @@ use tonic::transport::{Channel, Endpoint, server::Connected};
 /// Maximum number of connections that the system holds until the server accepts them. With the usual 128, a burst of
 /// connections makes clients wait a second for their next attempt.
 const BACKLOG_MAX: u32 = 1_024;
-/// A port that is in use is tried this often. A stopped server's socket can stay open for a moment: in its last tasks, or in
-/// a child process that was being started.
+/// Number of attempts to bind a port that is in use. A stopped server's last tasks, or a starting child process, can keep
+/// its socket open for a moment.
 const BIND_ATTEMPTS: u32 = 20;
 const BIND_PAUSE: Duration = Duration::from_millis(50);
 

@@ -1,14 +1,14 @@
 //! The partitions that wait for compaction, or are being compacted. See docs/internals/adr/0043-compaction.md.
 
 use crate::{cleanups::cleanups_max, now::Now};
-use afdg_types::{limits::LimitScale, topics::PartitionId};
+use afdg_types::{Backoff, limits::LimitScale, topics::PartitionId};
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-/// Pause after a failed compaction, which may have read many segments in vain. It doubles with every further failure.
-const BACKOFF_MIN: Duration = Duration::from_secs(10);
+/// Backoff after a failed compaction, which may have read many segments in vain.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), BACKOFF_MAX);
 const BACKOFF_MAX: Duration = Duration::from_secs(320);
 
 /// A request to compact a partition's oldest segments. It may end before `until`, to bound its memory.
@@ -22,10 +22,11 @@ pub struct Compaction {
 }
 
 #[derive(Debug)]
-struct Backoff {
-    pause: Duration,
+struct Retry {
+    /// Number of failures in a row.
+    failures: u32,
     /// Monotonic time before which the partition is not tried again.
-    end: Duration,
+    due: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -36,13 +37,13 @@ pub(crate) struct Compactions {
     queue: VecDeque<PartitionId>,
     running: BTreeMap<PartitionId, Compaction>,
     /// The partitions whose last compaction has failed.
-    backoffs: BTreeMap<PartitionId, Backoff>,
+    retries: BTreeMap<PartitionId, Retry>,
 }
 
 impl Compactions {
     /// Records the result of a review.
     pub fn set_due(&mut self, now: Now, partition: PartitionId, until: Option<u64>) {
-        let backs_off = self.backoffs.get(&partition).is_some_and(|backoff| backoff.end > now.elapsed());
+        let backs_off = self.retries.get(&partition).is_some_and(|retry| retry.due > now.elapsed());
         let is_free = !self.running.contains_key(&partition) && !backs_off;
         match until.filter(|_| is_free) {
             Some(until) => {
@@ -72,12 +73,12 @@ impl Compactions {
 
     pub fn end(&mut self, now: Now, partition: PartitionId, has_failed: bool) {
         self.running.remove(&partition);
-        let last = self.backoffs.remove(&partition);
+        let last = self.retries.remove(&partition);
         if has_failed {
             // Deleted partitions get no further compaction that would remove them.
-            self.backoffs.retain(|_, backoff| backoff.end + BACKOFF_MAX > now.elapsed());
-            let pause = last.map_or(BACKOFF_MIN, |last| (2 * last.pause).min(BACKOFF_MAX));
-            self.backoffs.insert(partition, Backoff { pause, end: now.elapsed() + pause });
+            self.retries.retain(|_, retry| retry.due + BACKOFF_MAX > now.elapsed());
+            let failures = last.map_or(1, |last| last.failures + 1);
+            self.retries.insert(partition, Retry { failures, due: now.elapsed() + BACKOFF.pause(failures) });
         }
     }
 }

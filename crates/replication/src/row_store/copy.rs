@@ -110,8 +110,8 @@ pub struct RowCopy {
     next: Option<Bytes>,
     /// Changed ranges that are read before the first round continues.
     early: VecDeque<(Bytes, Option<Bytes>)>,
-    /// Bytes that the first round reads before it is interrupted again: as many as the last interruption has read. So it
-    /// ends even if rows change faster than they are copied.
+    /// Bytes that the first round must read before its next interruption. Each interruption adds its own size, so the
+    /// first round ends even if rows change faster than they are copied.
     owed_bytes: usize,
     /// Ranges of the current round over changed keys.
     changed: VecDeque<(Bytes, Option<Bytes>)>,

@@ -76,7 +76,7 @@ impl Database {
     }
 
     pub fn drop_tree(&self, name: &[u8]) -> Result<(), sled::Error> {
-        // Frees pages of any size, after which sled may truncate its file.
+        // Counts as a full write, which forces a flush: sled may truncate its file after freeing the tree's pages.
         self.write(UNWRITTEN_BYTES_MAX, |db| db.drop_tree(name)).map(|_| ())
     }
 

@@ -422,7 +422,7 @@ async fn a_replica_may_leave_during_its_checkpoint() {
     }
 }
 
-/// Takes long for the first entry that it is told of.
+/// Blocks the machine during its first entry, like a slow disk.
 struct SlowObserver {
     has_begun: Arc<AtomicBool>,
 }
@@ -444,12 +444,8 @@ async fn a_replica_is_deleted_only_after_its_machine_has_ended() {
     let slow = Box::new(SlowObserver { has_begun: Arc::clone(&has_begun) });
     let replica = Replica::start(&server.host, GROUP + 1, Keeping, slow).await.unwrap();
     replica.initialize([1].into()).await.unwrap();
-    let begun = async {
-        while !has_begun.load(Ordering::Relaxed) {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(LIMIT, begun).await.unwrap();
+    let is_applying = async || Ok(has_begun.load(Ordering::Relaxed));
+    afdg_test_waiting::until("the machine applies an entry", is_applying).await.unwrap();
     replica.leave().await.unwrap();
     assert_eq!(Arc::strong_count(&has_begun), 1, "the machine still has its observer");
 }

@@ -48,32 +48,25 @@ pub(super) async fn recover(disk: &dyn Disk, folder: &Path) -> Result<Recovered,
     }
     sequences.sort_unstable();
     let mut replay = Replay::default();
-    // The previous segment and the end of its records, if zeros follow them.
-    let mut reserved_from = None;
+    // The end of the records in the newest remaining segment, if zeros follow them.
+    let mut zeros_from = None;
     for (at, &sequence) in sequences.iter().enumerate() {
         let file = folder.join(file_name(sequence));
         let bytes = disk.read(&file).await.map_err(failed("read", &file))?;
         replay.check_sequence(sequence, &file)?;
         let last = at + 1 == sequences.len();
-        let previous = reserved_from.take();
         match replay.segment(sequence, &bytes, &file, last)? {
-            End::Whole => {}
-            End::Reserved { keep } if last => {
-                disk.truncate(&file, keep).await.map_err(failed("cut", &file))?;
-            }
-            // The sequence number of the next segment shows that no record is missing.
-            End::Reserved { keep } => reserved_from = Some((file, keep)),
+            End::Whole => zeros_from = None,
+            // If a segment follows, its sequence number shows that no record is missing.
+            End::Reserved { keep } => zeros_from = Some(keep),
             End::Torn { keep: Some(offset), found } => {
                 tracing::warn!(file = %file.display(), offset, found, "cut off the torn end of the log");
                 disk.truncate(&file, offset).await.map_err(failed("cut", &file))?;
+                zeros_from = None;
             }
             End::Torn { keep: None, found } => {
                 tracing::warn!(file = %file.display(), offset = 0, found, "removed an unfinished segment");
                 disk.remove(&file).await.map_err(failed("remove", &file))?;
-                // The log continues in the previous segment. Records behind its zeros would count as a torn end.
-                if let Some((file, keep)) = previous {
-                    disk.truncate(&file, keep).await.map_err(failed("cut", &file))?;
-                }
             }
         }
     }
@@ -81,6 +74,10 @@ pub(super) async fn recover(disk: &dyn Disk, folder: &Path) -> Result<Recovered,
     let mut active = None;
     if let Some(segment) = replay.ledger.segments.back() {
         let path = folder.join(file_name(segment.first_sequence));
+        // Appends go to the end of the file. The next start would take records behind zeros for a torn end.
+        if let Some(keep) = zeros_from {
+            disk.truncate(&path, keep).await.map_err(failed("cut", &path))?;
+        }
         // Opening syncs the file. From here on, everything that was read is durable.
         let file = disk.open_append(&path).await.map_err(failed("open", &path))?;
         active = Some(Active { file, path });
