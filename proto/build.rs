@@ -9,7 +9,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "afdg/v1/topics.proto",
         "afdg/admin/v1/admin.proto",
         "afdg/admin/v1/backups.proto",
+        "afdg/admin/v1/data.proto",
         "afdg/admin/v1/groups.proto",
+        "afdg/admin/v1/indexes.proto",
+        "afdg/admin/v1/subscriptions.proto",
         "afdg/admin/v1/topics.proto",
         "afdg/internal/v1/region.proto",
         "afdg/internal/v1/peer.proto",
@@ -28,7 +31,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("public.bin"), prost::Message::encode_to_vec(&public))?;
     let mut admin = protox::Compiler::new(["."])?;
     admin.include_imports(true).open_file("afdg/admin/v1/admin.proto")?;
-    admin.open_files(["afdg/admin/v1/groups.proto", "afdg/admin/v1/topics.proto"])?;
+    admin.open_files(files.iter().filter(|file| file.starts_with("afdg/admin/") && !file.contains("backups")))?;
     std::fs::write(out.join("admin.bin"), admin.encode_file_descriptor_set())?;
 
     tonic_prost_build::configure()

@@ -40,6 +40,15 @@ number! {
     TopicId
 }
 
+number! {
+    /// The id of a subscription: the [revision](crate::definitions::Definitions::revision) that has created it.
+    SubscriptionId
+}
+number! {
+    /// The id of an index: the [revision](crate::definitions::Definitions::revision) that has created it.
+    IndexId
+}
+
 /// The permanent id of a cluster: 32 hexadecimal digits, created when the catalog first forms.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

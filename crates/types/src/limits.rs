@@ -147,7 +147,7 @@ pub const LIST_AGENTS_MAX: u32 = 1_000;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 10;
+pub const FORMAT_VERSION: u32 = 11;
 /// The format version that actions and promises need.
 pub const STEPS_FORMAT_VERSION: u32 = 6;
 /// The format version that restores and imports need.

@@ -138,6 +138,16 @@ bugs! {
     ScatterByRegion = "scatter-by-region";
     /// Compaction keeps a key's compacted record, and drops the newer one.
     CompactionKeepsOldest = "compaction-keeps-oldest";
+    /// A region accepts a subscription's record again.
+    RecordAcceptedTwice = "record-accepted-twice";
+    /// A shift omits the offsets up to which its slots have accepted records.
+    OffsetsNotShifted = "offsets-not-shifted";
+    /// A subscription's reader continues behind records that a region has not accepted.
+    UnacceptedRecordsSkipped = "unaccepted-records-skipped";
+    /// An index keeps the old entry of a changed value, and gets no new one.
+    IndexNotUpdated = "index-not-updated";
+    /// The agents that a shift brings are not indexed.
+    IndexNotShifted = "index-not-shifted";
 }
 
 /// Whether this build supports planted bugs.

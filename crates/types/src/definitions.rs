@@ -1,0 +1,97 @@
+//! The subscriptions and indexes of a cluster. The catalog stores them, and each region keeps a copy in its rows.
+
+use crate::{
+    GridError, IndexId, Reason, SubscriptionId, TopicId,
+    encoding::{self, DecodeError, EncodeError},
+    indexes::Index,
+    subscriptions::Subscription,
+};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The format version that subscriptions, indexes and records with their own key need.
+pub const DEFINITIONS_FORMAT_VERSION: u32 = 11;
+/// First byte of encoded definitions.
+const VERSION: u8 = 1;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definitions {
+    /// Increases with every change, also across restores and rebuilds of the catalog. A change uses its revision for the id
+    /// or the generation that it assigns, so that neither is ever reused.
+    pub revision: u64,
+    pub subscriptions: BTreeMap<SubscriptionId, Subscription>,
+    pub indexes: BTreeMap<IndexId, Index>,
+}
+
+impl Definitions {
+    /// Returns the subscription of an agent type to a topic.
+    pub fn subscription(&self, agent_type: &str, topic: TopicId) -> Option<(SubscriptionId, &Subscription)> {
+        self.subscriptions_of(agent_type).find(|(_, subscription)| subscription.topic == topic)
+    }
+
+    pub fn subscriptions_of(&self, agent_type: &str) -> impl Iterator<Item = (SubscriptionId, &Subscription)> {
+        let all = self.subscriptions.iter().map(|(id, subscription)| (*id, subscription));
+        all.filter(move |(_, subscription)| subscription.agent_type == agent_type)
+    }
+
+    pub fn indexes_of(&self, agent_type: &str) -> impl Iterator<Item = (IndexId, &Index)> {
+        let all = self.indexes.iter().map(|(id, index)| (*id, index));
+        all.filter(move |(_, index)| index.agent_type == agent_type)
+    }
+
+    /// Returns the bytes for routing tables and backups.
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
+        encoding::encode(VERSION, self)
+    }
+
+    /// The inverse of [`Definitions::encode`]. No bytes stand for a cluster that never had any.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
+        }
+        encoding::decode(VERSION, "the subscriptions and indexes", bytes)
+    }
+}
+
+/// A change of the definitions. Repeating it has no second effect. Variants are stored by position: add new ones at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DefinitionChange {
+    /// Creates a running subscription, unless it exists.
+    Subscribe { agent_type: String, topic: TopicId, start: BTreeMap<u32, u64> },
+    /// Pauses or resumes subscriptions. Refused during a rebuild.
+    Pause { ids: Vec<SubscriptionId>, pause: bool },
+    /// Begins a new generation of a paused subscription, whose generation must still be `generation`.
+    Seek { id: SubscriptionId, generation: u64, start: BTreeMap<u32, u64> },
+    /// Begins one new generation for all subscriptions of the type, at offset 0. `after` is the highest of their generations.
+    BeginRebuild { agent_type: String, after: u64 },
+    /// Resumes the subscriptions of the rebuild with this generation.
+    FinishRebuild { agent_type: String, generation: u64 },
+    Unsubscribe { id: SubscriptionId },
+    /// Creates an index, unless it exists.
+    CreateIndex(Index),
+    DropIndex { id: IndexId },
+    /// Takes over the definitions of a backup, whose topics are restored.
+    Restore(Definitions),
+}
+
+impl DefinitionChange {
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
+        encoding::encode(VERSION, self)
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        encoding::decode(VERSION, "a change of subscriptions or indexes", bytes)
+    }
+}
+
+/// Checks that a cluster has [`DEFINITIONS_FORMAT_VERSION`]. `what` is a plural, such as `indexes`.
+pub fn check_definitions_version(what: &str, version: u32) -> Result<(), GridError> {
+    if version >= DEFINITIONS_FORMAT_VERSION {
+        return Ok(());
+    }
+    let text = format!(
+        "{what} need format version {DEFINITIONS_FORMAT_VERSION}, and the cluster has {version}; run `afdg cluster upgrade`"
+    );
+    Err(GridError::new(Reason::InvalidRequest, text))
+}
