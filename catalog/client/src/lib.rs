@@ -9,6 +9,7 @@ mod admin;
 mod client;
 mod copy;
 mod crashes;
+mod definitions;
 mod failing_reloads;
 mod nodes;
 mod record;

@@ -14,7 +14,7 @@ use afdg_proto::{
 };
 use afdg_types::{
     ClusterId, ClusterSettings, Epoch, NodeId, ProgramVersions, RegionId, SLOTS, Slot, SlotRange, Term,
-    access::AccessRules, holds::Holds, shift::Shift, topics::Topics,
+    access::AccessRules, definitions::Definitions, holds::Holds, shift::Shift, topics::Topics,
 };
 use std::{
     collections::{BTreeMap, HashMap},
@@ -37,6 +37,8 @@ pub struct Routes {
     pub settings: ClusterSettings,
     pub rules: Arc<AccessRules>,
     pub topics: Arc<Topics>,
+    /// The subscriptions and indexes. The topic of each subscription is among `topics`.
+    pub definitions: Arc<Definitions>,
     pub holds: Arc<Holds>,
     /// Version of the replicated formats that all servers can read. See [`afdg_types::limits::FORMAT_VERSION`].
     pub format_version: u32,
@@ -182,6 +184,7 @@ impl Routes {
             settings: decode_settings(table.settings),
             rules: self.share_rules(table.rules),
             topics: self.share_topics(table.topics)?,
+            definitions: self.share_definitions(table.definitions.as_deref())?,
             holds: self.share_holds(&table.holds)?,
             format_version: table.format_version,
             shifts: table.shifts.iter().map(shift_from_wire).collect(),
@@ -197,6 +200,13 @@ impl Routes {
         let new =
             list.map(topics_from_wire).transpose().map_err(|error| TableRefused::Malformed(error.message))?;
         Ok(new.filter(|new| *new != *self.topics).map_or_else(|| Arc::clone(&self.topics), Arc::new))
+    }
+
+    fn share_definitions(&self, wire: Option<&[u8]>) -> Result<Arc<Definitions>, TableRefused> {
+        let new = wire.map(Definitions::decode).transpose();
+        let new = new.map_err(|error| TableRefused::Malformed(error.to_string()))?;
+        let changed = new.filter(|new| *new != *self.definitions);
+        Ok(changed.map_or_else(|| Arc::clone(&self.definitions), Arc::new))
     }
 
     fn share_holds(&self, wire: &[u8]) -> Result<Arc<Holds>, TableRefused> {

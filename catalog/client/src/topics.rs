@@ -58,7 +58,7 @@ impl CatalogClient {
         Ok(Epoch(self.ask_for_topics(ReadTopicsRequest { epoch_only: true }, within).await?.epoch))
     }
 
-    fn ask_for_topics(
+    pub(crate) fn ask_for_topics(
         &self,
         request: ReadTopicsRequest,
         within: Duration,
