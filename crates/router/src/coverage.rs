@@ -45,6 +45,7 @@ macro_rules! covering {
 covering!(
     CancelSchedulesResponse,
     FindMessageResponse,
+    GetProgressResponse,
     ListBlockedAgentsResponse,
     RegionActivityResponse,
     SampleItemsResponse,

@@ -7,17 +7,18 @@ use crate::{
 use afdg_proto::{
     pb::admin::{ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse},
     pb::internal::{
-        AwaitRoutesRequest, AwaitRoutesResponse, CancelMessagesRequest, CancelMessagesResponse,
-        CancelSchedulesRequest, CancelSchedulesResponse, ChangeSnapshotRequest, ChangeSnapshotResponse,
-        FindMessageRequest, FindMessageResponse, Forwarded, GetActivityRequest, InspectAgentRequest,
+        AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
+        CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
+        ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, Forwarded,
+        GetActivityRequest, GetProgressRequest, GetProgressResponse, InspectAgentRequest,
         InspectAgentResponse, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
         ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest,
         ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse,
-        ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
-        ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
-        RestoreRegionResponse, SampleItemsRequest, SampleItemsResponse, ScatterStart, SearchAgentsRequest,
-        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-        TransferLeaderResponse,
+        ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
+        ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
+        RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
+        SampleItemsResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
+        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
     },
     peer_auth::PeerToken,
     status::to_call_error,
@@ -166,6 +167,12 @@ requests! {
     read_partitions(ReadPartitionsRequest) -> ReadPartitionsResponse;
     /// Carries out one step of a shift in its target. The node must lead the region.
     receive_shift(ReceiveShiftRequest) -> ReceiveShiftResponse;
+    /// Adds records of a subscription to the inbox of one region. The node must lead the region.
+    accept_records(AcceptRecordsRequest) -> AcceptRecordsResponse;
+    /// Returns the state of one region's subscriptions and indexes. The node must lead the region.
+    get_progress(GetProgressRequest) -> GetProgressResponse;
+    /// Reads the stored items of one region's agents of a type. The node must lead the region.
+    read_agent_data(ReadAgentDataRequest) -> ReadAgentDataResponse;
 }
 
 impl RegionClient {

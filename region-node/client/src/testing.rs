@@ -2,13 +2,14 @@
 
 use afdg_proto::pb::admin::{ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse};
 use afdg_proto::pb::internal::{
-    AwaitRoutesRequest, AwaitRoutesResponse, CancelMessagesRequest, CancelMessagesResponse,
-    CancelSchedulesRequest, CancelSchedulesResponse, ChangeSnapshotRequest, ChangeSnapshotResponse,
-    FindMessageRequest, FindMessageResponse, ForwardFrame, Forwarded, GetActivityRequest,
-    InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
-    ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-    ListHistoryRequest, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-    OfferLeadershipResponse, Outcome, OutcomeFrame, ReadEntityRequest, ReadEntityResponse,
+    AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
+    CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
+    ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
+    Forwarded, GetActivityRequest, GetProgressRequest, GetProgressResponse, InspectAgentRequest,
+    InspectAgentResponse, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
+    ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest,
+    ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, Outcome,
+    OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
     ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
     RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
     SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
@@ -310,6 +311,27 @@ impl RegionNode for Service {
         &self,
         _: Request<ReceiveShiftRequest>,
     ) -> Result<Response<ReceiveShiftResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn accept_records(
+        &self,
+        _: Request<AcceptRecordsRequest>,
+    ) -> Result<Response<AcceptRecordsResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn get_progress(
+        &self,
+        _: Request<GetProgressRequest>,
+    ) -> Result<Response<GetProgressResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn read_agent_data(
+        &self,
+        _: Request<ReadAgentDataRequest>,
+    ) -> Result<Response<ReadAgentDataResponse>, Status> {
         Err(Status::unimplemented("like a node of an older version"))
     }
 
