@@ -5,7 +5,7 @@
 //! components or processes in other languages.
 
 use crate::{context::Context, row::Row};
-pub use crate::{import::import_agent, journal::original_request};
+pub use crate::{import::import_agent, journal::original_request, keyed_record::KeyedRecord};
 use afdg_types::{
     AgentError, AgentRef, Backoff, CallError, GridError, MessageId, Missed, Origin, Reason, TypeLimit,
     TypeLimits, When, limits, steps::StepResult,
@@ -368,7 +368,7 @@ impl TurnSend {
     }
 }
 
-/// A record for a topic. Its key is the agent's key.
+/// A record for a topic. Its key is the agent's key, unless [`TurnRecord::keyed`] has created it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TurnRecord {
     /// Position among the turn's calls and sends, because a record for another region travels as a send.

@@ -53,6 +53,7 @@ pub mod inspect;
 pub mod item;
 mod journal;
 mod json;
+mod keyed_record;
 mod list;
 pub mod native;
 #[doc(hidden)] // For region nodes.

@@ -4,6 +4,7 @@ use crate::{
     AgentRef, DELETE_METHOD,
     import::IMPORT_METHOD,
     steps::COMPLETE_METHOD,
+    subscriptions::RECORD_METHOD,
     topics::{APPEND_METHOD, PARTITION_TYPE},
 };
 
@@ -20,6 +21,8 @@ pub enum MessageKind {
     Import,
     /// An operator's deletion of the agent: [`DELETE_METHOD`].
     Delete,
+    /// A record that its reader could not decode: [`RECORD_METHOD`].
+    Record,
 }
 
 impl MessageKind {
@@ -37,12 +40,13 @@ impl MessageKind {
             COMPLETE_METHOD => Some(Self::Complete),
             IMPORT_METHOD => Some(Self::Import),
             DELETE_METHOD => Some(Self::Delete),
+            RECORD_METHOD => Some(Self::Record),
             _ => None,
         }
     }
 }
 
-/// Returns `true` for the methods that every agent has.
+/// Returns `true` for the methods that every agent has. Clients and handlers can't name them.
 pub fn is_built_in(method: &str) -> bool {
     MessageKind::of_built_in(method).is_some()
 }
@@ -58,6 +62,7 @@ mod tests {
             ("t.List", "$complete", MessageKind::Complete, true),
             ("t.List", "$import", MessageKind::Import, true),
             ("t.List", "$delete", MessageKind::Delete, true),
+            ("t.List", "$record", MessageKind::Record, true),
             ("t.List", "Append", MessageKind::Handler, false),
             ("t.List", "Delete", MessageKind::Handler, false),
             ("afdg.internal.v1.Partition", "Append", MessageKind::Append, false),

@@ -1,0 +1,130 @@
+//! All declarations of one agent type.
+
+use crate::{
+    DeclarationError, Subscriber,
+    options::{self, Method, TopicOptions},
+    subscriber::SubscribingMethod,
+};
+use afdg_types::{
+    indexes::TYPE_INDEXES_MAX,
+    parse_duration_ms,
+    topics::{TOPIC_PARTITIONS_MAX, check_topic_name},
+};
+use prost_reflect::DescriptorPool;
+use std::collections::BTreeMap;
+
+/// The value of `retain` that sets no limit.
+const FOREVER: &str = "forever";
+
+/// The topics, indexes and subscriptions of one agent type.
+#[derive(Clone, Debug, Default)]
+pub struct Declarations {
+    pub topics: Vec<DeclaredTopic>,
+    /// Paths such as `order.status`. Their syntax is not checked here.
+    pub indexes: Vec<String>,
+    /// One for each topic, ordered by its name.
+    pub subscribers: Vec<Subscriber>,
+}
+
+/// A topic that the grid creates for an agent type.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeclaredTopic {
+    pub name: String,
+    /// 0 means the default.
+    pub partitions: u32,
+    pub compact: bool,
+    /// `None` means the default, and `Some(0)` forever.
+    pub retain_ms: Option<u64>,
+}
+
+impl Declarations {
+    /// Reads the declarations of a type from its encoded `FileDescriptorSet`.
+    ///
+    /// The result is empty if the set lacks the type. Only a type with subscriptions needs a descriptor pool, which takes
+    /// milliseconds to build.
+    pub fn of(agent_type: &str, descriptors: &[u8]) -> Result<Self, DeclarationError> {
+        let Some(service) = options::find_service(agent_type, descriptors) else {
+            return Ok(Self::default());
+        };
+        let options = service.options.and_then(|options| options.agent).unwrap_or_default();
+        let invalid = |problem: String| DeclarationError::new(agent_type, problem);
+        check_indexes(&options.indexes).map_err(invalid)?;
+        Ok(Self {
+            topics: topics(options.topics).map_err(invalid)?,
+            indexes: options.indexes,
+            subscribers: subscribers(agent_type, descriptors, service.methods)?,
+        })
+    }
+
+    /// Returns the type's subscriber of a topic.
+    pub fn subscriber(&self, topic: &str) -> Option<&Subscriber> {
+        self.subscribers.iter().find(|subscriber| subscriber.topic() == topic)
+    }
+}
+
+fn check_indexes(indexes: &[String]) -> Result<(), String> {
+    if indexes.len() > TYPE_INDEXES_MAX {
+        return Err(format!("declares {} indexes; keep at most {TYPE_INDEXES_MAX}", indexes.len()));
+    }
+    for (position, path) in indexes.iter().enumerate() {
+        if path.trim().is_empty() {
+            return Err(
+                "declares an empty index; name an entity and its fields, such as \"order.status\"".into()
+            );
+        }
+        if indexes[..position].contains(path) {
+            return Err(format!("declares the index {path:?} twice; remove one"));
+        }
+    }
+    Ok(())
+}
+
+fn topics(declared: Vec<TopicOptions>) -> Result<Vec<DeclaredTopic>, String> {
+    let mut topics: Vec<DeclaredTopic> = Vec::new();
+    for TopicOptions { name, partitions, compact, retain } in declared {
+        let invalid = |problem: &str| format!("declares the topic {name:?}{problem}");
+        check_topic_name(&name).map_err(|error| invalid(&format!(": {}", error.message)))?;
+        if topics.iter().any(|known| known.name == name) {
+            return Err(invalid(" twice; remove one"));
+        }
+        if partitions > TOPIC_PARTITIONS_MAX {
+            return Err(invalid(&format!(
+                " with {partitions} partitions; use at most {TOPIC_PARTITIONS_MAX}"
+            )));
+        }
+        let retain_ms = match (retain.as_str(), parse_duration_ms(&retain)) {
+            ("", _) => None,
+            (FOREVER, _) => Some(0),
+            (_, None | Some(0)) => {
+                let fix = format!("write a positive duration such as \"12h\" or \"30d\", or {FOREVER:?}");
+                return Err(invalid(&format!(" with retain: {retain:?}; {fix}")));
+            }
+            _ if compact => {
+                return Err(invalid(
+                    " with compact and retain, but a compacted topic ignores retain; remove one",
+                ));
+            }
+            (_, retain_ms) => retain_ms,
+        };
+        topics.push(DeclaredTopic { name, partitions, compact, retain_ms });
+    }
+    Ok(topics)
+}
+
+fn subscribers(
+    agent_type: &str,
+    descriptors: &[u8],
+    methods: Vec<Method>,
+) -> Result<Vec<Subscriber>, DeclarationError> {
+    let mut by_topic: BTreeMap<String, Vec<SubscribingMethod>> = BTreeMap::new();
+    for method in methods.into_iter().filter_map(SubscribingMethod::of) {
+        by_topic.entry(method.topic().to_owned()).or_default().push(method);
+    }
+    if by_topic.is_empty() {
+        return Ok(Vec::new());
+    }
+    let pool = DescriptorPool::decode(descriptors).map_err(|error| {
+        DeclarationError::new(agent_type, format!("has invalid descriptors: {error}; include all imports"))
+    })?;
+    by_topic.into_iter().map(|(topic, methods)| Subscriber::new(agent_type, topic, &methods, &pool)).collect()
+}
