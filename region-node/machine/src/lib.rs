@@ -13,12 +13,17 @@
 //! | numbers | [`table::numbers`] | the next number for a send, dead letter or schedule |
 //! | restore | [`table::restore`] | the backup from which the region is restored |
 //! | ownership | [`table::ownership`] | the region's slots, and its part in a shift |
-//! | entities | [`table::entities`] | the rows of agents' entities, opaque to this crate |
+//! | definitions | [`table::definitions`] | the region's copy of the subscriptions |
+//! | index states | `table::index_states` | the definition of each index, and how far it is built |
+//! | entities | [`table::entities`] | the rows of agents' entities, opaque to all but indexes |
+//! | indexes | [`table::indexes`] | agents by a value of their entities |
 //! | recorded turns | [`table::recorded_turns`] | turns that may have called others and must be finished |
 //! | inbox | [`table::inbox`] | accepted sends that have not taken effect yet, with an index by message id |
 //! | outbox | [`table::outbox`] | sends of committed turns that are not accepted yet |
 //! | dead letters | [`table::dead_letters`] | sends that failed too often or could not be delivered |
 //! | schedules | [`table::schedules`] | the schedules of agents, and the progress of each |
+//! | accepted offsets | [`table::accepted_offsets`] | how far each slot has accepted the records of a subscription |
+//! | positions | [`table::positions`] | how far the readers of subscriptions have delivered each partition |
 //! | replies | [`table::replies`] | the ids of answered messages, with the replies and their expiry |
 //! | garbage | [`table::garbage`] | prefixes of entity rows that are never read again |
 //! | partitions | [`table::partitions`] | the offsets, segments and index of each partition of a topic |
@@ -32,6 +37,7 @@ mod calls_made;
 mod command;
 #[doc(hidden)]
 pub mod decoders;
+mod indexed_rows;
 mod machine;
 pub mod op;
 mod suspended;

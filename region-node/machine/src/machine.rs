@@ -2,6 +2,7 @@
 
 use crate::{
     command::Command,
+    indexed_rows::{IndexedRows, MaintainedIndexes},
     op::{EventBatches, Op, OpOutcome, ShiftStep},
     table::{
         fence::{self, Fence},
@@ -31,6 +32,8 @@ pub struct RegionMachine {
     ownership: Option<Arc<Ownership>>,
     /// The slots that `ownership` serves.
     slots: Option<SlotSet>,
+    /// `None` unless changes of entities have to update an index.
+    indexes: Option<Arc<MaintainedIndexes>>,
     /// See [`RegionMachine::with_format_version`].
     format_version: Option<u32>,
 }
@@ -75,9 +78,16 @@ impl RegionMachine {
             is_restoring: restore::is_running(rows)?,
             ownership: None,
             slots: None,
+            indexes: None,
             format_version: self.format_version,
         };
+        self.restore_indexes(rows)?;
         self.restore_ownership(rows)
+    }
+
+    fn restore_indexes(&mut self, rows: &dyn Rows) -> Result<(), RowsError> {
+        self.indexes = MaintainedIndexes::read(rows)?.map(Arc::new);
+        Ok(())
     }
 
     fn restore_ownership(&mut self, rows: &dyn Rows) -> Result<(), RowsError> {
@@ -122,7 +132,7 @@ impl RegionMachine {
         let (mut outcomes, mut events) = (Vec::with_capacity(command.ops.len()), EventBatches::default());
         for op in &command.ops {
             let is_first = outcomes.is_empty() && Fence::begins(command.sequence);
-            let outcome = self.apply_op(op, is_first, rows)?;
+            let outcome = self.apply_with_indexes(op, is_first, rows)?;
             if let (Some(turn), OpOutcome::Committed { .. } | OpOutcome::Suspended { .. }) =
                 (op.turn(), &outcome)
             {
@@ -132,6 +142,22 @@ impl RegionMachine {
         }
         events.append(rows)?;
         Ok(Outcome::Applied(outcomes))
+    }
+
+    fn apply_with_indexes(
+        &mut self,
+        op: &Op,
+        is_first: bool,
+        rows: &mut dyn RowsMut,
+    ) -> Result<OpOutcome, RowsError> {
+        let is_omitted = planted(Bug::IndexNotShifted) && matches!(op, Op::Shift(ShiftStep::Fill { .. }));
+        let Some(indexes) = self.indexes.clone().filter(|_| !is_omitted) else {
+            return self.apply_op(op, is_first, rows);
+        };
+        let mut indexed = IndexedRows::new(rows, &indexes);
+        let outcome = self.apply_op(op, is_first, &mut indexed)?;
+        indexed.finish()?;
+        Ok(outcome)
     }
 
     fn apply_op(&mut self, op: &Op, is_first: bool, rows: &mut dyn RowsMut) -> Result<OpOutcome, RowsError> {
@@ -175,6 +201,18 @@ impl RegionMachine {
             Op::TrimPartition(op) => op.apply(rows)?,
             Op::CompactRecords(op) => op.apply(rows)?,
             Op::RemoveTombstones(op) => op.apply(rows)?,
+            Op::AcceptRecords(op) => op.apply(numbers, rows)?,
+            Op::SavePositions(op) => op.apply(self.slots.as_ref(), rows)?,
+            Op::FollowDefinitions(op) => {
+                let outcome = op.apply(rows)?;
+                self.restore_indexes(rows)?;
+                outcome
+            }
+            Op::Upkeep(op) => {
+                let outcome = op.apply(rows)?;
+                self.restore_indexes(rows)?;
+                outcome
+            }
             Op::Recover(op) => {
                 // Includes sealed slots, because they may be reopened.
                 let held = self.ownership.as_deref().map_or_else(SlotSet::all, Ownership::held_slots);
@@ -196,6 +234,11 @@ impl RegionMachine {
                 outcome
             }
         };
+        self.note_refusal(&outcome);
+        Ok(outcome)
+    }
+
+    fn note_refusal(&mut self, outcome: &OpOutcome) {
         match outcome {
             OpOutcome::Duplicate { .. } | OpOutcome::RefusedOccupied => self.has_refusals = true,
             OpOutcome::Committed { .. }
@@ -204,6 +247,8 @@ impl RegionMachine {
             | OpOutcome::RefusedGone
             | OpOutcome::Recorded
             | OpOutcome::Accepted
+            | OpOutcome::RecordsAccepted { .. }
+            | OpOutcome::OtherGeneration
             | OpOutcome::AcceptedAgain { .. }
             | OpOutcome::SentAgain { .. }
             | OpOutcome::LetterIsOver { .. }
@@ -218,6 +263,5 @@ impl RegionMachine {
             | OpOutcome::Cancelled { .. }
             | OpOutcome::Done { .. } => {}
         }
-        Ok(outcome)
     }
 }

@@ -1,6 +1,6 @@
 //! Commits the effects of one turn: all or nothing.
 
-use super::{Appended, Content, OpOutcome, Publication, ScheduleChange};
+use super::{Appended, OpOutcome, Publication, ScheduleChange};
 use crate::table::{
     entities, garbage, inbox,
     numbers::Numbers,
@@ -64,7 +64,7 @@ pub enum RowChange {
 impl CommitTurn {
     /// Returns `true` if the turn appends a batch or deletes records, so that its outcome is [`OpOutcome::Appended`].
     pub fn has_batch(&self) -> bool {
-        self.publications.first().is_some_and(|first| !matches!(first.content, Content::Event(_)))
+        self.publications.first().is_some_and(|first| !first.is_event())
     }
 
     pub(crate) fn apply(

@@ -9,6 +9,7 @@
 //! | `numbers` | assigns the numbers of sends, dead letters and schedules |
 //! | `rows` | the region's replicated state |
 
+mod accept_records;
 mod accept_send;
 mod cancel_schedule;
 mod collect_garbage;
@@ -17,6 +18,7 @@ mod compact_records;
 mod complete_promise;
 mod fail_attempt;
 mod fire_schedule;
+mod follow_definitions;
 mod forget_ids;
 mod keep_id;
 mod mark_stuck;
@@ -27,13 +29,16 @@ mod recover;
 mod release_version;
 mod remove_tombstones;
 mod restore;
+mod save_positions;
 mod schedule_change;
 mod settle_dead_letter;
 mod settle_sends;
 mod shift;
 mod suspend_turn;
 mod trim_partition;
+mod upkeep;
 
+pub use accept_records::{AcceptRecords, SubscribedRecord};
 pub use accept_send::AcceptSend;
 pub use cancel_schedule::CancelSchedule;
 pub use collect_garbage::{CollectGarbage, GARBAGE_ROWS_PER_OP};
@@ -42,27 +47,31 @@ pub use compact_records::CompactRecords;
 pub use complete_promise::CompletePromise;
 pub use fail_attempt::{FailAttempt, Next};
 pub use fire_schedule::{FireSchedule, Placed};
+pub use follow_definitions::FollowDefinitions;
 pub use forget_ids::{FORGET_IDS_PER_OP, ForgetIds};
 pub use keep_id::KeepId;
 pub use mark_stuck::MarkStuck;
 pub(crate) use publication::EventBatches;
-pub use publication::{Appended, Content, Event, Publication};
+pub use publication::{Appended, Content, Event, KeyedEvent, Publication};
 pub use record_step::RecordStep;
 pub use record_turn::RecordTurn;
 pub use recover::Recover;
 pub use release_version::ReleaseVersion;
 pub use remove_tombstones::RemoveTombstones;
 pub use restore::{Restore, RestoreStep};
+pub use save_positions::SavePositions;
 pub use schedule_change::{NewSchedule, ScheduleChange};
 pub use settle_dead_letter::{LetterVerdict, SettleDeadLetter};
 pub use settle_sends::{GivenUp, SettleSends};
 pub use shift::{Counters, ShiftStep, StepEffect};
 pub use suspend_turn::SuspendTurn;
 pub use trim_partition::TrimPartition;
+pub use upkeep::{UPKEEP_ROWS_PER_OP, Upkeep};
 
 use crate::table::{inbox::AcceptedSend, replies::TurnReply};
 use afdg_types::{
     AgentRef, HostedVersions, MessageId, Origin, Slot, SlotSet,
+    definitions::DEFINITIONS_FORMAT_VERSION,
     limits::{RECOVERY_FORMAT_VERSION, STEPS_FORMAT_VERSION},
     shift::SHIFT_FORMAT_VERSION,
     topic_options::OPTIONS_FORMAT_VERSION,
@@ -98,12 +107,23 @@ pub enum Op {
     Shift(ShiftStep),
     CompactRecords(CompactRecords),
     RemoveTombstones(RemoveTombstones),
+    FollowDefinitions(FollowDefinitions),
+    Upkeep(Upkeep),
+    AcceptRecords(AcceptRecords),
+    SavePositions(SavePositions),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::FollowDefinitions(_)
+            | Self::Upkeep(_)
+            | Self::AcceptRecords(_)
+            | Self::SavePositions(_) => DEFINITIONS_FORMAT_VERSION,
+            op if op.turn().is_some_and(|turn| turn.publications.iter().any(Publication::has_own_key)) => {
+                DEFINITIONS_FORMAT_VERSION
+            }
             Self::CompactRecords(_) | Self::RemoveTombstones(_) => OPTIONS_FORMAT_VERSION,
             op if op.turn().is_some_and(|turn| turn.publications.iter().any(Publication::is_deletion)) => {
                 OPTIONS_FORMAT_VERSION
@@ -132,7 +152,7 @@ impl Op {
         }
     }
 
-    /// Returns the agent whose rows the operation changes, or `None` for the region's own rows.
+    /// Returns the agent whose rows the operation changes, or `None` if it is not for one agent.
     pub fn agent(&self) -> Option<&AgentRef> {
         match self {
             Self::CommitTurn(op) => Some(&op.agent),
@@ -154,19 +174,26 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::FollowDefinitions(_)
+            | Self::Upkeep(_)
+            | Self::AcceptRecords(_)
+            | Self::SavePositions(_)
             | Self::Recover(_)
             | Self::Restore(_)
             | Self::Shift(_) => None,
         }
     }
 
-    /// Returns `true` if the agent and the partitions that the operation names are in `slots`.
+    /// Returns `true` if the agents and the partitions whose rows the operation changes are in `slots`.
     pub(crate) fn is_within(&self, slots: &SlotSet) -> bool {
         if let Self::TrimPartition(TrimPartition { partition, .. })
         | Self::CompactRecords(CompactRecords { partition, .. })
         | Self::RemoveTombstones(RemoveTombstones { partition, .. }) = self
         {
             return slots.contains(partition.slot);
+        }
+        if let Self::AcceptRecords(op) = self {
+            return op.records.iter().all(|record| slots.contains(Slot::of(&record.agent)));
         }
         let publications = self.turn().into_iter().flat_map(|turn| &turn.publications);
         let mut named = publications.map(|one| one.partition.slot).chain(self.agent().map(Slot::of));
@@ -210,6 +237,10 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::FollowDefinitions(_)
+            | Self::Upkeep(_)
+            | Self::AcceptRecords(_)
+            | Self::SavePositions(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -237,6 +268,10 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::FollowDefinitions(_)
+            | Self::Upkeep(_)
+            | Self::AcceptRecords(_)
+            | Self::SavePositions(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -266,6 +301,10 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::FollowDefinitions(_)
+            | Self::Upkeep(_)
+            | Self::AcceptRecords(_)
+            | Self::SavePositions(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -293,6 +332,10 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::FollowDefinitions(_)
+            | Self::Upkeep(_)
+            | Self::AcceptRecords(_)
+            | Self::SavePositions(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -327,6 +370,10 @@ pub enum OpOutcome {
     RefusedGone,
     /// The send is in the inbox, or has already taken effect.
     Accepted,
+    /// All records are accepted, now or before. `sends` are those that have entered the inbox now, with their receivers.
+    RecordsAccepted { sends: Vec<(AgentRef, AcceptedSend)> },
+    /// The region does not have the subscription with this generation. Nothing was changed.
+    OtherGeneration,
     /// A dead letter is back in the inbox.
     AcceptedAgain { send: Box<AcceptedSend> },
     /// A dead letter is back in the outbox.

@@ -38,6 +38,7 @@ pub enum Content {
     DeleteRecords {
         before: u64,
     },
+    KeyedEvent(KeyedEvent),
 }
 
 /// A record of a handler.
@@ -48,6 +49,18 @@ pub struct Event {
     /// Full name of the value's protobuf message. Empty for other values.
     pub message: Bytes,
     pub value: Bytes,
+}
+
+/// A record of a handler that has its own key instead of the agent's.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KeyedEvent {
+    /// The turn's time, milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    pub key: Bytes,
+    /// Full name of the value's protobuf message. Empty for other values.
+    pub message: Bytes,
+    /// `None` for a tombstone.
+    pub value: Option<Bytes>,
 }
 
 /// The result of appending a batch, or of deleting records.
@@ -83,17 +96,33 @@ impl Appended {
 
 impl Event {
     pub fn to_record(&self, agent: &AgentRef) -> Record {
-        let copy = |text: &str| Bytes::copy_from_slice(text.as_bytes());
-        let headers = [(AGENT_TYPE_HEADER, copy(agent.agent_type())), (MESSAGE_HEADER, self.message.clone())];
-        let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
         Record {
             offset: 0,
             time_ms: self.time_ms as i64,
-            key: Some(copy(agent.key())),
+            key: Some(Bytes::copy_from_slice(agent.key().as_bytes())),
             value: Some(self.value.clone()),
-            headers: headers.map(|(name, value)| Header { name: name.into(), value: Some(value) }).collect(),
+            headers: headers(agent, &self.message),
         }
     }
+}
+
+impl KeyedEvent {
+    pub fn to_record(&self, agent: &AgentRef) -> Record {
+        Record {
+            offset: 0,
+            time_ms: self.time_ms as i64,
+            key: Some(self.key.clone()),
+            value: self.value.clone(),
+            headers: headers(agent, &self.message),
+        }
+    }
+}
+
+fn headers(agent: &AgentRef, message: &Bytes) -> Vec<Header> {
+    let agent_type = Bytes::copy_from_slice(agent.agent_type().as_bytes());
+    let headers = [(AGENT_TYPE_HEADER, agent_type), (MESSAGE_HEADER, message.clone())];
+    let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
+    headers.map(|(name, value)| Header { name: name.into(), value: Some(value) }).collect()
 }
 
 impl Publication {
@@ -101,9 +130,21 @@ impl Publication {
     pub fn bytes(&self) -> usize {
         match &self.content {
             Content::Event(event) => event.message.len() + event.value.len(),
+            Content::KeyedEvent(event) => {
+                event.key.len() + event.message.len() + event.value.as_ref().map_or(0, Bytes::len)
+            }
             Content::Batch { batch, .. } => batch.len(),
             Content::DeleteRecords { .. } => 0,
         }
+    }
+
+    /// Returns `true` for a record of a handler, and `false` for a request to the partition's agent.
+    pub fn is_event(&self) -> bool {
+        matches!(self.content, Content::Event(_) | Content::KeyedEvent(_))
+    }
+
+    pub(super) fn has_own_key(&self) -> bool {
+        matches!(self.content, Content::KeyedEvent(_))
     }
 
     pub(super) fn is_deletion(&self) -> bool {
@@ -114,7 +155,7 @@ impl Publication {
     pub(super) fn apply_request(&self, rows: &mut dyn RowsMut) -> Result<Option<Appended>, RowsError> {
         let partition = self.partition;
         let (offset, first_offset) = match &self.content {
-            Content::Event(_) => return Ok(None),
+            Content::Event(_) | Content::KeyedEvent(_) => return Ok(None),
             Content::Batch { batch, bytes_max } => {
                 match (Batch::new(batch.clone()), partitions::head(rows, partition)?) {
                     (Ok(batch), Some(head)) => {
@@ -183,8 +224,11 @@ pub(crate) struct EventBatches(BTreeMap<PartitionId, (Rollover, Vec<BatchBuilder
 impl EventBatches {
     pub fn add(&mut self, agent: &AgentRef, publications: &[Publication]) {
         for Publication { partition, rollover, content } in publications {
-            let Content::Event(event) = content else { continue };
-            let record = event.to_record(agent);
+            let record = match content {
+                Content::Event(event) => event.to_record(agent),
+                Content::KeyedEvent(event) => event.to_record(agent),
+                Content::Batch { .. } | Content::DeleteRecords { .. } => continue,
+            };
             let (_, batches) = self.0.entry(*partition).or_insert((*rollover, Vec::new()));
             let has_room = |batch: &mut BatchBuilder| batch.bytes() + record.bytes() <= EVENT_BATCH_BYTES;
             let mut batch = batches.pop_if(has_room).unwrap_or_default();

@@ -5,12 +5,13 @@
 
 use super::OpOutcome;
 use crate::table::{
-    backup_row::{BackupRow, is_of_compaction, is_of_recovery, is_of_topic},
+    backup_row::{BackupRow, is_of_compaction, is_of_recovery, is_of_subscription, is_of_topic},
     numbers::Numbers,
     restore::{self, Gap, RestoreState},
 };
 use afdg_types::{
     RowsError, RowsMut,
+    definitions::DEFINITIONS_FORMAT_VERSION,
     limits::{RECOVERY_FORMAT_VERSION, RESTORE_FORMAT_VERSION},
     shift::Ownership,
     topic_options::OPTIONS_FORMAT_VERSION,
@@ -37,6 +38,9 @@ pub enum RestoreStep {
 impl Restore {
     pub(crate) fn format_version(&self) -> u32 {
         match &self.step {
+            RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_subscription(key)) => {
+                DEFINITIONS_FORMAT_VERSION
+            }
             RestoreStep::Put(rows) if rows.iter().any(|(key, value)| is_of_compaction(key, value)) => {
                 OPTIONS_FORMAT_VERSION
             }

@@ -2,15 +2,18 @@
 //! other regions.
 
 use super::{
-    ACCEPTED, COMPACTED_RECORDS, DEAD_LETTERS, ENTITIES, EXPIRIES, FENCE, GARBAGE, INBOX, INHERITED_GAP,
-    LASTING_REPLIES, NUMBERS, OUTBOX, OWNERSHIP, PARTITION_HEADS, PURGE_POSITION, RECORDED_TURNS, REFUSALS,
-    RESTORE, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS,
-    TOMBSTONES, VALUE_VERSION_WITH_FRONT,
+    ACCEPTED, ACCEPTED_OFFSETS, COMPACTED_RECORDS, DEAD_LETTERS, DEFINITIONS, ENTITIES, EXPIRIES, FENCE,
+    GARBAGE, INBOX, INDEX_ENTRIES, INDEX_STATES, INHERITED_GAP, LASTING_REPLIES, NUMBERS, OUTBOX, OWNERSHIP,
+    PARTITION_HEADS, POSITIONS, PURGE_POSITION, RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN,
+    ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS, TOMBSTONES,
+    VALUE_VERSION_WITH_FRONT, accepted_offsets,
     dead_letters::{self, DeadLetter},
-    decode_value, decode_with_origin, entities, garbage,
+    decode_value, decode_with_origin, definitions, entities, garbage,
     inbox::{self, AcceptedSend, Place},
     outbox::{self, OutgoingSend},
-    partitions, put_agent,
+    partitions,
+    positions::{self, Position},
+    put_agent,
     recorded_turns::{self, RecordedTurn},
     replies::{self, Reply},
     restore::Gap,
@@ -19,7 +22,7 @@ use super::{
     take_numbered,
 };
 use afdg_types::{
-    AgentRef, MessageId, Origin, RowsError, RowsMut, Slot,
+    AgentRef, MessageId, Origin, RowsError, RowsMut, Slot, SubscriptionId,
     planted::{Bug, planted},
     segments::{self, CHUNKS, Extent, SEGMENTS, SegmentId},
     topics::PartitionId,
@@ -32,6 +35,7 @@ pub fn is_backed_up(key: &[u8]) -> bool {
     match key.first().copied() {
         Some(FENCE | RESTORE | OWNERSHIP | PURGE_POSITION | INHERITED_GAP) => false,
         Some(ACCEPTED | EXPIRIES | REFUSALS) => false,
+        Some(DEFINITIONS | INDEX_STATES | INDEX_ENTRIES) => false,
         Some(LASTING_REPLIES) => !planted(Bug::BackupWithoutReplies),
         _ => true,
     }
@@ -53,6 +57,11 @@ pub fn is_of_compaction(key: &[u8], value: &[u8]) -> bool {
         (key.first().copied(), value.first().copied()),
         (Some(COMPACTED_RECORDS..=TOMBSTONES), _) | (Some(PARTITION_HEADS), Some(VALUE_VERSION_WITH_FRONT))
     )
+}
+
+/// Returns `true` if the key is that of a subscription's accepted offset or position.
+pub fn is_of_subscription(key: &[u8]) -> bool {
+    matches!(key.first().copied(), Some(ACCEPTED_OFFSETS | POSITIONS))
 }
 
 /// Returns the key prefixes of an agent's entities, unfinished messages and schedules, in order. Without an agent, returns
@@ -132,6 +141,13 @@ pub enum BackupRow {
         key: Bytes,
         value: Bytes,
     },
+    /// A row of [`accepted_offsets`] or of [`positions`].
+    Subscription {
+        id: SubscriptionId,
+        slot: Slot,
+        key: Bytes,
+        value: Bytes,
+    },
     /// Only verifies the segment's chunks. Restoring them creates this row again.
     Segment {
         id: SegmentId,
@@ -203,6 +219,7 @@ impl BackupRow {
                 let partition = partitions::check_row(key, value).ok_or_else(malformed)?;
                 Self::Partition { partition, key: key.clone(), value: value.clone() }
             }
+            ACCEPTED_OFFSETS | POSITIONS => Self::of_subscription(key, value).ok_or_else(malformed)?,
             SEGMENTS => {
                 let (id, extent) = segments::decode(key, value)?;
                 Self::Segment { id, extent }
@@ -216,12 +233,23 @@ impl BackupRow {
         })
     }
 
+    fn of_subscription(key: &Bytes, value: &Bytes) -> Option<Self> {
+        let (table, rest) = key.split_first()?;
+        let (id, rest) = rest.split_first_chunk()?;
+        let slot =
+            if *table == POSITIONS { positions::check_key(rest) } else { accepted_offsets::check_key(rest) }?;
+        decode_value::<Position>("position", value).ok()?;
+        let id = SubscriptionId(u64::from_be_bytes(*id));
+        Some(Self::Subscription { id, slot, key: key.clone(), value: value.clone() })
+    }
+
     /// Returns the agent that the row belongs to, if the row names it.
     pub fn agent(&self) -> Option<&AgentRef> {
         match self {
             Self::Counter { .. }
             | Self::Reply { .. }
             | Self::Partition { .. }
+            | Self::Subscription { .. }
             | Self::Segment { .. }
             | Self::Chunk { .. } => None,
             Self::Entity { agent, .. }
@@ -248,6 +276,7 @@ impl BackupRow {
     pub fn slot(&self) -> Option<Slot> {
         match self {
             Self::Reply { reply, .. } => Some(reply.slot),
+            Self::Subscription { slot, .. } => Some(*slot),
             row => row.agent().map(Slot::of).or_else(|| Some(row.partition()?.slot)),
         }
     }
@@ -287,6 +316,10 @@ impl BackupRow {
             Self::Step { key, step } => steps::put(rows, &key, &step)?,
             Self::Garbage { key, value, .. } => rows.put(key, value),
             Self::Partition { key, value, .. } => partitions::restore_row(rows, key, value, gap)?,
+            Self::Subscription { id, key, value, .. } => {
+                definitions::keep_restored(rows, id)?;
+                rows.put(key, value);
+            }
             Self::Segment { .. } => {}
             Self::Chunk { id, position, bytes } => return segments::append_at(rows, id, position, bytes),
         }

@@ -27,6 +27,24 @@ pub fn parse(key: &[u8]) -> Option<(AgentRef, &[u8])> {
     Some((agent, &key[end..]))
 }
 
+/// The parts of a stored key, as bytes.
+pub(crate) struct KeyParts<'a> {
+    /// The agent's [`prefix`].
+    pub agent: &'a [u8],
+    pub agent_type: &'a [u8],
+    /// The host's key.
+    pub row: &'a [u8],
+}
+
+/// Like [`parse`], but neither allocates nor checks the agent's address. Returns `None` for keys of other tables.
+pub(crate) fn split(key: &[u8]) -> Option<KeyParts<'_>> {
+    let [ENTITIES, _, _, type_bytes, rest @ ..] = key else { return None };
+    let (agent_type, rest) = rest.split_at_checked(usize::from(*type_bytes))?;
+    let (key_bytes, rest) = rest.split_first_chunk()?;
+    let row = rest.get(usize::from(u16::from_be_bytes(*key_bytes))..)?;
+    Some(KeyParts { agent: &key[..key.len() - row.len()], agent_type, row })
+}
+
 /// Returns the key prefix of those agents in `slot` that have the type `agent_type` and a key of `key_bytes`
 /// bytes that begins with `key_prefix`. Agents of the same type with shorter keys come before them.
 pub fn of_type(slot: Slot, agent_type: &str, key_bytes: u16, key_prefix: &str) -> Vec<u8> {
@@ -45,6 +63,8 @@ pub fn slot_prefix(slot: Slot) -> [u8; 3] {
     [ENTITIES, high, low]
 }
 
+/// Length of a [`slot_prefix`].
+pub(crate) const SLOT_PREFIX_BYTES: usize = 3;
 /// The first key of the table.
 pub const START: &[u8] = &[ENTITIES];
 /// The first key after the table.

@@ -4,22 +4,28 @@
 //! In [`entities`], [`recorded_turns`], [`inbox`], [`outbox`], [`dead_letters`], [`schedules`], [`steps`] and
 //! [`refusals`], the agent's slot comes next in the key, and in [`partitions`], [`producers`] and [`compacted`] the partition's, so that the rows of a slot are one range. Rows in
 //! [`garbage`] contain prefixes of entity keys. Replies and the index of accepted sends have keys with the
-//! message id, and their values contain the slot or the agent. [`owned_rows`] has to know every table.
+//! message id, and their values contain the slot or the agent. In [`accepted_offsets`] and [`positions`], the slot
+//! follows the subscription, so that the rows of a deleted one are one range. [`owned_rows`] has to know every table.
 
+pub mod accepted_offsets;
 pub mod backup_row;
 pub mod compacted;
 mod compacted_record;
 pub mod dead_letters;
+pub mod definitions;
 pub mod entities;
 pub mod fence;
 pub mod garbage;
 pub mod inbox;
+pub(crate) mod index_states;
+pub mod indexes;
 pub mod numbers;
 pub mod outbox;
 pub mod owned_rows;
 pub mod ownership;
 mod partition_head;
 pub mod partitions;
+pub mod positions;
 pub mod producers;
 pub mod recorded_turns;
 pub mod refusals;
@@ -29,7 +35,7 @@ pub mod schedules;
 pub(crate) mod shifted_row;
 pub mod steps;
 
-use afdg_types::{AgentRef, Origin, RowsError, Slot, encoding};
+use afdg_types::{AgentRef, Origin, RowsError, Slot, SubscriptionId, encoding, topics::PartitionId};
 use bytes::{BufMut, Bytes};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -39,6 +45,8 @@ const RESTORE: u8 = 0x03;
 const OWNERSHIP: u8 = 0x04;
 const PURGE_POSITION: u8 = 0x05;
 const INHERITED_GAP: u8 = 0x06;
+const DEFINITIONS: u8 = 0x07;
+const INDEX_STATES: u8 = 0x08;
 const ENTITIES: u8 = 0x10;
 const RECORDED_TURNS: u8 = 0x20;
 const INBOX: u8 = 0x21;
@@ -48,12 +56,15 @@ const DEAD_LETTERS: u8 = 0x24;
 const SCHEDULES: u8 = 0x25;
 const SCHEDULE_PROGRESS: u8 = 0x26;
 const STEPS: u8 = 0x27;
+const ACCEPTED_OFFSETS: u8 = 0x28;
+const POSITIONS: u8 = 0x29;
 const ROUTER_REPLIES: u8 = 0x30;
 const LASTING_REPLIES: u8 = 0x31;
 const EXPIRIES: u8 = 0x32;
 const ROUTER_IDS_FORGOTTEN: u8 = 0x33;
 const GARBAGE: u8 = 0x40;
 const REFUSALS: u8 = 0x50;
+const INDEX_ENTRIES: u8 = 0x51;
 const PARTITION_HEADS: u8 = 0x60;
 const SEGMENT_SUMMARIES: u8 = 0x61;
 const BATCH_INDEX: u8 = 0x62;
@@ -119,6 +130,17 @@ fn take_numbered(table: &str, key: &[u8]) -> Result<(AgentRef, u64), RowsError> 
         Some((agent, u64::from_be_bytes(number)))
     });
     taken.ok_or_else(|| RowsError(format!("a key of the {table} can't be read: {key:?}")))
+}
+
+/// Length of a [`subscription_prefix`].
+const SUBSCRIPTION_PREFIX_BYTES: usize = 9;
+
+/// Returns the key prefix of a subscription's rows: `table, id (u64 BE)`.
+fn subscription_prefix(table: u8, id: SubscriptionId) -> Vec<u8> {
+    let mut key = Vec::with_capacity(SUBSCRIPTION_PREFIX_BYTES + PartitionId::BYTES);
+    key.put_u8(table);
+    key.put_u64(id.0);
+    key
 }
 
 fn encode_value<T: Serialize>(value: &T) -> Result<Bytes, RowsError> {

@@ -4,9 +4,9 @@
 //! they are purged. Such rows may be incomplete, and must be hidden from everything except the shift.
 
 use super::{
-    ACCEPTED, DEAD_LETTERS, ENTITIES, GARBAGE, INBOX, LASTING_REPLIES, OUTBOX, PARTITION_HEADS,
-    RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS, TOMBSTONES, decode_value,
-    inbox::Place, replies::Reply,
+    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, ENTITIES, GARBAGE, INBOX, LASTING_REPLIES, OUTBOX,
+    PARTITION_HEADS, POSITIONS, RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS,
+    SUBSCRIPTION_PREFIX_BYTES, TOMBSTONES, decode_value, inbox::Place, replies::Reply,
 };
 use afdg_types::{
     Rows, RowsError, RowsMut, Slot, SlotSet, prefix_end,
@@ -26,7 +26,7 @@ const SMALL_PAGE_BYTES: usize = 64 * 1024;
 
 /// Where the rows of a table name their slot.
 enum SlotIn {
-    /// At this position of the key (u16 BE), so that the rows of a slot are one range.
+    /// At this position of the key (u16 BE), so that the rows of a slot are one range after each prefix.
     Key(usize),
     /// The key contains a message id.
     Value,
@@ -50,6 +50,7 @@ fn slot_in(key: &[u8]) -> SlotIn {
             | CHUNKS,
         ) => SlotIn::Key(1),
         Some(GARBAGE) => SlotIn::Key(2),
+        Some(ACCEPTED_OFFSETS | POSITIONS) => SlotIn::Key(SUBSCRIPTION_PREFIX_BYTES),
         Some(ACCEPTED | ROUTER_REPLIES | LASTING_REPLIES) => SlotIn::Value,
         _ => SlotIn::Nowhere,
     }

@@ -46,7 +46,8 @@ pub fn is_running(rows: &dyn Rows) -> Result<bool, RowsError> {
     Ok(get(rows)?.is_some_and(|state| !state.is_finished))
 }
 
-/// Returns `true` if the region has no entities, messages, schedules, replies or partitions.
+/// Returns `true` if the region has no entities, messages, schedules, replies, partitions or progress of subscriptions.
+/// Its copy of the definitions does not count, because programs declare theirs before a restore can begin.
 pub fn is_empty(rows: &dyn Rows) -> Result<bool, RowsError> {
     Ok(rows.scan(&[ENTITIES], Some(&[ROUTER_IDS_FORGOTTEN]), 1)?.is_empty()
         && rows.scan(&[PARTITION_HEADS], None, 1)?.is_empty())

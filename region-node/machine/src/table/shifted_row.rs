@@ -1,7 +1,7 @@
 //! Writes and deletes the rows of slots that are shifted. Their bytes stay as they are.
 
 use super::{
-    decode_value,
+    ACCEPTED_OFFSETS, decode_value,
     owned_rows::{is_keyed_by_id, is_reply, slot_of},
     replies::{self, Reply},
 };
@@ -27,6 +27,9 @@ pub(crate) fn put(
     }
     if key[0] == CHUNKS {
         return append(rows, key, value);
+    }
+    if key[0] == ACCEPTED_OFFSETS && planted(Bug::OffsetsNotShifted) {
+        return Ok(true);
     }
     // Ids are unique, unless a handler has made other calls when its turn ran again. The region's own row stays then.
     let earlier = if is_keyed_by_id(key) { rows.get(key)? } else { None };

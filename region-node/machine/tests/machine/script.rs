@@ -355,6 +355,8 @@ fn render_op(outcome: &OpOutcome) -> String {
         OpOutcome::Cancelled { was_there } => if *was_there { "cancelled" } else { "not there" }.to_owned(),
         OpOutcome::NotRestored => "not restored".to_owned(),
         OpOutcome::NotShifted => "not shifted".to_owned(),
+        OpOutcome::RecordsAccepted { sends } => format!("{} records accepted", sends.len()),
+        OpOutcome::OtherGeneration => "other generation".to_owned(),
         OpOutcome::NotOwned => "not owned".to_owned(),
         OpOutcome::Suspended { .. } | OpOutcome::Completed { .. } | OpOutcome::NotCompleted => {
             format!("{outcome:?}")
