@@ -12,7 +12,7 @@
 //! In its `lib.rs`, include the generated code with `afdg_agent::include_agent!("bank.v1");`.
 //!
 //! The build needs neither `protoc` nor a copy of `afdg/options.proto`, which is part of this crate. The
-//! generated code depends on `afdg-agent` only.
+//! generated code depends on `afdg-agent` only. A copy in the project is ignored, so it may be outdated.
 //!
 //! For `service Account` with `option (afdg.agent) = {}`, the package's file contains the messages
 //! and these items:
@@ -29,6 +29,10 @@
 //! Services without the option are ignored. The descriptors of a package with agents, including all
 //! options, are written to `<package>.descriptors.bin`. They are compiled into the program, which registers
 //! them with the catalog.
+//!
+//! **Subscriptions.** A method with `option (afdg.subscribe) = { topic: "orders" }` is generated like any other. The request
+//! `afdg.Record` becomes `afdg_agent::Record`. The build reports common mistakes in this option and in `topics` and
+//! `indexes`. A `TestGrid` and a region node check the rest when they start.
 //!
 //! Map fields become `BTreeMap`s. Their order is stable, so a handler that runs again visits the entries in
 //! the same order and makes the same calls.
@@ -56,6 +60,7 @@
 #![warn(missing_docs)]
 
 mod agents;
+mod declarations;
 mod editions;
 mod generate;
 mod imports;
@@ -157,6 +162,7 @@ impl Builder {
         };
         let pool = DescriptorPool::decode(set).map_err(|error| Error::Descriptors(error.to_string()))?;
         let agents = Agents::read(&pool, |package| self.is_extern(package))?;
+        declarations::check(&pool, &agents, |package| self.is_extern(package))?;
         for (package, files) in agents.files() {
             write(&descriptors_file(package), &descriptors(&pool, files))?;
         }
@@ -189,6 +195,8 @@ impl Builder {
             .btree_map(["."])
             .prost_path("::afdg_agent::prost")
             .prost_types_path("::afdg_agent::prost_types")
+            .extern_path(".afdg.Record", "::afdg_agent::Record")
+            .extern_path(".afdg.Record.Header", "::afdg_agent::RecordHeader")
             .type_attribute(".", generate::ALLOW)
             .service_generator(Box::new(AgentGenerator::new(agents)));
         // For messages with an ordered map, the `Debug` derived by prost refers to the crate `prost`, on

@@ -297,3 +297,43 @@ fn what_is_no_descriptor_set_is_refused_with_what_to_do() {
     fs::write(&set, FileDescriptorSet { file: vec![alone] }.encode_to_vec()).unwrap();
     assert!(refused().contains("missing.proto") && refused().contains("--include_imports"), "{}", refused());
 }
+
+#[test]
+fn a_project_with_an_outdated_copy_of_the_options_can_subscribe() {
+    let folder = TempDir::new().unwrap();
+    fs::create_dir(folder.path().join("afdg")).unwrap();
+    fs::write(folder.path().join(OPTIONS_PROTO_NAME), "syntax = \"proto3\"; package afdg;").unwrap();
+    let proto = folder.path().join("test.proto");
+    let text = r#"syntax = "proto3"; package test.v1; import "afdg/options.proto";
+        service S {
+          option (afdg.agent) = { topics: { name: "t" retain: "forever" } indexes: "state.cents" };
+          rpc Raw(afdg.Record) returns (Kept) { option (afdg.subscribe) = { topic: "t" }; }
+          rpc Typed(Kept) returns (Kept) { option (afdg.subscribe) = { topic: "t" format: JSON }; }
+        }
+        message Kept { afdg.Record.Header header = 1; }"#;
+    fs::write(&proto, text).unwrap();
+    Builder::new().out_dir(folder.path()).compile(&[proto], &[folder.path()]).unwrap();
+    let rust = fs::read_to_string(folder.path().join("test.v1.rs")).unwrap();
+    for part in ["request: ::afdg_agent::Record", "::afdg_agent::RecordHeader"] {
+        assert!(rust.contains(part), "{part} is not in\n{rust}");
+    }
+}
+
+#[test]
+fn wrong_declarations_are_refused() {
+    let on_t = r#"option (afdg.subscribe) = { topic: "t" };"#;
+    let agent = |options: &str| format!("option (afdg.agent) = {{ {options} }};");
+    for (option, first, second, expected) in [
+        (agent(""), "option (afdg.subscribe) = {};", "", "S.A subscribes to \"\": a topic's name has"),
+        (agent(""), on_t, on_t, "S.B subscribes to \"t\" with the request test.v1.Q, as A does;"),
+        (agent(""), &format!("{on_t} option (afdg.read_only) = true;")[..], "", "remove (afdg.read_only)"),
+        (String::new(), on_t, "", "S.A subscribes to \"t\", but its service is no agent type;"),
+        (agent("topics: { name: \"a b\" }"), "", "", "S declares the topic \"a b\": a topic's name has"),
+        (agent(&"indexes: \"a\" ".repeat(9)), "", "", "S declares 9 indexes; keep at most 8"),
+    ] {
+        let refusal = refusal(&format!(
+            "service S {{ {option} rpc A(Q) returns (Q) {{ {first} }} rpc B(Q) returns (Q) {{ {second} }} }} message Q {{}}"
+        ));
+        assert!(refusal.contains(expected), "{refusal}");
+    }
+}
