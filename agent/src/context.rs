@@ -1,11 +1,14 @@
 //! The interface between a handler and the grid.
 
 mod entities;
+mod events;
 mod outside;
 mod publish;
+mod record_info;
 
 pub use entities::{ENTITIES_LISTED_MAX, EntityPage};
 pub use outside::Promise;
+pub use record_info::RecordInfo;
 
 use crate::{
     call::{Call, Target},

@@ -18,11 +18,16 @@ struct Declaration {
 
 impl Declared {
     pub fn add<T: DeserializeOwned>(&mut self, pattern: &str) {
-        let declaration = Declaration {
-            pattern: pattern.to_owned(),
-            check: check::<T>,
-            with_integers: item::with_integers::<T>,
-        };
+        let pattern = pattern.to_owned();
+        self.push(Declaration { pattern, check: check::<T>, with_integers: item::with_integers::<T> });
+    }
+
+    /// Declares an entity whose items a function checks.
+    pub fn add_checked(&mut self, pattern: &str, check: fn(&[u8]) -> ItemCheck) {
+        self.push(Declaration { pattern: pattern.to_owned(), check, with_integers: |_| None });
+    }
+
+    fn push(&mut self, declaration: Declaration) {
         Arc::make_mut(self.0.get_or_insert_default()).push(declaration);
     }
 

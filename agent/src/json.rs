@@ -14,6 +14,8 @@ pub const JSON_DEPTH_MAX: usize = 64;
 ///
 /// Bytes that are not a valid item, or that are nested deeper than [`JSON_DEPTH_MAX`], become
 /// `{"unreadable": reason, "bytes": count}`.
+///
+/// Replicas derive the entries of indexes from this form, so the result for a readable item must not change.
 pub fn item_to_json(item: &[u8]) -> Value {
     match Node::parse(item, JSON_DEPTH_MAX) {
         Ok(root) => to_json(root),

@@ -33,6 +33,9 @@
 //! A handler accesses its agent's data and the grid through [`Context`]. [`testing`] runs handlers in memory,
 //! without a cluster. The crate `afdg-program` runs them in a grid. `afdg new` creates a project with all of these.
 //!
+//! A method with the option `(afdg.subscribe)` handles the records of a topic: see [`Context::record`].
+//! [`EventSourced`] keeps an agent's state as a list of events.
+//!
 //! Region nodes use [`host`] to run agents. Tools read stored data
 //! with [`inspect`].
 
@@ -45,6 +48,8 @@ mod declared;
 pub mod due_times;
 mod entity;
 mod error;
+#[doc(hidden)] // For the command line.
+pub mod events;
 pub mod host;
 #[doc(hidden)] // For region nodes and the command line.
 pub mod import;
@@ -66,14 +71,18 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use afdg_declarations::{Header as RecordHeader, Record};
 pub use afdg_types::{AgentError, AgentRef, Code, GridError, MessageId, Missed, Reason};
 pub use async_trait::async_trait;
 pub use call::Call;
 pub use context::{
     Context, ENTITIES_LISTED_MAX, EntityPage, Promise, REFUSAL_MESSAGE_BYTES_MAX, REFUSAL_METADATA_BYTES_MAX,
+    RecordInfo,
 };
 pub use entity::Entity;
 pub use error::CallError;
+#[doc(inline)]
+pub use events::{EventSourced, PastEvent};
 pub use native::{AgentType, NativeHost};
 pub use schedule::{Schedule, ScheduleError};
 // Re-exported for generated code, so that an agent crate needs no direct dependency on them.

@@ -3,6 +3,7 @@
 use crate::{
     context::Context,
     declared::Declared,
+    events::{self, EventSourced},
     host::{AgentHost, ItemCheck, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
     journal::{Journal, Stored},
 };
@@ -142,6 +143,15 @@ impl AgentType {
     /// within `flatten` or within an enum with `tag` or `untagged`, where serde can't read it.
     pub fn with_entity<T: DeserializeOwned>(mut self, key: &str) -> Self {
         self.entities.add::<T>(key);
+        self
+    }
+
+    /// Declares the entities of an [`EventSourced`] state, as [`AgentType::with_entity`] does.
+    ///
+    /// `afdg type check` then reports events that `S::Event` can't decode. It accepts any stored state, because
+    /// [`Context::state`] folds the events again if it can't use the state.
+    pub fn with_events<S: EventSourced>(mut self) -> Self {
+        events::declare::<S>(&mut self.entities);
         self
     }
 

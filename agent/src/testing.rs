@@ -9,6 +9,8 @@
 //! - A handler that waits for a promise continues when the test completes it: see [`TestGrid::start`].
 //! - Sends are delivered after the test's call has been answered. Delayed sends and schedules are delivered
 //!   once they are due: move the time with [`TestGrid::advance`].
+//! - Records are delivered to subscribers like sends: see [`TestGrid::publish`].
+//! - [`TestGrid::given`] tests an event-sourced agent in the form given, when, then.
 //!
 //! Everything that needs more than one machine is left out:
 //!
@@ -16,14 +18,20 @@
 //!   run in list order.
 //! - Messages have no deadline. If a handler drops an unfinished call, the called turn ends without any changes.
 //! - A send whose turn fails is not retried. The test can check it with [`TestGrid::take_failed_sends`].
+//! - A topic has one partition, and keeps all records.
 //! - A panic of a handler propagates to the test.
 
+mod outside_record;
 mod promises;
+mod scenario;
 mod schedules;
+mod topics;
 
+pub use outside_record::OutsideRecord;
 pub use promises::Started;
+pub use scenario::{Given, Outcome};
 
-use self::{promises::Promises, schedules::Schedules};
+use self::{promises::Promises, schedules::Schedules, topics::Topics};
 use crate::{
     call::{Call, Target},
     error::CallError,
@@ -93,16 +101,15 @@ struct State {
     schedules: Schedules,
     promises: Promises,
     failed_sends: Vec<FailedSend>,
-    /// Keys and values, by topic.
-    published: BTreeMap<String, Vec<(String, Bytes)>>,
+    topics: Topics,
 }
 
-/// A send whose turn failed or refused.
+/// A send or a record whose turn failed or refused. A grid would retry it, and then make it a dead letter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FailedSend {
     /// The receiver.
     pub agent: AgentRef,
-    /// The name of the method, as in the `.proto`.
+    /// The name of the method, as in the `.proto`, or `$record` for a record that can't be decoded.
     pub method: String,
     /// The refusal or the failure.
     pub error: CallError,
@@ -110,11 +117,15 @@ pub struct FailedSend {
 
 impl TestGrid {
     /// Creates a grid with these agent types: `TestGrid::new([account()])`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a type declares an invalid topic, index or subscription. A region node would refuse to start.
     pub fn new(types: impl IntoIterator<Item = AgentType>) -> Self {
         Self::with_host(types.into_iter().fold(NativeHost::new(), NativeHost::with))
     }
 
-    /// Creates a grid that runs agents on any [`AgentHost`].
+    /// Creates a grid that runs agents on any [`AgentHost`]. Panics like [`TestGrid::new`].
     pub fn with_host(host: impl AgentHost) -> Self {
         let mut types = host.types();
         // Only the newest version of each type runs, so a search by name has to find that one.
@@ -132,7 +143,7 @@ impl TestGrid {
             schedules: Schedules::default(),
             promises: Promises::default(),
             failed_sends: Vec::new(),
-            published: BTreeMap::new(),
+            topics: Topics::new(&types),
         };
         Self {
             types: types.into(),
@@ -200,12 +211,6 @@ impl TestGrid {
     /// since the Unix epoch.
     pub fn schedules(&self, agent: &AgentRef) -> Vec<(String, u64)> {
         self.state().schedules.of(agent)
-    }
-
-    /// Returns the keys and values of the records that handlers have published to a topic, in order. Topics need not be
-    /// created.
-    pub fn published(&self, topic: &str) -> Vec<(String, Bytes)> {
-        self.state().published.get(topic).cloned().unwrap_or_default()
     }
 
     /// Removes and returns the failed sends, in the order in which they failed.
@@ -331,10 +336,11 @@ impl TestGrid {
             );
             return Err(CallError::grid(Reason::ReentrantConflict, text));
         }
+        let records = state.topics.records_of_turn(&agent, output.records).map_err(CallError::Grid)?;
         let changed = state.schedules.change(&agent, output.schedules, &origin, now_ms);
         changed.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
-        for record in output.records {
-            state.published.entry(record.topic).or_default().push((agent.key().to_owned(), record.value));
+        for record in records {
+            state.append(record, now_ms);
         }
         let rows = state.agents.entry(agent).or_default();
         let bytes = apply(Arc::make_mut(rows), output.writes);

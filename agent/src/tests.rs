@@ -2,21 +2,26 @@
 
 mod abandoned;
 mod calls;
+mod declarations;
 mod entities;
+mod events;
 mod host;
 mod limits;
 mod listing;
 mod outside;
 mod publish;
+mod subscriptions;
 mod values;
 
 use crate::{
-    Context,
-    host::{RowWrite, Turn, TurnBounds, TurnView},
+    AgentType, Context,
+    host::{MethodDescription, RowWrite, Turn, TurnBounds, TurnView, TypeDescription},
+    native::Handlers,
     testing::{AgentRows, apply, view_of},
 };
 use afdg_types::{AgentRef, MessageId, Origin};
 use bytes::Bytes;
+use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use std::sync::Arc;
 
 /// One agent's stored rows.
@@ -59,4 +64,49 @@ fn turn(method: &str, read_only: bool) -> Turn {
         origin: Origin::EMPTY,
         version: None,
     }
+}
+
+/// Returns a type with writing methods of these names.
+fn agent_type(name: &str, descriptors: Bytes, methods: &[&str], handlers: impl Handlers) -> AgentType {
+    let method = |name: &&str| MethodDescription {
+        name: (*name).to_owned(),
+        read_only: false,
+        key_field: None,
+        request: String::new(),
+        response: String::new(),
+    };
+    let description = TypeDescription {
+        name: name.to_owned(),
+        descriptors,
+        methods: methods.iter().map(method).collect(),
+        send_retry: Default::default(),
+        reentrancy: Default::default(),
+        version: 1,
+        is_eager: false,
+    };
+    AgentType::new(description, handlers)
+}
+
+/// Compiles `body` as the package `t`, and returns its descriptor set.
+fn descriptors(body: &str) -> Bytes {
+    struct Sources(String);
+
+    impl FileResolver for Sources {
+        fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+            match name {
+                "t.proto" => File::from_source(name, &self.0),
+                "afdg/options.proto" => {
+                    File::from_source(name, include_str!("../../proto/afdg/options.proto"))
+                }
+                _ => Err(protox::Error::file_not_found(name)),
+            }
+        }
+    }
+
+    let mut resolver = ChainFileResolver::new();
+    resolver.add(Sources(format!(r#"syntax = "proto3"; package t; import "afdg/options.proto"; {body}"#)));
+    resolver.add(GoogleFileResolver::new());
+    let mut compiler = protox::Compiler::with_file_resolver(resolver);
+    compiler.include_imports(true).open_file("t.proto").unwrap();
+    compiler.encode_file_descriptor_set().into()
 }

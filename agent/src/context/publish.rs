@@ -44,9 +44,7 @@ impl Context {
     /// [`Context::publish`] for a value that is encoded as JSON. The turn fails if it can't be encoded, or if it
     /// contains NaN or infinity, which JSON lacks.
     pub fn publish_json<T: Serialize + ?Sized>(&mut self, topic: &str, event: &T) -> Result<(), AgentError> {
-        let value = to_json(event).map_err(|error| {
-            self.fail(TurnFailure::ItemUnwritable(format!("a record can't be encoded as JSON: {error}")))
-        })?;
+        let value = to_json(event).map_err(|error| self.fail_json(&error))?;
         self.publish_bytes(topic, value)
     }
 
@@ -55,14 +53,83 @@ impl Context {
         self.add_record(topic, String::new(), value.into())
     }
 
+    /// [`Context::publish`] with another key than the agent's, such as the customer of an order:
+    /// `ctx.publish_keyed("purchases", &order.customer, &purchase)`.
+    ///
+    /// The key's hash selects the partition, as in Kafka's Java client. An agent's records with the same key keep their order.
+    ///
+    /// [`Context::publish`] selects the partition in another way. So use only one of both methods for a topic. Otherwise,
+    /// records with the same key have no order, and compaction keeps one of them in each partition.
+    pub fn publish_keyed<M: prost::Name>(
+        &mut self,
+        topic: &str,
+        key: impl AsRef<[u8]>,
+        event: &M,
+    ) -> Result<(), AgentError> {
+        self.add_keyed_record(topic, key.as_ref(), M::full_name(), Some(event.encode_to_vec().into()))
+    }
+
+    /// [`Context::publish_keyed`] for a value that is encoded as JSON, as by [`Context::publish_json`].
+    pub fn publish_keyed_json<T: Serialize + ?Sized>(
+        &mut self,
+        topic: &str,
+        key: impl AsRef<[u8]>,
+        event: &T,
+    ) -> Result<(), AgentError> {
+        let value = to_json(event).map_err(|error| self.fail_json(&error))?;
+        self.publish_keyed_bytes(topic, key, value)
+    }
+
+    /// [`Context::publish_keyed`] for a value in any encoding.
+    pub fn publish_keyed_bytes(
+        &mut self,
+        topic: &str,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Bytes>,
+    ) -> Result<(), AgentError> {
+        self.add_keyed_record(topic, key.as_ref(), String::new(), Some(value.into()))
+    }
+
+    /// Publishes a record without a value, which deletes the key from a compacted topic.
+    ///
+    /// The tombstone goes to the partition of [`Context::publish_keyed`]. So publish the key's values with that method, even
+    /// if the key is the agent's own.
+    pub fn publish_tombstone(&mut self, topic: &str, key: impl AsRef<[u8]>) -> Result<(), AgentError> {
+        self.add_keyed_record(topic, key.as_ref(), String::new(), None)
+    }
+
     fn add_record(&mut self, topic: &str, message: String, value: Bytes) -> Result<(), AgentError> {
+        let ordinal = self.admit_record(topic, self.key().len() + message.len() + value.len())?;
+        self.records.push(TurnRecord { ordinal, topic: topic.to_owned(), message, value });
+        Ok(())
+    }
+
+    fn add_keyed_record(
+        &mut self,
+        topic: &str,
+        key: &[u8],
+        message: String,
+        value: Option<Bytes>,
+    ) -> Result<(), AgentError> {
+        let ordinal =
+            self.admit_record(topic, key.len() + message.len() + value.as_ref().map_or(0, Bytes::len))?;
+        self.records.push(TurnRecord::keyed(
+            ordinal,
+            topic.to_owned(),
+            Bytes::copy_from_slice(key),
+            message,
+            value,
+        ));
+        Ok(())
+    }
+
+    /// Checks the limits for one more record, and returns its ordinal. `content_bytes` counts its key, its value and the
+    /// name of its message.
+    fn admit_record(&mut self, topic: &str, content_bytes: usize) -> Result<u32, AgentError> {
         check_topic_name(topic).map_err(refusal_of)?;
         self.check_writable()?;
-        let bytes = self.agent.as_str().len()
-            + AGENT_TYPE_HEADER.len()
-            + MESSAGE_HEADER.len()
-            + message.len()
-            + value.len();
+        let agent_type_bytes = self.agent.as_str().len() - self.key().len();
+        let bytes = AGENT_TYPE_HEADER.len() + agent_type_bytes + MESSAGE_HEADER.len() + content_bytes;
         if bytes > RECORD_BYTES_MAX {
             let text = format!(
                 "a record for '{topic}' has {bytes} bytes with its key and headers; at most {RECORD_BYTES_MAX}"
@@ -71,8 +138,11 @@ impl Context {
         }
         let ordinal = self.number_messages(1).ok_or_else(|| self.failure_error())?;
         self.count_bytes(RECORD_OVERHEAD_BYTES + bytes)?;
-        self.records.push(TurnRecord { ordinal, topic: topic.to_owned(), message, value });
-        Ok(())
+        Ok(ordinal)
+    }
+
+    fn fail_json(&mut self, error: &str) -> AgentError {
+        self.fail(TurnFailure::ItemUnwritable(format!("a record can't be encoded as JSON: {error}")))
     }
 }
 

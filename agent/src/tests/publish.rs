@@ -1,7 +1,10 @@
 //! The rules for publishing records.
 
 use super::{Stored, turn};
-use crate::{AgentError, Context, host::TurnFailure};
+use crate::{
+    AgentError, Context,
+    host::{KeyedRecord, TurnFailure},
+};
 use afdg_types::topics::RECORD_BYTES_MAX;
 use bytes::Bytes;
 
@@ -56,4 +59,35 @@ fn json_refuses_the_floats_that_it_lacks_and_names_the_field() {
     assert_eq!(publish(vec![(0.5, None)]).unwrap(), r#"{"note":null,"values":[[0.5,null]]}"#);
     assert!(publish(vec![(0.5, None), (f64::NAN, None)]).unwrap_err().ends_with("'values.1.0' is NaN"));
     assert!(publish(vec![(0.5, Some(f32::NEG_INFINITY))]).unwrap_err().ends_with("'values.0.1' is -inf"));
+}
+
+#[test]
+fn a_record_keeps_its_own_key_and_an_empty_value_is_no_tombstone() {
+    let mut ctx = Stored::default().turn();
+    ctx.publish_bytes("t", "$").unwrap();
+    ctx.publish_keyed("t", "k", &prost_types::Duration { seconds: 1, nanos: 0 }).unwrap();
+    ctx.publish_keyed_json("t", [0xff_u8], &[1]).unwrap();
+    ctx.publish_keyed_bytes("t", "", "").unwrap();
+    ctx.publish_tombstone("t", "k").unwrap();
+    let records = ctx.finish(Ok(Bytes::new())).unwrap().records;
+    let keyed = |key: &'static [u8], message: &str, value: Option<&'static str>| {
+        Some(KeyedRecord { key: key.into(), message: message.to_owned(), value: value.map(Bytes::from) })
+    };
+    assert_eq!(
+        records.iter().map(|record| (record.ordinal, record.unpack_keyed())).collect::<Vec<_>>(),
+        [
+            (0, None),
+            (1, keyed(b"k", "google.protobuf.Duration", Some("\x08\x01"))),
+            (2, keyed(b"\xff", "", Some("[1]"))),
+            (3, keyed(b"", "", Some(""))),
+            (4, keyed(b"k", "", None)),
+        ]
+    );
+}
+
+#[test]
+fn a_key_counts_towards_the_size_of_its_record() {
+    let mut ctx = Stored::default().turn();
+    drop(ctx.publish_tombstone("t", vec![0_u8; RECORD_BYTES_MAX]));
+    assert!(matches!(ctx.finish(Ok(Bytes::new())), Err(TurnFailure::TooLarge(_))));
 }

@@ -12,7 +12,7 @@ pub(crate) const JSON: i32 = 2;
 pub(crate) const BEGINNING: i32 = 0;
 pub(crate) const END: i32 = 1;
 
-/// Returns the service with this full name. Bytes that are not a descriptor set have none: the catalog refuses them.
+/// Returns the service with this full name. Bytes that are not a descriptor set have none.
 pub(crate) fn find_service(name: &str, descriptors: &[u8]) -> Option<Service> {
     let (package, name) = name.rsplit_once('.').unwrap_or(("", name));
     let files = FileSet::decode(descriptors).ok()?.files.into_iter().filter(|file| file.package == package);
