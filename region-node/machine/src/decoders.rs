@@ -4,9 +4,10 @@
 use crate::{
     CallsMade, Command, Op, RegionMachine,
     op::{
-        CollectGarbage, CommitTurn, CompactRecords, Content, Counters, Event, FireSchedule, ForgetIds,
-        MarkStuck, NewSchedule, Publication, RecordTurn, RemoveTombstones, RowChange, ScheduleChange,
-        ShiftStep, TrimPartition,
+        AcceptRecords, CollectGarbage, CommitTurn, CompactRecords, Content, Counters, Event, FireSchedule,
+        FollowDefinitions, ForgetIds, KeyedEvent, MarkStuck, NewSchedule, Publication, RecordTurn,
+        RemoveTombstones, RowChange, SavePositions, ScheduleChange, ShiftStep, SubscribedRecord,
+        TrimPartition, Upkeep,
     },
     table::{
         compacted::CompactedRecord,
@@ -14,15 +15,18 @@ use crate::{
         fence::Fence,
         ownership,
         partitions::Rollover,
+        positions::Position,
         recorded_turns::{RecordedTurn, Stuck},
         replies::TurnReply,
     },
     validate,
 };
+use afdg_agent::row::{Head, Row};
 use afdg_records::{BatchBuilder, Producer, Record};
 use afdg_types::{
-    AgentRef, MessageId, Missed, Origin, Reason, RegionId, SLOTS, Slot, SlotRange, SlotSet, Timing, TopicId,
-    When,
+    AgentRef, IndexId, MessageId, Missed, Origin, Reason, RegionId, SLOTS, Slot, SlotRange, SlotSet,
+    SubscriptionId, Timing, TopicId, When,
+    indexes::Index,
     shift::{Ownership, Transfer},
     topics::PartitionId,
 };
@@ -126,6 +130,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         Op::CollectGarbage(CollectGarbage {}),
     ];
     let command = Command { term: 1, sequence: 1, ops };
+    let with_definitions = with_definitions(command.clone());
     let mut with_origins = command.clone();
     let origin = Origin::new(Some("cert:ann".into()), [("a".into(), "b".into())].into()).unwrap_or_default();
     with_origins.ops.iter_mut().filter_map(Op::origin_mut).for_each(|field| *field = origin.clone());
@@ -153,11 +158,57 @@ pub fn commands() -> Vec<Vec<u8>> {
         Op::CompactRecords(CompactRecords { partition, offsets: 0..1, records, now_ms: 6 }),
         Op::RemoveTombstones(RemoveTombstones { partition, until_ms: 6 }),
     ]);
-    [command, with_origins, with_records, with_compaction]
+    [command, with_origins, with_records, with_compaction, with_definitions]
         .iter()
         .flat_map(Command::encode)
         .map(|bytes| bytes.to_vec())
         .collect()
+}
+
+/// Makes the command's turns change an indexed entity, and adds the operations of subscriptions.
+fn with_definitions(mut command: Command) -> Command {
+    let Some(agent) = command.ops.iter().find_map(Op::agent).cloned() else { return command };
+    let (subscription, partition) =
+        (SubscriptionId(1), PartitionId { slot: Slot(1), topic: TopicId(2), index: 3 });
+    for (turn, number) in command.ops.iter_mut().filter_map(Op::turn_mut).zip(0..) {
+        // The entity `e` gets the item `{"f": number}`.
+        let head = Head { length: 1, tail: vec![vec![0x81, 0xa1, b'f', number].into()], ..Head::default() };
+        turn.changes
+            .push(RowChange::Put { key: Bytes::from_static(b"\x01e\x00"), value: Row::Head(head).encode() });
+        let event = KeyedEvent { time_ms: 4, key: "key".into(), message: "m.M".into(), value: None };
+        let rollover = Rollover { now_ms: 5, after_bytes: 6, after_ms: None };
+        turn.publications.push(Publication { partition, rollover, content: Content::KeyedEvent(event) });
+    }
+    let index = Index { agent_type: agent.agent_type().into(), entity: "e".into(), fields: vec!["f".into()] };
+    let follow = FollowDefinitions {
+        revision: 2,
+        subscriptions: [(subscription, 1)].into(),
+        indexes: [(IndexId(2), index)].into(),
+    };
+    let record = SubscribedRecord {
+        offset: 4,
+        time_ms: 5,
+        message_id: MessageId::from_idempotency_key(&agent, "record"),
+        agent,
+        method: "Do".to_owned(),
+        request: Bytes::from("request"),
+    };
+    let (topic, records) = ("topic".to_owned(), vec![record]);
+    let positions = vec![(partition, subscription, Position { generation: 1, offset: 5 })];
+    command.ops.insert(0, Op::FollowDefinitions(follow));
+    command.ops.extend([
+        Op::Upkeep(Upkeep),
+        Op::AcceptRecords(AcceptRecords {
+            subscription,
+            generation: 1,
+            topic,
+            partition,
+            now_ms: 6,
+            records,
+        }),
+        Op::SavePositions(SavePositions { positions }),
+    ]);
+    command
 }
 
 /// Asserts that no step from another region stops an idle, a receiving or a sealed region, or gives a slot two roles.

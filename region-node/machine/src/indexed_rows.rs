@@ -28,7 +28,7 @@ struct IndexedEntity {
 impl MaintainedIndexes {
     /// Returns `None` if the region has no such index.
     pub fn read(rows: &dyn Rows) -> Result<Option<Self>, RowsError> {
-        let mut types = Self::default().0;
+        let mut types: BTreeMap<_, Vec<IndexedEntity>> = BTreeMap::new();
         for (id, state) in index_states::all(rows)? {
             let Some(index) = state.maintained().filter(|index| indexes::entity_of(index).is_some()) else {
                 continue;

@@ -81,10 +81,9 @@ impl AcceptRecords {
     }
 
     /// Returns the next offset of each slot that has accepted records of this generation. Returns `None` if the region's
-    /// copy has another generation, or if a slot has a later one.
+    /// copy has another generation, or if a shift has brought a slot with a later one.
     fn next_offsets(&self, rows: &dyn Rows) -> Result<Option<BTreeMap<Slot, u64>>, RowsError> {
-        let followed = Followed::read(rows)?;
-        if !followed.has(self.subscription, self.generation) {
+        if !Followed::read(rows)?.has(self.subscription, self.generation) {
             return Ok(None);
         }
         let slots: BTreeSet<Slot> = self.records.iter().map(|record| Slot::of(&record.agent)).collect();
@@ -93,7 +92,7 @@ impl AcceptRecords {
             let Some(stored) = accepted_offsets::get(rows, self.key(slot))? else { continue };
             if stored.generation == self.generation {
                 offsets.insert(slot, stored.offset);
-            } else if followed.precedes(stored.generation) {
+            } else if stored.generation > self.generation {
                 return Ok(None);
             }
         }

@@ -27,9 +27,8 @@ impl SavePositions {
             if !is_served || !followed.has(subscription, position.generation) {
                 continue;
             }
-            let is_newer = |stored: Position| match stored.generation == position.generation {
-                true => stored.offset < position.offset,
-                false => !followed.precedes(stored.generation),
+            let is_newer = |stored: Position| {
+                (stored.generation, stored.offset) < (position.generation, position.offset)
             };
             if positions::get(rows, partition, subscription)?.is_none_or(is_newer) {
                 positions::put(rows, partition, subscription, position)?;

@@ -1,6 +1,6 @@
 //! The region's copy of the catalog's subscriptions. Key: `0x07`. Absent until the cluster has had a subscription or an index.
 //!
-//! The definitions of indexes have the same revision, and are stored with their [states](super::index_states).
+//! The definitions of indexes have the same revision, and are stored with their states, in `index_states`.
 
 use super::{
     ACCEPTED_OFFSETS, DEFINITIONS, POSITIONS, decode_value, encode_value,
@@ -33,11 +33,6 @@ impl Followed {
         self.generations.get(&id) == Some(&generation)
     }
 
-    /// Returns `true` if the generation has begun after this copy. A shift can bring rows of such a generation.
-    pub fn precedes(&self, generation: u64) -> bool {
-        self.revision < generation
-    }
-
     fn write(&self, rows: &mut dyn RowsMut) -> Result<(), RowsError> {
         rows.put(Bytes::from_static(&[DEFINITIONS]), encode_value(self)?);
         Ok(())
@@ -65,17 +60,20 @@ pub fn built_indexes(rows: &dyn Rows) -> Result<BTreeMap<IndexId, Index>, RowsEr
 }
 
 /// Replaces the copy. Returns `false`, and changes nothing, unless `revision` is newer.
+///
+/// A generation never decreases. A rebuilt catalog may have lost a seek, and its readers would deliver records again.
 pub(crate) fn follow(
     rows: &mut dyn RowsMut,
     revision: u64,
     generations: &BTreeMap<SubscriptionId, u64>,
 ) -> Result<bool, RowsError> {
-    let Followed { revision: known, mut restored, .. } = Followed::read(rows)?;
+    let Followed { revision: known, generations: earlier, mut restored } = Followed::read(rows)?;
     if revision <= known {
         return Ok(false);
     }
     restored.retain(|id| !generations.contains_key(id));
-    Followed { revision, generations: generations.clone(), restored }.write(rows)?;
+    let latest = generations.iter().map(|(id, new)| (*id, *earlier.get(id).unwrap_or(new).max(new)));
+    Followed { revision, generations: latest.collect(), restored }.write(rows)?;
     Ok(true)
 }
 

@@ -4,8 +4,8 @@
 //! they are purged. Such rows may be incomplete, and must be hidden from everything except the shift.
 
 use super::{
-    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, ENTITIES, GARBAGE, INBOX, LASTING_REPLIES, OUTBOX,
-    PARTITION_HEADS, POSITIONS, RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS,
+    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, ENTITIES, GARBAGE, INBOX, INDEX_ENTRIES, LASTING_REPLIES,
+    OUTBOX, PARTITION_HEADS, POSITIONS, RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS,
     SUBSCRIPTION_PREFIX_BYTES, TOMBSTONES, decode_value, inbox::Place, replies::Reply,
 };
 use afdg_types::{
@@ -177,8 +177,11 @@ impl<R: Deref<Target: Rows>> Rows for OwnedRows<R> {
     }
 
     /// A scan within the replies hides none. Only their expiry scans them, which applies to all slots.
+    ///
+    /// A scan within the entries of indexes stays one read, so that it can't miss an entry that moves meanwhile.
     fn scan(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, RowsError> {
-        if is_reply(from) && to.is_some_and(is_reply) {
+        let is_entry = |key: &[u8]| key.first() == Some(&INDEX_ENTRIES);
+        if (is_reply(from) && to.is_some_and(is_reply)) || (is_entry(from) && to.is_some_and(is_entry)) {
             return self.rows.scan(from, to, limit);
         }
         // A scan without a limit must not read all hidden rows.

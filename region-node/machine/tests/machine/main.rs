@@ -2,11 +2,13 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod cluster;
 mod compaction;
 mod frozen_bytes;
 mod frozen_bytes_schedules;
 mod frozen_bytes_sends;
 mod frozen_bytes_steps;
+mod indexes;
 mod partitions;
 mod random;
 mod random_schedules;
@@ -20,3 +22,4 @@ mod scripts_fence;
 mod scripts_schedules;
 mod scripts_sends;
 mod shifts;
+mod subscriptions;

@@ -7,7 +7,7 @@ use crate::{
 use afdg_records::{Batch, BatchBuilder, Batches, Producer, Record};
 use afdg_region_machine::{
     Op, OpOutcome,
-    op::{CommitTurn, Content, Event, Publication, Recover, TrimPartition},
+    op::{CommitTurn, Content, Event, KeyedEvent, Publication, Recover, TrimPartition},
     table::{
         partitions::{self, INDEX_INTERVAL_BYTES, Rollover},
         producers::PRODUCERS_MAX,
@@ -128,6 +128,21 @@ fn frozen_bytes() {
     ] {
         is_row(&log.region.rows, table, &format!("{table:x}0004000000000000000200000001{number}"), value);
     }
+}
+
+#[test]
+fn a_record_with_its_own_key_is_an_event_of_format_11() {
+    let event = KeyedEvent { time_ms: 7, key: "k".into(), message: "m.M".into(), value: None };
+    let op = publish("a", 1, Content::KeyedEvent(event));
+    assert_eq!(op.format_version(), 11);
+    op_is(
+        op.clone(),
+        "0403ac02010005742e542f6100000000000180008000000000000000909eb8e8c0e1828589909cb0d080c181820284e9cfaa060000047265737001000000010000010104020109e0a71200 03 07 016b 036d2e4d 00",
+    );
+    let mut log = Log::default();
+    assert_eq!(log.apply(vec![op]), [OpOutcome::Committed { first_send: None }]);
+    let record = log.batches()[0].records().unwrap().next().unwrap().unwrap();
+    assert_eq!((record.key, record.value, record.headers.len()), (Some("k".into()), None, 2));
 }
 
 #[test]
