@@ -26,9 +26,10 @@ pub(crate) fn of_refusal(refusal: &Refusal, state: &CatalogState) -> GridError {
         Refusal::UnknownNode { .. }
         | Refusal::UnknownRegion { .. }
         | Refusal::UnknownServer { .. }
+        | Refusal::SubscriptionDeleted
         | Refusal::UnknownRule { .. } => Reason::NotFound,
         Refusal::UnknownType { .. } => Reason::UnknownType,
-        Refusal::UnknownTopic { .. } => Reason::UnknownTopic,
+        Refusal::UnknownTopic { .. } | Refusal::TopicDeleted => Reason::UnknownTopic,
         Refusal::TopicExists { .. } => Reason::TopicExists,
         Refusal::AlreadyFormed { .. }
         | Refusal::AlreadyPlaced
@@ -48,6 +49,7 @@ pub(crate) fn of_refusal(refusal: &Refusal, state: &CatalogState) -> GridError {
         | Refusal::FormatNotReady { .. }
         | Refusal::TypeInUse { .. }
         | Refusal::InvalidRule { .. }
+        | Refusal::InvalidDefinition { .. }
         | Refusal::LocksOut { .. }
         | Refusal::Reshaping { .. }
         | Refusal::TooFewSlots { .. }
@@ -61,6 +63,7 @@ pub(crate) fn of_refusal(refusal: &Refusal, state: &CatalogState) -> GridError {
         // These quote the request.
         Refusal::Invalid { .. }
         | Refusal::InvalidRule { .. }
+        | Refusal::InvalidDefinition { .. }
         | Refusal::LocksOut { .. }
         | Refusal::UnknownType { .. } => text,
         Refusal::DataOfAnotherNode { .. } | Refusal::UnknownData { .. } | Refusal::NameInUse { .. } => {

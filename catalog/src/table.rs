@@ -13,23 +13,25 @@ use afdg_proto::{
     topics::topics_to_wire,
     versions::versions_to_wire,
 };
-use afdg_types::{Epoch, topics::Topics};
+use afdg_types::{Epoch, GridError, Reason, definitions::Definitions, topics::Topics};
+use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::watch;
 
 /// One version of the routing table. Slow watchers skip intermediate versions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
-    /// The routing table without agent types and topics.
+    /// The routing table without agent types, topics and definitions.
     pub(crate) table: RoutingTable,
     pub(crate) types: Arc<Vec<TypeDescriptor>>,
     pub(crate) programs: Arc<Vec<NodeProgram>>,
     pub(crate) types_epoch: Epoch,
     topics: Arc<Topics>,
+    definitions: Arc<Definitions>,
 }
 
 impl Published {
-    /// Returns the table for a watcher. Leaves out agent types and topics unless they have changed since `sent`.
+    /// Returns the table for a watcher. Leaves out agent types, topics and definitions unless they have changed since `sent`.
     pub(crate) fn for_watcher(&self, sent: Option<&Published>) -> RoutingTable {
         let mut table = self.table.clone();
         if sent.is_none_or(|sent| sent.types_epoch != self.types_epoch) {
@@ -39,6 +41,10 @@ impl Published {
         // Equal topics may have been changed and changed back. The watcher can know the first change from another server.
         if sent.is_none_or(|sent| !Arc::ptr_eq(&sent.topics, &self.topics)) {
             table.topics = Some(topics_to_wire(&self.topics));
+        }
+        if sent.is_none_or(|sent| sent.definitions.revision != self.definitions.revision) {
+            // Encoding strings and numbers into memory can't fail.
+            table.definitions = definitions_to_wire(&self.definitions).ok();
         }
         table
     }
@@ -59,6 +65,7 @@ impl Published {
             programs,
             types_epoch: state.types_epoch,
             topics: Arc::clone(&state.topics),
+            definitions: Arc::clone(&state.definitions),
         }
     }
 }
@@ -85,6 +92,14 @@ pub(crate) async fn publish(
             return;
         }
     }
+}
+
+/// Returns no bytes for a cluster that never had subscriptions or indexes.
+pub(crate) fn definitions_to_wire(definitions: &Definitions) -> Result<Bytes, GridError> {
+    if definitions.revision == 0 {
+        return Ok(Bytes::new());
+    }
+    definitions.encode().map_err(|error| GridError::new(Reason::Internal, error.to_string()))
 }
 
 fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
@@ -124,6 +139,7 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
         programs: Vec::new(),
         types_included: false,
         topics: None,
+        definitions: None,
         ready: state.is_ready(),
         settings: state.settings.iter().map(|(setting, value)| (setting.name().to_owned(), *value)).collect(),
         format_version: state.format_version(),
@@ -223,6 +239,17 @@ mod tests {
         assert!(!published.for_watcher(Some(&published)).types_included);
         let updated = published.updated(&CatalogState { types_epoch: Epoch(8), ..state() }, &Hints::new());
         assert!(updated.for_watcher(Some(&published)).types_included);
+    }
+
+    #[test]
+    fn definitions_are_sent_first_and_when_they_change() {
+        let first = Published::default().updated(&state(), &Hints::new());
+        assert_eq!(first.for_watcher(None).definitions, Some(Bytes::new()));
+        let definitions = Arc::new(Definitions { revision: 5, ..Definitions::default() });
+        let encoded = definitions.encode().unwrap();
+        let changed = first.updated(&CatalogState { definitions, ..state() }, &Hints::new());
+        assert_eq!(changed.for_watcher(Some(&first)).definitions, Some(encoded));
+        assert_eq!(changed.for_watcher(Some(&changed)).definitions, None);
     }
 
     #[test]

@@ -392,6 +392,18 @@ mod tests {
     }
 
     #[test]
+    fn definitions_stay_until_a_table_contains_valid_new_ones() {
+        let with = |epoch, bytes| RoutingTable { definitions: Some(bytes), ..table(epoch) };
+        let encoded = |revision| Definitions { revision, ..Definitions::default() }.encode().unwrap();
+        let held = Routes::from_table(with(3, encoded(5))).unwrap();
+        for same in [table(4), with(4, encoded(5))] {
+            assert!(Arc::ptr_eq(&held.next(same).unwrap().unwrap().definitions, &held.definitions));
+        }
+        assert_eq!(held.next(with(4, encoded(6))).unwrap().unwrap().definitions.revision, 6);
+        assert!(held.next(with(4, encoded(6).slice(..2))).is_err());
+    }
+
+    #[test]
     fn settings_are_those_that_were_set_and_the_defaults() {
         let settings = Routes::from_table(table(3)).unwrap().settings;
         assert_eq!(settings.get(ClusterSetting::IdsKept), 90);

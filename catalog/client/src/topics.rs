@@ -9,11 +9,12 @@ use crate::{
 use afdg_proto::pb::{
     admin::TopicList,
     internal::{
-        ChangeTopicsRequest, ChangeTopicsResponse, ReadTopicsRequest, ReadTopicsResponse,
-        change_topics_request::Change,
+        BackedUpDefinitions, ChangeTopicsRequest, ChangeTopicsResponse, ReadTopicsRequest,
+        ReadTopicsResponse, change_topics_request::Change,
     },
 };
 use afdg_types::{Epoch, GridError};
+use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use std::time::Duration;
 
@@ -42,6 +43,25 @@ impl CatalogClient {
         let request =
             ChangeTopicsRequest { actor, reason, request_id: 0, change: Some(Change::Restore(topics)) };
         Ok(Epoch(self.change_topics(request, within).await?.epoch))
+    }
+
+    /// Restores the topics, subscriptions and indexes of a backup. Returns the epoch of the routes with them.
+    pub async fn restore_definitions(
+        &self,
+        backup: BackedUpDefinitions,
+        actor: String,
+        reason: String,
+        within: Duration,
+    ) -> Result<Epoch, GridError> {
+        let request =
+            ChangeTopicsRequest { actor, reason, request_id: 0, change: Some(Change::RestoreAll(backup)) };
+        Ok(Epoch(self.change_topics(request, within).await?.epoch))
+    }
+
+    /// Returns all topics, and the encoded subscriptions and indexes of the same moment. Linearizable.
+    pub async fn read_for_backup(&self, within: Duration) -> Result<(TopicList, Bytes), GridError> {
+        let response = self.ask_for_topics(ReadTopicsRequest { epoch_only: false }, within).await?;
+        Ok((response.topics.unwrap_or_default(), response.definitions))
     }
 
     /// Returns all topics. Linearizable, unlike the routes.

@@ -5,9 +5,10 @@
 use afdg_catalog_client::{CatalogClient, NodeReport, Registration};
 use afdg_proto::{
     pb::internal::{
-        AnnounceRequest, AnnounceResponse, CatalogAddress, ChangeTopicsRequest, ChangeTopicsResponse,
-        HeartbeatRequest, HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ReadClockRequest,
-        ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
+        AnnounceRequest, AnnounceResponse, CatalogAddress, ChangeDefinitionsRequest,
+        ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse, HeartbeatRequest,
+        HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ReadClockRequest, ReadClockResponse,
+        ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
         RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RoutingTable,
         WatchRequest,
         catalog_server::{Catalog, CatalogServer},
@@ -119,6 +120,13 @@ impl Catalog for Part {
         &self,
         _: Request<ReadTopicsRequest>,
     ) -> Result<Response<ReadTopicsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn change_definitions(
+        &self,
+        _: Request<ChangeDefinitionsRequest>,
+    ) -> Result<Response<ChangeDefinitionsResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 

@@ -2,13 +2,17 @@
 //! (`tests/grid/decoders.rs`) and fuzzers (`tests/fuzz`).
 
 use crate::{
-    AddRegions, AssignSlots, CatalogMachine, ChangeTopics, Command, DissolveRegions, EndShift, FindRegions,
-    FormCluster, KeepRegions, MergeRegion, OptionsChange, Outcome, PlacePerNode, RaiseFormat, RegionReady,
-    RegisterNode, RemoveRegion, RequestedBy, SplitRegion, StartShift, TopicChange,
+    AddRegions, AgentType, AssignSlots, BackedUp, CatalogMachine, ChangeDefinitions, ChangeTopics, Command,
+    DissolveRegions, EndShift, FindRegions, FormCluster, KeepRegions, MergeRegion, OptionsChange, Outcome,
+    PlacePerNode, RaiseFormat, RegionReady, RegisterNode, RemoveRegion, RequestedBy, RestoreDefinitions,
+    SplitRegion, StartShift, TopicChange,
 };
 use afdg_types::{
-    ClusterId, NodeId, RegionId, Slot, TopicId,
+    ClusterId, IndexId, NodeId, RegionId, Slot, SubscriptionId, TopicId,
+    definitions::{DefinitionChange, Definitions},
+    indexes::Index,
     shift::SHIFT_FORMAT_VERSION,
+    subscriptions::{Subscription, SubscriptionMode},
     topic_options::Cleanup,
     topics::{Topic, TopicLimits, Topics},
 };
@@ -17,6 +21,8 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 /// A log index above those that have created the example rows.
 const INDEX: u64 = 100;
+/// The agent type of the example clusters.
+const AGENT_TYPE: &str = "a.B";
 
 /// The rows of a cluster during a shift, first with verified slots and then with unverified ones.
 static SHIFTING: LazyLock<[BTreeMap<Bytes, Bytes>; 2]> = LazyLock::new(|| {
@@ -24,10 +30,10 @@ static SHIFTING: LazyLock<[BTreeMap<Bytes, Bytes>; 2]> = LazyLock::new(|| {
     [None, Some(doubt)].map(|last| rows_after(commands_until_shift().into_iter().chain(last)))
 });
 
-/// The rows of a running cluster, first without topics and then with one.
-static WITH_TOPICS: LazyLock<[BTreeMap<Bytes, Bytes>; 2]> = LazyLock::new(|| {
+/// The rows of a running cluster, without topics, with one, and with a subscription and an index too.
+static WITH_TOPICS: LazyLock<[BTreeMap<Bytes, Bytes>; 3]> = LazyLock::new(|| {
     let create = TopicChange::create("t".to_owned(), 2, TopicLimits::default(), OptionsChange::default());
-    [None, Some(topic_command_of(create))]
+    [None, Some(topic_command_of(create)), Some(restore_command("first"))]
         .map(|last| rows_after(commands_until_shift().into_iter().chain(last)))
 });
 
@@ -54,9 +60,12 @@ pub fn shift_command(data: &[u8]) {
     }
 }
 
-/// Like [`shift_command`], for the changes of topics.
+/// Like [`shift_command`], for the changes of topics, subscriptions and indexes.
 pub fn topic_command(data: &[u8]) {
-    if matches!(Command::decode(data), Ok(Command::ChangeTopics(_))) {
+    if matches!(
+        Command::decode(data),
+        Ok(Command::ChangeTopics(_) | Command::ChangeDefinitions(_) | Command::RestoreDefinitions(_))
+    ) {
         apply_to_each(data, &*WITH_TOPICS);
     }
 }
@@ -72,7 +81,52 @@ pub fn topic_commands() -> Vec<Vec<u8>> {
         TopicChange::Delete { name: name() },
         TopicChange::restore(Topics { by_name: [(name(), topic)].into(), last_id: TopicId(1) }),
     ];
-    changes.map(topic_command_of).iter().flat_map(Command::encode).map(|bytes| bytes.to_vec()).collect()
+    let commands = changes.into_iter().map(topic_command_of).chain(definition_commands());
+    commands.flat_map(|command| command.encode()).map(|bytes| bytes.to_vec()).collect()
+}
+
+fn definition_commands() -> impl Iterator<Item = Command> {
+    let (name, id) = (|| AGENT_TYPE.to_owned(), SubscriptionId(1));
+    let changes = [
+        DefinitionChange::Subscribe { agent_type: name(), topic: TopicId(1), start: [(1, 5)].into() },
+        DefinitionChange::Pause { ids: vec![id], pause: false },
+        DefinitionChange::Seek { id, generation: 1, start: [(1, 5)].into() },
+        DefinitionChange::BeginRebuild { agent_type: name(), after: 1 },
+        DefinitionChange::FinishRebuild { agent_type: name(), generation: 1 },
+        DefinitionChange::Unsubscribe { id },
+        DefinitionChange::CreateIndex(index_on("other")),
+        DefinitionChange::DropIndex { id: IndexId(4) },
+    ];
+    let commands = changes.into_iter().map(|change| {
+        let (actor, reason) = ("ann".to_owned(), "why".to_owned());
+        Command::ChangeDefinitions(ChangeDefinitions { actor, reason, change, at_ms: 1 })
+    });
+    commands.chain([restore_command("second")])
+}
+
+/// Returns the restore of a topic with a paused subscription, and of an index.
+fn restore_command(id: &str) -> Command {
+    let topic = Topic::new(TopicId(1), "t".to_owned(), 2, TopicLimits::default());
+    let subscription = Subscription {
+        agent_type: AGENT_TYPE.to_owned(),
+        topic: topic.id,
+        generation: 1,
+        start: BTreeMap::new(),
+        mode: SubscriptionMode::Paused,
+    };
+    let definitions = Definitions {
+        revision: 2,
+        subscriptions: [(SubscriptionId(1), subscription)].into(),
+        indexes: [(IndexId(2), index_on("status"))].into(),
+    };
+    let topics = Topics { last_id: topic.id, by_name: [(topic.name.clone(), topic)].into() };
+    let (actor, reason) = ("ann".to_owned(), "why".to_owned());
+    let backup = BackedUp::new(id.to_owned(), topics, definitions);
+    Command::RestoreDefinitions(RestoreDefinitions { actor, reason, backup, at_ms: 1 })
+}
+
+fn index_on(field: &str) -> Index {
+    Index { agent_type: AGENT_TYPE.to_owned(), entity: "order".to_owned(), fields: vec![field.to_owned()] }
 }
 
 fn topic_command_of(change: TopicChange) -> Command {
@@ -131,7 +185,12 @@ fn commands_until_shift() -> Vec<Command> {
             incarnation: format!("data-{number}"),
             address: format!("node-{number}:7200"),
             zone: String::new(),
-            types: Vec::new(),
+            types: vec![AgentType {
+                name: AGENT_TYPE.to_owned(),
+                version: "01".to_owned(),
+                descriptors: Bytes::from_static(b"d"),
+                methods: Vec::new(),
+            }],
             format_version: SHIFT_FORMAT_VERSION,
             at_ms,
             reached: true,

@@ -2,6 +2,7 @@
 
 use crate::{
     CatalogState, NodeState, Region, Reshaping,
+    definitions::find_broken,
     limits::{AUDIT_RECORDS_MAX, NODES_MAX, REGIONS_MAX, SERVERS_MAX, TYPES_BYTES_MAX, TYPES_MAX},
 };
 use afdg_types::SLOTS;
@@ -45,6 +46,7 @@ impl CatalogState {
         let same_settings = self.settings == before.settings
             && self.rules == before.rules
             && self.topics == before.topics
+            && self.definitions == before.definitions
             && self.holds == before.holds;
         let same_format = self.format_version() == before.format_version();
         hold!(self.format_version() >= before.format_version(), "the format version has decreased");
@@ -61,8 +63,19 @@ impl CatalogState {
         hold!(reused.is_none(), "the id of region {reused:?} is reused");
         let numbers = (before.reshaping.last_shift, self.reshaping.last_shift);
         hold!(numbers.0 <= numbers.1, "last shift {numbers:?}");
+        hold!(before.cluster.is_none() || self.cluster.is_some(), "the cluster is gone");
+        self.validate_topics_after(before)
+    }
+
+    fn validate_topics_after(&self, before: &CatalogState) -> Result<(), InvariantBroken> {
+        let revisions = (before.definitions.revision, self.definitions.revision);
+        hold!(self.definitions == before.definitions || revisions.0 < revisions.1, "revision {revisions:?}");
         let ids = (before.topics.last_id, self.topics.last_id);
         hold!(ids.0 <= ids.1, "last topic id {ids:?}");
+        // A restore replaces topics and subscriptions, none of which has rows.
+        if self.restored_backup != before.restored_backup {
+            return Ok(());
+        }
         for old in before.topics.by_name.values() {
             let Some(new) = self.topics.by_name.get(&old.name).filter(|new| new.id == old.id) else {
                 continue;
@@ -70,7 +83,12 @@ impl CatalogState {
             let first = [old, new].map(|topic| topic.partitions - topic.added_partitions);
             hold!(old.partitions <= new.partitions && first[0] == first[1], "{old:?} has become {new:?}");
         }
-        hold!(before.cluster.is_none() || self.cluster.is_some(), "the cluster is gone");
+        for (id, old) in &before.definitions.subscriptions {
+            let Some(new) = self.definitions.subscriptions.get(id) else { continue };
+            let same_start = new.generation == old.generation && new.start == old.start;
+            let same_ends = new.agent_type == old.agent_type && new.topic == old.topic;
+            hold!(same_ends && (same_start || new.generation > revisions.0), "{old:?} has become {new:?}");
+        }
         Ok(())
     }
 
@@ -178,6 +196,7 @@ impl CatalogState {
             hold!(right && !limits.is_empty(), "limits of '{name}': {limits:?}");
         }
         hold!(self.topics.is_consistent(), "{:?}", self.topics);
+        find_broken(&self.definitions, &self.topics).map(InvariantBroken).map_or(Ok(()), Err)?;
         let indexes: Vec<u64> = self.audit.iter().map(|record| record.index).collect();
         hold!(indexes.len() <= AUDIT_RECORDS_MAX, "{} audit records", indexes.len());
         hold!(indexes.is_sorted_by(|a, b| a < b), "audit records out of order: {indexes:?}");

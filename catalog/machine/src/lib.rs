@@ -1,7 +1,8 @@
 //! The catalog's state machine: pure, synchronous, total.
 //!
 //! It owns the data on which all catalog servers agree: the cluster's id, its nodes, its regions with their
-//! slots, replicas and shifts, agent types, topics, settings, the addresses of the catalog servers, and the audit log.
+//! slots, replicas and shifts, agent types, topics, subscriptions, indexes, settings, the addresses of the catalog
+//! servers, and the audit log.
 //! Data that changes many times a second, such as the leader of a region or the time of a node's last heartbeat,
 //! is deliberately left out. The catalog's leader keeps it in memory, without replication.
 //!
@@ -13,6 +14,7 @@ mod command;
 mod copy;
 #[doc(hidden)]
 pub mod decoders;
+mod definitions;
 mod invariants;
 pub mod limits;
 mod machine;
@@ -25,13 +27,13 @@ mod state;
 mod topic_additions;
 
 pub use command::{
-    AddRegions, AdminAction, AssignSlots, ChangePause, ChangeRules, ChangeTopics, Command, DissolveRegions,
-    DrainNode, EndMove, EndRecovery, EndShift, FIRST_FORMAT_VERSION, FindRegions, ForgetNode, FormCluster,
-    KeepRegions, ManyAction, MergeRegion, NoteCrash, NoteProgress, OptionsChange, PauseChange, PlacePerNode,
-    PlaceRegions, PreferLeaders, PutServer, RaiseFormat, Rebuild, RecordAction, RecoverRegion, RegionReady,
-    RegisterNode, RemoveRegion, RemoveServer, RemoveType, RequestedBy, RuleChange, SetClusterSettings,
-    SetNodeState, SetNodeVersions, SetTypeLimits, SplitRegion, StartMove, StartShift, TopicChange,
-    TopicChanged, UpgradeCluster,
+    AddRegions, AdminAction, AssignSlots, BackedUp, ChangeDefinitions, ChangePause, ChangeRules,
+    ChangeTopics, Command, DissolveRegions, DrainNode, EndMove, EndRecovery, EndShift, FIRST_FORMAT_VERSION,
+    FindRegions, ForgetNode, FormCluster, KeepRegions, ManyAction, MergeRegion, NoteCrash, NoteProgress,
+    OptionsChange, PauseChange, PlacePerNode, PlaceRegions, PreferLeaders, PutServer, RaiseFormat, Rebuild,
+    RecordAction, RecoverRegion, RegionReady, RegisterNode, RemoveRegion, RemoveServer, RemoveType,
+    RequestedBy, RestoreDefinitions, RuleChange, SetClusterSettings, SetNodeState, SetNodeVersions,
+    SetTypeLimits, SplitRegion, StartMove, StartShift, TopicChange, TopicChanged, UpgradeCluster,
 };
 pub use invariants::InvariantBroken;
 pub use machine::CatalogMachine;

@@ -36,3 +36,5 @@ pub const QUARANTINES_MAX: usize = 128;
 pub const SUSPECTS_MAX: usize = 128;
 /// Latest changes of topics whose repeats are recognized.
 pub const TOPIC_CHANGES_MAX: usize = 1_024;
+/// Longest path of an index: the names of its entity and its fields, with their separators.
+pub const INDEX_PATH_BYTES_MAX: usize = 1_024;

@@ -101,6 +101,8 @@ impl CatalogState {
             Command::EndShift(command) => command.apply(&mut next),
             Command::FindRegions(command) => command.apply(&mut next, index),
             Command::AssignSlots(command) => command.apply(&mut next, index),
+            Command::ChangeDefinitions(command) => command.apply(&mut next, index),
+            Command::RestoreDefinitions(command) => command.apply(&mut next, index),
         }?;
         let new_types =
             next.types != self.types || next.limits != self.limits || next.versions != self.versions;
@@ -118,6 +120,7 @@ impl CatalogState {
             || next.settings != self.settings
             || next.rules != self.rules
             || next.topics != self.topics
+            || next.definitions != self.definitions
             || next.holds != self.holds
         {
             next.epoch = Epoch(self.epoch.0.max(next.epoch.0) + 1);

@@ -1,7 +1,8 @@
 //! The results of commands.
 
 use crate::{NodeState, PlannedShift};
-use afdg_types::{ClusterId, NodeId, RegionId, shift::Shift, topics::Topic};
+use afdg_types::{ClusterId, NodeId, RegionId, definitions::Definitions, shift::Shift, topics::Topic};
+use std::sync::Arc;
 
 /// The result of a committed command. A refused command has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +26,7 @@ pub enum Reply {
     VersionsSet,
     TopicChanged(Topic),
     TopicsRestored,
+    DefinitionsChanged(Arc<Definitions>),
     CrashNoted,
     SlotsVerified,
     Planned(PlannedShift),
@@ -120,6 +122,12 @@ pub enum Refusal {
     TopicExists { name: String },
     #[error("there is no topic '{name}'")]
     UnknownTopic { name: String },
+    #[error("the topic was deleted or replaced; see `afdg topic list`")]
+    TopicDeleted,
+    #[error("the subscription was deleted or replaced; see `afdg subscription list`")]
+    SubscriptionDeleted,
+    #[error("{problem}")]
+    InvalidDefinition { problem: String },
     #[error("region {region} takes part in another split or merge; try again when that is done")]
     Reshaping { region: RegionId },
     #[error("region {region} has fewer than two slots, so it can't be split")]

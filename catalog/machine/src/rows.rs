@@ -18,6 +18,8 @@
 //! | `rules` | the access rules; absent until the first one |
 //! | `topics` | the topics and their latest changes; absent until the first topic |
 //! | `topic-additions` | the options and added partitions of both; absent while all have the defaults |
+//! | `definitions` | the subscriptions and indexes; absent until the first one |
+//! | `restored-backup` | id of the backup whose definitions were restored; absent until then |
 //! | `holds` | pauses and crashes; absent until the first one |
 //! | `audit/` and the record's index (u64 BE) | one audit record |
 //!
@@ -48,6 +50,8 @@ const SETTINGS: &[u8] = b"settings";
 const RULES: &[u8] = b"rules";
 const TOPICS: &[u8] = b"topics";
 const TOPIC_ADDITIONS: &[u8] = b"topic-additions";
+const DEFINITIONS: &[u8] = b"definitions";
+const RESTORED_BACKUP: &[u8] = b"restored-backup";
 const HOLDS: &[u8] = b"holds";
 const AUDIT: &[u8] = b"audit/";
 const SCAN_ROWS_MAX: usize = 256;
@@ -106,15 +110,7 @@ pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsM
     if old.rules != new.rules {
         rows.put(Bytes::from_static(RULES), encode(&new.rules)?);
     }
-    if old.topics != new.topics || old.topic_changes != new.topic_changes {
-        rows.put(Bytes::from_static(TOPICS), encode(&(&new.topics, &new.topic_changes))?);
-        let additions = topic_additions(new);
-        if additions != AdditionsRow::default() {
-            rows.put(Bytes::from_static(TOPIC_ADDITIONS), encode(&additions)?);
-        } else if additions != topic_additions(old) {
-            rows.delete(Bytes::from_static(TOPIC_ADDITIONS));
-        }
-    }
+    store_topics(old, new, rows)?;
     if old.holds != new.holds {
         rows.put(Bytes::from_static(HOLDS), encode(&new.holds)?);
     }
@@ -129,6 +125,26 @@ pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsM
         }
     }
     rows.put(Bytes::from_static(STATE), encode(new)?);
+    Ok(())
+}
+
+/// Writes the rows of topics, subscriptions and indexes that differ.
+fn store_topics(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsMut) -> Result<(), RowsError> {
+    if old.topics != new.topics || old.topic_changes != new.topic_changes {
+        rows.put(Bytes::from_static(TOPICS), encode(&(&new.topics, &new.topic_changes))?);
+        let additions = topic_additions(new);
+        if additions != AdditionsRow::default() {
+            rows.put(Bytes::from_static(TOPIC_ADDITIONS), encode(&additions)?);
+        } else if additions != topic_additions(old) {
+            rows.delete(Bytes::from_static(TOPIC_ADDITIONS));
+        }
+    }
+    if old.definitions != new.definitions {
+        rows.put(Bytes::from_static(DEFINITIONS), encode(&new.definitions)?);
+    }
+    if old.restored_backup != new.restored_backup {
+        rows.put(Bytes::from_static(RESTORED_BACKUP), encode(&new.restored_backup)?);
+    }
     Ok(())
 }
 
@@ -180,6 +196,12 @@ pub(crate) fn load(rows: &dyn Rows) -> Result<CatalogState, RowsError> {
     }
     if let Some(row) = rows.get(TOPIC_ADDITIONS)? {
         set_topic_additions(&mut state, decode(TOPIC_ADDITIONS, &row)?);
+    }
+    if let Some(row) = rows.get(DEFINITIONS)? {
+        state.definitions = decode(DEFINITIONS, &row)?;
+    }
+    if let Some(row) = rows.get(RESTORED_BACKUP)? {
+        state.restored_backup = decode(RESTORED_BACKUP, &row)?;
     }
     if let Some(row) = rows.get(HOLDS)? {
         state.holds = decode(HOLDS, &row)?;

@@ -3,7 +3,7 @@
 use crate::{Refusal, Reply, Reshaping, TopicChanged, limits::AUDIT_RECORDS_MAX};
 use afdg_types::{
     ClusterId, ClusterSetting, Epoch, NodeId, ProgramVersions, RegionId, Slot, SlotRange, TypeLimit,
-    access::AccessRules, holds::Holds, shift::Shift, topics::Topics,
+    access::AccessRules, definitions::Definitions, holds::Holds, shift::Shift, topics::Topics,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -68,6 +68,12 @@ pub struct CatalogState {
     /// Newest first.
     #[serde(skip)]
     pub topic_changes: Arc<VecDeque<TopicChanged>>,
+    /// The subscriptions and indexes.
+    #[serde(skip)]
+    pub definitions: Arc<Definitions>,
+    /// Id of the last backup whose definitions were restored.
+    #[serde(skip)]
+    pub restored_backup: Option<String>,
     #[serde(skip)]
     pub holds: Arc<Holds>,
     /// Oldest first.

@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used)] // clippy's exception for tests does not cover helpers
 
+#[path = "scripts/definitions.rs"]
+mod definitions;
 #[path = "scripts/rebuild.rs"]
 mod rebuild;
 #[path = "scripts/shifts.rs"]
@@ -84,6 +86,7 @@ fn render(outcome: Outcome) -> String {
         Outcome::Done(Reply::VersionsSet) => "versions set".to_owned(),
         Outcome::Done(Reply::TopicChanged(topic)) => format!("topic {}", topic.id),
         Outcome::Done(Reply::TopicsRestored) => "topics restored".to_owned(),
+        Outcome::Done(Reply::DefinitionsChanged(all)) => format!("revision {}", all.revision),
         Outcome::Done(Reply::CrashNoted) => "crash noted".to_owned(),
         Outcome::Done(Reply::Planned(plan)) => {
             format!("planned {} -> {}: {}", plan.from, plan.to, plan.slots)

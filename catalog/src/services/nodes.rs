@@ -12,11 +12,12 @@ use afdg_catalog_machine::{
 };
 use afdg_proto::{
     pb::internal::{
-        AnnounceRequest, AnnounceResponse, ChangeTopicsRequest, ChangeTopicsResponse, HeartbeatRequest,
-        HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ReadClockRequest, ReadClockResponse,
-        ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
-        RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RoutingTable,
-        TypeDescriptor, WatchRequest, catalog_server::Catalog,
+        AnnounceRequest, AnnounceResponse, ChangeDefinitionsRequest, ChangeDefinitionsResponse,
+        ChangeTopicsRequest, ChangeTopicsResponse, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest,
+        NoteCrashResponse, ReadClockRequest, ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse,
+        RecordActionRequest, RecordActionResponse, RegisterNodeRequest, RegisterNodeResponse,
+        ReportRoutesRequest, ReportRoutesResponse, RoutingTable, TypeDescriptor, WatchRequest,
+        catalog_server::Catalog,
     },
     status::of_grid_error,
     versions::versions_from_wire,
@@ -279,6 +280,14 @@ impl Catalog for NodesService {
         request: Request<ReadTopicsRequest>,
     ) -> Result<Response<ReadTopicsResponse>, Status> {
         let response = self.core.read_topics(request.into_inner()).await;
+        response.map(Response::new).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn change_definitions(
+        &self,
+        request: Request<ChangeDefinitionsRequest>,
+    ) -> Result<Response<ChangeDefinitionsResponse>, Status> {
+        let response = self.core.change_definitions(request.into_inner()).await;
         response.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 

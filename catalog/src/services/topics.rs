@@ -1,6 +1,7 @@
 //! Changes and reads the definitions of topics, for extensions.
 
 use super::Core;
+use crate::table::definitions_to_wire;
 use afdg_catalog_machine::{CatalogState, ChangeTopics, Command, OptionsChange, Reply, TopicChange};
 use afdg_proto::{
     pb::{
@@ -18,6 +19,7 @@ use afdg_types::{
     shift::SHIFT_FORMAT_VERSION,
     topics::{TOPIC_PARTITIONS_MAX, Topic},
 };
+use bytes::Bytes;
 
 impl Core {
     pub(super) async fn change_topics(
@@ -39,6 +41,7 @@ impl Core {
                 }
                 Change::Delete(name) => TopicChange::Delete { name },
                 Change::Restore(topics) => TopicChange::restore(topics_from_wire(topics)?),
+                Change::RestoreAll(backup) => return self.restore_definitions(backup, actor, reason).await,
             };
         self.confirm_lead().await?;
         if let TopicChange::Create { partitions: partitions @ 0, .. }
@@ -61,7 +64,9 @@ impl Core {
         self.confirm_lead().await?;
         let state = self.state();
         let topics = (!request.epoch_only).then(|| topics_to_wire(&state.topics));
-        Ok(ReadTopicsResponse { topics, epoch: state.epoch.0 })
+        let definitions =
+            if request.epoch_only { Bytes::new() } else { definitions_to_wire(&state.definitions)? };
+        Ok(ReadTopicsResponse { topics, epoch: state.epoch.0, definitions })
     }
 }
 

@@ -12,13 +12,15 @@ use std::collections::BTreeMap;
 
 /// The format version that subscriptions, indexes and records with their own key need.
 pub const DEFINITIONS_FORMAT_VERSION: u32 = 11;
+/// Longest id of a backup.
+pub const BACKUP_ID_BYTES_MAX: usize = 128;
 /// First byte of encoded definitions.
 const VERSION: u8 = 1;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definitions {
     /// Increases with every change, also across restores and rebuilds of the catalog. A change uses its revision for the id
-    /// or the generation that it assigns, so that neither is ever reused.
+    /// or the generation that it assigns, so that neither is ever reused. Revisions follow the time, and have gaps.
     pub revision: u64,
     pub subscriptions: BTreeMap<SubscriptionId, Subscription>,
     pub indexes: BTreeMap<IndexId, Index>,
@@ -30,7 +32,10 @@ impl Definitions {
         self.subscriptions_of(agent_type).find(|(_, subscription)| subscription.topic == topic)
     }
 
-    pub fn subscriptions_of(&self, agent_type: &str) -> impl Iterator<Item = (SubscriptionId, &Subscription)> {
+    pub fn subscriptions_of(
+        &self,
+        agent_type: &str,
+    ) -> impl Iterator<Item = (SubscriptionId, &Subscription)> {
         let all = self.subscriptions.iter().map(|(id, subscription)| (*id, subscription));
         all.filter(move |(_, subscription)| subscription.agent_type == agent_type)
     }
@@ -57,22 +62,41 @@ impl Definitions {
 /// A change of the definitions. Repeating it has no second effect. Variants are stored by position: add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DefinitionChange {
-    /// Creates a running subscription, unless it exists.
-    Subscribe { agent_type: String, topic: TopicId, start: BTreeMap<u32, u64> },
+    /// Creates a running subscription, unless it exists. It joins a rebuild of its type.
+    Subscribe {
+        agent_type: String,
+        topic: TopicId,
+        start: BTreeMap<u32, u64>,
+    },
     /// Pauses or resumes subscriptions. Refused during a rebuild.
-    Pause { ids: Vec<SubscriptionId>, pause: bool },
+    Pause {
+        ids: Vec<SubscriptionId>,
+        pause: bool,
+    },
     /// Begins a new generation of a paused subscription, whose generation must still be `generation`.
-    Seek { id: SubscriptionId, generation: u64, start: BTreeMap<u32, u64> },
+    Seek {
+        id: SubscriptionId,
+        generation: u64,
+        start: BTreeMap<u32, u64>,
+    },
     /// Begins one new generation for all subscriptions of the type, at offset 0. `after` is the highest of their generations.
-    BeginRebuild { agent_type: String, after: u64 },
+    BeginRebuild {
+        agent_type: String,
+        after: u64,
+    },
     /// Resumes the subscriptions of the rebuild with this generation.
-    FinishRebuild { agent_type: String, generation: u64 },
-    Unsubscribe { id: SubscriptionId },
+    FinishRebuild {
+        agent_type: String,
+        generation: u64,
+    },
+    Unsubscribe {
+        id: SubscriptionId,
+    },
     /// Creates an index, unless it exists.
     CreateIndex(Index),
-    DropIndex { id: IndexId },
-    /// Takes over the definitions of a backup, whose topics are restored.
-    Restore(Definitions),
+    DropIndex {
+        id: IndexId,
+    },
 }
 
 impl DefinitionChange {
@@ -94,4 +118,32 @@ pub fn check_definitions_version(what: &str, version: u32) -> Result<(), GridErr
         "{what} need format version {DEFINITIONS_FORMAT_VERSION}, and the cluster has {version}; run `afdg cluster upgrade`"
     );
     Err(GridError::new(Reason::InvalidRequest, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::subscriptions::SubscriptionMode;
+
+    #[test]
+    fn stored_bytes_never_change() {
+        let modes = [SubscriptionMode::Running, SubscriptionMode::Paused, SubscriptionMode::Rebuilding];
+        for (number, mode) in (0..).zip(modes) {
+            let (agent_type, start) = ("A".to_owned(), [(5, 6)].into());
+            let index =
+                Index { agent_type: agent_type.clone(), entity: "e".into(), fields: vec!["f".into()] };
+            let subscription = Subscription { agent_type, topic: TopicId(3), generation: 4, start, mode };
+            let definitions = Definitions {
+                revision: 9,
+                subscriptions: [(SubscriptionId(2), subscription)].into(),
+                indexes: [(IndexId(7), index)].into(),
+            };
+            let stored: [u8; 21] =
+                [1, 9, 1, 2, 1, b'A', 3, 4, 1, 5, 6, number, 1, 7, 1, b'A', 1, b'e', 1, 1, b'f'];
+            assert_eq!(definitions.encode().unwrap(), stored[..]);
+            assert_eq!(Definitions::decode(&stored), Ok(definitions));
+            assert!(Definitions::decode(&stored[..20]).is_err());
+        }
+        assert_eq!(Definitions::decode(&[]), Ok(Definitions::default()));
+    }
 }

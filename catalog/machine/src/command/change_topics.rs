@@ -149,7 +149,13 @@ impl ChangeTopics {
                 return restore(state, topics, record);
             }
         };
-        state.audit(record(format!("{verb} the topic {}", describe(&topic))));
+        let mut action = format!("{verb} the topic {}", describe(&topic));
+        if matches!(change, TopicChange::Delete { .. }) {
+            action += &state.remove_definitions(at_ms, |all| {
+                all.subscriptions.retain(|_, subscription| subscription.topic != topic.id);
+            });
+        }
+        state.audit(record(action));
         let changes = Arc::make_mut(&mut state.topic_changes);
         changes.push_front(TopicChanged { request_id, change, topic: topic.clone() });
         changes.truncate(TOPIC_CHANGES_MAX);
@@ -227,6 +233,13 @@ fn restore(
             "can only be restored into a cluster that never had any; use a new cluster",
         );
     }
+    check_restored(&topics)?;
+    state.audit(record(format!("restore the topics of a backup: {}", topics.by_name.len())));
+    state.topics = Arc::new(topics);
+    check_counts(state).map(|()| Reply::TopicsRestored)
+}
+
+pub(super) fn check_restored(topics: &Topics) -> Result<(), Refusal> {
     if !topics.is_consistent() || topics.last_id.0 > NUMBER_MAX {
         return invalid("topics", "have invalid ids or numbers of partitions");
     }
@@ -234,9 +247,7 @@ fn restore(
         check_name(&topic.name)?;
         options::check(topic.options)?;
     }
-    state.audit(record(format!("restore the topics of a backup: {}", topics.by_name.len())));
-    state.topics = Arc::new(topics);
-    check_counts(state).map(|()| Reply::TopicsRestored)
+    Ok(())
 }
 
 fn merge(old: TopicLimits, new: TopicLimits) -> Result<TopicLimits, Refusal> {
@@ -264,7 +275,7 @@ fn check_partitions(partitions: u32) -> Result<u32, Refusal> {
     Ok(partitions)
 }
 
-fn check_counts(state: &CatalogState) -> Result<(), Refusal> {
+pub(super) fn check_counts(state: &CatalogState) -> Result<(), Refusal> {
     if state.topics.by_name.len() > TOPICS_MAX {
         return Err(Refusal::Full { what: "topics", max: TOPICS_MAX });
     }

@@ -2,6 +2,7 @@
 
 mod add_regions;
 mod assign_slots;
+mod change_definitions;
 mod change_pause;
 mod change_rules;
 mod change_topics;
@@ -30,6 +31,7 @@ mod register_node;
 mod remove_region;
 mod remove_server;
 mod remove_type;
+mod restore_definitions;
 mod set_cluster_settings;
 mod set_node_state;
 mod set_node_versions;
@@ -41,6 +43,7 @@ mod upgrade_cluster;
 
 pub use add_regions::AddRegions;
 pub use assign_slots::AssignSlots;
+pub use change_definitions::ChangeDefinitions;
 pub use change_pause::{ChangePause, PauseChange};
 pub use change_rules::{ChangeRules, RuleChange};
 pub use change_topics::{ChangeTopics, OptionsChange, TopicChange, TopicChanged};
@@ -69,6 +72,7 @@ pub use register_node::RegisterNode;
 pub use remove_region::RemoveRegion;
 pub use remove_server::RemoveServer;
 pub use remove_type::RemoveType;
+pub use restore_definitions::{BackedUp, RestoreDefinitions};
 pub use set_cluster_settings::SetClusterSettings;
 pub use set_node_state::SetNodeState;
 pub use set_node_versions::SetNodeVersions;
@@ -80,6 +84,7 @@ pub use upgrade_cluster::UpgradeCluster;
 
 use afdg_types::{
     HostedVersions,
+    definitions::DEFINITIONS_FORMAT_VERSION,
     encoding::{self, DecodeError, EncodeError},
     holds::HOLDS_FORMAT_VERSION,
     shift::SHIFT_FORMAT_VERSION,
@@ -134,6 +139,8 @@ pub enum Command {
     EndShift(EndShift),
     FindRegions(FindRegions),
     AssignSlots(AssignSlots),
+    ChangeDefinitions(ChangeDefinitions),
+    RestoreDefinitions(RestoreDefinitions),
 }
 
 impl Command {
@@ -173,6 +180,7 @@ impl Command {
             | Command::FindRegions(_)
             | Command::AssignSlots(_) => SHIFT_FORMAT_VERSION,
             Command::ChangeTopics(command) => command.format_version(),
+            Command::ChangeDefinitions(_) | Command::RestoreDefinitions(_) => DEFINITIONS_FORMAT_VERSION,
             Command::ChangePause(_) | Command::NoteCrash(_) => HOLDS_FORMAT_VERSION,
             Command::SetNodeVersions(_) => HostedVersions::FORMAT_VERSION,
             Command::RecordAction(command) => command.format_version(),

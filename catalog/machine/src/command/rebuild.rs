@@ -41,6 +41,7 @@ impl Rebuild {
         let (cluster, epoch) = (copy.formed()?.id.clone(), copy.epoch);
         if epoch.0.max(copy.node_id_last).max(copy.last_region()).max(copy.reshaping.last_shift)
             > u64::MAX / 2
+            || copy.definitions.revision > u64::MAX / 2
         {
             return Err(invalid("has an invalid epoch or node id".to_owned()));
         }
@@ -55,6 +56,7 @@ impl Rebuild {
             ..copy
         };
         state.epoch.0 += EPOCHS_SKIPPED;
+        state.skip_revisions(self.at_ms);
         if state.format_version() >= SHIFT_FORMAT_VERSION && state.is_placed() {
             // Shift numbers can't be skipped like ids: regions would take the copy's slots as newer than their own.
             state.reshaping.is_unverified = true;

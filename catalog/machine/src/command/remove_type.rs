@@ -1,4 +1,4 @@
-//! Forgets an agent type that no node hosts any more, with its limits, at an administrator's request.
+//! Forgets an agent type that no node hosts any more, with its limits, subscriptions and indexes, at an administrator's request.
 
 use super::record_action::check_who_and_why;
 use crate::{AuditRecord, CatalogState, MUST_REGISTER, NodeState, Refusal, Reply};
@@ -33,7 +33,11 @@ impl RemoveType {
                 node.format_version = MUST_REGISTER;
             }
         }
-        let action = format!("remove the agent type {name}");
+        let removed = state.remove_definitions(self.at_ms, |all| {
+            all.subscriptions.retain(|_, subscription| subscription.agent_type != name);
+            all.indexes.retain(|_, index| index.agent_type != name);
+        });
+        let action = format!("remove the agent type {name}{removed}");
         state.audit(AuditRecord { index, at_ms: self.at_ms, actor: self.actor, reason: self.reason, action });
         Ok(Reply::Recorded { index })
     }
