@@ -25,14 +25,13 @@ use afdg_region_machine::{
 };
 use afdg_types::{
     GridError, Reason, Rows, SlotSet,
+    definitions::BACKUP_ID_BYTES_MAX,
     limits::{RESTORE_FORMAT_VERSION, TURN_EFFECT_BYTES_MAX},
     shift::SHIFT_FORMAT_VERSION,
     topic_options::check_options_version,
 };
 use bytes::Bytes;
 use prost::Message;
-
-const BACKUP_ID_BYTES_MAX: usize = 128;
 
 /// Returns the error for messages to a region that is being restored.
 pub fn in_progress() -> GridError {
@@ -156,6 +155,13 @@ fn check_row(
     // Topics exist only in clusters with their format version, so this checks that too.
     if decoded.partition().is_some_and(|partition| partition.topic > routes.topics.last_id) {
         return Err(GridError::new(Reason::NotReady, "this node does not know the backup's topics yet"));
+    }
+    // Likewise for subscriptions.
+    if matches!(&decoded, BackupRow::Subscription { id, .. } if id.0 > routes.definitions.revision) {
+        return Err(GridError::new(
+            Reason::NotReady,
+            "this node does not know the backup's subscriptions yet",
+        ));
     }
     match decoded.slot().filter(|slot| !slots.contains(*slot)) {
         Some(slot) => Err(GridError::malformed("rows", format!("slot {slot} is not in region {region}"))),

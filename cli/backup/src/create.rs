@@ -88,6 +88,7 @@ async fn store_region(
     while let Some(from) = next {
         let page = grid.read_snapshot(&manifest.snapshot, region, from, None).await?;
         for row in page.rows {
+            manifest.check_defined(&row.key)?;
             segments.push(&row)?;
             writer.push(row).await?;
         }

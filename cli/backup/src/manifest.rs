@@ -2,6 +2,7 @@
 
 use crate::{parts::Part, restore::missing::slots_of};
 use afdg_proto::pb::admin::Snapshot;
+use afdg_region_machine::table::backup_row::is_of_subscription;
 use afdg_types::SlotSet;
 use jiff::{Timestamp, civil::DateTime, tz::Offset};
 use prost::Message;
@@ -73,6 +74,16 @@ impl Manifest {
     /// Identifies the backups that this one may build on and replace: the whole ones of its cluster, or the partial ones.
     pub(crate) fn series(&self) -> (&str, bool) {
         (&self.snapshot.cluster_id, self.is_partial())
+    }
+
+    /// Fails for the row of a subscription if the backup lacks their definitions. Its restore would repeat all records.
+    pub(crate) fn check_defined(&self, key: &[u8]) -> Result<(), crate::Error> {
+        if is_of_subscription(key) && self.snapshot.definitions.is_empty() {
+            let problem =
+                "it lacks the definitions of its subscriptions; update all extensions, and back up again";
+            return Err(crate::Error::damaged(&self.id, problem));
+        }
+        Ok(())
     }
 
     pub fn rows(&self) -> u64 {

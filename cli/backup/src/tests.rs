@@ -120,6 +120,19 @@ async fn a_segment_needs_its_topic_and_all_its_bytes() {
     }
 }
 
+#[tokio::test]
+async fn the_position_of_a_subscription_needs_valid_definitions() {
+    let partition = PartitionId { slot: Slot(0), topic: TopicId(2), index: 0 };
+    let key = [&[0x29][..], &7_u64.to_be_bytes()[..], &partition.to_bytes()[..]].concat();
+    let (repository, rows) = (Repository::in_memory(), Rows::from([(key.into(), vec![1_u8, 7, 5].into())]));
+    let mut manifest = write(&repository, 0, &rows, None).await;
+    let valid = afdg_types::definitions::Definitions { revision: 7, ..Default::default() }.encode().unwrap();
+    for (bytes, is_intact) in [(0, false), (2, false), (valid.len(), true)] {
+        manifest.snapshot.definitions = valid.slice(..bytes);
+        assert_eq!(error::unless_damaged(verify(&repository, &manifest).await).unwrap().is_some(), is_intact);
+    }
+}
+
 #[test]
 fn an_object_opens_only_unchanged_and_with_its_name_and_key() {
     let [key, other]: [Key; 2] = ["1", "2"].map(|digit| digit.repeat(64).parse().unwrap());

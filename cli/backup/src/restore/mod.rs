@@ -13,6 +13,7 @@ use afdg_proto::pb::admin::{BeginRestoreRequest, BeginRestoreResponse, FinishRes
 use afdg_region_machine::table::backup_row::BackupRow;
 use afdg_types::{
     Slot,
+    definitions::Definitions,
     limits::{FORMAT_VERSION, RECOVERY_FORMAT_VERSION},
 };
 use catalog::CatalogChanges;
@@ -45,6 +46,8 @@ pub async fn verify(repository: &Repository, manifest: &Manifest) -> Result<(), 
     if manifest.snapshot.format_version > FORMAT_VERSION {
         return Err(Error::Invalid(format!("backup {} needs a newer version of afdg", manifest.id)));
     }
+    Definitions::decode(&manifest.snapshot.definitions)
+        .map_err(|error| Error::damaged(&manifest.id, error))?;
     let reads: Vec<_> =
         manifest.regions.values().map(|parts| verify_region(repository, manifest, parts)).collect();
     stream::iter(reads).buffer_unordered(REGIONS_AT_ONCE).try_collect().await
@@ -117,6 +120,7 @@ async fn begin(
         actor,
         reason,
         topics: manifest.snapshot.topics.clone(),
+        definitions: manifest.snapshot.definitions.clone(),
     };
     grid.ask(request, |request| async { grid.backups().begin_restore(request).await }).await
 }
@@ -124,7 +128,10 @@ async fn begin(
 async fn verify_region(repository: &Repository, manifest: &Manifest, parts: &[Part]) -> Result<(), Error> {
     let mut segments = SegmentCheck::new(manifest);
     for part in parts {
-        read(repository, part).await?.iter().try_for_each(|(_, row)| segments.push(row))?;
+        for (_, row) in read(repository, part).await? {
+            manifest.check_defined(&row.key)?;
+            segments.push(&row)?;
+        }
     }
     segments.finish()
 }

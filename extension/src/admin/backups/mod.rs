@@ -2,6 +2,7 @@
 //! another extension.
 
 mod coverage;
+mod definitions;
 mod restore;
 mod snapshot;
 

@@ -5,9 +5,9 @@
 
 use super::{
     coverage::{Coverage, unless_removed},
+    definitions::{CatalogRestore, await_restored_routes},
     ready_routes,
 };
-use crate::topics::await_routes;
 use afdg_catalog_client::{CatalogClient, Routes};
 use afdg_proto::pb::{
     admin::{
@@ -15,13 +15,15 @@ use afdg_proto::pb::{
         GetStatusRequest, GetStatusResponse, RestoreRowsRequest, RestoreRowsResponse,
     },
     internal::{
-        RecordActionRequest, RestoreRegionRequest, RestoreRegionResponse, record_action_request::Action,
-        restore_region_request::Step,
+        AwaitRoutesRequest, RecordActionRequest, RestoreRegionRequest, RestoreRegionResponse,
+        record_action_request::Action, restore_region_request::Step,
     },
 };
 use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_leader};
-use afdg_types::{CallError, GridError, Reason, RegionId, SLOTS, SlotSet, limits::RESTORE_FORMAT_VERSION};
+use afdg_types::{
+    CallError, Epoch, GridError, Reason, RegionId, SLOTS, SlotSet, limits::RESTORE_FORMAT_VERSION,
+};
 use futures::future::{join_all, try_join_all};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -39,14 +41,14 @@ pub(super) async fn begin(
     request: BeginRestoreRequest,
     until: Instant,
 ) -> Result<BeginRestoreResponse, CallError> {
-    let BeginRestoreRequest { backup, time_ms, format_version, dry_run, actor, reason, topics } = request;
+    let BeginRestoreRequest { ref backup, time_ms, format_version, dry_run, .. } = request;
     let routes = ready_routes(router)?;
     check_format(routes.format_version, format_version.max(RESTORE_FORMAT_VERSION))?;
-    let checked = check_all(router, &backup, until).await?;
+    let checked = check_all(router, backup, until).await?;
     if is_written(&checked) {
         let is_finished = !checked.iter().any(|(_, state)| is_restoring(state));
         if !dry_run && !is_finished {
-            finish_all(router, catalog, &backup, &checked, until).await?;
+            finish_all(router, catalog, backup, &checked, until).await?;
         }
         return Ok(BeginRestoreResponse {
             regions: routed_owners(&routes),
@@ -57,31 +59,22 @@ pub(super) async fn begin(
     if !dry_run && begun.is_none() {
         await_shifts(router, until).await?;
     }
-    let time_left = || until.saturating_duration_since(Instant::now());
-    // The topics come first, so they are restored once any region has begun. An operator may have changed them since.
-    if let Some(topics) = topics.filter(|_| begun.is_none()) {
-        let present = catalog.read_topics(time_left()).await?;
-        if present.last_id > 0 && present != topics {
-            let text = "the cluster has or had other topics: restore into a new cluster";
-            return Err(GridError::new(Reason::InvalidRequest, text).into());
-        }
-        if !dry_run {
-            let epoch = catalog.restore_topics(topics, actor.clone(), reason.clone(), time_left()).await?;
-            await_routes(router, epoch, until).await;
-        }
-    }
+    let definitions = CatalogRestore::new(router, catalog, &request, until);
+    definitions.before_closing(begun.is_some()).await?;
     if dry_run {
         return Ok(BeginRestoreResponse { regions: routed_owners(&routes), is_finished: false });
     }
     let (action, first) = (Action::RestoreBackup.into(), backup.clone());
+    let (actor, reason) = (request.actor.clone(), request.reason.clone());
     let record = RecordActionRequest { actor, reason, action, count: 1, first, ..Default::default() };
-    catalog.record_action(record, time_left()).await?;
+    catalog.record_action(record, until.saturating_duration_since(Instant::now())).await?;
     // All regions need the same age. Otherwise, one could repeat a message that another one has forgotten.
     let age_ms = begun.unwrap_or_else(|| router.now_ms().saturating_sub(time_ms));
-    let request = RestoreRegionRequest { time_ms, age_ms, ..step(&backup, Step::Begin) };
-    let states: Vec<_> = ask_all(router, request, until).await?.into_iter().collect::<Result<_, _>>()?;
+    let close = RestoreRegionRequest { time_ms, age_ms, ..step(backup, Step::Begin) };
+    let states: Vec<_> = ask_all(router, close, until).await?.into_iter().collect::<Result<_, _>>()?;
     let covered = restoring_slots(&states, &routes);
     covered.check(&SlotSet::all())?;
+    definitions.after_closing().await?;
     await_status(catalog, true, until).await;
     Ok(BeginRestoreResponse { regions: owners(&covered), is_finished: false })
 }
@@ -118,12 +111,30 @@ async fn finish_all(
     states: &[State],
     until: Instant,
 ) -> Result<(), CallError> {
+    let epoch = await_restored_routes(router, catalog, until).await?;
     let restoring = states.iter().filter(|(_, state)| is_restoring(state));
-    let requests =
-        restoring.map(|(region, _)| RestoreRegionRequest { region: region.0, ..step(backup, Step::Finish) });
-    try_join_all(requests.map(|request| ask(router, request, until))).await?;
+    let opened: Vec<_> = restoring.map(|(region, _)| open(router, *region, backup, epoch, until)).collect();
+    try_join_all(opened).await?;
     await_status(catalog, false, until).await;
     Ok(())
+}
+
+/// Finishes the restore of a region, once its leader has the routes of `epoch`. That node need not be live.
+async fn open(
+    router: &Router,
+    region: RegionId,
+    backup: &str,
+    epoch: Epoch,
+    until: Instant,
+) -> Result<(), CallError> {
+    let request = &RestoreRegionRequest { region: region.0, ..step(backup, Step::Finish) };
+    let ask = |node: RegionClient, time: Duration| async move {
+        if epoch > Epoch(0) {
+            Box::pin(node.await_routes(AwaitRoutesRequest { epoch: epoch.0 }, time)).await?;
+        }
+        Box::pin(node.restore_region(request.clone(), time)).await
+    };
+    ask_leader(router, region, until, ask).await.map(drop)
 }
 
 /// Returns the state of the regions. Fails if one has other data, unless that can be the result of a finished restore.

@@ -28,8 +28,10 @@ use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_leader};
 use afdg_types::{
     CallError, GridError, NodeId, Reason, RegionId, SLOTS, Slot, SlotSet,
-    topic_options::OPTIONS_FORMAT_VERSION, topics::TOPICS_FORMAT_VERSION,
+    definitions::DEFINITIONS_FORMAT_VERSION, topic_options::OPTIONS_FORMAT_VERSION,
+    topics::TOPICS_FORMAT_VERSION,
 };
+use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,7 +51,7 @@ pub(super) async fn create(
 ) -> Result<CreateSnapshotResponse, CallError> {
     let routes = ready_routes(router)?;
     let (wanted, without) = (wanted_slots(&request)?, regions_left_out(&request, &routes)?);
-    let topics = read_topics(router, catalog, &request, until).await?;
+    let defined = read_definitions(router, catalog, &request, until).await?;
     let id = router.random_u64();
     // Finds the leaders first, so that no region pauses while another one has no leader.
     let (nodes, covered) = prepare_all(router, &routes, id, (&wanted, &without), until).await?;
@@ -62,11 +64,17 @@ pub(super) async fn create(
     }
     let (paused_ms, routes) = (began.elapsed().as_millis() as u64, router.routes());
     let time_ms = router.now_ms();
-    if !read_topics(router, catalog, &request, until).await.is_ok_and(|after| after == topics) {
+    // Otherwise, the rows could belong to a generation or a topic that the backup lacks.
+    if !read_definitions(router, catalog, &request, until).await.is_ok_and(|after| after == defined) {
         let _ = change_all(router, id, &nodes, Step::Delete).await;
-        return Err(GridError::new(Reason::NotReady, "topics may have changed during the snapshot").into());
+        return Err(GridError::new(
+            Reason::NotReady,
+            "topics, subscriptions or indexes may have changed during the snapshot",
+        )
+        .into());
     }
     tracing::info!(id, regions = nodes.len(), paused_ms, "took a snapshot");
+    let (topics, definitions) = defined;
     let snapshot = Snapshot {
         id,
         cluster_id: routes.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -78,6 +86,7 @@ pub(super) async fn create(
         rules: rules_to_wire(&routes.rules),
         paused_ms,
         topics,
+        definitions,
         missing_regions,
     };
     Ok(CreateSnapshotResponse { snapshot: Some(snapshot) })
@@ -146,17 +155,19 @@ fn leave_out(
     Ok((missing, wanted))
 }
 
-/// Returns the topics from the catalog. The routes may lack a topic that has records, or list one that is half deleted.
-async fn read_topics(
+/// Returns the topics, and the encoded subscriptions and indexes, from the catalog. The routes may lack a topic that has
+/// records, or list one that is half deleted.
+async fn read_definitions(
     router: &Router,
     catalog: &CatalogClient,
     request: &CreateSnapshotRequest,
     until: Instant,
-) -> Result<Option<TopicList>, GridError> {
+) -> Result<(Option<TopicList>, Bytes), GridError> {
     if !request.agents.is_empty() || router.routes().format_version < TOPICS_FORMAT_VERSION {
-        return Ok(None);
+        return Ok((None, Bytes::new()));
     }
-    let topics = catalog.read_topics(until.saturating_duration_since(Instant::now())).await?;
+    let (topics, definitions) =
+        catalog.read_for_backup(until.saturating_duration_since(Instant::now())).await?;
     if topics.last_id > 0 && request.format_version < TOPICS_FORMAT_VERSION {
         let text = "the cluster has topics, which this version of afdg would leave out; use a newer one";
         return Err(GridError::new(Reason::InvalidRequest, text));
@@ -167,7 +178,11 @@ async fn read_topics(
         let text = "topics have options or added partitions, which this version of afdg would leave out; use a newer one";
         return Err(GridError::new(Reason::InvalidRequest, text));
     }
-    Ok((topics.last_id > 0).then_some(topics))
+    if !definitions.is_empty() && request.format_version < DEFINITIONS_FORMAT_VERSION {
+        let text = "the cluster has or had subscriptions or indexes, which this version of afdg would leave out; use a newer one";
+        return Err(GridError::new(Reason::InvalidRequest, text));
+    }
+    Ok(((topics.last_id > 0).then_some(topics), definitions))
 }
 
 /// Finds the regions that serve wanted slots, except those `without`. Returns the leader of each, and their slots.

@@ -1,0 +1,106 @@
+//! The catalog's part of a restore: topics, subscriptions and indexes.
+//!
+//! Nodes create the definitions that their program declares at any moment. So the backup's definitions replace these only
+//! once all regions are closed, which proves that they are empty. Regions can't open again without the backup, so the
+//! catalog checks the replacement before they close.
+
+use crate::topics::await_routes;
+use afdg_catalog_client::{CatalogClient, Routes};
+use afdg_proto::pb::{admin::BeginRestoreRequest, internal::BackedUpDefinitions};
+use afdg_router::Router;
+use afdg_types::{Epoch, GridError, Reason, definitions::DEFINITIONS_FORMAT_VERSION};
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(super) struct CatalogRestore<'a> {
+    router: &'a Router,
+    catalog: &'a CatalogClient,
+    request: &'a BeginRestoreRequest,
+    until: Instant,
+    /// Catalogs of earlier format versions can't replace topics. Their nodes declare none.
+    can_replace: bool,
+}
+
+impl<'a> CatalogRestore<'a> {
+    pub(super) fn new(
+        router: &'a Router,
+        catalog: &'a CatalogClient,
+        request: &'a BeginRestoreRequest,
+        until: Instant,
+    ) -> Self {
+        let can_replace = router.routes().format_version >= DEFINITIONS_FORMAT_VERSION;
+        Self { router, catalog, request, until, can_replace }
+    }
+
+    /// Precedes the closing of the regions. `has_begun` tells whether an earlier attempt has closed any.
+    pub(super) async fn before_closing(&self, has_begun: bool) -> Result<(), GridError> {
+        if self.can_replace {
+            return self.replace(true).await;
+        }
+        // The topics come first, so they are restored once any region has begun. An operator may have changed them since.
+        let Some(topics) = self.request.topics.clone().filter(|_| !has_begun) else { return Ok(()) };
+        let present = self.catalog.read_topics(self.time_left()).await?;
+        if present.last_id > 0 && present != topics {
+            let text = "the cluster has or had other topics: run 'afdg cluster upgrade', or restore into a new cluster";
+            return Err(GridError::new(Reason::InvalidRequest, text));
+        }
+        if !self.request.dry_run {
+            let (actor, reason) = (self.request.actor.clone(), self.request.reason.clone());
+            let epoch = self.catalog.restore_topics(topics, actor, reason, self.time_left()).await?;
+            await_routes(self.router, epoch, self.until).await;
+        }
+        Ok(())
+    }
+
+    /// Follows the closing of all regions.
+    pub(super) async fn after_closing(&self) -> Result<(), GridError> {
+        if self.can_replace { self.replace(false).await } else { Ok(()) }
+    }
+
+    async fn replace(&self, dry_run: bool) -> Result<(), GridError> {
+        let BeginRestoreRequest { backup, topics, definitions, actor, reason, .. } = self.request;
+        if topics.is_none() && definitions.is_empty() {
+            return Ok(());
+        }
+        let (backup, topics, definitions) = (backup.clone(), topics.clone(), definitions.clone());
+        let backup = BackedUpDefinitions { backup, topics, definitions, dry_run };
+        let epoch =
+            self.catalog.restore_definitions(backup, actor.clone(), reason.clone(), self.time_left()).await?;
+        if !dry_run {
+            await_routes(self.router, epoch, self.until).await;
+        }
+        Ok(())
+    }
+
+    fn time_left(&self) -> Duration {
+        self.until.saturating_duration_since(Instant::now())
+    }
+}
+
+/// Waits until the live nodes with replicas know the restored definitions, and returns the epoch of routes with them.
+/// With earlier routes, a leader would take the restored topics for deleted ones.
+pub(super) async fn await_restored_routes(
+    router: &Router,
+    catalog: &CatalogClient,
+    until: Instant,
+) -> Result<Epoch, GridError> {
+    if router.routes().format_version < DEFINITIONS_FORMAT_VERSION {
+        return Ok(Epoch(0));
+    }
+    let epoch = catalog.read_topics_epoch(until.saturating_duration_since(Instant::now())).await?;
+    let informed = await_routes(router, epoch, until).await;
+    let routes = router.routes();
+    let Routes { regions, nodes, .. } = &*routes;
+    let uninformed =
+        regions.values().flat_map(|region| region.all_replicas()).filter(|node| !informed.contains(node));
+    match uninformed.filter_map(|node| nodes.get(&node)).find(|node| node.live) {
+        Some(node) => {
+            let text = format!(
+                "{} does not confirm the restored topics; see 'afdg status', and run 'afdg restore' again",
+                node.name
+            );
+            Err(GridError::new(Reason::NotReady, text))
+        }
+        None => Ok(epoch),
+    }
+}
