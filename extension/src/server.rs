@@ -8,7 +8,7 @@ use crate::{
     config::{DRAIN_QUIET_TIME, DRAIN_TIME_MAX, ExtensionConfig, KafkaConfig, RECEIVING_BYTES_MAX},
     connections::Connections,
     console::Console,
-    groups::{Groups, measure_lag},
+    groups::measure_lag,
     grpc::{gateway::Gateway, grid::Grid, health::Health},
     kafka::{Brokers, KafkaPort},
     metrics::Metrics,
@@ -264,7 +264,7 @@ impl Running {
         if let Some(listener) = listeners.health {
             let (connections, token) = (self.connections.clone(), world.metrics_token.clone());
             let measure = metrics.measure(self.router.clone(), world, move || connections.count());
-            let measure = measure_lag(measure, Groups::new(self.router.clone()), &self.serving);
+            let measure = measure_lag(measure, directory.groups(), &self.serving);
             // Prometheus uses HTTP/1.1.
             let mut server = Http2Limits::PEERS.server().accept_http1(true);
             let router = server.add_routes(probe_routes(self.health.server(), measure, token));

@@ -1,6 +1,7 @@
 //! Sends requests to the agents of groups, and waits for rebalances.
 
 use crate::admin::region_questions::{self, listing};
+use afdg_catalog_client::CatalogClient;
 use afdg_groups::{
     Description, GroupError, JoinRequest, Joined, MemberRef, Offsets, Pause, SyncRequest, Synced,
     wire::{self, CHANGE_METHOD, Change, Progress, QUERY_METHOD, Query},
@@ -34,17 +35,18 @@ const DESCRIBED_AT_ONCE: usize = 64;
 #[derive(Clone)]
 pub(crate) struct Groups {
     router: Router,
+    pub(super) catalog: CatalogClient,
     deadline: Option<Instant>,
 }
 
 impl Groups {
-    pub(crate) fn new(router: Router) -> Self {
-        Self { router, deadline: None }
+    pub(crate) fn new(router: Router, catalog: CatalogClient) -> Self {
+        Self { router, catalog, deadline: None }
     }
 
     /// Returns a client whose requests end at `deadline`.
     pub(crate) fn until(&self, deadline: Instant) -> Self {
-        Self { router: self.router.clone(), deadline: Some(deadline) }
+        Self { deadline: Some(deadline), ..self.clone() }
     }
 
     /// Joins a group, and waits for the other members up to their rebalance timeout.

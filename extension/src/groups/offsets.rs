@@ -6,10 +6,13 @@ use afdg_groups::{
     wire::{Change, Positions, Query},
 };
 use afdg_types::{TopicId, topic_options::OPTIONS_FORMAT_VERSION, topics::PartitionId};
-use std::{collections::BTreeSet, mem::take};
+use std::{collections::BTreeSet, mem::take, time::Duration};
 
 /// No topic has this id. Its positions contain only the list of the group's topics.
 const NO_TOPIC: TopicId = TopicId(u64::MAX);
+
+/// Timeout for confirming that topics are deleted. Short, because groups have to work while the catalog is down.
+const CATALOG_WITHIN: Duration = Duration::from_millis(500);
 
 /// The position of a group in one partition.
 pub(crate) struct Position {
@@ -108,11 +111,17 @@ impl Groups {
         let routes = self.router().routes();
         let existing: BTreeSet<_> = routes.topics.by_name.values().map(|topic| topic.id).collect();
         let is_deleted = |id: &TopicId| *id <= routes.topics.last_id && !existing.contains(id);
-        let deleted: BTreeSet<_> = positions.topics.iter().copied().filter(is_deleted).collect();
+        let mut deleted: BTreeSet<_> = positions.topics.iter().copied().filter(is_deleted).collect();
         if deleted.is_empty() {
             return false;
         }
         positions.offsets.retain(|(topic, _), _| !deleted.contains(topic));
+        // Routes from before a restore lack the restored topics, although their ids can be lower.
+        let Ok(current) = self.catalog.read_topics(CATALOG_WITHIN).await else { return false };
+        deleted.retain(|id| id.0 <= current.last_id && current.topics.iter().all(|topic| topic.id != id.0));
+        if deleted.is_empty() {
+            return false;
+        }
         self.maintain(group, Change::Forget(deleted.into_iter().collect())).await;
         true
     }

@@ -53,8 +53,8 @@ impl KafkaPort {
         Self {
             router: caller.router.clone(),
             access: Arc::clone(&caller.access),
+            groups: directory.groups(),
             directory,
-            groups: Groups::new(caller.router.clone()),
             brokers,
             creates_topics,
             metrics: caller.access.metrics.kafka.clone(),

@@ -1,7 +1,7 @@
 //! A partition as the source of a read.
 
 use super::{TopicDirectory, page::Page, read::Source, read_ahead::ReadAhead};
-use crate::{access::Who, groups::Groups};
+use crate::access::Who;
 use afdg_proto::pb::v1::ReadResponse;
 use afdg_records::Batches;
 use afdg_router::{PartitionData, PartitionRead, ReadLimits, Start};
@@ -128,7 +128,7 @@ impl Source for PartitionSource<'_> {
         self.directory.access.check_topic(self.who, &self.topic.name, TopicUse::Read)?;
         let Some(group) = &self.group else { return Ok(()) };
         self.directory.access.check_group(self.who, group)?;
-        let groups = Groups::new(self.directory.router.clone()).until(deadline);
+        let groups = self.directory.groups().until(deadline);
         let position = groups.position(group, self.partition).await?;
         (self.start, self.is_paused) =
             (position.offset.map_or(Start::Beginning, Start::Offset), position.is_paused);

@@ -5,7 +5,6 @@ use crate::{
     access::Who,
     admin::cluster::reply,
     caller::deadline_of,
-    groups::Groups,
     grpc::{grid::transport_deadline, headers::IDEMPOTENCY_KEY},
 };
 use afdg_groups::{Committed, Offsets, limits::OFFSETS_MAX};
@@ -75,7 +74,7 @@ impl TopicsService {
         request: CommitRequest,
         deadline: Instant,
     ) -> Result<CommitResponse, GridError> {
-        let TopicDirectory { access, router, .. } = &self.directory;
+        let TopicDirectory { access, .. } = &self.directory;
         access.check_group(who, &request.group)?;
         if !(1..=OFFSETS_MAX).contains(&request.positions.len()) {
             return Err(GridError::malformed(
@@ -94,7 +93,7 @@ impl TopicsService {
             offsets.insert((id.topic, id.index), Committed::at(position.offset));
         }
         let commit = afdg_groups::CommitRequest::without_membership(offsets);
-        let committed = Groups::new(router.clone()).until(deadline).commit(&request.group, commit).await;
+        let committed = self.directory.groups().until(deadline).commit(&request.group, commit).await;
         committed.inspect_err(|error| access.metrics.refused_commits.report(&request.group, error))?;
         Ok(CommitResponse {})
     }
