@@ -35,6 +35,7 @@ pub mod process;
 pub mod request_json;
 mod scatter;
 mod server;
+mod subscriptions;
 mod tokens;
 mod topics;
 

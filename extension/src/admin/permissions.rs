@@ -81,6 +81,21 @@ const METHODS: &[(&str, &[(&str, Permission)])] = &[
         ("ListTopics", Filtered),
         ("DescribeTopic", Filtered),
     ]),
+    ("afdg.admin.v1.Subscriptions", &[
+        ("ListSubscriptions", Observe),
+        ("PauseSubscriptions", Administer),
+        ("SeekSubscription", Administer),
+        ("RebuildSubscriptions", Administer),
+        ("DeleteSubscription", Administer),
+    ]),
+    ("afdg.admin.v1.Indexes", &[
+        ("CreateIndex", Administer),
+        ("ListIndexes", Observe),
+        ("DropIndex", Administer),
+    ]),
+    ("afdg.admin.v1.Data", &[
+        ("ReadAgents", Filtered),
+    ]),
 ];
 
 impl Permission {

@@ -4,13 +4,13 @@
 use crate::{
     access::{Access, Who},
     admin::{
-        agents::AgentsAdmin, backups::BackupsAdmin, cluster::ClusterAdmin, dead_letters::DeadLettersAdmin,
-        schedules::SchedulesAdmin,
+        agents::AgentsAdmin, backups::BackupsAdmin, cluster::ClusterAdmin, data::DataService,
+        dead_letters::DeadLettersAdmin, indexes::IndexesService, schedules::SchedulesAdmin,
     },
     budget::Budget,
     caller::Caller,
     config::{ADMIN_TIME_DEFAULT, ENVELOPE_BYTES_MAX},
-    groups::{Groups, GroupsAdmin},
+    groups::GroupsAdmin,
     grpc::{
         agent_calls,
         encodings::{self, ACCEPT_ENCODING, ENCODINGS},
@@ -20,6 +20,7 @@ use crate::{
         intake::Intake,
         reflection::Reflection,
     },
+    subscriptions::SubscriptionsService,
     topics::{TopicDirectory, TopicsService, Unread},
 };
 use afdg_catalog_client::TypeInfo;
@@ -27,8 +28,9 @@ use afdg_proto::{
     pb::{
         admin::{
             agents_server::AgentsServer, backups_server::BackupsServer, cluster_server::ClusterServer,
-            dead_letters_server::DeadLettersServer, groups_server::GroupsServer,
-            schedules_server::SchedulesServer, topics_server::TopicsServer as TopicsAdminServer,
+            data_server::DataServer, dead_letters_server::DeadLettersServer, groups_server::GroupsServer,
+            indexes_server::IndexesServer, schedules_server::SchedulesServer,
+            subscriptions_server::SubscriptionsServer, topics_server::TopicsServer as TopicsAdminServer,
         },
         v1::{grid_server::GridServer, topics_server::TopicsServer},
     },
@@ -113,6 +115,9 @@ struct MainServices {
     schedules: SchedulesServer<SchedulesAdmin>,
     backups: BackupsServer<BackupsAdmin>,
     topics_admin: TopicsAdminServer<TopicDirectory>,
+    subscriptions: SubscriptionsServer<SubscriptionsService>,
+    indexes: IndexesServer<IndexesService>,
+    data: DataServer<DataService>,
     reflection_v1: ReflectionV1<Reflection>,
     reflection_v1alpha: ReflectionV1Alpha<Reflection>,
 }
@@ -131,11 +136,14 @@ impl Gateway {
         let reflection = Reflection::new(router.clone(), Arc::clone(&access));
         let letters = DeadLettersAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let groups =
-            GroupsAdmin::new(Groups::new(router.clone()), topics.directory.clone(), Arc::clone(&access));
+            GroupsAdmin::new(topics.directory.groups(), topics.directory.clone(), Arc::clone(&access));
         let schedules = SchedulesAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let agents =
             AgentsAdmin { catalog: cluster.catalog.clone(), router: router.clone(), caller: caller.clone() };
         let backups = BackupsAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
+        let subscriptions = SubscriptionsService::new(router.clone(), topics.directory.clone());
+        let indexes = IndexesService::new(cluster.catalog.clone(), router.clone());
+        let data = DataService { caller: caller.clone() };
         let main = MainServices {
             access,
             caller,
@@ -149,6 +157,9 @@ impl Gateway {
             backups: built_in!(BackupsServer::new(backups), FRAME_BYTES_MAX)
                 .max_encoding_message_size(FRAME_BYTES_MAX),
             topics_admin: built_in!(TopicsAdminServer::new(topics.directory.clone()), ENVELOPED_BYTES_MAX),
+            subscriptions: built_in!(SubscriptionsServer::new(subscriptions), ENVELOPED_BYTES_MAX),
+            indexes: built_in!(IndexesServer::new(indexes), ENVELOPED_BYTES_MAX),
+            data: built_in!(DataServer::new(data), ENVELOPED_BYTES_MAX),
             topics: built_in!(TopicsServer::new(topics), BATCH_BYTES_MAX + ENVELOPE_BYTES_MAX),
             reflection_v1: built_in!(ReflectionV1::new(reflection.clone()), REFLECTION_BYTES_MAX),
             reflection_v1alpha: built_in!(ReflectionV1Alpha::new(reflection), REFLECTION_BYTES_MAX),
@@ -276,6 +287,9 @@ impl MainServices {
             "afdg.admin.v1.Schedules" => self.schedules.clone().call(request),
             "afdg.admin.v1.Backups" => self.backups.clone().call(request),
             "afdg.admin.v1.Topics" => self.topics_admin.clone().call(request),
+            "afdg.admin.v1.Subscriptions" => self.subscriptions.clone().call(request),
+            "afdg.admin.v1.Indexes" => self.indexes.clone().call(request),
+            "afdg.admin.v1.Data" => self.data.clone().call(request),
             "grpc.reflection.v1.ServerReflection" => self.reflection_v1.clone().call(request),
             "grpc.reflection.v1alpha.ServerReflection" => self.reflection_v1alpha.clone().call(request),
             _ => self.call_agent(who, request),

@@ -76,7 +76,8 @@ impl Topics for TopicDirectory {
 }
 
 impl TopicDirectory {
-    async fn try_catch_up(&self, until: Instant) {
+    /// Like [`TopicDirectory::catch_up`], but leaves the routes as they are if the catalog does not answer soon.
+    pub(crate) async fn try_catch_up(&self, until: Instant) {
         let _ = self.catch_up(until.min(Instant::now() + CATALOG_WITHIN)).await;
     }
 

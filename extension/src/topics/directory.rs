@@ -3,6 +3,7 @@
 use crate::{
     access::{Access, Who},
     admin::region_questions::region_deadline,
+    groups::Groups,
 };
 use afdg_catalog_client::CatalogClient;
 use afdg_proto::{
@@ -16,6 +17,7 @@ use afdg_router::Router;
 use afdg_types::{
     Epoch, GridError, NodeId, Reason,
     access::TopicUse,
+    definitions::{DefinitionChange, Definitions},
     topic_options::{OPTIONS_FORMAT_VERSION, TopicOptions, check_options_version},
     topics::{PartitionId, TOPIC_PARTITIONS_MAX, Topic, check_format_version, check_topic_name},
 };
@@ -42,6 +44,11 @@ pub(crate) struct TopicDirectory {
 impl TopicDirectory {
     pub(crate) fn new(catalog: CatalogClient, router: Router, access: Arc<Access>) -> Self {
         Self { catalog, router, access, current_at: Arc::default() }
+    }
+
+    /// Returns the client of the consumer groups.
+    pub(crate) fn groups(&self) -> Groups {
+        Groups::new(self.router.clone(), self.catalog.clone())
     }
 
     /// Returns a topic, even one that was just created through another extension. Does not check access.
@@ -153,6 +160,21 @@ impl TopicDirectory {
         self.access.check_administer(who)?;
         let change = Some(Change::Delete(name));
         self.change(who, ChangeTopicsRequest { actor, reason, request_id, change }, until).await
+    }
+
+    /// Changes subscriptions or indexes, and waits until the leaders of all regions know of it. Does not check access.
+    pub(crate) async fn change_definitions(
+        &self,
+        change: DefinitionChange,
+        actor: String,
+        reason: String,
+        until: Instant,
+    ) -> Result<Definitions, GridError> {
+        let (definitions, epoch) =
+            self.catalog.change_definitions(change, actor, reason, until - Instant::now()).await?;
+        let informed = await_routes(&self.router, epoch, until).await;
+        self.await_leaders(epoch, informed, until).await?;
+        Ok(definitions)
     }
 
     /// Returns the options to pass to the catalog. A catalog of an earlier format version would ignore them.

@@ -1,0 +1,100 @@
+//! Begins and finishes the rebuild of an agent type. The caller deletes the type's agents in between.
+
+use super::{
+    SubscriptionsService,
+    report::{Existing, declared},
+    service::{invalid, read_offsets},
+};
+use afdg_proto::pb::admin::{RebuildSubscriptionsRequest, RebuildSubscriptionsResponse};
+use afdg_router::{PartitionData, Start};
+use afdg_types::{GridError, definitions::DefinitionChange, subscriptions::SubscriptionMode};
+use tokio::time::Instant;
+
+impl SubscriptionsService {
+    pub(super) async fn rebuild(
+        &self,
+        request: RebuildSubscriptionsRequest,
+        until: Instant,
+    ) -> Result<RebuildSubscriptionsResponse, GridError> {
+        let RebuildSubscriptionsRequest { r#type: agent_type, generation, dry_run, actor, reason } = request;
+        let selected = self.select(&agent_type, "", until).await?;
+        let topics = selected.iter().map(|existing| existing.topic.name.clone()).collect();
+        let after = selected.iter().map(|existing| existing.subscription.generation).max().unwrap_or(0);
+        let records = match generation {
+            0 => self.count_records(&agent_type, &selected, until).await?,
+            _ => 0,
+        };
+        if dry_run {
+            return Ok(RebuildSubscriptionsResponse { generation, topics, records });
+        }
+        let change = match generation {
+            0 => DefinitionChange::BeginRebuild { agent_type: agent_type.clone(), after },
+            _ => DefinitionChange::FinishRebuild { agent_type: agent_type.clone(), generation },
+        };
+        let changed = self.directory.change_definitions(change, actor, reason, until).await?;
+        let generations =
+            changed.subscriptions_of(&agent_type).map(|(_, subscription)| subscription.generation);
+        Ok(RebuildSubscriptionsResponse { generation: generations.max().unwrap_or(0), topics, records })
+    }
+
+    /// Returns the number of offsets that a rebuild delivers. Fails if they would not restore the type's data.
+    async fn count_records(
+        &self,
+        agent_type: &str,
+        selected: &[Existing],
+        until: Instant,
+    ) -> Result<u64, GridError> {
+        let declared = declared(&self.router.routes(), agent_type, "");
+        let mut records = 0;
+        for existing in selected {
+            let topic = &existing.topic;
+            if !declared.contains_key(&(agent_type.to_owned(), topic.name.clone())) {
+                return Err(invalid(format!(
+                    "{agent_type} no longer declares its subscription to {}, so these records would not be delivered \
+                     again; deploy a version that declares it, or run `afdg subscription delete`",
+                    topic.name
+                )));
+            }
+            let partitions: Vec<_> = topic.all_partitions().collect();
+            let found = read_offsets(&self.router, topic, &partitions, Start::End, until).await?;
+            check_complete(existing, &found)?;
+            records += found.iter().map(|data| data.records_from(0)).sum::<u64>();
+        }
+        Ok(records)
+    }
+}
+
+/// Fails if a partition has lost its first records.
+fn check_complete(existing: &Existing, partitions: &[PartitionData]) -> Result<(), GridError> {
+    // An interrupted rebuild can only be left by repeating it. Its partitions then stop, and an operator can seek.
+    if existing.subscription.mode == SubscriptionMode::Rebuilding {
+        return Ok(());
+    }
+    match partitions.iter().enumerate().find(|(_, data)| data.first_offset > 0) {
+        None => Ok(()),
+        Some((index, data)) => Err(invalid(format!(
+            "partition {index} of {} has lost its records before offset {}, so a rebuild would lose data; only topics \
+             that keep all records (`--retain forever`) or are only compacted can be delivered again",
+            existing.topic.name, data.first_offset
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::subscriptions::report::tests::subscribed;
+
+    #[test]
+    fn deleted_records_prevent_a_rebuild_but_not_the_repeat_of_an_interrupted_one() {
+        let check = |mode, first_offset| {
+            let second = PartitionData { first_offset, ..PartitionData::default() };
+            check_complete(&subscribed(mode), &[PartitionData::default(), second])
+        };
+        assert_eq!(check(SubscriptionMode::Running, 0), Ok(()));
+        assert_eq!(check(SubscriptionMode::Rebuilding, 1), Ok(()));
+        for mode in [SubscriptionMode::Running, SubscriptionMode::Paused] {
+            assert!(check(mode, 1).unwrap_err().message.starts_with("partition 1 of orders has lost"));
+        }
+    }
+}
