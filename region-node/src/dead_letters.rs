@@ -7,9 +7,12 @@ use crate::{
     region::RegionHandle,
 };
 use afdg_agent::host::original_request;
-use afdg_proto::pb::internal::{
-    DeadLetter, DeadLetterAddress, ListDeadLettersRequest, ListDeadLettersResponse, MadeCall,
-    SettleDeadLettersRequest, SettleDeadLettersResponse,
+use afdg_proto::pb::{
+    admin::RecordPosition,
+    internal::{
+        DeadLetter, DeadLetterAddress, ListDeadLettersRequest, ListDeadLettersResponse, MadeCall,
+        SettleDeadLettersRequest, SettleDeadLettersResponse,
+    },
 };
 use afdg_region_leader::OperatorCommand;
 use afdg_region_machine::{
@@ -21,7 +24,11 @@ use afdg_region_machine::{
     },
 };
 use afdg_runtime::World;
-use afdg_types::{AgentRef, GridError, MessageId, Reason, Rows, RowsError, limits, steps::Resumed};
+use afdg_types::{
+    AgentRef, GridError, MessageId, Origin, Reason, Rows, RowsError, limits,
+    steps::Resumed,
+    subscriptions::{OFFSET_METADATA, PARTITION_METADATA, TOPIC_METADATA},
+};
 use bytes::Bytes;
 use futures::future::join_all;
 use prost::Message;
@@ -104,6 +111,7 @@ fn shown(agent: &AgentRef, number: u64, letter: dead_letters::DeadLetter) -> Dea
         calls,
         more_calls,
         stuck: false,
+        record: record_of(&send.origin),
     }
 }
 
@@ -127,6 +135,17 @@ fn shown_stuck(agent: &AgentRef, turn: RecordedTurn) -> Option<DeadLetter> {
         calls,
         more_calls,
         stuck: true,
+        record: record_of(&turn.origin),
+    })
+}
+
+/// Returns the record that has caused a message, directly or through other messages.
+fn record_of(origin: &Origin) -> Option<RecordPosition> {
+    let metadata = origin.metadata();
+    Some(RecordPosition {
+        topic: metadata.get(TOPIC_METADATA)?.clone(),
+        partition: metadata.get(PARTITION_METADATA)?.parse().ok()?,
+        offset: metadata.get(OFFSET_METADATA)?.parse().ok()?,
     })
 }
 

@@ -7,7 +7,7 @@ use crate::{
         cluster::{time_for, with_versions},
         inspection, redact,
         region_questions::{Position, bounded, listing},
-        search,
+        search, senders,
     },
     caller::Caller,
     grpc::key_field,
@@ -75,8 +75,9 @@ impl Agents for AgentsAdmin {
         let response =
             inspection::inspect(&self.router, &caller.access.page_tokens, agent, request, until).await;
         let mut response = response.map_err(|error| of_call_error(&error, ""))?;
+        self.name_partitions(senders::of_inspection(&mut response));
         if !caller.access.may_observe(&caller.who) {
-            redact::inspection(&mut response, |agent| caller.access.may_see(&caller.who, agent));
+            redact::inspection(&mut response, |name| may_see(&caller, name));
         }
         Ok(Response::new(response))
     }
@@ -91,8 +92,9 @@ impl Agents for AgentsAdmin {
         let mut response = activity::history(&self.router, &agent, until)
             .await
             .map_err(|error| of_call_error(&error, ""))?;
+        self.name_partitions(response.messages.iter_mut().map(|message| &mut message.sender));
         if !caller.access.may_observe(&caller.who) {
-            redact::history(&mut response.messages, |agent| caller.access.may_see(&caller.who, agent));
+            redact::history(&mut response.messages, |name| may_see(&caller, name));
         }
         Ok(Response::new(response))
     }
@@ -103,7 +105,9 @@ impl Agents for AgentsAdmin {
     ) -> Result<Response<GetActivityResponse>, Status> {
         let until = Instant::now() + time_for(request.metadata())?;
         let response = activity::get(&self.router, request.into_inner(), until).await;
-        response.map(Response::new).map_err(|error| of_call_error(&error, ""))
+        let mut response = response.map_err(|error| of_call_error(&error, ""))?;
+        self.name_partitions(response.errors.iter_mut().map(|error| &mut error.sender));
+        Ok(Response::new(response))
     }
 
     async fn search_agents(
@@ -130,7 +134,10 @@ impl Agents for AgentsAdmin {
     ) -> Result<Response<ListBlockedAgentsResponse>, Status> {
         let until = Instant::now() + time_for(request.metadata())?;
         let response = blocked_agents::list(&self.router, request.into_inner(), until).await;
-        response.map(Response::new).map_err(|error| of_call_error(&error, ""))
+        let mut response = response.map_err(|error| of_call_error(&error, ""))?;
+        let turns = response.agents.iter_mut().filter_map(|agent| agent.turn.as_mut());
+        self.name_partitions(turns.map(|turn| &mut turn.sender));
+        Ok(Response::new(response))
     }
 
     async fn cancel_messages(
@@ -253,7 +260,8 @@ impl AgentsAdmin {
             let is_cancelled = |id: &Bytes| cancelled.iter().any(|message| message.message_id == *id);
             found.messages.retain(|message| is_cancelled(&message.message_id));
         }
-        let messages = found.messages.into_iter().map(blocked_agents::queued).collect();
+        let mut messages: Vec<_> = found.messages.into_iter().map(blocked_agents::queued).collect();
+        self.name_partitions(messages.iter_mut().map(|message| &mut message.sender));
         Ok(CancelMessagesResponse { messages, more: found.more })
     }
 
@@ -287,6 +295,18 @@ impl AgentsAdmin {
         let failures: Vec<_> =
             failures.into_iter().map(|(agent, error)| NotDeleted { agent, error }).collect();
         Ok(DeleteAgentsResponse { deleted: (count - failures.len()) as u32, failures })
+    }
+
+    fn name_partitions<'a>(&self, names: impl IntoIterator<Item = &'a mut String>) {
+        senders::name_partitions(&self.router.routes().topics, names);
+    }
+}
+
+/// Returns `true` if the caller may know an agent, or the topic of a partition that has sent a message.
+fn may_see(caller: &Caller, name: &str) -> bool {
+    match senders::topic_of(name) {
+        Some(topic) => caller.access.may_know_topic(&caller.who, topic),
+        None => caller.access.may_see(&caller.who, name),
     }
 }
 

@@ -6,6 +6,7 @@ use crate::{
     admin::{
         cluster::time_for,
         region_questions::{Position, bounded, items_in, listing, slots_of},
+        senders::name_partitions,
     },
 };
 use afdg_catalog_client::CatalogClient;
@@ -45,7 +46,10 @@ impl DeadLetters for DeadLettersAdmin {
     ) -> Result<Response<ListDeadLettersResponse>, Status> {
         let until = Instant::now() + time_for(request.metadata())?;
         let response = self.list(request.into_inner(), until).await;
-        response.map(Response::new).map_err(|error| of_call_error(&error, ""))
+        let mut response = response.map_err(|error| of_call_error(&error, ""))?;
+        let senders = response.letters.iter_mut().map(|letter| &mut letter.sender);
+        name_partitions(&self.router.routes().topics, senders);
+        Ok(Response::new(response))
     }
 
     async fn settle_dead_letters(
@@ -248,6 +252,7 @@ fn shown(letter: internal::DeadLetter) -> DeadLetter {
         calls: calls.collect(),
         more_calls: letter.more_calls,
         stuck: letter.stuck,
+        record: letter.record,
     }
 }
 
