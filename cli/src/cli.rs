@@ -2,7 +2,7 @@
 
 use crate::{
     admin, arguments::Format, bench, call, completion, context, demo, dev, doctor, failure, failure::Usage,
-    migrate, new, output::Output, server, tls, token, topic,
+    migrate, new, output::Output, server, sql, tls, token, topic,
 };
 use afdg_runtime::process;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -38,6 +38,12 @@ enum Command {
     Topic(topic::TopicArgs),
     /// Show, seek or pause the consumer groups of topics
     Group(admin::group::GroupArgs),
+    /// Show, pause, seek or rebuild the subscriptions of agent types
+    Subscription(admin::subscription::SubscriptionArgs),
+    /// Create, list or drop indexes, which find agents by value
+    Index(admin::index::IndexArgs),
+    /// Query agents and topics in SQL, once or continuously
+    Sql(sql::SqlArgs),
     /// Show the grid's health and problems
     Status(admin::status::StatusArgs),
     /// Watch the busiest regions and agents, live
@@ -169,6 +175,9 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Complete(args) => call::complete::run(args, output).await,
         Command::Topic(args) => topic::run(args, output).await,
         Command::Group(args) => admin::group::run(args, output).await,
+        Command::Subscription(args) => admin::subscription::run(args, output).await,
+        Command::Index(args) => admin::index::run(args, output).await,
+        Command::Sql(args) => Box::pin(sql::run(args, output)).await,
         Command::DeadLetter(args) => admin::dead_letter::run(args, output).await,
         Command::StuckTurn(args) => admin::stuck_turn::run(args, output).await,
         Command::Schedule(args) => admin::schedule::run(args, output).await,
@@ -230,6 +239,10 @@ mod tests {
             if (name, value) == ("to", Some("LOCATION")) {
                 continue;
             }
+            // The target of a continuous query.
+            if (name, value) == ("into", Some("TOPIC")) {
+                continue;
+            }
             // Both take the last server that stays. Catalog servers have only ids.
             if name != "above" {
                 let meaning = (flag.get_short(), flag.get_value_names(), flag.get_action().takes_values());
@@ -281,6 +294,17 @@ mod tests {
             "afdg schedule cancel bank.v1.Account/alice rent --reason moved --actor me",
             "afdg schedule cancel --agent bank.v1.Account/alice --dry-run",
             "afdg schedule cancel --all --reason x",
+            "afdg subscription list --type a.B --topic orders -o json",
+            "afdg subscription describe a.B",
+            "afdg subscription pause a.B orders --reason x",
+            "afdg subscription seek a.B --partition 2 --to beginning --dry-run",
+            "afdg subscription rebuild a.B --reason x --yes --no-wait",
+            "afdg subscription delete a.B orders --reason x",
+            "afdg index create a.B order.status",
+            "afdg index drop a.B order.status --reason x",
+            "afdg agent events a.B/c --from 1h --limit 0",
+            "afdg dev --example retail",
+            "afdg server region-node --config c.toml --example retail",
             "afdg status -o json",
             "afdg cluster settings -o json",
             "afdg cluster set ids_kept_s=172800 router_ids_kept_s=default --reason x --actor me",
@@ -341,6 +365,14 @@ mod tests {
             "afdg dev --catalogs 2",
             "afdg dev --listen nope",
             "afdg server catalog",
+            "afdg server catalog --config c.toml --example retail",
+            "afdg dev --example nope",
+            "afdg subscription pause a.B",
+            "afdg subscription seek a.B --reason x",
+            "afdg subscription rebuild a.B --yes",
+            "afdg subscription delete a.B --reason x",
+            "afdg index create a.B",
+            "afdg index drop a.B order.status",
             "afdg attach bank.v1.Account/alice Deposit",
             "afdg attach bank.v1.Account/alice Deposit id --idempotency-key k",
             "afdg attach bank.v1.Account/alice --idempotency-key k",

@@ -1,6 +1,6 @@
 //! `afdg dev`: a development grid with the example agents. Authors' programs run the same code with their agents.
 
-use crate::server::agents;
+use crate::server::agents::ExampleArgs;
 use afdg_runtime::process;
 use clap::Args;
 
@@ -14,6 +14,7 @@ order.v1.Account and order.v1.Inbox. For your own agents, see `afdg new`.
 Examples:
   afdg dev
   afdg dev --data ./grid                                   # keep the data
+  afdg dev --example retail                                # with subscriptions
   afdg dev --listen 127.0.0.1:0 --ready-file ready.json    # for scripts
 
 ctrl-c or SIGTERM stops the grid. Its last line on standard error is then
@@ -21,9 +22,11 @@ ctrl-c or SIGTERM stops the grid. Its last line on standard error is then
 pub struct DevArgs {
     #[command(flatten)]
     grid: afdg_program::dev::DevArgs,
+    #[command(flatten)]
+    agents: ExampleArgs,
 }
 
 pub async fn run(args: DevArgs) -> anyhow::Result<u8> {
-    afdg_program::dev::run(args.grid, agents::examples(), Some(EXAMPLE_CALL)).await?;
+    afdg_program::dev::run(args.grid, args.agents.host(), Some(EXAMPLE_CALL)).await?;
     Ok(process::EXIT_OK)
 }

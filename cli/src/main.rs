@@ -18,6 +18,7 @@ mod new;
 mod output;
 mod random;
 mod server;
+mod sql;
 mod tls;
 mod token;
 mod topic;

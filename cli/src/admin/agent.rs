@@ -1,11 +1,13 @@
 //! `afdg agent`: agents, their data and their activity.
 
 use super::{
-    activity, bulk_command, check_names, export,
+    activity, bulk_command, check_names,
+    deletion::Selection,
+    events, export,
     gaps::{Gaps, tell_more},
     grouped, history, inspect,
     pause::{self, AgentScope, PauseArgs, ResumeArgs},
-    response_of, response_of_read, schedule, search,
+    response_of, response_of_read, search,
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs, duration},
@@ -15,7 +17,7 @@ use crate::{
 };
 use afdg_proto::pb::admin::{
     CancelMessagesRequest, DeleteAgentsRequest, ListAgentsRequest, ListAgentsResponse,
-    ListBlockedAgentsRequest, ListBlockedAgentsResponse, ScheduleFilter,
+    ListBlockedAgentsRequest, ListBlockedAgentsResponse,
 };
 use afdg_runtime::process;
 use afdg_types::{
@@ -25,9 +27,6 @@ use afdg_types::{
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 use std::{collections::BTreeSet, time::Duration};
-
-/// Agents per request: few enough that the request ends before its deadline.
-const DELETED_AT_ONCE: u32 = 100;
 
 #[derive(Args, Debug)]
 pub struct AgentArgs {
@@ -48,7 +47,7 @@ enum AgentCommand {
 OP is one of = != < <= > >=. VALUE is a number, true, false, null or a text, in double quotes if it has spaces. \
 Of a list, the last item is compared. Agents without the field never match. 'afdg agent inspect' shows entities and fields.
 
---where and --largest read all agents. If a region does not respond, the agents of the others are listed, and the exit code is 1.
+--where and --largest read all agents, unless an index answers a condition; see 'afdg index'. If a region does not respond, the agents of the others are listed, and the exit code is 1.
 
 With -o json, prints one JSON string per line; with --where or --largest, one object with the agent's values or size.")]
     List {
@@ -70,6 +69,8 @@ With -o json, prints one JSON string per line; with --where or --largest, one ob
     Describe(inspect::InspectArgs),
     /// Show an agent's last messages with their results
     History(history::HistoryArgs),
+    /// Show the events of an event-sourced agent, oldest first
+    Events(events::EventsArgs),
     /// List agents that wait for calls to other agents, longest wait first
     #[command(after_help = "Examples:
   afdg agent blocked
@@ -173,6 +174,7 @@ pub async fn run(args: AgentArgs, output: &mut Output) -> anyhow::Result<u8> {
         AgentCommand::Export(args) => return export::export(args).await,
         AgentCommand::Import(args) => return export::import(args, output).await,
         AgentCommand::History(args) => return history::history(args, output).await,
+        AgentCommand::Events(args) => return events::run(args, output).await,
         AgentCommand::List { agent_type, search, limit, endpoint, output: OutputArgs { output: format } } => {
             let client = Client::connect(&endpoint).await?;
             if search.is_given() {
@@ -297,28 +299,6 @@ async fn cancel(
     Ok(())
 }
 
-/// Returns the agents of a type that have schedules. They may have no data.
-async fn agents_with_schedules(client: &Client, agent_type: &str) -> anyhow::Result<BTreeSet<String>> {
-    let filter = ScheduleFilter { r#type: agent_type.to_owned(), ..ScheduleFilter::default() };
-    let schedules = schedule::fetch(client, filter, usize::MAX).await?;
-    Ok(schedules.into_iter().map(|schedule| schedule.agent).collect())
-}
-
-/// Counts the agents of a type that have data and are not among the `known` ones.
-async fn count_others(client: &Client, agent_type: &str, known: &BTreeSet<String>) -> anyhow::Result<usize> {
-    let (mut count, mut page_token) = (0, String::new());
-    loop {
-        let request =
-            ListAgentsRequest { r#type: agent_type.to_owned(), page_token, page_size: LIST_AGENTS_MAX };
-        let page = response_of_read(client.agents().list_agents(request).await, client, "list agents")?;
-        count += page.agents.iter().filter(|agent| !known.contains(*agent)).count();
-        page_token = page.next_page_token;
-        if page_token.is_empty() {
-            return Ok(count);
-        }
-    }
-}
-
 async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<u8> {
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
@@ -326,40 +306,14 @@ async fn delete(args: DeleteArgs, output: &mut Output) -> anyhow::Result<u8> {
         agent.parse::<AgentRef>().map_err(|error| Usage(format!("{error}")))?;
     }
     let client = Client::connect(&args.endpoint).await?;
-    // Agents with schedules may have no data, so the list of agents lacks them.
-    let with_schedules = match &args.agent_type {
-        Some(agent_type) => agents_with_schedules(&client, agent_type).await?,
-        None => BTreeSet::new(),
+    let mut selection = match &args.agent_type {
+        Some(agent_type) => Selection::of_type(&client, agent_type).await?,
+        None => Selection::named(args.agents),
     };
-    let named: Vec<_> = args.agents.iter().chain(&with_schedules).cloned().collect();
-    let listed = match &args.agent_type {
-        Some(agent_type) if !dry_run => count_others(&client, agent_type, &with_schedules).await?,
-        _ => 0,
-    };
-    let command = Some(bulk_command(named.len() + listed));
-    let mut named = named.chunks(DELETED_AT_ONCE as usize);
+    let command = if dry_run { None } else { Some(bulk_command(selection.count(&client).await?)) };
     let filter = args.agent_type.as_ref().map(|agent_type| format!("type {agent_type}")).unwrap_or_default();
     let (mut deleted, mut failures) = (0, Vec::new());
-    // The token of the next page, or `None` if there is no other.
-    let mut page_token = args.agent_type.is_some().then(String::new);
-    loop {
-        let agents = match (named.next(), page_token.take()) {
-            (Some(agents), next) => {
-                page_token = next;
-                agents.to_vec()
-            }
-            (None, Some(page_token_now)) => {
-                let r#type = args.agent_type.clone().unwrap_or_default();
-                let request =
-                    ListAgentsRequest { r#type, page_token: page_token_now, page_size: DELETED_AT_ONCE };
-                let page = client.agents().list_agents(request).await;
-                let mut page = response_of_read(page, &client, "list agents")?;
-                page.agents.retain(|agent| !with_schedules.contains(agent));
-                page_token = Some(page.next_page_token).filter(|token| !token.is_empty());
-                page.agents
-            }
-            (None, None) => break,
-        };
+    while let Some(agents) = selection.next_batch(&client).await? {
         if dry_run {
             agents.iter().try_for_each(|agent| match args.output.output {
                 Format::Json => output.json_line(&json!({"agent": agent})),

@@ -1,6 +1,8 @@
 //! `afdg dead-letter`: dead letters. [`super::stuck_turn`] uses the same requests and tables.
 
-use super::{bulk_command, check_names, gaps::Gaps, grouped, response_of, response_of_read, utc};
+use super::{
+    bulk_command, check_names, failed_record, gaps::Gaps, grouped, response_of, response_of_read, utc,
+};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     call::{Types, fetch_types},
@@ -220,7 +222,7 @@ pub async fn run(args: DeadLetterArgs, output: &mut Output) -> anyhow::Result<u8
 
 /// Passes the matching dead letters or stuck turns to `take`, page by page, until `take` returns `false`. Returns the regions
 /// that did not respond.
-async fn each_page(
+pub async fn each_page(
     client: &Client,
     kind: Kind,
     filter: &DeadLetterFilter,
@@ -285,17 +287,26 @@ fn print(letters: &[DeadLetter], kind: Kind, format: Format, output: &mut Output
         return Ok(());
     }
     let count = if kind == Kind::StuckTurn { "#CALLS" } else { "#ATTEMPTS" };
-    let mut table = Table::new(&["NAME", "TO?", "METHOD", count, "REASON", "ERROR"]);
+    let has_records = letters.iter().any(|letter| letter.record.is_some());
+    let columns = [Some("NAME"), has_records.then_some("RECORD"), Some("TO?"), Some("METHOD"), Some(count)];
+    let mut table = Table::new(&Vec::from_iter(columns.into_iter().flatten().chain(["REASON", "ERROR"])));
     for letter in letters {
         let count = if kind == Kind::StuckTurn { letter.calls.len() as u32 } else { letter.attempts };
-        table.row([
+        let mut row = vec![
             letter.name.clone(),
             letter.agent.clone(),
-            letter.method.clone(),
+            failed_record::method_shown(letter).to_owned(),
             count.to_string(),
             letter.reason.clone(),
             shortened(&letter.error),
-        ]);
+        ];
+        if has_records {
+            row.insert(
+                1,
+                letter.record.as_ref().map_or_else(|| "-".to_owned(), failed_record::position_shown),
+            );
+        }
+        table.row(row);
     }
     output.table(&table)?;
     Ok(())
@@ -316,12 +327,14 @@ fn as_json(letter: &DeadLetter) -> Value {
         json!({"agent": call.callee, "method": call.method, "message_id": call.message_id, "end": call.end})
     });
     let calls: Vec<_> = calls.collect();
+    let record = letter.record.as_ref().map(failed_record::position_as_json);
     if letter.stuck {
         return json!({
             "name": letter.name, "agent": letter.agent, "method": letter.method,
             "caller": (!letter.sender.is_empty()).then_some(&letter.sender),
             "message_id": letter.message_id, "started_ms": letter.sent_ms, "stuck_ms": letter.died_ms,
             "reason": letter.reason, "error": letter.error, "calls": calls, "more_calls": letter.more_calls,
+            "record": record,
         });
     }
     json!({
@@ -329,7 +342,7 @@ fn as_json(letter: &DeadLetter) -> Value {
         "sender": (!letter.sender.is_empty()).then_some(&letter.sender),
         "message_id": letter.message_id, "attempts": letter.attempts, "sent_ms": letter.sent_ms,
         "died_ms": letter.died_ms, "reason": letter.reason, "error": letter.error,
-        "undelivered": letter.undelivered, "calls": calls, "more_calls": letter.more_calls,
+        "undelivered": letter.undelivered, "calls": calls, "more_calls": letter.more_calls, "record": record,
     })
 }
 
@@ -356,17 +369,24 @@ pub async fn show(
         ));
     };
     let request = request_shown(&fetch_types(client).await?, &letter);
+    let undecodable = failed_record::undecodable(&letter);
     match format {
         Format::Json => {
             let mut shown = as_json(&letter);
-            shown["request"] = request.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+            let request = request.and_then(|text| serde_json::from_str::<Value>(&text).ok());
+            shown["request"] =
+                undecodable.as_ref().map(failed_record::as_json).or(request).unwrap_or_default();
             output.json(&shown)?;
         }
         Format::Table => {
             let mut fields = Table::fields();
-            fields.field("name", &letter.name).field("to", &letter.agent).field("method", &letter.method);
+            fields.field("name", &letter.name).field("to", &letter.agent);
+            fields.field("method", failed_record::method_shown(&letter));
             let sender = if letter.sender.is_empty() { "a client" } else { &letter.sender };
             fields.field("from", sender).field("message id", &letter.message_id);
+            if let Some(position) = &letter.record {
+                fields.field("record", failed_record::position_shown(position));
+            }
             if letter.stuck {
                 fields.field("started", utc(letter.sent_ms)).field("stuck since", utc(letter.died_ms));
             } else {
@@ -375,6 +395,11 @@ pub async fn show(
                 fields.field("attempts", format!("{} {side}", letter.attempts));
             }
             fields.field("reason", &letter.reason).field("error", &letter.error);
+            if let Some(record) = &undecodable {
+                failed_record::add_fields(record, &mut fields);
+                output.table(&fields)?;
+                return Ok(process::EXIT_OK);
+            }
             output.table(&fields)?;
             show_calls(&letter, output)?;
             let bytes = letter.request.len() as u64;
@@ -454,26 +479,32 @@ pub async fn settle(args: SettleArgs, kind: Kind, action: Action, output: &mut O
         tell(format_args!("{} would be {verb}", grouped(letters.len() as u64)));
         return Ok(process::EXIT_OK);
     }
-    let (mut settled, command) = (0, Some(bulk_command(letters.len())));
-    for part in letters.chunks(SETTLED_AT_ONCE) {
-        let names = part.iter().map(|letter| letter.name.clone()).collect();
-        let request = SettleDeadLettersRequest {
-            names,
-            action: action.into(),
-            actor: actor.clone(),
-            reason: reason.clone(),
-            filter: args.names.is_empty().then(|| filter.clone()),
-            command,
-        };
-        let done = client.dead_letters().settle_dead_letters(request).await;
-        let done = done.map_err(|status| CallFailure::of_change(&status));
-        settled += response_of(done, &client, format_args!("change {}s", kind.noun()))?.settled;
-    }
+    let names = letters.into_iter().map(|letter| letter.name).collect();
+    let (action, filter) = (action.into(), args.names.is_empty().then_some(filter));
+    let request = SettleDeadLettersRequest { names, action, actor, reason, filter, command: None };
+    let settled = settle_all(&client, kind, request).await?;
     match args.output.output {
         Format::Json => output.json(&json!({ field: settled }))?,
         Format::Table => output.line(format_args!("{} {verb}", grouped(u64::from(settled))))?,
     }
     Ok(process::EXIT_OK)
+}
+
+/// Sends a request with any number of names in parts, as one command. Returns the number that were settled.
+pub async fn settle_all(
+    client: &Client,
+    kind: Kind,
+    mut request: SettleDeadLettersRequest,
+) -> anyhow::Result<u32> {
+    let names = std::mem::take(&mut request.names);
+    let (mut settled, command) = (0, Some(bulk_command(names.len())));
+    for part in names.chunks(SETTLED_AT_ONCE) {
+        let request = SettleDeadLettersRequest { names: part.to_vec(), command, ..request.clone() };
+        let done = client.dead_letters().settle_dead_letters(request).await;
+        let done = done.map_err(|status| CallFailure::of_change(&status));
+        settled += response_of(done, client, format_args!("change {}s", kind.noun()))?.settled;
+    }
+    Ok(settled)
 }
 
 /// Names per request. The maximum, since each request adds a record to the audit log.

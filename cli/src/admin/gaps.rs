@@ -1,12 +1,13 @@
 //! Results that are incomplete or missing, because of a limit, or because servers are silent or too old.
 
-use super::{grouped, ids, response_of_read};
+use super::{grouped, ids, response_of, response_of_read};
 use crate::{
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, Purpose},
     failure::tell,
 };
 use afdg_proto::pb::admin::GetActivityResponse;
 use afdg_runtime::process;
+use afdg_types::Reason;
 use anyhow::bail;
 use tonic::{Code, Response, Status};
 
@@ -94,4 +95,24 @@ pub fn response_of_new<T>(
         bail!("can't {action} at {}: the grid's servers need a newer version of AFDG", client.endpoint());
     }
     response_of_read(result, client, action)
+}
+
+/// Like [`response_of_new`], for a service that older extensions don't know. They take its name for that of an agent type.
+pub fn response_of_new_service<T>(
+    result: Result<Response<T>, Status>,
+    purpose: Purpose,
+    client: &Client,
+    action: &str,
+) -> anyhow::Result<T> {
+    let result = result.map_err(|status| match purpose {
+        Purpose::Read => CallFailure::of_read(&status),
+        Purpose::Message | Purpose::Change => CallFailure::of_change(&status),
+    });
+    if let Err(failure) = &result
+        && failure.reason == Reason::UnknownType.as_str()
+        && failure.message.contains("afdg.admin.v1.")
+    {
+        bail!("can't {action} at {}: the grid's servers need a newer version of AFDG", client.endpoint());
+    }
+    response_of(result, client, action)
 }

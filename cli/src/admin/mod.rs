@@ -1,5 +1,5 @@
 //! Commands for operators: `status`, `cluster`, `catalog`, `node`, `region`, `type`, `agent`, `dead-letter`,
-//! `stuck-turn`, `schedule`, `group`, `rule`, `audit`, `backup`, `restore`, `top`, `errors`.
+//! `stuck-turn`, `schedule`, `group`, `subscription`, `index`, `rule`, `audit`, `backup`, `restore`, `top`, `errors`.
 
 mod activity;
 pub mod agent;
@@ -9,10 +9,14 @@ pub mod backup;
 pub mod catalog;
 pub mod cluster;
 pub mod dead_letter;
+mod deletion;
+mod events;
 mod export;
+mod failed_record;
 mod gaps;
 pub mod group;
 pub mod history;
+pub mod index;
 mod inspect;
 mod members;
 pub mod node;
@@ -29,8 +33,10 @@ mod settings;
 pub mod shifts;
 pub mod status;
 pub mod stuck_turn;
+pub mod subscription;
 pub mod top;
 mod type_check;
+mod waiting;
 pub mod zones;
 
 use crate::{
@@ -38,7 +44,7 @@ use crate::{
     client::{CallFailure, Client},
 };
 use afdg_proto::pb::admin::BulkCommand;
-use afdg_types::AgentRef;
+use afdg_types::{AgentRef, subscriptions::RECORD_METHOD};
 use anyhow::Context;
 use jiff::civil::date;
 use std::{fmt, time::Duration};
@@ -72,12 +78,22 @@ async fn check_names(client: &Client, agent: &str, agent_type: &str, method: &st
         Ok(agent) if agent_type.is_empty() => agent.agent_type().to_owned(),
         _ => agent_type.to_owned(),
     };
+    // Every type has this method.
+    let method = if method == RECORD_METHOD { "" } else { method };
     match (&*agent_type, method) {
         ("", "") => Ok(()),
         ("", method) => fetch_types(client).await?.have_method(method),
         (agent_type, "") => fetch_types(client).await?.named(agent_type).map(drop),
         (agent_type, method) => fetch_types(client).await?.method(agent_type, method).map(drop),
     }
+}
+
+/// Asks the user to type `what`, and returns `true` if the answer is `expected`.
+fn is_confirmed(what: &str, expected: &str) -> std::io::Result<bool> {
+    eprint!("Type {what} to continue: ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim() == expected)
 }
 
 /// Returns the mark for all requests of a command that changes `total` things, so that they share one audit record.

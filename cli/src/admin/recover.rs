@@ -195,8 +195,5 @@ fn is_confirmed(plans: &[Plan]) -> anyhow::Result<bool> {
         [plan] => ("the region's id", plan.request.region),
         _ => ("the number of regions", plans.len() as u64),
     };
-    eprint!("Type {what} to continue: ");
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(answer.trim() == expected.to_string())
+    Ok(super::is_confirmed(what, &expected.to_string())?)
 }

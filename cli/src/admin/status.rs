@@ -1,13 +1,15 @@
 //! `afdg status`: the grid's health.
 
-use super::{bytes, catalog, dead_letter::Kind, grouped, pause, response_of_read, shifts};
+use super::{bytes, catalog, dead_letter::Kind, grouped, pause, response_of_read, shifts, subscription};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::Client,
     output::{Output, Table, Tone},
 };
 use afdg_proto::{
-    pb::admin::{AppliedRoutes, GetStatusRequest, GetStatusResponse, ListDeadLettersRequest},
+    pb::admin::{
+        AppliedRoutes, GetStatusRequest, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest,
+    },
     status::to_call_error,
 };
 use afdg_runtime::process;
@@ -33,8 +35,11 @@ pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     let client = Client::connect(&args.endpoint).await?;
     let status = fetch(&client).await?;
     let mut wrong = troubles(&status);
-    let (dead_letters, stuck_turns) =
-        tokio::join!(count(&client, Kind::DeadLetter), count(&client, Kind::StuckTurn));
+    let (dead_letters, stuck_turns, stopped) = tokio::join!(
+        count(&client, Kind::DeadLetter),
+        count(&client, Kind::StuckTurn),
+        Box::pin(trouble_of_subscriptions(&client))
+    );
     // The catalog does not know all reasons for which a leader refuses requests.
     if let Err(CallError::Grid(error)) = &stuck_turns
         && error.reason == Reason::NotReady
@@ -44,6 +49,7 @@ pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     }
     let (dead_letters, stuck_turns) = (dead_letters.ok(), stuck_turns.ok());
     wrong.extend(stuck_turns.and_then(trouble_of_stuck));
+    wrong.extend(stopped);
     let waiting = Waiting { dead_letters, stuck_turns };
     match args.output.output {
         Format::Json => output.json(&as_json(&status, &wrong, waiting))?,
@@ -112,6 +118,15 @@ fn trouble_of_stuck(count: usize) -> Option<String> {
     (count > 0).then(|| {
         format!("stuck turns: {}; they block their agents, see 'afdg stuck-turn list'", counted(count))
     })
+}
+
+/// Returns `None` if no subscription is stopped, or if that can't be determined in time.
+async fn trouble_of_subscriptions(client: &Client) -> Option<String> {
+    let mut request = tonic::Request::new(ListSubscriptionsRequest::default());
+    request.set_timeout(DEAD_LETTERS_TIME_MAX);
+    let subscriptions = subscription::fetch(client, request).await.ok()?;
+    let stopped = subscriptions.iter().filter(|subscription| subscription.state == "stopped").count();
+    (stopped > 0).then(|| format!("stopped subscriptions: {stopped}; see 'afdg subscription list'"))
 }
 
 /// Returns descriptions of the grid's problems.

@@ -133,8 +133,9 @@ impl CallFailure {
             Reason::KeyMissing,
             Reason::UnknownTopic,
         ];
-        let is_unknown_group = self.metadata.get("resource_type").is_some_and(|kind| kind == "group");
-        !self.by_agent && (is_unknown_group || malformed.iter().any(|reason| reason.as_str() == self.reason))
+        let is_unknown_name =
+            self.metadata.get("resource_type").is_some_and(|kind| kind == "group" || kind == "index");
+        !self.by_agent && (is_unknown_name || malformed.iter().any(|reason| reason.as_str() == self.reason))
     }
 
     fn letter_name(&self) -> Option<&str> {

@@ -16,8 +16,8 @@ use afdg_client::internal::{CONNECT_TIMEOUT, InvalidSetting, ShowToken, transpor
 use afdg_proto::pb::{
     admin::{
         agents_client::AgentsClient, cluster_client::ClusterClient, dead_letters_client::DeadLettersClient,
-        groups_client::GroupsClient, schedules_client::SchedulesClient,
-        topics_client::TopicsClient as TopicsAdminClient,
+        groups_client::GroupsClient, indexes_client::IndexesClient, schedules_client::SchedulesClient,
+        subscriptions_client::SubscriptionsClient, topics_client::TopicsClient as TopicsAdminClient,
     },
     v1::{grid_client::GridClient, topics_client::TopicsClient},
 };
@@ -89,6 +89,14 @@ impl Client {
 
     pub fn groups(&self) -> GroupsClient<Identified> {
         GroupsClient::new(self.identified())
+    }
+
+    pub fn subscriptions(&self) -> SubscriptionsClient<Identified> {
+        SubscriptionsClient::new(self.identified())
+    }
+
+    pub fn indexes(&self) -> IndexesClient<Identified> {
+        IndexesClient::new(self.identified())
     }
 
     pub fn schedules(&self) -> SchedulesClient<Identified> {

@@ -1,6 +1,7 @@
 //! Output of commands: lines, tables and JSON on standard output.
 //!
-//! Control characters are escaped in all output, because much of it comes from clients and agents.
+//! Control characters are escaped in all output, because much of it comes from clients and agents. Only
+//! [`Output::data`] leaves them in files and pipes.
 //!
 //! If the reader closes the pipe, as in `afdg agent list | head`, further output is discarded without an
 //! error. Commands with much output check [`Output::is_closed`] and stop.
@@ -14,21 +15,26 @@ pub use terminal::{Terminal, Tone};
 pub use text::{PlainWriter, plain, plain_lines, prose};
 
 use serde::Serialize;
-use std::{fmt, io};
+use std::{
+    fmt,
+    io::{self, IsTerminal},
+};
 
 pub struct Output {
     out: Box<dyn io::Write + Send>,
     closed: bool,
     terminal: Terminal,
+    is_terminal: bool,
 }
 
 impl Output {
     pub fn stdout() -> Self {
-        Self { terminal: Terminal::of(io::stdout()), ..Self::to(Box::new(io::stdout())) }
+        let is_terminal = io::stdout().is_terminal();
+        Self { terminal: Terminal::of(io::stdout()), is_terminal, ..Self::to(Box::new(io::stdout())) }
     }
 
     pub fn to(out: Box<dyn io::Write + Send>) -> Self {
-        Self { out, closed: false, terminal: Terminal::default() }
+        Self { out, closed: false, terminal: Terminal::default(), is_terminal: false }
     }
 
     /// Returns `true` if the reader has closed the pipe, so that further output is discarded.
@@ -38,6 +44,11 @@ impl Output {
 
     pub fn line(&mut self, text: impl fmt::Display) -> io::Result<()> {
         self.write(format!("{}\n", plain_lines(&text.to_string())))
+    }
+
+    /// Prints text unchanged, unless the output is a terminal. For formats such as CSV, which have no escapes.
+    pub fn data(&mut self, text: &str) -> io::Result<()> {
+        self.write(if self.is_terminal { plain_lines(text).into_owned() } else { text.to_owned() })
     }
 
     /// Prints sentences, wrapped to the terminal's width.

@@ -20,9 +20,9 @@ const INDENT: &str = "    ";
 /// Text in a narrower column would be hard to read.
 const WRAPPED_WIDTH_MIN: usize = 20;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Column {
-    name: &'static str,
+    name: String,
     is_number: bool,
     is_optional: bool,
 }
@@ -44,11 +44,18 @@ impl Table {
     /// it optional: narrow terminals omit such columns, starting from the right.
     pub fn new(columns: &[&'static str]) -> Self {
         let column = |name: &&'static str| Column {
-            name: name.trim_matches(['#', '?']),
+            name: name.trim_matches(['#', '?']).to_owned(),
             is_number: name.starts_with('#'),
             is_optional: name.ends_with('?'),
         };
         Self { columns: columns.iter().map(column).collect(), rows: Vec::new() }
+    }
+
+    /// Creates a table whose columns users have named. Each name comes with `true` if the column has numbers.
+    pub fn with_columns(columns: impl IntoIterator<Item = (String, bool)>) -> Self {
+        let column =
+            |(name, is_number): (String, bool)| Column { name: plain(&name), is_number, is_optional: false };
+        Self { columns: columns.into_iter().map(column).collect(), rows: Vec::new() }
     }
 
     /// Creates a table with one named field per row and no header.
@@ -92,7 +99,7 @@ impl Table {
         while total(&layout) > width
             && let Some(last) = layout.iter().rposition(|(index, _)| self.columns[*index].is_optional)
         {
-            omitted.insert(0, self.columns[layout.remove(last).0].name);
+            omitted.insert(0, self.columns[layout.remove(last).0].name.as_str());
         }
         let mut below = None;
         let mut fitted = self.narrowed(layout.clone(), width);
@@ -103,7 +110,7 @@ impl Table {
         if total(&fitted) > width && self.has_header() {
             return self.blocks(terminal);
         }
-        let header = self.columns.iter().map(|column| (column.name.to_owned(), Tone::Heading)).collect();
+        let header = self.columns.iter().map(|column| (column.name.clone(), Tone::Heading)).collect();
         let mut lines = Vec::new();
         for row in self.has_header().then_some(&header).into_iter().chain(&self.rows) {
             lines.extend(self.lines(row, &fitted, terminal));
@@ -124,7 +131,7 @@ impl Table {
     }
 
     fn texts(&self, column: usize) -> impl Iterator<Item = &str> {
-        self.rows.iter().map(move |row| row[column].0.as_str()).chain([self.columns[column].name])
+        self.rows.iter().map(move |row| row[column].0.as_str()).chain([self.columns[column].name.as_str()])
     }
 
     /// Narrows the widest columns of text until the layout fits, or none can be narrower.
@@ -159,8 +166,7 @@ impl Table {
     fn blocks(&self, terminal: Terminal) -> String {
         let block = |row: &Vec<Cell>| {
             let named = self.columns.iter().zip(row).filter(|(_, (text, _))| !text.is_empty());
-            let rows =
-                named.map(|(column, cell)| vec![(column.name.to_owned(), Tone::Heading), cell.clone()]);
+            let rows = named.map(|(column, cell)| vec![(column.name.clone(), Tone::Heading), cell.clone()]);
             Self { rows: rows.collect(), ..Self::fields() }.render(terminal)
         };
         self.rows.iter().map(block).collect::<Vec<_>>().join("\n")
@@ -238,6 +244,13 @@ mod tests {
                 "{width}:\n{text}"
             );
         }
+    }
+
+    #[test]
+    fn names_from_users_are_only_text() {
+        let mut table = Table::with_columns([("#a?\n".to_owned(), false), ("sum".to_owned(), true)]);
+        table.row(["x", "1"]);
+        assert_eq!(table.to_string(), "#a?\\n  sum\nx        1\n");
     }
 
     #[test]

@@ -1,18 +1,44 @@
 //! The example agents, which the program's region nodes host.
 
 use afdg_agent::{NativeHost, host::AgentHost};
+use clap::{Args, ValueEnum};
 use std::sync::Arc;
 
-/// Returns a host of all example agents.
+/// Selects the agents of a region node.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct ExampleArgs {
+    /// Also host the agents of this example, and create its topics and indexes
+    #[arg(long, value_enum)]
+    example: Option<Example>,
+}
+
+/// The examples that are not hosted by default, because every grid would get their topics.
+#[derive(ValueEnum, Clone, Copy, Debug)]
+enum Example {
+    /// A shop with events, subscriptions and indexes
+    Retail,
+}
+
+impl ExampleArgs {
+    pub fn host(self) -> Arc<dyn AgentHost> {
+        let added = match self.example {
+            Some(Example::Retail) => afdg_example_retail::types(),
+            None => Vec::new(),
+        };
+        let host = NativeHost::new()
+            .with(afdg_example_counter::counter())
+            .with(afdg_example_counter::fanout())
+            .with(afdg_example_bank::account())
+            .with(afdg_example_shop::customer())
+            .with(afdg_example_order::order())
+            .with(afdg_example_order::product())
+            .with(afdg_example_order::account())
+            .with(afdg_example_order::inbox());
+        Arc::new(added.into_iter().fold(host, NativeHost::with))
+    }
+}
+
+/// Returns a host of the default example agents.
 pub fn examples() -> Arc<dyn AgentHost> {
-    let host = NativeHost::new()
-        .with(afdg_example_counter::counter())
-        .with(afdg_example_counter::fanout())
-        .with(afdg_example_bank::account())
-        .with(afdg_example_shop::customer())
-        .with(afdg_example_order::order())
-        .with(afdg_example_order::product())
-        .with(afdg_example_order::account())
-        .with(afdg_example_order::inbox());
-    Arc::new(host)
+    ExampleArgs::default().host()
 }

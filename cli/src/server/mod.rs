@@ -14,6 +14,7 @@ use afdg_process::{ProcessSettings, Settings, SettingsError, Shown, read_file};
 use afdg_program::dev::stdin_closed;
 use afdg_region_node::process as region_node;
 use afdg_runtime::process::EXIT_OK;
+use agents::ExampleArgs;
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::{Path, PathBuf};
 
@@ -32,7 +33,7 @@ pub struct ServerArgs {
 
 impl ServerArgs {
     pub fn hosts_agents(&self) -> bool {
-        matches!(self.role, RoleCommand::RegionNode(_))
+        matches!(self.role, RoleCommand::RegionNode { .. })
     }
 }
 
@@ -41,7 +42,12 @@ enum RoleCommand {
     /// Run a catalog server; a grid has 1, 3 or 5
     Catalog(ServeArgs),
     /// Run a region node with the example agents
-    RegionNode(ServeArgs),
+    RegionNode {
+        #[command(flatten)]
+        args: ServeArgs,
+        #[command(flatten)]
+        agents: ExampleArgs,
+    },
     /// Run an extension, the gateway for clients
     Extension(ServeArgs),
 }
@@ -75,17 +81,17 @@ enum Configuration {
 }
 
 pub async fn run(args: ServerArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (role, args) = match args.role {
-        RoleCommand::Catalog(args) => (Role::Catalog, args),
-        RoleCommand::RegionNode(args) => (Role::RegionNode, args),
-        RoleCommand::Extension(args) => (Role::Extension, args),
+    let (role, args, agents) = match args.role {
+        RoleCommand::Catalog(args) => (Role::Catalog, args, ExampleArgs::default()),
+        RoleCommand::RegionNode { args, agents } => (Role::RegionNode, args, agents),
+        RoleCommand::Extension(args) => (Role::Extension, args, ExampleArgs::default()),
     };
     if args.print_config {
         return show::print(role, &args.config, crate::arguments::Format::Table, output);
     }
     let (configuration, process, _) = load(role, &args.config)?;
     tokio::select! {
-        served = run::serve(configuration, process) => served?,
+        served = run::serve(configuration, process, agents) => served?,
         () = stdin_closed(), if args.until_stdin_closes => {}
     }
     Ok(EXIT_OK)

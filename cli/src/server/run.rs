@@ -1,6 +1,6 @@
 //! The life of a server process: start, run until a signal or a failure, drain.
 
-use super::{Configuration, agents, health::Health};
+use super::{Configuration, agents::ExampleArgs, health::Health};
 use afdg_catalog::{CatalogConfig, CatalogServer, HostError};
 use afdg_extension::{ExtensionConfig, ExtensionServer};
 use afdg_process::{End, ProcessError, ProcessSettings, SettingsError, TraceExport};
@@ -10,12 +10,13 @@ use afdg_types::Role;
 pub(super) async fn serve(
     configuration: Configuration,
     process: ProcessSettings,
+    agents: ExampleArgs,
 ) -> Result<(), ProcessError> {
     process.start_log()?;
     match configuration {
         Configuration::Catalog(config) => catalog(config, &process).await,
         Configuration::RegionNode(config) => {
-            afdg_region_node::process::serve(config, &process, agents::examples()).await
+            afdg_region_node::process::serve(config, &process, agents.host()).await
         }
         Configuration::Extension(config) => extension(config, &process).await,
     }

@@ -151,6 +151,15 @@ fn an_argument_that_cannot_be_is_told_with_what_can() {
         (&["dead-letter", "drop", "--all", "--reason", " "], &["--reason is empty"]),
         (&["dead-letter", "drop", "--all", "--reason", "HANDLER_PANICKED"], &["use --error"]),
         (&["dead-letter", "drop", "--all", "--dry-run", "--reason", "OVERLOADED"], &["use --error"]),
+        (&["subscription", "rebuild", "T", "--yes"], &["--reason <TEXT>"]),
+        (&["subscription", "pause", "T", "--reason", " "], &["--reason is empty"]),
+        (
+            &["subscription", "seek", "T", "--to", "soon", "--dry-run"],
+            &["give 'beginning', 'end', an offset"],
+        ),
+        (&["index", "drop", "T", "order.status"], &["--reason <TEXT>"]),
+        (&["agent", "events", "T/a", "--from", "soon"], &["give 'beginning', 'end', an offset"]),
+        (&["dev", "--example", "bank"], &["possible values: retail"]),
         (&["schedule", "cancel"], &["--reason <TEXT>", "<TYPE/KEY|--agent <AGENT>|--type <TYPE>|", "--all>"]),
         (
             &["type", "limit", "T", "turn_ms_max=1e3", "--reason", "x"],

@@ -11,7 +11,14 @@ from compatibility.grid import REASON, TIMEOUT, Grid, json_values
 from compatibility.programs import execute
 
 # Commands with `-o json` that are not run here, each with the reason. Any other such command fails the check.
-NOT_RUN: dict[str, str] = {}
+NOT_RUN: dict[str, str] = {
+    "afdg agent events": "no agent of the tests is event-sourced",
+    **{
+        f"afdg subscription {verb}": "no agent type of the tests subscribes"
+        for verb in ["list", "describe", "pause", "resume", "seek", "rebuild", "delete"]
+    },
+    "afdg sql": "the query decides the fields",
+}
 KINDS = {dict: "object", list: "array", str: "string", bool: "boolean", int: "number", float: "number"}
 
 Condition = Callable[[Any], object]
@@ -94,7 +101,7 @@ def of_filled_grid(c: Collector, label: str) -> None:
     """Runs all other commands, on a grid to which `contents.write` has written `label`."""
     for step in [messages, agents, failures, topics, groups]:
         step(c, label)
-    for step_without_data in [cluster, access, backups, measurements, local_files]:
+    for step_without_data in [indexes, cluster, access, backups, measurements, local_files]:
         step_without_data(c)
 
 
@@ -205,6 +212,12 @@ def groups(c: Collector, label: str) -> None:
     c.run("group", "seek", paused, label, "--to=beginning", REASON)
     for verb in ["resume", "pause", "delete"]:
         c.run("group", verb, paused, REASON)
+
+
+def indexes(c: Collector) -> None:
+    c.run("index", "create", "bank.v1.Account", "balance")
+    c.run("index", "list")
+    c.run("index", "drop", "bank.v1.Account", "balance", REASON)
 
 
 def cluster(c: Collector) -> None:

@@ -85,7 +85,8 @@ async fn agents_are_found_by_value_and_size_and_silent_regions_are_reported() ->
     let found = afdg.json(&["agent", "list", "--where", &format!("balance = {}", cents(2))]).await?;
     assert_eq!(found, [json!({"agent": "bank.v1.Account/2", "bytes": null, "values": [cents(2)]})]);
     let all = ["agent", "list", "--where", "balance>0"];
-    assert_eq!(afdg.well(&all).await?.lines().count(), 6);
+    let listed = afdg.well(&all).await?;
+    ensure!(listed.lines().count() == 7 && listed.contains("checked, without an index"), "{listed}");
     let some = afdg.well(&[&all[..], &["--limit", "5"]].concat()).await?;
     ensure!(some.matches("Account/").count() == 5 && some.contains("only the first 5"), "{some}");
     ensure!(

@@ -21,6 +21,7 @@ async fn names_come_from_the_grid_on_the_command_line() -> Result<()> {
         Afdg::new(grid.endpoint()).well(&["call", agent, "Deposit", r#"{"cents":1}"#, "--exact"]).await?;
     }
     Afdg::new(grid.endpoint()).well(&["topic", "create", "orders"]).await?;
+    Afdg::new(grid.endpoint()).well(&["index", "create", "bank.v1.Account", "balance", "--no-wait"]).await?;
     let cases: &[(&str, &[&str])] = &[
         ("node dr", &["drain"]),
         ("node drain --rea", &["--reason"]),
@@ -32,6 +33,9 @@ async fn names_come_from_the_grid_on_the_command_line() -> Result<()> {
         ("agent list GRID --type=ba", &["bank.v1.Account"]),
         ("topic read GRID o", &["orders"]),
         ("topic read orders --from b", &["beginning"]),
+        ("subscription seek GRID ba", &["bank.v1.Account"]),
+        ("subscription seek GRID bank.v1.Account o", &["orders"]),
+        ("index drop GRID bank.v1.Account b", &["balance"]),
         ("call GRID ba", &["bank.v1.Account/"]),
         ("call GRID bank.v1.Account/a", &[hostile]),
         ("call GRID bank.v1.Account/eu:", &["山田"]),

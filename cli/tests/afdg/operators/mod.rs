@@ -13,6 +13,7 @@ mod errors;
 mod files;
 mod groups;
 mod imports;
+mod indexes;
 mod new_project;
 mod node_names;
 mod paging;

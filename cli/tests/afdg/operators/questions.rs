@@ -34,6 +34,9 @@ const ANSWERS: &[(&str, &str)] = &[
     ("large is a topic", "PARTITION"),
     ("published lately", "paid"),
     ("keep up", "billing"),
+    ("agents behind", "none found"),
+    ("are indexed", "balance"),
+    ("Which events", "no events found"),
     ("Who am I", "anonymous"),
     ("Who changed", "retries"),
     ("settings", "172,800"),
@@ -65,6 +68,7 @@ async fn the_help_leads_to_the_answers_of_twenty_questions() -> Result<()> {
     afdg.well(&["call", AGENT, "Deposit", r#"{"cents":500}"#]).await?;
     afdg.well(&["cluster", "set", "ids_kept_s=172800", "--reason", "retries \u{1b}[2J"]).await?;
     eventually(async || afdg.well(&["backup", "create", &backups]).await).await?;
+    afdg.well(&["index", "create", "bank.v1.Account", "balance"]).await?;
     afdg.well(&["topic", "create", "orders"]).await?;
     afdg.well(&["topic", "publish", "orders", "paid \u{1b}[2J"]).await?;
     afdg.well(&["topic", "read", "orders", "--group", "billing"]).await?;

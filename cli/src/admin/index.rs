@@ -1,0 +1,210 @@
+//! `afdg index`: indexes of agents by a value of their data.
+
+use super::{
+    check_names,
+    gaps::{Gaps, response_of_new_service},
+    waiting::{NoWaitArgs, Waiting},
+};
+use crate::{
+    arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
+    client::{Client, Purpose},
+    output::{Output, Table, Tone},
+};
+use afdg_proto::pb::admin::{CreateIndexRequest, DropIndexRequest, Index, ListIndexesRequest};
+use afdg_runtime::process;
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+#[derive(Args, Debug)]
+#[command(after_help = "An index lets 'afdg agent list --where' and scatters find agents without reading
+all of them. It changes in the same commit as the agents' data.")]
+pub struct IndexArgs {
+    #[command(subcommand)]
+    command: IndexCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum IndexCommand {
+    /// Create an index, and wait until it is built
+    #[command(
+        mut_arg("reason", |reason| reason.required(false).default_value("new index")),
+        after_help = "Examples:
+  afdg index create order.v1.Order order.status
+  afdg index create bank.v1.Account balance --no-wait
+
+Agents keep working during the build, and searches scan until it is complete.
+Repeating the command waits for the same index."
+    )]
+    Create {
+        #[command(flatten)]
+        wait: NoWaitArgs,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// List indexes with the state of their builds
+    #[command(after_help = "Examples:
+  afdg index list
+  afdg index list --type order.v1.Order -o json
+
+With -o json, prints one JSON object per line.")]
+    List {
+        /// Only indexes of this agent type
+        #[arg(long = "type", value_name = "TYPE", default_value = "", hide_default_value = true)]
+        agent_type: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Delete an index that its type does not declare
+    #[command(after_help = "Examples:
+  afdg index drop order.v1.Order order.status --reason 'no longer searched'")]
+    Drop(Target),
+}
+
+#[derive(Args, Debug)]
+struct Target {
+    /// Name of the agent type
+    #[arg(value_name = "TYPE")]
+    agent_type: String,
+    /// The value, as in --where: an entity, and fields of its last item
+    #[arg(value_name = "ENTITY[.field]")]
+    path: String,
+    #[command(flatten)]
+    change: ActorArgs,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn run(args: IndexArgs, output: &mut Output) -> anyhow::Result<u8> {
+    match args.command {
+        IndexCommand::Create { wait, target } => create(target, wait, output).await?,
+        IndexCommand::List { agent_type, endpoint, output: OutputArgs { output: format } } => {
+            let client = Client::connect(&endpoint).await?;
+            check_names(&client, "", &agent_type, "").await?;
+            let indexes = fetch(&client, &agent_type).await?;
+            print_list(&indexes, format, output)?;
+            let mut gaps = Gaps::default();
+            indexes.iter().for_each(|index| gaps.add(&index.silent_regions, &[]));
+            return gaps.check();
+        }
+        IndexCommand::Drop(target) => drop_index(target, output).await?,
+    }
+    Ok(process::EXIT_OK)
+}
+
+/// Returns the indexes of a type, or all if `agent_type` is empty.
+pub async fn fetch(client: &Client, agent_type: &str) -> anyhow::Result<Vec<Index>> {
+    let listed = client.indexes().list_indexes(ListIndexesRequest { r#type: agent_type.to_owned() }).await;
+    Ok(response_of_new_service(listed, Purpose::Read, client, "list indexes")?.indexes)
+}
+
+async fn create(target: Target, wait: NoWaitArgs, output: &mut Output) -> anyhow::Result<()> {
+    let Target { agent_type, path, change, endpoint, output: OutputArgs { output: format } } = target;
+    let (actor, reason) = change.checked()?;
+    let client = Client::connect(&endpoint).await?;
+    check_names(&client, "", &agent_type, "").await?;
+    let request = CreateIndexRequest { r#type: agent_type.clone(), path, actor, reason };
+    let created = client.indexes().create_index(request).await;
+    let path = response_of_new_service(created, Purpose::Change, &client, "create the index")?.path;
+    let index = await_build(&client, &agent_type, &path, wait).await.context("the index was created")?;
+    match format {
+        Format::Json => output.json(&as_json(&index))?,
+        Format::Table => {
+            let state = if is_built(&index) { "ready" } else { "being built; see 'afdg index list'" };
+            output.prose(format_args!("the index of {agent_type} on {path} is {state}"))?;
+        }
+    }
+    Ok(())
+}
+
+async fn await_build(
+    client: &Client,
+    agent_type: &str,
+    path: &str,
+    wait: NoWaitArgs,
+) -> anyhow::Result<Index> {
+    let mut waiting = Waiting::begin(wait.timeout);
+    loop {
+        let Some(indexes) = waiting.tolerate(fetch(client, agent_type).await).await? else { continue };
+        let index = indexes.into_iter().find(|index| index.path == path);
+        let index = index.context("it was dropped meanwhile; see 'afdg audit list'")?;
+        if wait.no_wait || is_built(&index) {
+            return Ok(index);
+        }
+        let mut state = vec![format!("built in {} of {} regions", index.regions_built, index.regions)];
+        state.extend(Gaps { silent: index.silent_regions, outdated: Vec::new() }.describe());
+        waiting.pause(&state.join("; ")).await?;
+    }
+}
+
+async fn drop_index(target: Target, output: &mut Output) -> anyhow::Result<()> {
+    let Target { agent_type, path, change, endpoint, output: OutputArgs { output: format } } = target;
+    let (actor, reason) = change.checked()?;
+    let client = Client::connect(&endpoint).await?;
+    check_names(&client, "", &agent_type, "").await?;
+    let request = DropIndexRequest { r#type: agent_type.clone(), path: path.clone(), actor, reason };
+    let dropped = client.indexes().drop_index(request).await;
+    response_of_new_service(dropped, Purpose::Change, &client, "drop the index")?;
+    match format {
+        Format::Json => output.json(&json!({"type": agent_type, "path": path, "state": "dropped"}))?,
+        Format::Table => output.prose(format_args!("the index of {agent_type} on {path} is dropped"))?,
+    }
+    Ok(())
+}
+
+fn print_list(indexes: &[Index], format: Format, output: &mut Output) -> std::io::Result<()> {
+    if format == Format::Json {
+        return indexes.iter().try_for_each(|index| output.json_line(&as_json(index)));
+    }
+    if indexes.is_empty() {
+        return output.line("none found");
+    }
+    let mut table = Table::new(&["TYPE", "PATH", "STATE", "#REGIONS", "DECLARED"]);
+    for index in indexes {
+        let regions = format!("{}/{}", index.regions_built, index.regions);
+        let declared = if index.is_declared { "yes" } else { "no" };
+        table.row([index.r#type.as_str(), index.path.as_str(), state_of(index), regions.as_str(), declared]);
+        table.tint("STATE", if is_built(index) { Tone::Good } else { Tone::Warning });
+    }
+    output.table(&table)
+}
+
+fn is_built(index: &Index) -> bool {
+    state_of(index) == "ready"
+}
+
+fn state_of(index: &Index) -> &'static str {
+    if !index.silent_regions.is_empty() {
+        "unknown"
+    } else if index.regions_built < index.regions.max(1) {
+        "building"
+    } else {
+        "ready"
+    }
+}
+
+fn as_json(index: &Index) -> Value {
+    json!({
+        "type": index.r#type, "path": index.path, "state": state_of(index), "is_declared": index.is_declared,
+        "regions_built": index.regions_built, "regions": index.regions, "silent_regions": index.silent_regions,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_is_ready_only_if_all_regions_say_so() {
+        let state = |regions_built, regions, silent_regions| {
+            state_of(&Index { regions_built, regions, silent_regions, ..Default::default() })
+        };
+        assert_eq!(state(3, 3, vec![]), "ready");
+        assert_eq!([state(2, 3, vec![]), state(0, 0, vec![])], ["building"; 2]);
+        assert_eq!(state(2, 2, vec![3]), "unknown");
+    }
+}

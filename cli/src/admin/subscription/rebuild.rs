@@ -1,0 +1,343 @@
+//! `afdg subscription rebuild`: deletes the data of an agent type, and delivers its topics again.
+//!
+//! The grid stores only that the type is being rebuilt. A repeated command begins a new generation and runs all steps again,
+//! so the command can be interrupted anywhere.
+
+use super::fetch;
+use crate::{
+    admin::{
+        bulk_command, counted,
+        dead_letter::{self, Kind},
+        deletion::Selection,
+        gaps::response_of_new_service,
+        grouped, is_confirmed, response_of,
+        waiting::{NoWaitArgs, Waiting},
+    },
+    arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
+    client::{CallFailure, Client, Purpose},
+    failure::{tell, tell_prose, usage},
+    output::Output,
+};
+use afdg_proto::pb::admin::{
+    BulkCommand, DeadLetter, DeadLetterFilter, DeleteAgentsRequest, ListSubscriptionsRequest,
+    RebuildSubscriptionsRequest, RebuildSubscriptionsResponse, SettleDeadLettersRequest, Subscription,
+    settle_dead_letters_request::Action,
+};
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use serde_json::json;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::Instant;
+
+/// Pending records that last this long are probably failing, or are new ones.
+const PENDING_TIME_USUAL: Duration = Duration::from_secs(3);
+/// Interval at which the deletion checks that no other command has taken over the rebuild.
+const GENERATION_CHECK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Args, Debug)]
+pub struct RebuildArgs {
+    /// Name of the agent type
+    #[arg(value_name = "TYPE")]
+    agent_type: String,
+    /// Don't ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    wait: NoWaitArgs,
+    #[command(flatten)]
+    change: DryRunArgs,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+struct Rebuild {
+    client: Client,
+    agent_type: String,
+    actor: String,
+    reason: String,
+    timeout: Duration,
+    /// 0 until the rebuild has begun.
+    generation: u64,
+}
+
+pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
+    let RebuildArgs { agent_type, yes, wait, change, endpoint, output: OutputArgs { output: format } } = args;
+    let (dry_run, (actor, reason)) = (change.dry_run, change.checked()?);
+    let client = Client::connect(&endpoint).await?;
+    let mut rebuild = Rebuild { client, agent_type, actor, reason, timeout: wait.timeout, generation: 0 };
+    let mut plan = rebuild.request(true).await?;
+    tell_prose(warning(&rebuild.agent_type, &plan));
+    let (mut dropped, mut deleted) = (0, 0);
+    if dry_run {
+        tell("nothing was changed, because of --dry-run");
+    } else {
+        if !yes && !is_confirmed("the name of the agent type", &rebuild.agent_type)? {
+            return usage("not confirmed; nothing was changed");
+        }
+        plan = rebuild.request(false).await?;
+        rebuild.generation = plan.generation;
+        let cleared = rebuild.clear_and_resume(&plan.topics).await;
+        (dropped, deleted) = cleared.context("the rebuild is incomplete; repeat the command")?;
+        if !wait.no_wait {
+            rebuild.await_delivery().await.context("the records are still being delivered")?;
+        }
+    }
+    let Rebuild { agent_type, .. } = rebuild;
+    match format {
+        Format::Json => output.json(&json!({
+            "type": agent_type, "topics": plan.topics, "records": plan.records, "dry_run": dry_run,
+            "deleted_agents": deleted, "dropped_dead_letters": dropped,
+        }))?,
+        Format::Table if dry_run => {}
+        Format::Table => {
+            let (agents, letters) = (counted(deleted, "agent"), counted(dropped, "dead letter"));
+            let state = if wait.no_wait { "being rebuilt; see 'afdg subscription list'" } else { "rebuilt" };
+            output.prose(format_args!("deleted {agents} and {letters}\n{agent_type} is {state}"))?;
+        }
+    }
+    Ok(())
+}
+
+fn warning(agent_type: &str, plan: &RebuildSubscriptionsResponse) -> String {
+    format!(
+        "A rebuild deletes ALL data of {agent_type}, also data that no record has written, with the agents' schedules \
+         and timers, and the dead letters of their records. Then it delivers up to {} of {} again.\n\
+         The handlers repeat their sends, calls, publications and actions. Until the rebuild is complete, callers see \
+         missing or old data.",
+        counted(plan.records, "record"),
+        plan.topics.join(", ")
+    )
+}
+
+impl Rebuild {
+    /// Begins the rebuild, or finishes it if it has begun.
+    async fn request(&self, dry_run: bool) -> anyhow::Result<RebuildSubscriptionsResponse> {
+        let request = RebuildSubscriptionsRequest {
+            r#type: self.agent_type.clone(),
+            generation: self.generation,
+            dry_run,
+            actor: self.actor.clone(),
+            reason: self.reason.clone(),
+        };
+        let purpose = if dry_run { Purpose::Read } else { Purpose::Change };
+        let done = self.client.subscriptions().rebuild_subscriptions(request).await;
+        response_of_new_service(done, purpose, &self.client, "rebuild the type")
+    }
+
+    /// Returns the numbers of dropped dead letters and of deleted agents.
+    async fn clear_and_resume(&self, topics: &[String]) -> anyhow::Result<(u64, u64)> {
+        self.await_old_records().await?;
+        let dropped = self.drop_dead_letters(topics).await?;
+        let deleted = self.delete_agents().await?;
+        self.request(false).await?;
+        Ok((dropped, deleted))
+    }
+
+    /// Returns the subscriptions of the rebuild. Fails if another command has changed their generation.
+    async fn subscriptions(&self) -> anyhow::Result<Vec<Subscription>> {
+        let r#type = self.agent_type.clone();
+        let request = ListSubscriptionsRequest { r#type, topic: String::new(), with_partitions: true };
+        let mut found = fetch(&self.client, request).await?;
+        found.retain(|subscription| subscription.generation == self.generation);
+        ensure!(!found.is_empty(), "another command has changed the subscriptions; see 'afdg audit list'");
+        Ok(found)
+    }
+
+    /// Waits until no record of an earlier generation can take effect.
+    async fn await_old_records(&self) -> anyhow::Result<()> {
+        let (mut waiting, mut was_settled, mut has_advised) = (Waiting::begin(self.timeout), false, false);
+        loop {
+            let Some(found) = waiting.tolerate(self.subscriptions().await).await? else { continue };
+            let pending = pending_of(&found);
+            // Only a count that begins after all regions have settled includes every old record.
+            let state = match pending {
+                Some(0) if was_settled => return Ok(()),
+                Some(0) | None => format!("waiting for all regions to pause{}", problem_of(&found)),
+                Some(count) => format!("waiting for the turns of {}", counted(count, "pending record")),
+            };
+            was_settled |= found.iter().all(|subscription| subscription.is_settled);
+            if pending > Some(0) && waiting.elapsed() >= PENDING_TIME_USUAL && !has_advised {
+                has_advised = true;
+                waiting.tell(&format!(
+                    "Records that were delivered before must end first. 'afdg errors --type {}' shows agents whose \
+                     records are retried, and 'afdg agent cancel AGENT --waiting' cancels these. 'afdg status' shows \
+                     pauses and stuck turns.",
+                    self.agent_type
+                ));
+            }
+            waiting.pause(&state).await?;
+        }
+    }
+
+    async fn drop_dead_letters(&self, topics: &[String]) -> anyhow::Result<u64> {
+        let filter = DeadLetterFilter { r#type: self.agent_type.clone(), ..Default::default() };
+        let mut names = Vec::new();
+        let listed = dead_letter::each_page(&self.client, Kind::DeadLetter, &filter, |page| {
+            let repeated = page.into_iter().filter(|letter| is_repeated(letter, &self.agent_type, topics));
+            names.extend(repeated.map(|letter| letter.name));
+            Ok(true)
+        });
+        listed.await?.check()?;
+        let request = SettleDeadLettersRequest {
+            names,
+            action: Action::Drop.into(),
+            actor: self.actor.clone(),
+            reason: self.reason.clone(),
+            filter: Some(filter),
+            command: None,
+        };
+        Ok(dead_letter::settle_all(&self.client, Kind::DeadLetter, request).await?.into())
+    }
+
+    /// Deletes the agents with data or schedules. That also cancels their delayed sends to themselves.
+    async fn delete_agents(&self) -> anyhow::Result<u64> {
+        let mut selection = Selection::of_type(&self.client, &self.agent_type).await?;
+        let total = selection.count(&self.client).await?;
+        let (command, mut waiting) = (bulk_command(total), Waiting::begin(self.timeout));
+        let (mut deleted, mut checked_at) = (0, None::<Instant>);
+        while let Some(agents) = selection.next_batch(&self.client).await? {
+            // Once another command has finished the rebuild, a deletion would destroy new data.
+            if checked_at.is_none_or(|at| at.elapsed() >= GENERATION_CHECK_EVERY) {
+                self.subscriptions().await?;
+                checked_at = Some(Instant::now());
+            }
+            deleted += self.delete_batch(agents, command).await?;
+            waiting.show(&format!("deleted {} of {}", grouped(deleted), counted(total as u64, "agent")));
+        }
+        Ok(deleted)
+    }
+
+    async fn delete_batch(&self, agents: Vec<String>, command: BulkCommand) -> anyhow::Result<u64> {
+        let request = DeleteAgentsRequest {
+            agents,
+            actor: self.actor.clone(),
+            reason: self.reason.clone(),
+            filter: format!("type {}, for a rebuild", self.agent_type),
+            command: Some(command),
+        };
+        let done = self.client.agents().delete_agents(request).await;
+        let done = done.map_err(|status| CallFailure::of_change(&status));
+        let done = response_of(done, &self.client, "delete agents")?;
+        if let Some(failed) = done.failures.first() {
+            bail!("{} may not be deleted: {}", failed.agent, failed.error);
+        }
+        Ok(done.deleted.into())
+    }
+
+    /// Waits until the records that were published so far have had their turns. Publishers may never let the lag reach 0.
+    async fn await_delivery(&self) -> anyhow::Result<()> {
+        let (mut waiting, mut ends) = (Waiting::begin(self.timeout), None);
+        // The lowest number of pending records since all were delivered, and its time.
+        let mut lowest: Option<(u64, Instant)> = None;
+        loop {
+            let Some(found) = waiting.tolerate(self.subscriptions().await).await? else { continue };
+            if let Some(halted) = found.iter().find(|subscription| needs_operator(subscription)) {
+                bail!("the subscription to {} is {}{}", halted.topic, halted.state, problem_of(&found));
+            }
+            let lag: Option<u64> = found.iter().map(|subscription| subscription.lag).sum();
+            let Some((lag, pending)) = lag.zip(pending_of(&found)) else {
+                waiting.pause(&format!("waiting for all regions{}", problem_of(&found))).await?;
+                continue;
+            };
+            if has_reached(&found, ends.get_or_insert_with(|| ends_of(&found))) {
+                match lowest {
+                    // The first count may have begun before the last delivery.
+                    Some(_) if pending == 0 => return Ok(()),
+                    Some((least, since)) if pending >= least && since.elapsed() >= PENDING_TIME_USUAL => {
+                        let records = counted(pending, "record");
+                        waiting.tell(&format!("still pending: {records}, new or retried; see 'afdg errors'"));
+                        return Ok(());
+                    }
+                    Some((least, _)) if pending >= least => {}
+                    _ => lowest = Some((if pending == 0 { u64::MAX } else { pending }, Instant::now())),
+                }
+            }
+            waiting
+                .pause(&format!("lag {}, pending {}{}", grouped(lag), grouped(pending), problem_of(&found)))
+                .await?;
+        }
+    }
+}
+
+/// Returns `true` if the rebuild sends the message again: it is a record, or an agent of the type has sent it for a record.
+fn is_repeated(letter: &DeadLetter, agent_type: &str, topics: &[String]) -> bool {
+    // The name of a partition has no slash.
+    let is_from_other_type = letter.sender.split_once('/').is_some_and(|(sender, _)| sender != agent_type);
+    !is_from_other_type && letter.record.as_ref().is_some_and(|record| topics.contains(&record.topic))
+}
+
+/// Returns `true` if the subscription can't continue by itself. Most problems of a stopped one pass.
+fn needs_operator(subscription: &Subscription) -> bool {
+    let mut partitions = subscription.partitions.iter();
+    !["running", "stopped"].contains(&subscription.state.as_str())
+        || partitions.any(|partition| partition.offset.is_some_and(|offset| offset < partition.first_offset))
+}
+
+fn pending_of(subscriptions: &[Subscription]) -> Option<u64> {
+    subscriptions.iter().map(|subscription| subscription.pending).sum()
+}
+
+/// Returns the first problem after a colon, or nothing.
+fn problem_of(subscriptions: &[Subscription]) -> String {
+    let troubled = subscriptions.iter().find(|subscription| !subscription.problem.is_empty());
+    troubled.map(|subscription| format!(": {}", subscription.problem)).unwrap_or_default()
+}
+
+/// The end offset of each partition, by topic.
+type Ends = BTreeMap<String, Vec<u64>>;
+
+fn ends_of(subscriptions: &[Subscription]) -> Ends {
+    let ends = |subscription: &Subscription| {
+        (
+            subscription.topic.clone(),
+            subscription.partitions.iter().map(|partition| partition.end_offset).collect(),
+        )
+    };
+    subscriptions.iter().map(ends).collect()
+}
+
+fn has_reached(subscriptions: &[Subscription], ends: &Ends) -> bool {
+    subscriptions.iter().all(|subscription| {
+        let mut pairs =
+            subscription.partitions.iter().zip(ends.get(&subscription.topic).into_iter().flatten());
+        pairs.all(|(partition, end)| partition.offset >= Some(*end))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_proto::pb::admin::{RecordPosition, SubscribedPartition};
+
+    #[test]
+    fn only_dead_letters_that_the_rebuild_repeats_are_dropped() {
+        let is_dropped = |sender: &str, topic: Option<&str>| {
+            let record = topic.map(|topic| RecordPosition { topic: topic.to_owned(), ..Default::default() });
+            let letter = DeadLetter { sender: sender.to_owned(), record, ..Default::default() };
+            is_repeated(&letter, "a.B", &["orders".to_owned()])
+        };
+        assert!(is_dropped("partition 2 of orders", Some("orders")));
+        assert!(is_dropped("a.B/ann", Some("orders")));
+        assert!(!is_dropped("a.Other/ann", Some("orders")));
+        assert!(!is_dropped("a.B/ann", Some("refunds")));
+        assert!(!is_dropped("a.B/ann", None) && !is_dropped("", None));
+    }
+
+    #[test]
+    fn the_delivery_is_complete_at_the_first_end_offsets_although_publishers_continue() {
+        let at = |positions: &[(Option<u64>, u64)]| {
+            let partition = |&(offset, end_offset): &(Option<u64>, u64)| SubscribedPartition {
+                offset,
+                end_offset,
+                ..Default::default()
+            };
+            [Subscription { partitions: positions.iter().map(partition).collect(), ..Default::default() }]
+        };
+        let ends = ends_of(&at(&[(Some(0), 5), (Some(0), 0)]));
+        assert!(has_reached(&at(&[(Some(5), 9), (Some(0), 4), (Some(0), 1)]), &ends));
+        assert!(!has_reached(&at(&[(Some(4), 9), (Some(4), 4)]), &ends));
+        assert!(!has_reached(&at(&[(Some(5), 9), (None, 0)]), &ends));
+    }
+}

@@ -1,0 +1,189 @@
+//! `afdg subscription list` and `afdg subscription describe`.
+
+use super::{Target, fetch};
+use crate::{
+    admin::{check_names, grouped},
+    arguments::{EndpointArgs, Format, OutputArgs},
+    client::Client,
+    failure::usage,
+    output::{Output, Table, Tone},
+    topic,
+};
+use afdg_proto::pb::admin::{ListSubscriptionsRequest, SubscribedPartition, Subscription};
+use clap::Args;
+use serde_json::{Value, json};
+
+#[derive(Args, Debug)]
+pub struct ListArgs {
+    /// Only subscriptions of this agent type
+    #[arg(long = "type", value_name = "TYPE", default_value = "", hide_default_value = true)]
+    agent_type: String,
+    /// Only subscriptions to this topic
+    #[arg(long, value_name = "TOPIC", default_value = "", hide_default_value = true)]
+    topic: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn list(args: ListArgs, output: &mut Output) -> anyhow::Result<()> {
+    let client = Client::connect(&args.endpoint).await?;
+    let found = find(&client, &args.agent_type, &args.topic, false).await?;
+    match args.output.output {
+        Format::Json => found.iter().try_for_each(|subscription| output.json_line(&as_json(subscription)))?,
+        Format::Table if found.is_empty() => output.line("none found")?,
+        Format::Table => print_list(&found, output)?,
+    }
+    Ok(())
+}
+
+pub(super) async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
+    let Target { agent_type, topic, endpoint, output: OutputArgs { output: format } } = target;
+    let found = find(&Client::connect(&endpoint).await?, &agent_type, &topic, true).await?;
+    if found.is_empty() {
+        let to = if topic.is_empty() { String::new() } else { format!(" to '{topic}'") };
+        return usage(format!("{agent_type} has no subscription{to}; see 'afdg subscription list'"));
+    }
+    for (index, subscription) in found.iter().enumerate() {
+        if format == Format::Json {
+            let mut json = as_json(subscription);
+            json["partitions"] = subscription.partitions.iter().map(partition_as_json).collect();
+            output.json_line(&json)?;
+            continue;
+        }
+        if index > 0 {
+            output.line("")?;
+        }
+        print_description(subscription, output)?;
+    }
+    Ok(())
+}
+
+/// Returns the selected subscriptions. Fails if there are none because a name is unknown.
+async fn find(
+    client: &Client,
+    agent_type: &str,
+    name: &str,
+    with_partitions: bool,
+) -> anyhow::Result<Vec<Subscription>> {
+    let (r#type, topic) = (agent_type.to_owned(), name.to_owned());
+    let found = fetch(client, ListSubscriptionsRequest { r#type, topic, with_partitions }).await?;
+    if found.is_empty() {
+        check_names(client, "", agent_type, "").await?;
+        if !name.is_empty() && !topic::fetch(client).await?.iter().any(|known| known.name == name) {
+            return usage(format!("there is no topic '{}'; see 'afdg topic list'", name.escape_debug()));
+        }
+    }
+    Ok(found)
+}
+
+fn print_list(subscriptions: &[Subscription], output: &mut Output) -> std::io::Result<()> {
+    let mut table = Table::new(&["TYPE", "TOPIC", "STATE", "#LAG", "#PENDING"]);
+    for Subscription { r#type: agent_type, topic, state, lag, pending, .. } in subscriptions {
+        table.row([agent_type, topic, state, &number(*lag), &number(*pending)]).tint("STATE", tone(state));
+    }
+    output.table(&table)?;
+    for Subscription { r#type: agent_type, topic, problem, .. } in subscriptions {
+        if !problem.is_empty() {
+            output.prose(format_args!("{agent_type} on {topic}: {problem}"))?;
+        }
+    }
+    Ok(())
+}
+
+fn print_description(subscription: &Subscription, output: &mut Output) -> std::io::Result<()> {
+    let Subscription { r#type: agent_type, topic, state, methods, partitions, problem, .. } = subscription;
+    let mut fields = Table::fields();
+    fields.field("type", agent_type).field("topic", topic).field("state", state).tint_field(tone(state));
+    fields.field("methods", if methods.is_empty() { "none".to_owned() } else { methods.join(", ") });
+    fields.field("lag", number(subscription.lag)).field("pending", number(subscription.pending));
+    if !problem.is_empty() {
+        fields.field("problem", problem);
+    }
+    output.table(&fields)?;
+    if partitions.is_empty() {
+        return Ok(());
+    }
+    let columns = ["#PARTITION", "#FIRST", "#OFFSET", "#END", "#LAG", "PROBLEM"];
+    let has_problems = partitions.iter().any(|partition| !partition.problem.is_empty());
+    let mut table = Table::new(&columns[..columns.len() - usize::from(!has_problems)]);
+    for partition in partitions {
+        // Without separators, so that offsets can be passed to `--to`.
+        let [first, offset, end] = offsets_of(partition)
+            .map(|offset| offset.map_or_else(|| "-".to_owned(), |offset| offset.to_string()));
+        let (index, problem) = (partition.partition.to_string(), partition.problem.clone());
+        table.row([index, first, offset, end, number(lag_of(partition)), problem]);
+    }
+    output.line("")?;
+    output.table(&table)
+}
+
+/// Returns the first offset, that of the next record, and the end offset. All are unknown if the region is silent.
+fn offsets_of(partition: &SubscribedPartition) -> [Option<u64>; 3] {
+    let SubscribedPartition { offset, first_offset, end_offset, .. } = *partition;
+    [offset.and(Some(first_offset)), offset, offset.and(Some(end_offset))]
+}
+
+fn lag_of(partition: &SubscribedPartition) -> Option<u64> {
+    Some(partition.end_offset.saturating_sub(partition.offset?.max(partition.first_offset)))
+}
+
+fn tone(state: &str) -> Tone {
+    match state {
+        "running" => Tone::Good,
+        "stopped" => Tone::Bad,
+        _ => Tone::Warning,
+    }
+}
+
+fn number(number: Option<u64>) -> String {
+    number.map_or_else(|| "-".to_owned(), grouped)
+}
+
+fn as_json(subscription: &Subscription) -> Value {
+    let Subscription { topic, state, methods, generation, lag, pending, is_settled, problem, .. } =
+        subscription;
+    json!({
+        "type": subscription.r#type, "topic": topic, "state": state, "methods": methods,
+        "generation": generation, "lag": lag, "pending": pending, "is_settled": is_settled,
+        "problem": (!problem.is_empty()).then_some(problem),
+    })
+}
+
+fn partition_as_json(partition: &SubscribedPartition) -> Value {
+    let [first_offset, offset, end_offset] = offsets_of(partition);
+    json!({
+        "partition": partition.partition, "offset": offset, "first_offset": first_offset,
+        "end_offset": end_offset, "lag": lag_of(partition),
+        "problem": (!partition.problem.is_empty()).then_some(&partition.problem),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::testing::printed;
+
+    #[test]
+    fn unknown_figures_are_not_shown_as_zero_and_problems_stay_text() {
+        let known = SubscribedPartition {
+            offset: Some(1_200),
+            first_offset: 5,
+            end_offset: 3_000,
+            ..Default::default()
+        };
+        let problem = "no leader \u{1b}[2J".to_owned();
+        let silent = SubscribedPartition { partition: 1, problem: problem.clone(), ..Default::default() };
+        assert_eq!(partition_as_json(&silent)["end_offset"], Value::Null);
+        let subscription = Subscription { problem, partitions: vec![known, silent], ..Default::default() };
+        let text = printed(|output| {
+            print_description(&subscription, output)?;
+            Ok(print_list(std::slice::from_ref(&subscription), output)?)
+        });
+        assert!(!text.contains('\u{1b}'), "{text}");
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("lag - pending -"), "{text}");
+        assert!(words.contains("PROBLEM 0 5 1200 3000 1,800 1 - - - - no leader"), "{text}");
+    }
+}
