@@ -11,6 +11,7 @@ import { deadLettersPage } from "./pages/dead-letters.js";
 import { groupPage } from "./pages/groups.js";
 import { overviewPage } from "./pages/overview.js";
 import { schedulesPage } from "./pages/schedules.js";
+import { subscriptionPage, subscriptionsPage } from "./pages/subscriptions.js";
 import { topicPage, topicsPage } from "./pages/topics.js";
 import { typePage, typesPage } from "./pages/types.js";
 import { waitsPage } from "./pages/waits.js";
@@ -25,6 +26,8 @@ const PAGES = [
   { name: "topics", title: "Topics", render: topicsPage },
   { name: "topic", parent: "topics", render: topicPage },
   { name: "group", parent: "topics", render: groupPage },
+  { name: "subscriptions", title: "Subscriptions", render: subscriptionsPage },
+  { name: "subscription", parent: "subscriptions", render: subscriptionPage },
   { name: "activity", title: "Activity", render: activityPage },
   { name: "waits", title: "Waits", render: waitsPage },
   { name: "schedules", title: "Schedules", render: schedulesPage },

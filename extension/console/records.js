@@ -1,6 +1,6 @@
 // The latest records of a topic. Keys, values and headers can be any bytes, and are base64 in responses.
 
-import { decodeMessage, readRecords } from "./api.js";
+import { decodeMessage, readRecords, splitAgent } from "./api.js";
 import { h } from "./dom.js";
 import { count, plural, size } from "./format.js";
 import { panel } from "./live.js";
@@ -95,6 +95,14 @@ function recordTable(rows, none) {
       Value: (row) => [row.decoded, showHeaders(row)],
     },
   );
+}
+
+/** Shows the key, value and headers of an encoded `afdg.Record`, which a subscription has sent to `agent`. */
+export async function showEncodedRecord(agent, content) {
+  const text = await decodeMessage(splitAgent(agent).type, "afdg.Record", content).catch(() => undefined);
+  if (!text) return muted("Not available here. 'afdg dead-letter show' prints it.");
+  const record = JSON.parse(text);
+  return [detail("key: ", showBytes(record.key)), await showValue(record), showHeaders(record)];
 }
 
 function showKey(record) {

@@ -10,6 +10,8 @@ const INLINE_CHARACTERS_MAX = 100;
 const DECODED_CHARACTERS_MAX = 500_000;
 /** Built-in agent types have no page. The key of a group's agent is a tag in braces and the group's name. */
 const SYSTEM_AGENT = /^afdg\.internal\.v1\.(?:Group\/\{\d+\}(?<group>.+))?/s;
+/** The sender of a subscription's record. */
+const PARTITION = /^partition (?<partition>\d+) of (?<topic>\S+)$/;
 
 export const href = (page, parameters) =>
   `#${page}${parameters ? `?${new URLSearchParams(parameters)}` : ""}`;
@@ -26,7 +28,6 @@ export const columns = (...children) =>
 export const button = (text, onclick, attributes) =>
   h("button", { type: "button", onclick, ...attributes }, text);
 export const timeOf = (ms) => h("time", { title: new Date(Number(ms)).toJSON() }, time(ms));
-export const sender = (agent) => (agent ? agentLink(agent) : muted("a client"));
 export const messageId = (id) => detail(h("code", { class: "id", title: "Message id" }, id));
 
 /** `tone` is `good`, `warn`, `bad` or `plain`. */
@@ -48,6 +49,12 @@ export function agentLink(agent) {
     muted(`${type}/`),
     h("bdi", {}, withVisibleSpaces(key)),
   );
+}
+
+export function sender(name) {
+  const partition = PARTITION.exec(name)?.groups;
+  if (partition) return link(name, "topic", partition);
+  return name.includes("/") ? agentLink(name) : muted(name || "a client");
 }
 
 export function card(title, ...content) {

@@ -248,6 +248,20 @@ def how_far_behind_is_a_consumer_group(console):
     shows(console.card("Now"), "paused", "Lag3")
 
 
+def which_agents_have_a_value(console):
+    console.follow("Agents", "bank.v1.Account")
+    shows(console.card("Indexes"), "no indexes")
+    console.fill({"Condition, such as order.total >= 100": f"balance > {LARGE}"})
+    console.page.keyboard.press("Enter")
+    shows(console.card("Matching agents"), "bank.v1.Account/saver", "Scanned without an index")
+    console.grid.output("index", "create", "bank.v1.Account", "balance")
+    console.page.reload()
+    shows(console.row("Indexes", "balance"), "ready")
+    shows(console.card("Matching agents"), "bank.v1.Account/saver", "Answered by an index")
+    console.follow("Subscriptions")
+    shows(console.card("Subscriptions"), "No agent type subscribes")
+
+
 def records_can_have_any_content(console):
     markup = "<img src=x onerror=alert(1)>"
     console.grid.output("topic", "create", "odd", "--partitions", "1", "--reason", "a test")
@@ -489,6 +503,7 @@ STEPS = [
     which_messages_are_dead_and_who_settled_them,
     which_records_has_a_topic,
     how_far_behind_is_a_consumer_group,
+    which_agents_have_a_value,
     records_can_have_any_content,
     promises_are_shown_until_they_are_completed,
     long_lists_have_pages,

@@ -5,6 +5,7 @@ import { confirmChange } from "../dialogs.js";
 import { h } from "../dom.js";
 import { plural } from "../format.js";
 import { pagedPanel } from "../live.js";
+import { showEncodedRecord } from "../records.js";
 import {
   agentLink,
   button,
@@ -19,6 +20,8 @@ import {
   withDecoded,
 } from "../widgets.js";
 
+/** The method of a record that could not be decoded into a request. */
+const RECORD_METHOD = "$record";
 const RETRY = { action: "ACTION_RETRY", verb: "Retry", done: "Retried" };
 const DROP = { action: "ACTION_DROP", verb: "Drop", done: "Dropped", isDangerous: true };
 const KINDS = [
@@ -63,7 +66,7 @@ export function deadLettersPage({ type, agent, method, reason }) {
 
 async function letterTable(kind, letters) {
   const rows = await withDecoded(letters, ({ agent, method, request }) =>
-    decoded(agent, method, "request", request),
+    method === RECORD_METHOD ? showEncodedRecord(agent, request) : decoded(agent, method, "request", request),
   );
   const buttons = (chosen, suffix) =>
     kind.actions.map((action) => button(action.verb + suffix, () => settle(kind, action, chosen)));
@@ -73,7 +76,7 @@ async function letterTable(kind, letters) {
       { key: (row) => row.name },
       {
         Receiver: (row) => [agentLink(row.agent), detail("from ", sender(row.sender))],
-        Message: (row) => [h("div", {}, row.method), row.decoded, messageId(row.message_id)],
+        Message: (row) => [h("div", {}, nameOf(row)), row.decoded, position(row), messageId(row.message_id)],
         Error: (row) => [failure(row.reason, row.error), madeCalls(row)],
         Since: (row) => [timeOf(row.died_ms), !row.stuck && detail(plural(row.attempts, "attempt"))],
         Actions: (row) => h("div", { class: "actions" }, buttons([row], "")),
@@ -81,6 +84,14 @@ async function letterTable(kind, letters) {
     ),
     rows.length > 1 && h("footer", { "data-key": "all" }, buttons(rows, ` these ${rows.length}`)),
   ];
+}
+
+function nameOf({ method }) {
+  return method === RECORD_METHOD ? "Undecodable record" : method;
+}
+
+function position({ record }) {
+  return record && detail(`${record.topic}, partition ${record.partition}, offset ${record.offset}`);
 }
 
 function madeCalls({ calls, more_calls }) {
@@ -91,7 +102,7 @@ function madeCalls({ calls, more_calls }) {
 }
 
 function settle({ noun }, { action, verb, done, effect, isDangerous }, letters) {
-  const subject = letters.length === 1 && h("strong", {}, `${letters[0].method} to ${letters[0].agent}. `);
+  const subject = letters.length === 1 && h("strong", {}, `${nameOf(letters[0])} to ${letters[0].agent}. `);
   const title = `${verb} ${plural(letters.length, noun)}?`;
   confirmChange({ title, text: [subject, effect], verb, isDangerous }, async (reason) => {
     const names = letters.map(({ name }) => name);

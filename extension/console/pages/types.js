@@ -3,8 +3,20 @@
 import { listTypes, splitAgent } from "../api.js";
 import { callCard } from "../call.js";
 import { h } from "../dom.js";
+import { indexesPanel, searchPanel } from "../indexes.js";
 import { pagedPanel, panel, RARELY_MS } from "../live.js";
-import { badge, columns, detail, form, href, labelled, link, table, withVisibleSpaces } from "../widgets.js";
+import {
+  badge,
+  columns,
+  detail,
+  filterForm,
+  form,
+  href,
+  labelled,
+  link,
+  table,
+  withVisibleSpaces,
+} from "../widgets.js";
 
 export function typesPage() {
   return [
@@ -13,7 +25,8 @@ export function typesPage() {
   ];
 }
 
-export function typePage({ type }) {
+/** With `where`, lists only the agents that meet this condition. */
+export function typePage({ type, where }) {
   const list = {
     method: "Agents/ListAgents",
     request: { type },
@@ -22,8 +35,13 @@ export function typePage({ type }) {
   };
   const entry = (agent) =>
     h("li", { "data-key": agent }, link(withVisibleSpaces(splitAgent(agent).key), "agent", { agent }));
-  const agents = pagedPanel("Agents with data", list, (page) => h("ul", { class: "keys" }, page.map(entry)));
-  return [openForm(`${type}/`, "Find an agent", { placeholder: "KEY" }), columns(agents, callCard(type))];
+  const keys = (page) => h("ul", { class: "keys" }, page.map(entry));
+  const agents = where ? searchPanel(type, where) : pagedPanel("Agents with data", list, keys);
+  return [
+    openForm(`${type}/`, "Find an agent", { placeholder: "KEY" }),
+    filterForm("type", { type, where }, { where: "Condition, such as order.total >= 100" }),
+    columns([agents, indexesPanel(type)], callCard(type)),
+  ];
 }
 
 async function typeTable() {
