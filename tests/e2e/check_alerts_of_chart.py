@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Checks alerts about backups, damaged files and missing pods, with a real Prometheus and prepared metrics.
+"""Checks alerts about backups, damaged files, missing pods and subscriptions, with a real Prometheus.
 
-Each case is a release, whose metrics are like those of kube-state-metrics and of the pod monitor.
+The metrics are prepared. Each case is a release, whose metrics are like those of kube-state-metrics and of
+the pod monitor.
 """
 
 import argparse
@@ -33,6 +34,14 @@ CASES = {
 }
 # By release: the catalog servers in its values, and those that have a pod.
 CATALOGS = {"recent": (3, 3), "old": (3, 2), "new": (1, 1), "never": (5, 3), "unknown": (3, 5)}
+# By job: a subscription's lag on each of two nodes, its growth per second, its stopped partitions, the alert.
+SUBSCRIPTIONS = {
+    "growing": (6_000, 1, 0, "AfdgSubscriptionFallsBehind"),
+    "shrinking": (60_000, -1, 0, None),
+    "small": (10, 1, 0, None),
+    "stopped": (0, 0, 1, "AfdgSubscriptionStopped"),
+}
+STARTED = time.monotonic()
 
 
 class Metrics(http.server.BaseHTTPRequestHandler):
@@ -47,6 +56,12 @@ class Metrics(http.server.BaseHTTPRequestHandler):
             for index in range(running):
                 labels = f'{{job="{release}",namespace="grid",pod="{release}-afdg-catalog-{index}"}}'
                 lines.append(f"afdg_catalog_leads{labels} {int(index == 0)}")
+        for job, (lag, growth, stopped, _) in SUBSCRIPTIONS.items():
+            now = lag + growth * (time.monotonic() - STARTED)
+            for node in range(2):
+                labels = f'{{job="{job}",instance="{node}",type="a.B",topic="orders"}}'
+                lines.append(f"afdg_subscription_lag_records{labels} {now}")
+                lines.append(f"afdg_subscription_stopped_partitions{labels} {stopped}")
         self.send_response(200)
         self.send_header("Content-Type", "text/plain; version=0.0.4")
         self.end_headers()
@@ -97,6 +112,7 @@ def main(prometheus, folder):
     expected = {(alert, f"{release}-afdg-backup") for release, (*_, alert) in CASES.items() if alert}
     expected.add(("AfdgDamagedSegments", "damaged"))
     expected |= {("AfdgCatalogServerDown", "old"), ("AfdgCatalogServerDown", "never")}
+    expected |= {(alert, job) for job, (*_, alert) in SUBSCRIPTIONS.items() if alert}
     [address] = free_addresses(1)
     with subprocess.Popen([prometheus, f"--web.listen-address={address}"], cwd=folder) as server:
         try:

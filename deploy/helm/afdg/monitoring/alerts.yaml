@@ -98,6 +98,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The consumer group {{ $labels.group }} is {{ $value | humanize }} records behind, and its lag grows.
+      - alert: AfdgSubscriptionFallsBehind
+        expr: >-
+          min_over_time((sum by (job, type, topic) (afdg_subscription_lag_records))[5m:]) > 10000
+          and deriv((sum by (job, type, topic) (afdg_subscription_lag_records))[15m:]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.type }} is {{ $value | humanize }} records behind the topic {{ $labels.topic }}, and its lag grows."
+      - alert: AfdgSubscriptionStopped
+        expr: sum by (job, type, topic) (afdg_subscription_stopped_partitions) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of the topic {{ $labels.topic }} deliver no records to {{ $labels.type }}."
       - alert: AfdgRefusedCallers
         expr: >-
           sum by (job, reason) (rate(afdg_extension_refusals_total[5m]) or rate(afdg_server_refusals_total[5m])) > 1
