@@ -15,11 +15,16 @@
 //! an error. The client then continues at the next leader, behind the last agent up to which all agents are
 //! done. Some agents may receive the message again that way, under the same message id.
 //!
+//! With conditions, the walk is a [search](crate::search), which uses an index if there is one. It checks up to some hundred
+//! agents ahead of their turns.
+//!
 //! The client names the slots. They are visited in order, and each page states how far they are covered. At a slot that
 //! the region does not serve, the stream ends with an error, and the client continues in that slot's region.
 
 mod pages;
 mod walk;
+
+pub(crate) use walk::{Found, Selection};
 
 use crate::{
     owned::Owned,
@@ -34,13 +39,12 @@ use afdg_types::{
     limits::{self, LimitScale},
 };
 use futures::Stream;
-use pages::{Bounds, Calls, Pages};
+use pages::{Bounds, Calls, Pages, Receivers};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::Instant,
 };
-use walk::Selection;
 
 /// Maximum number of scatters that run on one node at the same time. Further ones are refused as
 /// `OVERLOADED`.
@@ -104,7 +108,10 @@ pub fn pages(
         send: start.send.then(Sending::default),
         origin: afdg_proto::origin::from_wire(start.origin)?,
     };
-    let selection = Selection { agent_type: start.r#type, key_prefix: start.key_prefix };
+    let receivers = Receivers {
+        selection: Selection { agent_type: start.r#type, key_prefix: start.key_prefix },
+        conditions: afdg_conditions::parse_all(&start.conditions)?,
+    };
     let owned = Owned::read(&node_context, &handle.replica)?;
     // Earlier extensions name no slots. Their clusters have no shifts.
     let slots = if start.slots.is_empty() { owned.slots().clone() } else { slots_from_wire(&start.slots) };
@@ -114,7 +121,7 @@ pub fn pages(
         window: scale.of(limits::SCATTER_WINDOW_AGENTS_MAX),
         page_outcomes: scale.of(limits::SCATTER_PAGE_OUTCOMES_MAX),
     };
-    let pages = Pages::new(handle, node_context, calls, selection, slots, after, bounds);
+    let pages = Pages::new(handle, node_context, calls, receivers, slots, after, bounds);
     Ok(pages.stream(requests, permit))
 }
 

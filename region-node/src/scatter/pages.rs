@@ -5,7 +5,9 @@ use crate::{
     inspect::storage,
     owned::Owned,
     region::{NodeContext, Outgoing, RegionHandle, ReplyTo, not_leader},
+    search,
 };
+use afdg_conditions::Condition;
 use afdg_proto::{
     pb::internal::{Outcome, ScatterOutcome, ScatterResponse, outcome},
     status::grid_error_from_wire,
@@ -13,7 +15,7 @@ use afdg_proto::{
 use afdg_region_leader::{Arrival, Caller, Input};
 use afdg_region_machine::table::replies;
 use afdg_types::{
-    AgentRef, Backoff, GridError, MessageId, Origin, Reason, Retry, SLOTS, Sending, Slot, SlotSet,
+    AgentRef, Backoff, GridError, MessageId, Origin, Reason, Retry, Rows, SLOTS, Sending, Slot, SlotSet,
     limits::SCATTER_PAGE_BYTES_TARGET,
     planted::{Bug, planted},
 };
@@ -56,6 +58,22 @@ pub struct Calls {
     pub origin: Origin,
 }
 
+/// The agents that get the message.
+pub struct Receivers {
+    pub selection: Selection,
+    pub conditions: Vec<Condition>,
+}
+
+impl Receivers {
+    /// Runs one step of the walk from the row key `row` on.
+    fn find(&self, rows: &dyn Rows, row: Vec<u8>) -> Result<Found, GridError> {
+        if self.conditions.is_empty() {
+            return self.selection.find(rows, row, FOUND_AGENTS_MAX, READ_ROWS_MAX).map_err(storage);
+        }
+        search::matching(rows, &self.selection, &self.conditions, row, FOUND_AGENTS_MAX)
+    }
+}
+
 /// The limits of a scatter in one region.
 pub struct Bounds {
     /// Maximum number of agents that are called at the same time.
@@ -71,7 +89,7 @@ pub struct Pages {
     handle: RegionHandle,
     node_context: NodeContext,
     calls: Calls,
-    selection: Arc<Selection>,
+    receivers: Arc<Receivers>,
     /// The requested slots.
     slots: SlotSet,
     /// Slot and row key at which the walk continues. `None` at its end.
@@ -122,7 +140,7 @@ enum Event {
 }
 
 impl Pages {
-    /// Creates a scatter to the agents of `selection` in `slots`. No agent is called before the client requests a page.
+    /// Creates a scatter to the `receivers` in `slots`. No agent is called before the client requests a page.
     ///
     /// A scatter that continues an earlier one begins behind the agent `after`, up to which all agents are
     /// done.
@@ -130,20 +148,22 @@ impl Pages {
         handle: RegionHandle,
         node_context: NodeContext,
         calls: Calls,
-        selection: Selection,
+        receivers: Receivers,
         slots: SlotSet,
         after: Option<AgentRef>,
         bounds: Bounds,
     ) -> Self {
         let (outcome_sender, outcomes) = mpsc::unbounded_channel();
+        let selection = &receivers.selection;
+        let next_row = selection.start(after.as_ref()).and_then(|row| selection.within(&slots, row));
         Self {
             handle,
             node_context,
             calls,
-            next_row: selection.start(after.as_ref()).and_then(|row| selection.within(&slots, row)),
+            next_row,
             unserved: None,
             slots,
-            selection: Arc::new(selection),
+            receivers: Arc::new(receivers),
             found: VecDeque::new(),
             window: VecDeque::new(),
             window_start: 0,
@@ -317,18 +337,18 @@ impl Pages {
             return Ok(());
         }
         let Some(range) = self.slots.intersection(owned.slots()).range_from(slot) else { return Ok(()) };
-        let (selection, owned) = (Arc::clone(&self.selection), owned.restricted_to(&range.into()));
+        let (receivers, owned) = (Arc::clone(&self.receivers), owned.restricted_to(&range.into()));
         let find = move || {
-            let found =
-                selection.find(owned.rows(), row, FOUND_AGENTS_MAX, READ_ROWS_MAX).map_err(storage)?;
+            let found = receivers.find(owned.rows(), row);
             // The rows of slots that have left may be half deleted.
-            owned.confirm().map(|()| found)
+            owned.confirm().and(found)
         };
         let found = afdg_runtime::blocking(&self.node_context.world.threads, find).await;
         let Found { agents, next_row } = found.map_err(storage)??;
         self.found = agents.into();
-        let next_row = next_row.or_else(|| self.selection.of_next_slot(range.last));
-        self.next_row = next_row.and_then(|row| self.selection.within(&self.slots, row));
+        let selection = &self.receivers.selection;
+        let next_row = selection.after_step(next_row, range.last);
+        self.next_row = next_row.and_then(|row| selection.within(&self.slots, row));
         Ok(())
     }
 

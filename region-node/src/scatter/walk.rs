@@ -30,6 +30,19 @@ impl Selection {
         }
     }
 
+    /// Returns the first row key behind all possible agents.
+    pub fn end(&self) -> Vec<u8> {
+        let end = self.only_slot().and_then(|slot| prefix_end(&entities::slot_prefix(slot)));
+        end.unwrap_or_else(|| entities::END.to_vec())
+    }
+
+    /// Returns the row key at which the search continues after a step that has seen only the slots up to `last`. An index
+    /// can lead a step further, past agents in slots that the step could not see.
+    pub fn after_step(&self, next_row: Option<Vec<u8>>, last: Slot) -> Option<Vec<u8>> {
+        let is_seen = |row: &Vec<u8>| owned_rows::slot_of(row, &[]).is_some_and(|slot| slot <= last);
+        next_row.filter(is_seen).or_else(|| self.of_next_slot(last))
+    }
+
     /// Returns the first slot of `slots` in which the search can continue from the row key `row`, and the key in it.
     pub fn within(&self, slots: &SlotSet, row: Vec<u8>) -> Option<(Slot, Vec<u8>)> {
         let slot = slots.first_from(owned_rows::slot_of(&row, &[])?)?;
@@ -47,13 +60,12 @@ impl Selection {
         reads_max: usize,
     ) -> Result<Found, RowsError> {
         let mut found = Found::default();
-        let end = self.only_slot().and_then(|slot| prefix_end(&entities::slot_prefix(slot)));
-        let end = end.as_deref().unwrap_or(entities::END);
+        let end = self.end();
         for _ in 0..reads_max {
             if found.agents.len() == agents_max {
                 break;
             }
-            let Some((key, _)) = rows.scan(&row, Some(end), 1)?.pop() else { return Ok(found) };
+            let Some((key, _)) = rows.scan(&row, Some(end.as_slice()), 1)?.pop() else { return Ok(found) };
             let (agent, _) = entities::parse(&key)
                 .ok_or_else(|| RowsError(format!("a key of the entities can't be read: {key:?}")))?;
             let next = match self.skip(&agent) {
@@ -75,7 +87,7 @@ impl Selection {
 
     /// Returns `None` if `agent` is one of the selected agents. Otherwise returns the first row key behind
     /// `agent` at which a selected agent may be, or `Some(None)` if none can follow.
-    fn skip(&self, agent: &AgentRef) -> Option<Option<Vec<u8>>> {
+    pub fn skip(&self, agent: &AgentRef) -> Option<Option<Vec<u8>>> {
         let slot = Slot::of(agent);
         let (agent_type, key, prefix) = (agent.agent_type(), agent.key(), &self.key_prefix);
         let by_type = (agent_type.len(), agent_type).cmp(&(self.agent_type.len(), &self.agent_type));
@@ -98,7 +110,7 @@ impl Selection {
     }
 
     /// Returns the row key at which the search continues behind all agents of `slot`.
-    pub fn of_next_slot(&self, slot: Slot) -> Option<Vec<u8>> {
+    fn of_next_slot(&self, slot: Slot) -> Option<Vec<u8>> {
         let next = slot.0 + 1;
         (next < SLOTS).then(|| self.of_slot(Slot(next)))
     }
@@ -236,6 +248,16 @@ mod tests {
         assert_eq!(next(all.of_next_slot(Slot(SLOTS - 1))), None);
         let tagged = selection("a.B", "{de}");
         assert_eq!(tagged.within(&slots, tagged.start(None).unwrap()), None);
+    }
+
+    #[test]
+    fn a_step_never_passes_slots_that_it_could_not_see() {
+        let all = selection("a.B", "");
+        let after =
+            |slot: Option<u16>| all.after_step(slot.map(|slot| all.of_length(Slot(slot), 9)), Slot(5));
+        assert_eq!(after(Some(5)), Some(all.of_length(Slot(5), 9)));
+        assert_eq!(after(Some(90)), Some(all.of_slot(Slot(6))));
+        assert_eq!(after(None), Some(all.of_slot(Slot(6))));
     }
 
     #[test]
