@@ -29,6 +29,8 @@ const QUOTAS_MAX: u64 = 100_000;
 const QUOTA_SAVED_UP: Duration = Duration::from_secs(1);
 /// Prefixes of verified identities.
 const VERIFIED: [&str; 3] = ["cert:", "token:", "jwt:"];
+/// A method that no rule can name. Only rules for all methods allow it, and those also allow reading the agents' data.
+const ALL_METHODS: &str = "";
 /// Time for which a request waits for the rules after the start.
 const RULES_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -275,6 +277,23 @@ impl Access {
             );
         }
         Ok(())
+    }
+
+    /// Checks whether the caller may read the data of all agents whose names start with `prefix`. Conditions need that,
+    /// because a series of them reveals any value. Counts nothing towards a quota.
+    pub(crate) fn check_read_all(&self, who: &Who, prefix: &str) -> Result<(), GridError> {
+        let rules = self.rules();
+        let may_call = rules.may_call(&who.name, Target::Prefix(prefix), ALL_METHODS) != Decision::Denied;
+        if may_call || rules.may_observe(&who.name) {
+            return Ok(());
+        }
+        Err(self.deny(who, "read the data of all these agents, which needs a rule for all their methods"))
+    }
+
+    /// Like [`Access::check_read_all`], and counts one message towards the quota of a caller who is no observer.
+    pub(crate) fn check_find(&self, who: &Who, prefix: &str) -> Result<(), GridError> {
+        self.check_read_all(who, prefix)?;
+        if self.may_observe(who) { Ok(()) } else { self.check_call(who, Target::Prefix(prefix), ALL_METHODS) }
     }
 
     /// Checks whether the caller may know that an agent type exists.

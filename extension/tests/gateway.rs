@@ -11,12 +11,12 @@ use afdg_proto::{
             agents_client::AgentsClient,
         },
         internal::{
-            AnnounceRequest, AnnounceResponse, ChangeTopicsRequest, ChangeTopicsResponse, Forwarded,
-            HeartbeatRequest, HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ReadClockRequest,
-            ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest,
-            RecordActionResponse, RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest,
-            ReportRoutesResponse, RouteNode, RouteRegion, RoutingTable, SlotSpan, TypeDescriptor, TypeMethod,
-            WatchRequest,
+            AnnounceRequest, AnnounceResponse, ChangeDefinitionsRequest, ChangeDefinitionsResponse,
+            ChangeTopicsRequest, ChangeTopicsResponse, Forwarded, HeartbeatRequest, HeartbeatResponse,
+            NoteCrashRequest, NoteCrashResponse, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
+            ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
+            RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RouteNode, RouteRegion,
+            RoutingTable, SlotSpan, TypeDescriptor, TypeMethod, WatchRequest,
             catalog_server::{Catalog, CatalogServer},
             outcome,
         },
@@ -53,6 +53,8 @@ mod connections;
 mod console;
 #[path = "gateway/encodings.rs"]
 mod encodings;
+#[path = "gateway/indexes.rs"]
+mod indexes;
 #[path = "gateway/large_results.rs"]
 mod large_results;
 #[path = "gateway/listing.rs"]
@@ -106,6 +108,13 @@ impl Catalog for FakeCatalog {
         &self,
         _: Request<ChangeTopicsRequest>,
     ) -> Result<Response<ChangeTopicsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn change_definitions(
+        &self,
+        _: Request<ChangeDefinitionsRequest>,
+    ) -> Result<Response<ChangeDefinitionsResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 

@@ -6,8 +6,8 @@ use afdg_example_shop::v1;
 use afdg_proto::{
     pb::v1::{
         AttachRequest, AttachResponse, CallManyRequest, CallManyResponse, CallRequest, CallResponse,
-        CallResult, CompleteRequest, CompleteResponse, PipeRequest, PipeResponse, ScatterRequest,
-        ScatterResponse, SendRequest, SendResponse, call_result,
+        CallResult, CompleteRequest, CompleteResponse, FindRequest, FindResponse, PipeRequest, PipeResponse,
+        ScatterRequest, ScatterResponse, ScatterWhereRequest, SendRequest, SendResponse, call_result,
         grid_server::{Grid, GridServer},
         pipe_request,
     },
@@ -102,6 +102,19 @@ impl Grid for StandIn {
     type ScatterStream = BoxStream<'static, Result<ScatterResponse, Status>>;
 
     async fn scatter(&self, _: Request<ScatterRequest>) -> Result<Response<Self::ScatterStream>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    type ScatterWhereStream = BoxStream<'static, Result<ScatterResponse, Status>>;
+
+    async fn scatter_where(
+        &self,
+        _: Request<ScatterWhereRequest>,
+    ) -> Result<Response<Self::ScatterWhereStream>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn find(&self, _: Request<FindRequest>) -> Result<Response<FindResponse>, Status> {
         Err(Status::unimplemented("not here"))
     }
 

@@ -7,6 +7,7 @@ use crate::{
     config::{CALL_MANY_PARALLEL_DEFAULT, CALL_MANY_PARALLEL_MAX, PIPE_UNREAD_BYTES_MAX},
     grpc::{
         complete::complete,
+        find::{Finds, check_conditions},
         gateway::Closing,
         headers,
         pipe::{self, PipeStream},
@@ -16,8 +17,8 @@ use crate::{
 use afdg_proto::{
     pb::v1::{
         AttachRequest, AttachResponse, CallManyRequest, CallManyResponse, CallRequest, CallResponse,
-        CallResult, CompleteRequest, CompleteResponse, PipeRequest, ScatterRequest, SendRequest,
-        SendResponse, call_result, grid_server,
+        CallResult, CompleteRequest, CompleteResponse, FindRequest, FindResponse, PipeRequest,
+        ScatterRequest, ScatterWhereRequest, SendRequest, SendResponse, call_result, grid_server,
     },
     status::{in_short, of_call_error, of_grid_error},
 };
@@ -37,11 +38,13 @@ pub(crate) struct Grid {
     tasks: Tasks,
     pipe_unread: Budget,
     scatters: Scatters,
+    finds: Finds,
 }
 
 impl Grid {
     pub(crate) fn new(caller: Caller, tasks: Tasks) -> Self {
-        Self { caller, tasks, pipe_unread: Budget::new(PIPE_UNREAD_BYTES_MAX), scatters: Scatters::new() }
+        let pipe_unread = Budget::new(PIPE_UNREAD_BYTES_MAX);
+        Self { caller, tasks, pipe_unread, scatters: Scatters::new(), finds: Finds::new() }
     }
 
     fn caller_of<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
@@ -138,8 +141,31 @@ impl grid_server::Grid for Grid {
     ) -> Result<Response<Self::ScatterStream>, Status> {
         let deadline = transport_deadline(request.metadata())?;
         let caller = self.caller_of(&request)?;
-        let started = self.scatters.start(&caller, &self.tasks, request.into_inner(), deadline).await;
+        let request = request.into_inner();
+        let started = self.scatters.start(&caller, &self.tasks, request, Vec::new(), deadline).await;
         started.map(Response::new).map_err(|error| of_call_error(&error, ""))
+    }
+
+    type ScatterWhereStream = ScatterStream;
+
+    async fn scatter_where(
+        &self,
+        request: Request<ScatterWhereRequest>,
+    ) -> Result<Response<Self::ScatterWhereStream>, Status> {
+        let deadline = transport_deadline(request.metadata())?;
+        let caller = self.caller_of(&request)?;
+        let ScatterWhereRequest { scatter, conditions } = request.into_inner();
+        check_conditions(&conditions).map_err(|error| of_grid_error(&error))?;
+        let request = scatter.unwrap_or_default();
+        let started = self.scatters.start(&caller, &self.tasks, request, conditions, deadline).await;
+        started.map(Response::new).map_err(|error| of_call_error(&error, ""))
+    }
+
+    async fn find(&self, request: Request<FindRequest>) -> Result<Response<FindResponse>, Status> {
+        let deadline = deadline_of(0, transport_deadline(request.metadata())?);
+        let caller = self.caller_of(&request)?;
+        let found = self.finds.page(&caller, request.into_inner(), deadline).await;
+        found.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }
 
     type PipeStream = PipeStream;

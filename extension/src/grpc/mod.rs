@@ -5,6 +5,7 @@ pub(crate) mod agent_codec;
 pub(crate) mod complete;
 pub(crate) mod descriptors;
 pub(crate) mod encodings;
+pub(crate) mod find;
 pub(crate) mod gateway;
 pub(crate) mod gathered_writes;
 pub(crate) mod grid;

@@ -1,5 +1,5 @@
-//! `afdg.v1.Grid/Scatter`: one message to all agents of a type. The agents are found and called
-//! in their regions.
+//! `afdg.v1.Grid/Scatter` and `ScatterWhere`: one message to all agents of a type, or to those that meet conditions. The
+//! agents are found and called in their regions.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -16,6 +16,8 @@ mod drive;
 mod part;
 mod plan;
 mod progress;
+
+pub(crate) use plan::check_prefix;
 
 use crate::{
     budget::{Budget, Share},
@@ -96,25 +98,30 @@ impl Scatters {
         Self { permits, unread: Budget::new(SCATTER_UNREAD_BYTES_MAX) }
     }
 
+    /// Starts a scatter. `conditions` must be valid, and are empty for all agents.
     pub(crate) async fn start(
         &self,
         caller: &Caller,
         tasks: &Tasks,
         request: ScatterRequest,
+        conditions: Vec<String>,
         transport_deadline: Option<Instant>,
     ) -> Result<ScatterStream, CallError> {
         let permit = self.enter()?;
         let agents = format!("{}/{}", request.r#type, request.key_prefix);
-        caller.access.check_scatter(&caller.who, &agents, &request.method)?;
+        let (access, who) = (Arc::clone(&caller.access), caller.who.clone());
+        let (prefix, method, reads_data) = (agents.clone(), request.method.clone(), !conditions.is_empty());
+        let check_access = Box::new(move || {
+            access.check_scatter(&who, &prefix, &method)?;
+            if reads_data { access.check_read_all(&who, &prefix) } else { Ok(()) }
+        });
+        check_access()?;
         caller.access.check_call(&caller.who, Target::Prefix(&agents), &request.method)?;
-        let mut plan = Plan::new(&caller.router, request, transport_deadline).await?;
+        let mut plan = Plan::new(&caller.router, request, conditions, transport_deadline).await?;
         let (span, origin) = caller.start_span(&plan.start.r#type, &plan.start.method)?;
         plan.start.origin = afdg_proto::origin::to_wire(&origin);
         // One page is queued while the next one is prepared.
         let (sender, pages) = mpsc::channel(1);
-        let (access, who, method) =
-            (Arc::clone(&caller.access), caller.who.clone(), plan.start.method.clone());
-        let check_access = Box::new(move || access.check_scatter(&who, &agents, &method));
         let drive =
             Drive::new(caller.router.clone(), plan, check_access, self.unread.clone(), tasks.draining());
         let ended = Ended::default();

@@ -12,6 +12,7 @@ use afdg_proto::pb::{internal::ScatterStart, v1::ScatterRequest};
 use afdg_router::{Router, too_large, unknown_method};
 use afdg_types::{
     AgentRef, CallError, GridError, Reason, RequestDigest, Slot, SlotSet,
+    definitions::check_definitions_version,
     limits::{AGENT_KEY_BYTES_MAX, MESSAGE_BYTES_MAX},
 };
 use tokio::time::Instant;
@@ -34,6 +35,7 @@ impl Plan {
     pub(super) async fn new(
         router: &Router,
         request: ScatterRequest,
+        conditions: Vec<String>,
         transport_deadline: Option<Instant>,
     ) -> Result<Self, CallError> {
         let deadline = deadline_of(request.timeout_ms, transport_deadline);
@@ -58,8 +60,13 @@ impl Plan {
             return Err(GridError::new(Reason::RequestMalformed, text).with("field", "request").into());
         }
         let routes = router.routes();
+        if !conditions.is_empty() {
+            // An earlier node would ignore the conditions, and call all agents.
+            check_definitions_version("scatters with conditions", routes.format_version)?;
+        }
         let layout = layout_of(&routes, &request)?;
-        let digest = digest(&request, router.request_digest(&info.name, &request.method, &request.request));
+        let message = router.request_digest(&info.name, &request.method, &request.request);
+        let digest = digest(&request, &conditions, message);
         let progress = match &*request.resume_token {
             [] => {
                 let key = Some(request.idempotency_key).filter(|key| !key.is_empty());
@@ -88,12 +95,14 @@ impl Plan {
             send: request.send,
             origin: None,
             slots: Vec::new(),
+            conditions,
         };
         Ok(Self { start, progress, deadline, parts_max, read_only: method.read_only })
     }
 }
 
-fn check_prefix(prefix: &str) -> Result<(), GridError> {
+/// Fails if no key can begin with `prefix`.
+pub(crate) fn check_prefix(prefix: &str) -> Result<(), GridError> {
     let wrong = |text: String| Err(GridError::new(Reason::InvalidRequest, text).with("field", "key_prefix"));
     if prefix.len() > AGENT_KEY_BYTES_MAX {
         return wrong(format!("no key begins so: a key has at most {AGENT_KEY_BYTES_MAX} bytes"));
@@ -129,7 +138,7 @@ fn layout_of(routes: &Routes, request: &ScatterRequest) -> Result<Layout, GridEr
 }
 
 /// Returns a digest of the parts of a request that must not change when it is resumed with a token.
-fn digest(request: &ScatterRequest, message: RequestDigest) -> u64 {
+fn digest(request: &ScatterRequest, conditions: &[String], message: RequestDigest) -> u64 {
     let mut hasher = Xxh3::new();
     let parts = [request.r#type.as_bytes(), request.key_prefix.as_bytes(), request.method.as_bytes()];
     for part in parts {
@@ -138,6 +147,10 @@ fn digest(request: &ScatterRequest, message: RequestDigest) -> u64 {
     }
     hasher.update(&message.0.to_be_bytes());
     hasher.update(&[u8::from(request.send)]);
+    for condition in conditions {
+        hasher.update(&(condition.len() as u64).to_be_bytes());
+        hasher.update(condition.as_bytes());
+    }
     hasher.digest()
 }
 
@@ -160,12 +173,22 @@ mod tests {
             ScatterRequest { request: "s".into(), ..request.clone() },
             ScatterRequest { send: true, ..request.clone() },
         ];
-        let digest = |request: &ScatterRequest| digest(request, RequestDigest::of(&request.request));
+        let digest = |request: &ScatterRequest| digest(request, &[], RequestDigest::of(&request.request));
         let same = ScatterRequest { timeout_ms: 5, parallel_max: 7, ..request.clone() };
         assert_eq!(digest(&same), digest(&request));
         // The digest must never change, since other servers and later versions read the tokens.
         assert_eq!(digest(&request), 17_864_729_742_658_879_209);
         assert!(others.iter().all(|other| digest(other) != digest(&request)));
+    }
+
+    #[test]
+    fn a_digest_covers_the_conditions() {
+        let lists: [&[&str]; 4] = [&[], &["a=1"], &["a=1", "1=2"], &["a=11", "=2"]];
+        let digests = lists.map(|conditions| {
+            let conditions: Vec<_> = conditions.iter().map(|text| (*text).to_owned()).collect();
+            digest(&ScatterRequest::default(), &conditions, RequestDigest(0))
+        });
+        assert_eq!(std::collections::BTreeSet::from(digests).len(), lists.len());
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl Progress {
         let key = &token.idempotency_key;
         if token.digest != digest {
             return Err(wrong(
-                "is of another request: type, prefix, method, request and 'send' have to be the same",
+                "is of another request: type, prefix, conditions, method, request and 'send' have to be the same",
             ));
         }
         if !idempotency_key.is_empty() && idempotency_key != key {
