@@ -1,7 +1,8 @@
 //! The entry point of all requests.
 
 use crate::{
-    Call, CallBuilder, ClientBuilder, ConfigError, Error, Producer, Reader, SendBuilder, Start,
+    Call, CallBuilder, ClientBuilder, Condition, ConfigError, Error, Finder, Producer, Reader, SendBuilder,
+    Start,
     internal::{Endpoints, Failure, Identified, Retries},
     message, reader,
 };
@@ -63,6 +64,19 @@ impl Client {
         idempotency_key: &str,
     ) -> Result<R, Error> {
         message::attach(self, call, idempotency_key).await
+    }
+
+    /// Creates a search for the agents of a type whose data meets 1 to 8 conditions, such as
+    /// `Condition::equal("order.customer", name)`.
+    ///
+    /// The grid reads all agents of the type, unless an index fits one of the conditions. The search needs the permission to
+    /// observe, or to call all methods of the agents.
+    pub fn find(
+        &self,
+        agent_type: impl Into<String>,
+        conditions: impl IntoIterator<Item = Condition>,
+    ) -> Finder {
+        Finder::new(self.clone(), agent_type.into(), conditions.into_iter().map(|one| one.0).collect())
     }
 
     /// Creates a producer of records for a topic.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod connections;
+mod find;
 mod messages;
 mod mock;
 mod topics;
