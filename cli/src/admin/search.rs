@@ -11,12 +11,16 @@ use crate::{
     failure::{tell, usage},
     output::{Output, Table},
 };
-use afdg_proto::pb::admin::{FoundAgent, SearchAgentsRequest};
+use afdg_conditions::{ValueRange, parse_all};
+use afdg_proto::pb::admin::{FoundAgent, SearchAgentsRequest, SearchAgentsResponse};
 use afdg_types::limits::LIST_AGENTS_MAX;
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
+
+/// A scan of this many agents is long enough to suggest an index.
+const LONG_SCAN_AGENTS_MIN: u64 = 10_000;
 
 #[derive(Args, Debug)]
 pub struct SearchArgs {
@@ -57,21 +61,24 @@ pub async fn run(
         page_size: limit.saturating_add(1).min(LIST_AGENTS_MAX as usize) as u32,
     };
     let progress = ProgressBar::new_spinner();
-    let mut search = Search {
-        client,
-        request,
-        is_done: false,
-        checked: 0,
-        comparable: 0,
-        gaps: Gaps::default(),
-        progress,
-    };
+    let mut search =
+        Search { client, request, is_done: false, tally: Tally::default(), gaps: Gaps::default(), progress };
     let shown = match args.largest {
         true => search.print_largest(limit, format, output).await?,
         false => search.print_matching(limit, format, output).await?,
     };
     if shown == 0 && search.gaps.silent.is_empty() {
-        tell(search.why_empty());
+        tell(search.tally.why_empty());
+    } else if shown > 0 && matches!(format, Format::Table) && !search.request.conditions.is_empty() {
+        tell(search.tally.summary());
+    }
+    if search.tally.scanned >= LONG_SCAN_AGENTS_MIN
+        && matches!(format, Format::Table)
+        && let Some(command) = index_command(&search.request)
+    {
+        tell(format_args!(
+            "an index makes such a search faster, unless very many agents match:\n  {command}"
+        ));
     }
     search.gaps.check()
 }
@@ -81,8 +88,7 @@ struct Search<'a> {
     /// The request for the next page.
     request: SearchAgentsRequest,
     is_done: bool,
-    checked: u64,
-    comparable: u64,
+    tally: Tally,
     gaps: Gaps,
     /// Hidden unless standard error is a terminal.
     progress: ProgressBar,
@@ -149,30 +155,115 @@ impl Search<'_> {
     async fn next_page(&mut self) -> anyhow::Result<Vec<FoundAgent>> {
         let page = self.client.agents().search_agents(self.request.clone()).await;
         let page = response_of_new(page, self.client, "search agents")?;
-        self.checked += page.agents_checked;
-        self.comparable += page.agents_comparable;
+        self.tally.add(&page);
         self.gaps.add(&page.silent_regions, &page.outdated_regions);
         self.is_done = page.next_page_token.is_empty();
         self.request.page_token = page.next_page_token;
-        self.progress.set_message(format!("{} agents checked", grouped(self.checked)));
+        self.progress.set_message(format!("{} agents checked", grouped(self.tally.checked)));
         Ok(page.agents)
+    }
+}
+
+/// The work of all pages so far.
+#[derive(Default)]
+struct Tally {
+    checked: u64,
+    comparable: u64,
+    /// Number of agents that pages without an index have checked.
+    scanned: u64,
+    /// An index has answered a page, so agents that don't match may not have been checked.
+    has_index: bool,
+}
+
+impl Tally {
+    fn add(&mut self, page: &SearchAgentsResponse) {
+        self.checked += page.agents_checked;
+        self.comparable += page.agents_comparable;
+        self.scanned += if page.is_indexed { 0 } else { page.agents_checked };
+        self.has_index |= page.is_indexed;
+    }
+
+    fn summary(&self) -> String {
+        let how = match (self.has_index, self.scanned) {
+            (true, 0) => "with an index",
+            (true, _) => "partly with an index",
+            (false, _) => "without an index",
+        };
+        format!("{} checked, {how}", grouped(self.checked))
     }
 
     fn why_empty(&self) -> String {
-        let checked = grouped(self.checked);
-        match (self.checked, self.comparable) {
-            (0, _) => "there are no agents with data".to_owned(),
-            (_, 0) => format!(
-                "no agent has such a field with a value of this kind ({checked} checked);\n\
-                 'afdg agent inspect TYPE/KEY' shows the entities and fields of an agent"
-            ),
-            _ => format!("no agent matches ({checked} checked)"),
+        let (summary, inspect) =
+            (self.summary(), "'afdg agent inspect TYPE/KEY' shows the entities and fields of an agent");
+        match (self.has_index, self.checked, self.comparable) {
+            (false, 0, _) => "there are no agents with data".to_owned(),
+            (false, _, 0) => {
+                format!("no agent has such a field with a value of this kind ({summary});\n{inspect}")
+            }
+            // The agents that the index does not list may have the fields.
+            (true, _, 0) => format!("no agent matches ({summary});\n{inspect}"),
+            _ => format!("no agent matches ({summary})"),
         }
     }
+}
+
+/// Returns the command that creates the most useful index for a search, if any can help.
+fn index_command(request: &SearchAgentsRequest) -> Option<String> {
+    let conditions = parse_all(&request.conditions).ok()?;
+    let useful = conditions.iter().filter_map(|condition| {
+        let range = ValueRange::of(&conditions, &condition.path().clone().into_index(&request.r#type))?;
+        Some((condition.path().to_string(), range.is_one_value()))
+    });
+    let (path, _) = useful.min_by_key(|(_, is_one_value)| !is_one_value)?;
+    // Other characters need quotes, which depend on the shell.
+    let is_plain = path.chars().all(|c| c.is_alphanumeric() || "._-".contains(c));
+    let path = if is_plain { path.as_str() } else { "PATH" };
+    Some(match request.r#type.as_str() {
+        "" => format!("afdg index create TYPE {path}, and then search with --type"),
+        agent_type => format!("afdg index create {agent_type} {path}"),
+    })
 }
 
 fn as_json(found: &FoundAgent) -> Value {
     let values: Vec<Value> =
         found.values_json.iter().map(|json| serde_json::from_str(json).unwrap_or_default()).collect();
     json!({"agent": found.agent, "bytes": (found.bytes > 0).then_some(found.bytes), "values": values})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_result_claims_only_what_was_checked() {
+        let why = |pages: &[(bool, u64, u64)]| {
+            let mut tally = Tally::default();
+            for &(is_indexed, agents_checked, agents_comparable) in pages {
+                let page = SearchAgentsResponse {
+                    is_indexed,
+                    agents_checked,
+                    agents_comparable,
+                    ..Default::default()
+                };
+                tally.add(&page);
+            }
+            tally.why_empty()
+        };
+        assert_eq!(why(&[(false, 0, 0)]), "there are no agents with data");
+        assert!(why(&[(false, 5, 0)]).starts_with("no agent has such a field"));
+        assert_eq!(why(&[(false, 5, 5)]), "no agent matches (5 checked, without an index)");
+        assert!(why(&[(true, 0, 0)]).starts_with("no agent matches (0 checked, with an index);"));
+        assert!(why(&[(true, 1, 0), (false, 4, 0)]).starts_with("no agent matches (5 checked, partly with"));
+    }
+
+    #[test]
+    fn the_suggested_index_is_for_one_value_if_possible() {
+        let command = |conditions: &[&str]| {
+            let conditions = conditions.iter().map(|text| (*text).to_owned()).collect();
+            index_command(&SearchAgentsRequest { r#type: "a.B".to_owned(), conditions, ..Default::default() })
+        };
+        assert_eq!(command(&["o.total > 5", "o.state = paid"]).unwrap(), "afdg index create a.B o.state");
+        assert_eq!(command(&["o.$(x) > 5"]).unwrap(), "afdg index create a.B PATH");
+        assert_eq!((command(&["o.state != paid"]), command(&[])), (None, None));
+    }
 }

@@ -8,13 +8,15 @@ use crate::{
     failure::{Usage, tell, usage},
     output::{Output, plain},
 };
-use afdg_proto::pb::v1::{ScatterRequest, ScatterResult, scatter_result};
+use afdg_proto::pb::v1::{
+    ScatterRequest, ScatterResponse, ScatterResult, ScatterWhereRequest, scatter_result,
+};
 use afdg_runtime::{Entropy, SystemEntropy, process};
 use afdg_types::{AgentRef, MessageId, Retry};
 use anyhow::Context;
 use serde_json::json;
 use std::time::Duration;
-use tonic::Request;
+use tonic::{Request, Response, Status, Streaming};
 
 /// The receivers of a message.
 #[derive(Debug, PartialEq)]
@@ -55,6 +57,8 @@ impl Recipient {
 /// A message to many agents.
 pub struct Message<'a> {
     pub pattern: &'a Pattern,
+    /// Conditions on the agents' data. Empty for all agents of the pattern.
+    pub conditions: Vec<String>,
     pub method: &'a str,
     pub json: &'a str,
     pub idempotency_key: Option<String>,
@@ -80,7 +84,7 @@ pub async fn run(
         None if method.read_only() && !message.send => String::new(),
         None => format!("cli-{}", SystemEntropy.random_name()),
     };
-    let mut request = Request::new(ScatterRequest {
+    let request = ScatterRequest {
         r#type: agent_type.clone(),
         key_prefix: key_prefix.clone(),
         method: method.name().to_owned(),
@@ -90,11 +94,11 @@ pub async fn run(
         parallel_max: message.parallel_max,
         send: message.send,
         ..ScatterRequest::default()
-    });
-    request.set_timeout(message.timeout + Duration::from_millis(ANSWER_GRACE_MS));
+    };
+    let with_conditions = if message.conditions.is_empty() { "" } else { " with these conditions" };
     let mut report =
         Report { method, sent_with: message.send.then_some(&*key), format, ok: 0, failed: 0, unknown: 0 };
-    let (begun, ended) = match client.grid().scatter(request).await {
+    let (begun, ended) = match start(&client, request, message.conditions).await {
         Ok(pages) => (true, report.print_all(pages.into_inner(), output).await?),
         Err(status) => (false, Err(status)),
     };
@@ -102,7 +106,7 @@ pub async fn run(
         // The reader has closed the pipe. Dropping the stream ends the scatter.
         return Ok(process::EXIT_OK);
     }
-    report.summary(&format!("{agent_type}/{key_prefix}*"));
+    report.summary(&format!("{agent_type}/{key_prefix}*{with_conditions}"));
     if let Err(status) = ended {
         let mut failure = CallFailure::of_status(&status);
         // The status describes only the remaining agents. The message has already taken effect for others.
@@ -121,6 +125,21 @@ pub async fn run(
     Ok(if report.failed == 0 { process::EXIT_OK } else { process::EXIT_FAILED })
 }
 
+async fn start(
+    client: &Client,
+    scatter: ScatterRequest,
+    conditions: Vec<String>,
+) -> Result<Response<Streaming<ScatterResponse>>, Status> {
+    let timeout = Duration::from_millis(scatter.timeout_ms.saturating_add(ANSWER_GRACE_MS));
+    let mut request = Request::new(scatter);
+    request.set_timeout(timeout);
+    if conditions.is_empty() {
+        return client.grid().scatter(request).await;
+    }
+    let request = request.map(|scatter| ScatterWhereRequest { scatter: Some(scatter), conditions });
+    client.grid().scatter_where(request).await
+}
+
 struct Report<'a> {
     method: Method,
     /// The idempotency key, if the message is a send.
@@ -136,9 +155,9 @@ impl Report<'_> {
     /// Prints results until the stream ends or the reader closes the pipe. Returns the stream's status.
     async fn print_all(
         &mut self,
-        mut pages: tonic::Streaming<afdg_proto::pb::v1::ScatterResponse>,
+        mut pages: Streaming<ScatterResponse>,
         output: &mut Output,
-    ) -> anyhow::Result<Result<(), tonic::Status>> {
+    ) -> anyhow::Result<Result<(), Status>> {
         loop {
             let page = match pages.message().await {
                 Ok(Some(page)) => page,

@@ -39,6 +39,7 @@ const ANSWER_GRACE_MS: u64 = 2_000;
   echo '{\"cents\":500}' | afdg call bank.v1.Account/alice Deposit -
   afdg call 'bank.v1.Account/*' GetBalance
   afdg call 'bank.v1.Account/de-*' Deposit '{\"cents\":5}' --timeout 5m
+  afdg call 'bank.v1.Account/*' GetBalance --where 'balance >= 10000'
 
 A '*' at the end of the key calls all agents of the type that have data and
 whose keys start with the text before it. Each result is printed on one line.
@@ -84,6 +85,9 @@ struct ManyArgs {
         allow_hyphen_values = true,
     )]
     parallel: Option<u32>,
+    /// With a pattern, only agents whose data meets the condition 'ENTITY[.field] OP VALUE'; can be repeated
+    #[arg(long = "where", value_name = "CONDITION")]
+    conditions: Vec<String>,
     /// Treat '*' as an ordinary character of the key
     #[arg(long)]
     exact: bool,
@@ -100,6 +104,9 @@ impl ManyArgs {
         match (&recipient, self.parallel) {
             (Recipient::One(_), Some(_)) => {
                 usage("--parallel requires a pattern of agents, such as 'TYPE/*'")
+            }
+            (Recipient::One(_), None) if !self.conditions.is_empty() => {
+                usage("--where requires a pattern of agents, such as 'TYPE/*'")
             }
             _ => Ok(recipient),
         }
@@ -118,6 +125,7 @@ pub async fn run(args: CallArgs, output: &mut Output) -> anyhow::Result<u8> {
         Recipient::Many(pattern) => {
             let message = Message {
                 pattern: &pattern,
+                conditions: args.many.conditions,
                 method: &args.method,
                 json: &json,
                 idempotency_key: args.idempotency_key,

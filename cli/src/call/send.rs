@@ -27,6 +27,7 @@ Examples:
   afdg send bank.v1.Account/alice Deposit '{\"cents\":500}'
   afdg send bank.v1.Account/alice Deposit '{\"cents\":500}' --delay 10m
   afdg send 'bank.v1.Account/*' Deposit '{\"cents\":5}'
+  afdg send 'bank.v1.Account/*' Deposit '{\"cents\":5}' --where 'balance < 100'
 
 A '*' at the end of the key sends to all agents of the type that have data and
 whose keys start with the text before it. Each message id is printed on one
@@ -69,6 +70,7 @@ pub async fn run(args: SendArgs, output: &mut Output) -> anyhow::Result<u8> {
         Recipient::Many(pattern) => {
             let message = Message {
                 pattern: &pattern,
+                conditions: args.many.conditions,
                 method: &args.method,
                 json: &json,
                 idempotency_key: args.idempotency_key,
