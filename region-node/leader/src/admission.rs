@@ -5,6 +5,7 @@
 //! | **when the message arrives** | | |
 //! | the node is stopping | | `DRAINING` |
 //! | the region does not serve the agent's slot | its ownership | `STALE_ROUTE`, `NOT_READY` |
+//! | the method is that of undecodable records | | `UNKNOWN_METHOD` |
 //! | the leader hands over to a node with another program ¹ | | `NO_LEADER` |
 //! | messages and bytes in flight in the region and the node | constants | `OVERLOADED` |
 //! | messages and bytes in flight of the agent type | `in_flight_messages_max`, `in_flight_bytes_max` | `OVERLOADED` |
@@ -114,6 +115,11 @@ impl Admission {
         self.condition.is_paused
     }
 
+    /// See [`Condition::is_storage_behind`].
+    pub fn is_storage_behind(&self) -> bool {
+        self.condition.is_storage_behind
+    }
+
     /// Returns `true` unless checkpoints are behind, or the leader is about to be replaced.
     pub fn may_compact(&self) -> bool {
         let Condition { is_draining, is_handing_over, is_storage_behind, .. } = self.condition;
@@ -157,6 +163,17 @@ impl Admission {
         check_region(self.region, &self.cluster, &self.condition, agent)
     }
 
+    /// Checks that the node's condition allows for new records of subscriptions.
+    pub fn check_intake(&self) -> Result<(), GridError> {
+        if self.condition.is_draining {
+            return Err(draining());
+        }
+        if self.condition.is_handing_over {
+            return Err(handing_over());
+        }
+        self.disk_full().cloned().map_or(Ok(()), Err)
+    }
+
     /// Checks a message that has arrived.
     pub fn check_arrival<R>(
         &self,
@@ -167,12 +184,15 @@ impl Admission {
         outbox: &Outbox,
     ) -> Result<(), GridError> {
         self.check_region(&arrival.agent)?;
+        if kind == MessageKind::Record {
+            let text = format!("only subscriptions can send {}", arrival.method);
+            return Err(GridError::new(Reason::UnknownMethod, text));
+        }
         let agent_type = arrival.agent.agent_type();
         let waiting = arrival.chain.len() + usize::from(kind == MessageKind::Complete);
         let (is_nested, send) = (waiting > 0, arrival.send.as_ref());
         if !is_nested && self.condition.is_handing_over && !self.is_read(arrival) {
-            let text = "the region's leader hands over to a node with another program";
-            return Err(GridError::new(Reason::NoLeader, text));
+            return Err(handing_over());
         }
         load.check_in_flight(agent_type, arrival.request.len(), waiting)?;
         if !is_nested && self.condition.is_storage_behind {
@@ -321,13 +341,21 @@ pub fn check_region(
     agent: &AgentRef,
 ) -> Result<(), GridError> {
     if condition.is_draining {
-        return Err(GridError::new(Reason::Draining, "this node is stopping; another one takes over"));
+        return Err(draining());
     }
     let slot = Slot::of(agent);
     if planted(Bug::TurnAfterSeal) && cluster.ownership.held_slots().contains(slot) {
         return Ok(());
     }
     cluster.ownership.check(region, slot)
+}
+
+fn draining() -> GridError {
+    GridError::new(Reason::Draining, "this node is stopping; another one takes over")
+}
+
+fn handing_over() -> GridError {
+    GridError::new(Reason::NoLeader, "the region's leader hands over to a node with another program")
 }
 
 impl Cluster {

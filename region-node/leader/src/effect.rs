@@ -80,6 +80,11 @@ pub enum Effect<R> {
         ticket: Ticket,
         is_done: bool,
     },
+    /// The reply to [`crate::Input::Offer`]: the number of its first records that are committed, at least 1.
+    OfferEnded {
+        ticket: Ticket,
+        result: Result<u32, GridError>,
+    },
     Found {
         ticket: Ticket,
         known: Option<Known>,

@@ -4,8 +4,8 @@
 //! accumulate, and the next entry contains more of them.
 
 use crate::{
-    history::Handled, input::Ticket, lane::LaneKey, miscount::Miscount, now::Now, overlay::TurnNumber,
-    review::Trim, window::Window,
+    history::Handled, input::Ticket, lane::LaneKey, leadership::Part, miscount::Miscount, now::Now,
+    overlay::TurnNumber, review::Trim, window::Window,
 };
 use afdg_region_machine::{
     Command, Op,
@@ -20,6 +20,8 @@ use std::{collections::VecDeque, time::Duration};
 
 /// Estimated size of an operation without the parts that can be large.
 const OP_BYTES: usize = 128;
+/// Estimated size of the rows of a subscription's record, without its request and its names.
+const RECORD_BYTES: usize = 256;
 
 pub(crate) struct Entries {
     term: u64,
@@ -99,6 +101,14 @@ pub(crate) enum Then {
     Shifted {
         ticket: Ticket,
     },
+    DefinitionsFollowed {
+        revision: u64,
+    },
+    UpkeepDone,
+    RecordsAccepted(Part),
+    PositionsSaved {
+        ticket: Ticket,
+    },
 }
 
 /// A turn whose effects are in the log.
@@ -144,7 +154,7 @@ impl Entries {
             term,
             next_sequence: Fence::first_of(leadership) + 1,
             waiting: FairQueue::new(
-                |waiting| waiting.op.agent().map_or("", AgentRef::agent_type),
+                |waiting| agent_type_of(&waiting.op),
                 |waiting| bytes_of(&waiting.op, &waiting.then),
             ),
             waiting_keep_ids: 0,
@@ -226,6 +236,15 @@ impl Entries {
     }
 }
 
+/// Returns the agent type whose share of the entries an operation uses. Empty for the region's own operations.
+fn agent_type_of(op: &Op) -> &str {
+    let agent = match op {
+        Op::AcceptRecords(op) => op.records.first().map(|record| &record.agent),
+        op => op.agent(),
+    };
+    agent.map_or("", AgentRef::agent_type)
+}
+
 /// Returns the approximate number of bytes that an operation adds to an entry and to the rows.
 fn bytes_of(op: &Op, then: &Then) -> usize {
     let large = match op {
@@ -245,6 +264,13 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         Op::CompactRecords(op) => op.bytes(),
         Op::MarkStuck(op) => op.stuck.calls.bytes(),
         Op::AcceptSend(op) => op.send.request.len(),
+        Op::AcceptRecords(op) => {
+            let records = op.records.iter();
+            let sizes = records.map(|one| one.agent.as_str().len() + one.method.len() + one.request.len());
+            sizes.sum::<usize>() + op.records.len() * (RECORD_BYTES + op.topic.len())
+        }
+        Op::FollowDefinitions(op) => 16 * op.subscriptions.len() + 256 * op.indexes.len(),
+        Op::SavePositions(op) => 48 * op.positions.len(),
         Op::FailAttempt(op) => op.failure.bytes() + op.run.as_ref().map_or(0, |run| run.calls.bytes()),
         Op::SettleSends(op) => {
             op.accepted.len() * 10 + op.given_up.as_ref().map_or(0, |given_up| given_up.failure.bytes())
@@ -261,6 +287,7 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         | Op::KeepId(_)
         | Op::ForgetIds(_)
         | Op::CollectGarbage(_)
+        | Op::Upkeep(_)
         | Op::Recover(_)
         | Op::Restore(_)
         | Op::TrimPartition(_)

@@ -1,10 +1,10 @@
 //! Inputs: the events that the region's task reports to the leader.
 
-use crate::{lane::LaneKey, overlay::TurnNumber, review::Reviewed};
+use crate::{lane::LaneKey, offers::Offer, overlay::TurnNumber, review::Reviewed};
 use afdg_agent::host::{TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, OpOutcome,
-    op::{CancelSchedule, CompactRecords, RecordStep, SettleDeadLetter, ShiftStep},
+    op::{CancelSchedule, CompactRecords, RecordStep, SavePositions, SettleDeadLetter, ShiftStep},
     table::{
         dead_letters::DeadLetter,
         inbox::AcceptedSend,
@@ -16,6 +16,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, Origin, Probe, Sending, TraceContext,
     TypeLimits,
+    definitions::Definitions,
     holds::Holds,
     shift::Ownership,
     topics::{PartitionId, Topics},
@@ -45,6 +46,11 @@ pub enum Input<R> {
         message_id: MessageId,
         signal: Signal,
         reply_to: R,
+    },
+    /// Records of a subscription, answered with [`crate::Effect::OfferEnded`]. Offers with lower tickets get room first.
+    Offer {
+        ticket: Ticket,
+        offer: Offer,
     },
     TurnEnded {
         agent: AgentRef,
@@ -302,6 +308,7 @@ pub enum RowsRead {
     Housekeeping {
         has_expired_ids: bool,
         has_garbage: bool,
+        needs_upkeep: bool,
     },
     Partitions(Vec<Reviewed>),
 }
@@ -345,6 +352,8 @@ pub enum OperatorCommand {
     Shift(ShiftStep),
     /// A step of a [`crate::Compaction`]. Refused if that has to stop.
     Compact(CompactRecords),
+    /// The progress of subscriptions' readers. Refused while the leader knows no definitions.
+    SavePositions(SavePositions),
 }
 
 impl OperatorCommand {
@@ -354,7 +363,7 @@ impl OperatorCommand {
             Self::SettleDeadLetter(op) => Some(&op.agent),
             Self::CancelSchedule(op) => Some(&op.agent),
             Self::SettleStuck { agent, .. } | Self::CancelMessage { agent, .. } => Some(agent),
-            Self::Shift(_) | Self::Compact(_) => None,
+            Self::Shift(_) | Self::Compact(_) | Self::SavePositions(_) => None,
         }
     }
 }
@@ -373,6 +382,7 @@ pub struct Cluster {
     pub versions: BTreeMap<String, u32>,
     pub format_version: u32,
     pub topics: Arc<Topics>,
+    pub definitions: Arc<Definitions>,
     pub holds: Arc<Holds>,
 }
 

@@ -15,6 +15,7 @@
 //! | `callers` | who waits for which message |
 //! | `agents` | queues, running turns, uncommitted rows |
 //! | `inbox`, `outbox`, `schedules` | sends on both sides, and messages that are sent at set times |
+//! | `offers` | records of subscriptions that wait for room in the inbox |
 //! | `suspensions` | messages whose handlers have released their agents |
 //! | `partitions`, `review` | sizes and retention of topics' partitions |
 //! | `compactions` | partitions that wait for compaction, or are being compacted |
@@ -45,6 +46,7 @@ mod lookups;
 mod message;
 mod miscount;
 mod now;
+mod offers;
 mod outbox;
 mod overlay;
 mod pace;
@@ -71,11 +73,12 @@ pub use input::{
 pub use lane::LaneKey;
 pub use leadership::{
     ActiveTurn, Activity, AgentState, Backlog, BlockedAgent, CYCLE_BROKEN, Leadership, Measures, MessageView,
-    Start, turn_of_read,
+    Start, subscribed_type, turn_of_read,
 };
 pub use load::NodeLoad;
 pub use miscount::Miscount;
 pub use now::Now;
+pub use offers::{Offer, OfferedRecord};
 pub use outbox::{UndeliveredSend, maybe_accepted};
 pub use overlay::{Overlay, TurnNumber};
 pub use pace::{RunningHandler, RunningHandlers};

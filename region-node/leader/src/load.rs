@@ -306,6 +306,20 @@ impl Load {
             || load.bytes >= load.limits.scaled(TypeLimit::InFlightBytes, self.scale).div_ceil(2)
     }
 
+    /// Returns the number of stored sends of the type that may be added before half of a limit is used.
+    pub fn room_for_stored(&mut self, agent_type: &str) -> usize {
+        if !self.has_room_for_stored() || self.is_half_used(agent_type) {
+            return 0;
+        }
+        let (in_region, scale) = (self.stored_messages_max() - self.messages, self.scale);
+        self.update(agent_type, |load| {
+            let half = load.limits.scaled(TypeLimit::InFlightMessages, scale).div_ceil(2);
+            let wait_max = Duration::from_millis(load.limits.get(TypeLimit::WaitMs));
+            let paced = load.pace.room_until_half(load.messages, wait_max);
+            half.saturating_sub(load.messages).min(paced).min(in_region)
+        })
+    }
+
     pub fn record_wait(&mut self, agent_type: &str, hop: Hop, wait: Duration) {
         if let Some(load) = self.types.get_mut(agent_type) {
             load.pace.record_wait(hop, wait);

@@ -124,6 +124,12 @@ impl Message {
         self.send.as_ref()?.sender.as_ref()
     }
 
+    /// Returns the sender whose later sends have to wait while this one is retried. An undecodable record has no place in
+    /// the order of its agent's records.
+    pub fn sender_to_block(&self) -> Option<&AgentRef> {
+        self.sender().filter(|_| self.kind != MessageKind::Record)
+    }
+
     /// Returns the calls that a suspension has carried over.
     pub fn inherited_calls(&self) -> CallsMade {
         self.inherited().map(|(calls, _)| calls.clone()).unwrap_or_default()

@@ -136,14 +136,19 @@ impl Pace {
         }
     }
 
-    /// Returns `true` if half of the limit is used. Without a measured limit, three quarters of the minimum count:
-    /// many messages that arrive at once are admitted before their waits show.
+    /// Returns `true` if half of the limit is used.
     pub fn is_half_used(&self, in_flight: usize, wait_max: Duration) -> bool {
+        self.room_until_half(in_flight, wait_max) == 0
+    }
+
+    /// Returns the number of further messages with which half of the limit is used. Without a measured limit, three
+    /// quarters of the minimum count: many messages that arrive at once are admitted before their waits show.
+    pub fn room_until_half(&self, in_flight: usize, wait_max: Duration) -> usize {
         let half = match self.limit {
             Some(limit) => limit.messages.div_ceil(2),
             None => messages_min(wait_max).div_ceil(4) * 3,
         };
-        !wait_max.is_zero() && self.waiting(in_flight) >= half
+        if wait_max.is_zero() { usize::MAX } else { half.saturating_sub(self.waiting(in_flight)) }
     }
 
     fn waiting(&self, in_flight: usize) -> usize {

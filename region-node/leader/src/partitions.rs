@@ -1,7 +1,7 @@
 //! The sizes of the region's partitions, and the operations that delete their records.
 
 use crate::{
-    Backlog,
+    Backlog, Cluster,
     cleanups::cleanups_max,
     review::{Review, Reviewed, Trim},
 };
@@ -9,7 +9,7 @@ use afdg_region_machine::op::TrimPartition;
 use afdg_types::{
     AgentRef, GridError, Reason,
     limits::LimitScale,
-    topics::{PartitionId, Topic, TopicLimits, Topics, topic_full},
+    topics::{PartitionId, Topic, TopicLimits, topic_full},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -84,12 +84,13 @@ impl Partitions {
     }
 
     /// Returns the next review, if the region has partitions.
-    pub fn next_review(&self, topics: &Arc<Topics>, now_ms: u64, is_disk_full: bool) -> Option<Review> {
+    pub fn next_review(&self, cluster: &Cluster, now_ms: u64, is_disk_full: bool) -> Option<Review> {
         let (after, partitions_max) = (self.reviewed, self.scale.of(PARTITIONS_PER_REVIEW));
         (!self.sizes.is_empty()).then(|| Review {
             after,
             partitions_max,
-            topics: Arc::clone(topics),
+            topics: Arc::clone(&cluster.topics),
+            revision: cluster.definitions.revision,
             now_ms,
             is_disk_full,
         })
@@ -154,7 +155,7 @@ mod tests {
         let mut partitions = Partitions::default();
         partitions.set_scale(LimitScale::new(512, 64));
         partitions.end_review((0..512).map(reviewed).collect());
-        let review = partitions.next_review(&Arc::default(), 0, false).unwrap();
+        let review = partitions.next_review(&Cluster::default(), 0, false).unwrap();
         assert_eq!((review.after.map(|after| after.index), review.partitions_max), (Some(511), 512));
         let started: Vec<_> = std::iter::from_fn(|| partitions.start_trim()).collect();
         assert_eq!(started.iter().map(|trim| trim.partition().index).collect::<Vec<_>>(), [0, 1]);

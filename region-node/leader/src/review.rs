@@ -4,7 +4,7 @@ use afdg_region_machine::{
     Op,
     op::{RemoveTombstones, TrimPartition},
     table::{
-        compacted,
+        compacted, definitions,
         partitions::{self, Head},
     },
 };
@@ -27,6 +27,8 @@ pub struct Review {
     pub(crate) after: Option<PartitionId>,
     pub(crate) partitions_max: usize,
     pub(crate) topics: Arc<Topics>,
+    /// Revision of the definitions in the routes that contain `topics`.
+    pub(crate) revision: u64,
     /// The time by which records expire, milliseconds since the Unix epoch.
     pub(crate) now_ms: u64,
     pub(crate) is_disk_full: bool,
@@ -86,10 +88,10 @@ impl Review {
         let topic = match self.topics.with_id(partition.topic) {
             Ok(topic) => topic,
             Err(error) => {
-                return Ok(Reviewed {
-                    trim: (error.reason == Reason::UnknownTopic).then(|| trim(None)),
-                    ..reviewed
-                });
+                // To routes from before a restore, restored topics look like deleted ones.
+                let is_deleted =
+                    error.reason == Reason::UnknownTopic && definitions::revision(rows)? <= self.revision;
+                return Ok(Reviewed { trim: is_deleted.then(|| trim(None)), ..reviewed });
             }
         };
         // The size of deleted records must not make retention delete others.

@@ -4,7 +4,7 @@
 
 use crate::{Backlog, ReadRows, RowsRead, UnfinishedSend};
 use afdg_region_machine::table::{
-    dead_letters, garbage,
+    dead_letters, definitions, garbage,
     inbox::{self, AcceptedSend},
     outbox, ownership, partitions, recorded_turns, replies, schedules,
 };
@@ -83,6 +83,7 @@ impl ReadRows {
             Self::Housekeeping(forget) => RowsRead::Housekeeping {
                 has_expired_ids: replies::any_expired(rows, &forget)?,
                 has_garbage: garbage::any(rows)?,
+                needs_upkeep: definitions::needs_upkeep(rows)?,
             },
         })
     }
@@ -105,6 +106,7 @@ impl Backlog {
             dead_letters: dead_letters::count(rows)?,
             ids_forgotten_until_ms: replies::routers_forgotten_until_ms(rows)?,
             gap: ownership::gap(rows)?,
+            definitions_revision: definitions::revision(rows)?,
         };
         if planted(Bug::RecordedTurnForgotten) {
             backlog.recorded_turns.clear();

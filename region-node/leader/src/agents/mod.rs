@@ -22,6 +22,7 @@ pub(crate) use turn::RunningTurn;
 pub(crate) use view::AgentView;
 
 use crate::{
+    inbox::records::sends_records,
     input::WaitingCall,
     load::Census,
     message::Message,
@@ -41,6 +42,9 @@ use std::{
 
 /// The name of [`Agent::uncommitted`], for errors.
 const UNCOMMITTED: &str = "uncommitted turns";
+/// Records of one agent that wait behind retried ones, from which further sends are parked. They all return to the queue at
+/// once, and must then leave room for the type's other agents.
+const HELD_RECORDS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Agents {
@@ -416,6 +420,22 @@ impl Agents {
     pub fn is_blocked_by(&self, agent: &AgentRef, sender: Option<&AgentRef>, id: MessageId) -> bool {
         let blocked = sender.and_then(|sender| self.agents.get(agent)?.blocked.get(sender));
         blocked.is_some_and(|blocked| blocked.by == id)
+    }
+
+    /// Returns `true` if no more records may wait in memory for the retries of earlier ones.
+    pub fn holds_many_records(&self, agent: &AgentRef) -> bool {
+        let held: usize = self.blocked_records(agent).map(|blocked| blocked.waiting.len()).sum();
+        held >= HELD_RECORDS_MAX
+    }
+
+    /// Returns the ids of the agent's records for which later ones wait.
+    pub fn retried_records(&self, agent: &AgentRef) -> impl Iterator<Item = MessageId> {
+        self.blocked_records(agent).map(|blocked| blocked.by)
+    }
+
+    fn blocked_records(&self, agent: &AgentRef) -> impl Iterator<Item = &Blocked> {
+        let lanes = self.agents.get(agent).into_iter().flat_map(|agent| &agent.blocked);
+        lanes.filter(|(sender, _)| sends_records(sender)).map(|(_, blocked)| blocked)
     }
 
     /// Stores a send if its sender is blocked. Otherwise returns it.

@@ -9,6 +9,7 @@
 //! half is for messages that arrive. Sends without room are parked, see [`parked`].
 
 pub(crate) mod parked;
+pub(crate) mod records;
 pub(crate) mod unfinished;
 
 use crate::{
@@ -18,10 +19,11 @@ use crate::{
 };
 use afdg_region_machine::table::inbox::AcceptedSend;
 use afdg_types::{
-    AgentRef, MessageId,
+    AgentRef, MessageId, TopicId,
     limits::{self, LimitScale},
 };
 use parked::Parked;
+use records::{RecordCounts, topic_of};
 use std::{
     collections::{BTreeSet, VecDeque},
     time::Duration,
@@ -40,6 +42,7 @@ const ROOM_PAUSE_MS: u64 = 20;
 #[derive(Debug)]
 pub(crate) struct Inbox {
     quota: Quota,
+    records: RecordCounts,
     /// Clients' sends whose turns may end soon, by the time at which they go into the inbox.
     deferred: VecDeque<(Duration, AgentRef, AcceptedSend)>,
     /// By due time in milliseconds since the Unix epoch. Sends with the same due time keep their order.
@@ -61,6 +64,7 @@ impl Inbox {
     pub fn new(dead_letters: usize) -> Self {
         Self {
             quota: Quota::new(limits::REGION_INBOX_MESSAGES_MAX, limits::REGION_INBOX_BYTES_MAX),
+            records: RecordCounts::default(),
             deferred: VecDeque::new(),
             due: BTreeSet::new(),
             due_count: 0,
@@ -83,12 +87,33 @@ impl Inbox {
         &self.quota
     }
 
-    pub fn add(&mut self, agent_type: &str, bytes: usize) {
-        self.quota.add(agent_type, Amount::new(1, bytes));
+    pub fn add(&mut self, agent_type: &str, sender: Option<&AgentRef>, bytes: usize) {
+        match topic_of(sender) {
+            Some(topic) => self.add_records(agent_type, topic, Amount::new(1, bytes)),
+            None => self.quota.add(agent_type, Amount::new(1, bytes)),
+        }
     }
 
-    pub fn remove(&mut self, agent_type: &str, bytes: usize) {
-        self.quota.remove(agent_type, Amount::new(1, bytes));
+    pub fn remove(&mut self, agent_type: &str, sender: Option<&AgentRef>, bytes: usize) {
+        match topic_of(sender) {
+            Some(topic) => self.remove_records(agent_type, topic, Amount::new(1, bytes)),
+            None => self.quota.remove(agent_type, Amount::new(1, bytes)),
+        }
+    }
+
+    pub fn add_records(&mut self, agent_type: &str, topic: TopicId, amount: Amount) {
+        self.quota.add(agent_type, amount);
+        self.records.add(agent_type, topic, amount.messages());
+    }
+
+    pub fn remove_records(&mut self, agent_type: &str, topic: TopicId, amount: Amount) {
+        self.quota.remove(agent_type, amount);
+        self.records.remove(agent_type, topic, amount.messages());
+    }
+
+    /// Returns the number of the topic's records for agents of the type.
+    pub fn records(&self, agent_type: &str, topic: TopicId) -> usize {
+        self.records.get(agent_type, topic)
     }
 
     pub fn parked(&mut self) -> &mut Parked {
@@ -107,6 +132,7 @@ impl Inbox {
     pub fn validate(&self) -> Result<(), Miscount> {
         self.underflow.check()?;
         self.quota.validate()?;
+        self.records.validate()?;
         self.parked.validate()
     }
 

@@ -53,6 +53,11 @@ impl Parked {
         sends.map_or(0, |sends| sends.waiting.len() + sends.reading)
     }
 
+    /// Returns `true` if this send of the agent waits for a round.
+    pub fn has_waiting(&self, agent: &AgentRef, id: MessageId) -> bool {
+        self.agents.get(agent).is_some_and(|sends| sends.waiting.contains(&id))
+    }
+
     /// Parks a send. A retried one is first, because its sender's later sends wait for it.
     pub fn park(&mut self, now: Now, agent: AgentRef, id: MessageId, is_first: bool) {
         if self.agents.is_empty() {
@@ -79,6 +84,11 @@ impl Parked {
     /// Returns `true` if the next round may begin.
     pub fn is_due(&self, now: Now) -> bool {
         !self.agents.is_empty() && !self.is_reading && now.wall_ms() >= self.paused_until_ms
+    }
+
+    /// Lets the next round begin without a pause.
+    pub fn end_pause(&mut self) {
+        self.paused_until_ms = 0;
     }
 
     pub fn next_due_ms(&self) -> Option<u64> {

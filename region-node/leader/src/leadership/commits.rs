@@ -7,17 +7,18 @@ use crate::{
     effect::{Effect, ReadRows},
     entries::{CommittedTurn, Then},
     history::Handled,
+    inbox::records::sends_records,
     message::Message,
     pace::Hop,
     schedules::name_and_state,
 };
 use afdg_region_machine::{
     Op, OpOutcome,
-    op::{CollectGarbage, CommitTurn, Content, FailAttempt, Next, Placed},
+    op::{CollectGarbage, CommitTurn, FailAttempt, Next, Placed},
     table::{inbox::AcceptedSend, replies::TurnReply, schedules::Schedule},
 };
 use afdg_types::{
-    AgentRef, GridError, MessageId, Reason,
+    AgentRef, GridError, Reason,
     planted::{Bug, planted},
 };
 
@@ -47,7 +48,7 @@ impl<R> Leadership<R> {
         turn: Option<&RunningTurn>,
     ) -> CommittedTurn {
         // A batch counts when it is applied, because it may be refused then.
-        for publication in commit.publications.iter().filter(|one| matches!(one.content, Content::Event(_))) {
+        for publication in commit.publications.iter().filter(|one| one.is_event()) {
             self.partitions.add_bytes(publication.partition, publication.bytes());
         }
         CommittedTurn {
@@ -157,7 +158,7 @@ impl<R> Leadership<R> {
                 self.partitions.end_trim(trim, more);
                 self.trim_next();
             }
-            (Then::Compacted { ticket }, OpOutcome::Done { .. }) => {
+            (Then::Compacted { ticket } | Then::PositionsSaved { ticket }, OpOutcome::Done { .. }) => {
                 self.effects.push(Effect::OperatorDone { ticket, is_done: true });
             }
             (Then::PromiseCompleted { promise, bytes }, outcome) => {
@@ -170,9 +171,7 @@ impl<R> Leadership<R> {
                 }
             }
             (Then::AttemptFailed { agent, handled, failure, next, bytes }, OpOutcome::Done { .. }) => {
-                let message_id = handled.id;
-                self.history.add_turn(&agent, handled, &failure, self.now);
-                self.attempt_failed(&agent, message_id, failure, next, bytes);
+                self.attempt_failed(&agent, handled, failure, next, bytes);
             }
             (Then::SendsSettled { blocked }, OpOutcome::Done { .. }) => {
                 if let Some(lane) = blocked {
@@ -213,20 +212,35 @@ impl<R> Leadership<R> {
             (Then::Shifted { ticket }, outcome @ (OpOutcome::Done { .. } | OpOutcome::NotShifted)) => {
                 self.effects.push(Effect::OperatorDone { ticket, is_done: outcome != OpOutcome::NotShifted });
             }
-            (Then::Nothing, OpOutcome::Done { .. }) => {}
-            (Then::IdsForgotten(forget), OpOutcome::Done { more }) => {
+            (Then::RecordsAccepted(part), OpOutcome::RecordsAccepted { sends }) => {
+                self.part_applied(part, Some(sends));
+            }
+            (Then::RecordsAccepted(part), OpOutcome::OtherGeneration) => self.part_applied(part, None),
+            (then, OpOutcome::Done { more }) => return self.follow_up_housekeeping(then, more),
+            unexpected => return Err(Box::new(unexpected)),
+        }
+        Ok(())
+    }
+
+    /// The same for an operation on the region's own rows. `more` tells whether another one is needed.
+    fn follow_up_housekeeping(&mut self, then: Then, more: bool) -> Result<(), Box<(Then, OpOutcome)>> {
+        match then {
+            Then::Nothing => {}
+            Then::DefinitionsFollowed { revision } => self.definitions_followed(revision, more),
+            Then::UpkeepDone => self.upkeep_done(more),
+            Then::IdsForgotten(forget) => {
                 self.housekeeping.ids_forgotten(more);
                 if more {
                     self.entries.push(Op::ForgetIds(forget.clone()), Then::IdsForgotten(forget));
                 }
             }
-            (Then::GarbageCollected, OpOutcome::Done { more }) => {
+            Then::GarbageCollected => {
                 self.housekeeping.garbage_collected(more);
                 if more {
                     self.entries.push(Op::CollectGarbage(CollectGarbage {}), Then::GarbageCollected);
                 }
             }
-            unexpected => return Err(Box::new(unexpected)),
+            unexpected => return Err(Box::new((unexpected, OpOutcome::Done { more }))),
         }
         Ok(())
     }
@@ -236,7 +250,7 @@ impl<R> Leadership<R> {
         let CommittedTurn { agent, handled, number, sends, schedules, bytes, ended } = turn;
         let (agent_type, message_id) = (agent.agent_type(), handled.id);
         self.load.record_wait(agent_type, Hop::Commit, self.now.elapsed().saturating_sub(ended));
-        self.leave_inbox(&agent, message_id, bytes);
+        self.leave_inbox(&agent, &handled, bytes);
         match after {
             AfterTurn::Suspended(send) => self.enter_inbox(&agent, &send),
             AfterTurn::Ended(reply) => {
@@ -264,7 +278,7 @@ impl<R> Leadership<R> {
 
     /// A message in flight is stored in the inbox, and gets a turn when it is due.
     fn enter_inbox(&mut self, agent: &AgentRef, send: &AcceptedSend) {
-        self.inbox.add(agent.agent_type(), send.request.len());
+        self.inbox.add(agent.agent_type(), send.sender.as_ref(), send.request.len());
         self.callers.accepted(send.message_id, &mut self.effects);
         self.callers.set_failures(send.message_id, send.attempts);
         self.suspensions.insert_stored(agent, send);
@@ -273,20 +287,27 @@ impl<R> Leadership<R> {
     }
 
     /// A message has its result. If it was a send, its place in the inbox is free.
-    fn leave_inbox(&mut self, agent: &AgentRef, id: MessageId, bytes: usize) {
-        if self.callers.acceptance(id).is_some_and(|acceptance| acceptance != Acceptance::None) {
-            self.inbox.remove(agent.agent_type(), bytes);
+    fn leave_inbox(&mut self, agent: &AgentRef, message: &Handled, bytes: usize) {
+        let sender = message.sender.as_ref();
+        if self.callers.acceptance(message.id).is_some_and(|acceptance| acceptance != Acceptance::None) {
+            self.inbox.remove(agent.agent_type(), sender, bytes);
+        }
+        // Otherwise, the pause between two rounds would limit the rate of one agent's records.
+        if sender.is_some_and(sends_records) && self.inbox.is_parked(agent) && self.agent_has_room(agent) {
+            self.inbox.parked().end_pause();
         }
     }
 
     fn attempt_failed(
         &mut self,
         agent: &AgentRef,
-        id: MessageId,
+        handled: Handled,
         failure: TurnReply,
         next: Next,
         bytes: usize,
     ) {
+        let id = handled.id;
+        self.history.add_turn(agent, handled.clone(), &failure, self.now);
         self.load.remove(agent.agent_type(), bytes);
         match next {
             Next::TryAgain { due_ms } => {
@@ -296,7 +317,7 @@ impl<R> Leadership<R> {
             Next::GiveUp { .. } => {
                 tracing::warn!(%agent, %id, "a send is a dead letter");
                 self.inbox.add_dead_letter();
-                self.leave_inbox(agent, id, bytes);
+                self.leave_inbox(agent, &handled, bytes);
                 self.answer(id, &failure.into_result());
             }
         }
@@ -337,7 +358,7 @@ impl<R> Leadership<R> {
             }
             let send: AcceptedSend = schedule.firing(agent, name, due_ms, now_ms);
             sent.push(send.message_id);
-            self.inbox.add(agent.agent_type(), send.request.len());
+            self.inbox.add(agent.agent_type(), send.sender.as_ref(), send.request.len());
             self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
             if self.schedules.is_expected(agent, name) {
                 self.enqueue_due(agent.clone(), send);

@@ -49,7 +49,7 @@ impl<R> Leadership<R> {
     }
 
     /// Returns `true` if a stored send may be added to its agent's queue.
-    fn agent_has_room(&self, agent: &AgentRef) -> bool {
+    pub(super) fn agent_has_room(&self, agent: &AgentRef) -> bool {
         let agent_type = agent.agent_type();
         self.type_has_room(agent_type) && self.agents.has_room(agent, || self.load.limits_of(agent_type))
     }
@@ -59,11 +59,25 @@ impl<R> Leadership<R> {
     /// Adds a send from the inbox to its agent's queue, or parks it if there is no room.
     pub(super) fn enqueue_due(&mut self, agent: AgentRef, send: AcceptedSend) {
         let is_first = self.goes_first(&agent, &send);
-        // Earlier sends must not be overtaken.
-        if (is_first || !self.inbox.is_parked(&agent)) && self.agent_has_room(&agent) {
+        if (is_first || !self.must_park(&agent)) && self.agent_has_room(&agent) {
             return self.enqueue_stored(&agent, send);
         }
         self.inbox.parked().park(self.now, agent, send.message_id, is_first);
+    }
+
+    /// The same for a record for which the type had room when it was proposed.
+    pub(super) fn enqueue_record(&mut self, agent: AgentRef, send: AcceptedSend) {
+        let limits = || self.load.limits_of(agent.agent_type());
+        if !self.must_park(&agent) && self.load.has_room_for_stored() && self.agents.has_room(&agent, limits)
+        {
+            return self.enqueue_stored(&agent, send);
+        }
+        self.inbox.parked().park(self.now, agent, send.message_id, false);
+    }
+
+    /// Returns `true` if a further send would overtake parked ones, or only add to the records behind a retry.
+    fn must_park(&self, agent: &AgentRef) -> bool {
+        self.inbox.is_parked(agent) || self.agents.holds_many_records(agent)
     }
 
     /// Returns `true` if the send comes before its agent's parked sends, because it is retried.
@@ -84,10 +98,19 @@ impl<R> Leadership<R> {
         });
         let has_region_room = load.has_room_for_stored();
         let round = parked.next_round(self.now, |parked, agent| {
+            let is_held = agents.holds_many_records(agent);
+            // Only a retry can release the held records. It is among the first of the parked sends.
+            if is_held && !agents.retried_records(agent).any(|id| parked.has_waiting(agent, id)) {
+                return Room::For(0);
+            }
             let limits = load.limits_of(agent.agent_type());
             if has_region_room && !load.is_half_used(agent.agent_type()) && agents.has_room(agent, || limits)
             {
-                return Room::For(limits.size(TypeLimit::MailboxMessages).div_ceil(8));
+                return Room::For(if is_held {
+                    1
+                } else {
+                    limits.size(TypeLimit::MailboxMessages).div_ceil(8)
+                });
             }
             let quarter = limits.size(TypeLimit::InFlightMessages).div_ceil(4);
             let may_exceed = parked.may_exceed(agent, quarter) && !agents.has_send(agent);

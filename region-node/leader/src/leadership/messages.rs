@@ -216,7 +216,7 @@ impl<R> Leadership<R> {
         let Arrival { agent, method, message_id, request, digest, caller, origin, .. } = arrival;
         let is_deferred = !is_delayed && sending.sender.is_none();
         let acceptance = if is_deferred { Acceptance::Deferred } else { Acceptance::Queued };
-        self.inbox.add(agent.agent_type(), request.len());
+        self.inbox.add(agent.agent_type(), sending.sender.as_ref(), request.len());
         self.callers.insert(message_id, &agent, digest, acceptance);
         if planted(Bug::AcceptBeforeCommit) {
             self.effects.push(accept(caller.reply_to));

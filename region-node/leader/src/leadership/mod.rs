@@ -8,6 +8,8 @@
 //! | `stuck` | recorded turns that can't finish block their agents |
 //! | `pauses` | calls to paused handlers are refused, and sends wait |
 //! | `topics` | records are placed in partitions, and old ones are deleted or compacted |
+//! | `definitions` | the catalog's subscriptions and indexes are copied, and the rows follow them |
+//! | `subscriptions` | offered records enter the inbox |
 //! | `steps` | actions and promises are recorded, and messages are suspended |
 //! | `commits` | operations are applied: replies are sent, and sends leave |
 //! | `due` | what happens at a set time: delayed sends, retries, deliveries, schedules |
@@ -20,6 +22,7 @@
 
 mod commits;
 mod decision;
+mod definitions;
 mod due;
 mod messages;
 mod operators;
@@ -28,6 +31,7 @@ mod pauses;
 mod requests;
 mod steps;
 mod stuck;
+mod subscriptions;
 mod topics;
 mod turns;
 mod validate;
@@ -35,6 +39,8 @@ mod views;
 mod waits;
 
 pub use requests::turn_of_read;
+pub(crate) use subscriptions::Part;
+pub use subscriptions::subscribed_type;
 pub use views::{ActiveTurn, Activity, AgentState, BlockedAgent, Measures, MessageView};
 pub use waits::CYCLE_BROKEN;
 
@@ -53,6 +59,7 @@ use crate::{
     lookups::{Lookups, Request},
     message::{Message, SendState},
     now::Now,
+    offers::Offers,
     outbox::Outbox,
     partitions::Partitions,
     program::Program,
@@ -63,7 +70,10 @@ use crate::{
 use afdg_region_machine::table::{
     outbox::StoredSend, partitions::Head, recorded_turns::RecordedTurn, restore::Gap, schedules::Progress,
 };
-use afdg_types::{AgentRef, CallError, GridError, MessageId, NodeId, Reason, RegionId, topics::PartitionId};
+use afdg_types::{
+    AgentRef, CallError, GridError, MessageId, NodeId, Reason, RegionId, subscriptions::RECORD_METHOD,
+    topics::PartitionId,
+};
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -82,6 +92,7 @@ pub struct Leadership<R> {
     callers: Callers<R>,
     agents: Agents,
     inbox: Inbox,
+    offers: Offers,
     outbox: Outbox,
     schedules: Schedules,
     suspensions: Suspensions,
@@ -93,6 +104,7 @@ pub struct Leadership<R> {
     waits: waits::Waits,
     resumed: pauses::ResumedAgents,
     housekeeping: requests::Housekeeping,
+    copy: definitions::DefinitionsCopy,
 }
 
 /// What a leadership begins with.
@@ -125,6 +137,8 @@ pub struct Backlog {
     pub ids_forgotten_until_ms: u64,
     /// The time between the backup and the restore of the region. Empty if it was not restored.
     pub gap: Gap,
+    /// Revision of the region's copy of the definitions. 0 if it has none.
+    pub definitions_revision: u64,
 }
 
 impl<R> Leadership<R> {
@@ -146,6 +160,7 @@ impl<R> Leadership<R> {
             callers: Callers::new(),
             agents: Agents::default(),
             inbox: Inbox::new(backlog.dead_letters),
+            offers: Offers::default(),
             outbox: Outbox::new(),
             schedules: Schedules::default(),
             suspensions: Suspensions::new(),
@@ -156,7 +171,11 @@ impl<R> Leadership<R> {
             waits: waits::Waits::default(),
             resumed: BTreeMap::new(),
             housekeeping: requests::Housekeeping::default(),
+            copy: definitions::DefinitionsCopy::new(backlog.definitions_revision),
         };
+        // These are the seeds of no turns, whose numbers begin with 1.
+        let (high, low) = (this.seed_of(!leadership), this.seed_of(!(term << 32 | leadership)));
+        this.offers = Offers::new(u128::from(high) << 64 | u128::from(low));
         this.set_cluster(cluster);
         this.admission.set_condition(condition);
         this.take_over_inbox(backlog.recorded_turns, backlog.inbox);
@@ -184,6 +203,7 @@ impl<R> Leadership<R> {
             Input::Signal { agent, message_id, signal, reply_to } => {
                 self.signalled(agent, message_id, signal, reply_to);
             }
+            Input::Offer { ticket, offer } => self.records_offered(ticket, offer),
             Input::TurnEnded { agent, turn, end } => self.turn_ended(&agent, turn, end),
             Input::TurnWantsRecord { agent, turn } => self.record_turn(&agent, turn),
             Input::TurnWantsStep { turn, op } => self.record_step(turn, op),
@@ -219,6 +239,7 @@ impl<R> Leadership<R> {
         self.entries.adjust_window(now);
         self.accept_overdue();
         self.take_due();
+        self.serve_offers();
         std::mem::swap(&mut self.effects, effects);
     }
 
@@ -241,8 +262,8 @@ impl<R> Leadership<R> {
         let due_ms = [inbox_ms, self.outbox.next_due_ms(), self.schedules.next_due_ms()];
         let due_ms = due_ms.into_iter().flatten().min();
         let wall = due_ms.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(now.wall_ms())));
-        let deferred = deferred.map(|until| until.saturating_sub(now.elapsed()));
-        wall.into_iter().chain(deferred).min()
+        let monotonic = deferred.into_iter().chain(self.offers.next_check());
+        monotonic.map(|until| until.saturating_sub(now.elapsed())).chain(wall).min()
     }
 
     /// Ends the leadership. Messages whose turns have not started can be sent to the next leader. The outcome of all others
@@ -287,6 +308,7 @@ impl<R> Leadership<R> {
         self.partitions.set_scale(scale);
         let has_other_pauses = cluster.holds.pauses != self.admission.cluster().holds.pauses;
         self.admission.set_cluster(cluster);
+        self.follow_definitions();
         if has_other_pauses {
             self.agents.with_paused().iter().for_each(|agent| self.start_next(agent));
         }
@@ -324,8 +346,11 @@ impl<R> Leadership<R> {
                 self.start_next(&agent);
             }
             RowsRead::Partitions(results) => self.partitions_reviewed(results),
-            RowsRead::Housekeeping { has_expired_ids, has_garbage } => {
+            RowsRead::Housekeeping { has_expired_ids, has_garbage, needs_upkeep } => {
                 self.start_housekeeping(has_expired_ids, has_garbage);
+                if needs_upkeep {
+                    self.start_upkeep();
+                }
             }
         }
     }
@@ -376,14 +401,15 @@ impl<R> Leadership<R> {
     fn take_over_inbox(&mut self, recorded: Vec<(AgentRef, RecordedTurn)>, sends: Vec<UnfinishedSend>) {
         let mut states: BTreeMap<_, _> = recorded.iter().map(|(_, turn)| (turn.message_id, None)).collect();
         for UnfinishedSend { receiver: agent, send, bytes, suspensions } in &sends {
-            self.inbox.add(agent.agent_type(), *bytes);
+            self.inbox.add(agent.agent_type(), send.sender.as_ref(), *bytes);
             self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
             self.callers.set_failures(send.message_id, send.attempts);
             if let Some(count) = suspensions {
                 self.suspensions.insert_committed(agent, send, *bytes, *count);
             }
             states.entry(send.message_id).and_modify(|state| *state = Some(SendState::new(send)));
-            if let Some(sender) = send.sender.as_ref().filter(|_| send.attempts > 0) {
+            let blocks = send.attempts > 0 && send.method != RECORD_METHOD;
+            if let Some(sender) = send.sender.as_ref().filter(|_| blocks) {
                 self.agents.block(agent, sender, send.message_id);
             }
         }

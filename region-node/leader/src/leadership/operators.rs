@@ -46,6 +46,7 @@ impl<R> Leadership<R> {
             }
             OperatorCommand::Shift(step) => self.entries.push(Op::Shift(step), Then::Shifted { ticket }),
             OperatorCommand::Compact(op) => self.compact(ticket, op),
+            OperatorCommand::SavePositions(op) => self.save_positions(ticket, op),
             OperatorCommand::CancelSchedule(op) => {
                 let then = Then::ScheduleCancelled { agent: op.agent.clone(), name: op.name.clone(), ticket };
                 self.entries.push(Op::CancelSchedule(op), then);

@@ -216,22 +216,23 @@ impl<R> Leadership<R> {
 
     // --- housekeeping ---
 
-    /// Checks whether old ids, old records and deleted rows have to be removed.
+    /// Checks whether old ids, old records and deleted rows have to be removed, and whether indexes need work.
     pub(super) fn keep_house(&mut self, retained_ms: Option<u64>) {
         self.admission.set_retained_ms(retained_ms);
         self.callers.remove_expired(self.now.elapsed());
         self.history.adjust_share();
         // Until the cluster's time is known, this node's clock can be wrong by any amount.
         let retained_ms = retained_ms.unwrap_or(0);
-        let (topics, is_disk_full) = (&self.admission.cluster().topics, self.admission.disk_full().is_some());
-        let review = self.partitions.next_review(topics, retained_ms, is_disk_full);
+        let (cluster, is_disk_full) = (self.admission.cluster(), self.admission.disk_full().is_some());
+        let review = self.partitions.next_review(cluster, retained_ms, is_disk_full);
         self.effects.extend(review.map(|review| Effect::ReadRows(ReadRows::Partitions(review))));
         let kept_ms =
             self.admission.settings().id_kept_ms(MessageIdKind::Router) + 2 * limits::CLOCK_SKEW_MS_MAX;
         let routers_until_ms = retained_ms.saturating_sub(kept_ms);
         let forget = ForgetIds { now_s: retained_ms / 1_000, routers_until_ms };
         let scale = self.admission.scale();
-        if self.housekeeping.forgetting.has_room(scale) || self.housekeeping.collecting.has_room(scale) {
+        let Housekeeping { forgetting, collecting, .. } = &self.housekeeping;
+        if forgetting.has_room(scale) || collecting.has_room(scale) || self.copy.may_start_upkeep() {
             self.housekeeping.forget = Some(forget.clone());
             self.effects.push(Effect::ReadRows(ReadRows::Housekeeping(forget)));
         }

@@ -10,18 +10,21 @@ use crate::{
     partitions::requested_partition,
     review::Reviewed,
 };
-use afdg_agent::host::{TurnRecord, TurnSend};
-use afdg_records::BatchBuilder;
+use afdg_agent::host::{KeyedRecord, TurnRecord, TurnSend};
+use afdg_records::{BatchBuilder, Record};
 use afdg_region_machine::{
     Op,
-    op::{CompactRecords, Content, Event, Publication},
+    op::{CompactRecords, Content, Event, KeyedEvent, Publication},
     table::{partitions::Rollover, replies::TurnReply},
 };
 use afdg_types::{
     AgentRef, GridError, MessageKind, Reason, Slot,
+    definitions::check_definitions_version,
     segments::DELETE_RECORDS_METHOD,
     topic_options::{OPTIONS_FORMAT_VERSION, check_options_version},
-    topics::{APPEND_METHOD, PARTITION_TYPE, PartitionId, Topic, TopicLimits, check_format_version},
+    topics::{
+        APPEND_METHOD, PARTITION_TYPE, PartitionId, Topic, TopicLimits, check_format_version, key_hash,
+    },
 };
 
 impl<R> Leadership<R> {
@@ -80,13 +83,13 @@ impl<R> Leadership<R> {
                 output.publications.push(place(partition, topic, content));
             }
         }
-        for TurnRecord { ordinal, topic, message, value } in std::mem::take(&mut output.records) {
+        for record in std::mem::take(&mut output.records) {
             check_format_version(cluster.format_version)?;
-            let topic = cluster.topics.get(&topic)?;
-            let partition = topic.partition_of(Slot::of(agent));
-            let event = Event { time_ms: turn.now_ms, message: message.into(), value };
+            let (topic, ordinal) = (cluster.topics.get(&record.topic)?, record.ordinal);
+            let event = AnyEvent::new(record, turn.now_ms, cluster.format_version)?;
+            let partition = event.partition(agent, topic)?;
             if !self.admission.serves(partition.slot) || self.partitions.has_sent(agent, partition) {
-                output.sends.push(to_send(agent, &event, partition, ordinal)?);
+                output.sends.push(to_send(&event.to_record(agent), partition, ordinal)?);
                 continue;
             }
             // A handler that has had effects before has to finish.
@@ -96,7 +99,7 @@ impl<R> Leadership<R> {
                 };
                 self.partitions.check_room(partition, topic.limits).map_err(named)?;
             }
-            output.publications.push(place(partition, Some(topic), Content::Event(event)));
+            output.publications.push(place(partition, Some(topic), event.into_content()));
         }
         Ok(output)
     }
@@ -153,19 +156,52 @@ impl<R> Leadership<R> {
     }
 }
 
+/// A handler's record, with its agent's key or with its own.
+enum AnyEvent {
+    OfAgent(Event),
+    Keyed(KeyedEvent),
+}
+
+impl AnyEvent {
+    fn new(record: TurnRecord, time_ms: u64, format_version: u32) -> Result<Self, GridError> {
+        let Some(KeyedRecord { key, message, value }) = record.unpack_keyed() else {
+            return Ok(Self::OfAgent(Event { time_ms, message: record.message.into(), value: record.value }));
+        };
+        // Also for a send, which older programs could store. Otherwise, the result would depend on the key.
+        check_definitions_version("records with their own key", format_version)?;
+        Ok(Self::Keyed(KeyedEvent { time_ms, key, message: message.into(), value }))
+    }
+
+    fn partition(&self, agent: &AgentRef, topic: &Topic) -> Result<PartitionId, GridError> {
+        match self {
+            Self::OfAgent(_) => Ok(topic.partition_of(Slot::of(agent))),
+            Self::Keyed(event) => topic.partition(key_hash(&event.key) % topic.partitions),
+        }
+    }
+
+    fn to_record(&self, agent: &AgentRef) -> Record {
+        match self {
+            Self::OfAgent(event) => event.to_record(agent),
+            Self::Keyed(event) => event.to_record(agent),
+        }
+    }
+
+    fn into_content(self) -> Content {
+        match self {
+            Self::OfAgent(event) => Content::Event(event),
+            Self::Keyed(event) => Content::KeyedEvent(event),
+        }
+    }
+}
+
 /// Returns `true` for a request to delete a partition's records.
 pub(super) fn deletes_records(agent: &AgentRef, method: &str) -> bool {
     method == DELETE_RECORDS_METHOD && agent.agent_type() == PARTITION_TYPE
 }
 
-fn to_send(
-    agent: &AgentRef,
-    event: &Event,
-    partition: PartitionId,
-    ordinal: u32,
-) -> Result<TurnSend, GridError> {
+fn to_send(record: &Record, partition: PartitionId, ordinal: u32) -> Result<TurnSend, GridError> {
     let mut batch = BatchBuilder::default();
-    batch.push(&event.to_record(agent));
+    batch.push(record);
     let request = batch.finish(None).map(|batch| batch.bytes().clone()).unwrap_or_default();
     let agent = partition.agent().map_err(|error| GridError::new(Reason::Internal, error.to_string()))?;
     Ok(TurnSend { ordinal, agent, method: APPEND_METHOD.to_owned(), request, delay_ms: 0 })

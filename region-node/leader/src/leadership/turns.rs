@@ -26,7 +26,7 @@ use afdg_region_machine::{
     table::{recorded_turns::RecordedTurn, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, GridError, MessageId, Origin, Reason, TraceContext, TypeLimit, TypeLimits, limits,
+    AgentRef, GridError, MessageId, MessageKind, Origin, Reason, TraceContext, TypeLimit, TypeLimits, limits,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -240,7 +240,7 @@ impl<R> Leadership<R> {
                 match self.pause_before_retry(&turn, &end) {
                     Some(pause_ms) => {
                         self.load.remove(agent_type, turn.message.bytes());
-                        if let Some(sender) = turn.message.sender() {
+                        if let Some(sender) = turn.message.sender_to_block() {
                             self.agents.block(agent, sender, turn.message.id);
                         }
                         self.inbox.schedule(turn.message.id, self.now.wall_ms() + pause_ms);
@@ -420,7 +420,9 @@ impl<R> Leadership<R> {
         let (attempts, now_ms) = (send.attempts + 1, self.now.wall_ms());
         let is_cancelled = self.callers.is_being_cancelled(turn.message.id);
         let is_quarantined = matches!(failure, TurnReply::Failed { reason: Reason::HandlerCrashed, .. });
-        let next = if attempts < retry.attempts_max && !is_cancelled && !is_quarantined {
+        // An undecodable record needs another program, not another attempt.
+        let is_hopeless = is_quarantined || turn.message.kind == MessageKind::Record;
+        let next = if attempts < retry.attempts_max && !is_cancelled && !is_hopeless {
             Next::TryAgain { due_ms: now_ms + retry.pause_ms(attempts) }
         } else if self.inbox.may_give_up() {
             Next::GiveUp { expires_at_s: self.admission.kept_until_s(self.now, turn.message.id) }
@@ -428,8 +430,8 @@ impl<R> Leadership<R> {
             // The send must not be lost, although there is no room for another dead letter.
             Next::TryAgain { due_ms: now_ms + limits::SEND_RETRY_MS_MAX }
         };
-        match (next, &send.sender) {
-            (Next::GiveUp { .. }, sender) => self.unblock(agent, sender.as_ref(), turn.message.id),
+        match (next, turn.message.sender_to_block()) {
+            (Next::GiveUp { .. }, sender) => self.unblock(agent, sender, turn.message.id),
             (Next::TryAgain { .. }, Some(sender)) => self.agents.block(agent, sender, turn.message.id),
             (Next::TryAgain { .. }, None) => {}
         }

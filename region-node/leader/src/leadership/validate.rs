@@ -21,6 +21,7 @@ impl<R> Leadership<R> {
         self.agents.validate(self.uncommitted_turns())?;
         self.entries.validate()?;
         self.inbox.validate()?;
+        self.offers.validate(self.uncommitted_records())?;
         self.outbox.quota().validate()?;
         self.suspensions.validate()?;
         self.schedules.validate()
@@ -45,6 +46,12 @@ impl<R> Leadership<R> {
             census.add_message(agent, bytes);
         }
         census
+    }
+
+    fn uncommitted_records(&self) -> usize {
+        let records =
+            |then: &Then| if let Then::RecordsAccepted(part) = then { part.amount.messages() } else { 0 };
+        self.entries.follow_ups().map(records).sum()
     }
 
     fn uncommitted_turns(&self) -> BTreeMap<&AgentRef, usize> {
@@ -110,7 +117,7 @@ mod tests {
         assert_eq!(error, "the leader has subtracted 3 from 2 bytes in flight");
         let error = error_after(|leader| leader.load.return_permit("t.T"));
         assert_eq!(error, "the leader has subtracted 1 from 0 turns with a permit");
-        let error = error_after(|leader| leader.inbox.remove("t.T", 0));
+        let error = error_after(|leader| leader.inbox.remove("t.T", None, 0));
         assert_eq!(error, "the leader has subtracted 1 from 0 stored messages");
     }
 }

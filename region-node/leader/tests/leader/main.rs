@@ -12,5 +12,6 @@ mod scale;
 mod schedules;
 mod script;
 mod sends;
+mod subscriptions;
 mod topics;
 mod waits;

@@ -6,14 +6,14 @@
 //!
 //! | line | input |
 //! | --- | --- |
-//! | `call AGENT ID CALLER [read\|append\|delete\|before:OFFSET] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
+//! | `call AGENT ID CALLER [read\|append\|delete\|record\|before:OFFSET] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
 //! | `send AGENT ID CALLER [from:AGENT] [after:ID] [due:MS] [bytes:N]` | a send |
 //! | `attach AGENT ID CALLER` | a caller that waits for an earlier message |
 //! | `cancel AGENT ID CALLER` | the caller is gone |
 //! | `record AGENT ID` | the turn of message `ID` wants to make its first call |
 //! | `ask AGENT ID CALLEE` | the turn has sent a call, whose id is `ID.0`, `ID.1` and so on |
 //! | `answer AGENT ID N` | the turn has the response to its call number `N` |
-//! | `end AGENT ID [refused\|panic\|crashed\|stopped\|unknown] [a=1] [send:AGENT] [every:MS:AGENT[:all]] [unset] [delete] [publish] [called]` | the turn has ended |
+//! | `end AGENT ID [refused\|panic\|crashed\|stopped\|unknown] [a=1] [send:AGENT] [every:MS:AGENT[:all]] [unset] [delete] [publish] [keyed:KEY] [tombstone:KEY] [called]` | the turn has ended |
 //! | `read CALLER` | a read-only turn has ended |
 //! | `delivered SENDER RECEIVER [N...] [REASON:N]` | sends were accepted, or one was refused |
 //! | `ended AGENT ID [unknown]` | the message to another agent has its result |
@@ -40,10 +40,13 @@
 //! | `history AGENT` | shows the agent's history |
 //! | `lead` | begins the leadership of the next term |
 //!
+//! `subscriptions` has further lines.
+//!
 //! `ID` is any text. `AGENT` is the key of an agent. Those whose key begins with `re` have a re-entrant type. A key with a tag
 //! is that of a partition.
 
 mod render;
+mod subscriptions;
 
 use afdg_agent::{
     host::{
@@ -68,6 +71,7 @@ use afdg_types::{
     holds::{Pause, Scope},
     segments::DELETE_RECORDS_METHOD,
     shift::{Ownership, Transfer},
+    subscriptions::RECORD_METHOD,
     topics::{APPEND_METHOD, PARTITION_TYPE},
 };
 use bytes::Bytes;
@@ -336,7 +340,7 @@ impl Region {
                 self.advance();
             }
             ["lead"] => self.lead(),
-            _ => panic!("not a line of a script: {line}"),
+            words => self.run_for_subscriptions(words),
         }
         std::mem::take(&mut self.rendered)
     }
@@ -438,6 +442,7 @@ impl Region {
                         "read" => ("Read", call.request),
                         "append" => (APPEND_METHOD, crate::topics::batch()),
                         "delete" => (DELETE_METHOD, call.request),
+                        "record" => (RECORD_METHOD, call.request),
                         _ => panic!("not a part of a call: {part}"),
                     };
                     call.digest = replies::digest(&call.agent, method, &request);
@@ -543,6 +548,17 @@ impl Region {
                 ["publish"] => {
                     let (topic, value) = ("t".to_owned(), vec![0; 5_000].into());
                     output.records.push(TurnRecord { ordinal, topic, message: String::new(), value });
+                }
+                [kind @ ("keyed" | "tombstone"), key] => {
+                    let value = (*kind == "keyed").then(|| vec![0; 5_000].into());
+                    let key = Bytes::copy_from_slice(key.as_bytes());
+                    output.records.push(TurnRecord::keyed(
+                        ordinal,
+                        "t".to_owned(),
+                        key,
+                        String::new(),
+                        value,
+                    ));
                 }
                 ["delete"] => output.schedules.push(TurnSchedule::CancelAll),
                 ["unset"] => output.schedules.push(TurnSchedule::Cancel { name: "tick".to_owned() }),

@@ -360,6 +360,7 @@ impl World {
                 | Effect::InnerTurnsCommitted { .. }
                 | Effect::PromiseCompleted { .. }
                 | Effect::OperatorDone { .. }
+                | Effect::OfferEnded { .. }
                 | Effect::Found { .. } => {}
             }
         }

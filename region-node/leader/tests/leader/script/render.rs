@@ -84,6 +84,10 @@ impl Region {
                 }
                 Effect::ConfirmLead => "confirm?".to_owned(),
                 Effect::OperatorDone { is_done, .. } => format!("operator {is_done}"),
+                Effect::OfferEnded { ticket, result: Ok(count) } => format!("offer {ticket}: {count}"),
+                Effect::OfferEnded { ticket, result: Err(error) } => {
+                    format!("offer {ticket}: {}", error.reason)
+                }
                 Effect::Found { known, .. } => format!("found {}", known.is_some()),
                 Effect::StorageFailed { why } => format!("storage failed: {why}"),
                 Effect::PromiseCompleted { turn } => format!("wake turn {turn}"),
@@ -121,6 +125,15 @@ impl Region {
             Op::FireSchedule(op) => format!("fire {} {} times {}", op.agent.key(), op.name, op.firings.len()),
             Op::CancelSchedule(op) => format!("cancel {} {}", op.agent.key(), op.name),
             Op::KeepId(op) => format!("keep {}", self.name(op.message_id)),
+            Op::AcceptRecords(op) => {
+                for record in &op.records {
+                    self.names.entry(record.message_id).or_insert_with(|| format!("r{}", record.offset));
+                }
+                format!("records {} to {}", op.records[0].offset, op.records.last().unwrap().offset)
+            }
+            Op::FollowDefinitions(op) => format!("follow {}", op.revision),
+            Op::Upkeep(_) => "upkeep".to_owned(),
+            Op::SavePositions(_) => "positions".to_owned(),
             Op::ForgetIds(_) => "forget".to_owned(),
             Op::CollectGarbage(_) => "collect".to_owned(),
             Op::Recover(_) => "recover".to_owned(),
