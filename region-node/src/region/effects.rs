@@ -27,7 +27,9 @@ use afdg_region_machine::{Command, Op, OpOutcome, Outcome, table::owned_rows::Ow
 use afdg_replication::{RowStore, WriteError};
 use afdg_router::{OutgoingMessage, Router};
 use afdg_runtime::{OnEnd, in_order, next_of};
-use afdg_types::{AgentRef, CallError, Cancel, Control, MessageId, NodeId, Reason, RegionId, Rows};
+use afdg_types::{
+    AgentRef, CallError, Cancel, Control, GridError, MessageId, NodeId, Reason, RegionId, Rows,
+};
 use futures::{future::BoxFuture, stream::FuturesOrdered};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -73,6 +75,7 @@ pub struct EffectRunner {
     last_ticket: Ticket,
     commands: BTreeMap<Ticket, oneshot::Sender<bool>>,
     finds: BTreeMap<Ticket, oneshot::Sender<Option<Known>>>,
+    offers: BTreeMap<Ticket, oneshot::Sender<Result<u32, GridError>>>,
 }
 
 /// What the owner has to do after an effect.
@@ -118,6 +121,7 @@ impl EffectRunner {
             last_ticket: 0,
             commands: BTreeMap::new(),
             finds: BTreeMap::new(),
+            offers: BTreeMap::new(),
         }
     }
 
@@ -215,6 +219,11 @@ impl EffectRunner {
             Effect::OperatorDone { ticket, is_done } => {
                 if let Some(answer) = self.commands.remove(&ticket) {
                     let _ = answer.send(is_done);
+                }
+            }
+            Effect::OfferEnded { ticket, result } => {
+                if let Some(answer) = self.offers.remove(&ticket) {
+                    let _ = answer.send(result);
                 }
             }
             Effect::Found { ticket, known } => {
@@ -435,6 +444,13 @@ impl EffectRunner {
     pub fn command(&mut self, answer: oneshot::Sender<bool>) -> Ticket {
         self.last_ticket += 1;
         self.commands.insert(self.last_ticket, answer);
+        self.last_ticket
+    }
+
+    /// Returns the ticket of an offer of records.
+    pub fn offer(&mut self, answer: oneshot::Sender<Result<u32, GridError>>) -> Ticket {
+        self.last_ticket += 1;
+        self.offers.insert(self.last_ticket, answer);
         self.last_ticket
     }
 

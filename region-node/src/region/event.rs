@@ -7,10 +7,11 @@ use super::{
     stale_reads::CaughtUp,
 };
 use afdg_region_leader::{
-    Activity, AgentHistory, BlockedAgent, Input, Known, Measures, OperatorCommand, Traffic,
+    Activity, AgentHistory, BlockedAgent, Input, Known, Measures, Offer, OperatorCommand, Traffic,
 };
 use afdg_replication::Lead;
-use afdg_types::{AgentRef, MessageId};
+use afdg_types::{AgentRef, GridError, MessageId, SubscriptionId};
+use std::collections::BTreeMap;
 use tokio::{sync::oneshot, time::Instant};
 
 /// An event from a task of the region or a service of the node. The queue has no limit of its own: each event belongs to a
@@ -50,7 +51,8 @@ pub enum Hold {
     Admission,
 }
 
-/// A request of the node's services. If this replica does not lead, it is dropped without an answer.
+/// A request of the node's services. If this replica does not lead, it is dropped without an answer,
+/// except for an offer.
 pub enum Question {
     Activity {
         agent: AgentRef,
@@ -80,6 +82,13 @@ pub enum Question {
     Command {
         command: OperatorCommand,
         answer: oneshot::Sender<bool>,
+    },
+    Offer {
+        offer: Offer,
+        answer: oneshot::Sender<Result<u32, GridError>>,
+    },
+    PendingRecords {
+        answer: oneshot::Sender<BTreeMap<SubscriptionId, u64>>,
     },
     Find {
         message_id: MessageId,

@@ -5,21 +5,24 @@ use super::{
     arrivals::ArrivalSender,
     begin::FirstOp,
     event::{Event, Hold, Question, RegionStatus},
+    offer,
 };
 use crate::{
     replica::{IsRestoring, Published, PublishedOwnership, RegionReplica},
     shift::Changes,
 };
-use afdg_proto::pb::internal::Outcome;
+use afdg_catalog_client::Routes;
+use afdg_proto::pb::internal::{AcceptRecordsRequest, Outcome};
 use afdg_region_leader::{
     Activity, AgentHistory, BlockedAgent, Caller, Input, Known, Measures, OperatorCommand, Traffic,
 };
 use afdg_region_machine::{
     Op,
-    op::{Restore, ShiftStep, StepEffect},
+    op::{Restore, SavePositions, ShiftStep, StepEffect},
+    table::positions::Position,
 };
-use afdg_types::{AgentRef, GridError, MessageId, Reason};
-use std::{sync::Arc, time::Duration};
+use afdg_types::{AgentRef, GridError, MessageId, Reason, SubscriptionId, topics::PartitionId};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot, watch},
     time::Instant,
@@ -35,6 +38,7 @@ pub struct RegionHandle {
     arrivals: ArrivalSender,
     events: mpsc::UnboundedSender<Event>,
     status: watch::Receiver<RegionStatus>,
+    routes: watch::Receiver<Arc<Routes>>,
     /// Origin of the leader's monotonic time.
     started: Instant,
 }
@@ -58,9 +62,10 @@ impl RegionHandle {
         arrivals: ArrivalSender,
         events: mpsc::UnboundedSender<Event>,
         status: watch::Receiver<RegionStatus>,
+        routes: watch::Receiver<Arc<Routes>>,
         started: Instant,
     ) -> Self {
-        Self { replica, is_restoring, changes, ownership, arrivals, events, status, started }
+        Self { replica, is_restoring, changes, ownership, arrivals, events, status, routes, started }
     }
 
     pub fn ownership(&self) -> PublishedOwnership {
@@ -161,6 +166,34 @@ impl RegionHandle {
     /// Carries out an operator's command. Returns `false` if it has changed nothing.
     pub async fn command(&self, command: OperatorCommand) -> Option<bool> {
         self.ask(|answer| Question::Command { command, answer }).await
+    }
+
+    /// Adds records of a subscription to the inbox, and returns how many of the first ones are committed. Waits for room for
+    /// up to a second. After an error other than [`Reason::OutcomeUnknown`], the request has had no effect.
+    pub async fn accept_records(&self, request: AcceptRecordsRequest) -> Result<u32, GridError> {
+        let definitions = Arc::clone(&self.routes.borrow().definitions);
+        let offer = offer::decode(&definitions, request)?;
+        self.ask(|answer| Question::Offer { offer, answer }).await.unwrap_or_else(|| {
+            let text = "the leadership ended before the records were known to be committed";
+            Err(GridError::new(Reason::OutcomeUnknown, text))
+        })
+    }
+
+    /// Commits the positions of subscriptions' readers.
+    pub async fn save_positions(
+        &self,
+        positions: Vec<(PartitionId, SubscriptionId, Position)>,
+    ) -> Result<(), GridError> {
+        match self.command(OperatorCommand::SavePositions(SavePositions { positions })).await {
+            Some(true) => Ok(()),
+            Some(false) => Err(GridError::new(Reason::NotReady, "the region knows no subscriptions yet")),
+            None => Err(not_leader()),
+        }
+    }
+
+    /// Returns the number of records that are in the inbox or proposed, for each subscription that has any.
+    pub async fn pending_records(&self) -> Result<BTreeMap<SubscriptionId, u64>, GridError> {
+        self.ask(|answer| Question::PendingRecords { answer }).await.ok_or_else(not_leader)
     }
 
     /// Returns what the region knows of a message, and its outcome if that is known within `wait`. If `method` is not empty,

@@ -16,6 +16,7 @@
 //! | `turns` | runs turns on the executor |
 //! | `stale_reads` | read-only calls that any replica can handle |
 //! | `rows` | reads stored rows for the leader |
+//! | `offer` | decodes the records that a subscription's reader offers |
 //! | `delivery` | sends messages from the outbox to their receivers |
 //! | `busy` | how much of its time the owner works |
 //! | `retention` | the time by which recorded ids expire |
@@ -28,6 +29,7 @@ mod effects;
 mod event;
 mod handle;
 mod node_context;
+mod offer;
 mod owner;
 mod reply_to;
 mod retention;

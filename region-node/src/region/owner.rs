@@ -9,7 +9,7 @@ use super::{
     busy::BusyTime,
     effects::{After, EffectRunner},
     event::{Event, Hold, Question, RegionStatus},
-    handle::caller,
+    handle::{caller, not_leader},
     retention::RetentionTime,
     stale_reads::StaleReads,
     starting::{Starting, refuse},
@@ -109,6 +109,7 @@ pub fn start(
         arrival_sender,
         events.clone(),
         status_receiver,
+        here.routes.clone(),
         here.started,
     );
     let tasks = here.tasks.clone();
@@ -377,7 +378,9 @@ impl Owner {
     }
 
     fn question(&mut self, question: Question) {
-        let Role::Leading(leading) = &mut self.role else { return };
+        // A reader's request may rest on routes that have arrived during this round.
+        self.follow_changed_routes();
+        let Role::Leading(leading) = &mut self.role else { return self.refuse_question(question) };
         let (leader, now) = (&leading.leader, self.now.elapsed());
         // If nobody waits for the answer any more, sending it fails, which is fine.
         match question {
@@ -408,11 +411,26 @@ impl Owner {
                 let ticket = leading.runner.command(answer);
                 self.handle(Input::Operator { ticket, command });
             }
+            Question::Offer { offer, answer } => {
+                let ticket = leading.runner.offer(answer);
+                self.handle(Input::Offer { ticket, offer });
+            }
+            Question::PendingRecords { answer } => {
+                let _ = answer.send(leader.pending_records());
+            }
             Question::Find { message_id, method, caller: waiting, answer } => {
                 let ticket = leading.runner.find(answer);
                 let caller = waiting.map(|(to, deadline)| caller(to, self.here.elapsed_at(deadline)));
                 self.handle(Input::Find { ticket, message_id, method, caller });
             }
+        }
+    }
+
+    /// Drops a question, because this replica does not lead. A reader learns that its offer has had no effect.
+    fn refuse_question(&self, question: Question) {
+        if let Question::Offer { answer, .. } = question {
+            let is_restoring = matches!(self.role, Role::Restoring { .. });
+            let _ = answer.send(Err(if is_restoring { restore::in_progress() } else { not_leader() }));
         }
     }
 
@@ -482,6 +500,7 @@ impl Owner {
             self.cluster.settings = routes.settings;
             self.cluster.format_version = routes.format_version;
             self.cluster.topics = Arc::clone(&routes.topics);
+            self.cluster.definitions = Arc::clone(&routes.definitions);
             self.cluster.holds = Arc::clone(&routes.holds);
             self.cluster.limit_units = routes.limit_units;
             let limited = routes.types.iter().filter(|(_, known)| known.limits != TypeLimits::default());
