@@ -12,6 +12,7 @@ mod made_up;
 mod messages;
 mod money;
 mod persistent;
+mod print;
 mod purchases;
 mod report;
 mod sheet;
@@ -49,6 +50,7 @@ every agent's data matches the input exactly.
 Examples:
   afdg demo
   afdg demo --file purchases.csv
+  afdg demo --file purchases.csv --print
   afdg demo --customers 20000 --purchases 60000 --seed 7 -o json
   afdg demo --endpoint http://127.0.0.1:7400 --key-prefix monday")]
 pub struct DemoArgs {
@@ -64,6 +66,9 @@ pub struct DemoArgs {
     /// Seed for generated purchases
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Only print the purchases, for 'afdg topic publish': the customer, a tab and JSON
+    #[arg(long, conflicts_with_all = ["in_flight", "key_prefix", "top", "no_failover", "output"])]
+    print: bool,
     /// Number of messages in flight, up to 4096, each to another customer
     #[arg(long, default_value_t = 256, value_parser = in_flight)]
     in_flight: usize,
@@ -97,6 +102,10 @@ fn in_flight(text: &str) -> Result<usize, String> {
 
 pub async fn run(args: DemoArgs, output: &mut Output) -> anyhow::Result<u8> {
     let (input, purchases) = read_input(&args)?;
+    if args.print {
+        print::print(&purchases, output)?;
+        return Ok(process::EXIT_OK);
+    }
     let key_prefix = key_prefix(args.key_prefix.as_deref())?;
     tell(format_args!(
         "{} purchases of {} customers: {input}",
