@@ -8,6 +8,7 @@ use crate::{
     regions::Regions,
     server::{self, RegionNodeError},
     storage::Storage,
+    subscriptions::ActiveReaders,
 };
 use afdg_replication::ReplicaHost;
 use afdg_router::Router;
@@ -48,6 +49,7 @@ pub async fn start(
     regions: &Regions,
     storage: &Storage,
     hops: &Arc<Hops>,
+    readers: &Arc<ActiveReaders>,
 ) -> Result<Health<impl HealthCheck>, RegionNodeError> {
     let (reporter, service) = tonic_health::server::health_reporter();
     begin(&reporter).await;
@@ -65,6 +67,7 @@ pub async fn start(
                 storage: storage.clone(),
                 world: world.clone(),
                 hops: Arc::clone(hops),
+                readers: Arc::clone(readers),
             };
             let routes = probe_routes(service.clone(), measured.measure(), world.metrics_token.clone());
             // Prometheus uses HTTP/1.1.

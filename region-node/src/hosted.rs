@@ -1,6 +1,6 @@
 //! The agent types of this node's program: what runs them, and their description for the catalog.
 
-use crate::{executor::threads::HandlerThreads, system_types::WithSystemTypes};
+use crate::{declared::Declared, executor::threads::HandlerThreads, system_types::WithSystemTypes};
 use afdg_agent::host::{AgentHost, TypeDescription};
 use afdg_catalog_client::{MethodInfo, TypeInfo};
 use afdg_region_leader::Program;
@@ -16,17 +16,19 @@ pub struct Hosted {
     pub program: Arc<Program>,
     /// The versions that the node reports, which exclude the system types.
     pub versions: Arc<ProgramVersions>,
+    pub declared: Arc<Declared>,
     pub handler_threads: HandlerThreads,
 }
 
 impl Hosted {
-    pub fn new(host: Arc<dyn AgentHost>, world: &World) -> Self {
+    pub fn new(host: Arc<dyn AgentHost>, declared: Declared, world: &World) -> Self {
         let versions = Arc::new(versions(&host.types()));
-        let host = Arc::new(WithSystemTypes::new(host));
+        let declared = Arc::new(declared);
+        let host = Arc::new(WithSystemTypes::new(host, Arc::clone(&declared)));
         let types = host.types();
         let names = types.iter().map(|hosted| hosted.name.as_str());
         let handler_threads = HandlerThreads::new(Arc::clone(&world.serving), names);
-        Self { host, program: Arc::new(Program::new(&types)), versions, handler_threads }
+        Self { host, program: Arc::new(Program::new(&types)), versions, declared, handler_threads }
     }
 }
 

@@ -3,10 +3,12 @@
 //! The path of a message: [`service`] decodes it. [`region`] admits it, runs its turn in the [`executor`],
 //! proposes the effects, and dispatches the reply once they are committed.
 
+mod agent_data;
 mod cache;
 mod config;
 mod crashes;
 mod dead_letters;
+mod declared;
 mod disk_space;
 mod executor;
 pub mod fail_points;
@@ -37,9 +39,11 @@ mod shift;
 mod snapshots;
 mod steps;
 mod storage;
+mod subscriptions;
 mod system_types;
 mod tenure;
 pub mod type_check;
 
 pub use config::{CACHE_BYTES_DEFAULT, RegionNodeConfig};
+pub use declared::InvalidDeclaration;
 pub use server::{RegionNodeError, RegionNodeServer, RunningRegionNode};

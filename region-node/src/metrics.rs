@@ -1,10 +1,16 @@
 //! The node's metrics for Prometheus, at `/metrics` on the health port.
 //!
-//! This file, `hops.rs` and `partitions/metrics.rs` define the names of the node's own metrics.
+//! This file, `hops.rs`, `partitions/metrics.rs` and `subscriptions/metrics.rs` define the names of the node's own metrics.
 //! Each name contains its unit. Agents' keys are never used as
 //! labels, because the number of time series must not grow with the number of agents.
 
-use crate::{hops::Hops, partitions, regions::Regions, storage::Storage};
+use crate::{
+    hops::Hops,
+    partitions,
+    regions::Regions,
+    storage::Storage,
+    subscriptions::{self, ActiveReaders},
+};
 use afdg_region_leader::Measures;
 use afdg_replication::{Follower, ReplicaHost};
 use afdg_router::Router;
@@ -71,6 +77,7 @@ pub struct Measured {
     pub router: Arc<OnceLock<Router>>,
     pub storage: Storage,
     pub hops: Arc<Hops>,
+    pub readers: Arc<ActiveReaders>,
     pub world: World,
 }
 
@@ -116,6 +123,7 @@ impl Measured {
             let rows = led.clone().map(|(_, handle)| Arc::clone(handle.replica.rows())).collect();
             partitions::put_metrics(&mut registry, &self.world, &router.routes().topics, rows).await;
         }
+        subscriptions::put_metrics(&mut registry, &self.world, &self.readers).await;
         let measured = led.map(async |(region, handle)| {
             let measures = tokio::time::timeout(MEASURED_WITHIN, handle.measures()).await.ok().flatten();
             measures.map(|measures| (region, measures))

@@ -9,8 +9,8 @@ use crate::{
 };
 use afdg_proto::{
     pb::internal::{
-        Coverage, ListAgentsResponse, ListDeadLettersResponse, ListSchedulesResponse, SearchAgentsResponse,
-        SlotSpan,
+        Coverage, ListAgentsResponse, ListDeadLettersResponse, ListSchedulesResponse, ReadAgentDataResponse,
+        SearchAgentsResponse, SlotSpan,
     },
     shifts::{slots_from_wire, slots_to_wire},
 };
@@ -54,8 +54,10 @@ pub trait Paged {
     /// The position of the next page contains a row key from this byte on.
     const KEY_AT: usize = 0;
 
-    /// Returns the position of the next page, and its slot.
-    fn next(&mut self) -> (&mut Bytes, &mut Option<u32>);
+    /// Returns the position of the next page.
+    fn next(&mut self) -> &mut Bytes;
+
+    fn set_next_slot(&mut self, slot: u32);
 }
 
 /// Reads a page from the consecutive served slots that begin with `first_slot`. Blocks.
@@ -76,40 +78,67 @@ pub fn read_page<T: Paged>(
 
 /// A position beyond `range` is dropped, because another region may have rows before it.
 fn set_next_slot<T: Paged>(page: &mut T, range: SlotRange) {
-    let (position, next_slot) = page.next();
+    let position = page.next();
     let slot =
         position.get(T::KEY_AT + 1..).and_then(<[u8]>::first_chunk).map(|slot| u16::from_be_bytes(*slot));
     let slot = slot.unwrap_or(0).max(range.first.0);
     if position.is_empty() || slot > range.last.0 {
-        (*position, *next_slot) = (Bytes::new(), Some(u32::from(range.last.0) + 1));
+        position.clear();
+        page.set_next_slot(u32::from(range.last.0) + 1);
     } else {
-        *next_slot = Some(slot.into());
+        page.set_next_slot(slot.into());
     }
 }
 
 impl Paged for ListAgentsResponse {
-    fn next(&mut self) -> (&mut Bytes, &mut Option<u32>) {
-        (&mut self.last, &mut self.next_slot)
+    fn next(&mut self) -> &mut Bytes {
+        &mut self.last
+    }
+
+    fn set_next_slot(&mut self, slot: u32) {
+        self.next_slot = Some(slot);
     }
 }
 
 impl Paged for SearchAgentsResponse {
     const KEY_AT: usize = size_of::<u64>();
 
-    fn next(&mut self) -> (&mut Bytes, &mut Option<u32>) {
-        (&mut self.next, &mut self.next_slot)
+    fn next(&mut self) -> &mut Bytes {
+        &mut self.next
+    }
+
+    fn set_next_slot(&mut self, slot: u32) {
+        self.next_slot = Some(slot);
     }
 }
 
 impl Paged for ListDeadLettersResponse {
-    fn next(&mut self) -> (&mut Bytes, &mut Option<u32>) {
-        (&mut self.next, &mut self.next_slot)
+    fn next(&mut self) -> &mut Bytes {
+        &mut self.next
+    }
+
+    fn set_next_slot(&mut self, slot: u32) {
+        self.next_slot = Some(slot);
     }
 }
 
 impl Paged for ListSchedulesResponse {
-    fn next(&mut self) -> (&mut Bytes, &mut Option<u32>) {
-        (&mut self.next, &mut self.next_slot)
+    fn next(&mut self) -> &mut Bytes {
+        &mut self.next
+    }
+
+    fn set_next_slot(&mut self, slot: u32) {
+        self.next_slot = Some(slot);
+    }
+}
+
+impl Paged for ReadAgentDataResponse {
+    fn next(&mut self) -> &mut Bytes {
+        &mut self.next
+    }
+
+    fn set_next_slot(&mut self, slot: u32) {
+        self.next_slot = slot;
     }
 }
 

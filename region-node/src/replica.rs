@@ -12,13 +12,7 @@ use afdg_types::{
     topics::PartitionId,
 };
 use bytes::Bytes;
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::watch;
 
 /// A replica of a region.
@@ -52,11 +46,15 @@ pub struct Published {
 
 /// Whether a backup is being restored into a replica's rows. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct IsRestoring(Arc<AtomicBool>);
+pub struct IsRestoring(watch::Sender<bool>);
 
 impl IsRestoring {
     pub fn get(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+        *self.0.borrow()
+    }
+
+    pub fn watch(&self) -> watch::Receiver<bool> {
+        self.0.subscribe()
     }
 }
 
@@ -88,7 +86,9 @@ impl CachedRegionMachine {
     }
 
     fn publish(&self) {
-        self.is_restoring.0.store(self.machine.is_restoring(), Ordering::Release);
+        if self.is_restoring.get() != self.machine.is_restoring() {
+            self.is_restoring.0.send_replace(self.machine.is_restoring());
+        }
         let now = self.machine.ownership();
         if self.ownership.borrow().as_ref() != now {
             self.ownership.send_replace(now.cloned());

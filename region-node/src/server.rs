@@ -7,7 +7,9 @@ mod heartbeats;
 
 use crate::{
     config::{AdvertisedError, RegionNodeConfig},
-    crashes, handover, health,
+    crashes,
+    declared::{self, Declared, InvalidDeclaration},
+    handover, health,
     hosted::Hosted,
     region::NodeContext,
     regions::{self, CatalogHeard, Regions},
@@ -15,6 +17,7 @@ use crate::{
     shift,
     snapshots::Snapshots,
     storage::Storage,
+    subscriptions::{self, ActiveReaders},
     type_check,
 };
 use afdg_agent::host::AgentHost;
@@ -67,6 +70,8 @@ pub enum RegionNodeError {
     OldData(#[from] OldData),
     #[error(transparent)]
     Incompatible(#[from] type_check::Incompatible),
+    #[error(transparent)]
+    Declaration(#[from] InvalidDeclaration),
 }
 
 /// A running region node.
@@ -151,6 +156,7 @@ async fn start(
     host: Arc<dyn AgentHost>,
     tasks: &Tasks,
 ) -> Result<RunningRegionNode, RegionNodeError> {
+    let declared = Declared::of(&host.types())?;
     let mut folder = DataFolder::open(&config, &world).await?;
     let (listener, local_address) = listen(&world, &config.listen, Audience::Servers).await?;
     let address = config.advertised(local_address)?;
@@ -158,12 +164,12 @@ async fn start(
     let world = World { clock: clock.clone(), ..world };
     let enrollment =
         Enrollment::register(&config, &world, tasks, host.as_ref(), address, &mut folder).await?;
-    let (node, hosted) = (enrollment.node(), Hosted::new(host, &world));
+    let (node, hosted) = (enrollment.node(), Hosted::new(host, declared, &world));
 
     enrollment.catalog().report_reloads(tasks, Role::RegionNode, &config.name, &world.reloads);
     let storage = Storage::start(&config, &world, tasks);
-    let (regions, hops) = (Regions::default(), Arc::default());
-    let health = health::start(&config, &world, tasks, &regions, &storage, &hops).await?;
+    let (regions, hops, readers) = (Regions::default(), Arc::default(), Arc::default());
+    let health = health::start(&config, &world, tasks, &regions, &storage, &hops, &readers).await?;
     let host_config =
         host_config(&config, node, folder.node_file().incarnation(), storage.disk_space.clone());
     let replica_host = ReplicaHost::open(&world, tasks, host_config).await?;
@@ -203,7 +209,7 @@ async fn start(
     };
     health.set_router(&here.router);
     let copies = keep_catalog_copy(&config, &here, &enrollment);
-    let heard = CatalogHeard::default();
+    let (catalog, heard) = (enrollment.catalog().clone(), CatalogHeard::default());
     let snapshots = Snapshots::default();
     tasks.spawn("expire snapshots", OnEnd::StopServer, snapshots.clone().expire());
     let reconciling = regions::reconcile(
@@ -216,16 +222,13 @@ async fn start(
     tasks.spawn("reconcile-regions", OnEnd::StopServer, reconciling);
     let reporting = reporter.run(enrollment, heard, clock, here.world.memory_bytes);
     tasks.spawn("heartbeat", OnEnd::StopServer, reporting);
-    tasks.spawn(
-        "shift slots",
-        OnEnd::StopServer,
-        shift::attend(regions.clone(), here.clone(), snapshots.clone()),
-    );
-    let following = handover::follow_versions(regions.clone(), here.clone());
-    tasks.spawn("follow versions", OnEnd::StopServer, following);
+    spawn_duties(&here, &regions, &snapshots, &readers);
+    let declaring = declared::declare(here.clone(), regions.clone(), catalog, config.name.clone());
+    tasks.spawn("declare", OnEnd::PanicStopsServer, declaring);
 
-    let services = services(&config, &here, &regions, &replica_host, snapshots).add_service(health.service);
-    let services = services.add_service(copies);
+    let service = RegionService::new(regions.clone(), here.clone(), snapshots, readers);
+    let services =
+        services(&config, &here, service, &replica_host).add_service(health.service).add_service(copies);
     serve(tasks, "serve", services, listener);
     if config.fail_points.any() {
         tracing::warn!(fail_points = ?config.fail_points, "this node ends at fail points, for a test");
@@ -242,15 +245,24 @@ async fn start(
     })
 }
 
+/// Spawns the tasks that work for the regions which this node leads.
+fn spawn_duties(here: &NodeContext, regions: &Regions, snapshots: &Snapshots, readers: &Arc<ActiveReaders>) {
+    let shifting = shift::attend(regions.clone(), here.clone(), snapshots.clone());
+    here.tasks.spawn("shift slots", OnEnd::StopServer, shifting);
+    let following = handover::follow_versions(regions.clone(), here.clone());
+    here.tasks.spawn("follow versions", OnEnd::StopServer, following);
+    let reading = subscriptions::attend(regions.clone(), here.clone(), Arc::clone(readers));
+    here.tasks.spawn("run subscriptions", OnEnd::StopServer, reading);
+}
+
 /// Returns the services for other servers.
 fn services(
     config: &RegionNodeConfig,
     here: &NodeContext,
-    regions: &Regions,
+    service: RegionService,
     replica_host: &ReplicaHost,
-    snapshots: Snapshots,
 ) -> Services {
-    let endpoint = RegionNodeEndpoint::new(RegionService::new(regions.clone(), here.clone(), snapshots))
+    let endpoint = RegionNodeEndpoint::new(service)
         .max_decoding_message_size(FRAME_BYTES_MAX)
         .max_encoding_message_size(FRAME_BYTES_MAX);
     let endpoint =

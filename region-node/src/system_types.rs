@@ -1,5 +1,6 @@
 //! The [agent types that every node hosts](is_system_type) besides those of its program.
 
+use crate::{declared::Declared, subscriptions::run_record_turn};
 use afdg_agent::{
     AgentType, Context, NativeHost, async_trait,
     host::{
@@ -10,21 +11,24 @@ use afdg_agent::{
 use afdg_records::Batch;
 use afdg_types::{
     segments::DELETE_RECORDS_METHOD,
+    subscriptions::RECORD_METHOD,
     topics::{APPEND_METHOD, PARTITION_TYPE, is_system_type},
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 
-/// Runs the turns of a program's types and of the system types.
+/// Runs the turns of a program's types, including those of [`RECORD_METHOD`], and of the system types.
 pub struct WithSystemTypes {
     program: Arc<dyn AgentHost>,
+    declared: Arc<Declared>,
     system: NativeHost,
 }
 
 impl WithSystemTypes {
-    pub fn new(program: Arc<dyn AgentHost>) -> Self {
-        Self { program, system: NativeHost::new().with(partition_type()).with(afdg_groups::group_type()) }
+    pub fn new(program: Arc<dyn AgentHost>, declared: Arc<Declared>) -> Self {
+        let system = NativeHost::new().with(partition_type()).with(afdg_groups::group_type());
+        Self { program, declared, system }
     }
 }
 
@@ -41,6 +45,8 @@ impl AgentHost for WithSystemTypes {
     ) -> BoxFuture<'turn, Result<TurnOutput, TurnFailure>> {
         if is_system_type(turn.agent.agent_type()) {
             self.system.run(turn, view)
+        } else if turn.method == RECORD_METHOD {
+            Box::pin(async move { run_record_turn(&self.declared, turn.agent.agent_type(), turn.request) })
         } else {
             self.program.run(turn, view)
         }

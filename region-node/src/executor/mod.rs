@@ -41,7 +41,7 @@ pub async fn run<G: Send + 'static>(
             match MessageKind::of(&turn.agent, &turn.method) {
                 MessageKind::Import => import_as_declared(host.as_ref(), turn, view).await,
                 MessageKind::Delete => delete_agent(turn, view).await,
-                MessageKind::Handler | MessageKind::Append | MessageKind::Complete => {
+                MessageKind::Handler | MessageKind::Append | MessageKind::Complete | MessageKind::Record => {
                     host.run(turn, view).await
                 }
             }

@@ -34,6 +34,7 @@ use afdg_types::{
     shift::Ownership,
     topics::{PartitionId, READ_BYTES_MAX, READ_WAIT_MS_MAX, REGION_PARTITIONS_MAX, topic_deleted},
 };
+use bytes::Bytes;
 use std::{pin::pin, sync::Arc, time::Duration};
 use stored::{Budget, LoadError, StoredPartition};
 
@@ -88,6 +89,23 @@ pub async fn read(
     let left = async { drop(ownership.wait_for(has_left).await) };
     let _ = tokio::time::timeout(wait, futures::future::select(pin!(appended), pin!(left))).await;
     read_served(here, handle, &request, &ids).await
+}
+
+/// Returns about `bytes` of a served partition's batches from `offset` on, and the offset after them. Does not confirm the
+/// leadership, so the newest records may be missing.
+pub async fn load(
+    here: &NodeContext,
+    handle: &RegionHandle,
+    id: PartitionId,
+    offset: u64,
+    bytes: usize,
+) -> Result<(Bytes, u64), GridError> {
+    let owned = Owned::read(here, &handle.replica)?;
+    owned.check(id.slot)?;
+    let (from, budget) = (Some(From::Offset(offset)), Budget { bytes, needs_one: true });
+    let read = read_partition(here, &handle.replica, id, from, budget).await;
+    owned.restricted_to(&id.slot.into()).confirm()?;
+    read.map(|(result, next_offset)| (result.batches, next_offset))
 }
 
 fn resolve(routes: &Routes, read: &PartitionRead) -> Result<PartitionId, GridError> {

@@ -27,9 +27,11 @@ struct Waiting {
 }
 
 /// Counts the bytes that are appended to some partitions, until it is dropped.
-pub(super) struct Watch<'a> {
+pub struct Watch<'a> {
     readers: &'a Readers,
     number: u64,
+    /// Counts towards [`WAITING_MAX`].
+    is_request: bool,
     partitions: Vec<PartitionId>,
     pub appended: watch::Receiver<usize>,
 }
@@ -47,11 +49,20 @@ impl Readers {
             let text = format!("{WAITING_MAX} reads wait for records on the region's node; try again later");
             return Err(GridError::new(Reason::Overloaded, text));
         }
-        waiting.requests += 1;
+        Ok(self.register(&mut waiting, partitions, true))
+    }
+
+    /// Watches a partition for the reader of a subscription. The limits of subscriptions bound their number.
+    pub fn follow(&self, partition: PartitionId) -> Watch<'_> {
+        self.register(&mut self.lock(), vec![partition], false)
+    }
+
+    fn register(&self, waiting: &mut Waiting, partitions: Vec<PartitionId>, is_request: bool) -> Watch<'_> {
+        waiting.requests += usize::from(is_request);
         waiting.last_number += 1;
         let (number, (sender, appended)) = (waiting.last_number, watch::channel(0));
         waiting.appended.extend(partitions.iter().map(|partition| ((*partition, number), sender.clone())));
-        Ok(Watch { readers: self, number, partitions, appended })
+        Watch { readers: self, number, is_request, partitions, appended }
     }
 
     /// Tells the partition's waiting readers that more bytes can be read.
@@ -69,7 +80,7 @@ impl Readers {
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
         let mut waiting = self.readers.lock();
-        waiting.requests -= 1;
+        waiting.requests -= usize::from(self.is_request);
         for partition in &self.partitions {
             waiting.appended.remove(&(*partition, self.number));
         }

@@ -3,19 +3,21 @@
 //! The check runs inside the program, because only the program knows the Rust types of its items. `afdg type check` starts
 //! the program with [`ARGUMENT`], and a region node runs the check when it starts.
 
+mod declarations;
 mod descriptors;
 mod sample;
 mod startup;
 #[cfg(test)]
 mod tests;
 
+pub use declarations::Existing;
 pub(crate) use sample::sample;
 pub use startup::Incompatible;
 pub(crate) use startup::at_startup;
 
 use crate::hosted;
 use afdg_agent::host::{AgentHost, ItemCheck};
-use afdg_proto::pb::admin::{AgentType, InspectTypeResponse, SampledItem};
+use afdg_proto::pb::admin::{AgentType, SampledItem};
 use bytes::Bytes;
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -26,7 +28,22 @@ pub const ARGUMENT: &str = "--check-types";
 /// Maximum number of errors, and of warnings, about the stored items of one type.
 const ITEM_FINDINGS_MAX: usize = 10;
 
-/// The result for one agent type of the grid.
+/// The input for one agent type. Extends `InspectTypeResponse`, which earlier programs read and earlier CLIs write.
+#[derive(Clone, PartialEq, Message)]
+pub struct Input {
+    #[prost(message, optional, tag = "1")]
+    pub deployed: Option<AgentType>,
+    #[prost(message, repeated, tag = "2")]
+    pub items: Vec<SampledItem>,
+    /// Absent if it is unknown.
+    #[prost(message, optional, tag = "100")]
+    pub existing: Option<Existing>,
+    /// The inputs cover all types of the grid, so the program's other types are new.
+    #[prost(bool, tag = "101")]
+    pub is_of_all_types: bool,
+}
+
+/// The result for one agent type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub agent_type: String,
@@ -49,19 +66,39 @@ pub fn check(host: &dyn AgentHost, deployed: &AgentType, items: &[SampledItem]) 
         report.warnings.push(format!("this is a rollback from version {} to {}", newer.number, new.version));
     }
     descriptors::compare(deployed, new, &mut report);
+    declarations::compare(deployed, new, &mut report);
     check_items(host, items, &mut report);
     report
 }
 
-/// Reads length-delimited [`InspectTypeResponse`]s until the input ends. Writes a line with a JSON array of [`Report`]s.
+/// Reads length-delimited [`Input`]s until the input ends. Writes a line with a JSON array of [`Report`]s. A type that the
+/// grid lacks has a report only if its declarations have findings.
 pub fn serve(host: &dyn AgentHost, mut input: impl io::Read, mut output: impl io::Write) -> io::Result<()> {
     let mut all = Vec::new();
     input.read_to_end(&mut all)?;
-    let (mut rest, mut reports) = (Bytes::from(all), Vec::new());
+    let (mut rest, mut reports) = (Bytes::from(all), Vec::<Report>::new());
+    let (types, mut existing, mut is_of_all_types) = (host.types(), None::<Existing>, true);
     while !rest.is_empty() {
-        let inspected = InspectTypeResponse::decode_length_delimited(&mut rest)?;
-        reports.push(check(host, &inspected.r#type.unwrap_or_default(), &inspected.items));
+        let one = Input::decode_length_delimited(&mut rest)?;
+        reports.push(check(host, &one.deployed.unwrap_or_default(), &one.items));
+        (existing, is_of_all_types) = (existing.or(one.existing), one.is_of_all_types);
     }
+    let deployed: BTreeSet<_> = reports.iter().map(|report| report.agent_type.clone()).collect();
+    for (name, new) in hosted::newest(&types) {
+        if is_of_all_types && !deployed.contains(name) {
+            let mut report = Report { agent_type: name.to_owned(), ..Report::default() };
+            declarations::compare(&AgentType::default(), new, &mut report);
+            reports.push(report);
+        }
+    }
+    if let Some(existing) = &existing {
+        for report in &mut reports {
+            report.warnings.extend(declarations::unfulfilled(&types, &report.agent_type, existing));
+        }
+    }
+    reports.retain(|report| {
+        deployed.contains(&report.agent_type) || !report.errors.is_empty() || !report.warnings.is_empty()
+    });
     writeln!(output, "{}", serde_json::to_string(&reports)?)
 }
 

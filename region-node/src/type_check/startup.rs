@@ -3,7 +3,7 @@
 //! Only a version that is newer than all deployed ones keeps the node from starting. Everything else is logged, so that
 //! the check never blocks a restart or a rollback. Without the catalog or the other nodes, the node starts unchecked.
 
-use super::check;
+use super::{Existing, check, declarations};
 use crate::{RegionNodeConfig, hosted};
 use afdg_agent::host::AgentHost;
 use afdg_catalog_client::CatalogClient;
@@ -47,6 +47,7 @@ pub(crate) async fn at_startup(
         .values()
         .map(|known| AgentType { versions: routes.versions_of(&known.name), ..known.as_ref().into() });
     let deployed: Vec<_> = deployed.collect();
+    let existing = Existing::of(&routes);
     // This node accepts connections already, but does not answer yet.
     for region in routes.regions.values_mut() {
         region.replicas.retain(|id| routes.nodes.get(id).is_some_and(|node| node.name != config.name));
@@ -57,6 +58,11 @@ pub(crate) async fn at_startup(
 
     let (types, until) = (host.types(), Instant::now() + SAMPLE_TIMEOUT);
     let newest = hosted::newest(&types);
+    for &agent_type in newest.keys() {
+        for finding in declarations::unfulfilled(&types, agent_type, &existing) {
+            tracing::warn!(agent_type, finding, "a declaration of this node's program differs from the grid");
+        }
+    }
     for deployed in deployed {
         let agent_type = deployed.name.as_str();
         let Some(version) = newest.get(agent_type).map(|new| new.version) else { continue };

@@ -177,3 +177,22 @@ fn doubtful_changes_are_warnings() {
         assert!(report.errors.is_empty() && report.warnings[0].contains(warning), "{warning}: {report:?}");
     }
 }
+
+#[test]
+fn new_types_are_checked_unless_the_input_selects_types_or_is_of_an_earlier_cli() {
+    let new = crate::declared::testing::description("");
+    let host = NativeHost::new().with(afdg_agent::AgentType::new(new, NoHandlers));
+    let reported = |input: Vec<u8>| {
+        let mut printed = Vec::new();
+        serve(&host, input.as_slice(), &mut printed).unwrap();
+        let reports: Vec<Report> = serde_json::from_slice(&printed).unwrap();
+        reports.into_iter().map(|report| report.agent_type).collect::<Vec<_>>()
+    };
+    let deployed = Some(AgentType { name: "t.S".to_owned(), ..Default::default() });
+    let earlier = afdg_proto::pb::admin::InspectTypeResponse { r#type: deployed.clone(), items: Vec::new() };
+    assert_eq!(reported(earlier.encode_length_delimited_to_vec()), ["t.S"]);
+    let some = Input { deployed, existing: Some(Existing::default()), ..Input::default() };
+    assert_eq!(reported(some.encode_length_delimited_to_vec()), ["t.S"]);
+    let all = Input { is_of_all_types: true, ..some };
+    assert_eq!(reported(all.encode_length_delimited_to_vec()), ["t.S", "t.Sum"]);
+}

@@ -1,0 +1,160 @@
+//! Creates what the program declares and the routes lack. All nodes do this, and only the first request has an effect.
+
+use super::Missing;
+use crate::{region::NodeContext, regions::Regions};
+use afdg_catalog_client::{CatalogClient, Routes};
+use afdg_declarations::DeclaredTopic;
+use afdg_proto::pb::{
+    admin::{self, Cleanup, GetStatusRequest},
+    internal::{ChangeTopicsRequest, change_topics_request::Change},
+};
+use afdg_router::{PartitionRead, ReadLimits, Start};
+use afdg_types::{Backoff, GridError, Reason, Retry, definitions::DefinitionChange, topics::Topic};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::{Instant, timeout};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+/// The format version of a new cluster, which upgrades itself.
+const FIRST_FORMAT_VERSION: u32 = 1;
+/// The reason in the audit log.
+const REASON: &str = "the program declares it";
+
+/// Keeps the declared topics, subscriptions and indexes in existence. Never changes existing ones.
+///
+/// Returns at once if the program declares nothing, and otherwise when the source of the routes is closed.
+pub async fn declare(here: NodeContext, regions: Regions, catalog: CatalogClient, node_name: String) {
+    if here.hosted.declared.is_empty() {
+        return;
+    }
+    let (mut routes, mut failures) = (here.routes.clone(), 0_u32);
+    let actor = format!("region node {node_name}");
+    let mut task =
+        Declaring { here, regions, catalog, actor, warned: BTreeSet::new(), has_asked_for_upgrade: false };
+    loop {
+        let now = Arc::clone(&routes.borrow_and_update());
+        let is_settled = !now.ready || task.create_missing(&now).await;
+        failures = if is_settled { 0 } else { failures.saturating_add(1) };
+        let changed = match failures {
+            0 => routes.changed().await,
+            _ => timeout(RETRY.pause(failures), routes.changed()).await.unwrap_or(Ok(())),
+        };
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+struct Declaring {
+    here: NodeContext,
+    regions: Regions,
+    catalog: CatalogClient,
+    actor: String,
+    /// The declarations whose refusal was logged.
+    warned: BTreeSet<String>,
+    has_asked_for_upgrade: bool,
+}
+
+impl Declaring {
+    /// Returns `false` if another attempt may succeed without new routes.
+    async fn create_missing(&mut self, routes: &Routes) -> bool {
+        let declared = Arc::clone(&self.here.hosted.declared);
+        let mut missing = declared.missing(&routes.topics, &routes.definitions);
+        missing.retain(|one| self.check_prerequisites(one, routes.format_version));
+        if missing.is_empty() {
+            return true;
+        }
+        if self.may_be_restoring().await {
+            return false;
+        }
+        let mut is_settled = true;
+        for one in &missing {
+            match self.create(one).await {
+                Ok(()) => tracing::debug!(declared = %one, "a declaration is fulfilled"),
+                // The routes will show that the topic was created or deleted meanwhile.
+                Err(error) if matches!(error.reason, Reason::TopicExists | Reason::UnknownTopic) => {}
+                Err(error) if error.retry() == Retry::Never => self.warn(one, &error.message),
+                Err(error) => {
+                    tracing::debug!(declared = %one, %error, "a declaration is not fulfilled yet");
+                    is_settled = false;
+                }
+            }
+        }
+        is_settled
+    }
+
+    /// Returns `false`, and logs the reason once, if only an operator can help.
+    fn check_prerequisites(&mut self, missing: &Missing<'_>, format_version: u32) -> bool {
+        if let Err(error) = missing.check_version(format_version) {
+            if format_version > FIRST_FORMAT_VERSION
+                && !std::mem::replace(&mut self.has_asked_for_upgrade, true)
+            {
+                tracing::warn!(why = error.message, "the program's declarations wait for an upgrade");
+            }
+            return false;
+        }
+        let lacks_topic = matches!(missing, Missing::Subscription { topic: None, .. });
+        if lacks_topic {
+            self.warn(missing, "the topic does not exist; declare it, or create it with `afdg topic create`");
+        }
+        !lacks_topic
+    }
+
+    fn warn(&mut self, missing: &Missing<'_>, why: &str) {
+        if self.warned.insert(missing.to_string()) {
+            tracing::warn!(declared = %missing, why, "a declaration of the program can't be fulfilled");
+        }
+    }
+
+    /// The catalog knows of all regions, but later than their replicas.
+    async fn may_be_restoring(&self) -> bool {
+        if self.regions.all().iter().any(|(_, handle)| handle.is_restoring.get()) {
+            return true;
+        }
+        let status = self.catalog.status(GetStatusRequest {}, REQUEST_TIMEOUT).await;
+        !status.is_ok_and(|status| status.regions_restoring == 0)
+    }
+
+    async fn create(&self, missing: &Missing<'_>) -> Result<(), GridError> {
+        let (actor, reason) = (self.actor.clone(), REASON.to_owned());
+        let change = match *missing {
+            Missing::Topic(topic) => {
+                let (request_id, change) =
+                    (self.here.router.random_u64(), Some(Change::Create(to_wire(topic))));
+                let request = ChangeTopicsRequest { actor, reason, request_id, change };
+                return self.catalog.change_topics(request, REQUEST_TIMEOUT).await.map(drop);
+            }
+            Missing::Subscription { topic: None, .. } => return Ok(()),
+            Missing::Subscription { agent_type, subscriber, topic: Some(topic) } => {
+                let start =
+                    if subscriber.starts_at_end() { self.end_offsets(topic).await? } else { BTreeMap::new() };
+                DefinitionChange::Subscribe { agent_type: agent_type.to_owned(), topic: topic.id, start }
+            }
+            Missing::Index(index) => DefinitionChange::CreateIndex(index.clone()),
+        };
+        self.catalog.change_definitions(change, actor, reason, REQUEST_TIMEOUT).await.map(drop)
+    }
+
+    async fn end_offsets(&self, topic: &Topic) -> Result<BTreeMap<u32, u64>, GridError> {
+        let read = |partition| PartitionRead { partition, start: Start::End, bytes_max: 0 };
+        let (reads, deadline) =
+            (topic.all_partitions().map(read).collect(), Instant::now() + REQUEST_TIMEOUT);
+        let results = self.here.router.read_partitions(reads, ReadLimits::default(), deadline).await;
+        (0_u32..).zip(results).map(|(index, result)| result.map(|data| (index, data.end_offset))).collect()
+    }
+}
+
+fn to_wire(topic: &DeclaredTopic) -> admin::Topic {
+    let compacted = admin::TopicOptions { cleanup: Cleanup::Compact.into(), ..Default::default() };
+    admin::Topic {
+        name: topic.name.clone(),
+        partitions: topic.partitions,
+        limits: Some(admin::TopicLimits { retain_ms: topic.retain_ms, ..Default::default() }),
+        options: topic.compact.then_some(compacted),
+        ..Default::default()
+    }
+}
