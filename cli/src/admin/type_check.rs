@@ -9,8 +9,8 @@ use crate::{
     output::{Output, plain},
     server::agents,
 };
-use afdg_proto::pb::admin::InspectTypeRequest;
-use afdg_region_node::type_check::{self, Report};
+use afdg_proto::pb::admin::{InspectTypeRequest, ListIndexesRequest, ListTopicsRequest};
+use afdg_region_node::type_check::{self, Existing, Input, Report};
 use afdg_runtime::process;
 use clap::{Args, value_parser};
 use prost::Message;
@@ -20,13 +20,15 @@ use std::{
     time::Duration,
 };
 use tokio::{io::AsyncWriteExt, process::Command};
+use tonic::Code;
 
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 #[command(after_help = "Compares the program's .proto files with those of the grid, and lets the
-program read a sample of the stored data. Changes nothing. Exits with 1 if a
-change would break callers or stored data.
+program read a sample of the stored data. Also checks the declared topics,
+subscriptions and indexes. Changes nothing. Exits with 1 if a change would break
+callers or stored data, or if a declaration is invalid.
 
 Example:
   afdg type check --program target/release/my-node")]
@@ -50,14 +52,16 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
     let client = Client::connect(&args.endpoint).await?;
     let known = fetch_types(&client).await?;
     args.types.iter().try_for_each(|name| known.named(name).map(drop))?;
-    let mut input = Vec::new();
+    let (mut input, mut existing) = (Vec::new(), existing(&client).await?);
     for found in known.all().iter().filter(|found| args.types.is_empty() || args.types.contains(&found.name))
     {
         let inspected = client
             .agents()
             .inspect_type(InspectTypeRequest { r#type: found.name.clone(), agents: args.sample })
             .await;
-        response_of_read(inspected, &client, format_args!("read data of {}", found.name))?
+        let inspected = response_of_read(inspected, &client, format_args!("read data of {}", found.name))?;
+        let (deployed, items, is_of_all_types) = (inspected.r#type, inspected.items, args.types.is_empty());
+        Input { deployed, items, existing: existing.take(), is_of_all_types }
             .encode_length_delimited(&mut input)?;
     }
     let reports: Vec<Report> = match &args.program {
@@ -77,6 +81,17 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
     } else {
         process::EXIT_FAILED
     })
+}
+
+/// Returns the grid's topics and indexes, or `None` if its servers are too old to list them.
+async fn existing(client: &Client) -> anyhow::Result<Option<Existing>> {
+    let indexes = client.indexes().list_indexes(ListIndexesRequest::default()).await;
+    if indexes.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
+        return Ok(None);
+    }
+    let indexes = response_of_read(indexes, client, "list the indexes")?.indexes;
+    let topics = client.topics_admin().list_topics(ListTopicsRequest {}).await;
+    Ok(Some(Existing { topics: response_of_read(topics, client, "list the topics")?.topics, indexes }))
 }
 
 async fn run_program(program: &Path, input: &[u8]) -> anyhow::Result<Vec<Report>> {
