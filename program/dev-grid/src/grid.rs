@@ -324,7 +324,11 @@ impl DevGrid {
                     return Ok(());
                 }
                 Err(error)
-                    if Instant::now() > give_up || matches!(error, RegionNodeError::Incompatible(_)) =>
+                    if Instant::now() > give_up
+                        || matches!(
+                            error,
+                            RegionNodeError::Incompatible(_) | RegionNodeError::Declaration(_)
+                        ) =>
                 {
                     return Err(failed(format!("region node {name}"))(error));
                 }

@@ -5,6 +5,7 @@
 //! Its user decides which agents the grid hosts.
 
 mod config_text;
+mod declarations;
 mod error;
 mod grid;
 mod layout;

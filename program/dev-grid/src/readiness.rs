@@ -1,7 +1,7 @@
 //! The readiness check of a grid: one agent in each region answers a call, and the grid reports a healthy
-//! status.
+//! status. Then the check waits for the declarations of the agent types.
 
-use crate::DevGridError;
+use crate::{DevGridError, declarations::wait_for_declarations};
 use afdg_proto::pb::{
     admin::{
         GetStatusRequest, GetStatusResponse, InspectAgentRequest, ListRegionsRequest, Region,
@@ -10,6 +10,7 @@ use afdg_proto::pb::{
     v1::{CallRequest, grid_client::GridClient},
 };
 use afdg_types::{AgentRef, Slot};
+use futures::FutureExt;
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{
@@ -48,6 +49,8 @@ pub struct Wanted {
 
 /// Waits until an agent in each region has answered through `endpoint` and the grid reports a healthy status.
 /// Returns the number of regions. Fails if this takes longer than `limit`.
+///
+/// Then waits some seconds at most for the declared topics, subscriptions and indexes, so that the first call can publish.
 pub async fn wait_until_ready(
     endpoint: &str,
     wanted: Wanted,
@@ -62,7 +65,10 @@ pub async fn wait_until_ready(
     let mut last = "no attempt ended".to_owned();
     loop {
         match tokio::time::timeout_at(give_up, check_ready(&channel, wanted, probe)).await {
-            Ok(Ok(regions)) => return Ok(regions),
+            Ok(Ok(regions)) => {
+                wait_for_declarations(&channel, wanted).boxed().await;
+                return Ok(regions);
+            }
             Ok(Err(why)) => last = why,
             Err(_) => return Err(not_ready(last)),
         }
@@ -105,7 +111,7 @@ async fn ask(channel: Channel, agent: String, method: Option<&str>) -> Result<()
     GridClient::new(channel).call(limited(call)).await.map(drop)
 }
 
-fn limited<T>(message: T) -> Request<T> {
+pub(crate) fn limited<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(Duration::from_millis(ANSWER_MS_MAX));
     request
