@@ -14,7 +14,7 @@ pub fn reach(fail_points: FailPoints, moment: Moment, op: &Op) {
     }
 }
 
-/// Returns the step and its agent. Housekeeping has no step.
+/// Returns the step and its agent. Housekeeping, and operations for several agents, have no step.
 fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
     Some(match op {
         Op::CommitTurn(turn) => (step_of_turn(turn), &turn.agent),
@@ -48,6 +48,10 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         | Op::TrimPartition(_)
         | Op::CompactRecords(_)
         | Op::RemoveTombstones(_)
+        | Op::FollowDefinitions(_)
+        | Op::Upkeep(_)
+        | Op::AcceptRecords(_)
+        | Op::SavePositions(_)
         | Op::ReleaseVersion(_) => {
             return None;
         }
@@ -80,6 +84,7 @@ pub fn is_done(outcome: &OpOutcome) -> bool {
         | OpOutcome::NotCompleted
         | OpOutcome::NotShifted
         | OpOutcome::NotOwned
+        | OpOutcome::OtherGeneration
         | OpOutcome::NotRestored => false,
         OpOutcome::Committed { .. }
         | OpOutcome::Appended { .. }
@@ -87,6 +92,7 @@ pub fn is_done(outcome: &OpOutcome) -> bool {
         | OpOutcome::Suspended { .. }
         | OpOutcome::Completed { .. }
         | OpOutcome::Accepted
+        | OpOutcome::RecordsAccepted { .. }
         | OpOutcome::AcceptedAgain { .. }
         | OpOutcome::SentAgain { .. }
         | OpOutcome::LetterIsOver { .. }
