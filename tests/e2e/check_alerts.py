@@ -32,6 +32,9 @@ class Cluster(LocalGrid):
 
     def __init__(self, afdg, prometheus):
         super().__init__(afdg, servers=[*CATALOG, "node-1", "node-2", "node-3", "extension"])
+        for name in ["node-1", "node-2", "node-3"]:
+            # For the metrics of subscriptions.
+            self.commands[name] += ["--example", "retail"]
         self.prometheus = self.spare_address
         self.commands["prometheus"] = self.configure_prometheus(prometheus)
 
