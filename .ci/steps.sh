@@ -98,8 +98,11 @@ step_simulation() {
   cargo build --locked --config .ci/simulator.toml -p afdg-test-features -p afdg-sim -p afdg-region-sim --bins
   "$debug/afdg-region-sim" --events 1000000 --seed "$RANDOM"
   "$debug/afdg-region-sim" --events 1000000 --bug reply-before-commit
-  "$debug/afdg-sim" --seeds 4 --twice
-  "$debug/afdg-sim" --seeds 36 --first 5
+  "$debug/afdg-sim" --seeds 3 --twice
+  "$debug/afdg-sim" --seeds 29 --first 4
+  # These seeds simulate subscriptions and indexes.
+  "$debug/afdg-sim" --seeds 1 --first 1000000003 --twice
+  "$debug/afdg-sim" --seeds 7 --first 1000000004
   "$debug/afdg-sim" --bugs
 }
 
@@ -183,7 +186,9 @@ step long seeds 1800 "1,000 new seeds; all planted bugs"
 step_seeds() {
   cargo build --locked --profile sim -p afdg-sim -p afdg-region-sim
   "$CARGO_TARGET_DIR/sim/afdg-region-sim" --events 100000000 --seed "$RANDOM"
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 1000 --first $((1000 * (RANDOM + 1)))
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 800 --first $((1000 * (RANDOM + 1)))
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 190 --first $((1000000000 + 1000 * RANDOM))
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 10 --first $((1000000200 + 1000 * RANDOM)) --twice
   "$CARGO_TARGET_DIR/sim/afdg-sim" --bugs
 }
 

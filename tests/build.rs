@@ -13,6 +13,8 @@ fn main() -> Result<(), afdg_agent_build::Error> {
             "proto/club/v1/club.proto",
             "proto/hazard/v1/hazard.proto",
             "proto/checkout/v1/checkout.proto",
+            "proto/meter/v1/meter.proto",
+            "proto/tally/v1/tally.proto",
         ],
         &["proto"],
     )

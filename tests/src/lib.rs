@@ -13,6 +13,7 @@ mod kafka_decoders;
 pub mod linearizability;
 pub mod load;
 pub mod mail;
+pub mod meter;
 pub mod names;
 pub mod persistent;
 pub mod preload;

@@ -1,11 +1,12 @@
 //! Proves that the simulation finds each planted bug.
 //!
 //! A change of the servers or the simulator changes what a seed does. So a bug that its known seed misses is searched
-//! for with other seeds, and only a bug that none of them finds is a failure.
+//! for with other seeds of that workload, and only a bug that none of them finds is a failure.
 
 use crate::{
     Arguments,
     runner::{in_parallel, run_seed, say},
+    workload::Workload,
 };
 use afdg_types::planted::Bug;
 use rand::seq::SliceRandom;
@@ -34,7 +35,13 @@ pub fn find(arguments: &Arguments) -> ExitCode {
     in_parallel(arguments, bugs.len() as u64, |number| {
         let bug = bugs[number as usize];
         let known = known_seed(bug);
-        let others = (arguments.first..arguments.first + SEEDS_MAX).filter(|seed| Some(*seed) != known);
+        let workload = Workload::of_seed(known.unwrap_or(arguments.first));
+        let first = if Workload::of_seed(arguments.first) == workload {
+            arguments.first
+        } else {
+            workload.lowest_seed()
+        };
+        let others = (first..first + SEEDS_MAX).filter(|seed| Some(*seed) != known);
         let mut seeds = known.into_iter().chain(others);
         let found =
             seeds.find_map(|seed| Some((seed, run_seed(seed, Some(bug)).failures.into_iter().next()?)));

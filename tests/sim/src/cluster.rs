@@ -1,6 +1,7 @@
 //! The hosts of a grid, and the server that runs on each.
 
 use crate::{
+    clients::Board,
     events::Events,
     host::{Ended, Host, Main, Process, Program},
     net::Network,
@@ -12,7 +13,6 @@ use afdg_extension::{ExtensionConfig, ExtensionServer};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_region_node::{RegionNodeConfig, RegionNodeServer};
 use afdg_replication::{CheckpointPolicy, Timing};
-use afdg_tests::checkout::Ledger;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -111,7 +111,7 @@ pub fn hosts(
     origin: Instant,
     seed: u64,
     shape: Shape,
-    ledger: &Ledger,
+    board: &Board,
 ) -> Vec<Host> {
     let ports = (0..CATALOGS + NODES + EXTENSIONS).map(|_| Port(Arc::new(AtomicU16::new(PORT))));
     let directory = Directory(ports.collect());
@@ -124,7 +124,7 @@ pub fn hosts(
     for id in 1..=CATALOGS as u64 {
         add(format!("catalog-{id}"), catalog(id, directory.clone(), shape));
     }
-    let versions = Versions::new(events.clone(), ledger.clone());
+    let versions = Versions::new(events.clone(), board.ledger.clone(), board.workload);
     for number in 0..NODES {
         let name = format!("node-{}", number + 1);
         add(name.clone(), region_node(name, CATALOGS + number, directory.clone(), shape, versions.clone()));
@@ -133,6 +133,7 @@ pub fn hosts(
         let name = format!("extension-{}", number + 1);
         add(name.clone(), extension(name, CATALOGS + NODES + number, directory.clone()));
     }
+    hosts.iter_mut().for_each(|host| host.earlier_format_version = board.workload.earlier_format_version());
     if shape.change == Change::Format {
         hosts.iter_mut().for_each(|host| host.earlier_percent = 15);
         hosts[CATALOGS].is_rolled_back = true;

@@ -16,11 +16,7 @@ use crate::{
 };
 use afdg_replication::Substitutes;
 use afdg_runtime::{Entropy, World};
-use afdg_types::{
-    limits::FORMAT_VERSION,
-    planted::{Bug, planted},
-    topics::TOPICS_FORMAT_VERSION,
-};
+use afdg_types::limits::FORMAT_VERSION;
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use std::{
     future::Future,
@@ -107,7 +103,9 @@ pub struct Host {
     pub frozen_until: Option<u64>,
     /// Time at which a dead process restarts, in nanoseconds.
     pub start_at: Option<u64>,
-    /// The next process has the previous format version.
+    /// The format version of the earlier program.
+    pub earlier_format_version: u32,
+    /// The next process has that program.
     pub is_rolled_back: bool,
     /// Percentage of the other processes that have it.
     pub earlier_percent: u64,
@@ -119,6 +117,7 @@ struct Running {
     stop: Arc<Notify>,
     /// The simulated time up to which the process has run.
     ran_to: Instant,
+    is_earlier: bool,
 }
 
 impl Host {
@@ -151,6 +150,7 @@ impl Host {
             process: None,
             frozen_until: None,
             start_at: None,
+            earlier_format_version: FORMAT_VERSION - 1,
             is_rolled_back: false,
             earlier_percent: 0,
         }
@@ -158,6 +158,10 @@ impl Host {
 
     pub fn is_up(&self) -> bool {
         self.process.is_some()
+    }
+
+    pub fn runs_earlier_program(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.is_earlier)
     }
 
     pub fn phase(&self) -> Option<Phase> {
@@ -205,7 +209,7 @@ impl Host {
         let substitutes = Substitutes {
             store: Some(Arc::new(self.store.clone())),
             witness: Arc::clone(&self.witness) as _,
-            format_version: if is_earlier { earlier_format_version() } else { FORMAT_VERSION },
+            format_version: if is_earlier { self.earlier_format_version } else { FORMAT_VERSION },
         };
         let phase = Arc::new(Mutex::new(Phase::Starting));
         let stop = Arc::new(Notify::new());
@@ -216,7 +220,7 @@ impl Host {
             let ended = main.await;
             *noted.lock().unwrap_or_else(PoisonError::into_inner) = Phase::Ended(ended);
         });
-        self.process = Some(Running { runtime, phase, stop, ran_to: now });
+        self.process = Some(Running { runtime, phase, stop, ran_to: now, is_earlier });
     }
 
     /// Asks the process to stop, as SIGTERM does.
@@ -271,12 +275,4 @@ impl Entropy for HostEntropy {
         let mut random = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         u128::from(random.next_u64()) << 64 | u128::from(random.next_u64())
     }
-}
-
-/// Returns the format version of the earlier program.
-///
-/// A region can only skip an entry that its program does not know. Topics are the newest feature that simulated clients
-/// write to regions, so the program with that bug is older than topics.
-fn earlier_format_version() -> u32 {
-    if planted(Bug::NewerEntrySkipped) { TOPICS_FORMAT_VERSION - 1 } else { FORMAT_VERSION - 1 }
 }

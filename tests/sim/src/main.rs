@@ -9,6 +9,7 @@ mod changelog;
 mod clients;
 mod clock;
 mod cluster;
+mod deliveries;
 mod determinism;
 mod disk;
 mod events;
@@ -24,6 +25,7 @@ mod simulation;
 mod store;
 mod versions;
 mod witness;
+mod workload;
 
 use clap::Parser;
 use std::process::ExitCode;
@@ -35,7 +37,7 @@ pub struct Arguments {
     /// How many seeds to simulate
     #[arg(long, default_value_t = 200)]
     seeds: u64,
-    /// The first of them
+    /// The first of them. Seeds from 1000000000 on simulate subscriptions and indexes instead of the other clients
     #[arg(long, default_value_t = 1)]
     first: u64,
     /// Skip the seeds whose regions never split or merge. They don't count for --seeds

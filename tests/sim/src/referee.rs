@@ -7,6 +7,7 @@ use crate::{
     disk::SimDisk,
     events::Events,
     invariants::{
+        definitions,
         election_safety::ElectionSafety,
         leader_completeness,
         log_matching::LogMatching,
@@ -167,6 +168,18 @@ impl Referee {
         let shared = self.lock();
         let catalog = shared.catalog().context("there is no catalog")?;
         shared.owners.check_idle(catalog, |region| Some(shared.groups.get(&region.0)?.machine.rows()))
+    }
+
+    /// Checks that all regions follow the catalog's subscriptions and indexes. Holds only in an idle grid.
+    pub fn check_definitions(&self) -> anyhow::Result<()> {
+        let shared = self.lock();
+        let catalog = shared.catalog().context("there is no catalog")?;
+        let is_listed = |group: u64| catalog.regions.contains_key(&RegionId(group));
+        for (group, known) in shared.groups.iter().filter(|(group, _)| is_listed(**group)) {
+            definitions::check_followed(&catalog.definitions, known.machine.rows())
+                .with_context(|| format!("region {group}"))?;
+        }
+        Ok(())
     }
 
     /// Checks that a host has neither log entries nor rows of a removed region. `stored` are the groups with rows.

@@ -3,10 +3,15 @@
 use crate::{
     Arguments, bugs,
     changelog::COMPACTED,
+    clients::{
+        indexes::DROPPED,
+        subscriptions::{DEAD, PAUSED},
+    },
     cluster::Shifts,
     events::Events,
     invariants::slot_owners::{ADOPTED, REFUSED},
     simulation::Simulation,
+    workload::Workload,
 };
 use afdg_types::planted::{self, Bug};
 use std::{
@@ -24,6 +29,8 @@ use std::{
 const SEEDS_WITH_SHIFTS_MIN: usize = 10;
 /// The same for compaction, which about every second seed has.
 const SEEDS_WITH_COMPACTION_MIN: usize = 20;
+/// The same for the rarer events in seeds with subscriptions.
+const SEEDS_WITH_SUBSCRIPTIONS_MIN: usize = 10;
 /// Seeds between two lines of progress.
 const PROGRESS_EVERY: usize = 20;
 
@@ -53,14 +60,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
     let total = simulate(arguments, bug);
     total.print();
-    let expected = [
-        (ADOPTED, SEEDS_WITH_SHIFTS_MIN),
-        (REFUSED, SEEDS_WITH_SHIFTS_MIN),
-        (COMPACTED, SEEDS_WITH_COMPACTION_MIN),
-    ];
-    let is_missing =
-        |(what, seeds): &(&str, usize)| total.seeds.len() >= *seeds && !total.counts.contains_key(*what);
-    if let Some((what, _)) = expected.into_iter().find(is_missing) {
+    if let Some(what) = total.find_untested() {
         say(&format!("there were no {what}: the operator or the faults no longer cause them\n"));
         return ExitCode::FAILURE;
     }
@@ -150,6 +150,19 @@ struct Total {
 }
 
 impl Total {
+    /// Returns an event that has not occurred, although the batch has enough seeds of its workload.
+    fn find_untested(&self) -> Option<&'static str> {
+        let expected: [(Workload, usize, &[&'static str]); 3] = [
+            (Workload::General, SEEDS_WITH_SHIFTS_MIN, &[ADOPTED, REFUSED]),
+            (Workload::General, SEEDS_WITH_COMPACTION_MIN, &[COMPACTED]),
+            (Workload::Subscriptions, SEEDS_WITH_SUBSCRIPTIONS_MIN, &[ADOPTED, PAUSED, DEAD, DROPPED]),
+        ];
+        let seeds = |workload| self.seeds.iter().filter(|seed| Workload::of_seed(**seed) == workload).count();
+        let due = expected.into_iter().filter(|(workload, seeds_min, _)| seeds(*workload) >= *seeds_min);
+        let mut events = due.flat_map(|(_, _, events)| events.iter().copied());
+        events.find(|what| self.counts.get(*what).is_none_or(|count| *count == 0))
+    }
+
     /// Describes the results so far. `batch` yields all seeds in their order.
     fn progress(&self, mut batch: impl Iterator<Item = u64>) -> String {
         let (failed, with_shifts) = (self.failed.len(), self.with_shifts);
@@ -280,6 +293,20 @@ fn told(output: &Output) -> Told {
 mod tests {
     use super::*;
     use clap::Parser;
+
+    #[test]
+    fn a_batch_must_have_the_events_of_its_own_workload() {
+        let untested = |workload: Workload, seeds: u64, dead| {
+            let counts = [(ADOPTED, 1), (PAUSED, 1), (DROPPED, 1), (DEAD, dead)];
+            let counts = counts.map(|(what, count)| (what.to_owned(), count)).into();
+            let seeds = (0..seeds).map(|number| workload.lowest_seed() + number).collect();
+            Total { seeds, counts, ..Total::default() }.find_untested()
+        };
+        assert_eq!(untested(Workload::Subscriptions, 30, 1), None);
+        assert_eq!(untested(Workload::Subscriptions, 30, 0), Some(DEAD));
+        assert_eq!(untested(Workload::General, 30, 1), Some(REFUSED));
+        assert_eq!(untested(Workload::General, 9, 1), None);
+    }
 
     #[test]
     fn a_batch_resumes_at_its_first_unfinished_seed() {

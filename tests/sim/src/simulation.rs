@@ -9,8 +9,10 @@ use crate::{
     invariants::answers,
     net::{LATENCY_NS_MIN, Network},
     referee::Referee,
+    workload::Workload,
 };
 use afdg_replication::row_store::CheckpointStore;
+use afdg_types::limits::FORMAT_VERSION;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -21,6 +23,8 @@ const START_LIMIT: u64 = 60 * SECOND;
 const SETTLE_LIMIT: u64 = 120 * SECOND;
 /// Duration of a calm start.
 const CALM: u64 = 3 * SECOND;
+/// Interval at which a rolling deployment replaces one earlier program.
+const DEPLOY_EVERY: u64 = SECOND;
 
 pub struct Simulation {
     events: Events,
@@ -37,7 +41,8 @@ pub struct Simulation {
 
 impl Simulation {
     pub fn new(seed: u64, events: Events) -> Self {
-        Self::with_board(seed, Board::new(events.clone()), events, Instant::now(), 0)
+        let board = Board::new(events.clone(), Workload::of_seed(seed));
+        Self::with_board(seed, board, events, Instant::now(), 0)
     }
 
     /// Creates a grid at the simulated time `now_ns`. If the board has a backup, the clients restore it.
@@ -58,8 +63,7 @@ impl Simulation {
             has_backups: random.random_ratio(1, 3),
         };
         events.note("seed", format_args!("{seed}: {shape:?}"));
-        let mut hosts =
-            cluster::hosts(&network, &events, &referee, origin, random.random(), shape, &board.ledger);
+        let mut hosts = cluster::hosts(&network, &events, &referee, origin, random.random(), shape, &board);
 
         hosts.push(clients_host(&network, &events, &referee, origin, random.random(), &board, shape));
         let faults = Faults::new(random.random(), referee.clone());
@@ -123,7 +127,7 @@ impl Simulation {
 
     fn check_money(&self) {
         let balances = self.board.balances();
-        if balances.iter().sum::<i64>() != Board::money() {
+        if self.board.workload == Workload::General && balances.iter().sum::<i64>() != Board::money() {
             let what = format_args!("{balances:?} are not {} in all", Board::money());
             self.events.violation("money is neither made nor lost", what);
         }
@@ -144,6 +148,9 @@ impl Simulation {
     fn find_unfinished(&self) -> Option<(&'static str, anyhow::Error)> {
         if let Err(error) = self.referee.check_shifts_ended() {
             return Some(("shifts end", error));
+        }
+        if let Err(error) = self.referee.check_definitions() {
+            return Some(("regions follow the definitions", error));
         }
         self.hosts.iter().filter(|host| host.phase() == Some(Phase::Running)).find_map(|host| {
             let removed = self.referee.check_removed(&host.name, &host.store.trees().unwrap_or_default());
@@ -190,6 +197,9 @@ impl Simulation {
     fn step(&mut self) {
         self.network.deliver(self.now_ns);
         self.faults.supervise(self.now_ns, &mut self.hosts, &self.events);
+        if self.board.workload == Workload::Subscriptions && self.now_ns.is_multiple_of(DEPLOY_EVERY) {
+            self.deploy();
+        }
         let until_ns = self.now_ns + LATENCY_NS_MIN;
         let (now, until) = (self.instant(), self.origin + Duration::from_nanos(until_ns));
         for host in &mut self.hosts {
@@ -206,6 +216,22 @@ impl Simulation {
         self.now_ns = until_ns;
         self.events.set_now(until_ns);
         crate::determinism::set_now(until_ns);
+    }
+
+    /// Replaces one earlier program once the load has begun. Subscriptions need the upgrade, which faults rarely allow.
+    fn deploy(&mut self) {
+        if self.board.stage() == Stage::Open {
+            return;
+        }
+        self.hosts.iter_mut().for_each(|host| host.earlier_percent = 0);
+        // After the upgrade, a node that was rolled back has to stop by itself.
+        if self.referee.format_version() < FORMAT_VERSION
+            && let Some(host) = self.hosts.iter_mut().find(|host| host.runs_earlier_program())
+        {
+            self.events.note(&host.name, format_args!("gets the current program"));
+            host.kill(self.now_ns, false);
+            host.start_at = Some(self.now_ns);
+        }
     }
 }
 

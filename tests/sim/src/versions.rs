@@ -1,8 +1,8 @@
 //! The programs of region nodes, and the check that a turn keeps its version.
 
-use crate::events::Events;
+use crate::{events::Events, workload::Workload};
 use afdg_agent::{
-    NativeHost,
+    AgentType, NativeHost,
     host::{AgentHost, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
 };
 use afdg_tests::checkout::{Ledger, checkouts};
@@ -12,7 +12,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// The versions of the account that a program can have.
+/// The versions that a program can have of the account, or of the meter.
 pub const PROGRAMS: [&[u32]; 4] = [&[1], &[1, 2], &[1, 2], &[2]];
 
 /// The id of a turn's message, and the turn's seed. They are the same in all runs of a recorded turn.
@@ -24,24 +24,31 @@ pub struct Versions {
     first: Arc<Mutex<BTreeMap<TurnKey, u32>>>,
     events: Events,
     ledger: Ledger,
+    workload: Workload,
 }
 
 impl Versions {
-    pub fn new(events: Events, ledger: Ledger) -> Self {
-        Self { first: Arc::default(), events, ledger }
+    pub fn new(events: Events, ledger: Ledger, workload: Workload) -> Self {
+        Self { first: Arc::default(), events, ledger, workload }
     }
 
-    /// Returns a program with these versions of the account.
+    /// Returns a program with the workload's agent types, and these versions of the account or the meter.
     pub fn program(&self, hosted: &'static [u32]) -> Arc<dyn AgentHost> {
-        let accounts = hosted.iter().map(|version| afdg_example_bank::account().with_version(*version));
-        let agents = accounts
-            .chain(checkouts(self.ledger.clone(), "charge"))
-            .fold(NativeHost::new(), NativeHost::with)
-            .with(afdg_example_counter::counter())
-            .with(afdg_example_shop::customer())
-            .with(afdg_tests::mail::mail_box())
-            .with(afdg_tests::ticker::ticker())
-            .with(afdg_tests::alarm::alarm());
+        let versions =
+            |new: fn() -> AgentType| hosted.iter().map(move |version| new().with_version(*version));
+        let agents = match self.workload {
+            Workload::General => versions(afdg_example_bank::account)
+                .chain(checkouts(self.ledger.clone(), "charge"))
+                .fold(NativeHost::new(), NativeHost::with)
+                .with(afdg_example_counter::counter())
+                .with(afdg_example_shop::customer())
+                .with(afdg_tests::mail::mail_box())
+                .with(afdg_tests::ticker::ticker())
+                .with(afdg_tests::alarm::alarm()),
+            Workload::Subscriptions => {
+                versions(afdg_tests::meter::meter).fold(NativeHost::new(), NativeHost::with)
+            }
+        };
         Arc::new(Program { agents, hosted, versions: self.clone() })
     }
 

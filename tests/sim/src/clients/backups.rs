@@ -1,7 +1,7 @@
-//! Takes backups while the clients work. Restores the last one, and checks money, replies, schedules and topics.
+//! Takes backups while the clients work. Restores the last one, and checks the workload's promises there.
 
-use super::{Board, CLIENTS, Client, LAST_DEPOSIT, PARTIES, Question, Reply, Stage, topics::Published};
-use crate::alarms;
+use super::{Board, CLIENTS, Client, LAST_DEPOSIT, Question, Reply, Stage, topics::Published};
+use crate::{alarms, workload::Workload};
 use afdg_backup::{Actor, Error, Grid, Manifest, Repository, RestoreOptions};
 use afdg_runtime::{World, channel_to};
 use afdg_types::Role;
@@ -51,9 +51,14 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
     let actor = Actor { actor: "the simulator".to_owned(), reason: "a test".to_owned() };
     let options = RestoreOptions { actor, allow_missing_types: true, ..RestoreOptions::default() };
     let mut client = Client::new(0, &world, &endpoints, board.clone());
-    client
-        .read(&Question { agent: super::account_of(0), op: super::Op::GetBalance, to: None, key: None })
-        .await;
+    match board.workload {
+        Workload::General => {
+            let question =
+                Question { agent: super::account_of(0), op: super::Op::GetBalance, to: None, key: None };
+            client.read(&question).await;
+        }
+        Workload::Subscriptions => client.await_meters().await,
+    }
     board.set_stage(Stage::Load);
 
     // Each attempt is interrupted a little later than the one before.
@@ -74,6 +79,16 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
             changelog.add_sent_records_of(later);
         }
     }
+    match board.workload {
+        Workload::General => audit_general(client).await,
+        Workload::Subscriptions => client.audit_subscriptions().await,
+    }
+    board.events.count("restores");
+    board.lock().done = board.parties();
+}
+
+/// Checks topics, replies, money and schedules.
+async fn audit_general(mut client: Client) {
     client.audit_topics().await;
     for number in 0..CLIENTS {
         Client { number, ..client.clone() }.ask_again().await;
@@ -81,8 +96,6 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
     client.deposit_everywhere("close", LAST_DEPOSIT).await;
     client.audit().await;
     client.collect_rings().await;
-    board.events.count("restores");
-    board.lock().done = PARTIES;
 }
 
 fn connect(world: &World, endpoint: &str) -> Grid {

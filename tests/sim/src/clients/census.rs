@@ -180,7 +180,7 @@ impl Census {
             let mut listed = BTreeSet::new();
             loop {
                 let send = || async {
-                    AgentsClient::new(self.any_channel())
+                    AgentsClient::new(self.client.any_channel())
                         .list_agents(limited(request.clone(), TIMEOUT_MS))
                         .await
                 };
@@ -261,7 +261,7 @@ impl Census {
     /// Checks that snapshots contain every box, and each slot in one region only. Any request may fail.
     async fn keep_taking_snapshots(&self) -> Result<()> {
         while self.client.pause().await && self.client.pause().await {
-            let mut backups = BackupsClient::new(self.any_channel());
+            let mut backups = BackupsClient::new(self.client.any_channel());
             let create = CreateSnapshotRequest { format_version: FORMAT_VERSION, ..Default::default() };
             let created = backups.create_snapshot(limited(create, TIMEOUT_MS)).await;
             let Some(snapshot) = created.ok().and_then(|created| created.into_inner().snapshot) else {
@@ -302,10 +302,6 @@ impl Census {
                 .await
         };
         Ok(T::decode(self.client.retry(send).await?.response)?)
-    }
-
-    fn any_channel(&self) -> Channel {
-        self.client.channels[self.client.any_extension()].clone()
     }
 
     fn acknowledged(&self) -> MutexGuard<'_, BTreeMap<String, Vec<u64>>> {

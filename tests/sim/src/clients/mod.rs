@@ -7,9 +7,11 @@
 pub mod backups;
 mod census;
 mod compacted;
+pub mod indexes;
 mod operator;
 mod posting;
 mod shopping;
+pub mod subscriptions;
 mod topics;
 
 use crate::{
@@ -18,6 +20,7 @@ use crate::{
     events::Events,
     invariants::answers::{Answer, History, Op},
     letters,
+    workload::Workload,
 };
 use afdg_example_bank::v1 as bank;
 use afdg_example_counter::v1 as counter;
@@ -39,8 +42,6 @@ use std::{
 use tonic::transport::Channel;
 
 const CLIENTS: usize = 6;
-/// The clients, the operator, the shoppers together, the clients of topics together, and the census.
-const PARTIES: usize = CLIENTS + 4;
 const COUNTERS: u64 = 4;
 const CUSTOMERS: u64 = 3;
 const ACCOUNTS: u64 = 4;
@@ -73,6 +74,7 @@ pub struct Board {
     events: Events,
     /// The outside service of the checkouts.
     pub ledger: Ledger,
+    pub workload: Workload,
 }
 
 #[derive(Default)]
@@ -128,8 +130,8 @@ enum Reply {
 }
 
 impl Board {
-    pub fn new(events: Events) -> Self {
-        Self { shared: Arc::default(), events, ledger: Ledger::default() }
+    pub fn new(events: Events, workload: Workload) -> Self {
+        Self { shared: Arc::default(), events, ledger: Ledger::default(), workload }
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -148,7 +150,16 @@ impl Board {
 
     /// Returns `true` if all clients and the operator have finished the current stage.
     pub fn is_done(&self) -> bool {
-        self.lock().done == PARTIES
+        self.lock().done == self.parties()
+    }
+
+    fn parties(&self) -> usize {
+        match self.workload {
+            // The clients, the operator, the shoppers together, the clients of topics together, and the census.
+            Workload::General => CLIENTS + 4,
+            // The operator, and all clients together.
+            Workload::Subscriptions => 2,
+        }
     }
 
     /// Waits for the next stage.
@@ -204,20 +215,22 @@ impl Board {
 
 /// Runs all clients and the operator on one host.
 pub async fn run(world: World, endpoints: Vec<String>, board: Board, shifts: Shifts) {
-    let clients = (0..CLIENTS).map(|number| {
-        let client = Client::new(number, &world, &endpoints, board.clone());
-        tokio::spawn(client.run())
-    });
     let operator = |extension: usize| Operator::new(&world, &endpoints[extension], board.clone());
     let client = Client::new(CLIENTS, &world, &endpoints, board.clone());
-    let others = [
-        tokio::spawn(operator(0).run(shifts)),
-        tokio::spawn(client.clone().shop(operator(1))),
-        tokio::spawn(client.clone().use_topics(operator(0))),
-        tokio::spawn(Census::new(client).run(shifts != Shifts::None)),
-    ];
-    let clients: Vec<_> = clients.chain(others).collect();
-    for client in clients {
+    let mut parties = vec![tokio::spawn(operator(0).run(shifts))];
+    match board.workload {
+        Workload::General => {
+            parties.extend([
+                tokio::spawn(client.clone().shop(operator(1))),
+                tokio::spawn(client.clone().use_topics(operator(0))),
+                tokio::spawn(Census::new(client).run(shifts != Shifts::None)),
+            ]);
+            let clients = (0..CLIENTS).map(|number| Client::new(number, &world, &endpoints, board.clone()));
+            parties.extend(clients.map(|client| tokio::spawn(client.run())));
+        }
+        Workload::Subscriptions => parties.push(tokio::spawn(client.use_subscriptions(operator(1)))),
+    }
+    for client in parties {
         if let Err(error) = client.await {
             board.events.violation("clients", format_args!("a client panicked: {error}"));
         }

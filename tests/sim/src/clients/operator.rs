@@ -212,7 +212,7 @@ impl Operator {
     }
 
     /// Raises the format version, unless a server has the previous one.
-    async fn upgrade(&mut self) -> Option<()> {
+    pub async fn upgrade(&mut self) -> Option<()> {
         let request = UpgradeClusterRequest { dry_run: false, actor: actor(), reason: actor() };
         let done = self.cluster.upgrade_cluster(limited(request)).await.ok()?.into_inner();
         self.board
@@ -256,7 +256,7 @@ impl Operator {
     }
 }
 
-fn actor() -> String {
+pub fn actor() -> String {
     "the simulator".to_owned()
 }
 

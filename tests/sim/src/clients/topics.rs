@@ -42,7 +42,7 @@ pub(super) const TIMEOUT_MS: u64 = 2_000;
 /// Maximum pause between two steps of a client.
 const PAUSE_MS_MAX: u64 = 400;
 /// Maximum number of times that a topic is read, one second apart, until it is complete.
-const AUDITS_MAX: u32 = 40;
+pub(super) const AUDITS_MAX: u32 = 40;
 
 /// Everything that the grid has acknowledged or shown.
 #[derive(Clone, Default)]
@@ -250,9 +250,7 @@ impl Client {
             if topics.publish(limited(request, TIMEOUT_MS)).await.is_ok() {
                 acknowledged.push(record.value);
             }
-            for _ in 0..self.random(12) {
-                self.pause().await;
-            }
+            self.pause_times(self.random(12)).await;
             operator.delete_topic(TRANSIENT).await;
         }
         Ok(())
@@ -361,12 +359,24 @@ impl Client {
         self.board.stage() == Stage::Load
     }
 
+    /// Calls [`Self::pause`] `count` times.
+    pub(super) async fn pause_times(&self, count: u64) -> bool {
+        for _ in 0..count {
+            self.pause().await;
+        }
+        self.board.stage() == Stage::Load
+    }
+
     fn with_known<T>(&self, topic: &'static str, work: impl FnOnce(&mut Known) -> T) -> T {
         work(self.board.lock().published.records.entry(topic).or_default())
     }
 
     pub(super) fn any_extension(&self) -> usize {
         self.random(self.grids.len() as u64) as usize
+    }
+
+    pub(super) fn any_channel(&self) -> Channel {
+        self.channels[self.any_extension()].clone()
     }
 
     pub(super) fn any_topics(&self) -> TopicsClient<Channel> {

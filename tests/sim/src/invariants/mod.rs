@@ -6,6 +6,7 @@
 //! append a different entry at a known index and term.
 
 pub mod answers;
+pub mod definitions;
 pub mod election_safety;
 pub mod leader_completeness;
 pub mod log_matching;

@@ -1,7 +1,8 @@
 //! A region's rows are valid after each entry.
 //!
 //! Replies and entities are most of the rows, and their tables are valid if they were valid before, and both the removed
-//! and the added rows are valid by themselves. So only the other tables are read completely.
+//! and the added rows are valid by themselves. So only the other tables are read completely. The check of an index
+//! still reads all entities that it covers.
 
 use super::unowned_rows::Change;
 use afdg_region_machine::{Violation, table::entities, validate};
@@ -88,6 +89,8 @@ mod tests {
     #[test]
     fn small_tables_are_read_without_a_change() {
         const INBOX: u8 = 0x21;
+        const INDEX_ENTRIES: u8 = 0x51;
         assert!(check_changed(&rows_with(INBOX), &[]).is_err());
+        assert!(matches!(check_changed(&rows_with(INDEX_ENTRIES), &[]), Err(Violation::UnmatchedIndex(_))));
     }
 }

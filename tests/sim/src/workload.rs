@@ -1,0 +1,44 @@
+//! The two classes of seeds, which differ in their clients and agent types.
+
+use afdg_types::{
+    definitions::DEFINITIONS_FORMAT_VERSION,
+    planted::{Bug, planted},
+    topic_options::OPTIONS_FORMAT_VERSION,
+    topics::TOPICS_FORMAT_VERSION,
+};
+
+/// Far above the seeds that long runs of the general workload choose.
+const SUBSCRIPTION_SEEDS_START: u64 = 1_000_000_000;
+
+/// A separate class of seeds keeps runs short, and leaves the known seeds of the other class valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    /// Calls, sends, schedules, promises, topics and scatters.
+    General,
+    /// Subscriptions, records with their own key, and indexes.
+    Subscriptions,
+}
+
+impl Workload {
+    pub fn of_seed(seed: u64) -> Self {
+        if seed < SUBSCRIPTION_SEEDS_START { Self::General } else { Self::Subscriptions }
+    }
+
+    pub fn lowest_seed(self) -> u64 {
+        match self {
+            Self::General => 0,
+            Self::Subscriptions => SUBSCRIPTION_SEEDS_START,
+        }
+    }
+
+    /// Returns the format version of the earlier program, which lacks the newest feature that the clients use.
+    pub fn earlier_format_version(self) -> u32 {
+        let needed = match self {
+            // A region can only skip an entry that its program does not know, and all these seeds write topics to regions.
+            Self::General if planted(Bug::NewerEntrySkipped) => TOPICS_FORMAT_VERSION,
+            Self::General => OPTIONS_FORMAT_VERSION,
+            Self::Subscriptions => DEFINITIONS_FORMAT_VERSION,
+        };
+        needed - 1
+    }
+}
