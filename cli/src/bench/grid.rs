@@ -9,6 +9,7 @@ use afdg_dev_grid::{
 use afdg_process::environment::HEALTH_LISTEN;
 use afdg_runtime::World;
 use anyhow::Context;
+use std::ffi::OsString;
 
 pub enum Grid {
     Running { endpoint: String, identity: IdentityArgs, server_pids: Vec<u32> },
@@ -33,21 +34,31 @@ impl Size {
 }
 
 impl Grid {
-    pub async fn in_one_process(regions: u16) -> anyhow::Result<Self> {
-        let arguments = ["--regions", &regions.to_string()];
+    /// `agents` are the arguments that select further agent types.
+    pub async fn in_one_process(regions: u16, agents: &[&str]) -> anyhow::Result<Self> {
+        let regions = regions.to_string();
+        let mut arguments = vec!["--regions", regions.as_str()];
+        arguments.extend_from_slice(agents);
         Ok(Self::OneProcess(ChildGrid::start(&std::env::current_exe()?, &arguments).await?))
     }
 
-    pub async fn of_processes(nodes: u16, regions: Option<u16>) -> anyhow::Result<Self> {
+    /// `agents` are the arguments that select further agent types.
+    pub async fn of_processes(nodes: u16, regions: Option<u16>, agents: &[&str]) -> anyhow::Result<Self> {
         let (nodes, regions) = (usize::from(nodes), regions.unwrap_or(Options::default().regions));
         // The client has one connection.
         let options = Options { extensions: 1, nodes, regions, ..Options::default() };
-        let mut grid =
-            ProcessGrid::prepare(&std::env::current_exe()?, &options, &[UNTIL_STDIN_CLOSES]).await?;
+        let afdg = std::env::current_exe()?;
+        let mut grid = ProcessGrid::prepare(&afdg, &options, &[UNTIL_STDIN_CLOSES]).await?;
         let world = World::real();
         let (node_metrics, ports) = free_addresses(nodes, &*world.net, &*world.entropy).await?;
         for (number, address) in (1..).zip(&node_metrics) {
-            grid.process(&format!("node-{number}"))?.set_variable(HEALTH_LISTEN, address);
+            // Replaces the prepared command, because only region nodes accept `agents`.
+            let (name, config) = (format!("node-{number}"), format!("node-{number}.toml"));
+            let mut command = vec![afdg.clone().into_os_string()];
+            let arguments = ["server", "region-node", UNTIL_STDIN_CLOSES, "--config", config.as_str()];
+            command.extend(arguments.iter().chain(agents).map(OsString::from));
+            grid.add(&name, command);
+            grid.process(&name)?.set_variable(HEALTH_LISTEN, address);
         }
         grid.start_all()?;
         grid.wait_until_ready().await.with_context(|| grid.last_lines(5))?;

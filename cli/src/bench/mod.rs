@@ -10,8 +10,11 @@ mod echo;
 mod entries;
 mod etcd;
 mod grid;
+mod indexes;
+mod measurement;
 mod pipe;
 mod recorder;
+mod subscriptions;
 mod topics;
 mod unary;
 mod workload;
@@ -56,6 +59,8 @@ Examples:
   afdg bench --processes --calibrate --workload update -o json > before
   afdg bench --baseline before
   afdg bench --topics --processes
+  afdg bench --subscriptions --processes
+  afdg bench --indexes --processes --agents 100000
   afdg bench --endpoint http://127.0.0.1:7400 --server-pid 4711 -o json")]
 pub struct BenchArgs {
     /// Workload to measure [default: all]
@@ -71,7 +76,13 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
     /// Number of agents from which each call selects one at random. The counters among them are created before the first run
-    #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    #[arg(
+        long,
+        default_value_t = 10_000,
+        default_value_if("indexes", "true", "1000000"),
+        value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..=100_000_000),
+    )]
     agents: u64,
     /// Seed for the random selection of agents
     #[arg(long, default_value_t = 1)]
@@ -102,6 +113,14 @@ pub struct BenchArgs {
     /// updates: pipe, 64 in flight]
     #[arg(long, conflicts_with_all = ["endpoint", "workload", "calibrate", "baseline"])]
     topics: bool,
+    /// Measure a subscription instead: the rate and the delay at which records take effect, compared with updates [default
+    /// for the updates: pipe, 256 in flight]
+    #[arg(long, conflicts_with_all = ["endpoint", "workload", "calibrate", "baseline", "topics"])]
+    subscriptions: bool,
+    /// Measure an index instead: its cost for updates, its build, and searches for 100 of the agents [default: 1000000
+    /// agents; for the updates: pipe, 256 in flight]
+    #[arg(long, conflicts_with_all = ["endpoint", "workload", "calibrate", "baseline", "topics", "subscriptions"])]
+    indexes: bool,
     /// Run the echo server
     #[arg(long, hide = true, exclusive = true)]
     serve_echo: bool,
@@ -230,7 +249,13 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
     let mut runs = Vec::new();
     let measure = async {
         if args.topics {
-            return topics::run(&args, &grid, output).await.map(|()| Vec::new());
+            return Box::pin(topics::run(&args, &grid, output)).await.map(|()| Vec::new());
+        }
+        if args.subscriptions {
+            return Box::pin(subscriptions::run(&args, &grid, output)).await.map(|()| Vec::new());
+        }
+        if args.indexes {
+            return Box::pin(indexes::run(&args, &grid, output)).await.map(|()| Vec::new());
         }
         run_all(&args, plans, (&grid, size), &mut runs, output).await
     };
@@ -270,12 +295,13 @@ async fn start_grid(args: &BenchArgs, size: Size) -> anyhow::Result<Grid> {
         });
     }
     let regions = size.regions();
+    let agents: &[&str] = if args.subscriptions { &["--example", "feed"] } else { &[] };
     if let Some(nodes) = size.nodes {
         tell(format_args!("starting a grid of separate processes; nodes: {nodes}, regions: {regions} ..."));
-        return Grid::of_processes(nodes, size.regions).await;
+        return Grid::of_processes(nodes, size.regions, agents).await;
     }
     tell(format_args!("starting a development grid in one process; regions: {regions} ..."));
-    Grid::in_one_process(regions).await
+    Grid::in_one_process(regions, agents).await
 }
 
 /// Measures all combinations. Stops at the first error, or when the reader closes the pipe. Returns the ratios that are worse
@@ -300,19 +326,20 @@ async fn run_all(
             if args.etcd {
                 etcd::fill(&client, args.agents).await?;
             } else {
-                workload::fill(&client, args.agents).await?;
+                workload::fill(&client, workload::COUNTER, args.agents).await?;
             }
             filled = true;
         }
         let mut attempts = 0;
         let (run, worse) = loop {
             attempts += 1;
-            let mut run = one_run(&client, &plan, args, grid.servers()).await?;
+            let mut run = one_run(&client, &plan, args.agents, args, grid.servers()).await?;
             tell(run.summary());
             run.regions = args.endpoint.is_none().then_some(size.regions());
             run.nodes = size.nodes;
             if let Some(calibration) = &calibration {
-                let echo = one_run(&calibration.echo.client, &plan, args, calibration.servers()).await?;
+                let echo = one_run(&calibration.echo.client, &plan, args.agents, args, calibration.servers())
+                    .await?;
                 tell(format_args!(
                     "         echo server: {:9.0} calls/s, p99 {} us",
                     echo.rate_per_s, echo.p99_us
@@ -343,8 +370,14 @@ async fn run_all(
     Ok(all_worse)
 }
 
-async fn one_run(client: &Client, plan: &Plan, args: &BenchArgs, servers: Servers) -> anyhow::Result<Run> {
-    let targets = Targets::of(plan.workload, args.agents, args.seed);
+async fn one_run(
+    client: &Client,
+    plan: &Plan,
+    agents: u64,
+    args: &BenchArgs,
+    servers: Servers,
+) -> anyhow::Result<Run> {
+    let targets = Targets::of(plan.workload, agents, args.seed);
     let targets = if args.etcd { targets.in_etcd() } else { targets };
     let window = Window::after(Duration::from_millis(WARM_UP_MS), Duration::from_secs(args.seconds));
     let entries = tokio::spawn(entries::over(window, servers.node_metrics.clone()));

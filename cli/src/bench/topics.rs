@@ -1,19 +1,17 @@
 //! `afdg bench --topics`: the cost of publishing from a turn, and the speed of one partition through `afdg.v1.Topics`.
 
 use super::{
-    BenchArgs, Plan, Transport, WARM_UP_MS,
-    cpu::{self, Servers},
+    BenchArgs, Plan, Transport,
     grid::Grid,
+    measurement::{ACTOR, IDLE_PAUSE, REASON, ROUNDS, measure, report, sort_to_median, spread, update_idly},
     one_run,
     recorder::{Recorder, Run, Window},
-    unary::one_call,
-    workload::{Targets, WorkloadKind},
+    workload::WorkloadKind,
 };
 use crate::{
     admin::grouped,
     arguments::Format,
     client::Client,
-    failure::tell,
     output::{Output, Table},
 };
 use afdg_example_bank::DEPOSITS_TOPIC;
@@ -23,10 +21,8 @@ use afdg_proto::pb::{
 };
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use futures::future::try_join_all;
 use serde::Serialize;
-use std::time::{Duration, Instant};
-use tonic::client::Grpc;
+use std::time::Instant;
 
 const VALUE: Bytes = Bytes::from_static(&[b'x'; 200]);
 /// Records in one request of a producer.
@@ -37,11 +33,7 @@ const PRODUCERS: u64 = 8;
 const WRITE_SECONDS_MAX: u64 = 10;
 /// Records in one response to the reader. They fit into the default of `bytes_max`.
 const READ_RECORDS: u32 = 4_000;
-/// Time for a read to reach the partition before its record is published.
-const READER_HEAD_START: Duration = Duration::from_millis(2);
 const READ_WAIT_MS: u32 = 30_000;
-/// Rounds with one run of each kind of update. An even number, so that each kind runs first equally often.
-const ROUNDS: usize = 8;
 const UPDATES_IN_FLIGHT_DEFAULT: usize = 64;
 /// Number of keys that the producers of the compacted topic overwrite. A multiple of [`WRITE_RECORDS`].
 const KEYS: u32 = 1_000;
@@ -81,7 +73,7 @@ pub async fn run(args: &BenchArgs, grid: &Grid, output: &mut Output) -> anyhow::
         (BULK_TOPIC, 1, None),
         (COMPACTED_TOPIC, 1, Some(compacted)),
     ] {
-        let (actor, reason) = ("afdg bench".to_owned(), "a measurement".to_owned());
+        let (actor, reason) = (ACTOR.to_owned(), REASON.to_owned());
         let request = CreateTopicRequest {
             name: name.to_owned(),
             partitions,
@@ -95,8 +87,8 @@ pub async fn run(args: &BenchArgs, grid: &Grid, output: &mut Output) -> anyhow::
     let delay =
         measure("delay", 1, args.seconds, grid.servers(), |_, window| await_records(client, window)).await?;
     let update =
-        measure("update", 1, args.seconds, grid.servers(), |_, window| update(client, window)).await?;
-    let round_ratios = compare_updates(client, args, grid).await?;
+        measure("update", 1, args.seconds, grid.servers(), |_, window| update_idly(client, window)).await?;
+    let mut round_ratios = compare_updates(client, args, grid).await?;
     let seconds = args.seconds.min(WRITE_SECONDS_MAX);
     let append = |name, topic| {
         measure(name, PRODUCERS, seconds, grid.servers(), move |id, window| write(client, topic, id, window))
@@ -108,7 +100,7 @@ pub async fn run(args: &BenchArgs, grid: &Grid, output: &mut Output) -> anyhow::
     let figures = Figures {
         written_records_per_s: write.rate_per_s * f64::from(WRITE_RECORDS),
         read_records_per_s: read.rate_per_s * f64::from(READ_RECORDS),
-        publishing_ratio: round_ratios[ROUNDS / 2 - 1].midpoint(round_ratios[ROUNDS / 2]),
+        publishing_ratio: sort_to_median(&mut round_ratios),
         round_ratios,
         delay_ratio: delay.p50_us as f64 / update.p50_us as f64,
         compacted_ratio: overwrite.rate_per_s / write.rate_per_s,
@@ -126,32 +118,7 @@ pub async fn run(args: &BenchArgs, grid: &Grid, output: &mut Output) -> anyhow::
     Ok(())
 }
 
-/// Runs `workers` loops at the same time. Each gets its number and the window.
-async fn measure<F: Future<Output = anyhow::Result<Recorder>>>(
-    name: &'static str,
-    workers: u64,
-    seconds: u64,
-    servers: Servers,
-    work: impl Fn(u64, Window) -> F,
-) -> anyhow::Result<Run> {
-    let window = Window::after(Duration::from_millis(WARM_UP_MS), Duration::from_secs(seconds));
-    let cpu = tokio::spawn(cpu::over(window, servers));
-    let recorders = try_join_all((1..=workers).map(|number| work(number, window))).await;
-    let mut all = Recorder::new(window);
-    for recorder in recorders.with_context(|| format!("the run '{name}' failed"))? {
-        all.merge(recorder);
-    }
-    report(all.into_run(name, Transport::Unary.name(), workers as usize, cpu.await?.unwrap_or_default()))
-}
-
-/// Prints the progress. Fails if the run is invalid.
-fn report(run: Run) -> anyhow::Result<Run> {
-    ensure!(run.valid, run.summary());
-    tell(run.summary());
-    Ok(run)
-}
-
-/// Returns the sorted ratios of the rounds. Neighbouring runs are compared, because the speed of a machine drifts.
+/// Returns the ratios of the rounds.
 async fn compare_updates(client: &Client, args: &BenchArgs, grid: &Grid) -> anyhow::Result<[f64; ROUNDS]> {
     let transport = args.transport.unwrap_or(Transport::Pipe);
     let in_flight = args.in_flight.unwrap_or(UPDATES_IN_FLIGHT_DEFAULT);
@@ -165,11 +132,11 @@ async fn compare_updates(client: &Client, args: &BenchArgs, grid: &Grid) -> anyh
     for (round, ratio) in ratios.iter_mut().enumerate() {
         let mut rates = [0.0; 2];
         for kind in [round % 2, 1 - round % 2] {
-            rates[kind] = report(one_run(client, &plans[kind], args, grid.servers()).await?)?.rate_per_s;
+            rates[kind] =
+                report(one_run(client, &plans[kind], args.agents, args, grid.servers()).await?)?.rate_per_s;
         }
         *ratio = rates[1] / rates[0];
     }
-    ratios.sort_by(f64::total_cmp);
     Ok(ratios)
 }
 
@@ -182,26 +149,12 @@ async fn await_records(client: &Client, window: Window) -> anyhow::Result<Record
             anyhow::Ok(Instant::now())
         };
         let publisher = async {
-            tokio::time::sleep(READER_HEAD_START).await;
+            tokio::time::sleep(IDLE_PAUSE).await;
             publish(client, DELAY_TOPIC, vec![record(None)], None).await
         };
         let (seen, sent) = tokio::try_join!(reader, publisher)?;
         recorder.answered(sent, seen);
         offset += 1;
-    }
-    Ok(recorder)
-}
-
-/// Measures updates of one agent, with the same pauses as [`await_records`].
-async fn update(client: &Client, window: Window) -> anyhow::Result<Recorder> {
-    let (mut recorder, mut grpc) = (Recorder::new(window), Grpc::new(client.identified()));
-    let mut targets = Targets::of(WorkloadKind::Hot, 1, 0);
-    let path = targets.path()?;
-    while Instant::now() < window.end {
-        tokio::time::sleep(READER_HEAD_START).await;
-        let sent = Instant::now();
-        one_call(&mut grpc, targets.next_message(), &path, false).await?;
-        recorder.answered(sent, Instant::now());
     }
     Ok(recorder)
 }
@@ -281,8 +234,7 @@ impl Figures {
         let p99 = |run: &Run| format!("p99 {} us", grouped(run.p99_us));
         let batches =
             |records: u32, run: &Run| format!("{} per request, {}", grouped(records.into()), p99(run));
-        let [lowest, .., highest] = self.round_ratios;
-        let rounds = format!("{lowest:.2} to {highest:.2} in {ROUNDS} rounds");
+        let rounds = spread(self.round_ratios);
         let mut table = Table::new(&["MEASUREMENT", "#RESULT", "DETAILS"]);
         for (name, result, details) in [
             ("records/s written", rate(self.written_records_per_s), batches(WRITE_RECORDS, &self.write)),

@@ -71,7 +71,7 @@ impl WorkloadKind {
 }
 
 const ACCOUNT: &str = "bank.v1.Account";
-const COUNTER: &str = "counter.v1.Counter";
+pub const COUNTER: &str = "counter.v1.Counter";
 
 /// The calls of a workload, each to an agent chosen at random.
 #[derive(Clone, Debug)]
@@ -177,13 +177,13 @@ fn add_many(fanout: &str, agents: u64, random: &mut SplitMix) -> Bytes {
     AddManyRequest { fanout: fanout.to_owned(), counters, delta: 1 }.encode_to_vec().into()
 }
 
-/// Adds to every counter once, so that all of them exist.
-pub async fn fill(client: &Client, agents: u64) -> anyhow::Result<()> {
+/// Adds to every counter of a type once, so that all of them exist.
+pub async fn fill(client: &Client, agent_type: &str, agents: u64) -> anyhow::Result<()> {
     let pipe = Pipe::new(client);
     let calls = (0..agents).map(|number| {
         let key = key(number);
         let call = CallRequest {
-            agent: format!("{COUNTER}/{key}"),
+            agent: format!("{agent_type}/{key}"),
             method: "Add".to_owned(),
             request: add(&key, 1),
             ..Default::default()

@@ -17,12 +17,16 @@ pub struct ExampleArgs {
 enum Example {
     /// A shop with events, subscriptions and indexes
     Retail,
+    /// The subscriber of `afdg bench --subscriptions`
+    #[value(hide = true)]
+    Feed,
 }
 
 impl ExampleArgs {
     pub fn host(self) -> Arc<dyn AgentHost> {
         let added = match self.example {
             Some(Example::Retail) => afdg_example_retail::types(),
+            Some(Example::Feed) => vec![afdg_example_counter::feed::counter()],
             None => Vec::new(),
         };
         let host = NativeHost::new()

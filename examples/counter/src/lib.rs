@@ -4,6 +4,8 @@
 //! tests at the end show how to test agents without a cluster. A program hosts these agents with
 //! `NativeHost::new().with(counter()).with(fanout())`.
 
+pub mod feed;
+
 use afdg_agent::{AgentError, AgentType, Context, async_trait};
 use v1::{
     AddManyRequest, AddManyResponse, AddRequest, Count, CounterAgent, CounterCalls, FanoutAgent, GetRequest,
