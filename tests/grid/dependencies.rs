@@ -13,16 +13,27 @@ use std::{
 type Edges = BTreeMap<String, BTreeSet<String>>;
 
 /// Pure crates, and the external crates that they may use: no runtime, network, storage, clock or randomness.
-const PURE: [&str; 5] =
-    ["afdg-types", "afdg-records", "afdg-kafka-wire", "afdg-region-machine", "afdg-catalog-machine"];
-const PURE_MAY_NAME: [&str; 11] = [
+const PURE: [&str; 7] = [
+    "afdg-types",
+    "afdg-records",
+    "afdg-conditions",
+    "afdg-declarations",
+    "afdg-kafka-wire",
+    "afdg-region-machine",
+    "afdg-catalog-machine",
+];
+const PURE_MAY_NAME: [&str; 15] = [
     "bytes",
     "crc32c",
     "data-encoding",
     "flate2",
     "lz4_flex",
     "postcard",
+    "prost",
+    "prost-reflect",
     "serde",
+    "serde_json",
+    "serde_path_to_error",
     "snap",
     "thiserror",
     "xxhash-rust",
@@ -50,11 +61,12 @@ const OWNED: [(&str, &[&str]); 4] = [
 ];
 
 /// Crates with code like that of the framework's users. They may depend on the agent framework only.
-const AUTHORS: [&str; 5] = [
+const AUTHORS: [&str; 6] = [
     "afdg-example-auction",
     "afdg-example-bank",
     "afdg-example-counter",
     "afdg-example-order",
+    "afdg-example-retail",
     "afdg-example-shop",
 ];
 

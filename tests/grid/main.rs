@@ -12,5 +12,6 @@ mod schedules;
 mod sends;
 mod servers;
 mod shifts;
+mod subscriptions;
 mod topics;
 mod turns;

@@ -26,7 +26,7 @@ fn program(types: impl IntoIterator<Item = AgentType>) -> Arc<NativeHost> {
 }
 
 /// Restarts nodes with another program, as a rolling update does.
-async fn deploy(grid: &mut DevGrid, nodes: &[&str], program: &Arc<NativeHost>) -> Result<()> {
+pub async fn deploy(grid: &mut DevGrid, nodes: &[&str], program: &Arc<NativeHost>) -> Result<()> {
     for node in nodes {
         grid.drain_node(node).await?;
         grid.start_node_with(node, program.clone()).await?;

@@ -166,8 +166,13 @@ async fn restore_and_check(
     regions: u16,
 ) -> Result<()> {
     let (grid, client, _folder) = start_later([ticker()], nodes, regions).await?;
+    // The backup replaces the first of these empty topics, and the second is kept.
+    for name in ["spread", "other"] {
+        create_topic(&client, name, 2, RETAIN_MS).await?;
+    }
     restore_into(&client, repository, manifest).await?;
     check_ticks(&client).await?;
+    assert_eq!(publish(&client, "other", 0).await?, 0);
 
     let last_id = manifest.snapshot.topics.as_ref().context("no topics")?.last_id;
     assert!(create_topic(&client, "deleted", 1, 1).await? > last_id, "no id is used again");
@@ -195,14 +200,15 @@ async fn topics_with_a_damaged_file_are_restored_a_week_later_with_more_regions(
 
 /// The stored backup is a result of [`back_up_topics`]. Never change it.
 #[tokio::test(flavor = "multi_thread")]
-async fn stored_topics_are_restored_with_one_region_unless_the_cluster_has_topics() -> Result<()> {
+async fn stored_topics_are_restored_with_one_region_unless_the_cluster_has_records() -> Result<()> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/backups/format-7");
     let repository = Repository::open(&folder.to_string_lossy(), None)?;
     let manifest = repository.manifest(repository.ids().await?.last().context("no backup")?).await?;
     let (grid, client, _folder) = start_later([ticker()], 1, 1).await?;
     create_topic(&client, "other", 1, RETAIN_MS).await?;
-    let refusal = restore_into(&client, &repository, &manifest).await.err().context("ids were mixed")?;
-    assert!(refusal.to_string().contains("other topics"), "{refusal}");
+    publish(&client, "other", 0).await?;
+    let refusal = restore_into(&client, &repository, &manifest).await.err().context("records were mixed")?;
+    assert!(refusal.to_string().contains("has data"), "{refusal}");
     grid.stop().await;
     restore_and_check(&repository, &manifest, 1, 1).await
 }
