@@ -1,7 +1,7 @@
 """Uses the web console in Chromium, against a grid of separate processes with TLS.
 
 Answers twelve questions of an administrator through the page, and kills a region node after the third one.
-Then checks forms, hostile data, live updates, failures and access rules.
+Then checks forms, hostile data, live updates, failures and access rules. A second grid has subscriptions.
 """
 
 import contextlib
@@ -18,6 +18,7 @@ from local_grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
 from playwright.sync_api import expect, sync_playwright
 
 ALICE = "bank.v1.Account/alice"
+SPENDING = "retail.v1.Spending"
 # JavaScript's numbers can't represent it.
 LARGE = str(2**53 + 1)
 TOO_MUCH = 2**63 - 1
@@ -25,11 +26,12 @@ NEVER_MS = 2**62
 TOKEN = "a-token-of-a-tenant"
 
 
-def console_grid(afdg):
+def console_grid(afdg, node):
+    """`node` is the command of a region node, without its configuration."""
     grid = LocalGrid(afdg)
     for name, command in grid.commands.items():
         if name.startswith("node"):
-            command[:3] = ["env", "CONSOLE_TEST_NODE=1", afdg.with_name("afdg-stress")]
+            command[:3] = node
     with (grid.folder / "extension.toml").open("a") as file:
         file.write(f'console_listen = "{grid.spare_address}"\n')
     (grid.folder / "tokens").write_text(f"tenant {hashlib.sha256(TOKEN.encode()).hexdigest()}\n")
@@ -477,6 +479,43 @@ def access_rules_apply(console):
     shows(console.card("Latest records"), "Not allowed")
 
 
+def how_far_behind_is_a_subscription(console):
+    spending = f"{SPENDING} on sales"
+    console.follow("Subscriptions")
+    shows(console.row("Subscriptions", "retail.v1.Stock"), "waiting", "postgres.public.stock")
+    shows(console.row("Subscriptions", spending), "running")
+    console.follow(spending)
+    expect(console.card("Partitions").get_by_role("row")).to_have_count(1 + 8)
+    console.grid.output("subscription", "pause", SPENDING, "--reason", "a test")
+    for customer, cents in [("ann", 5), ("bob", 70), ("ann", 900)]:
+        purchase = json.dumps({"date": "2017-01-31", "cents": cents})
+        console.grid.output("topic", "publish", "purchases", "--key", customer, purchase)
+    shows(console.card("Now"), "paused", "Lag3not delivered", "OnSale")
+    console.grid.output("subscription", "resume", SPENDING, "--reason", "a test")
+    shows(console.card("Now"), "running", "Lag0not delivered", "Pending0waiting")
+
+
+def a_declared_index_answers_a_search(console):
+    console.follow(SPENDING)
+    shows(console.row("Indexes", "total.cents"), "ready", "declared by the type")
+    console.fill({"Condition, such as order.total >= 100": "total.cents >= 100"})
+    console.page.keyboard.press("Enter")
+    shows(console.row("Matching agents", f"{SPENDING}/ann"), "905")
+    shows(console.card("Matching agents"), "Answered by an index: 1 agent checked")
+
+
+def an_undecodable_record_is_shown_as_text(console):
+    markup = "<img src=x onerror=alert(1)>"
+    console.grid.output("topic", "publish", "purchases", "--key=eve", "--partition=5", markup)
+    console.follow("Dead letters")
+    row = console.row("Dead letters", "retail.v1.Customer/eve")
+    shows(row, "Undecodable record", markup, "purchases, partition 5, offset", "partition 5 of purchases")
+    expect(console.page.locator("main img")).to_have_count(0)
+    console.press("Drop", within=row)
+    console.confirm("Drop", "not a purchase")
+    expect(row).to_have_count(0)
+
+
 def post(console, path, token=None):
     """Sends an empty request with the administrator's certificate, and returns the HTTP status."""
     context = ssl.create_default_context(cafile=console.grid.admin / "ca.crt")
@@ -518,23 +557,36 @@ STEPS = [
     old_data_is_marked,
     access_rules_apply,
 ]
+RETAIL_STEPS = [
+    how_far_behind_is_a_subscription,
+    a_declared_index_answers_a_search,
+    an_undecodable_record_is_shown_as_text,
+]
 
 
 def main(afdg):
     chromium = shutil.which("chromium") or sys.exit("'chromium' is not on PATH: install it")
     expect.set_options(timeout=SECONDS_MAX * 1000)
-    with console_grid(afdg) as grid, sync_playwright() as playwright:
+    with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=chromium, args=["--disable-gpu"])
-        console = Console(browser.new_context(ignore_https_errors=True).new_page(), grid)
-        for step in STEPS:
-            began = time.monotonic()
-            try:
-                step(console)
-                assert not console.defects
-            except Exception:
-                print("the page:", console.page.inner_text("body"), *console.defects, sep="\n")
-                raise
-            print(f"console: {step.__name__.replace('_', ' ')}: {time.monotonic() - began:.0f} s", flush=True)
+        for node, steps in [
+            (["env", "CONSOLE_TEST_NODE=1", afdg.with_name("afdg-stress")], STEPS),
+            ([afdg, "server", "region-node", "--example=retail"], RETAIL_STEPS),
+        ]:
+            with console_grid(afdg, node) as grid, browser.new_context(ignore_https_errors=True) as context:
+                run_steps(Console(context.new_page(), grid), steps)
+
+
+def run_steps(console, steps):
+    for step in steps:
+        began = time.monotonic()
+        try:
+            step(console)
+            assert not console.defects
+        except Exception:
+            print("the page:", console.page.inner_text("body"), *console.defects, sep="\n")
+            raise
+        print(f"console: {step.__name__.replace('_', ' ')}: {time.monotonic() - began:.0f} s", flush=True)
 
 
 if __name__ == "__main__":
