@@ -5,6 +5,7 @@ No call of a stock gRPC client may fail, and every message must take effect once
 """
 
 import concurrent.futures
+import contextlib
 import json
 import pathlib
 import random
@@ -19,8 +20,11 @@ import time
 from local_grid import SERVERS, LocalGrid, argument_parser, field, wait_until
 from tools import ROOT, install_once
 
+ALL = [*SERVERS, "catalog-2", "catalog-3", "extension-2"]
 UPGRADE = ["cluster", "upgrade", "--reason=test"]
-# Needs the newest format version, 10.
+# Needs the newest format version, 11.
+INDEX = ["index", "create", "bank.v1.Account", "balance"]
+# Needs format version 10.
 COMPACT = ["topic", "create", "totals", "--compact", "--reason=test"]
 # Needs format version 9.
 SPLIT = ["region", "split", "1", "--reason=test"]
@@ -81,6 +85,29 @@ def run_client(channel, key, stop):
     return rounds
 
 
+@contextlib.contextmanager
+def traffic(grid, channel):
+    """Runs the clients, and then checks that each of their messages has taken effect once."""
+    stop = threading.Event()
+    with concurrent.futures.ThreadPoolExecutor(CLIENTS) as threads:
+        clients = [threads.submit(run_client, channel, b"%d" % number, stop) for number in range(CLIENTS)]
+        try:
+            yield
+        finally:
+            stop.set()
+    rounds = sum(client.result() for client in clients)
+
+    def read(agent, method, name):
+        return int(json.loads(grid.output("call", agent, method))[name])
+
+    assert read("bank.v1.Account/total", "GetBalance", "cents") == rounds
+    # Waiting for the right total could miss a repeated send.
+    describe = ["agent", "describe", "counter.v1.Counter/total", "-ojson"]
+    wait_until("no send waits", lambda: json.loads(grid.output(*describe))["sends"] == 0)
+    assert read("counter.v1.Counter/total", "Get", "value") == rounds
+    print(f"{3 * rounds} messages, no failure")
+
+
 def restart(grid, server, binary):
     grid.running[server].terminate()
     assert grid.running[server].wait(timeout=60) == 0
@@ -105,12 +132,13 @@ def change_versions(grid, earlier, current, same_format):
         return
     wait_until("an upgrade is offered", lambda: "afdg cluster upgrade" in grid.execute("status").stdout)
     grid.output("backup", "create", grid.folder / "backups")
-    refused = grid.execute(*COMPACT)
+    refused = grid.execute(*INDEX)
     assert refused.returncode != 0 and "cluster upgrade" in " ".join(refused.stderr.split()), refused
     print(grid.output(*UPGRADE), end="")
     grid.output(*PAUSE)
     grid.output(*CREATE_TOPIC)
     grid.output(*COMPACT)
+    grid.output(*INDEX)
     grid.output("topic", "publish", "events", "upgraded")
     # The catalog refuses a split while a node is suspect.
     wait_until("the split is accepted", lambda: grid.run(*SPLIT))
@@ -120,6 +148,10 @@ def change_versions(grid, earlier, current, same_format):
     assert grid.output("topic", "read", "events").count("upgraded") == 1
     assert json.loads(grid.output("topic", "describe", "totals", "-ojson"))["topic"]["cleanup"] == "compact"
     assert "is paused" in " ".join(grid.execute("call", PAUSE[2], "Get").stderr.split())
+    # This only waits until the new region has built the index.
+    grid.output(*INDEX)
+    found = grid.execute("agent", "list", "--type", INDEX[2], "--where=balance > 1")
+    assert f"{INDEX[2]}/total" in found.stdout and "checked, with an index" in found.stderr, found
 
 
 def main():
@@ -142,28 +174,10 @@ def main():
 
 
 def check(earlier, current, same_format):
-    with (
-        LocalGrid(earlier, servers=[*SERVERS, "catalog-2", "catalog-3", "extension-2"]) as grid,
-        grid.connect() as channel,
-        concurrent.futures.ThreadPoolExecutor(CLIENTS) as threads,
-    ):
-        grid.afdg, stop = current, threading.Event()
-        clients = [threads.submit(run_client, channel, b"%d" % number, stop) for number in range(CLIENTS)]
-        try:
+    with LocalGrid(earlier, servers=ALL) as grid, grid.connect() as channel:
+        grid.afdg = current
+        with traffic(grid, channel):
             change_versions(grid, earlier, current, same_format)
-        finally:
-            stop.set()
-        rounds = sum(client.result() for client in clients)
-
-        def read(agent, method, name):
-            return int(json.loads(grid.output("call", agent, method))[name])
-
-        assert read("bank.v1.Account/total", "GetBalance", "cents") == rounds
-        # Waiting for the right total could miss a repeated send.
-        describe = ["agent", "describe", "counter.v1.Counter/total", "-ojson"]
-        wait_until("no send waits", lambda: json.loads(grid.output(*describe))["sends"] == 0)
-        assert read("counter.v1.Counter/total", "Get", "value") == rounds
-        print(f"{3 * rounds} messages, no failure")
         if same_format:
             return
 
