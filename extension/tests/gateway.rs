@@ -12,11 +12,12 @@ use afdg_proto::{
         },
         internal::{
             AnnounceRequest, AnnounceResponse, ChangeDefinitionsRequest, ChangeDefinitionsResponse,
-            ChangeTopicsRequest, ChangeTopicsResponse, Forwarded, HeartbeatRequest, HeartbeatResponse,
-            NoteCrashRequest, NoteCrashResponse, ReadClockRequest, ReadClockResponse, ReadTopicsRequest,
-            ReadTopicsResponse, RecordActionRequest, RecordActionResponse, RegisterNodeRequest,
-            RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RouteNode, RouteRegion,
-            RoutingTable, SlotSpan, TypeDescriptor, TypeMethod, WatchRequest,
+            ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest, DeclareResponse, Forwarded,
+            HeartbeatRequest, HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ReadClockRequest,
+            ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest,
+            RecordActionResponse, RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest,
+            ReportRoutesResponse, RouteNode, RouteRegion, RoutingTable, SlotSpan, TypeDescriptor, TypeMethod,
+            WatchRequest,
             catalog_server::{Catalog, CatalogServer},
             outcome,
         },
@@ -108,6 +109,10 @@ impl Catalog for FakeCatalog {
         &self,
         _: Request<ChangeTopicsRequest>,
     ) -> Result<Response<ChangeTopicsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn declare(&self, _: Request<DeclareRequest>) -> Result<Response<DeclareResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 

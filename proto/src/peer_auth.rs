@@ -104,8 +104,13 @@ impl Interceptor for ShowToken {
 fn callers(own: Role, path: &str) -> &'static [Role] {
     let Some((service, method)) = path.trim_start_matches('/').split_once('/') else { return &[] };
     match (service, method) {
-        ("afdg.internal.v1.Catalog", "RegisterNode" | "Heartbeat" | "NoteCrash") => &[Role::RegionNode],
-        ("afdg.internal.v1.Catalog", "RecordAction" | "ChangeTopics" | "ReadTopics") => &[Role::Extension],
+        ("afdg.internal.v1.Catalog", "RegisterNode" | "Heartbeat" | "NoteCrash" | "Declare") => {
+            &[Role::RegionNode]
+        }
+        (
+            "afdg.internal.v1.Catalog",
+            "RecordAction" | "ChangeTopics" | "ReadTopics" | "ChangeDefinitions",
+        ) => &[Role::Extension],
         ("afdg.internal.v1.Catalog", "ReportRoutes") => &[Role::RegionNode, Role::Extension],
         ("afdg.internal.v1.Catalog", "Announce") => &[Role::Catalog],
         ("afdg.internal.v1.Catalog", "Watch" | "ReadClock") => &Role::ALL,
@@ -128,6 +133,7 @@ fn callers(own: Role, path: &str) -> &'static [Role] {
         ("afdg.internal.v1.RegionNode", "ChangeSnapshot" | "ReadSnapshot" | "RestoreRegion") => {
             &[Role::Extension]
         }
+        ("afdg.internal.v1.RegionNode", "AcceptRecords") => &[Role::RegionNode],
         ("afdg.internal.v1.RegionNode", _) => &[Role::RegionNode, Role::Extension],
         _ => &[],
     }
@@ -282,6 +288,11 @@ mod tests {
         assert!(may(extension, catalog, "/afdg.admin.v1.Cluster/DrainNode"));
         assert!(!may(node, catalog, "/afdg.admin.v1.Cluster/DrainNode"), "a region node administers");
         assert!(!may(extension, catalog, "/afdg.internal.v1.Catalog/RegisterNode"));
+        assert!(may(node, catalog, "/afdg.internal.v1.Catalog/Declare"));
+        assert!(
+            !may(node, catalog, "/afdg.internal.v1.Catalog/ChangeTopics"),
+            "a region node deletes topics"
+        );
         for path in ["/", "/afdg.internal.v1.Catalog/Unknown", "/x.Y/Z", "/afdg.internal.v1.Catalog//Watch"] {
             assert!(!may(catalog, catalog, path), "{path}");
         }

@@ -1,7 +1,7 @@
 //! Requests about subscriptions and indexes. Each is retried for up to `within`.
 
 use crate::{CatalogClient, admin::WRITE_LIMIT, client::Repeat, nodes::stub};
-use afdg_proto::pb::internal::{ChangeDefinitionsRequest, ReadTopicsRequest};
+use afdg_proto::pb::internal::{ChangeDefinitionsRequest, DeclareRequest, ReadTopicsRequest};
 use afdg_types::{
     Epoch, GridError, Reason,
     definitions::{DefinitionChange, Definitions},
@@ -29,6 +29,16 @@ impl CatalogClient {
             let response = changed.await?;
             Ok((decode(&response.definitions)?, Epoch(response.epoch)))
         }
+        .boxed()
+    }
+
+    /// Creates a topic, subscription or index for a region node.
+    pub fn declare(&self, request: DeclareRequest, within: Duration) -> BoxFuture<'_, Result<(), GridError>> {
+        self.ask_leader(within, WRITE_LIMIT, Repeat::Recognized, move |channel| {
+            let request = request.clone();
+            async move { stub(channel).declare(request).await }
+        })
+        .map(|declared| declared.map(drop))
         .boxed()
     }
 

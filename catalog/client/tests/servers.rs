@@ -6,11 +6,11 @@ use afdg_catalog_client::{CatalogClient, NodeReport, Registration};
 use afdg_proto::{
     pb::internal::{
         AnnounceRequest, AnnounceResponse, CatalogAddress, ChangeDefinitionsRequest,
-        ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse, HeartbeatRequest,
-        HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ReadClockRequest, ReadClockResponse,
-        ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
-        RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RoutingTable,
-        WatchRequest,
+        ChangeDefinitionsResponse, ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest,
+        DeclareResponse, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest, NoteCrashResponse,
+        ReadClockRequest, ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest,
+        RecordActionResponse, RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest,
+        ReportRoutesResponse, RoutingTable, WatchRequest,
         catalog_server::{Catalog, CatalogServer},
     },
     peer_auth::{PeerToken, PeersOnly},
@@ -120,6 +120,10 @@ impl Catalog for Part {
         &self,
         _: Request<ReadTopicsRequest>,
     ) -> Result<Response<ReadTopicsResponse>, Status> {
+        Err(Status::unimplemented("not in this test"))
+    }
+
+    async fn declare(&self, _: Request<DeclareRequest>) -> Result<Response<DeclareResponse>, Status> {
         Err(Status::unimplemented("not in this test"))
     }
 

@@ -59,6 +59,15 @@ pub(super) struct ClusterView {
 }
 
 impl ClusterView {
+    /// Confirms with a quorum that this server leads the catalog, and returns its current view.
+    pub(super) async fn confirmed(core: &Core) -> Result<Self, GridError> {
+        let term = core.confirm_lead().await?;
+        let now = Instant::now();
+        core.soft.begin(term, now);
+        let soft = core.soft.view().unwrap_or_else(|| View::new(now));
+        Ok(Self { state: core.state(), soft, now, lease: core.lease })
+    }
+
     /// Returns the replica that leads `region`, if it has reported so within the lease.
     pub(super) fn leader_of(&self, region: RegionId) -> Option<(NodeId, Report)> {
         let (id, report, at) = self.soft.leader_of(region)?;
@@ -82,13 +91,8 @@ impl ClusterService {
         Self { core }
     }
 
-    /// Confirms with a quorum that this server leads the catalog, and returns its current view.
     async fn view(&self) -> Result<ClusterView, Status> {
-        let term = self.core.confirm_lead().await.map_err(|error| of_grid_error(&error))?;
-        let now = Instant::now();
-        self.core.soft.begin(term, now);
-        let soft = self.core.soft.view().unwrap_or_else(|| View::new(now));
-        Ok(ClusterView { state: self.core.state(), soft, now, lease: self.core.lease })
+        ClusterView::confirmed(&self.core).await.map_err(|error| of_grid_error(&error))
     }
 
     fn status(&self, cluster: &ClusterView) -> GetStatusResponse {

@@ -1,4 +1,4 @@
-//! Changes and restores subscriptions and indexes, for extensions and region nodes.
+//! Changes and restores subscriptions and indexes.
 
 use super::Core;
 use crate::table::definitions_to_wire;

@@ -3,6 +3,7 @@
 mod announcements;
 mod cluster;
 mod copies;
+mod declarations;
 mod definitions;
 mod holds;
 mod members;

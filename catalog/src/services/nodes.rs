@@ -13,11 +13,11 @@ use afdg_catalog_machine::{
 use afdg_proto::{
     pb::internal::{
         AnnounceRequest, AnnounceResponse, ChangeDefinitionsRequest, ChangeDefinitionsResponse,
-        ChangeTopicsRequest, ChangeTopicsResponse, HeartbeatRequest, HeartbeatResponse, NoteCrashRequest,
-        NoteCrashResponse, ReadClockRequest, ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse,
-        RecordActionRequest, RecordActionResponse, RegisterNodeRequest, RegisterNodeResponse,
-        ReportRoutesRequest, ReportRoutesResponse, RoutingTable, TypeDescriptor, WatchRequest,
-        catalog_server::Catalog,
+        ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest, DeclareResponse, HeartbeatRequest,
+        HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ReadClockRequest, ReadClockResponse,
+        ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
+        RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RoutingTable,
+        TypeDescriptor, WatchRequest, catalog_server::Catalog,
     },
     status::of_grid_error,
     versions::versions_from_wire,
@@ -289,6 +289,11 @@ impl Catalog for NodesService {
     ) -> Result<Response<ChangeDefinitionsResponse>, Status> {
         let response = self.core.change_definitions(request.into_inner()).await;
         response.map(Response::new).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn declare(&self, request: Request<DeclareRequest>) -> Result<Response<DeclareResponse>, Status> {
+        let declared = self.core.declare(request.into_inner()).await;
+        declared.map(|()| Response::new(DeclareResponse {})).map_err(|error| of_grid_error(&error))
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<RoutingTable, Status>> + Send>>;

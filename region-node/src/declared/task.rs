@@ -5,8 +5,8 @@ use crate::{region::NodeContext, regions::Regions};
 use afdg_catalog_client::{CatalogClient, Routes};
 use afdg_declarations::DeclaredTopic;
 use afdg_proto::pb::{
-    admin::{self, Cleanup, GetStatusRequest},
-    internal::{ChangeTopicsRequest, change_topics_request::Change},
+    admin::{self, Cleanup},
+    internal::{DeclareRequest, declare_request::Declared},
 };
 use afdg_router::{PartitionRead, ReadLimits, Start};
 use afdg_types::{Backoff, GridError, Reason, Retry, definitions::DefinitionChange, topics::Topic};
@@ -21,8 +21,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// The format version of a new cluster, which upgrades itself.
 const FIRST_FORMAT_VERSION: u32 = 1;
-/// The reason in the audit log.
-const REASON: &str = "the program declares it";
 
 /// Keeps the declared topics, subscriptions and indexes in existence. Never changes existing ones.
 ///
@@ -32,9 +30,14 @@ pub async fn declare(here: NodeContext, regions: Regions, catalog: CatalogClient
         return;
     }
     let (mut routes, mut failures) = (here.routes.clone(), 0_u32);
-    let actor = format!("region node {node_name}");
-    let mut task =
-        Declaring { here, regions, catalog, actor, warned: BTreeSet::new(), has_asked_for_upgrade: false };
+    let mut task = Declaring {
+        here,
+        regions,
+        catalog,
+        node_name,
+        warned: BTreeSet::new(),
+        has_asked_for_upgrade: false,
+    };
     loop {
         let now = Arc::clone(&routes.borrow_and_update());
         let is_settled = !now.ready || task.create_missing(&now).await;
@@ -53,7 +56,7 @@ struct Declaring {
     here: NodeContext,
     regions: Regions,
     catalog: CatalogClient,
-    actor: String,
+    node_name: String,
     /// The declarations whose refusal was logged.
     warned: BTreeSet<String>,
     has_asked_for_upgrade: bool,
@@ -68,7 +71,7 @@ impl Declaring {
         if missing.is_empty() {
             return true;
         }
-        if self.may_be_restoring().await {
+        if self.is_restoring() {
             return false;
         }
         let mut is_settled = true;
@@ -110,33 +113,30 @@ impl Declaring {
         }
     }
 
-    /// The catalog knows of all regions, but later than their replicas.
-    async fn may_be_restoring(&self) -> bool {
-        if self.regions.all().iter().any(|(_, handle)| handle.is_restoring.get()) {
-            return true;
-        }
-        let status = self.catalog.status(GetStatusRequest {}, REQUEST_TIMEOUT).await;
-        !status.is_ok_and(|status| status.regions_restoring == 0)
+    /// The catalog checks this for all regions, but learns of a restore later than their replicas.
+    fn is_restoring(&self) -> bool {
+        self.regions.all().iter().any(|(_, handle)| handle.is_restoring.get())
     }
 
     async fn create(&self, missing: &Missing<'_>) -> Result<(), GridError> {
-        let (actor, reason) = (self.actor.clone(), REASON.to_owned());
-        let change = match *missing {
-            Missing::Topic(topic) => {
-                let (request_id, change) =
-                    (self.here.router.random_u64(), Some(Change::Create(to_wire(topic))));
-                let request = ChangeTopicsRequest { actor, reason, request_id, change };
-                return self.catalog.change_topics(request, REQUEST_TIMEOUT).await.map(drop);
-            }
+        let declared = match *missing {
+            Missing::Topic(topic) => Declared::Topic(to_wire(topic)),
             Missing::Subscription { topic: None, .. } => return Ok(()),
             Missing::Subscription { agent_type, subscriber, topic: Some(topic) } => {
                 let start =
                     if subscriber.starts_at_end() { self.end_offsets(topic).await? } else { BTreeMap::new() };
-                DefinitionChange::Subscribe { agent_type: agent_type.to_owned(), topic: topic.id, start }
+                definition(&DefinitionChange::Subscribe {
+                    agent_type: agent_type.to_owned(),
+                    topic: topic.id,
+                    start,
+                })?
             }
-            Missing::Index(index) => DefinitionChange::CreateIndex(index.clone()),
+            Missing::Index(index) => definition(&DefinitionChange::CreateIndex(index.clone()))?,
         };
-        self.catalog.change_definitions(change, actor, reason, REQUEST_TIMEOUT).await.map(drop)
+        let (node, request_id) = (self.node_name.clone(), self.here.router.random_u64());
+        self.catalog
+            .declare(DeclareRequest { node, request_id, declared: Some(declared) }, REQUEST_TIMEOUT)
+            .await
     }
 
     async fn end_offsets(&self, topic: &Topic) -> Result<BTreeMap<u32, u64>, GridError> {
@@ -146,6 +146,13 @@ impl Declaring {
         let results = self.here.router.read_partitions(reads, ReadLimits::default(), deadline).await;
         (0_u32..).zip(results).map(|(index, result)| result.map(|data| (index, data.end_offset))).collect()
     }
+}
+
+fn definition(change: &DefinitionChange) -> Result<Declared, GridError> {
+    change
+        .encode()
+        .map(Declared::Definition)
+        .map_err(|error| GridError::new(Reason::Internal, error.to_string()))
 }
 
 fn to_wire(topic: &DeclaredTopic) -> admin::Topic {
