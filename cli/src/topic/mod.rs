@@ -11,7 +11,10 @@ mod retry;
 mod screening;
 mod show;
 
-pub use show::fetch;
+pub use limits::parse_size;
+pub use options::of as options_of;
+pub use retry::retry;
+pub use show::{as_json, fetch};
 
 use crate::output::Output;
 use afdg_runtime::process;

@@ -1,0 +1,90 @@
+//! The columns of a result. DuckDB converts all cells to text, so that no number is rounded on its way.
+
+use super::datum::{write_all, write_name, write_text};
+use serde::de::IgnoredAny;
+use std::io;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Column {
+    pub name: String,
+    pub kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Number,
+    /// Booleans, lists, structs, maps and JSON itself.
+    Json,
+    Text,
+}
+
+impl Column {
+    /// `type_name` is DuckDB's.
+    pub fn new(name: String, type_name: &str) -> Self {
+        let kind = match type_name.split('(').next().unwrap_or_default() {
+            _ if type_name.ends_with(']') => Kind::Json,
+            "BOOLEAN" | "STRUCT" | "MAP" | "UNION" | "JSON" => Kind::Json,
+            "INTEGER" | "UINTEGER" | "FLOAT" | "DOUBLE" | "DECIMAL" | "BIGNUM" => Kind::Number,
+            other if other.ends_with("INT") => Kind::Number,
+            _ => Kind::Text,
+        };
+        Self { name, kind }
+    }
+
+    /// Returns the SQL expression for the text of the column at `position`, which counts from 1.
+    pub fn as_text(&self, position: usize) -> String {
+        match self.kind {
+            Kind::Json => format!("to_json(#{position})::VARCHAR"),
+            Kind::Number | Kind::Text => format!("#{position}::VARCHAR"),
+        }
+    }
+}
+
+/// Returns the index of the column `key`.
+pub fn key_index(columns: &[Column]) -> Option<usize> {
+    columns.iter().position(|column| column.name.eq_ignore_ascii_case("key"))
+}
+
+/// Returns a row as a JSON object. A cell with NaN or infinity becomes a string.
+pub fn row_to_json(columns: &[Column], row: &[Option<String>]) -> io::Result<Vec<u8>> {
+    let mut json = Vec::new();
+    write_all(*b"{}", columns.iter().zip(row), &mut json, |(column, cell), out| {
+        write_name(&column.name, out)?;
+        match (column.kind, cell.as_deref()) {
+            (_, None) => out.extend(b"null"),
+            // A decimal without whole digits, such as `-.5`.
+            (Kind::Number, Some(text)) if text.trim_start_matches('-').starts_with('.') => {
+                out.extend(text.replacen('.', "0.", 1).bytes());
+            }
+            (Kind::Number | Kind::Json, Some(text)) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
+                out.extend(text.bytes());
+            }
+            (_, Some(text)) => write_text(text, out)?,
+        }
+        Ok(())
+    })?;
+    Ok(json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_keep_their_digits_and_texts_stay_texts() {
+        let cells = [
+            ("HUGEINT", Some("18446744073709551616")),
+            ("DECIMAL(2,2)", Some("-.50")),
+            ("DOUBLE", Some("nan")),
+            ("VARCHAR", Some("1")),
+            ("DECIMAL(9,2)[]", Some("[1.5]")),
+            ("INTERVAL", None),
+        ];
+        let columns = cells.map(|(type_name, _)| Column::new("\"".to_owned(), type_name));
+        let json = row_to_json(&columns, &cells.map(|(_, cell)| cell.map(str::to_owned))).unwrap();
+        assert_eq!(
+            String::from_utf8(json).unwrap(),
+            r#"{"\"":18446744073709551616,"\"":-0.50,"\"":"nan","\"":"1","\"":[1.5],"\"":null}"#
+        );
+    }
+}

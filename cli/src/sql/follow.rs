@@ -1,0 +1,280 @@
+//! `--follow`: looks for new records once a second, and runs the query only if there are any.
+//!
+//! A *table* runs the query over all records, and emits the difference to its previous result. A *stream* runs it over the
+//! new records, emits all rows, and then commits its positions. Neither has state of its own that a restart would need.
+
+use super::{
+    SqlArgs,
+    changes::Known,
+    datum::Datum,
+    decoder::Decoder,
+    duckdb::DuckDb,
+    grid::Grid,
+    name::{Schema, TableName},
+    printer::Printer,
+    query,
+    reader::{Extent, Reader},
+    spool::Load,
+    tables,
+    target::Target,
+    topic::TopicTable,
+};
+use crate::{arguments::Start, failure::usage, output::Output, topic::options_of};
+use afdg_proto::pb::admin::AgentType;
+use afdg_types::topic_options::Cleanup;
+use anyhow::bail;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+const ROUND_PERIOD: Duration = Duration::from_secs(1);
+/// A stream learns its columns from this many records of each partition, since its first new records may lack some.
+const SAMPLED_RECORDS: u64 = 100;
+
+/// Returns when the output is closed, or with an error that waiting can't resolve.
+pub async fn run(
+    args: &SqlArgs,
+    grid: &Grid,
+    duckdb: &mut DuckDb,
+    names: Vec<TableName>,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    check_tables(args, &names)?;
+    let mut follower = Follower {
+        args,
+        grid,
+        printer: Printer::new(output, args.output),
+        types: grid.types().await?,
+        inputs: Vec::new(),
+        target: Box::pin(open_target(args, grid)).await?,
+        known: Known::default(),
+        is_outdated: true,
+        is_waiting: false,
+        duckdb,
+    };
+    for name in names {
+        Box::pin(follower.add_input(name)).await?;
+    }
+    while !follower.printer.is_closed() {
+        if let Err(error) = Box::pin(follower.round()).await {
+            return Err(Box::pin(tables::explain(grid, error, &[])).await);
+        }
+    }
+    Ok(())
+}
+
+fn check_tables(args: &SqlArgs, names: &[TableName]) -> anyhow::Result<()> {
+    if let Some(other) = names.iter().find(|name| name.schema != Schema::Topics) {
+        return usage(format!("--follow reads only topics, and {other} is none"));
+    }
+    if names.is_empty() {
+        return usage("--follow needs a query that reads a topic, such as 'from topics.orders'");
+    }
+    if names.iter().any(|name| Some(&name.name) == args.into.as_ref()) {
+        return usage("the query reads the topic of --into, so it would follow its own result");
+    }
+    Ok(())
+}
+
+async fn open_target(args: &SqlArgs, grid: &Grid) -> anyhow::Result<Option<Target>> {
+    let Some(name) = &args.into else { return Ok(None) };
+    let reader = Reader::open(grid, name).await?;
+    if !args.append && options_of(&reader.topic).cleanup != Cleanup::Compact {
+        return usage(format!(
+            "a table needs a topic that is compacted and has no retention; create one with 'afdg topic create NAME --compact', \
+             or add --append to publish a stream to {name}"
+        ));
+    }
+    Ok(Some(Target::new(reader)))
+}
+
+struct Input {
+    table: TopicTable,
+    /// The columns of the table in DuckDB. `None` if the table has to be replaced.
+    loaded: Option<Datum>,
+}
+
+struct Follower<'a> {
+    args: &'a SqlArgs,
+    grid: &'a Grid,
+    duckdb: &'a mut DuckDb,
+    printer: Printer<'a>,
+    types: Vec<AgentType>,
+    inputs: Vec<Input>,
+    target: Option<Target>,
+    known: Known,
+    /// The query has to run, even without new records.
+    is_outdated: bool,
+    /// The query needs columns of a topic that has no values yet.
+    is_waiting: bool,
+}
+
+impl Follower<'_> {
+    async fn add_input(&mut self, name: TableName) -> anyhow::Result<()> {
+        let (args, grid) = (self.args, self.grid);
+        let Some(reader) = tables::open(grid, &name).await? else { bail!("{name} is no topic") };
+        let limits = reader.topic.limits.unwrap_or_default();
+        let has_retention =
+            options_of(&reader.topic).cleanup.deletes() && limits.retain_ms.or(limits.retain_bytes).is_some();
+        if has_retention && !args.append && args.from == Start::Beginning {
+            grid.warn(format_args!(
+                "retention deletes old records of {name}, which a restart needs; see 'afdg topic update {} --retain forever'",
+                name.name
+            ));
+        }
+        let mut table = TopicTable::new(name, reader, &self.types, args, self.duckdb.folder())?;
+        if args.append {
+            table.sample(grid, SAMPLED_RECORDS).await?;
+        }
+        self.inputs.push(Input { table, loaded: None });
+        Ok(())
+    }
+
+    async fn round(&mut self) -> anyhow::Result<()> {
+        let began = Instant::now();
+        let mut records = self.read().await?;
+        while self.renew_decoders().await? {
+            records = self.read().await?;
+        }
+        if let Some(target) = self.target.as_mut().filter(|_| !self.args.append) {
+            self.is_outdated |= target.read_into(self.grid, &mut self.known).await?;
+        }
+        if records > 0 || self.is_outdated {
+            Box::pin(self.load()).await?;
+            Box::pin(self.evaluate(records)).await?;
+        }
+        self.grid.end_progress();
+        let has_backlog = records > 0 && self.inputs.iter().any(|input| input.table.reader.has_news());
+        if !has_backlog || self.is_waiting {
+            sleep_until(began + ROUND_PERIOD).await;
+        }
+        self.refresh().await
+    }
+
+    async fn read(&mut self) -> anyhow::Result<u64> {
+        let (extent, mut records) = (if self.args.append { Extent::Page } else { Extent::All }, 0);
+        for input in &mut self.inputs {
+            records += input.table.read(self.grid, extent).await?;
+        }
+        Ok(records)
+    }
+
+    /// Rewinds all inputs if records have unknown fields and the types have changed. Returns `true` then.
+    async fn renew_decoders(&mut self) -> anyhow::Result<bool> {
+        let doubts: Vec<_> = self.inputs.iter_mut().map(|input| input.table.decoder.take_doubts()).collect();
+        if doubts.iter().all(Vec::is_empty) {
+            return Ok(false);
+        }
+        let types = self.grid.types().await?;
+        if types.iter().map(|new| &new.descriptors).eq(self.types.iter().map(|old| &old.descriptors)) {
+            for (input, doubts) in self.inputs.iter().zip(doubts) {
+                input.table.warn_of_doubts(self.grid, &doubts);
+            }
+            return Ok(false);
+        }
+        for Input { table, loaded } in &mut self.inputs {
+            table.decoder =
+                Decoder::new(&types, &table.name.name, self.args.decode.as_deref(), &mut table.spool)?;
+            table.rewind()?;
+            *loaded = None;
+        }
+        (self.types, self.is_outdated) = (types, true);
+        Ok(true)
+    }
+
+    /// Moves the new records into DuckDB. A table whose columns change reads its topic again.
+    async fn load(&mut self) -> anyhow::Result<()> {
+        for Input { table, loaded } in &mut self.inputs {
+            if self.args.append {
+                table.spool.load(self.duckdb, &table.name, Load::Replace).await?;
+                continue;
+            }
+            if loaded.take_if(|loaded| *loaded != table.spool.structure()).is_some() {
+                table.rewind()?;
+                table.read(self.grid, Extent::All).await?;
+            }
+            if loaded.is_none() {
+                check_complete(table, self.args, self.grid)?;
+                table.spool.load(self.duckdb, &table.name, Load::Replace).await?;
+                *loaded = Some(table.spool.structure());
+            } else if table.spool.rows() > 0 {
+                table.spool.load(self.duckdb, &table.name, Load::Append).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn evaluate(&mut self, records: u64) -> anyhow::Result<()> {
+        self.is_outdated = false;
+        let columns = match query::columns(self.duckdb).await {
+            Ok(columns) => columns,
+            Err(error) => return self.wait_for_columns(error),
+        };
+        self.is_waiting = false;
+        // An aggregate of no records would add a row to a stream.
+        if self.args.append && records == 0 {
+            return Ok(());
+        }
+        let mut rows = query::rows(self.duckdb, &columns).await?;
+        self.grid.end_progress();
+        match (&mut self.target, self.args.append) {
+            (Some(target), false) => {
+                let changes = self.known.replace(&columns, &mut rows, target.reader.topic.partitions)?;
+                target.publish_changes(self.grid, &columns, changes).await?;
+            }
+            (None, false) => {
+                let (columns, changes) = self.known.replace(&columns, &mut rows, 1)?.into_rows(&columns);
+                self.printer.print(&columns, &mut changes.into_iter().map(Ok))?;
+            }
+            (Some(target), true) => target.publish_rows(self.grid, &columns, rows).await?,
+            (None, true) => self.printer.print(&columns, &mut rows)?,
+        }
+        if self.args.append && !self.printer.is_closed() {
+            for input in &mut self.inputs {
+                input.table.reader.commit(self.grid).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the error, unless the first value of a topic may resolve it.
+    fn wait_for_columns(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
+        let bare = self.inputs.iter().find(|input| input.table.spool.lacks_fields());
+        let Some(bare) = bare.filter(|_| tables::is_about_columns(&error)) else { return Err(error) };
+        if !std::mem::replace(&mut self.is_waiting, true) {
+            self.grid
+                .warn(format_args!("waiting for the first value of {}, because: {error}", bare.table.name));
+        }
+        // A stream must not lose the records of its other topics meanwhile.
+        for input in
+            self.inputs.iter_mut().filter(|input| self.args.append && !input.table.spool.lacks_fields())
+        {
+            input.table.rewind()?;
+        }
+        Ok(())
+    }
+
+    async fn refresh(&mut self) -> anyhow::Result<()> {
+        for input in &mut self.inputs {
+            input.table.reader.refresh(self.grid).await?;
+        }
+        if let Some(Target { reader, .. }) = &mut self.target {
+            let partitions = reader.topic.partitions;
+            reader.refresh(self.grid).await?;
+            self.is_outdated |= reader.topic.partitions != partitions;
+        }
+        Ok(())
+    }
+}
+
+/// Fails if a table would silently lack deleted records, unless the user has accepted that.
+fn check_complete(table: &TopicTable, args: &SqlArgs, grid: &Grid) -> anyhow::Result<()> {
+    if !table.reader.has_missed_records || !options_of(&table.reader.topic).cleanup.deletes() {
+        return Ok(());
+    }
+    let problem = format!("records of {} were deleted, so the result lacks them", table.name);
+    if !args.skip_deleted {
+        bail!("{problem}; add --skip-deleted to accept that");
+    }
+    grid.warn(problem);
+    Ok(())
+}

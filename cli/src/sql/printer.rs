@@ -1,0 +1,131 @@
+//! Prints results as tables, JSON lines or CSV.
+
+use super::{
+    column::{Column, Kind, row_to_json},
+    duckdb::Row,
+};
+use crate::output::{Output, Table};
+use clap::ValueEnum;
+use std::io;
+
+/// Rows that are printed together, unless they reach the size first. A longer table repeats its header.
+const BATCH_ROWS_MAX: usize = 10_000;
+const BATCH_BYTES_TARGET: usize = 4 * 1024 * 1024;
+
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResultFormat {
+    Table,
+    Json,
+    Csv,
+}
+
+pub struct Printer<'a> {
+    output: &'a mut Output,
+    format: ResultFormat,
+    /// The columns of the previous batch. Empty before the first one.
+    previous: Vec<Column>,
+}
+
+impl<'a> Printer<'a> {
+    pub fn new(output: &'a mut Output, format: ResultFormat) -> Self {
+        Self { output, format, previous: Vec::new() }
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.output.is_closed()
+    }
+
+    /// Prints rows. Without any, only the first call prints a header.
+    pub fn print(
+        &mut self,
+        columns: &[Column],
+        rows: &mut dyn Iterator<Item = io::Result<Row>>,
+    ) -> io::Result<()> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while !self.is_closed()
+            && let Some(row) = rows.next().transpose()?
+        {
+            bytes += row.iter().flatten().map(String::len).sum::<usize>();
+            batch.push(row);
+            if batch.len() == BATCH_ROWS_MAX || bytes >= BATCH_BYTES_TARGET {
+                self.print_batch(columns, &batch)?;
+                (batch, bytes) = (Vec::new(), 0);
+            }
+        }
+        if batch.is_empty() && !self.previous.is_empty() { Ok(()) } else { self.print_batch(columns, &batch) }
+    }
+
+    fn print_batch(&mut self, columns: &[Column], rows: &[Row]) -> io::Result<()> {
+        let previous = std::mem::replace(&mut self.previous, columns.to_vec());
+        match self.format {
+            ResultFormat::Table => {
+                let headings =
+                    columns.iter().map(|column| (column.name.clone(), column.kind == Kind::Number));
+                let mut table = Table::with_columns(headings);
+                for row in rows {
+                    table.row(row.iter().map(|cell| cell.as_deref().unwrap_or("NULL")));
+                }
+                if !previous.is_empty() {
+                    self.output.line("")?;
+                }
+                self.output.table(&table)
+            }
+            ResultFormat::Json if rows.is_empty() => Ok(()),
+            ResultFormat::Json => {
+                let lines =
+                    rows.iter().map(|row| row_to_json(columns, row)).collect::<io::Result<Vec<_>>>()?;
+                self.output.line(String::from_utf8_lossy(&lines.join(&b'\n')))
+            }
+            ResultFormat::Csv => {
+                let header: Row = columns.iter().map(|column| Some(column.name.clone())).collect();
+                let has_header = previous.iter().map(|old| &old.name).eq(header.iter().flatten());
+                let rows = (!has_header).then_some(&header).into_iter().chain(rows);
+                self.output.data(&rows.map(|row| csv_line(row)).collect::<String>())
+            }
+        }
+    }
+}
+
+/// Writes null as nothing, and an empty text as two quotes.
+fn csv_line(row: &[Option<String>]) -> String {
+    let cell = |cell: &Option<String>| match cell {
+        Some(text) if text.is_empty() || text.contains(['"', ',', '\r', '\n']) => {
+            format!("\"{}\"", text.replace('"', "\"\""))
+        }
+        other => other.clone().unwrap_or_default(),
+    };
+    row.iter().map(cell).collect::<Vec<_>>().join(",") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::testing::printed;
+
+    /// Prints two results with one row each, and an empty one.
+    fn results(format: ResultFormat) -> String {
+        let columns = [Column::new("#a".to_owned(), "VARCHAR"), Column::new("sum".to_owned(), "BIGINT")];
+        let rows =
+            [vec![Some("\u{1b}\t\",".to_owned()), Some("7".to_owned())], vec![Some(String::new()), None]];
+        printed(|output| {
+            let mut printer = Printer::new(output, format);
+            for row in rows {
+                printer.print(&columns, &mut std::iter::once(Ok(row)))?;
+            }
+            Ok(printer.print(&columns, &mut std::iter::empty())?)
+        })
+    }
+
+    #[test]
+    fn only_csv_keeps_control_characters() {
+        assert_eq!(results(ResultFormat::Csv), "#a,sum\n\"\u{1b}\t\"\",\",7\n\"\",\n");
+        assert_eq!(
+            results(ResultFormat::Json),
+            "{\"#a\":\"\\u001b\\t\\\",\",\"sum\":7}\n{\"#a\":\"\",\"sum\":null}\n"
+        );
+        assert_eq!(
+            results(ResultFormat::Table),
+            "#a          sum\n\\u{1b}\\t\",    7\n\n#a   sum\n    NULL\n"
+        );
+    }
+}

@@ -1,0 +1,127 @@
+//! Protobuf messages as rows: with the names of the `.proto` file, default values, and the names of enums.
+
+use super::{
+    datum::{Datum, Entries},
+    shape::Shape,
+};
+use jiff::Timestamp;
+use prost_reflect::{
+    DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
+};
+
+const TIMESTAMP: &str = "google.protobuf.Timestamp";
+/// The messages that stand for arbitrary JSON.
+const JSON_MESSAGES: [&str; 3] =
+    ["google.protobuf.Struct", "google.protobuf.Value", "google.protobuf.ListValue"];
+/// Nested messages whose fields are taken from the descriptors. The types of further ones are inferred from the values.
+const NESTED_MESSAGES_MAX: usize = 128;
+
+pub fn entries_of(message: &DynamicMessage) -> Entries {
+    let entry = |field: FieldDescriptor| {
+        let is_absent = field.supports_presence() && !message.has_field(&field);
+        let datum = if is_absent { Datum::Null } else { datum_of(&message.get_field(&field), &field.kind()) };
+        (field.name().to_owned(), datum)
+    };
+    let descriptor = message.descriptor();
+    descriptor.fields().map(entry).collect()
+}
+
+pub fn shape_of(message: &MessageDescriptor) -> Shape {
+    Shapes { parents: Vec::new(), nested: 0 }.of_message(message)
+}
+
+fn datum_of(value: &Value, kind: &Kind) -> Datum {
+    match value {
+        Value::Bool(value) => Datum::Bool(*value),
+        Value::I32(number) => Datum::Integer((*number).into()),
+        Value::I64(number) => Datum::Integer((*number).into()),
+        Value::U32(number) => Datum::Integer((*number).into()),
+        Value::U64(number) => Datum::Integer((*number).into()),
+        Value::F32(float) => Datum::of_f32(*float),
+        Value::F64(float) => Datum::Float(*float),
+        Value::String(text) => Datum::Text(text.clone()),
+        Value::Bytes(bytes) => Datum::of_bytes(bytes),
+        Value::EnumNumber(number) => {
+            let known = kind.as_enum().and_then(|values| values.get_value(*number));
+            Datum::Text(known.map_or_else(|| number.to_string(), |known| known.name().to_owned()))
+        }
+        Value::Message(message) => datum_of_message(message),
+        Value::List(values) => Datum::List(values.iter().map(|value| datum_of(value, kind)).collect()),
+        Value::Map(entries) => {
+            let kind = map_value_kind(kind);
+            Datum::Map(entries.iter().map(|(key, value)| (text_of(key), datum_of(value, &kind))).collect())
+        }
+    }
+}
+
+fn datum_of_message(message: &DynamicMessage) -> Datum {
+    let descriptor = message.descriptor();
+    if JSON_MESSAGES.contains(&descriptor.full_name()) {
+        let json = serde_json::to_string(message).ok();
+        return json.and_then(|json| Datum::of_json(&json)).unwrap_or(Datum::Null);
+    }
+    if descriptor.full_name() == TIMESTAMP {
+        let seconds = message.get_field_by_name("seconds").and_then(|seconds| seconds.as_i64());
+        let nanos = message.get_field_by_name("nanos").and_then(|nanos| nanos.as_i32());
+        return Datum::of_time(
+            seconds.zip(nanos).and_then(|(seconds, nanos)| Timestamp::new(seconds, nanos).ok()),
+        );
+    }
+    Datum::Object(entries_of(message))
+}
+
+fn text_of(key: &MapKey) -> String {
+    match key {
+        MapKey::Bool(value) => value.to_string(),
+        MapKey::I32(number) => number.to_string(),
+        MapKey::I64(number) => number.to_string(),
+        MapKey::U32(number) => number.to_string(),
+        MapKey::U64(number) => number.to_string(),
+        MapKey::String(text) => text.clone(),
+    }
+}
+
+fn map_value_kind(entry: &Kind) -> Kind {
+    entry.as_message().map_or(Kind::String, |entry| entry.map_entry_value_field().kind())
+}
+
+/// Walks through descriptors, which can be recursive.
+struct Shapes {
+    parents: Vec<MessageDescriptor>,
+    nested: usize,
+}
+
+impl Shapes {
+    fn of_message(&mut self, message: &MessageDescriptor) -> Shape {
+        self.parents.push(message.clone());
+        let shape =
+            Shape::object(message.fields().map(|field| (field.name().to_owned(), self.of_field(&field))));
+        self.parents.pop();
+        shape
+    }
+
+    fn of_field(&mut self, field: &FieldDescriptor) -> Shape {
+        if field.is_map() {
+            return Shape::Map(Box::new(self.of_kind(map_value_kind(&field.kind()))));
+        }
+        let shape = self.of_kind(field.kind());
+        if field.is_list() { Shape::List(Box::new(shape)) } else { shape }
+    }
+
+    fn of_kind(&mut self, kind: Kind) -> Shape {
+        match kind {
+            Kind::Bool => Shape::Bool,
+            Kind::Float | Kind::Double => Shape::Float,
+            Kind::String | Kind::Bytes | Kind::Enum(_) => Shape::Text,
+            Kind::Message(message) if message.full_name() == TIMESTAMP => Shape::Time,
+            Kind::Message(message) if JSON_MESSAGES.contains(&message.full_name()) => Shape::Json,
+            Kind::Message(message) if self.parents.contains(&message) => Shape::Unknown,
+            Kind::Message(message) => {
+                self.nested += 1;
+                if self.nested > NESTED_MESSAGES_MAX { Shape::Unknown } else { self.of_message(&message) }
+            }
+            // A `uint64` above 2^63 widens its column when it occurs.
+            _ => Shape::Integer,
+        }
+    }
+}

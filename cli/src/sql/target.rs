@@ -1,0 +1,125 @@
+//! The topic of `--into`. Each run is a new producer, so its retries store no record twice.
+
+use super::{
+    changes::{Changes, Known},
+    column::{Column, key_index, row_to_json},
+    duckdb::Rows,
+    grid::Grid,
+    reader::{Extent, Reader},
+};
+use crate::{client::Purpose, topic::options_of};
+use afdg_proto::pb::v1::{Producer, PublishRequest, Record};
+use afdg_types::topics::key_hash;
+use anyhow::Context;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use prost::Message;
+use std::collections::BTreeMap;
+
+/// Maximum size of the records that are sent together, unless one record is larger.
+const PENDING_BYTES_MAX: usize = 512 * 1024;
+/// Upper bounds of the size that a batch adds to each record, and once.
+const RECORD_OVERHEAD_BYTES: usize = 16;
+const BATCH_OVERHEAD_BYTES: usize = 61;
+/// Sequence numbers wrap around at this value.
+const SEQUENCES: u32 = 1 << 31;
+
+pub struct Target {
+    pub reader: Reader,
+    producer: u64,
+    /// The next sequence number, by partition.
+    sequences: BTreeMap<u32, u32>,
+    pending: BTreeMap<u32, Vec<Record>>,
+    pending_bytes: usize,
+}
+
+impl Target {
+    pub fn new(reader: Reader) -> Self {
+        let producer = rand::random::<u64>() >> 1;
+        Self { reader, producer, sequences: BTreeMap::new(), pending: BTreeMap::new(), pending_bytes: 0 }
+    }
+
+    /// Reads the topic's new records. Returns `true` if they differ from the known rows.
+    ///
+    /// This continues after the start, because a record of a killed predecessor can arrive late.
+    pub async fn read_into(&mut self, grid: &Grid, known: &mut Known) -> anyhow::Result<bool> {
+        let mut differs = false;
+        let mut note = |partition: u32, record: Record| {
+            // A copy, so that the key does not keep its whole response in memory.
+            let key = record.key.as_deref().map(Bytes::copy_from_slice);
+            differs |= key.is_some_and(|key| known.note((partition, key), record.value.as_deref()));
+            anyhow::Ok(())
+        };
+        self.reader.read(grid, Extent::All, &mut note).await?;
+        Ok(differs)
+    }
+
+    /// Publishes the tombstones first, so that a key that moves to another partition has its value last.
+    pub async fn publish_changes(
+        &mut self,
+        grid: &Grid,
+        columns: &[Column],
+        changes: Changes,
+    ) -> anyhow::Result<()> {
+        for (partition, key) in changes.deleted {
+            self.push(grid, partition, Some(key), None).await?;
+        }
+        self.flush(grid).await?;
+        for ((partition, key), row) in changes.set {
+            self.push(grid, partition, Some(key), Some(row_to_json(columns, &row)?.into())).await?;
+        }
+        self.flush(grid).await
+    }
+
+    /// Publishes all rows. Those without a key go to one partition, so that they keep their order.
+    pub async fn publish_rows(&mut self, grid: &Grid, columns: &[Column], rows: Rows) -> anyhow::Result<()> {
+        let index = key_index(columns);
+        for row in rows {
+            let row = row?;
+            let key = index.and_then(|index| row.get(index).cloned().flatten()).map(Bytes::from);
+            let partition = key.as_deref().map_or(0, key_hash) % self.reader.topic.partitions;
+            self.push(grid, partition, key, Some(row_to_json(columns, &row)?.into())).await?;
+        }
+        self.flush(grid).await
+    }
+
+    async fn push(
+        &mut self,
+        grid: &Grid,
+        partition: u32,
+        key: Option<Bytes>,
+        value: Option<Bytes>,
+    ) -> anyhow::Result<()> {
+        let record = Record { key, value, ..Record::default() };
+        let bytes = record.encoded_len() + RECORD_OVERHEAD_BYTES;
+        let batch_bytes_max = options_of(&self.reader.topic).batch_bytes_max as usize;
+        if self.pending_bytes + bytes
+            > PENDING_BYTES_MAX.min(batch_bytes_max.saturating_sub(BATCH_OVERHEAD_BYTES))
+        {
+            self.flush(grid).await?;
+        }
+        self.pending.entry(partition).or_default().push(record);
+        self.pending_bytes += bytes;
+        Ok(())
+    }
+
+    async fn flush(&mut self, grid: &Grid) -> anyhow::Result<()> {
+        self.pending_bytes = 0;
+        let (topic, mut sends) = (&self.reader.topic.name, Vec::new());
+        for (partition, records) in std::mem::take(&mut self.pending) {
+            let sequence = self.sequences.entry(partition).or_default();
+            let producer = Some(Producer { id: self.producer, epoch: 0, sequence: *sequence });
+            *sequence = (*sequence + records.len() as u32) % SEQUENCES;
+            sends.push(send(
+                grid,
+                PublishRequest { topic: topic.clone(), partition: Some(partition), records, producer },
+            ));
+        }
+        try_join_all(sends).await.map(drop).with_context(|| format!("can't publish to {topic}"))
+    }
+}
+
+async fn send(grid: &Grid, request: PublishRequest) -> anyhow::Result<()> {
+    grid.ask(Purpose::Change, &request, async |request| grid.client.topics().publish(request).await).await?;
+    Ok(())
+}
