@@ -11,6 +11,9 @@ use super::{
 use crate::failure::{Usage, usage};
 use afdg_types::Reason;
 
+/// The last one is for a name that no topic can have.
+const NO_SUCH_TABLE: [Reason; 3] = [Reason::UnknownType, Reason::UnknownTopic, Reason::RequestMalformed];
+
 /// Checks that a table exists, before any is read. Returns the reader of a topic.
 pub async fn open(grid: &Grid, table: &TableName) -> anyhow::Result<Option<Reader>> {
     let opened = match table.schema {
@@ -20,7 +23,7 @@ pub async fn open(grid: &Grid, table: &TableName) -> anyhow::Result<Option<Reade
         Schema::System => return usage(unknown(grid, table, &table.name).await),
     };
     match opened {
-        Err(error) if has_reason(&error, Reason::UnknownType) || has_reason(&error, Reason::UnknownTopic) => {
+        Err(error) if NO_SUCH_TABLE.into_iter().any(|reason| has_reason(&error, reason)) => {
             usage(unknown(grid, table, &table.name).await)
         }
         other => other,
