@@ -34,6 +34,8 @@ fn to_json(node: Node) -> Value {
         Kind::Wide(wide) => wide
             .signed()
             .ok()
+            // A feature of serde_json allows larger numbers. Indexes must be equal with and without it.
+            .filter(|number| (i128::from(i64::MIN)..=i128::from(u64::MAX)).contains(number))
             .and_then(Number::from_i128)
             .map_or_else(|| wide.to_string().into(), Value::Number),
         // By its shortest digits: a cast would turn 0.1 into 0.10000000149011612.

@@ -52,12 +52,12 @@ class Terminal:
         for name in ["proto", "examples"]:
             (folder / name).symlink_to(ROOT / name)
 
-    def start_grid(self) -> None:
+    def start_grid(self, *arguments: str) -> None:
         """Starts `afdg dev`. The fixture `scratch` ends it, and pytest captures its log."""
         assert not self._addresses, "a grid runs already"
         ready = self.folder / "ready.json"
         options = [f"{option}=127.0.0.1:0" for option, _, _ in PORTS]
-        command = [self._afdg, "dev", *options, "--ready-file", ready]
+        command = [self._afdg, "dev", *arguments, *options, "--ready-file", ready]
         grid = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=self._env)
 
         def is_ready() -> bool:

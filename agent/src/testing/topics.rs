@@ -138,10 +138,14 @@ impl Topics {
         }
     }
 
-    /// Records that an id was seen. Returns `false` if it is a repeat.
+    /// Records that an id was seen. Returns `false` if it is a repeat, which does not extend the id's time.
     fn admit(&mut self, id: MessageId, now_ms: u64) -> bool {
-        let before_ms = self.seen_ms.insert(id, now_ms);
-        before_ms.is_none_or(|before_ms| now_ms.saturating_sub(before_ms) >= LASTING_ID_KEPT_MS)
+        let is_new =
+            self.seen_ms.get(&id).is_none_or(|seen_ms| now_ms.saturating_sub(*seen_ms) >= LASTING_ID_KEPT_MS);
+        if is_new {
+            self.seen_ms.insert(id, now_ms);
+        }
+        is_new
     }
 }
 

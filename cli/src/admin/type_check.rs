@@ -86,7 +86,9 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
 /// Returns the grid's topics and indexes, or `None` if its servers are too old to list them.
 async fn existing(client: &Client) -> anyhow::Result<Option<Existing>> {
     let indexes = client.indexes().list_indexes(ListIndexesRequest::default()).await;
-    if indexes.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
+    // An earlier extension takes an unknown service for an agent type, or demands the right to administer.
+    let of_earlier = [Code::Unimplemented, Code::NotFound, Code::PermissionDenied];
+    if indexes.as_ref().is_err_and(|status| of_earlier.contains(&status.code())) {
         return Ok(None);
     }
     let indexes = response_of_read(indexes, client, "list the indexes")?.indexes;

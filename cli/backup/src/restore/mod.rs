@@ -122,7 +122,13 @@ async fn begin(
         topics: manifest.snapshot.topics.clone(),
         definitions: manifest.snapshot.definitions.clone(),
     };
-    grid.ask(request, |request| async { grid.backups().begin_restore(request).await }).await
+    let begun = grid.ask(request, |request| async { grid.backups().begin_restore(request).await }).await?;
+    // The nodes would declare the subscriptions anew, and deliver all records a second time.
+    if !begun.knows_definitions && !manifest.snapshot.definitions.is_empty() {
+        let text = "the extension is too old to restore subscriptions and indexes; update all extensions";
+        return Err(Error::Invalid(text.to_owned()));
+    }
+    Ok(begun)
 }
 
 async fn verify_region(repository: &Repository, manifest: &Manifest, parts: &[Part]) -> Result<(), Error> {

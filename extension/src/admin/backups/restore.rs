@@ -53,6 +53,7 @@ pub(super) async fn begin(
         return Ok(BeginRestoreResponse {
             regions: routed_owners(&routes),
             is_finished: is_finished || !dry_run,
+            knows_definitions: true,
         });
     }
     let begun = checked.iter().find_map(|(_, state)| state.age_ms);
@@ -62,7 +63,11 @@ pub(super) async fn begin(
     let definitions = CatalogRestore::new(router, catalog, &request, until);
     definitions.before_closing(begun.is_some()).await?;
     if dry_run {
-        return Ok(BeginRestoreResponse { regions: routed_owners(&routes), is_finished: false });
+        return Ok(BeginRestoreResponse {
+            regions: routed_owners(&routes),
+            is_finished: false,
+            knows_definitions: true,
+        });
     }
     let (action, first) = (Action::RestoreBackup.into(), backup.clone());
     let (actor, reason) = (request.actor.clone(), request.reason.clone());
@@ -76,7 +81,7 @@ pub(super) async fn begin(
     covered.check(&SlotSet::all())?;
     definitions.after_closing().await?;
     await_status(catalog, true, until).await;
-    Ok(BeginRestoreResponse { regions: owners(&covered), is_finished: false })
+    Ok(BeginRestoreResponse { regions: owners(&covered), is_finished: false, knows_definitions: true })
 }
 
 pub(super) async fn put(
