@@ -64,11 +64,20 @@ impl SubscriptionsService {
     }
 }
 
-/// Fails if a partition has lost its first records.
+/// Fails if a partition has lost its first records, or may have lost its last ones.
 fn check_complete(existing: &Existing, partitions: &[PartitionData]) -> Result<(), GridError> {
     // An interrupted rebuild can only be left by repeating it. Its partitions then stop, and an operator can seek.
     if existing.subscription.mode == SubscriptionMode::Rebuilding {
         return Ok(());
+    }
+    // The caller asks the operator about the skipped offsets that `DescribeTopic` counts. These are not among them yet.
+    let ends_in_gap = |data: &PartitionData| data.skipped.count(data.end_offset..u64::MAX) > 0;
+    if let Some(index) = partitions.iter().position(ends_in_gap) {
+        return Err(invalid(format!(
+            "partition {index} of {} may have lost its last records in a recovery or restore; to rebuild without \
+             them, publish a record to that partition, then add `--accept-lost-records`",
+            existing.topic.name
+        )));
     }
     match partitions.iter().enumerate().find(|(_, data)| data.first_offset > 0) {
         None => Ok(()),
@@ -84,6 +93,17 @@ fn check_complete(existing: &Existing, partitions: &[PartitionData]) -> Result<(
 mod tests {
     use super::*;
     use crate::subscriptions::report::tests::subscribed;
+
+    #[test]
+    fn skipped_offsets_prevent_a_rebuild_until_the_caller_can_see_them() {
+        let check = |end_offset| {
+            let skipped = afdg_types::SkippedOffsets(vec![1..2, 5..100]);
+            let data = PartitionData { end_offset, skipped, ..PartitionData::default() };
+            check_complete(&subscribed(SubscriptionMode::Running), &[data])
+        };
+        assert!(check(5).unwrap_err().message.starts_with("partition 0 of orders may have lost"));
+        assert_eq!(check(101), Ok(()));
+    }
 
     #[test]
     fn deleted_records_prevent_a_rebuild_but_not_the_repeat_of_an_interrupted_one() {

@@ -76,6 +76,8 @@ pub(super) struct Status {
     pub offset: u64,
     /// The offset at which the next leader's reader would begin.
     pub saved_offset: u64,
+    /// The reader has neither a position nor a start, and has read nothing. It begins with the oldest record of that time.
+    pub follows_first_offset: bool,
     /// The subscription is paused, and no record from `offset` on was accepted.
     pub is_halted: bool,
     /// Why the offset does not advance.

@@ -23,6 +23,8 @@ pub(super) struct Loaded {
     records: Option<Records>,
     /// The offset from which the next batches are loaded.
     end: u64,
+    /// Decoding ends before the first record that no method takes.
+    pub must_hold: bool,
 }
 
 /// A record with the slot of its agent. Shares no memory with its batch.
@@ -38,11 +40,13 @@ pub(super) struct Decoded {
     pub skipped: u64,
     /// All wanted records below this offset were examined.
     pub next: u64,
+    /// The record at `next` would have been skipped.
+    pub is_held: bool,
 }
 
 impl Loaded {
     pub fn new(batches: Bytes, end: u64) -> Self {
-        Self { batches: Batches(batches), records: None, end }
+        Self { batches: Batches(batches), records: None, end, must_hold: false }
     }
 
     /// Routes the records that the cursor wants next. Also returns the records from [`Decoded::next`] on, if a limit has left
@@ -54,7 +58,7 @@ impl Loaded {
         cursor: &Cursor,
         route: impl Fn(Record) -> Option<Routed>,
     ) -> Result<(Decoded, Option<Self>), BatchError> {
-        let mut decoded = Decoded { records: Vec::new(), skipped: 0, next: cursor.offset() };
+        let mut decoded = Decoded { records: Vec::new(), skipped: 0, next: cursor.offset(), is_held: false };
         let (mut examined, mut examined_bytes, mut bytes) = (0, 0, 0);
         while let Some(record) = self.next_record() {
             let record = match record {
@@ -68,12 +72,16 @@ impl Loaded {
             if !cursor.wants(record.offset) {
                 continue;
             }
-            decoded.next = record.offset + 1;
+            let offset = record.offset;
+            decoded.next = offset + 1;
             (examined, examined_bytes) = (examined + 1, examined_bytes + record.bytes());
             match route(record) {
                 Some(routed) => {
                     bytes += routed.record.encoded_len();
                     decoded.records.push(routed);
+                }
+                None if self.must_hold => {
+                    return Ok((Decoded { next: offset, is_held: true, ..decoded }, None));
                 }
                 None => decoded.skipped += 1,
             }
@@ -104,7 +112,14 @@ impl Loaded {
 }
 
 /// Returns the message that a record becomes, or `None` if it is skipped.
-pub(super) fn route(reader: ReaderId, subscriber: &Subscriber, record: Record) -> Option<Routed> {
+///
+/// The registered `subscriber` decides, so that all nodes agree. This node's `own` one gets only what that skips.
+pub(super) fn route(
+    reader: ReaderId,
+    subscriber: &Subscriber,
+    own: Option<&Subscriber>,
+    record: Record,
+) -> Option<Routed> {
     let Record { offset, time_ms, key, value, headers } = record;
     let headers = headers.into_iter().map(|header| Header {
         name: String::from_utf8_lossy(&header.name).into_owned(),
@@ -119,7 +134,11 @@ pub(super) fn route(reader: ReaderId, subscriber: &Subscriber, record: Record) -
         value,
         headers: headers.collect(),
     };
-    let (agent, method, request, identity) = match subscriber.route(&record) {
+    let route = match (subscriber.route(&record), own) {
+        (Route::Skip, Some(own)) => own.route(&record),
+        (route, _) => route,
+    };
+    let (agent, method, request, identity) = match route {
         Route::Skip => return None,
         Route::Deliver { agent, method, request, identity } if request.len() <= MESSAGE_BYTES_MAX => {
             (agent, method, request.to_vec(), identity)
@@ -187,6 +206,17 @@ mod tests {
     }
 
     #[test]
+    fn a_held_record_ends_the_delivery_and_is_not_passed() {
+        let decode = |offset| {
+            let holding = Loaded { must_hold: true, ..loaded(&[batch(0..4, 1)], 4) };
+            let take_others = |record: Record| take(record).filter(|routed| routed.record.offset != 2);
+            let (decoded, _) = holding.decode(&Cursor::at(offset), take_others).unwrap();
+            (offsets(&decoded), decoded.next, decoded.is_held)
+        };
+        assert_eq!([0, 2, 3].map(decode), [(vec![0, 1], 2, true), (vec![], 2, true), (vec![3], 4, false)]);
+    }
+
+    #[test]
     fn a_retry_has_only_the_open_records() {
         let mut cursor = Cursor::at(0);
         cursor.begin_attempt([1, 3].into_iter(), 6);
@@ -210,7 +240,7 @@ mod tests {
             let id = afdg_records::Header { name: "id".into(), value: Some("7".into()) };
             let (key, value) = (Some("k".into()), Some(value));
             let record = Record { offset, time_ms: 9, key, value, headers: vec![id] };
-            route(ReaderId { generation, ..ReaderId::example(4) }, subscriber, record).unwrap().record
+            route(ReaderId { generation, ..ReaderId::example(4) }, subscriber, None, record).unwrap().record
         };
         let first = routed(2, 0, paid("ann"));
         assert_eq!(

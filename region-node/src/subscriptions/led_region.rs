@@ -125,7 +125,11 @@ impl LedRegion {
                 Some(state) => Arc::clone(state),
                 None => {
                     let offset = positions::first_offset(rows, id, subscription).map_err(storage)?;
-                    self.registration.active().new_state(&subscription.agent_type, &topic.name, offset)
+                    let fixed = positions::fixed_offset(rows, id, subscription).map_err(storage)?;
+                    let state =
+                        self.registration.active().new_state(&subscription.agent_type, &topic.name, offset);
+                    state.update(|status| status.follows_first_offset = fixed.is_none());
+                    state
                 }
             };
             readers.insert(id, state);

@@ -10,6 +10,7 @@
 //! | `reader` | the loop of one reader |
 //! | `cursor` | which records a reader still has to deliver |
 //! | `decoding` | turns loaded batches into routed records |
+//! | `rollout` | holds records that only a newer program may take |
 //! | `delivery` | offers routed records to their regions |
 //! | `positions` | stores how far the readers have come |
 //! | `active` | the state and the limits that the node's readers share |
@@ -26,6 +27,7 @@ mod positions;
 mod progress;
 mod reader;
 mod record_turn;
+mod rollout;
 
 pub use active::ActiveReaders;
 pub use led_region::attend;

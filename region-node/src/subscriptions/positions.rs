@@ -24,10 +24,19 @@ pub(super) fn first_offset(
     reader: ReaderId,
     subscription: &Subscription,
 ) -> Result<u64, RowsError> {
-    match stored_offset(rows, reader)?.or(subscription.start.get(&reader.partition.index).copied()) {
+    match fixed_offset(rows, reader, subscription)? {
         Some(offset) => Ok(offset),
         None => Ok(partitions::head(rows, reader.partition)?.unwrap_or_default().first_offset),
     }
+}
+
+/// Returns the stored position or the start. Without them, a reader begins with the oldest record.
+pub(super) fn fixed_offset(
+    rows: &dyn Rows,
+    reader: ReaderId,
+    subscription: &Subscription,
+) -> Result<Option<u64>, RowsError> {
+    Ok(stored_offset(rows, reader)?.or(subscription.start.get(&reader.partition.index).copied()))
 }
 
 /// Returns `true` if the stored position is of a later generation. A rebuilt catalog may have lost that generation.

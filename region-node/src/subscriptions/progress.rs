@@ -63,7 +63,7 @@ fn readers(
             subscription: id.subscription.0,
             generation: id.generation,
             partition: id.partition.index,
-            offset: status.offset,
+            offset: if status.follows_first_offset { head.first_offset } else { status.offset },
             first_offset: head.first_offset,
             // A reader that has read lost records is at the end, not beyond it.
             end_offset: head.end_offset.max(status.offset.min(head.next_offset())),

@@ -7,7 +7,7 @@ use super::{
     decoding::{self, Decoded, Loaded},
     delivery::{self, Answer},
     led_region::LedRegion,
-    positions,
+    positions, rollout,
 };
 use crate::{inspect::storage, partitions};
 use afdg_declarations::Subscriber;
@@ -127,7 +127,11 @@ impl<'a> Reader<'a> {
             return Ok(Wait::Nothing);
         }
 
-        let (Decoded { records, skipped, next }, rest) = self.decode(subscriber, kept).await?;
+        let (Decoded { records, skipped, next, is_held }, rest) = self.decode(subscriber, kept).await?;
+        self.state.update(|status| status.follows_first_offset = false);
+        if is_held && records.is_empty() {
+            return Err(rollout::held(&subscribed.agent_type, next).into());
+        }
         let is_retry = self.cursor.has_open_records();
         subscribed.skipped.inc_by(skipped);
         self.cursor.begin_attempt(records.iter().map(|routed| routed.record.offset), next);
@@ -165,7 +169,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns `false` at the end of the partition. Fails if the reader must not continue at its offset.
-    fn has_records(&self) -> Result<bool, Problem> {
+    fn has_records(&mut self) -> Result<bool, Problem> {
         let rows = self.region.handle.replica.rows().as_ref();
         if positions::is_outdated(rows, self.id).map_err(storage)? {
             // Not stopped at once, because this node's routes may only be late.
@@ -174,6 +178,11 @@ impl<'a> Reader<'a> {
             return Err(GridError::new(Reason::NotReady, text).into());
         }
         let head = head(rows, self.id.partition).map_err(storage)?.ok_or_else(topic_deleted)?;
+        if self.state.status().follows_first_offset {
+            let offset = head.first_offset;
+            self.cursor = Cursor::at(offset);
+            self.state.update(|status| (status.offset, status.saved_offset) = (offset, offset));
+        }
         has_records_from(head, self.cursor.offset())
     }
 
@@ -185,20 +194,26 @@ impl<'a> Reader<'a> {
     ) -> Result<(Decoded, Option<Kept>), Problem> {
         let LedRegion { here, handle, registration, .. } = self.region;
         let (id, cursor, offset) = (self.id, self.cursor.clone(), self.cursor.offset());
-        let (loaded, may_keep) = match kept {
+        let (mut loaded, may_keep) = match kept {
             Some(Kept(loaded, permit)) => (loaded, Some(permit)),
             None => {
                 let (batches, end) = partitions::load(here, handle, id.partition, offset, LOAD_BYTES).await?;
                 (Loaded::new(batches, end), None)
             }
         };
+        // Checked after loading, so that the routes are not much older than the records.
+        let (agent_type, topic) = (&self.state.subscribed.agent_type, &self.state.subscribed.topic);
+        loaded.must_hold =
+            rollout::is_behind(&here.router.routes(), here.node, &here.hosted.versions, agent_type);
+        let own = here.hosted.declared.subscriber(agent_type, topic).cloned();
         let keeping = Arc::clone(&registration.active().keeping);
         // The thread holds the permit, because it continues if the reader ends.
         let permit = Arc::clone(&registration.active().decoding).acquire_owned().await;
         let decode = move || {
             let _permit = permit;
             let keep = |rest| Some(Kept(rest, may_keep.or_else(|| keeping.try_acquire_owned().ok())?));
-            let decoded = loaded.decode(&cursor, |record| decoding::route(id, &subscriber, record));
+            let decoded =
+                loaded.decode(&cursor, |record| decoding::route(id, &subscriber, own.as_ref(), record));
             decoded.map(|(decoded, rest)| (decoded, rest.and_then(keep))).map_err(|error| error.to_string())
         };
         let decoded = blocking(&here.world.threads, decode).await;

@@ -111,6 +111,19 @@ async fn deleted_records_stop_their_partition_until_a_seek(api: &Api) -> Result<
     api.until_delivered("outside").await?;
     api.until_state("outside", "running").await?;
     assert_eq!((api.numbers("cy").await?, api.numbers("di").await?), (vec![1, 3], vec![4]));
+
+    // The beginning is that of the resume, not of the seek.
+    api.set_paused("outside", true).await?;
+    assert_eq!(api.seek("outside", Some(0), To::Beginning(true)).await?, [(0, 3, 2)]);
+    api.update_topic("outside", retain(1)).await?;
+    until("retention has deleted the third record", async || {
+        Ok(api.subscription(TALLY, "outside").await?.partitions[0].first_offset == 3)
+    })
+    .await?;
+    api.update_topic("outside", retain(HOUR_MS as u64)).await?;
+    api.set_paused("outside", false).await?;
+    api.publish("outside", 0, vec![entry("cy", 5)]).await?;
+    until("the partition continues", async || Ok(api.numbers("cy").await? == [1, 3, 5])).await?;
     Ok(())
 }
 

@@ -19,9 +19,9 @@ use crate::{
     output::Output,
 };
 use afdg_proto::pb::admin::{
-    BulkCommand, DeadLetter, DeadLetterFilter, DeleteAgentsRequest, ListSubscriptionsRequest,
-    RebuildSubscriptionsRequest, RebuildSubscriptionsResponse, SettleDeadLettersRequest, Subscription,
-    settle_dead_letters_request::Action,
+    BulkCommand, DeadLetter, DeadLetterFilter, DeleteAgentsRequest, DescribeTopicRequest,
+    ListSubscriptionsRequest, PartitionState, RebuildSubscriptionsRequest, RebuildSubscriptionsResponse,
+    SettleDeadLettersRequest, Subscription, settle_dead_letters_request::Action,
 };
 use anyhow::{Context, bail, ensure};
 use clap::Args;
@@ -31,8 +31,6 @@ use tokio::time::Instant;
 
 /// Pending records that last this long are probably failing, or are new ones.
 const PENDING_TIME_USUAL: Duration = Duration::from_secs(3);
-/// Interval at which the deletion checks that no other command has taken over the rebuild.
-const GENERATION_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 pub struct RebuildArgs {
@@ -42,6 +40,9 @@ pub struct RebuildArgs {
     /// Don't ask for confirmation
     #[arg(long)]
     yes: bool,
+    /// Rebuild although a recovery or restore has lost records
+    #[arg(long)]
+    accept_lost_records: bool,
     #[command(flatten)]
     wait: NoWaitArgs,
     #[command(flatten)]
@@ -63,12 +64,21 @@ struct Rebuild {
 }
 
 pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
-    let RebuildArgs { agent_type, yes, wait, change, endpoint, output: OutputArgs { output: format } } = args;
+    let RebuildArgs {
+        agent_type,
+        yes,
+        accept_lost_records,
+        wait,
+        change,
+        endpoint,
+        output: OutputArgs { output: format },
+    } = args;
     let (dry_run, (actor, reason)) = (change.dry_run, change.checked()?);
     let client = Client::connect(&endpoint).await?;
     let mut rebuild = Rebuild { client, agent_type, actor, reason, timeout: wait.timeout, generation: 0 };
     let mut plan = rebuild.request(true).await?;
     tell_prose(warning(&rebuild.agent_type, &plan));
+    rebuild.check_losses(&plan.topics, accept_lost_records).await?;
     let (mut dropped, mut deleted) = (0, 0);
     if dry_run {
         tell("nothing was changed, because of --dry-run");
@@ -105,13 +115,61 @@ fn warning(agent_type: &str, plan: &RebuildSubscriptionsResponse) -> String {
         "A rebuild deletes ALL data of {agent_type}, also data that no record has written, with the agents' schedules \
          and timers, and the dead letters of their records. Then it delivers up to {} of {} again.\n\
          The handlers repeat their sends, calls, publications and actions. Until the rebuild is complete, callers see \
-         missing or old data.",
+         missing or old data.\n\
+         The rebuild does not wait for sends between agents of the type. One that is still under way or retried can \
+         take effect twice. If the handlers make such sends, pause the subscriptions first, and let the sends end.",
         counted(plan.records, "record"),
         plan.topics.join(", ")
     )
 }
 
+/// Describes the partitions that have offsets without records. Fails if the state of one is unknown.
+fn losses(topic: &str, partitions: &[PartitionState]) -> anyhow::Result<Vec<String>> {
+    let mut lines = Vec::new();
+    for PartitionState { partition, end_offset, skipped_offsets, problem, .. } in partitions {
+        ensure!(problem.is_empty(), "can't read partition {partition} of {topic}: {problem}");
+        if *skipped_offsets > 0 {
+            let offsets = counted(*skipped_offsets, "offset");
+            lines.push(format!(
+                "Partition {partition} of {topic} may have lost records: a recovery or restore has skipped {offsets} \
+                 below {end_offset}."
+            ));
+        }
+    }
+    Ok(lines)
+}
+
+/// Fails if another command with the same generation has finished the rebuild. A deletion would then destroy new data.
+fn check_rebuilding(subscriptions: &[Subscription]) -> anyhow::Result<()> {
+    for Subscription { topic, state, .. } in subscriptions {
+        ensure!(
+            state == "rebuilding",
+            "the subscription to {topic} is {state}, and no longer rebuilding; see 'afdg audit list'"
+        );
+    }
+    Ok(())
+}
+
 impl Rebuild {
+    /// Names the partitions that may have lost records. Fails if there are any, unless that `is_accepted`.
+    async fn check_losses(&self, topics: &[String], is_accepted: bool) -> anyhow::Result<()> {
+        let mut lines = Vec::new();
+        for topic in topics {
+            let request = DescribeTopicRequest { name: topic.clone() };
+            let found = self.client.topics_admin().describe_topic(request).await;
+            let found = response_of_new_service(found, Purpose::Read, &self.client, "look up the topic")?;
+            lines.extend(losses(topic, &found.partitions)?);
+        }
+        if lines.is_empty() {
+            return Ok(());
+        }
+        tell_prose(lines.join("\n"));
+        if is_accepted {
+            return Ok(());
+        }
+        usage("the rebuilt data would lack the lost records; to rebuild anyway, add --accept-lost-records")
+    }
+
     /// Begins the rebuild, or finishes it if it has begun.
     async fn request(&self, dry_run: bool) -> anyhow::Result<RebuildSubscriptionsResponse> {
         let request = RebuildSubscriptionsRequest {
@@ -180,6 +238,7 @@ impl Rebuild {
             Ok(true)
         });
         listed.await?.check()?;
+        check_rebuilding(&self.subscriptions().await?)?;
         let request = SettleDeadLettersRequest {
             names,
             action: Action::Drop.into(),
@@ -196,13 +255,9 @@ impl Rebuild {
         let mut selection = Selection::of_type(&self.client, &self.agent_type).await?;
         let total = selection.count(&self.client).await?;
         let (command, mut waiting) = (bulk_command(total), Waiting::begin(self.timeout));
-        let (mut deleted, mut checked_at) = (0, None::<Instant>);
+        let mut deleted = 0;
         while let Some(agents) = selection.next_batch(&self.client).await? {
-            // Once another command has finished the rebuild, a deletion would destroy new data.
-            if checked_at.is_none_or(|at| at.elapsed() >= GENERATION_CHECK_EVERY) {
-                self.subscriptions().await?;
-                checked_at = Some(Instant::now());
-            }
+            check_rebuilding(&self.subscriptions().await?)?;
             deleted += self.delete_batch(agents, command).await?;
             waiting.show(&format!("deleted {} of {}", grouped(deleted), counted(total as u64, "agent")));
         }
@@ -310,6 +365,24 @@ fn has_reached(subscriptions: &[Subscription], ends: &Ends) -> bool {
 mod tests {
     use super::*;
     use afdg_proto::pb::admin::{RecordPosition, SubscribedPartition};
+
+    #[test]
+    fn partitions_with_skipped_offsets_are_named_and_unknown_ones_fail() {
+        let whole = PartitionState::default();
+        let lossy = PartitionState { partition: 1, end_offset: 9, skipped_offsets: 4, ..Default::default() };
+        let lines = losses("orders", &[whole, lossy]).unwrap();
+        let [line] = lines.as_slice() else { panic!("{lines:?}") };
+        assert!(line.starts_with("Partition 1 of orders") && line.ends_with("4 offsets below 9."), "{line}");
+        let silent = PartitionState { problem: "no leader".to_owned(), ..Default::default() };
+        assert!(losses("orders", &[silent]).is_err());
+    }
+
+    #[test]
+    fn nothing_is_deleted_once_another_command_has_finished_the_rebuild() {
+        let with = |state: &str| Subscription { state: state.to_owned(), ..Default::default() };
+        assert!(check_rebuilding(&[with("rebuilding")]).is_ok());
+        assert!(check_rebuilding(&[with("rebuilding"), with("running")]).is_err());
+    }
 
     #[test]
     fn only_dead_letters_that_the_rebuild_repeats_are_dropped() {
