@@ -15,6 +15,7 @@ KAFKA = "extension/src/kafka/limits.rs"
 OPEN_FILES = "crates/runtime/src/open_files/mod.rs"
 READS = "extension/src/topics/read.rs"
 SNAPSHOTS = "region-node/src/snapshots/mod.rs"
+SUBSCRIPTIONS = "crates/types/src/subscriptions.rs"
 TOPICS = "crates/types/src/topics.rs"
 
 
@@ -151,6 +152,41 @@ SECTIONS = [
             BATCHES_KEPT="Latest batches of a producer whose repeats get their original offset.",
         ),
         "One turn can publish {TURN_CALLS_MAX} events and {TURN_EFFECT_BYTES_MAX}, together with its sends.",
+    ),
+    Section(
+        "Subscriptions",
+        of(
+            SUBSCRIPTIONS,
+            "SUBSCRIPTIONS_MAX DELIVERY_RECORDS_MAX DELIVERY_BYTES_TARGET",
+            SUBSCRIPTION_SENDS_MAX="+Partitions with further records for the region wait.",
+        )
+        + of(
+            "region-node/src/subscriptions/active.rs",
+            DELIVERIES_MAX="Deliveries in progress on one node. Each holds about 1 MiB.",
+            SUBSCRIPTION_DELIVERIES_MAX="Deliveries of one subscription in progress on one node.",
+        ),
+        "The limits of [sends](#sends) and of the [agent type](#limits-of-an-agent-type) apply to delivered "
+        "records. A record whose request exceeds {MESSAGE_BYTES_MAX} is undecodable.",
+    ),
+    Section(
+        "Searches and indexes",
+        of(
+            "crates/conditions/src/condition.rs",
+            "CONDITIONS_MAX",
+            CONDITION_BYTES_MAX="Longest condition.",
+        )
+        + of("extension/src/grpc/find.rs", FINDS_MAX="Requests of `Find` that one extension serves at once.")
+        + of(
+            "crates/types/src/indexes.rs",
+            "INDEXES_MAX TYPE_INDEXES_MAX",
+            INDEXED_BYTES_MAX="+Searches still compare whole texts.",
+        )
+        + of(CATALOG, "INDEX_PATH_BYTES_MAX")
+        + of(
+            "region-node/machine/src/table/indexes.rs",
+            RANGE_ENTRIES_MAX="Agents of one region in a range of several values. A search for a larger "
+            "range scans the region.",
+        ),
     ),
     Section(
         "Consumer groups",
