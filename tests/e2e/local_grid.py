@@ -161,9 +161,9 @@ def toml(value):
     return json.dumps(value)
 
 
-def wait_until(what, condition, seconds=SECONDS_MAX):
+def wait_until(what, condition, seconds=SECONDS_MAX, pause_seconds=0.5):
     give_up = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > give_up:
             raise TimeoutError(f"not within {seconds} s: {what}")
-        time.sleep(0.5)
+        time.sleep(pause_seconds)

@@ -11,6 +11,7 @@ import pytest
 import tools
 from connect_cases import CONFIGS
 from local_grid import wait_until
+from processes import is_alive
 
 START_SECONDS_MAX = 600
 # The line that follows a suggested command, and how often.
@@ -64,10 +65,3 @@ def test_a_case_runs_on_loopback_until_ctrl_c(afdg, tmp_path_factory, case):
     assert exit_code == 0
     wait_until("all servers have ended", lambda: not any(map(is_alive, servers.values())))
     assert not os.path.exists(folder)
-
-
-def is_alive(process):
-    try:
-        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return False

@@ -26,10 +26,10 @@ IMBALANCE_MAX = 1.25
 
 
 class ShiftGrid(LocalGrid):
-    """The cluster has no `bootstrap.regions`."""
+    """By default, the cluster has no `bootstrap.regions`."""
 
-    def __init__(self, afdg: Path, servers: list[str]) -> None:
-        super().__init__(afdg, tls=False, servers=servers, regions=None, kafka=True)
+    def __init__(self, afdg: Path, servers: list[str], regions: int | None = None) -> None:
+        super().__init__(afdg, tls=False, servers=servers, regions=regions, kafka=True)
 
     def fill(self, agents: int) -> None:
         """Creates the topic, and the accounts with the keys from 0."""

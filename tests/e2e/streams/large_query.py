@@ -1,0 +1,45 @@
+"""SQL reads a million agents. The targets are 30 s on two cores, and 1 GiB for `afdg sql` and DuckDB."""
+
+import contextlib
+import re
+import time
+from pathlib import Path
+
+import psutil
+from shifts.grid import ACCOUNT, CENTS, CHANGE_SECONDS_MAX
+
+from streams.grid import RetailGrid, json_lines
+
+QUERY = f"""select count(*) as agents, count(distinct key) as keys, max(key::bigint) as last,
+    sum(balance[-1])::bigint as cents from agents."{ACCOUNT}\""""
+MEMORY_MIB_MAX = 1_024
+SAMPLE_SECONDS = 0.05
+
+
+def check(grid: RetailGrid, full: bool) -> str:
+    agents = 1_000_000 if full else 10_000
+    grid.fill(agents)
+    result, began, peak_kib = grid.folder / "result.jsonl", time.monotonic(), 0
+    with result.open("w") as file:
+        process = grid.spawn("sql", "sql", QUERY, "-ojson", stdout=file)
+    command = psutil.Process(process.pid)
+    while process.poll() is None:
+        assert time.monotonic() - began < CHANGE_SECONDS_MAX, "the query does not end"
+        peak_kib = max(peak_kib, sum(map(peak_kib_of, [command, *command.children(recursive=True)])))
+        time.sleep(SAMPLE_SECONDS)
+    seconds = time.monotonic() - began
+    grid.finish("sql")
+    expected = {"agents": agents, "keys": agents, "last": agents - 1, "cents": agents * CENTS}
+    assert json_lines(result.read_text()) == [expected], result.read_text()
+    summary = f"{agents:,} agents in {seconds:.1f} s, with at most {peak_kib // 1_024} MiB"
+    assert peak_kib <= MEMORY_MIB_MAX * 1_024, summary
+    return summary
+
+
+def peak_kib_of(process: psutil.Process) -> int:
+    """Returns the largest resident size since the start, or 0 if the process has ended."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return sum(
+            map(int, re.findall(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{process.pid}/status").read_text()))
+        )
+    return 0
