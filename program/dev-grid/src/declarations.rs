@@ -103,14 +103,16 @@ async fn check_existence(channel: &Channel, declared: &[(String, Declarations)])
     let indexes = client.list_indexes(limited(ListIndexesRequest::default())).await?.into_inner().indexes;
 
     let exists = |name: &str| topics.iter().any(|topic| topic.name == name);
+    let mut without_topic = Vec::new();
     for (agent_type, declarations) in declared {
         if let Some(topic) = declarations.topics.iter().find(|topic| !exists(&topic.name)) {
             return Err(Waiting::For(format!("the topic {}", topic.name)));
         }
-        // The region nodes warn of a subscribed topic that nobody has created or declared.
-        for topic in
-            declarations.subscribers.iter().map(|subscriber| subscriber.topic()).filter(|name| exists(name))
-        {
+        for topic in declarations.subscribers.iter().map(|subscriber| subscriber.topic()) {
+            if !exists(topic) {
+                without_topic.push((agent_type, topic));
+                continue;
+            }
             let found =
                 subscriptions.iter().find(|found| found.r#type == *agent_type && found.topic == topic);
             if found.is_none_or(|found| found.state == "waiting") {
@@ -121,6 +123,9 @@ async fn check_existence(channel: &Channel, declared: &[(String, Declarations)])
         if created.count() < declarations.indexes.len() {
             return Err(Waiting::For(format!("an index of {agent_type}")));
         }
+    }
+    for (agent_type, topic) in without_topic {
+        tracing::warn!("{agent_type} subscribes to the topic '{topic}', which does not exist yet");
     }
     Ok(())
 }

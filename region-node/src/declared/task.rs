@@ -101,8 +101,9 @@ impl Declaring {
             return false;
         }
         let lacks_topic = matches!(missing, Missing::Subscription { topic: None, .. });
-        if lacks_topic {
-            self.warn(missing, "the topic does not exist; declare it, or create it with `afdg topic create`");
+        // This is normal until a connector creates the topic.
+        if lacks_topic && self.warned.insert(format!("topic of {missing}")) {
+            tracing::info!(declared = %missing, "a subscription waits for its topic to be created");
         }
         !lacks_topic
     }

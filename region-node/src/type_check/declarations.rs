@@ -66,19 +66,29 @@ pub(super) fn unfulfilled(types: &[TypeDescription], agent_type: &str, existing:
             compare_topic(topic, &topic_from_wire(found.clone()), &mut warnings);
         }
     }
+    warnings.extend(check_index_limits(agent_type, &declared.indexes, &existing.indexes));
+    warnings
+}
+
+/// Returns warnings about the topics to which one of a program's `types` subscribes, and which nobody creates.
+pub(super) fn missing_topics(
+    types: &[TypeDescription],
+    agent_type: &str,
+    existing: &Existing,
+) -> Vec<String> {
+    let newest = hosted::newest(types);
+    let Some(Ok(declared)) = newest.get(agent_type).copied().map(DeclaredType::of) else { return Vec::new() };
     let is_declared = |name: &str| {
         let mut all = newest.values().copied().flat_map(DeclaredType::of).flat_map(|other| other.topics);
         all.any(|topic| topic.name == name)
     };
-    for topic in declared.subscribers.iter().map(|subscriber| subscriber.topic()) {
-        if find(topic).is_none() && !is_declared(topic) {
-            warnings.push(format!(
-                "the subscribed topic '{topic}' neither exists nor is declared; delivery waits until it is created"
-            ));
-        }
-    }
-    warnings.extend(check_index_limits(agent_type, &declared.indexes, &existing.indexes));
-    warnings
+    let topics = declared.subscribers.iter().map(|subscriber| subscriber.topic());
+    topics
+        .filter(|name| existing.topics.iter().all(|topic| topic.name != *name) && !is_declared(name))
+        .map(|name| {
+            format!("the subscribed topic '{name}' neither exists nor is declared; delivery waits until it is created")
+        })
+        .collect()
 }
 
 fn compare_topic(declared: &DeclaredTopic, found: &Topic, warnings: &mut Vec<String>) {
@@ -138,7 +148,8 @@ mod tests {
             ("topics: { name: 'paid' compact: true }", &full, Some("but is not compacted")),
             ("indexes: 'e8'", &full, Some("the type would have 9 indexes")),
         ] {
-            let warnings = unfulfilled(&[description(options)], "t.Sum", existing);
+            let types = [description(options)];
+            let warnings = [unfulfilled, missing_topics].map(|find| find(&types, "t.Sum", existing)).concat();
             assert_eq!(warnings.len(), expected.iter().count(), "{options}: {warnings:?}");
             assert!(expected.is_none_or(|text| warnings[0].contains(text)), "{options}: {warnings:?}");
         }

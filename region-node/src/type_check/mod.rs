@@ -94,6 +94,7 @@ pub fn serve(host: &dyn AgentHost, mut input: impl io::Read, mut output: impl io
     if let Some(existing) = &existing {
         for report in &mut reports {
             report.warnings.extend(declarations::unfulfilled(&types, &report.agent_type, existing));
+            report.warnings.extend(declarations::missing_topics(&types, &report.agent_type, existing));
         }
     }
     reports.retain(|report| {
