@@ -45,5 +45,4 @@ mod tenure;
 pub mod type_check;
 
 pub use config::{CACHE_BYTES_DEFAULT, RegionNodeConfig};
-pub use declared::InvalidDeclaration;
 pub use server::{RegionNodeError, RegionNodeServer, RunningRegionNode};

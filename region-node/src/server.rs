@@ -8,7 +8,7 @@ mod heartbeats;
 use crate::{
     config::{AdvertisedError, RegionNodeConfig},
     crashes,
-    declared::{self, Declared, InvalidDeclaration},
+    declared::{self, Declared},
     handover, health,
     hosted::Hosted,
     region::NodeContext,
@@ -70,8 +70,6 @@ pub enum RegionNodeError {
     OldData(#[from] OldData),
     #[error(transparent)]
     Incompatible(#[from] type_check::Incompatible),
-    #[error(transparent)]
-    Declaration(#[from] InvalidDeclaration),
 }
 
 /// A running region node.
@@ -156,7 +154,8 @@ async fn start(
     host: Arc<dyn AgentHost>,
     tasks: &Tasks,
 ) -> Result<RunningRegionNode, RegionNodeError> {
-    let declared = Declared::of(&host.types())?;
+    let declared =
+        Declared::of(&host.types()).map_err(|error| type_check::Incompatible::of_declaration(&error))?;
     let mut folder = DataFolder::open(&config, &world).await?;
     let (listener, local_address) = listen(&world, &config.listen, Audience::Servers).await?;
     let address = config.advertised(local_address)?;

@@ -324,11 +324,7 @@ impl DevGrid {
                     return Ok(());
                 }
                 Err(error)
-                    if Instant::now() > give_up
-                        || matches!(
-                            error,
-                            RegionNodeError::Incompatible(_) | RegionNodeError::Declaration(_)
-                        ) =>
+                    if Instant::now() > give_up || matches!(error, RegionNodeError::Incompatible(_)) =>
                 {
                     return Err(failed(format!("region node {name}"))(error));
                 }

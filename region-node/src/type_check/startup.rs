@@ -3,8 +3,8 @@
 //! Only a version that is newer than all deployed ones keeps the node from starting. Everything else is logged, so that
 //! the check never blocks a restart or a rollback. Without the catalog or the other nodes, the node starts unchecked.
 
-use super::{Existing, check, declarations};
-use crate::{RegionNodeConfig, hosted};
+use super::{Existing, Report, check, declarations};
+use crate::{RegionNodeConfig, declared::InvalidDeclaration, hosted};
 use afdg_agent::host::AgentHost;
 use afdg_catalog_client::CatalogClient;
 use afdg_proto::pb::admin::AgentType;
@@ -19,16 +19,24 @@ const ROUTES_TIMEOUT: Duration = Duration::from_millis(500);
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 const SAMPLED_AGENTS: u32 = 1_000;
 
-/// A new version of an agent type would break callers, or can't read stored data.
+/// An agent type has invalid declarations, or its new version would break callers or can't read stored data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "version {version} of {agent_type} is incompatible with the grid: {errors}. Correct the program, or start it with \
-     the setting 'accept_incompatible_types'"
-)]
-pub struct Incompatible {
-    agent_type: String,
-    version: u32,
-    errors: String,
+#[error("{0}")]
+pub struct Incompatible(String);
+
+impl Incompatible {
+    fn with_grid(report: &Report, version: u32) -> Self {
+        Self(format!(
+            "version {version} of {} is incompatible with the grid: {}. Correct the program, or start it with the \
+             setting 'accept_incompatible_types'",
+            report.agent_type,
+            report.errors.join("; ")
+        ))
+    }
+
+    pub(crate) fn of_declaration(error: &InvalidDeclaration) -> Self {
+        Self(error.to_string())
+    }
 }
 
 pub(crate) async fn at_startup(
@@ -76,11 +84,7 @@ pub(crate) async fn at_startup(
             items.inspect_err(|error| tracing::warn!(agent_type, %error, "stored data can't be checked"));
         let report = check(host, &deployed, &items.unwrap_or_default());
         if is_new && !report.errors.is_empty() && !config.accept_incompatible_types {
-            return Err(Incompatible {
-                agent_type: report.agent_type,
-                version,
-                errors: report.errors.join("; "),
-            });
+            return Err(Incompatible::with_grid(&report, version));
         }
         for finding in report.errors.iter().chain(&report.warnings) {
             tracing::warn!(agent_type, finding, "this node's program differs from the grid's");
