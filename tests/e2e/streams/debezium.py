@@ -126,8 +126,7 @@ class Connector:
         found = collections.defaultdict(list)
         for record in self._grid.lines("topic", "read", TOPIC):
             change = {header["name"]: header["value"] for header in record["headers"]}.get(ID_HEADER)
-            if record["value"] is not None:
-                found[(record["key"], change) if change else None].append(record["value"])
+            found[(record["key"], change) if change else None].append(record["value"])
         return found
 
     def changes(self) -> int:
