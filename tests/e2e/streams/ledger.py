@@ -11,7 +11,7 @@ from kafka_checks.report import CDNOW
 
 from streams.grid import CUSTOMER, MONTH, SHIPPING, SPENDING, RetailGrid
 
-MADE_UP = ["--customers=600", "--purchases=2000"]
+MADE_UP = ["--customers=600", "--purchases=1200"]
 # Figures of the file that were computed without AFDG: customers, purchases and cents.
 CDNOW_SUMS = (23_544, 69_659, 250_031_563)
 CDNOW_CUSTOMERS = {

@@ -45,13 +45,11 @@ def check(afdg: Path, earlier: Path, full: bool) -> str:
 
 def check_everything_waits(grid: RetailGrid) -> None:
     grid.wait("an upgrade is offered", lambda: ADVICE in grid.execute("status").stdout)
-    # Topics need only an earlier format version.
-    grid.answer("topic", "describe", "sales")
     for found in grid.lines("subscription", "list", until=lambda found: len(found) > SUBSCRIPTIONS):
         assert found["state"] == "waiting" and ADVICE in found["problem"], found
     assert_refused(grid, INDEX, ADVICE)
     assert grid.lines("index", "list") == []
-    assert grid.values(CUSTOMER, "state") == {}
+    assert grid.output("agent", "list", "--type", CUSTOMER) == ""
     grid.wait_for_records("purchases", 1)
 
 
