@@ -1,20 +1,28 @@
 //! `afdg index`: indexes of agents by a value of their data.
 
 use super::{
-    check_names,
+    check_names, counted,
     gaps::{Gaps, response_of_new_service},
     waiting::{NoWaitArgs, Waiting},
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
     client::{Client, Purpose},
+    failure::tell_prose,
     output::{Output, Table, Tone},
 };
-use afdg_proto::pb::admin::{CreateIndexRequest, DropIndexRequest, Index, ListIndexesRequest};
+use afdg_proto::pb::admin::{
+    CreateIndexRequest, DropIndexRequest, Index, ListIndexesRequest, SearchAgentsRequest,
+    SearchAgentsResponse,
+};
 use afdg_runtime::process;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+
+/// The search for an agent with the indexed value ends after this many pages, or after a page that reaches this many agents.
+const SAMPLE_PAGES_MAX: usize = 16;
+const SAMPLE_AGENTS_TARGET: u64 = 1_000;
 
 #[derive(Args, Debug)]
 #[command(after_help = "An index lets 'afdg agent list --where' and scatters find agents without reading
@@ -118,7 +126,41 @@ async fn create(target: Target, wait: NoWaitArgs, output: &mut Output) -> anyhow
             output.prose(format_args!("the index of {agent_type} on {path} is {state}"))?;
         }
     }
+    if let Some(warning) = missing_value_warning(&path, &sample(&client, &agent_type, &path).await) {
+        tell_prose(warning);
+    }
     Ok(())
+}
+
+/// Returns the first pages of a search for agents with a value at `path`. Returns none if the search fails.
+async fn sample(client: &Client, agent_type: &str, path: &str) -> Vec<SearchAgentsResponse> {
+    let (r#type, conditions) = (agent_type.to_owned(), vec![format!("{path} != null")]);
+    let mut request = SearchAgentsRequest { r#type, conditions, page_size: 1, ..Default::default() };
+    let (mut pages, mut checked) = (Vec::new(), 0);
+    while pages.len() < SAMPLE_PAGES_MAX && checked < SAMPLE_AGENTS_TARGET {
+        let Ok(page) = client.agents().search_agents(request.clone()).await else { return Vec::new() };
+        let mut page = page.into_inner();
+        request.page_token = std::mem::take(&mut page.next_page_token);
+        checked += page.agents_checked;
+        let is_last =
+            request.page_token.is_empty() || page.agents_comparable > 0 || !page.silent_regions.is_empty();
+        pages.push(page);
+        if is_last {
+            break;
+        }
+    }
+    pages
+}
+
+fn missing_value_warning(path: &str, pages: &[SearchAgentsResponse]) -> Option<String> {
+    let checked: u64 = pages.iter().map(|page| page.agents_checked).sum();
+    (checked > 0 && pages.iter().all(|page| page.agents_comparable == 0)).then(|| {
+        format!(
+            "warning: {path} was not found in a sample of {}; 'afdg agent inspect TYPE/KEY' shows the entities and \
+             fields of an agent, and 'afdg index drop' deletes a mistyped index",
+            counted(checked, "agent")
+        )
+    })
 }
 
 async fn await_build(
@@ -206,5 +248,18 @@ mod tests {
         assert_eq!(state(3, 3, vec![]), "ready");
         assert_eq!([state(2, 3, vec![]), state(0, 0, vec![])], ["building"; 2]);
         assert_eq!(state(2, 2, vec![3]), "unknown");
+    }
+
+    #[test]
+    fn a_path_is_suspect_if_there_are_agents_and_none_has_it() {
+        let page = |agents_checked, agents_comparable| SearchAgentsResponse {
+            agents_checked,
+            agents_comparable,
+            ..Default::default()
+        };
+        let warning = missing_value_warning("totl", &[page(2, 0), page(3, 0)]).unwrap();
+        assert!(warning.contains("totl was not found in a sample of 5 agents"), "{warning}");
+        assert_eq!(missing_value_warning("total", &[page(2, 0), page(1, 1)]), None);
+        assert_eq!(missing_value_warning("total", &[page(0, 0)]), None);
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     failure::{tell, usage},
     output::{Output, Table},
 };
-use afdg_conditions::{ValueRange, parse_all};
+use afdg_conditions::{Condition, ValueRange, parse_all};
 use afdg_proto::pb::admin::{FoundAgent, SearchAgentsRequest, SearchAgentsResponse};
 use afdg_types::limits::LIST_AGENTS_MAX;
 use clap::Args;
@@ -69,6 +69,9 @@ pub async fn run(
     };
     if shown == 0 && search.gaps.silent.is_empty() {
         tell(search.tally.why_empty());
+        for value in search.request.conditions.iter().filter_map(|condition| text_like_number(condition)) {
+            tell(format_args!("{value} was compared as a text; write a number like 1500 or -0.5"));
+        }
     } else if shown > 0 && matches!(format, Format::Table) && !search.request.conditions.is_empty() {
         tell(search.tally.summary());
     }
@@ -207,6 +210,14 @@ impl Tally {
     }
 }
 
+/// Returns the value of a condition if it is a text without quotes that begins like a number.
+fn text_like_number(condition: &str) -> Option<&str> {
+    let is_text = !Condition::parse(condition).ok()?.is_comparable_with(&json!(0));
+    let value = condition.rsplit(['=', '<', '>']).next()?.trim();
+    let has_digit = value.trim_start_matches(['+', '-', '.']).starts_with(|c: char| c.is_ascii_digit());
+    (is_text && has_digit && !value.ends_with('"')).then_some(value)
+}
+
 /// Returns the command that creates the most useful index for a search, if any can help.
 fn index_command(request: &SearchAgentsRequest) -> Option<String> {
     let conditions = parse_all(&request.conditions).ok()?;
@@ -265,5 +276,11 @@ mod tests {
         assert_eq!(command(&["o.total > 5", "o.state = paid"]).unwrap(), "afdg index create a.B o.state");
         assert_eq!(command(&["o.$(x) > 5"]).unwrap(), "afdg index create a.B PATH");
         assert_eq!((command(&["o.state != paid"]), command(&[])), (None, None));
+    }
+
+    #[test]
+    fn a_mistyped_number_is_recognized() {
+        assert_eq!(["a.b > 1,5", "a>=-.5"].map(text_like_number), [Some("1,5"), Some("-.5")]);
+        assert_eq!(["a > 1.5", "a = x1", r#"a = "1,5""#, r#"a = "x=1""#].map(text_like_number), [None; 4]);
     }
 }

@@ -14,12 +14,14 @@ use crate::{
         waiting::{NoWaitArgs, Waiting},
     },
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
+    call::fetch_types,
     client::{CallFailure, Client, Purpose},
     failure::{tell, tell_prose, usage},
     output::Output,
 };
+use afdg_declarations::Declarations;
 use afdg_proto::pb::admin::{
-    BulkCommand, DeadLetter, DeadLetterFilter, DeleteAgentsRequest, DescribeTopicRequest,
+    AgentType, BulkCommand, DeadLetter, DeadLetterFilter, DeleteAgentsRequest, DescribeTopicRequest,
     ListSubscriptionsRequest, PartitionState, RebuildSubscriptionsRequest, RebuildSubscriptionsResponse,
     SettleDeadLettersRequest, Subscription, settle_dead_letters_request::Action,
 };
@@ -78,6 +80,10 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
     let mut rebuild = Rebuild { client, agent_type, actor, reason, timeout: wait.timeout, generation: 0 };
     let mut plan = rebuild.request(true).await?;
     tell_prose(warning(&rebuild.agent_type, &plan));
+    let types = fetch_types(&rebuild.client).await?;
+    for line in downstream_warnings(&rebuild.agent_type, &plan.topics, types.all()) {
+        tell_prose(line);
+    }
     rebuild.check_losses(&plan.topics, accept_lost_records).await?;
     let (mut dropped, mut deleted) = (0, 0);
     if dry_run {
@@ -121,6 +127,24 @@ fn warning(agent_type: &str, plan: &RebuildSubscriptionsResponse) -> String {
         counted(plan.records, "record"),
         plan.topics.join(", ")
     )
+}
+
+/// Names the other subscribers of the topics that the type declares, except for the `inputs` of the rebuild.
+fn downstream_warnings(agent_type: &str, inputs: &[String], types: &[AgentType]) -> Vec<String> {
+    let declared = |known: &AgentType| Declarations::of(&known.name, &known.descriptors).unwrap_or_default();
+    let Some(own) = types.iter().find(|known| known.name == agent_type) else { return Vec::new() };
+    let others = types.iter().filter(|known| known.name != agent_type);
+    let others: Vec<_> = others.map(|known| (known.name.as_str(), declared(known))).collect();
+    let outputs =
+        declared(own).topics.into_iter().map(|topic| topic.name).filter(|topic| !inputs.contains(topic));
+    let warning = |topic: String| {
+        let subscribers = others.iter().filter(|(_, other)| other.subscriber(&topic).is_some());
+        let names = subscribers.map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+        (!names.is_empty()).then(|| {
+            format!("What {agent_type} publishes to {topic} is published again, and takes effect TWICE in {names}.")
+        })
+    };
+    outputs.filter_map(warning).collect()
 }
 
 /// Describes the partitions that have offsets without records. Fails if the state of one is unknown.
@@ -412,5 +436,20 @@ mod tests {
         assert!(has_reached(&at(&[(Some(5), 9), (Some(0), 4), (Some(0), 1)]), &ends));
         assert!(!has_reached(&at(&[(Some(4), 9), (Some(4), 4)]), &ends));
         assert!(!has_reached(&at(&[(Some(5), 9), (None, 0)]), &ends));
+    }
+
+    #[test]
+    fn the_subscribers_of_the_topics_that_a_type_publishes_to_are_named() {
+        let listed = |hosted: &afdg_agent::AgentType| {
+            let description = hosted.description();
+            let (name, descriptors) = (description.name.clone(), description.descriptors.clone());
+            AgentType { name, descriptors, ..Default::default() }
+        };
+        let types: Vec<_> = afdg_example_retail::types().iter().map(listed).collect();
+        let lines = downstream_warnings("retail.v1.Customer", &["purchases".to_owned()], &types);
+        let [sales, months] = lines.as_slice() else { panic!("{lines:?}") };
+        assert!(sales.ends_with("in retail.v1.Spending, retail.v1.Shipping."), "{sales}");
+        assert!(months.contains("sales_by_month") && months.ends_with("in retail.v1.Month."), "{months}");
+        assert!(downstream_warnings("retail.v1.Spending", &["sales".to_owned()], &types).is_empty());
     }
 }
