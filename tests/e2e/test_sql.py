@@ -94,6 +94,7 @@ def check_topics(grid):
         (None, None, None, "text", None),
         (None, None, None, None, ODD_NAME),
     ]
+    assert "different kinds in id." in grid.execute("sql", "from topics.mixed").stderr
     assert rows(grid, "select count(*) from topics.mixed", "--from=end") == [(0,)]
     names = ["groups", "dead_letters", "stuck_turns", "subscriptions", "indexes", "schedules", "topics"]
     counts = [f"(select count(*) from system.{name})" for name in [*names, "nodes", "regions"]]
@@ -125,6 +126,7 @@ def check_errors(grid):
     assert "double quotes" in error(grid, "from agents.shop.v1.Customer")
     assert "line 2, column 1" in error(grid, "select 1;\n.exit")
     assert "must be a SELECT" in error(grid, "create table a as select 1")
+    assert "standard input" in error(grid, "from read_csv('/dev/stdin')")
     assert "reads only topics" in error(grid, f"from {CUSTOMERS}", "--follow")
     assert "compacted" in error(grid, "from topics.deposits", "--follow", "--into=mixed")
     assert "several rows" in error(grid, "select 1 as key from topics.deposits", "--follow")

@@ -42,6 +42,10 @@ impl Output {
         self.closed
     }
 
+    pub fn is_terminal(&self) -> bool {
+        self.is_terminal
+    }
+
     pub fn line(&mut self, text: impl fmt::Display) -> io::Result<()> {
         self.write(format!("{}\n", plain_lines(&text.to_string())))
     }

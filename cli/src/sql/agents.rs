@@ -4,6 +4,7 @@ use super::{
     datum::{Datum, Entries},
     grid::Grid,
     name::TableName,
+    protobuf::entries_of,
     shape::Shape,
     spool::Spool,
 };
@@ -11,11 +12,18 @@ use crate::{
     admin::{bytes, counted},
     client::Purpose,
 };
-use afdg_proto::pb::admin::{EntityPart, ReadAgentsRequest, ReadAgentsResponse, data_client::DataClient};
+use afdg_agent::{
+    events::{EVENTS_ENTITY, StoredEvent},
+    item,
+};
+use afdg_proto::pb::admin::{
+    AgentType, EntityPart, ReadAgentsRequest, ReadAgentsResponse, data_client::DataClient,
+};
 use afdg_types::{Reason, SLOTS, limits::FRAME_BYTES_MAX};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
+use prost_reflect::{DescriptorPool, DynamicMessage};
 use std::{collections::BTreeMap, path::Path};
 
 /// Number of ranges of slots that are read at the same time.
@@ -31,7 +39,15 @@ pub async fn check(grid: &Grid, table: &TableName) -> anyhow::Result<()> {
     fetch(grid, table, 0, request).await.map(drop)
 }
 
-pub async fn read(grid: &Grid, table: &TableName, folder: &Path) -> anyhow::Result<Spool> {
+pub async fn read(
+    grid: &Grid,
+    table: &TableName,
+    types: &[AgentType],
+    folder: &Path,
+) -> anyhow::Result<Spool> {
+    let known = types.iter().find(|known| known.name == table.name);
+    let pool =
+        known.and_then(|known| DescriptorPool::decode(known.descriptors.as_ref()).ok()).unwrap_or_default();
     let mut spool = Spool::new(folder, &[("key", Shape::Text)])?;
     let lane_slots = u32::from(SLOTS) / LANES;
     let request = |lane: usize, page_token: String| {
@@ -53,12 +69,12 @@ pub async fn read(grid: &Grid, table: &TableName, folder: &Path) -> anyhow::Resu
         for part in page.parts {
             if part.key != agent.key {
                 std::mem::replace(agent, Agent { key: part.key.clone(), ..Agent::default() })
-                    .push_to(&mut spool)?;
+                    .push_to(&mut spool, &pool)?;
             }
             agent.add(part).with_context(|| format!("can't read {}/{}", table.name, agent.key))?;
         }
         if page.next_page_token.is_empty() {
-            std::mem::take(agent).push_to(&mut spool)?;
+            std::mem::take(agent).push_to(&mut spool, &pool)?;
         } else {
             fetches.push(fetch(grid, table, lane, request(lane, page.next_page_token)));
         }
@@ -67,6 +83,9 @@ pub async fn read(grid: &Grid, table: &TableName, folder: &Path) -> anyhow::Resu
         grid.show_progress(format_args!("reading {table}: {percent}%, {}", counted(spool.rows(), "agent")));
     }
     spool.sort_columns();
+    if let Some(warning) = spool.take_warning(table) {
+        grid.warn(warning);
+    }
     Ok(spool)
 }
 
@@ -123,17 +142,21 @@ impl Agent {
         Ok(())
     }
 
-    fn push_to(self, spool: &mut Spool) -> anyhow::Result<()> {
-        let fields = fields_of(self.entities);
+    fn push_to(self, spool: &mut Spool, pool: &DescriptorPool) -> anyhow::Result<()> {
+        let fields = fields_of(self.entities, pool);
         if fields.is_empty() { Ok(()) } else { spool.push(vec![Datum::Text(self.key)], fields) }
     }
 }
 
 /// Entities such as `bidder/ann` and `bidder/bob` share one map, so that their number does not change the columns.
-fn fields_of(entities: Vec<(String, Vec<Bytes>)>) -> Entries {
+fn fields_of(entities: Vec<(String, Vec<Bytes>)>, pool: &DescriptorPool) -> Entries {
     let (mut fields, mut maps) = (Entries::new(), BTreeMap::<String, Entries>::new());
     for (name, items) in entities.into_iter().filter(|(_, items)| !items.is_empty()) {
-        let list = Datum::List(items.into_iter().map(Datum::Item).collect());
+        let datum = |item: Bytes| {
+            let event = if name == EVENTS_ENTITY { event_in(&item, pool) } else { None };
+            event.unwrap_or(Datum::Item(item))
+        };
+        let list = Datum::List(items.into_iter().map(datum).collect());
         match name.split_once('/') {
             Some((prefix, rest)) => {
                 maps.entry(format!("{prefix}/")).or_default().push((rest.to_owned(), list))
@@ -143,6 +166,22 @@ fn fields_of(entities: Vec<(String, Vec<Bytes>)>) -> Entries {
     }
     fields.extend(maps.into_iter().map(|(name, entries)| (name, Datum::Map(entries))));
     fields
+}
+
+/// Returns an event with the fields that `afdg agent events` prints, or `None` if the item is no event.
+fn event_in(stored: &[u8], pool: &DescriptorPool) -> Option<Datum> {
+    // An item of another list with this name may have more fields, or a text as its value.
+    let is_exact = |event: &StoredEvent| item::encode(event).is_ok_and(|encoded| encoded == stored);
+    let StoredEvent { time_ms, message, value } = StoredEvent::from_item(stored).filter(is_exact)?;
+    let decoded = pool
+        .get_message_by_name(&message)
+        .and_then(|known| DynamicMessage::decode(known, value.clone()).ok());
+    let value = match decoded {
+        Some(decoded) => ("value", Datum::Object(entries_of(&decoded))),
+        None => ("value_base64", Datum::of_bytes(&value)),
+    };
+    let fields = [("time_ms", Datum::Integer(time_ms.into())), ("message", Datum::Text(message)), value];
+    Some(Datum::Object(fields.into_iter().map(|(name, datum)| (name.to_owned(), datum)).collect()).packed())
 }
 
 #[cfg(test)]
@@ -171,7 +210,7 @@ mod tests {
             agent.add(part).unwrap();
         }
         let mut json = Vec::new();
-        Datum::Object(fields_of(agent.entities)).write_json(&mut json).unwrap();
+        Datum::Object(fields_of(agent.entities, &DescriptorPool::new())).write_json(&mut json).unwrap();
         assert_eq!(String::from_utf8(json).unwrap(), r#"{"a":[1,2,3],"a/":{"x":[5],"y/z":[6]}}"#);
     }
 
@@ -181,5 +220,25 @@ mod tests {
         let mut agent = Agent::default();
         let failure = (0..100).find_map(|_| agent.add(part("a", 0, &[1])).err());
         assert!(failure.unwrap().to_string().contains("rewritten faster"));
+    }
+
+    #[test]
+    fn events_are_decoded_if_their_message_is_known() {
+        let pool = DescriptorPool::decode(afdg_proto::PUBLIC_DESCRIPTORS).unwrap();
+        let event = |message: &str| {
+            let value = Bytes::from_static(b"\x0a\x01t\x10\x02");
+            Bytes::from(
+                item::encode(&StoredEvent { time_ms: 1, message: message.to_owned(), value }).unwrap(),
+            )
+        };
+        let items = vec![event("afdg.v1.TopicPartition"), event("a.Gone"), Bytes::from_static(&[7])];
+        let mut json = Vec::new();
+        Datum::Object(fields_of(vec![(EVENTS_ENTITY.to_owned(), items)], &pool))
+            .write_json(&mut json)
+            .unwrap();
+        assert_eq!(
+            String::from_utf8(json).unwrap(),
+            r#"{"events":[{"time_ms":1,"message":"afdg.v1.TopicPartition","value":{"topic":"t","partition":2}},{"time_ms":1,"message":"a.Gone","value_base64":"CgF0EAI="},7]}"#
+        );
     }
 }

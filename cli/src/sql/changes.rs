@@ -1,7 +1,7 @@
 //! The difference between a table's result and the rows that were printed or published before.
 
 use super::{
-    column::{Column, key_index, row_to_json},
+    column::{Column, key_at, key_index, row_to_json},
     duckdb::Row,
 };
 use crate::failure::usage;
@@ -54,7 +54,7 @@ impl Known {
         let (mut hashes, mut changes) = (HashMap::with_capacity(self.hashes.len()), Changes::default());
         for row in rows {
             let row = row?;
-            let Some(key) = row.get(index).cloned().flatten() else {
+            let Some(key) = key_at(index, columns, &row) else {
                 bail!("a row of the result has the key NULL; filter such rows, or use coalesce");
             };
             let place = (key_hash(key.as_bytes()) % partitions, Bytes::copy_from_slice(key.as_bytes()));

@@ -45,6 +45,14 @@ pub fn key_index(columns: &[Column]) -> Option<usize> {
     columns.iter().position(|column| column.name.eq_ignore_ascii_case("key"))
 }
 
+/// Returns the key in the column at `index`, unless it is null. A JSON string loses its quotes.
+pub fn key_at(index: usize, columns: &[Column], row: &[Option<String>]) -> Option<String> {
+    let cell = row.get(index)?.as_deref()?;
+    let text =
+        if columns.get(index)?.kind == Kind::Json { serde_json::from_str::<String>(cell).ok() } else { None };
+    Some(text.unwrap_or_else(|| cell.to_owned()))
+}
+
 /// Returns a row as a JSON object. A cell with NaN or infinity becomes a string.
 pub fn row_to_json(columns: &[Column], row: &[Option<String>]) -> io::Result<Vec<u8>> {
     let mut json = Vec::new();
@@ -86,5 +94,14 @@ mod tests {
             String::from_utf8(json).unwrap(),
             r#"{"\"":18446744073709551616,"\"":-0.50,"\"":"nan","\"":"1","\"":[1.5],"\"":null}"#
         );
+    }
+
+    #[test]
+    fn a_key_stays_the_same_when_its_column_becomes_json() {
+        let key = |type_name: &str, cell: &str| {
+            key_at(0, &[Column::new("key".to_owned(), type_name)], &[Some(cell.to_owned())]).unwrap()
+        };
+        assert_eq!([key("JSON", r#""ann""#), key("JSON", "42")], ["ann", "42"]);
+        assert_eq!(key("VARCHAR", r#""ann""#), r#""ann""#);
     }
 }

@@ -32,6 +32,8 @@ pub enum Datum {
     Map(Entries),
     /// An entity's item. It stays in MessagePack until it is needed, because a tree takes many times the memory.
     Item(Bytes),
+    /// The result of [`Datum::packed`], which saves memory in the same way.
+    Packed(Bytes),
 }
 
 impl Datum {
@@ -41,6 +43,14 @@ impl Datum {
             // The JSON says why the item is unreadable.
             Err(_) => Self::of_json(&item_to_json(item).to_string()).unwrap_or(Self::Null),
         }
+    }
+
+    pub fn of_packed(packed: &[u8]) -> Self {
+        postcard::from_bytes(packed).unwrap_or(Self::Null)
+    }
+
+    pub fn packed(self) -> Self {
+        postcard::to_stdvec(&self).map_or(self, |packed| Self::Packed(packed.into()))
     }
 
     /// Returns `None` if the text is not JSON, or is nested too deeply.
@@ -116,6 +126,7 @@ impl Datum {
                 })
             }
             Self::Item(item) => Self::of_item(item).write_json(out),
+            Self::Packed(packed) => Self::of_packed(packed).write_json(out),
         }
     }
 }

@@ -185,7 +185,7 @@ fn error_in(printed: &str) -> Option<StatementError> {
     let error = printed[after_line_end..].trim_start_matches("\u{1b}[00m");
     // Warnings begin and end with a colour code.
     let error = error.split_once("\u{1b}[90mWARNING").map_or(error, |(error, _)| error);
-    Some(StatementError(error.split("\n\nLINE ").next().unwrap_or(error).trim().to_owned()))
+    Some(StatementError(error.split("\n\nLINE ").next().unwrap_or(error).trim().replace('\t', "  ")))
 }
 
 async fn check_version() -> anyhow::Result<()> {
@@ -243,6 +243,7 @@ mod tests {
     fn an_error_is_found_beside_a_warning_and_loses_the_excerpt() {
         let warning = "\u{1b}[90mWARNING:\nDeprecated lambda arrow\n\n\u{1b}[00m";
         assert!(error_in(warning).is_none() && error_in("").is_none());
+        assert_eq!(error_in("Binder Error: no\n\tsum(DOUBLE)").unwrap().0, "Binder Error: no\n  sum(DOUBLE)");
         assert_eq!(error_in(&format!("IO Error: z\n{warning}")).unwrap().0, "IO Error: z");
         let printed = format!("{warning}Binder Error: no \"x\"\nCandidates: \"y\"\n\nLINE 1: COPY\n   ^\n");
         assert_eq!(error_in(&printed).unwrap().0, "Binder Error: no \"x\"\nCandidates: \"y\"");

@@ -17,7 +17,7 @@ use super::{
     spool::Load,
     tables,
     target::Target,
-    topic::TopicTable,
+    topic::{Offsets, TopicTable},
 };
 use crate::{arguments::Start, failure::usage, output::Output, topic::options_of};
 use afdg_proto::pb::admin::AgentType;
@@ -27,6 +27,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 const ROUND_PERIOD: Duration = Duration::from_secs(1);
+/// While records arrive or have unknown fields, the types are compared this often with those of the decoders.
+const TYPES_PERIOD: Duration = Duration::from_secs(5);
 /// A stream learns its columns from this many records of each partition, since its first new records may lack some.
 const SAMPLED_RECORDS: u64 = 100;
 
@@ -44,6 +46,7 @@ pub async fn run(
         grid,
         printer: Printer::new(output, args.output),
         types: grid.types().await?,
+        types_check: TypesCheck { last: Instant::now(), is_needed: false },
         inputs: Vec::new(),
         target: Box::pin(open_target(args, grid)).await?,
         known: Known::default(),
@@ -56,10 +59,40 @@ pub async fn run(
     }
     while !follower.printer.is_closed() {
         if let Err(error) = Box::pin(follower.round()).await {
+            if tables::is_about_values(&error) {
+                let read = follower
+                    .inputs
+                    .iter()
+                    .map(|input| (input.table.name.name.as_str(), &input.table.offsets));
+                let read: Vec<_> = read.filter(|_| args.append).collect();
+                bail!("{error:#}\n{}", poison_advice(&read, args.group.as_deref()));
+            }
             return Err(Box::pin(tables::explain(grid, error, &[])).await);
         }
     }
     Ok(())
+}
+
+/// Says where the record is on which a query has failed, and how to continue. `read` has the offsets of a stream's round.
+fn poison_advice(read: &[(&str, &Offsets)], group: Option<&str>) -> String {
+    let tolerate =
+        "A restart fails again, unless the query tolerates the value, for example with try_cast or try.";
+    let ranges = read.iter().flat_map(|(topic, offsets)| {
+        offsets.iter().map(move |(partition, (first, last))| {
+            format!("\n  offsets {first} to {last} of partition {partition} of {topic}")
+        })
+    });
+    let ranges: String = ranges.collect();
+    if ranges.is_empty() {
+        return tolerate.to_owned();
+    }
+    let skip = match group {
+        Some(group) => format!("'afdg group seek {group} TOPIC --partition NUMBER --to OFFSET'"),
+        None => "--from".to_owned(),
+    };
+    format!(
+        "The query has failed on a record among:{ranges}\n{tolerate} {skip} skips all records before an offset."
+    )
 }
 
 fn check_tables(args: &SqlArgs, names: &[TableName]) -> anyhow::Result<()> {
@@ -93,12 +126,31 @@ struct Input {
     loaded: Option<Datum>,
 }
 
+/// Decides when to look for new descriptors. Records don't always show that there are any, as with a new value of an enum.
+struct TypesCheck {
+    last: Instant,
+    is_needed: bool,
+}
+
+impl TypesCheck {
+    /// Returns `true` if the caller has to check now. A need is remembered until then.
+    fn take_turn(&mut self, now: Instant, is_needed: bool, is_urgent: bool) -> bool {
+        self.is_needed |= is_needed;
+        let is_due = is_urgent || (self.is_needed && now >= self.last + TYPES_PERIOD);
+        if is_due {
+            *self = Self { last: now, is_needed: false };
+        }
+        is_due
+    }
+}
+
 struct Follower<'a> {
     args: &'a SqlArgs,
     grid: &'a Grid,
     duckdb: &'a mut DuckDb,
     printer: Printer<'a>,
     types: Vec<AgentType>,
+    types_check: TypesCheck,
     inputs: Vec<Input>,
     target: Option<Target>,
     known: Known,
@@ -132,7 +184,7 @@ impl Follower<'_> {
     async fn round(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
         let mut records = self.read().await?;
-        while self.renew_decoders().await? {
+        while self.renew_decoders(records).await? {
             records = self.read().await?;
         }
         if let Some(target) = self.target.as_mut().filter(|_| !self.args.append) {
@@ -140,6 +192,9 @@ impl Follower<'_> {
         }
         if records > 0 || self.is_outdated {
             Box::pin(self.load()).await?;
+            for input in &mut self.inputs {
+                input.table.warn_of_values(self.grid);
+            }
             Box::pin(self.evaluate(records)).await?;
         }
         self.grid.end_progress();
@@ -158,10 +213,11 @@ impl Follower<'_> {
         Ok(records)
     }
 
-    /// Rewinds all inputs if records have unknown fields and the types have changed. Returns `true` then.
-    async fn renew_decoders(&mut self) -> anyhow::Result<bool> {
+    /// Rewinds all inputs if the types have changed. Returns `true` then.
+    async fn renew_decoders(&mut self, records: u64) -> anyhow::Result<bool> {
         let doubts: Vec<_> = self.inputs.iter_mut().map(|input| input.table.decoder.take_doubts()).collect();
-        if doubts.iter().all(Vec::is_empty) {
+        let is_needed = records > 0 || self.inputs.iter().any(|input| input.table.decoder.has_doubts());
+        if !self.types_check.take_turn(Instant::now(), is_needed, !doubts.iter().all(Vec::is_empty)) {
             return Ok(false);
         }
         let types = self.grid.types().await?;
@@ -194,7 +250,7 @@ impl Follower<'_> {
             }
             if loaded.is_none() {
                 check_complete(table, self.args, self.grid)?;
-                table.spool.load(self.duckdb, &table.name, Load::Replace).await?;
+                table.spool.load(self.duckdb, &table.name, Load::Begin).await?;
                 *loaded = Some(table.spool.structure());
             } else if table.spool.rows() > 0 {
                 table.spool.load(self.duckdb, &table.name, Load::Append).await?;
@@ -277,4 +333,28 @@ fn check_complete(table: &TopicTable, args: &SqlArgs, grid: &Grid) -> anyhow::Re
     }
     grid.warn(problem);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_stream_names_its_offsets_and_the_remedies() {
+        let advice = poison_advice(&[("sales", &Offsets::from([(2, (5, 9))]))], Some("large"));
+        for part in ["offsets 5 to 9 of partition 2 of sales\n", "try_cast", "'afdg group seek large "] {
+            assert!(advice.contains(part), "{advice}");
+        }
+        assert!(!poison_advice(&[], None).contains("skips"));
+    }
+
+    #[test]
+    fn types_are_checked_after_records_but_not_while_idle() {
+        let (start, period) = (Instant::now(), TYPES_PERIOD);
+        let mut check = TypesCheck { last: start, is_needed: false };
+        assert!(!check.take_turn(start, true, false));
+        assert!(check.take_turn(start + period, false, false));
+        assert!(!check.take_turn(start + period * 9, false, false));
+        assert!(check.take_turn(start + period * 9, false, true));
+    }
 }

@@ -51,7 +51,8 @@ async fn load(
     for name in &names {
         readers.push(Box::pin(tables::open(grid, name)).await?);
     }
-    let types = if readers.iter().any(Option::is_some) { grid.types().await? } else { Vec::new() };
+    let types =
+        if names.iter().any(|name| name.schema != Schema::System) { grid.types().await? } else { Vec::new() };
     for (name, reader) in names.into_iter().zip(readers) {
         grid.show_progress(format_args!("reading {name}"));
         let mut spool = match (reader, name.schema) {
@@ -60,9 +61,10 @@ async fn load(
                 table.read(grid, Extent::All).await?;
                 let doubts = table.decoder.take_doubts();
                 table.warn_of_doubts(grid, &doubts);
+                table.warn_of_values(grid);
                 table.spool
             }
-            (None, Schema::Agents) => agents::read(grid, &name, duckdb.folder()).await?,
+            (None, Schema::Agents) => agents::read(grid, &name, &types, duckdb.folder()).await?,
             (None, _) => {
                 let spool = Box::pin(system::read(grid, &name.name, duckdb.folder())).await;
                 spool.with_context(|| format!("can't read {name}"))?

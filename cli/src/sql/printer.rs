@@ -6,11 +6,13 @@ use super::{
 };
 use crate::output::{Output, Table};
 use clap::ValueEnum;
-use std::io;
+use std::{borrow::Cow, io};
 
 /// Rows that are printed together, unless they reach the size first. A longer table repeats its header.
 const BATCH_ROWS_MAX: usize = 10_000;
 const BATCH_BYTES_TARGET: usize = 4 * 1024 * 1024;
+/// On a terminal, a table shows this much of a cell.
+const CELL_CHARS_MAX: usize = 400;
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResultFormat {
@@ -62,8 +64,9 @@ impl<'a> Printer<'a> {
                 let headings =
                     columns.iter().map(|column| (column.name.clone(), column.kind == Kind::Number));
                 let mut table = Table::with_columns(headings);
+                let is_terminal = self.output.is_terminal();
                 for row in rows {
-                    table.row(row.iter().map(|cell| cell.as_deref().unwrap_or("NULL")));
+                    table.row(row.iter().map(|cell| table_cell(cell.as_deref(), is_terminal)));
                 }
                 if !previous.is_empty() {
                     self.output.line("")?;
@@ -83,6 +86,14 @@ impl<'a> Printer<'a> {
                 self.output.data(&rows.map(|row| csv_line(row)).collect::<String>())
             }
         }
+    }
+}
+
+fn table_cell(cell: Option<&str>, is_terminal: bool) -> Cow<'_, str> {
+    let text = cell.unwrap_or("NULL");
+    match text.char_indices().nth(CELL_CHARS_MAX).filter(|_| is_terminal) {
+        Some((end, _)) => format!("{}… (whole with -o json)", &text[..end]).into(),
+        None => text.into(),
     }
 }
 
@@ -127,5 +138,13 @@ mod tests {
             results(ResultFormat::Table),
             "#a          sum\n\\u{1b}\\t\",    7\n\n#a   sum\n    NULL\n"
         );
+    }
+
+    #[test]
+    fn only_a_terminal_gets_shortened_cells() {
+        let (fitting, long) = ("é".repeat(CELL_CHARS_MAX), "é".repeat(10_000));
+        assert_eq!(table_cell(Some(&fitting), true), fitting);
+        assert_eq!(table_cell(Some(&long), true), format!("{fitting}… (whole with -o json)"));
+        assert_eq!(table_cell(Some(&long), false), long);
     }
 }

@@ -4,7 +4,7 @@ use super::{
     datum::{Datum, Entries},
     shape::Shape,
 };
-use jiff::Timestamp;
+use jiff::{SignedDuration, civil};
 use prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
@@ -63,11 +63,19 @@ fn datum_of_message(message: &DynamicMessage) -> Datum {
     if descriptor.full_name() == TIMESTAMP {
         let seconds = message.get_field_by_name("seconds").and_then(|seconds| seconds.as_i64());
         let nanos = message.get_field_by_name("nanos").and_then(|nanos| nanos.as_i32());
-        return Datum::of_time(
-            seconds.zip(nanos).and_then(|(seconds, nanos)| Timestamp::new(seconds, nanos).ok()),
-        );
+        return seconds
+            .zip(nanos)
+            .and_then(|(seconds, nanos)| time_of(seconds, nanos))
+            .unwrap_or(Datum::Null);
     }
     Datum::Object(entries_of(message))
+}
+
+/// A `jiff::Timestamp` ends before 9999-12-31, which often stands for "never".
+fn time_of(seconds: i64, nanos: i32) -> Option<Datum> {
+    let time = civil::date(1970, 1, 1).at(0, 0, 0, 0).checked_add(SignedDuration::from_secs(seconds)).ok()?;
+    let time = time.checked_add(SignedDuration::from_nanos(nanos.into())).ok()?;
+    Some(Datum::Time(format!("{time}Z")))
 }
 
 fn text_of(key: &MapKey) -> String {
@@ -123,5 +131,19 @@ impl Shapes {
             // A `uint64` above 2^63 widens its column when it occurs.
             _ => Shape::Integer,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_day_of_protobuf_is_a_time() {
+        assert_eq!(
+            time_of(253_402_300_799, 500_000_000),
+            Some(Datum::Time("9999-12-31T23:59:59.5Z".to_owned()))
+        );
+        assert_eq!([time_of(i64::MAX, 0), time_of(i64::MIN, 0)], [None, None]);
     }
 }

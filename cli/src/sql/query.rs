@@ -12,6 +12,10 @@ use std::{collections::BTreeSet, io::IsTerminal};
 
 /// DuckDB's function `query` takes one statement, which must only read.
 const RESULT: &str = "FROM query(getvariable('query'))";
+/// The tables and arguments of table functions that name DuckDB's standard input. It carries statements, and never ends.
+const STANDARD_INPUTS: &str = "FROM json_tree(getvariable('tree')) \
+    WHERE (key = 'table_name' OR contains(fullkey, '.function.')) \
+    AND (atom ->> '$') IN ('/dev/stdin', '/dev/fd/0', '/proc/self/fd/0')";
 const QUOTES_HINT: &str = r#"a name with '.' or '-' needs double quotes, as in agents."shop.v1.Customer""#;
 
 /// Returns the query: from standard input for `-` or no argument, from a file for `@FILE`, otherwise `argument`.
@@ -40,6 +44,9 @@ pub async fn prepare(duckdb: &mut DuckDb, text: &str) -> anyhow::Result<Vec<Tabl
                  json_array_length(tree, 'statements')::VARCHAR";
     let mut outcomes = duckdb.select(cells, "FROM (SELECT getvariable('tree') AS tree)").await?;
     check_syntax(text, outcomes.next().context("DuckDB has not parsed the query")??)?;
+    if duckdb.select("'found'", STANDARD_INPUTS).await?.next().is_some() {
+        return usage("a query can't read standard input; write the data to a file, and name that file");
+    }
     let cells = "value ->> 'catalog_name', value ->> 'schema_name', value ->> 'table_name', value ->> 'query_location'";
     let rest =
         "FROM json_tree(getvariable('tree')) WHERE type = 'OBJECT' AND (value ->> 'type') = 'BASE_TABLE'";

@@ -17,6 +17,8 @@ use std::{
 const FIELDS_MAX: usize = 256;
 /// Deeper parts of a column are JSON.
 const DEPTH_MAX: usize = 16;
+/// A number with more digits after the point is probably a float. As decimals, their products would overflow.
+const SCALE_MAX: usize = 9;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Shape {
@@ -35,8 +37,10 @@ pub enum Shape {
     List(Box<Shape>),
     Object(Vec<Field>),
     Map(Box<Shape>),
-    /// Values of different kinds.
+    /// Values that are declared as JSON, or that DuckDB can't represent otherwise.
     Json,
+    /// Values of different kinds, which also become JSON.
+    Mixed,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -54,7 +58,10 @@ impl Shape {
             Datum::Bool(_) => Self::Bool,
             Datum::Integer(number) if i64::try_from(*number).is_ok() => Self::Integer,
             Datum::Integer(_) => Self::Wide,
-            Datum::Decimal(digits) => Self::Decimal(digits.split_once('.').map_or(0, |(_, rest)| rest.len())),
+            Datum::Decimal(digits) => {
+                let scale = digits.split_once('.').map_or(0, |(_, rest)| rest.len());
+                if scale > SCALE_MAX { Self::Float } else { Self::Decimal(scale) }
+            }
             Datum::Float(_) => Self::Float,
             Datum::Text(_) => Self::Text,
             Datum::Time(_) => Self::Time,
@@ -66,6 +73,7 @@ impl Shape {
                 Self::Map(Box::new(Self::common(entries.iter().map(|(_, value)| Self::of(value)))))
             }
             Datum::Item(item) => Self::of(&Datum::of_item(item)),
+            Datum::Packed(packed) => Self::of(&Datum::of_packed(packed)),
         }
     }
 
@@ -78,6 +86,31 @@ impl Shape {
     /// Widens the shape, so that it also fits the values of `other`.
     pub fn widen(&mut self, other: Self) {
         *self = mem::take(self).merged(other);
+    }
+
+    /// Returns `false` if the value would give a field of this object values of different kinds.
+    pub fn admits(&self, name: &str, value: &Datum) -> bool {
+        let Self::Object(fields) = self else { return true };
+        fields.iter().find(|field| field.name == name).is_none_or(|field| {
+            field.shape.clone().merged(Self::of(value)).mixed_parts("").len()
+                <= field.shape.mixed_parts("").len()
+        })
+    }
+
+    /// Returns the labels of the parts that have values of different kinds, each after `path`.
+    pub fn mixed_parts(&self, path: &str) -> Vec<String> {
+        match self {
+            Self::Mixed => vec![path.to_owned()],
+            Self::List(part) | Self::Map(part) => part.mixed_parts(&format!("{path}[]")),
+            Self::Object(fields) => {
+                let dot = if path.is_empty() { "" } else { "." };
+                fields
+                    .iter()
+                    .flat_map(|field| field.shape.mixed_parts(&format!("{path}{dot}{}", field.label)))
+                    .collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Returns the columns of a table whose rows have this shape. A map becomes the one column `map_name`.
@@ -110,6 +143,7 @@ impl Shape {
     pub fn write(&self, datum: &Datum, out: &mut Vec<u8>) -> io::Result<()> {
         match (self, datum) {
             (_, Datum::Item(item)) => self.write(&Datum::of_item(item), out),
+            (_, Datum::Packed(packed)) => self.write(&Datum::of_packed(packed), out),
             // DuckDB would parse a number as a float first.
             (Self::Wide | Self::Decimal(_), Datum::Integer(number)) => write!(out, "\"{number}\""),
             (Self::Decimal(_), Datum::Decimal(digits)) => write!(out, "\"{digits}\""),
@@ -141,7 +175,7 @@ impl Shape {
     }
 
     fn merged(self, other: Self) -> Self {
-        use Shape::{Decimal, Float, Integer, Json, List, Map, Object, Text, Time, Unknown, Wide};
+        use Shape::{Decimal, Float, Integer, Json, List, Map, Mixed, Object, Text, Time, Unknown, Wide};
         match (self, other) {
             (Unknown, shape) | (shape, Unknown) => shape,
             (List(one), List(other)) => List(Box::new(Self::merged(*one, *other))),
@@ -155,7 +189,8 @@ impl Shape {
             (Integer | Decimal(_), Float) | (Float, Integer | Decimal(_)) => Float,
             (Text, Time) | (Time, Text) => Text,
             (one, other) if one == other => one,
-            _ => Json,
+            (Json, _) | (_, Json) => Json,
+            _ => Mixed,
         }
     }
 
@@ -201,7 +236,7 @@ impl Shape {
             Self::Float => "DOUBLE".to_owned(),
             Self::Unknown | Self::Text => "VARCHAR".to_owned(),
             Self::Time => "TIMESTAMP".to_owned(),
-            Self::Json => "JSON".to_owned(),
+            Self::Json | Self::Mixed => "JSON".to_owned(),
             Self::List(item) => format!("{}[]", item.type_name()),
             Self::Map(value) => format!("MAP(VARCHAR, {})", value.type_name()),
             Self::Object(fields) => {
@@ -284,5 +319,11 @@ mod tests {
         let row = format!(r#"{{"a":{}1{}}}"#, "[".repeat(30), "]".repeat(30));
         let structure = format!(r#"{{"a":{}"JSON"{}}}"#, "[".repeat(DEPTH_MAX), "]".repeat(DEPTH_MAX));
         assert_eq!(table(&[&row]), [structure, row.clone()]);
+    }
+
+    #[test]
+    fn a_long_fraction_makes_a_column_of_floats() {
+        let lines = table(&[r#"{"a":1.5,"b":0.123456789}"#, r#"{"a":0.30000000000000004}"#]);
+        assert_eq!(lines[0], r#"{"a":"DOUBLE","b":"DECIMAL(38,9)"}"#);
     }
 }

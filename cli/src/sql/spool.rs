@@ -4,12 +4,13 @@
 
 use super::{
     datum::{Datum, Entries},
-    duckdb::{DuckDb, file_expression},
+    duckdb::{DuckDb, file_expression, quoted},
     name::TableName,
     shape::{Field, Shape},
 };
 use anyhow::Context;
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{BufReader, BufWriter, Read, Seek, Write},
     path::Path,
@@ -21,11 +22,15 @@ const MAP_COLUMN: &str = "_fields";
 pub const TOMBSTONE_COLUMN: &str = "_tombstone";
 /// DuckDB's default for the longest line.
 const LINE_BYTES_DEFAULT: usize = 16 * 1024 * 1024;
+/// Bounds the warnings about columns of mixed kinds.
+const MIXED_COLUMNS_MAX: usize = 16;
 const WRITE_FAILED: &str = "can't write a temporary file; set TMPDIR to a folder with free space";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Load {
     Replace,
+    /// Replaces the table with one that takes [`Load::Append`].
+    Begin,
     /// The table must have the same [`Spool::structure`].
     Append,
 }
@@ -35,6 +40,10 @@ pub struct Spool {
     fixed: Vec<Field>,
     /// The other columns.
     fields: Shape,
+    /// Those of `fields` that are known without any row.
+    declared: Shape,
+    /// The columns of mixed kinds that a warning has named.
+    mixed: BTreeSet<String>,
     file: BufWriter<File>,
     rows: u64,
 }
@@ -46,7 +55,8 @@ impl Spool {
             Field { label: name.clone(), name, shape: shape.clone() }
         });
         let file = BufWriter::new(tempfile::tempfile_in(folder).context(WRITE_FAILED)?);
-        Ok(Self { fixed: fixed.collect(), fields: Shape::Object(Vec::new()), file, rows: 0 })
+        let (fields, mixed) = (Shape::Object(Vec::new()), BTreeSet::new());
+        Ok(Self { fixed: fixed.collect(), declared: fields.clone(), fields, mixed, file, rows: 0 })
     }
 
     /// Returns the number of rows that wait.
@@ -61,7 +71,25 @@ impl Spool {
 
     /// Adds the fields of an object as columns, even if no row has them.
     pub fn add_columns(&mut self, shape: Shape) {
+        self.declared.widen(shape.clone());
         self.fields.widen(shape);
+    }
+
+    /// Returns `false` if a field has another kind of value than its column from [`Self::add_columns`].
+    pub fn admits(&self, fields: &[(String, Datum)]) -> bool {
+        fields.iter().all(|(name, value)| self.declared.admits(name, value))
+    }
+
+    /// Returns a warning about the columns with values of different kinds. Names each column only once.
+    pub fn take_warning(&mut self, table: &TableName) -> Option<String> {
+        let mut new = Shape::Object(self.columns()).mixed_parts("");
+        new.retain(|column| self.mixed.len() < MIXED_COLUMNS_MAX && self.mixed.insert(column.clone()));
+        let example = new.first()?.replace("[]", "[-1]");
+        Some(format!(
+            "{table} has values of different kinds in {}. Such a column is JSON, so its numbers are compared as \
+             texts; convert it, as in try_cast({example} as double)",
+            new.join(", ")
+        ))
     }
 
     pub fn sort_columns(&mut self) {
@@ -151,20 +179,35 @@ fn statements(table: &str, load: Load, is_keyed: bool, line_bytes: usize) -> Vec
          FROM read_ndjson_objects({}, maximum_object_size = {line_bytes})",
         file_expression("rows")
     );
-    // After partitions were added, a key can be in several. Only the time orders these records.
-    let newest = format!(
-        "SELECT * EXCLUDE ({TOMBSTONE_COLUMN}) FROM (FROM (FROM ({all}) \
-         QUALIFY row_number() OVER (PARTITION BY _key, _partition ORDER BY _offset DESC) = 1) \
-         QUALIFY row_number() OVER (PARTITION BY _key ORDER BY _time DESC, {TOMBSTONE_COLUMN}, _partition) = 1) \
-         WHERE NOT {TOMBSTONE_COLUMN}"
+    let last = format!(
+        "FROM ({all}) QUALIFY row_number() OVER (PARTITION BY _key, _partition ORDER BY _offset DESC) = 1 OR _key IS NULL"
     );
+    // After partitions were added, a key can be in several. Only the time orders these records.
+    let newest = |source: &str| {
+        format!(
+            "SELECT * EXCLUDE ({TOMBSTONE_COLUMN}) FROM (FROM {source} QUALIFY row_number() \
+             OVER (PARTITION BY _key ORDER BY _time DESC, {TOMBSTONE_COLUMN}, _partition) = 1 OR _key IS NULL) \
+             WHERE NOT {TOMBSTONE_COLUMN}"
+        )
+    };
+    // Has the last record of each key in each partition, because a later round can bring an older record.
+    let kept = quoted(table);
     match (load, is_keyed) {
-        (Load::Replace, false) => vec![format!("CREATE OR REPLACE TABLE {table} AS {all}")],
-        (Load::Replace, true) => vec![format!("CREATE OR REPLACE TABLE {table} AS {newest}")],
+        (Load::Replace | Load::Begin, false) => vec![format!("CREATE OR REPLACE TABLE {table} AS {all}")],
         (Load::Append, false) => vec![format!("INSERT INTO {table} {all}")],
+        (Load::Replace, true) => {
+            vec![format!("CREATE OR REPLACE TABLE {table} AS {}", newest(&format!("({last})")))]
+        }
+        (Load::Begin, true) => vec![
+            format!("CREATE OR REPLACE TABLE {kept} AS {last}"),
+            format!("CREATE OR REPLACE VIEW {table} AS {}", newest(&format!("main.{kept}"))),
+        ],
         (Load::Append, true) => vec![
-            format!("DELETE FROM {table} WHERE _key IN (SELECT _key FROM ({all}))"),
-            format!("INSERT INTO {table} {newest}"),
+            format!(
+                "DELETE FROM {kept} AS kept USING ({all}) AS later \
+                 WHERE kept._key = later._key AND kept._partition = later._partition"
+            ),
+            format!("INSERT INTO {kept} {last}"),
         ],
     }
 }
@@ -208,5 +251,21 @@ mod tests {
         }
         assert_eq!(spool.structure(), Datum::of_json(r#"{"_fields":"MAP(VARCHAR, BOOLEAN)"}"#).unwrap());
         assert!(lines(&mut spool).starts_with("{\"_fields\":{\"n0\":true}}\n"));
+    }
+
+    #[test]
+    fn a_column_of_mixed_kinds_is_named_once() {
+        let table = TableName { schema: crate::sql::name::Schema::Topics, name: "t".to_owned() };
+        let mut spool = Spool::new(&std::env::temp_dir(), &[]).unwrap();
+        spool.add_columns(Shape::object([("free".to_owned(), Shape::Json)]));
+        let mut warning_after = |json: &str| {
+            let Some(Datum::Object(fields)) = Datum::of_json(json) else { panic!("{json}") };
+            spool.push(Vec::new(), fields).unwrap();
+            spool.take_warning(&table)
+        };
+        assert_eq!(warning_after(r#"{"c":9,"d":[{"e":1}],"free":[1,"a"],"empty":{}}"#), None);
+        let warning = warning_after(r#"{"c":"n/a","d":[{"e":true}],"free":1}"#).unwrap();
+        assert!(warning.contains(" in c, d[].e. ") && warning.contains("try_cast(c as"), "{warning}");
+        assert_eq!(warning_after(r#"{"c":100}"#), None);
     }
 }

@@ -35,6 +35,14 @@ pub fn is_about_columns(error: &anyhow::Error) -> bool {
     error.downcast_ref::<StatementError>().is_some_and(|error| error.0.starts_with("Binder Error"))
 }
 
+/// Returns `true` if the query has failed on a value in one of its tables.
+pub fn is_about_values(error: &anyhow::Error) -> bool {
+    let kinds = ["Conversion Error", "Invalid Input Error", "Out of Range Error"];
+    error
+        .downcast_ref::<StatementError>()
+        .is_some_and(|error| kinds.iter().any(|kind| error.0.starts_with(kind)))
+}
+
 /// Adds advice to an error of DuckDB. `bare` are the tables without any values.
 pub async fn explain(grid: &Grid, error: anyhow::Error, bare: &[TableName]) -> anyhow::Error {
     let Some(StatementError(message)) = error.downcast_ref::<StatementError>() else { return error };

@@ -2,7 +2,7 @@
 
 use super::{
     changes::{Changes, Known},
-    column::{Column, key_index, row_to_json},
+    column::{Column, key_at, key_index, row_to_json},
     duckdb::Rows,
     grid::Grid,
     reader::{Extent, Reader},
@@ -76,7 +76,7 @@ impl Target {
         let index = key_index(columns);
         for row in rows {
             let row = row?;
-            let key = index.and_then(|index| row.get(index).cloned().flatten()).map(Bytes::from);
+            let key = index.and_then(|index| key_at(index, columns, &row)).map(Bytes::from);
             let partition = key.as_deref().map_or(0, key_hash) % self.reader.topic.partitions;
             self.push(grid, partition, key, Some(row_to_json(columns, &row)?.into())).await?;
         }
