@@ -31,7 +31,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("public.bin"), prost::Message::encode_to_vec(&public))?;
     let mut admin = protox::Compiler::new(["."])?;
     admin.include_imports(true).open_file("afdg/admin/v1/admin.proto")?;
-    admin.open_files(files.iter().filter(|file| file.starts_with("afdg/admin/") && !file.contains("backups")))?;
+    admin.open_files(
+        files.iter().filter(|file| file.starts_with("afdg/admin/") && !file.contains("backups")),
+    )?;
     std::fs::write(out.join("admin.bin"), admin.encode_file_descriptor_set())?;
 
     tonic_prost_build::configure()
