@@ -195,7 +195,8 @@ fn json_is_read_as_other_systems_write_it() {
         (r#"{"customer_id": 1e30}"#, "k fails: the value is no t.Paid in JSON: field 'customer_id':"),
         (r#"{"cents": 0.5}"#, "k fails: the value is no t.Paid in JSON: field 'cents':"),
         ("{} {}", "k fails: the value is no t.Paid in JSON: trailing characters"),
-        ("null", "k fails: the value is no t.Paid in JSON: invalid type"),
+        ("[]", "k fails: the value is no t.Paid in JSON: invalid type"),
+        ("null", "skip"),
     ] {
         let shown = shown(&paid, &with_value(json.as_bytes()));
         assert!(shown.starts_with(expected), "{shown}");

@@ -200,7 +200,7 @@ impl Rules {
 
     fn route(&self, record: &Record) -> Result<Route, String> {
         let (method, agent, request) = match (self.select(record), &record.value, &self.raw) {
-            (Some((method, request, format)), Some(value), _) => {
+            (Some((method, request, format)), Some(value), _) if !is_json_null(value, format) => {
                 let (key, bytes) = request.decode(value, format)?;
                 if key.is_empty() {
                     let agent = self.agent_of_key(record)?;
@@ -256,4 +256,9 @@ impl Rules {
         let key = record.key.as_deref().unwrap_or_default();
         Some(format!("{} \"{}\" \"{}\"", self.subscription.key(), key.escape_ascii(), id.escape_ascii()))
     }
+}
+
+/// Kafka Connect's JSON converter can write a tombstone as this text.
+fn is_json_null(value: &[u8], format: Format) -> bool {
+    matches!(format, Format::Json) && value.trim_ascii() == b"null"
 }

@@ -3,11 +3,15 @@
 //! Operations change rows through [`IndexedRows`], so turns, shifts, purges and restores need no code for indexes. It reads
 //! an indexed entity's last item before the first change of its rows, and again after the operation.
 
-use crate::table::{entities, index_states, indexes};
+use crate::table::{
+    entities,
+    index_states::{self, IndexNumber},
+    indexes,
+};
 use afdg_agent::row::EntityKey;
 use afdg_conditions::indexed_values;
 use afdg_types::{
-    IndexId, Rows, RowsError, RowsMut,
+    Rows, RowsError, RowsMut,
     planted::{Bug, planted},
     segments::SegmentId,
 };
@@ -22,19 +26,19 @@ pub(crate) struct MaintainedIndexes(BTreeMap<Vec<u8>, Vec<IndexedEntity>>);
 struct IndexedEntity {
     key: String,
     /// The indexes of the entity, with their fields.
-    indexes: Vec<(IndexId, Vec<String>)>,
+    indexes: Vec<(IndexNumber, Vec<String>)>,
 }
 
 impl MaintainedIndexes {
     /// Returns `None` if the region has no such index.
     pub fn read(rows: &dyn Rows) -> Result<Option<Self>, RowsError> {
         let mut types: BTreeMap<_, Vec<IndexedEntity>> = BTreeMap::new();
-        for (id, state) in index_states::all(rows)? {
+        for (number, state) in index_states::all(rows)?.into_values() {
             let Some(index) = state.maintained().filter(|index| indexes::entity_of(index).is_some()) else {
                 continue;
             };
             let known = types.entry(index.agent_type.as_bytes().to_vec()).or_default();
-            let added = (id, index.fields.clone());
+            let added = (number, index.fields.clone());
             match known.iter_mut().find(|entity| entity.key == index.entity) {
                 Some(entity) => entity.indexes.push(added),
                 None => known.push(IndexedEntity { key: index.entity.clone(), indexes: vec![added] }),
@@ -83,14 +87,14 @@ impl<'a> IndexedRows<'a> {
         let Self { rows, changed, .. } = self;
         for ((agent, _), Changed { entity, before }) in changed {
             let (before, after) = (before?, entity.last_item(&*rows, &agent)?);
-            for (id, fields) in &entity.indexes {
+            for (number, fields) in &entity.indexes {
                 let [old, new] = [&before, &after]
                     .map(|item| item.as_ref().map_or_else(Vec::new, |item| indexed_values(fields, item)));
                 if old == new || (!old.is_empty() && planted(Bug::IndexNotUpdated)) {
                     continue;
                 }
-                old.iter().for_each(|value| rows.delete(indexes::key(*id, value, &agent)));
-                new.iter().for_each(|value| rows.put(indexes::key(*id, value, &agent), Bytes::new()));
+                old.iter().for_each(|value| rows.delete(indexes::key(*number, value, &agent)));
+                new.iter().for_each(|value| rows.put(indexes::key(*number, value, &agent), Bytes::new()));
             }
         }
         Ok(())

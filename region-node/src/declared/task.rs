@@ -80,6 +80,10 @@ impl Declaring {
                 Ok(()) => tracing::debug!(declared = %one, "a declaration is fulfilled"),
                 // The routes will show that the topic was created or deleted meanwhile.
                 Err(error) if matches!(error.reason, Reason::TopicExists | Reason::UnknownTopic) => {}
+                Err(error) if error.reason == Reason::UnknownMethod => {
+                    self.warn(one, "the catalog servers run an earlier version of AFDG; update them");
+                    is_settled = false;
+                }
                 Err(error) if error.retry() == Retry::Never => self.warn(one, &error.message),
                 Err(error) => {
                     tracing::debug!(declared = %one, %error, "a declaration is not fulfilled yet");

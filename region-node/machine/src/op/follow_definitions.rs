@@ -3,7 +3,7 @@
 use super::OpOutcome;
 use crate::table::{
     definitions,
-    index_states::{self, IndexState},
+    index_states::{self, IndexNumber, IndexState},
 };
 use afdg_types::{IndexId, RowsError, RowsMut, SubscriptionId, definitions::Definitions, indexes::Index};
 use serde::{Deserialize, Serialize};
@@ -34,14 +34,17 @@ impl FollowDefinitions {
 
     fn follow_indexes(&self, rows: &mut dyn RowsMut) -> Result<(), RowsError> {
         let states = index_states::all(rows)?;
-        for (id, state) in &states {
+        for (id, (number, state)) in &states {
             let wanted = self.indexes.get(id);
             if wanted.is_none() || state.maintained() != wanted {
-                index_states::set(rows, *id, Some(&IndexState::Clearing { then: wanted.cloned() }))?;
+                index_states::set(rows, *id, *number, Some(&IndexState::Clearing { then: wanted.cloned() }))?;
             }
         }
-        for (id, index) in self.indexes.iter().filter(|(id, _)| !states.contains_key(*id)) {
-            index_states::set(rows, *id, Some(&IndexState::new(index.clone())))?;
+        let added = self.indexes.iter().filter(|(id, _)| !states.contains_key(*id));
+        let free =
+            (0..=u16::MAX).map(IndexNumber).filter(|free| states.values().all(|(used, _)| used != free));
+        for ((id, index), number) in added.zip(free) {
+            index_states::set(rows, *id, number, Some(&IndexState::new(index.clone())))?;
         }
         Ok(())
     }

@@ -34,11 +34,11 @@ impl Upkeep {
 }
 
 fn advance_index(rows: &mut dyn RowsMut, rows_max: usize) -> Result<(), RowsError> {
-    for (id, state) in index_states::all(rows)? {
+    for (id, (number, state)) in index_states::all(rows)? {
         let state = match state {
             IndexState::Built(_) => continue,
             IndexState::Building { index, next } => {
-                let derived = indexes::derive(rows, (id, &index), &next, (rows_max, BUILD_BYTES_TARGET))?;
+                let derived = indexes::derive(rows, (number, &index), &next, (rows_max, BUILD_BYTES_TARGET))?;
                 derived.keys.into_iter().for_each(|key| rows.put(key, Bytes::new()));
                 Some(match derived.next {
                     Some(next) => IndexState::Building { index, next },
@@ -46,13 +46,13 @@ fn advance_index(rows: &mut dyn RowsMut, rows_max: usize) -> Result<(), RowsErro
                 })
             }
             IndexState::Clearing { then } => {
-                let keys = indexes::stored_keys(rows, id, rows_max)?;
+                let keys = indexes::stored_keys(rows, number, rows_max)?;
                 let is_cleared = keys.len() < rows_max;
                 keys.into_iter().for_each(|key| rows.delete(key));
                 if is_cleared { then.map(IndexState::new) } else { Some(IndexState::Clearing { then }) }
             }
         };
-        return index_states::set(rows, id, state.as_ref());
+        return index_states::set(rows, id, number, state.as_ref());
     }
     Ok(())
 }

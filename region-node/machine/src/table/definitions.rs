@@ -4,7 +4,7 @@
 
 use super::{
     ACCEPTED_OFFSETS, DEFINITIONS, POSITIONS, decode_value, encode_value,
-    index_states::{self, IndexState},
+    index_states::{self, IndexNumber, IndexState},
     owned_rows::OwnedRows,
     ownership, subscription_prefix,
 };
@@ -46,13 +46,13 @@ pub fn revision(rows: &dyn Rows) -> Result<u64, RowsError> {
 
 /// Returns `true` if [`crate::op::Upkeep`] has work. Only a new copy, new slots or a restore can cause some.
 pub fn needs_upkeep(rows: &dyn Rows) -> Result<bool, RowsError> {
-    let is_unfinished = |state: &IndexState| !matches!(state, IndexState::Built(_));
+    let is_unfinished = |(_, state): &(IndexNumber, IndexState)| !matches!(state, IndexState::Built(_));
     Ok(index_states::all(rows)?.values().any(is_unfinished) || !obsolete_keys(rows, 1)?.is_empty())
 }
 
 /// Returns the indexes that are complete.
 pub fn built_indexes(rows: &dyn Rows) -> Result<BTreeMap<IndexId, Index>, RowsError> {
-    let built = |(id, state): (IndexId, IndexState)| match state {
+    let built = |(id, (_, state)): (IndexId, (IndexNumber, IndexState))| match state {
         IndexState::Built(index) => Some((id, index)),
         IndexState::Building { .. } | IndexState::Clearing { .. } => None,
     };

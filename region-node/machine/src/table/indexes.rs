@@ -1,4 +1,4 @@
-//! The entries of indexes. Key: `0x51`, the index (u64 BE), an [indexed value](afdg_conditions::indexed_values), the
+//! The entries of indexes. Key: `0x51`, the [`IndexNumber`] (u16 BE), an [indexed value](afdg_conditions::indexed_values), the
 //! [prefix](entities::prefix) of the agent's rows. Value: empty.
 //!
 //! Entries are a function of the entity rows that the region stores, in served slots or not. So shifts and backups omit
@@ -6,7 +6,7 @@
 
 use super::{
     INDEX_ENTRIES, entities,
-    index_states::{self, IndexState},
+    index_states::{self, IndexNumber, IndexState},
 };
 use afdg_agent::row::{EntityKey, Row, head_key, page_key};
 use afdg_conditions::{ValueRange, indexed_values, split_value};
@@ -17,7 +17,7 @@ use std::{cmp::Ordering, collections::BTreeSet};
 /// Maximum number of entries in a range of several values. Each page has to read and sort them all.
 pub const RANGE_ENTRIES_MAX: usize = 16_384;
 /// Length of the part of a key that names the index.
-const PREFIX_BYTES: usize = 9;
+const PREFIX_BYTES: usize = 3;
 /// Entity rows per read. Few, because each may have a mebibyte.
 const ROWS_AT_ONCE: usize = 8;
 
@@ -42,16 +42,14 @@ pub fn candidates(
     from: &[u8],
     limit: usize,
 ) -> Result<Option<Candidates>, RowsError> {
-    if !is_built(rows, id, index)? {
-        return Ok(None);
-    }
+    let Some(number) = built_number(rows, id, index)? else { return Ok(None) };
     let is_one_value = range.is_one_value();
     let (skipped, wanted) = if is_one_value { (from, limit) } else { (&[][..], RANGE_ENTRIES_MAX) };
-    let (start, end) = (key(id, range.start(), skipped), key(id, range.end(), &[]));
+    let (start, end) = (key(number, range.start(), skipped), key(number, range.end(), &[]));
     let found =
         if start < end { rows.scan(&start, Some(&end), wanted.saturating_add(1))? } else { Vec::new() };
     // The index may have been dropped during the scan.
-    if (!is_one_value && found.len() > wanted) || !is_built(rows, id, index)? {
+    if (!is_one_value && found.len() > wanted) || built_number(rows, id, index)? != Some(number) {
         return Ok(None);
     }
     let mut prefixes = found.iter().map(|(key, _)| agent_prefix(key)).collect::<Result<Vec<_>, _>>()?;
@@ -64,13 +62,19 @@ pub fn candidates(
     Ok(Some(Candidates { agents, is_complete: prefixes.len() <= limit }))
 }
 
-fn is_built(rows: &dyn Rows, id: IndexId, index: &Index) -> Result<bool, RowsError> {
-    Ok(matches!(index_states::get(rows, id)?, Some(IndexState::Built(built)) if built == *index))
+/// Returns the index's number if the region has built it.
+fn built_number(rows: &dyn Rows, id: IndexId, index: &Index) -> Result<Option<IndexNumber>, RowsError> {
+    let is_built = |state: &IndexState| matches!(state, IndexState::Built(built) if built == index);
+    Ok(index_states::get(rows, id)?.filter(|(_, state)| is_built(state)).map(|(number, _)| number))
 }
 
 /// Returns the keys of the first entries of an index, at most `limit`.
-pub(crate) fn stored_keys(rows: &dyn Rows, id: IndexId, limit: usize) -> Result<Vec<Bytes>, RowsError> {
-    let prefix = key(id, &[], &[]);
+pub(crate) fn stored_keys(
+    rows: &dyn Rows,
+    number: IndexNumber,
+    limit: usize,
+) -> Result<Vec<Bytes>, RowsError> {
+    let prefix = key(number, &[], &[]);
     let found = rows.scan(&prefix, prefix_end(&prefix).as_deref(), limit)?;
     Ok(found.into_iter().map(|(key, _)| key).collect())
 }
@@ -86,7 +90,7 @@ pub(crate) struct Derived {
 /// bytes. Examines at most two rows per agent of the index's type, and two per slot of other agents.
 pub(crate) fn derive(
     rows: &dyn Rows,
-    (id, index): (IndexId, &Index),
+    (number, index): (IndexNumber, &Index),
     from: &[u8],
     (rows_max, bytes_target): (usize, usize),
 ) -> Result<Derived, RowsError> {
@@ -106,7 +110,9 @@ pub(crate) fn derive(
                 && let Some(item) = last_item_of_head(rows, agent, entity, value)?
             {
                 bytes += item.len();
-                keys.extend(indexed_values(&index.fields, &item).iter().map(|value| key(id, value, agent)));
+                keys.extend(
+                    indexed_values(&index.fields, &item).iter().map(|value| key(number, value, agent)),
+                );
             }
             from = next;
         }
@@ -184,12 +190,13 @@ fn last_item_of_head(
 /// Describes an entry that is wrong, or that a complete index lacks.
 pub(crate) fn unmatched(rows: &dyn Rows) -> Result<Option<String>, RowsError> {
     let mut counted = 0;
-    for (id, state) in index_states::all(rows)? {
-        let stored = BTreeSet::from_iter(stored_keys(rows, id, usize::MAX)?);
+    for (number, state) in index_states::all(rows)?.into_values() {
+        let stored = BTreeSet::from_iter(stored_keys(rows, number, usize::MAX)?);
         counted += stored.len();
         let Some(index) = state.maintained() else { continue };
         // The simulator's check omits scans that begin with the table's first byte alone.
-        let derived = derive(rows, (id, index), &entities::slot_prefix(Slot(0)), (usize::MAX, usize::MAX))?;
+        let derived =
+            derive(rows, (number, index), &entities::slot_prefix(Slot(0)), (usize::MAX, usize::MAX))?;
         let expected = BTreeSet::from_iter(derived.keys);
         if let Some(key) = stored.difference(&expected).next() {
             return Ok(Some(format!("{index:?} has the wrong entry {key:?}")));
@@ -202,8 +209,8 @@ pub(crate) fn unmatched(rows: &dyn Rows) -> Result<Option<String>, RowsError> {
     Ok((all != counted).then(|| format!("only {counted} of {all} entries belong to an index")))
 }
 
-pub(crate) fn key(id: IndexId, value: &[u8], agent: &[u8]) -> Bytes {
-    [&[INDEX_ENTRIES][..], &id.0.to_be_bytes(), value, agent].concat().into()
+pub(crate) fn key(number: IndexNumber, value: &[u8], agent: &[u8]) -> Bytes {
+    [&[INDEX_ENTRIES][..], &number.0.to_be_bytes(), value, agent].concat().into()
 }
 
 fn agent_prefix(key: &[u8]) -> Result<&[u8], RowsError> {

@@ -325,13 +325,13 @@ fn the_bytes_are_frozen() {
 
     let mut region = Region::default();
     apply(&mut region, follow(2, Some("e.a")));
-    is_row(&region.rows, STATES, STATE_KEY, &format!("01 00 {INDEX} 0110"));
+    is_row(&region.rows, STATES, STATE_KEY, &format!("01 00 00 {INDEX} 0110"));
     finish_upkeep(&mut region);
-    is_row(&region.rows, STATES, STATE_KEY, &format!("01 01 {INDEX}"));
+    is_row(&region.rows, STATES, STATE_KEY, &format!("01 00 01 {INDEX}"));
     apply(&mut region, write(agent("a"), 1, set(item(2, 0))));
     let slot = Slot::of(&agent("a")).0;
-    let entry = format!("51 0000000000000002 03c00000000000000001 10{slot:04x} 03742e54 000161");
+    let entry = format!("51 0000 03c00000000000000001 10{slot:04x} 03742e54 000161");
     is_row(&region.rows, ENTRIES, &entry, "");
     apply(&mut region, follow(3, None));
-    is_row(&region.rows, STATES, STATE_KEY, "01 02 00");
+    is_row(&region.rows, STATES, STATE_KEY, "01 00 02 00");
 }
