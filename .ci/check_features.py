@@ -12,13 +12,15 @@ from collections.abc import Iterator
 FOR_TESTS = {"afdg-types": "planted-bugs", "tokio": "test-util"}
 # It can't depend on tests/features: cargo would select those features for build scripts, but only in tests.
 BUILD_DEPENDENCY = "afdg-agent-build"
+HOST = subprocess.check_output(["rustc", "--print=host-tuple"], text=True).strip()
 SHIPPED = ["afdg-cli", "afdg-example-node", "afdg-client"]
 
 
 def crates(edges: str, *selection: str) -> set[str]:
     """Returns `NAME VERSION FEATURES` for each crate that a command compiles."""
     command = ["cargo", "tree", "--locked", f"--edges={edges}", "--prefix=none", "--format={p} {f}"]
-    output = subprocess.check_output([*command, *selection], text=True)
+    # With a target, cargo lists a crate for build scripts apart from the same crate for the program.
+    output = subprocess.check_output([*command, f"--target={HOST}", *selection], text=True)
     return {re.sub(r" \([^)]*\)", "", line).strip() for line in output.splitlines() if line}
 
 

@@ -95,9 +95,7 @@ fn descriptors(body: &str) -> Bytes {
         fn open_file(&self, name: &str) -> Result<File, protox::Error> {
             match name {
                 "t.proto" => File::from_source(name, &self.0),
-                "afdg/options.proto" => {
-                    File::from_source(name, include_str!("../../proto/afdg/options.proto"))
-                }
+                "afdg/options.proto" => File::from_source(name, include_str!("tests/options.proto")),
                 _ => Err(protox::Error::file_not_found(name)),
             }
         }

@@ -87,7 +87,7 @@ fn topics_indexes_and_shared_options_are_read() {
 
 #[test]
 fn old_and_missing_descriptors_declare_nothing() {
-    let old: &[u8] = include_bytes!("../../build/src/tests/edition.binpb");
+    let old: &[u8] = include_bytes!("edition.binpb");
     for descriptors in [old, b"", b"no set"] {
         let found = Declarations::of("edition.v1.Account", descriptors).unwrap();
         assert!(found.topics.is_empty() && found.indexes.is_empty() && found.subscribers.is_empty());
