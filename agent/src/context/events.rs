@@ -139,8 +139,8 @@ impl Context {
         topic.map_or(Ok(()), check_topic_name).map_err(refusal_of)
     }
 
-    /// Callers change nothing before this, because a handler may ignore that a state can't be encoded. All later errors
-    /// fail the turn.
+    /// Must be the caller's first change: a handler may ignore the error that the state can't be encoded.
+    /// All later errors fail the turn.
     async fn store_state<S: EventSourced>(
         &mut self,
         state: &S,

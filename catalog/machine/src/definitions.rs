@@ -11,7 +11,7 @@ use afdg_types::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Largest revision that is taken from a time, a copy or a backup. Leaves room for counting on.
+/// Largest revision that is taken from a time, a copy or a backup. Later increments can't overflow.
 pub(crate) const REVISION_MAX: u64 = u64::MAX / 4;
 /// More changes than a lost catalog can have made after its last copy, even if its clock was minutes ahead.
 const REVISIONS_SKIPPED: u64 = 1_000_000;

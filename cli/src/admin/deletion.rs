@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 const DELETED_AT_ONCE: usize = 100;
 
 pub struct Selection {
-    /// The agents that are returned first, and were not returned yet.
+    /// The remaining agents that are known by name. They are returned before those of `listing`.
     named: Vec<String>,
-    /// They may have no data, so the list of agents can lack them.
+    /// The agents with schedules. They may have no data, so `listing` can miss them.
     with_schedules: BTreeSet<String>,
     /// The request for the next page of agents with data, if there is one.
     listing: Option<ListAgentsRequest>,

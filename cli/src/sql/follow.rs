@@ -133,7 +133,7 @@ struct TypesCheck {
 }
 
 impl TypesCheck {
-    /// Returns `true` if the caller has to check now. A need is remembered until then.
+    /// Returns `true` if the caller has to check now. Remembers `is_needed` until the next check.
     fn take_turn(&mut self, now: Instant, is_needed: bool, is_urgent: bool) -> bool {
         self.is_needed |= is_needed;
         let is_due = is_urgent || (self.is_needed && now >= self.last + TYPES_PERIOD);

@@ -190,7 +190,7 @@ fn statements(table: &str, load: Load, is_keyed: bool, line_bytes: usize) -> Vec
              WHERE NOT {TOMBSTONE_COLUMN}"
         )
     };
-    // Has the last record of each key in each partition, because a later round can bring an older record.
+    // This table keeps each key's last record per partition, because a later round can bring an older record.
     let kept = quoted(table);
     match (load, is_keyed) {
         (Load::Replace | Load::Begin, false) => vec![format!("CREATE OR REPLACE TABLE {table} AS {all}")],

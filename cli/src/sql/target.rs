@@ -41,7 +41,7 @@ impl Target {
 
     /// Reads the topic's new records. Returns `true` if they differ from the known rows.
     ///
-    /// This continues after the start, because a record of a killed predecessor can arrive late.
+    /// Also needed after startup, because a record from an earlier run that was killed can arrive late.
     pub async fn read_into(&mut self, grid: &Grid, known: &mut Known) -> anyhow::Result<bool> {
         let mut differs = false;
         let mut note = |partition: u32, record: Record| {

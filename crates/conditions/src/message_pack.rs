@@ -24,7 +24,7 @@ enum Found {
     Unclear,
 }
 
-/// Returns the value at `fields` in the JSON form of the item, at least if it is neither a list nor an object.
+/// Returns the value at `fields` in the JSON form of the item. May return `None` for a list or an object.
 ///
 /// Usually reads only up to the value. So it may also return one for an item that is malformed or ambiguous further on.
 pub(crate) fn select(fields: &[String], item: &[u8]) -> Option<Value> {

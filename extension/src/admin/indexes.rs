@@ -37,7 +37,7 @@ use std::{
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-/// Timeout for asking the catalog, before the indexes in the last routes are listed.
+/// Timeout for reading the catalog. After it, the listing falls back to the indexes in the last routes.
 const CATALOG_WITHIN: Duration = Duration::from_secs(2);
 
 /// The gateway checks the permissions.

@@ -66,7 +66,7 @@ impl SubscriptionsService {
 
 /// Fails if a partition has lost its first records, or may have lost its last ones.
 fn check_complete(existing: &Existing, partitions: &[PartitionData]) -> Result<(), GridError> {
-    // An interrupted rebuild can only be left by repeating it. Its partitions then stop, and an operator can seek.
+    // Only a repeat ends an interrupted rebuild, so allow it. Incomplete partitions then stop until a seek.
     if existing.subscription.mode == SubscriptionMode::Rebuilding {
         return Ok(());
     }

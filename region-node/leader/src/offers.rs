@@ -19,9 +19,9 @@ use std::{
     time::Duration,
 };
 
-/// Maximum number of offers without a reply. One subscription may use half of this limit, and half of the next.
+/// Maximum number of offers without a reply. One subscription may use half of it, and of `OFFERS_BYTES_MAX`.
 const OFFERS_MAX: usize = 1_024;
-/// Size of the offers without a reply, from which further ones are refused.
+/// Further offers are refused once those without a reply have this total size.
 const OFFERS_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Estimated size of a record in memory, without its request.
 const RECORD_BYTES: usize = 256;

@@ -141,8 +141,8 @@ impl Pace {
         self.room_until_half(in_flight, wait_max) == 0
     }
 
-    /// Returns the number of further messages with which half of the limit is used. Without a measured limit, three
-    /// quarters of the minimum count: many messages that arrive at once are admitted before their waits show.
+    /// Returns how many more messages fit until half of the limit is used. Without a measured limit, the bound is
+    /// three quarters of the minimum count, because a burst is admitted before its waits can be measured.
     pub fn room_until_half(&self, in_flight: usize, wait_max: Duration) -> usize {
         let half = match self.limit {
             Some(limit) => limit.messages.div_ceil(2),

@@ -88,7 +88,7 @@ impl Review {
         let topic = match self.topics.with_id(partition.topic) {
             Ok(topic) => topic,
             Err(error) => {
-                // To routes from before a restore, restored topics look like deleted ones.
+                // Routes from before a restore lack the restored topics, which must not count as deleted.
                 let is_deleted =
                     error.reason == Reason::UnknownTopic && definitions::revision(rows)? <= self.revision;
                 return Ok(Reviewed { trim: is_deleted.then(|| trim(None)), ..reviewed });

@@ -14,7 +14,7 @@ const VALUE_AGENTS_AT_ONCE: usize = 256;
 const RANGE_AGENTS_AT_ONCE: usize = 4_096;
 
 pub(super) struct Candidates {
-    /// Those for one value come first. Empty if the search has to scan.
+    /// Lookups of a single value precede those of ranges. Empty if the search has to scan.
     lookups: Vec<Lookup>,
     batch: Batch,
 }

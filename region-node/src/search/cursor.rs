@@ -47,7 +47,7 @@ impl<'a> Cursor<'a> {
             return Ok(None);
         };
         *key = entities::prefix(&agent);
-        // The candidate has been deleted, or its slot is hidden. So are all candidates before this agent.
+        // The candidate, and any others before this agent, were deleted or are in hidden slots.
         if candidate.is_some_and(|candidate| candidate < key.as_slice()) {
             return Ok(None);
         }

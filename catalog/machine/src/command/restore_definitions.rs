@@ -81,7 +81,7 @@ impl BackedUp {
             definitions.indexes.len()
         );
         let merged = merge_topics(&state.topics, &topics);
-        // With earlier routes, a leader would take the restored topics for deleted ones. The revision reveals such routes.
+        // A new revision lets leaders detect routes from before the restore, in which restored topics look deleted.
         if definitions.revision > 0 || state.topics.last_id > TopicId(0) {
             let mut draft = Draft::of(&state.definitions, at_ms);
             draft.definitions.revision = draft.definitions.revision.max(definitions.revision);

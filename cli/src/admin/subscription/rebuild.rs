@@ -31,7 +31,7 @@ use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
-/// Pending records that last this long are probably failing, or are new ones.
+/// If records are still pending after this time, they are probably being retried, or new ones keep arriving.
 const PENDING_TIME_USUAL: Duration = Duration::from_secs(3);
 
 #[derive(Args, Debug)]
@@ -347,7 +347,7 @@ fn is_repeated(letter: &DeadLetter, agent_type: &str, topics: &[String]) -> bool
     !is_from_other_type && letter.record.as_ref().is_some_and(|record| topics.contains(&record.topic))
 }
 
-/// Returns `true` if the subscription can't continue by itself. Most problems of a stopped one pass.
+/// Returns `true` if the subscription can't continue by itself. The state `stopped` is usually temporary.
 fn needs_operator(subscription: &Subscription) -> bool {
     let mut partitions = subscription.partitions.iter();
     !["running", "stopped"].contains(&subscription.state.as_str())

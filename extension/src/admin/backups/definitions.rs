@@ -37,7 +37,7 @@ impl<'a> CatalogRestore<'a> {
         if self.can_replace {
             return self.replace(true).await;
         }
-        // The topics come first, so they are restored once any region has begun. An operator may have changed them since.
+        // Topics are restored before any region closes. Don't repeat that: an operator may have changed them since.
         let Some(topics) = self.request.topics.clone().filter(|_| !has_begun) else { return Ok(()) };
         let present = self.catalog.read_topics(self.time_left()).await?;
         if present.last_id > 0 && present != topics {

@@ -42,8 +42,8 @@ use std::{
 
 /// The name of [`Agent::uncommitted`], for errors.
 const UNCOMMITTED: &str = "uncommitted turns";
-/// Records of one agent that wait behind retried ones, from which further sends are parked. They all return to the queue at
-/// once, and must then leave room for the type's other agents.
+/// Once this many records of an agent wait behind retried ones, its further sends are parked. The waiting
+/// records all return to the queue at once, and must leave room for the type's other agents.
 const HELD_RECORDS_MAX: usize = 256;
 
 #[derive(Debug, Default)]

@@ -222,7 +222,7 @@ impl<R> Leadership<R> {
         Ok(())
     }
 
-    /// The same for an operation on the region's own rows. `more` tells whether another one is needed.
+    /// Like `follow_up`, for an operation on the region's own rows. `more` is set if another one is needed.
     fn follow_up_housekeeping(&mut self, then: Then, more: bool) -> Result<(), Box<(Then, OpOutcome)>> {
         match then {
             Then::Nothing => {}

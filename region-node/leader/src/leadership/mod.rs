@@ -173,7 +173,7 @@ impl<R> Leadership<R> {
             housekeeping: requests::Housekeeping::default(),
             copy: definitions::DefinitionsCopy::new(backlog.definitions_revision),
         };
-        // These are the seeds of no turns, whose numbers begin with 1.
+        // Turn numbers count up from 1, so no turn has the seed of these inverted numbers.
         let (high, low) = (this.seed_of(!leadership), this.seed_of(!(term << 32 | leadership)));
         this.offers = Offers::new(u128::from(high) << 64 | u128::from(low));
         this.set_cluster(cluster);

@@ -230,7 +230,7 @@ impl<R> Leadership<R> {
         self.inbox.remove_records(&offer.agent_type, offer.partition.topic, part.amount);
         self.put_back(part.ticket, offer);
         for (agent, send) in sends {
-            // An idempotency key can yield the id of a record's header. The next leadership knows only the record.
+            // An id from a record's header can equal that of an idempotency key. Starting over keeps only the record.
             if self.callers.contains(send.message_id) {
                 return self.start_over("a record has the id of a message in flight");
             }

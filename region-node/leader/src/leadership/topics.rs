@@ -167,7 +167,7 @@ impl AnyEvent {
         let Some(KeyedRecord { key, message, value }) = record.unpack_keyed() else {
             return Ok(Self::OfAgent(Event { time_ms, message: record.message.into(), value: record.value }));
         };
-        // Also for a send, which older programs could store. Otherwise, the result would depend on the key.
+        // Also checked if the record becomes a send, so that the result does not depend on the key's partition.
         check_definitions_version("records with their own key", format_version)?;
         Ok(Self::Keyed(KeyedEvent { time_ms, key, message: message.into(), value }))
     }

@@ -194,7 +194,7 @@ pub(crate) fn unmatched(rows: &dyn Rows) -> Result<Option<String>, RowsError> {
         let stored = BTreeSet::from_iter(stored_keys(rows, number, usize::MAX)?);
         counted += stored.len();
         let Some(index) = state.maintained() else { continue };
-        // The simulator's check omits scans that begin with the table's first byte alone.
+        // Starts at slot 0, because the simulator's check returns no rows for a scan from the bare table prefix.
         let derived =
             derive(rows, (number, index), &entities::slot_prefix(Slot(0)), (usize::MAX, usize::MAX))?;
         let expected = BTreeSet::from_iter(derived.keys);

@@ -1,7 +1,7 @@
 //! The offset at which a subscription's reader continues in a partition. Key: `0x29`, the subscription (u64 BE), the
 //! partition. Value: [`Position`].
 //!
-//! A position belongs to the partition's slot. It is deleted with its subscription, which the deletion of a topic removes.
+//! A position belongs to the partition's slot. Deleting the subscription or its topic deletes the position.
 
 use super::{POSITIONS, decode_value, encode_value, subscription_prefix};
 use afdg_types::{Rows, RowsError, RowsMut, Slot, SubscriptionId, topics::PartitionId};
