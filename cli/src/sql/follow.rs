@@ -134,7 +134,7 @@ struct TypesCheck {
 
 impl TypesCheck {
     /// Returns `true` if the caller has to check now. Remembers `is_needed` until the next check.
-    fn take_turn(&mut self, now: Instant, is_needed: bool, is_urgent: bool) -> bool {
+    fn start_check(&mut self, now: Instant, is_needed: bool, is_urgent: bool) -> bool {
         self.is_needed |= is_needed;
         let is_due = is_urgent || (self.is_needed && now >= self.last + TYPES_PERIOD);
         if is_due {
@@ -217,7 +217,7 @@ impl Follower<'_> {
     async fn renew_decoders(&mut self, records: u64) -> anyhow::Result<bool> {
         let doubts: Vec<_> = self.inputs.iter_mut().map(|input| input.table.decoder.take_doubts()).collect();
         let is_needed = records > 0 || self.inputs.iter().any(|input| input.table.decoder.has_doubts());
-        if !self.types_check.take_turn(Instant::now(), is_needed, !doubts.iter().all(Vec::is_empty)) {
+        if !self.types_check.start_check(Instant::now(), is_needed, !doubts.iter().all(Vec::is_empty)) {
             return Ok(false);
         }
         let types = self.grid.types().await?;
@@ -352,9 +352,9 @@ mod tests {
     fn types_are_checked_after_records_but_not_while_idle() {
         let (start, period) = (Instant::now(), TYPES_PERIOD);
         let mut check = TypesCheck { last: start, is_needed: false };
-        assert!(!check.take_turn(start, true, false));
-        assert!(check.take_turn(start + period, false, false));
-        assert!(!check.take_turn(start + period * 9, false, false));
-        assert!(check.take_turn(start + period * 9, false, true));
+        assert!(!check.start_check(start, true, false));
+        assert!(check.start_check(start + period, false, false));
+        assert!(!check.start_check(start + period * 9, false, false));
+        assert!(check.start_check(start + period * 9, false, true));
     }
 }

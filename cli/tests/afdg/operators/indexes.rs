@@ -44,9 +44,9 @@ async fn an_index_is_built_follows_changes_and_is_dropped() -> Result<()> {
     assert_eq!(find(&afdg, "balance > 4").await?, "a1 a5");
     assert_eq!(find(&afdg, "balance = 1").await?, "");
 
-    run("index create order.v1.Order order.status --no-wait --reason unpaid").await?;
+    run("index create shop.v1.Customer total.cents --no-wait --reason spenders").await?;
     eventually(async || {
-        let found = afdg.json(&words("index list --type order.v1.Order")).await?;
+        let found = afdg.json(&words("index list --type shop.v1.Customer")).await?;
         ensure!(found.len() == 1 && found[0]["state"] == "ready", "{found:?}");
         Ok(())
     })
@@ -54,11 +54,11 @@ async fn an_index_is_built_follows_changes_and_is_dropped() -> Result<()> {
 
     assert!(run("index drop bank.v1.Account balance --reason unused").await?.contains("is dropped"));
     let paths: Vec<Value> = list().await?.iter().map(|index| index["path"].clone()).collect();
-    assert_eq!(paths, ["order.status"]);
+    assert_eq!(paths, ["total.cents"]);
     assert_eq!(find(&afdg, "balance > 4").await?, "a1 a5");
     let audit = run("audit list").await?;
     assert_eq!(
-        ["new index", "unpaid", "unused"].map(|reason| audit.matches(reason).count()),
+        ["new index", "spenders", "unused"].map(|reason| audit.matches(reason).count()),
         [1; 3],
         "{audit}"
     );
