@@ -16,13 +16,19 @@ lint:
     # The values appear in agents' .proto files, as in `option (afdg.reentrant) = CALL_CHAIN;`.
     ENUM_VALUE_PREFIX:
       - afdg/options.proto
+    # A subscription's default start is a value of its own: `from: BEGINNING`.
+    ENUM_ZERO_VALUE_SUFFIX:
+      - afdg/options.proto
     # Streams between servers carry frames, which are neither requests nor responses. Some streams use the
     # same frame type in both directions.
     RPC_REQUEST_STANDARD_NAME:
       - afdg/internal/v1
     RPC_RESPONSE_STANDARD_NAME:
       - afdg/internal/v1
+      # `ScatterWhere` streams the responses of `Scatter`, so that clients handle both alike.
+      - afdg/v1/grid.proto
     RPC_REQUEST_RESPONSE_UNIQUE:
+      - afdg/v1/grid.proto
       - afdg/internal/v1/peer.proto
       # Extensions forward `ReadSnapshot` unchanged.
       - afdg/internal/v1/region.proto
