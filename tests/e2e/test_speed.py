@@ -1,4 +1,4 @@
-"""Measurements of speed. Their results depend on the machine, so only a failed call, record or search fails."""
+"""Measurements of speed. Their results depend on the machine, so only a failed call or search fails."""
 
 import json
 import subprocess
