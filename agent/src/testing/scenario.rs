@@ -20,7 +20,7 @@ pub struct Given<S: EventSourced> {
     events: Vec<S::Event>,
 }
 
-/// What a call has done to an event-sourced agent. Returned by [`Given::when`].
+/// The result and the effects of a call to an event-sourced agent. Returned by [`Given::when`].
 #[must_use = "check the outcome with Outcome::then or Outcome::then_refused"]
 #[non_exhaustive]
 pub struct Outcome<S: EventSourced, R> {

@@ -14,7 +14,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 
 const READS_AT_ONCE: usize = 8;
 
-/// How much of each partition a read returns.
+/// The part of each partition that a read returns.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
     /// The records up to the end that was last looked up.

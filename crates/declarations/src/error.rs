@@ -6,7 +6,7 @@
 pub struct DeclarationError {
     /// The full name of the service or the method with the option.
     name: String,
-    /// What is wrong and what to do, as the rest of a sentence.
+    /// The mistake and its remedy. Continues the error's sentence.
     problem: String,
 }
 

@@ -1,7 +1,7 @@
 //! The agents that an index lists for some conditions, in the order of their rows.
 //!
-//! They are read in batches. Each batch is one state of the index, so it has every agent that matches all the time, even
-//! if the agent's value changes. It also has agents that don't match, and agents of slots that the region does not serve.
+//! They are read in batches. A batch comes from one state of the index, so it includes each agent whose value changes but
+//! still matches. A batch also has agents that don't match, and agents of slots that the region does not serve.
 
 use afdg_conditions::{Condition, ValueRange};
 use afdg_region_machine::table::{definitions, entities, indexes};

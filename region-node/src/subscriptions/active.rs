@@ -49,7 +49,7 @@ pub(super) struct Registration {
     region: RegionId,
 }
 
-/// What the readers of one subscription share. Exists as long as the node runs one of them.
+/// State shared by the readers of one subscription. Exists as long as the node runs one of them.
 pub(super) struct Subscribed {
     pub agent_type: String,
     pub topic: String,
@@ -64,7 +64,7 @@ pub(super) struct Subscribed {
 
 type SubscriberResult = Result<Option<Subscriber>, DeclarationError>;
 
-/// What a reader shows to the node's other tasks.
+/// The part of a reader's state that the node's other tasks read.
 pub(super) struct ReaderState {
     pub subscribed: Arc<Subscribed>,
     status: Mutex<Status>,

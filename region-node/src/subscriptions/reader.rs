@@ -46,7 +46,7 @@ pub(super) struct Reader<'a> {
 /// Loaded records from the cursor's offset on, with the permit to keep them.
 struct Kept(Loaded, OwnedSemaphorePermit);
 
-/// What a reader waits for before its next step. New routes end every wait.
+/// The event that starts a reader's next step. New routes end every wait.
 #[derive(Clone, Copy)]
 enum Wait {
     Nothing,
@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
             return Ok(Wait::Routes);
         }
         let Some(subscriber) = self.subscriber()? else { return Ok(Wait::Routes) };
-        if !self.has_records()? {
+        if !self.prepare_read()? {
             return Ok(Wait::Records);
         }
         let _of_subscription = subscribed.deliveries.acquire().await;
@@ -168,8 +168,10 @@ impl<'a> Reader<'a> {
         subscribed.subscriber(info).map_err(|error| Problem::Stopped(error.to_string()))
     }
 
+    /// Moves a reader that has no position yet to the partition's oldest record.
+    ///
     /// Returns `false` at the end of the partition. Fails if the reader must not continue at its offset.
-    fn has_records(&mut self) -> Result<bool, Problem> {
+    fn prepare_read(&mut self) -> Result<bool, Problem> {
         let rows = self.region.handle.replica.rows().as_ref();
         if positions::is_outdated(rows, self.id).map_err(storage)? {
             // Not stopped at once, because this node's routes may only be late.

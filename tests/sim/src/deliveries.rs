@@ -22,7 +22,7 @@ pub struct Deliveries {
     pub stored: BTreeMap<Position, Record>,
 }
 
-/// What a record contains, and so what must become of it.
+/// The kind of a record's content, which determines its expected outcome.
 #[derive(Debug)]
 enum Content {
     Tombstone,
