@@ -4,6 +4,8 @@
 //! returns the turn's effects. Messages and items are plain bytes, so a host can also run WebAssembly
 //! components or processes in other languages.
 
+mod steps;
+
 use crate::{context::Context, row::Row};
 pub use crate::{import::import_agent, journal::original_request, keyed_record::KeyedRecord};
 use afdg_types::{
@@ -14,6 +16,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
+pub use steps::{AwaitedPromise, FirstWait, TimedAction, WaitState};
 
 /// Runs turns of the agent types that it provides.
 #[async_trait]
@@ -33,6 +36,18 @@ pub trait AgentHost: Send + Sync + 'static {
     /// `None` leaves the item as it is.
     fn adapt_item(&self, _agent_type: &str, _entity: &str, _item: &[u8]) -> Option<Vec<u8>> {
         None
+    }
+
+    /// Decodes the JSON value of a promise with this label, and returns the decoder's message if that fails. Accepts all
+    /// values if the agent type does not declare the label. `None` selects the newest version.
+    async fn check_promise(
+        &self,
+        _agent_type: &str,
+        _version: Option<u32>,
+        _label: &str,
+        _value: &[u8],
+    ) -> Result<(), String> {
+        Ok(())
     }
 }
 
@@ -249,8 +264,51 @@ pub trait TurnView: Send + Sync + 'static {
     ///
     /// Returns `None` for a promise that is open. Any other result is recorded. The default implementation fails.
     async fn step(&self, _step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
-        Err(TurnFailure::Step("this view supports neither actions nor promises".to_owned()))
+        Err(unsupported())
     }
+
+    /// Runs actions in parallel, except for those whose results an earlier run has recorded. Records each result as soon as
+    /// it is known, and returns them in the order of `actions`.
+    ///
+    /// The actions limit their own time, which does not count towards the handler's. The default implementation runs them
+    /// one after the other.
+    async fn run_actions(&self, actions: Vec<TimedAction<'_>>) -> Result<Vec<StepResult>, TurnFailure> {
+        let mut results = Vec::new();
+        for TimedAction { name, run, .. } in actions {
+            results.push(self.step(Step::Run(name, run)).await?.ok_or_else(unsupported)?);
+        }
+        Ok(results)
+    }
+
+    /// [`Step::Create`] for a promise whose values [`AgentHost::check_promise`] checks. The inner error says that there is
+    /// no room for the promise.
+    async fn create_promise(
+        &self,
+        _number: u16,
+        _label: &str,
+    ) -> Result<Result<(), AgentError>, TurnFailure> {
+        Err(unsupported())
+    }
+
+    /// Returns the result of a promise. If it is open, records [`timed_out`](afdg_types::steps::timed_out) as its result.
+    async fn close_promise(&self, _number: u16) -> Result<StepResult, TurnFailure> {
+        Err(unsupported())
+    }
+
+    /// Begins or continues a wait, and records its end. Once that is recorded, always returns the same.
+    async fn wait_for_first(&self, _wait: &FirstWait) -> Result<WaitState, TurnFailure> {
+        Err(unsupported())
+    }
+
+    /// Reports whether the handler repeats what it has done before its last wait, so that its log lines are dropped.
+    fn set_replaying(&self, _is_replaying: bool) {}
+
+    /// Reports that the turn is about to fail, and that another attempt with the same code would fail too.
+    fn report_hopeless(&self) {}
+}
+
+fn unsupported() -> TurnFailure {
+    TurnFailure::Step("this view supports neither actions nor promises".to_owned())
 }
 
 /// A handler's contact with the world outside of the grid. Promises are numbered from 0 for each message.

@@ -80,7 +80,21 @@ impl AgentError {
         self.metadata.insert(key.into(), value.to_string());
         self
     }
+
+    /// Makes the refusal final. A send that is refused with it is neither retried nor kept as a dead letter, and an action
+    /// that fails with it gets no further attempt.
+    pub fn into_final(self) -> Self {
+        self.with(FINAL_REFUSAL, true)
+    }
+
+    /// Returns `true` after [`AgentError::into_final`].
+    pub fn is_final(&self) -> bool {
+        self.metadata.get(FINAL_REFUSAL).is_some_and(|value| value == "true")
+    }
 }
+
+/// Metadata key of an [`AgentError`], with the value `true`: see [`AgentError::into_final`].
+pub const FINAL_REFUSAL: &str = "final_refusal";
 
 /// Metadata key of an [`Overloaded`](Reason::Overloaded) error: the number of messages per second that the
 /// region admits of the agent type.

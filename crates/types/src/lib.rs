@@ -37,17 +37,22 @@ mod slot;
 mod slot_set;
 mod standing;
 pub mod steps;
+pub mod streams;
 pub mod subscriptions;
+pub mod timeline;
 pub mod topic_options;
 pub mod topics;
 mod trace_context;
 mod type_limits;
 mod versions;
+pub mod waits;
 
 pub use address::{ADDRESS_BYTES_MAX, InvalidAdvertised, check_advertised};
 pub use agent_ref::{AgentRef, AgentRefError};
 pub use backoff::Backoff;
-pub use call_error::{AgentError, CHANGED_OTHERS, CallError, Code, GridError, PER_SECOND, Reason, Retry};
+pub use call_error::{
+    AgentError, CHANGED_OTHERS, CallError, Code, FINAL_REFUSAL, GridError, PER_SECOND, Reason, Retry,
+};
 pub use cluster_settings::{ClusterSetting, ClusterSettings};
 pub use duration::parse_duration_ms;
 pub use failed_attempts::FailedAttempts;

@@ -87,6 +87,14 @@ pub const STEP_RESULT_BYTES_MAX: usize = 256 * 1024;
 pub const REJECTION_BYTES_MAX: usize = 1_024;
 /// Longest wait for a promise that holds the agent. A wait that releases the agent may last [`SEND_DELAY_MS_MAX`].
 pub const HOLDING_WAIT_MS_MAX: u64 = 60 * 60 * 1_000;
+/// Maximum length of a promise's name or label.
+pub const PROMISE_NAME_BYTES_MAX: usize = 128;
+/// Maximum number of promises in one wait.
+pub const WAIT_PROMISES_MAX: usize = 64;
+/// Maximum time of an action with its own time limit, including all attempts and the pauses between them.
+pub const ACTION_MS_MAX: u64 = 60 * 60 * 1_000;
+/// Maximum length of a cursor of a stream.
+pub const CURSOR_BYTES_MAX: usize = 256;
 /// Longest delay of a send.
 pub const SEND_DELAY_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// Maximum age of data that a caller can accept.
@@ -147,7 +155,9 @@ pub const LIST_AGENTS_MAX: u32 = 1_000;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 11;
+pub const FORMAT_VERSION: u32 = 12;
+/// The format version that waits for several promises, labelled promises, stored timelines and rules with a subject need.
+pub const WORKFLOWS_FORMAT_VERSION: u32 = 12;
 /// The format version that actions and promises need.
 pub const STEPS_FORMAT_VERSION: u32 = 6;
 /// The format version that restores and imports need.

@@ -6,6 +6,7 @@
 use crate::{
     AgentError, AgentRef, Code, GridError, MessageId, Reason,
     encoding::{self, DecodeError, EncodeError},
+    waits::WAIT_PREFIX,
 };
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
@@ -42,7 +43,7 @@ pub fn promise_number(step: &str) -> Option<u16> {
 
 /// Returns `true` for the name of a step, which lists of calls contain in place of a method.
 pub fn is_step(method: &str) -> bool {
-    method.starts_with(ACTION_PREFIX) || method.starts_with(PROMISE_PREFIX)
+    [ACTION_PREFIX, PROMISE_PREFIX, WAIT_PREFIX].iter().any(|prefix| method.starts_with(prefix))
 }
 
 /// Returns the result of a promise that nobody has completed in time.

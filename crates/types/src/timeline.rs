@@ -1,0 +1,171 @@
+//! What a message's handler has done, for operators. Nothing here affects a message.
+
+use crate::{AgentRef, MessageId};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of events of a message. Further ones evict the oldest ended event after the first [`FIRST_KEPT`].
+pub const TIMELINE_EVENTS_MAX: usize = 256;
+/// A larger result is left out, and a longer error is cut.
+pub const EVENT_RESULT_BYTES_MAX: usize = 256;
+const FIRST_KEPT: usize = 32;
+
+/// The events of one message, in the order of their beginning. Stored with a suspended message, so the fields must not
+/// change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeline {
+    events: Vec<Event>,
+    omitted: u32,
+}
+
+/// Something that has happened to a message. Times are in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    pub kind: EventKind,
+    /// See [`EventKind`].
+    pub name: String,
+    /// The receiver and the id of a message that the handler has caused.
+    pub caused: Option<(AgentRef, MessageId)>,
+    pub started_ms: u64,
+    /// The deadline of a wait, or the due time of a delayed send.
+    pub until_ms: Option<u64>,
+    /// Number of attempts of an action. For a turn, the number of its attempt, from 1.
+    pub attempts: u32,
+    /// `None` while the event is in progress.
+    pub end: Option<EventEnd>,
+}
+
+/// Variants are stored by position: add new ones at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EventKind {
+    /// A turn of the message. Has no name.
+    Turn,
+    /// The name is the method.
+    Call,
+    /// The name is the method.
+    Send,
+    /// The name is the action's.
+    Action,
+    /// The creation of a promise. The name is its label, or `promise NUMBER`.
+    Promise,
+    /// The name lists the labels or names of the promises, separated by commas. It is empty for a sleep.
+    Wait,
+    /// A record. The name is the topic.
+    Publish,
+}
+
+/// The result of an event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventEnd {
+    pub at_ms: u64,
+    /// The reason of an error. Empty for a success.
+    pub reason: String,
+    /// The text of an error. For a wait that has succeeded, the label or name of the promise.
+    pub text: String,
+    /// Protobuf for a call, MessagePack for an action, JSON for a wait. `None` if there is none, or if it is too large.
+    pub result: Option<Bytes>,
+    /// An earlier run has recorded the result, so the times are those of its repetition.
+    pub is_repeated: bool,
+}
+
+impl Timeline {
+    /// Returns the events that are kept.
+    pub fn events(&self) -> &[Event] {
+        &self.events
+    }
+
+    /// Returns the number of events that are not kept.
+    pub fn omitted(&self) -> u32 {
+        self.omitted
+    }
+
+    /// Appends an event.
+    pub fn push(&mut self, event: Event) {
+        if self.events.len() >= TIMELINE_EVENTS_MAX {
+            self.omitted = self.omitted.saturating_add(1);
+            let ended = self.events.iter().skip(FIRST_KEPT).position(|event| event.end.is_some());
+            let Some(position) = ended else { return };
+            self.events.remove(FIRST_KEPT + position);
+        }
+        self.events.push(event);
+    }
+
+    /// Appends the events of a later turn.
+    pub fn append(&mut self, later: Self) {
+        self.omitted = self.omitted.saturating_add(later.omitted);
+        later.events.into_iter().for_each(|event| self.push(event));
+    }
+
+    /// Returns the newest event in progress that `is_wanted` accepts.
+    pub fn in_progress(&mut self, is_wanted: impl Fn(&Event) -> bool) -> Option<&mut Event> {
+        self.events.iter_mut().rev().find(|event| event.end.is_none() && is_wanted(event))
+    }
+
+    /// Returns an estimate of the timeline's memory.
+    pub fn bytes(&self) -> usize {
+        let texts = self.events.iter().map(|event| {
+            let end = event.end.as_ref();
+            event.name.len()
+                + event.caused.as_ref().map_or(0, |(agent, _)| agent.as_str().len())
+                + end.map_or(0, |end| {
+                    end.reason.len() + end.text.len() + end.result.as_ref().map_or(0, Bytes::len)
+                })
+        });
+        self.events.capacity() * size_of::<Event>() + texts.sum::<usize>()
+    }
+}
+
+impl Event {
+    /// Returns an event in progress.
+    pub fn new(kind: EventKind, name: impl Into<String>, started_ms: u64) -> Self {
+        Self { kind, name: name.into(), caused: None, started_ms, until_ms: None, attempts: 0, end: None }
+    }
+}
+
+impl EventEnd {
+    /// Returns a success. Copies the result, which may be part of a large frame.
+    pub fn success(at_ms: u64, result: Option<&[u8]>) -> Self {
+        let result =
+            result.filter(|result| result.len() <= EVENT_RESULT_BYTES_MAX).map(Bytes::copy_from_slice);
+        Self { at_ms, reason: String::new(), text: String::new(), result, is_repeated: false }
+    }
+
+    /// Returns an error.
+    pub fn failure(at_ms: u64, reason: &str, text: &str) -> Self {
+        // A handler may give no reason, and an empty one means success.
+        let reason = cut(if reason.is_empty() { "REFUSED" } else { reason });
+        Self { at_ms, reason, text: cut(text), result: None, is_repeated: false }
+    }
+}
+
+fn cut(text: &str) -> String {
+    if text.len() <= EVENT_RESULT_BYTES_MAX {
+        return text.to_owned();
+    }
+    let start = (0..=EVENT_RESULT_BYTES_MAX).rev().find_map(|end| text.get(..end));
+    [start.unwrap_or_default(), "…"].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_timeline_keeps_its_beginning_its_end_and_events_in_progress() {
+        let mut timeline = Timeline::default();
+        for time in 0..1_000 {
+            let end = (time != 500).then(|| EventEnd::success(time, None));
+            timeline.push(Event { end, ..Event::new(EventKind::Call, "Add", time) });
+        }
+        let times: Vec<u64> = timeline.events().iter().map(|event| event.started_ms).collect();
+        assert_eq!(times, (0..32).chain([500]).chain(777..1_000).collect::<Vec<_>>());
+        assert_eq!(timeline.omitted(), 744);
+    }
+
+    #[test]
+    fn large_results_are_left_out_and_errors_are_cut_between_characters() {
+        assert_eq!(EventEnd::success(0, Some(&[0; 257])).result, None);
+        let end = EventEnd::failure(0, "", &"語".repeat(100));
+        assert_eq!((end.reason.as_str(), end.text), ("REFUSED", "語".repeat(85) + "…"));
+    }
+}
