@@ -33,7 +33,10 @@ use futures::{StreamExt, stream};
 use prost::Message;
 use std::{
     collections::VecDeque,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime},
 };
 
@@ -62,6 +65,8 @@ pub struct Context {
     message_id: MessageId,
     parent: MessageId,
     origin: Origin,
+    /// See [`Context::is_personal`].
+    is_personal: AtomicBool,
     now_ms: u64,
     random: u64,
     read_only: bool,
@@ -90,6 +95,7 @@ impl Context {
             message_id: turn.message_id,
             parent: turn.parent,
             origin: turn.origin.clone(),
+            is_personal: AtomicBool::new(false),
             now_ms: turn.now_ms,
             random: turn.seed,
             read_only: turn.read_only,
@@ -127,6 +133,7 @@ impl Context {
     /// Calls, sends and schedules pass the identity on. So the client may have called another agent, and its
     /// certificate or token may have expired since.
     pub fn caller(&self) -> Option<&str> {
+        self.mark_personal();
         self.origin.caller()
     }
 
@@ -134,8 +141,19 @@ impl Context {
     ///
     /// Metadata is passed on like [`Context::caller`]. The client chooses the values, and nothing verifies them.
     pub fn metadata(&self, name: &str) -> Option<&str> {
+        self.mark_personal();
         let mut entries = self.origin.metadata().iter();
         entries.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+    }
+
+    /// Returns `true` if the handler's result may depend on the client: the handler has read the identity or the
+    /// metadata, or has passed them on with a call.
+    pub(crate) fn is_personal(&self) -> bool {
+        self.is_personal.load(Ordering::Relaxed)
+    }
+
+    fn mark_personal(&self) {
+        self.is_personal.store(true, Ordering::Relaxed);
     }
 
     /// Returns the time of the turn. It is constant during the turn, and the same if the turn runs again, so
@@ -226,6 +244,7 @@ impl Context {
         until_ms: Option<u64>,
         calls: Vec<Call<R>>,
     ) -> Vec<Result<R, CallError>> {
+        self.mark_personal();
         if self.read_only {
             self.check_reads(&calls);
         }

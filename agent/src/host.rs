@@ -4,6 +4,7 @@
 //! returns the turn's effects. Messages and items are plain bytes, so a host can also run WebAssembly
 //! components or processes in other languages.
 
+mod promise_names;
 mod steps;
 
 use crate::{context::Context, row::Row};
@@ -15,6 +16,7 @@ use afdg_types::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+pub use promise_names::completed_names;
 use std::{sync::Arc, time::Duration};
 pub use steps::{AwaitedPromise, FirstWait, TimedAction, WaitState};
 

@@ -67,6 +67,7 @@ pub mod read_set;
 pub mod row;
 mod schedule;
 mod store;
+mod stream;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -85,6 +86,7 @@ pub use error::CallError;
 pub use events::{EventSourced, PastEvent};
 pub use native::{AgentType, NativeHost};
 pub use schedule::{Schedule, ScheduleError};
+pub use stream::{Cursor, Updates};
 // Re-exported for generated code, so that an agent crate needs no direct dependency on them.
 pub use {bytes, prost, prost_types};
 

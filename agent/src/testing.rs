@@ -25,6 +25,7 @@ mod outside_record;
 mod promises;
 mod scenario;
 mod schedules;
+mod streams;
 mod topics;
 
 pub use outside_record::OutsideRecord;

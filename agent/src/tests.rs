@@ -10,6 +10,7 @@ mod limits;
 mod listing;
 mod outside;
 mod publish;
+mod streams;
 mod subscriptions;
 mod values;
 
