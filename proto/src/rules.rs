@@ -3,7 +3,7 @@
 use crate::pb::admin::{Rule, rule};
 use afdg_types::{
     GridError,
-    access::{AccessRule, AccessRules, Permission},
+    access::{AccessRule, AccessRules, Permission, SUBJECT},
 };
 
 /// Returns all rules, ordered by number.
@@ -17,8 +17,10 @@ pub fn rules_to_wire(rules: &AccessRules) -> Vec<Rule> {
             Permission::Publish(_) => Rule { allows: rule::Permission::Publish.into(), ..rule },
             Permission::Read(_) => Rule { allows: rule::Permission::Read.into(), ..rule },
             Permission::Join(_) => Rule { allows: rule::Permission::Join.into(), ..rule },
-            Permission::Call { agents, methods, per_second_max } => Rule {
+            Permission::Call { agents, methods, per_second_max }
+            | Permission::CallOwn { agents, methods, per_second_max } => Rule {
                 allows: rule::Permission::Call.into(),
+                has_subject: matches!(allows, Permission::CallOwn { .. }),
                 agents: agents.clone(),
                 methods: methods.iter().cloned().collect(),
                 per_second_max: per_second_max.unwrap_or(0),
@@ -34,11 +36,14 @@ pub fn rule_from_wire(wire: Rule) -> Result<AccessRule, GridError> {
     let allows = match wire.allows() {
         rule::Permission::Administer => Permission::Administer,
         rule::Permission::Observe => Permission::Observe,
-        rule::Permission::Call => Permission::Call {
-            agents: wire.agents,
-            methods: wire.methods.into_iter().collect(),
-            per_second_max: Some(wire.per_second_max).filter(|max| *max > 0),
-        },
+        rule::Permission::Call => {
+            let (agents, methods) = (wire.agents, wire.methods.into_iter().collect());
+            let per_second_max = Some(wire.per_second_max).filter(|max| *max > 0);
+            match wire.has_subject && agents.contains(SUBJECT) {
+                true => Permission::CallOwn { agents, methods, per_second_max },
+                false => Permission::Call { agents, methods, per_second_max },
+            }
+        }
         rule::Permission::Publish => Permission::Publish(wire.names),
         rule::Permission::Read => Permission::Read(wire.names),
         rule::Permission::Join => Permission::Join(wire.names),
@@ -68,14 +73,20 @@ mod tests {
             methods: ["Get".to_owned()].into(),
             per_second_max: Some(5),
         };
-        let rules: AccessRules = [(3, Permission::Administer), (4, Permission::Observe), (9, call)]
-            .into_iter()
-            .chain(
-                (10..)
-                    .zip([Permission::Publish, Permission::Read, Permission::Join].map(|of| of("t*".into()))),
-            )
-            .map(|(number, allows)| (number, AccessRule { who: "cert:x".to_owned(), allows }))
-            .collect();
+        let (agents, methods) = ("a.B/{subject}".to_owned(), std::collections::BTreeSet::new());
+        let literal =
+            Permission::Call { agents: agents.clone(), methods: methods.clone(), per_second_max: None };
+        let own = Permission::CallOwn { agents, methods, per_second_max: None };
+        let rules: AccessRules =
+            [(3, Permission::Administer), (4, Permission::Observe), (5, literal), (6, own), (9, call)]
+                .into_iter()
+                .chain(
+                    (10..).zip(
+                        [Permission::Publish, Permission::Read, Permission::Join].map(|of| of("t*".into())),
+                    ),
+                )
+                .map(|(number, allows)| (number, AccessRule { who: "cert:x".to_owned(), allows }))
+                .collect();
         assert_eq!(rules_from_wire(rules_to_wire(&rules)), rules);
         assert!(rule_from_wire(Rule::default()).is_err());
     }

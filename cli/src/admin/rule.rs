@@ -17,7 +17,7 @@ use afdg_proto::{
 use afdg_runtime::process;
 use afdg_types::{
     AgentRef,
-    access::{Access, Target},
+    access::{Access, SUBJECT, Target},
 };
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
@@ -29,10 +29,12 @@ administrator.
 
 A caller is 'cert:NAME' with a client certificate, 'token:NAME' or 'jwt:SUBJECT'
 with a token, and 'anonymous' otherwise. 'afdg rule list' shows who you are.
+In a key, {subject} stands for the caller's NAME or SUBJECT.
 
 Examples:
   afdg rule add cert:admin admin --reason 'first rule'
   afdg rule add 'cert:acme-*' call 'bank.v1.Account/acme-*' --reason 'tenant'
+  afdg rule add 'jwt:*' call 'bank.v1.Account/{subject}' --reason 'their own'
   afdg rule add token:report call 'bank.v1.Account/*' --method GetBalance \\
     --per-second 100 --reason 'nightly report'
   afdg rule add token:billing read 'orders*' --reason 'reads these topics'
@@ -155,6 +157,7 @@ pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
                 if is_call { (args.names, String::new()) } else { (String::new(), args.names) };
             let rule = Rule {
                 number: 0,
+                has_subject: agents.contains(SUBJECT),
                 who: args.who,
                 allows: allows.into(),
                 agents,

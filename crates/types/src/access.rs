@@ -2,9 +2,14 @@
 //!
 //! Without any rule, everyone may do everything. Once there is a rule, callers may only do what a rule allows.
 
+mod subject;
+
+pub use subject::SUBJECT;
+
 use crate::topics::check_topic_name;
 use serde::{Deserialize, Serialize};
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     fmt,
 };
@@ -52,14 +57,39 @@ pub enum Permission {
     Read(String),
     /// Join the consumer groups whose names fit this pattern, and read and commit their positions.
     Join(String),
+    /// Like [`Permission::Call`], but [`SUBJECT`] in `agents` stands for the caller's name. In a stored `Call`, that text
+    /// is part of a key.
+    CallOwn { agents: String, methods: BTreeSet<String>, per_second_max: Option<u32> },
+}
+
+/// The calls that a rule allows one caller.
+struct Calls<'a> {
+    agents: Cow<'a, str>,
+    methods: &'a BTreeSet<String>,
+    per_second_max: Option<u32>,
 }
 
 impl Permission {
+    /// Returns the calls that the permission allows this caller, unless it is about something else.
+    fn calls(&self, who: &str) -> Option<Calls<'_>> {
+        match self {
+            Self::Call { agents, methods, per_second_max } => {
+                Some(Calls { agents: agents.into(), methods, per_second_max: *per_second_max })
+            }
+            Self::CallOwn { agents, methods, per_second_max } => Some(Calls {
+                agents: subject::fill(agents, who)?.into(),
+                methods,
+                per_second_max: *per_second_max,
+            }),
+            Self::Administer | Self::Observe | Self::Publish(_) | Self::Read(_) | Self::Join(_) => None,
+        }
+    }
+
     /// Returns the pattern for the names of topics or consumer groups, if the permission is about them.
     pub fn names(&self) -> Option<&str> {
         match self {
             Self::Publish(names) | Self::Read(names) | Self::Join(names) => Some(names),
-            Self::Administer | Self::Observe | Self::Call { .. } => None,
+            Self::Administer | Self::Observe | Self::Call { .. } | Self::CallOwn { .. } => None,
         }
     }
 }
@@ -85,7 +115,14 @@ impl AccessRule {
         {
             return invalid(format!("'{topics}' is no topic such as orders or acme-*"));
         }
-        let Permission::Call { agents, methods, per_second_max } = &self.allows else { return Ok(()) };
+        let (Permission::Call { agents, methods, per_second_max }
+        | Permission::CallOwn { agents, methods, per_second_max }) = &self.allows
+        else {
+            return Ok(());
+        };
+        if matches!(self.allows, Permission::CallOwn { .. }) {
+            subject::check(agents).map_err(InvalidRule)?;
+        }
         check_pattern("the agent", agents)?;
         if agents != "*" && !agents.contains('/') {
             return invalid(format!(
@@ -112,7 +149,8 @@ impl fmt::Display for AccessRule {
             Permission::Publish(topics) => return write!(f, "publish to {topics}"),
             Permission::Read(topics) => return write!(f, "read {topics}"),
             Permission::Join(groups) => return write!(f, "join {groups}"),
-            Permission::Call { agents, methods, per_second_max } => (agents, methods, per_second_max),
+            Permission::Call { agents, methods, per_second_max }
+            | Permission::CallOwn { agents, methods, per_second_max } => (agents, methods, per_second_max),
         };
         write!(f, "call {agents}")?;
         for (number, method) in methods.iter().enumerate() {
@@ -239,6 +277,10 @@ impl AccessRules {
         fitting.map(|(number, rule)| (*number, &rule.allows))
     }
 
+    fn calls_of<'a>(&'a self, who: &'a str) -> impl Iterator<Item = Calls<'a>> {
+        self.of(who).filter_map(move |(_, allows)| allows.calls(who))
+    }
+
     pub fn may_administer(&self, who: &str) -> bool {
         self.is_empty() || self.of(who).any(|(_, allows)| *allows == Permission::Administer)
     }
@@ -255,23 +297,18 @@ impl AccessRules {
         }
         let mut best = Access::Denied;
         for (rule, allows) in self.of(who) {
-            let limit = match allows {
-                Permission::Administer => None,
-                Permission::Observe | Permission::Publish(_) | Permission::Read(_) | Permission::Join(_) => {
-                    continue;
-                }
-                Permission::Call { agents, methods, per_second_max } => {
-                    let fits = match target {
-                        Target::Agent(agent) => fits(agents, agent),
-                        Target::Prefix(start) => fits_all(agents, start),
-                    };
-                    if !fits || !(methods.is_empty() || methods.contains(method)) {
-                        continue;
-                    }
-                    *per_second_max
-                }
+            if *allows == Permission::Administer {
+                return Access::Allowed;
+            }
+            let Some(Calls { agents, methods, per_second_max }) = allows.calls(who) else { continue };
+            let fits = match target {
+                Target::Agent(agent) => fits(&agents, agent),
+                Target::Prefix(start) => fits_all(&agents, start),
             };
-            match (limit, best) {
+            if !fits || !(methods.is_empty() || methods.contains(method)) {
+                continue;
+            }
+            match (per_second_max, best) {
                 (None, _) => return Access::Allowed,
                 (Some(max), Access::Limited { per_second_max, .. }) if per_second_max >= max => {}
                 (Some(per_second_max), _) => best = Access::Limited { rule, per_second_max },
@@ -283,12 +320,8 @@ impl AccessRules {
     /// Returns whether a caller may read the data of an agent, because the caller observes the cluster or may call all
     /// methods of the agent.
     pub fn may_read(&self, who: &str, agent: &str) -> bool {
-        let reads = |allows: &Permission| match allows {
-            Permission::Administer | Permission::Observe => true,
-            Permission::Call { agents, methods, .. } => methods.is_empty() && fits(agents, agent),
-            Permission::Publish(_) | Permission::Read(_) | Permission::Join(_) => false,
-        };
-        self.is_empty() || self.of(who).any(|(_, allows)| reads(allows))
+        self.may_observe(who)
+            || self.calls_of(who).any(|calls| calls.methods.is_empty() && fits(&calls.agents, agent))
     }
 
     /// Returns whether a caller may know which of these agents exist. A rule for some methods does not allow that,
@@ -299,11 +332,10 @@ impl AccessRules {
 
     /// Returns whether a caller may list any agents whose names begin with `start`.
     pub fn may_list_some(&self, who: &str, start: &str) -> bool {
-        let lists = |allows: &Permission| {
-            matches!(allows, Permission::Call { agents, methods, .. }
-                if fits_some(agents, start) && (methods.is_empty() || methods.contains(LIST_METHOD)))
+        let lists = |Calls { agents, methods, .. }: Calls<'_>| {
+            fits_some(&agents, start) && (methods.is_empty() || methods.contains(LIST_METHOD))
         };
-        self.may_observe(who) || self.of(who).any(|(_, allows)| lists(allows))
+        self.may_observe(who) || self.calls_of(who).any(lists)
     }
 
     pub fn may_use_topic(&self, who: &str, topic: &str, usage: TopicUse) -> bool {
@@ -333,11 +365,7 @@ impl AccessRules {
             return true;
         }
         let start = format!("{agent_type}/");
-        self.of(who).any(|(_, allows)| match allows {
-            Permission::Administer | Permission::Observe => true,
-            Permission::Call { agents, .. } => fits_some(agents, &start),
-            Permission::Publish(_) | Permission::Read(_) | Permission::Join(_) => false,
-        })
+        self.may_observe(who) || self.calls_of(who).any(|calls| fits_some(&calls.agents, &start))
     }
 }
 

@@ -3,7 +3,8 @@
 use super::record_action::check_who_and_why;
 use crate::{AuditRecord, CatalogState, Refusal, Reply};
 use afdg_types::{
-    access::{AccessRule, InvalidRule},
+    access::{AccessRule, InvalidRule, Permission},
+    limits::WORKFLOWS_FORMAT_VERSION,
     topics::TOPICS_FORMAT_VERSION,
 };
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,9 @@ pub enum RuleChange {
 impl ChangeRules {
     pub(super) fn format_version(&self) -> u32 {
         match &self.change {
+            RuleChange::Add(AccessRule { allows: Permission::CallOwn { .. }, .. }) => {
+                WORKFLOWS_FORMAT_VERSION
+            }
             RuleChange::Add(rule) if rule.allows.names().is_some() => TOPICS_FORMAT_VERSION,
             RuleChange::Add(_) | RuleChange::Remove(_) => 3,
         }
@@ -60,7 +64,6 @@ impl ChangeRules {
 mod tests {
     use super::*;
     use crate::{Command, command::assert_frozen};
-    use afdg_types::access::Permission;
 
     #[test]
     fn stored_bytes_never_change() {
@@ -83,6 +86,10 @@ mod tests {
             "011403616e6e0377687908636572743a616e6e00012a0205612e422f2a0103476574010580d095ffbc31",
         );
         assert_frozen(of(RuleChange::Remove(7)), "011403616e6e0377687908636572743a616e6e010780d095ffbc31");
+        let allows = Permission::CallOwn { agents: "t".to_owned(), methods: [].into(), per_second_max: None };
+        let own = of(RuleChange::Add(AccessRule { who: "*".to_owned(), allows }));
+        assert_eq!(own.format_version(), 12);
+        assert_frozen(own, "011403616e6e0377687908636572743a616e6e00012a060174000080d095ffbc31");
         let names = || "t".to_owned();
         for (variant, allows) in [
             (3, Permission::Publish(names())),
