@@ -6,12 +6,7 @@ import uuid
 import warnings
 
 import kafka.admin
-from confluent_kafka import (
-    OFFSET_END,
-    TIMESTAMP_LOG_APPEND_TIME,
-    KafkaError,
-    TopicPartition,
-)
+from confluent_kafka import OFFSET_END, TIMESTAMP_LOG_APPEND_TIME, KafkaError, TopicPartition
 from confluent_kafka.admin import (
     AdminClient,
     AlterConfigOpType,
@@ -71,9 +66,7 @@ def check(grid):
     resize_with_librdkafka(grid, admin, "made-by-resize")
     change_with_kafka_python(grid, "made-by-change")
     assert finish(java).split() == [str(PARTITIONS), CONFIG["retention.ms"]]
-    grid.wait(
-        "the topics are deleted", lambda: "made-by" not in grid.output("topic", "list")
-    )
+    grid.wait("the topics are deleted", lambda: "made-by" not in grid.output("topic", "list"))
     assert "made-by-java" in grid.output("audit", "list", "-ojson")
     return "Java, librdkafka and kafka-python manage topics"
 
@@ -82,21 +75,14 @@ def use_librdkafka(grid, topic):
     admin = AdminClient({"bootstrap.servers": grid.broker})
     wanted = [NewTopic(topic, PARTITIONS, config=CONFIG)]
     admin.create_topics(wanted)[topic].result()
-    assert (
-        admin.create_topics(wanted)[topic].exception().args[0].code()
-        == KafkaError.TOPIC_ALREADY_EXISTS
-    )
+    assert admin.create_topics(wanted)[topic].exception().args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS
     assert count_partitions(admin, topic) == PARTITIONS
-    assert (
-        describe(admin, "topic", topic)["retention.ms"].value == CONFIG["retention.ms"]
-    )
+    assert describe(admin, "topic", topic)["retention.ms"].value == CONFIG["retention.ms"]
     # librdkafka silently stops compressing if it concludes from a broker's versions that a codec is missing.
     for index, codec in enumerate(CODECS):
         record = {"partition": index, "value": 100_000 * "x"}
         assert not grid.produce(topic, [record], {"compression.type": codec})
-        assert 0 < grid.partitions(topic)[index]["stored_bytes"] < 10_000, (
-            f"{codec} is not used"
-        )
+        assert 0 < grid.partitions(topic)[index]["stored_bytes"] < 10_000, f"{codec} is not used"
     admin.delete_topics([topic])[topic].result()
     # A new topic with the same name has none of the old records.
     admin.create_topics(wanted)[topic].result()
@@ -105,16 +91,8 @@ def use_librdkafka(grid, topic):
 
 
 def use_kafka_python(grid, topic):
-    with contextlib.closing(
-        kafka.KafkaAdminClient(bootstrap_servers=grid.broker)
-    ) as admin:
-        wanted = {
-            topic: {
-                "num_partitions": PARTITIONS,
-                "replication_factor": 3,
-                "configs": CONFIG,
-            }
-        }
+    with contextlib.closing(kafka.KafkaAdminClient(bootstrap_servers=grid.broker)) as admin:
+        wanted = {topic: {"num_partitions": PARTITIONS, "replication_factor": 3, "configs": CONFIG}}
         admin.create_topics(wanted)
         with contextlib.suppress(kafka.errors.TopicAlreadyExistsError):
             admin.create_topics(wanted)
@@ -122,18 +100,10 @@ def use_kafka_python(grid, topic):
         assert len(admin.describe_topics([topic])[0]["partitions"]) == PARTITIONS
         config = admin.describe_configs([kafka.admin.ConfigResource("topic", topic)])
         assert CONFIG["retention.ms"] in str(config), config
-        with contextlib.closing(
-            kafka.KafkaProducer(bootstrap_servers=grid.broker)
-        ) as producer:
-            producer.send(topic, key=b"", value=None, headers=[("a", b"b")]).get(
-                SECONDS_MAX
-            )
+        with contextlib.closing(kafka.KafkaProducer(bootstrap_servers=grid.broker)) as producer:
+            producer.send(topic, key=b"", value=None, headers=[("a", b"b")]).get(SECONDS_MAX)
         [record] = grid.records(topic)
-        assert (record.key(), record.value(), record.headers()) == (
-            b"",
-            None,
-            [("a", b"b")],
-        )
+        assert (record.key(), record.value(), record.headers()) == (b"", None, [("a", b"b")])
         admin.delete_topics([topic])
 
 
@@ -148,11 +118,7 @@ def describe(admin, kind, name):
 def overrides(admin, topic):
     """Returns the properties that MirrorMaker would copy, and that consoles highlight."""
     entries = describe(admin, "topic", topic).values()
-    return {
-        one.name: one.value
-        for one in entries
-        if one.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value
-    }
+    return {one.name: one.value for one in entries if one.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
 
 
 def change_config(admin, topic, operation, name, value=None, **options):
@@ -165,9 +131,7 @@ def change_config(admin, topic, operation, name, value=None, **options):
 def replace_config(admin, topic, config, **options):
     """Replaces all properties with the older request, and returns the error code or None."""
     with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        return outcome(
-            admin.alter_configs([ConfigResource("topic", topic, config)], **options)
-        )
+        return outcome(admin.alter_configs([ConfigResource("topic", topic, config)], **options))
 
 
 def result(futures):
@@ -190,14 +154,8 @@ def create_as_programs(admin):
         assert not outcome(admin.delete_topics([topic]))
     cluster = admin.describe_cluster().result()
     broker = describe(admin, "broker", str(cluster.controller.id))
-    expected = {
-        "default.replication.factor": "1",
-        "message.max.bytes": str(BATCH_BYTES_MAX),
-    }
-    assert (
-        cluster.cluster_id
-        and {name: broker[name].value for name in expected} == expected
-    )
+    expected = {"default.replication.factor": "1", "message.max.bytes": str(BATCH_BYTES_MAX)}
+    assert cluster.cluster_id and {name: broker[name].value for name in expected} == expected
 
 
 def alter_with_librdkafka(grid, admin, topic):
@@ -208,47 +166,26 @@ def alter_with_librdkafka(grid, admin, topic):
         return [error.code() for error in grid.produce(topic, [record])]
 
     assert not outcome(admin.create_topics([NewTopic(topic, 1, config=CONFIG)]))
-    assert not change("SET", "retention.ms", "1", validate_only=True) and not replace(
-        {}, validate_only=True
-    )
-    assert (
-        change("SET", "retention.mz", "1", validate_only=True)
-        == KafkaError.INVALID_CONFIG
-    )
+    assert not change("SET", "retention.ms", "1", validate_only=True) and not replace({}, validate_only=True)
+    assert change("SET", "retention.mz", "1", validate_only=True) == KafkaError.INVALID_CONFIG
     assert not change("APPEND", "cleanup.policy", "compact")
     assert overrides(admin, topic) == CONFIG | {"cleanup.policy": "compact,delete"}
-    assert not change("SUBTRACT", "cleanup.policy", "delete") and not change(
-        "DELETE", "retention.ms"
-    )
+    assert not change("SUBTRACT", "cleanup.policy", "delete") and not change("DELETE", "retention.ms")
     assert not change("SET", "max.message.bytes", "1000")
-    assert overrides(admin, topic) == {
-        "cleanup.policy": "compact",
-        "max.message.bytes": "1000",
-    }
-    grid.wait(
-        "all extensions have the limit",
-        lambda: has_everywhere(grid, topic, "max.message.bytes"),
-    )
+    assert overrides(admin, topic) == {"cleanup.policy": "compact", "max.message.bytes": "1000"}
+    grid.wait("all extensions have the limit", lambda: has_everywhere(grid, topic, "max.message.bytes"))
     assert refusals(key="k", value=1_000 * "x") == [KafkaError.MSG_SIZE_TOO_LARGE]
     assert refusals(value="no key") == [KafkaError.INVALID_RECORD]
     # The older request resets what it omits.
     stamped = {"message.timestamp.type": "LogAppendTime"}
     assert not replace(stamped) and overrides(admin, topic) == stamped
-    grid.wait(
-        "all extensions stamp",
-        lambda: has_everywhere(grid, topic, "message.timestamp.type"),
-    )
+    grid.wait("all extensions stamp", lambda: has_everywhere(grid, topic, "message.timestamp.type"))
     assert not refusals(value=1_000 * "x", timestamp=5)
     [record] = grid.records(topic)
-    assert (
-        record.timestamp()[0] == TIMESTAMP_LOG_APPEND_TIME and record.timestamp()[1] > 5
-    )
+    assert record.timestamp()[0] == TIMESTAMP_LOG_APPEND_TIME and record.timestamp()[1] > 5
     # MirrorMaker repeats its changes every few minutes.
     audit = grid.output("audit", "list", "-ojson").count(topic)
-    assert (
-        not replace(stamped)
-        and grid.output("audit", "list", "-ojson").count(topic) == audit
-    )
+    assert not replace(stamped) and grid.output("audit", "list", "-ojson").count(topic) == audit
     assert not outcome(admin.delete_topics([topic]))
 
 
@@ -259,42 +196,25 @@ def has_everywhere(grid, topic, key):
     for broker in grid.kafka.values():
         with Connection(broker) as client:
             sources.add(
-                client.ask("DescribeConfigs", resources=[resource])
-                .results[0]
-                .configs[0]
-                .config_source
+                client.ask("DescribeConfigs", resources=[resource]).results[0].configs[0].config_source
             )
     return sources == {ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
 
 
 def resize_with_librdkafka(grid, admin, topic):
     def delete_before(index, offset):
-        return result(
-            admin.delete_records([TopicPartition(topic, index, offset)])
-        ).low_watermark
+        return result(admin.delete_records([TopicPartition(topic, index, offset)])).low_watermark
 
     assert not outcome(admin.create_topics([NewTopic(topic, 1)]))
     assert not grid.produce(topic, [{"value": str(number)} for number in range(10)])
-    assert not outcome(
-        admin.create_partitions([NewPartitions(topic, 9)], validate_only=True)
-    )
+    assert not outcome(admin.create_partitions([NewPartitions(topic, 9)], validate_only=True))
     assert not outcome(admin.create_partitions([NewPartitions(topic, 3)]))
-    assert (
-        outcome(admin.create_partitions([NewPartitions(topic, 3)]))
-        == KafkaError.INVALID_PARTITIONS
-    )
-    grid.wait(
-        "the client sees the partitions", lambda: count_partitions(admin, topic) == 3
-    )
+    assert outcome(admin.create_partitions([NewPartitions(topic, 3)])) == KafkaError.INVALID_PARTITIONS
+    grid.wait("the client sees the partitions", lambda: count_partitions(admin, topic) == 3)
     assert not grid.produce(topic, [{"partition": 2, "value": "new"}])
     # The first offset can be inside a batch, and never decreases.
     assert [delete_before(0, offset) for offset in [7, 2]] == [7, 7]
-    assert sorted(one.value() for one in grid.records(topic)) == [
-        b"7",
-        b"8",
-        b"9",
-        b"new",
-    ]
+    assert sorted(one.value() for one in grid.records(topic)) == [b"7", b"8", b"9", b"new"]
     assert [delete_before(index, OFFSET_END) for index in range(3)] == [10, 0, 1]
     assert not list(grid.records(topic))
     assert not outcome(admin.delete_topics([topic]))
@@ -305,29 +225,17 @@ def change_with_kafka_python(grid, topic):
         resource = kafka.admin.ConfigResource("topic", topic, configs)
         assert admin.alter_configs([resource], **options) == {"topic": {topic: "OK"}}
 
-    with contextlib.closing(
-        kafka.KafkaAdminClient(bootstrap_servers=grid.broker)
-    ) as admin:
-        [created] = admin.create_topics(
-            {topic: {"num_partitions": 1, "configs": CONFIG}}
-        )["topics"]
+    with contextlib.closing(kafka.KafkaAdminClient(bootstrap_servers=grid.broker)) as admin:
+        [created] = admin.create_topics({topic: {"num_partitions": 1, "configs": CONFIG}})["topics"]
         # This client changes only properties that are described, and keeps the others itself if it must.
         alter({"retention.bytes": "5000000", "segment.ms": "60000"})
         alter({"delete.retention.ms": "0"}, incremental=False)
-        described = admin.describe_configs(
-            [kafka.admin.ConfigResource("topic", topic)]
-        )["topic"][topic]
+        described = admin.describe_configs([kafka.admin.ConfigResource("topic", topic)])["topic"][topic]
         values = {name: entry["value"] for name, entry in described.items()}
-        assert values == CONFIG | {
-            "retention.bytes": "5000000",
-            "delete.retention.ms": "0",
-        }, values
+        assert values == CONFIG | {"retention.bytes": "5000000", "delete.retention.ms": "0"}, values
 
         admin.create_partitions({topic: 2})
-        grid.wait(
-            "the partition is there",
-            lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 2,
-        )
+        grid.wait("the partition is there", lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 2)
         first, second = (kafka.TopicPartition(topic, index) for index in range(2))
         assert not grid.produce(topic, 3 * [{"partition": 0, "value": "x"}])
         assert admin.delete_records({first: 2})[first]["low_watermark"] == 2
@@ -336,11 +244,7 @@ def change_with_kafka_python(grid, topic):
             kafka.KafkaConsumer(bootstrap_servers=grid.broker, group_id=topic)
         ) as consumer:
             consumer.assign([first, second])
-            consumer.commit(
-                {one: kafka.OffsetAndMetadata(0, "", -1) for one in [first, second]}
-            )
-        assert admin.delete_group_offsets(topic, [first]) == {
-            first: kafka.errors.NoError
-        }
+            consumer.commit({one: kafka.OffsetAndMetadata(0, "", -1) for one in [first, second]})
+        assert admin.delete_group_offsets(topic, [first]) == {first: kafka.errors.NoError}
         assert admin.list_group_offsets(topic)[topic].keys() == {second}
         admin.delete_topics([uuid.UUID(str(created["topic_id"]))])

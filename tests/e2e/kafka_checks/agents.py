@@ -16,23 +16,16 @@ def encode(fields):
     encoded = b""
     for number, value in fields.items():
         if isinstance(value, int):
-            *low, high = (
-                value >> shift & 0x7F for shift in range(0, value.bit_length() or 1, 7)
-            )
+            *low, high = (value >> shift & 0x7F for shift in range(0, value.bit_length() or 1, 7))
             encoded += bytes([number << 3, *(byte | 0x80 for byte in low), high])
         else:
-            encoded += field(
-                number, encode(value) if isinstance(value, dict) else value.encode()
-            )
+            encoded += field(number, encode(value) if isinstance(value, dict) else value.encode())
     return encoded
 
 
 def call_all(address, method, requests):
     """Yields the responses in order, while further calls are in flight. Each call takes effect once."""
-    options = [
-        ("grpc.initial_reconnect_backoff_ms", 200),
-        ("grpc.max_reconnect_backoff_ms", 500),
-    ]
+    options = [("grpc.initial_reconnect_backoff_ms", 200), ("grpc.max_reconnect_backoff_ms", 500)]
     threads = concurrent.futures.ThreadPoolExecutor(CALLERS)
 
     def call(number, request):
@@ -40,9 +33,7 @@ def call_all(address, method, requests):
         give_up = time.monotonic() + SECONDS_MAX
         while True:
             try:
-                return stub(
-                    encode(request), metadata=key, timeout=20, wait_for_ready=True
-                )
+                return stub(encode(request), metadata=key, timeout=20, wait_for_ready=True)
             except grpc.RpcError as error:
                 if error.code().name in FINAL_CODES or time.monotonic() > give_up:
                     raise

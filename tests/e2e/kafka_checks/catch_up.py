@@ -20,17 +20,13 @@ def check(grid):
     """A node that was down while a topic grew catches up and leads."""
     size = 5 * 10**9 if grid.full else 100 * 10**6
     count = size // RECORD_BYTES
-    assert shutil.disk_usage(grid.folder).free > 4 * size, (
-        f"{4 * size:,} bytes must be free; set TMPDIR"
-    )
+    assert shutil.disk_usage(grid.folder).free > 4 * size, f"{4 * size:,} bytes must be free; set TMPDIR"
     grid.create_topic("large", "--partitions=1")
     region = grid.partitions("large")[0]["region"]
     absent = grid.leader(region)
     grid.kill(absent)
     began = time.monotonic()
-    errors = grid.produce(
-        "large", ({"value": value(number)} for number in range(count))
-    )
+    errors = grid.produce("large", ({"value": value(number)} for number in range(count)))
     assert not errors, errors[:3]
     written = time.monotonic()
     assert grid.leader(region) != absent
@@ -45,14 +41,10 @@ def check(grid):
     assert not grid.produce("large", [{"value": value(count)}])
     read = 0
     for record in grid.records("large"):
-        assert (record.offset(), record.value()) == (read, value(read)), (
-            f"record {read} is wrong"
-        )
+        assert (record.offset(), record.value()) == (read, value(read)), f"record {read} is wrong"
         read += 1
     assert read == count + 1, read
-    files = [
-        file for file in (grid.folder / absent / "topics").rglob("*") if file.is_file()
-    ]
+    files = [file for file in (grid.folder / absent / "topics").rglob("*") if file.is_file()]
     assert sum(file.stat().st_size for file in files) > size
     memory = max(node["memory_bytes"] for node in grid.json("node", "list"))
     grid.output("topic", "delete", "large", REASON)

@@ -60,17 +60,11 @@ def produce(broker, topic, rate, minimum):
         "enable.idempotence": True,
         "on_delivery": lambda error, _: error and errors.append(error),
     }
-    producers = [
-        confluent_kafka.Producer(settings | {"compression.type": codec})
-        for codec in CODECS
-    ]
+    producers = [confluent_kafka.Producer(settings | {"compression.type": codec}) for codec in CODECS]
     is_open, number = watch_input(), 0
     while (is_open() or number < int(minimum)) and not errors:
         for codec, producer in zip(CODECS, producers, strict=True):
-            record = {
-                "key": str(number % KEYS),
-                "value": f"librdkafka-{codec} {number} {PADDING}",
-            }
+            record = {"key": str(number % KEYS), "value": f"librdkafka-{codec} {number} {PADDING}"}
             enqueue(producer, topic, record)
             producer.poll(0)
             number += 1
@@ -83,44 +77,22 @@ def produce(broker, topic, rate, minimum):
 
 
 def consume_with_librdkafka(broker, topic, group, *others, tolerated=()):
-    settings = {
-        "auto.offset.reset": "earliest",
-        "enable.auto.commit": False,
-        "heartbeat.interval.ms": 500,
-    }
-    settings |= {"bootstrap.servers": broker, "group.id": group} | dict(
-        one.split("=") for one in others
-    )
-    consumer = confluent_kafka.Consumer(
-        settings | {"check.crcs": True, "reconnect.backoff.max.ms": 1_000}
-    )
-    consumer.subscribe(
-        [topic],
-        on_assign=lambda _, assigned: emit([f"assigned librdkafka {len(assigned)}"]),
-    )
+    settings = {"auto.offset.reset": "earliest", "enable.auto.commit": False, "heartbeat.interval.ms": 500}
+    settings |= {"bootstrap.servers": broker, "group.id": group} | dict(one.split("=") for one in others)
+    consumer = confluent_kafka.Consumer(settings | {"check.crcs": True, "reconnect.backoff.max.ms": 1_000})
+    consumer.subscribe([topic], on_assign=lambda _, assigned: emit([f"assigned librdkafka {len(assigned)}"]))
     is_open, is_committed = watch_input(), True
     while is_open():
         records = consumer.consume(10_000, POLL_MS / 1_000)
-        records = [
-            one
-            for one in records
-            if not (one.error() and one.error().code() in tolerated)
-        ]
+        records = [one for one in records if not (one.error() and one.error().code() in tolerated)]
         for record in records:
             assert not record.error(), record.error()
-        emit(
-            f"record {one.partition()} {one.offset()} {one.value().decode()}"
-            for one in records
-        )
+        emit(f"record {one.partition()} {one.offset()} {one.value().decode()}" for one in records)
         is_committed = is_committed and not records
         if is_committed:
             continue
         try:
-            done = [
-                one
-                for one in consumer.commit(asynchronous=False)
-                if not one.error and one.offset >= 0
-            ]
+            done = [one for one in consumer.commit(asynchronous=False) if not one.error and one.offset >= 0]
             emit(f"committed {one.partition} {one.offset}" for one in done)
             is_committed = True
         except confluent_kafka.KafkaException as error:
@@ -149,22 +121,14 @@ def consume_with_kafka_python(broker, topic, group):
     while is_open():
         batches = consumer.poll(POLL_MS, max_records=10_000).values()
         emit(
-            f"record {one.partition} {one.offset} {one.value.decode()}"
-            for batch in batches
-            for one in batch
+            f"record {one.partition} {one.offset} {one.value.decode()}" for batch in batches for one in batch
         )
         if not batches:
             continue
         try:
             consumer.commit()
-            emit(
-                f"committed {batch[-1].partition} {batch[-1].offset + 1}"
-                for batch in batches
-            )
-        except (
-            kafka.errors.CommitFailedError,
-            kafka.errors.RebalanceInProgressError,
-        ) as error:
+            emit(f"committed {batch[-1].partition} {batch[-1].offset + 1}" for batch in batches)
+        except (kafka.errors.CommitFailedError, kafka.errors.RebalanceInProgressError) as error:
             print("not committed:", error, file=sys.stderr)
     consumer.close()
 
@@ -182,20 +146,9 @@ def read(broker, topic):
         consumer.seek(partition, start)
         emit(["ready"])
         records, deadline = [], time.monotonic() + wait_ms / 1_000
-        while len(records) < records_max and (
-            start + len(records) < end or time.monotonic() < deadline
-        ):
-            records += consumer.poll(
-                POLL_MS, max_records=records_max - len(records)
-            ).get(partition, [])
-        emit(
-            [
-                " ".join(
-                    f"{r.offset},{r.timestamp},{r.key.decode()},{r.value.decode()}"
-                    for r in records
-                )
-            ]
-        )
+        while len(records) < records_max and (start + len(records) < end or time.monotonic() < deadline):
+            records += consumer.poll(POLL_MS, max_records=records_max - len(records)).get(partition, [])
+        emit([" ".join(f"{r.offset},{r.timestamp},{r.key.decode()},{r.value.decode()}" for r in records)])
     consumer.close()
 
 
@@ -205,16 +158,8 @@ def print_record(*fields):
 
 
 def drain_with_librdkafka(broker, topics, group, count):
-    settings = {
-        "bootstrap.servers": broker,
-        "group.id": group,
-        "auto.offset.reset": "earliest",
-    }
-    settings |= {
-        "max.partition.fetch.bytes": FETCH_BYTES,
-        "fetch.wait.max.ms": POLL_MS,
-        "check.crcs": True,
-    }
+    settings = {"bootstrap.servers": broker, "group.id": group, "auto.offset.reset": "earliest"}
+    settings |= {"max.partition.fetch.bytes": FETCH_BYTES, "fetch.wait.max.ms": POLL_MS, "check.crcs": True}
     consumer = confluent_kafka.Consumer(settings)
     consumer.subscribe(topics.split(","))
     for _ in range(int(count)):
@@ -223,28 +168,15 @@ def drain_with_librdkafka(broker, topics, group, count):
         kind, time_ms = one.timestamp()
         is_append_time = int(kind == confluent_kafka.TIMESTAMP_LOG_APPEND_TIME)
         print_record(
-            one.topic(),
-            one.partition(),
-            one.offset(),
-            time_ms,
-            is_append_time,
-            one.key(),
-            one.value(),
+            one.topic(), one.partition(), one.offset(), time_ms, is_append_time, one.key(), one.value()
         )
     consumer.close()
 
 
 def drain_settings(broker, group):
     """Returns the settings for kafka-python and aiokafka."""
-    settings = {
-        "bootstrap_servers": broker,
-        "group_id": group,
-        "auto_offset_reset": "earliest",
-    }
-    return settings | {
-        "max_partition_fetch_bytes": FETCH_BYTES,
-        "fetch_max_wait_ms": POLL_MS,
-    }
+    settings = {"bootstrap_servers": broker, "group_id": group, "auto_offset_reset": "earliest"}
+    return settings | {"max_partition_fetch_bytes": FETCH_BYTES, "fetch_max_wait_ms": POLL_MS}
 
 
 def drain_with_kafka_python(broker, topics, group, count):
@@ -252,32 +184,18 @@ def drain_with_kafka_python(broker, topics, group, count):
     for _ in range(int(count)):
         one = next(consumer)
         print_record(
-            one.topic,
-            one.partition,
-            one.offset,
-            one.timestamp,
-            one.timestamp_type,
-            one.key,
-            one.value,
+            one.topic, one.partition, one.offset, one.timestamp, one.timestamp_type, one.key, one.value
         )
     consumer.commit()
     consumer.close()
 
 
 async def drain_with_aiokafka(broker, topics, group, count):
-    async with aiokafka.AIOKafkaConsumer(
-        *topics.split(","), **drain_settings(broker, group)
-    ) as consumer:
+    async with aiokafka.AIOKafkaConsumer(*topics.split(","), **drain_settings(broker, group)) as consumer:
         for _ in range(int(count)):
             one = await consumer.getone()
             print_record(
-                one.topic,
-                one.partition,
-                one.offset,
-                one.timestamp,
-                one.timestamp_type,
-                one.key,
-                one.value,
+                one.topic, one.partition, one.offset, one.timestamp, one.timestamp_type, one.key, one.value
             )
         await consumer.commit()
 
@@ -289,14 +207,8 @@ VERBS = {
         "follow": functools.partial(consume_with_librdkafka, tolerated=DELETION_ERRORS),
         "drain": drain_with_librdkafka,
     },
-    "kafka-python": {
-        "consume": consume_with_kafka_python,
-        "read": read,
-        "drain": drain_with_kafka_python,
-    },
-    "aiokafka": {
-        "drain": lambda *arguments: asyncio.run(drain_with_aiokafka(*arguments))
-    },
+    "kafka-python": {"consume": consume_with_kafka_python, "read": read, "drain": drain_with_kafka_python},
+    "aiokafka": {"drain": lambda *arguments: asyncio.run(drain_with_aiokafka(*arguments))},
 }
 
 if __name__ == "__main__":

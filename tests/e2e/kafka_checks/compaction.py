@@ -76,25 +76,16 @@ def check(grid):
         for record in records
         if record.offset >= (STARTS[record.partition] or 0)
     )
-    clients = {
-        library: start_group(grid, library, len(wanted)) for library in LIBRARIES
-    }
+    clients = {library: start_group(grid, library, len(wanted)) for library in LIBRARIES}
     for library, client in clients.items():
-        got = sorted(
-            map(Record.parse, finish(client).splitlines()),
-            key=lambda record: record[:2],
-        )
-        assert len(got) == len(wanted), (
-            f"{library} has read {len(got)} of {len(wanted)} records"
-        )
+        got = sorted(map(Record.parse, finish(client).splitlines()), key=lambda record: record[:2])
+        assert len(got) == len(wanted), f"{library} has read {len(got)} of {len(wanted)} records"
         for record, expected in zip(got, wanted, strict=True):
             if library == "platformatic" and expected.is_append_time:
                 # It takes the time from the record, as if the batch had no time of arrival.
                 expected = expected._replace(time_ms=record.time_ms, is_append_time=0)
             assert record == expected, (library, record, expected)
-        assert grid.json("group", "describe", f"compacted-{library}")["lag"] == 0, (
-            library
-        )
+        assert grid.json("group", "describe", f"compacted-{library}")["lag"] == 0, library
     return f"{len(clients)} clients read the same {len(wanted)} records from {len(STARTS)} positions"
 
 
@@ -111,33 +102,19 @@ def fill(grid, topic):
         records = []
         for key in batch.split():
             value = None if key.startswith("-") else f"{offset}{PADDING}"
-            record = {
-                "key": key.lstrip("-"),
-                "value": value,
-                "timestamp": PRODUCED_MS + offset,
-            }
-            records += [
-                record | {"partition": partition} for partition in range(len(STARTS))
-            ]
+            record = {"key": key.lstrip("-"), "value": value, "timestamp": PRODUCED_MS + offset}
+            records += [record | {"partition": partition} for partition in range(len(STARTS))]
             offset += 1
         # kafkajs can only decompress gzip, so it needs compaction to remove the other codecs.
         is_rewritten = "--compact" in TOPICS[topic] and batch != BATCHES[-1]
         codec = CODECS[number % len(CODECS)] if is_rewritten else "gzip"
-        grid.produce(
-            topic, records, {"compression.type": codec, "on_delivery": on_delivery}
-        )
+        grid.produce(topic, records, {"compression.type": codec, "on_delivery": on_delivery})
     assert len(history) == offset * len(STARTS)
     for record in history:
         if "--append-times" in TOPICS[topic]:
-            assert (
-                record.is_append_time
-                and began_ms <= record.time_ms <= time.time() * 1_000
-            ), record
+            assert record.is_append_time and began_ms <= record.time_ms <= time.time() * 1_000, record
         else:
-            assert (
-                not record.is_append_time
-                and record.time_ms == PRODUCED_MS + record.offset
-            ), record
+            assert not record.is_append_time and record.time_ms == PRODUCED_MS + record.offset, record
     return sorted(history)
 
 
@@ -147,11 +124,7 @@ def survivors(topic, history):
     newest = {(record.partition, record.key): record for record in history}.values()
     if topic == "tombstones-expired":
         # Clients wait for the last record, so it stays even as a tombstone.
-        newest = [
-            record
-            for record in newest
-            if record.value != "null" or record.key == "last"
-        ]
+        newest = [record for record in newest if record.value != "null" or record.key == "last"]
     return sorted(newest)
 
 
@@ -165,9 +138,7 @@ def wait_for_records(grid, topic, wanted):
     try:
         grid.wait(f"{topic} is compacted", is_compacted)
     except TimeoutError as error:
-        error.add_note(
-            f"unexpected: {sorted({*got} - {*wanted})}\nmissing: {sorted({*wanted} - {*got})}"
-        )
+        error.add_note(f"unexpected: {sorted({*got} - {*wanted})}\nmissing: {sorted({*wanted} - {*got})}")
         raise
 
 
@@ -179,12 +150,8 @@ def start_group(grid, library, count):
         for partition, start in enumerate(STARTS)
         if start is not None
     ]
-    with contextlib.closing(
-        Consumer({"bootstrap.servers": grid.broker, "group.id": group})
-    ) as consumer:
-        assert not any(
-            one.error for one in consumer.commit(offsets=offsets, asynchronous=False)
-        )
+    with contextlib.closing(Consumer({"bootstrap.servers": grid.broker, "group.id": group})) as consumer:
+        assert not any(one.error for one in consumer.commit(offsets=offsets, asynchronous=False))
     return grid.client(library, "drain", ",".join(TOPICS), group, count)
 
 
@@ -198,18 +165,13 @@ def overwrite(grid, partitions):
     topic = f"overwritten-{partitions}"
     files_before = {*segment_files(grid)}
     grid.create_topic(topic, "--compact", f"--partitions={partitions}")
-    records = (
-        {"key": str(number % KEYS), "value": f"{number:0100}"}
-        for number in range(OVERWRITES)
-    )
+    records = ({"key": str(number % KEYS), "value": f"{number:0100}"} for number in range(OVERWRITES))
     assert not grid.produce(topic, records)
     sizes = {}
 
     def is_small():
         sizes.clear()
-        sizes["stored"] = sum(
-            partition["stored_bytes"] for partition in grid.partitions(topic)
-        )
+        sizes["stored"] = sum(partition["stored_bytes"] for partition in grid.partitions(topic))
         for file in {*segment_files(grid)} - files_before:
             node = file.relative_to(grid.folder).parts[0]
             with contextlib.suppress(FileNotFoundError):
@@ -222,10 +184,7 @@ def overwrite(grid, partitions):
     grid.wait(f"{topic} is small", is_small, 300)
     newest = {int(record.key()): int(record.value()) for record in grid.records(topic)}
     assert newest == {key: OVERWRITES - KEYS + key for key in range(KEYS)}
-    stored, on_disk = (
-        sizes.pop("stored") / 2**20,
-        max(sizes.values(), default=0) / 2**20,
-    )
+    stored, on_disk = sizes.pop("stored") / 2**20, max(sizes.values(), default=0) / 2**20
     return f"{len(grid.partitions(topic))} partitions: {stored:.1f} MiB stored, {on_disk:.1f} MiB in files"
 
 

@@ -21,9 +21,7 @@ def check(grid):
     """Kafka Connect copies a file and follows databases, while processes are killed."""
     with Supervisor(grid.folder) as supervisor:
         scenario = Scenario(grid, supervisor)
-        faults = [
-            functools.partial(scenario.kill_worker, table) for table in scenario.tables
-        ]
+        faults = [functools.partial(scenario.kill_worker, table) for table in scenario.tables]
         if grid.full:
             faults += [scenario.kill_leader, scenario.kill_exporters]
         # There is a first round of changes, and each fault has one before, during and after it.
@@ -62,14 +60,8 @@ class Scenario:
         databases = [Postgres(supervisor, tools.postgres())]
         if grid.full:
             databases.append(MariaDb(supervisor, tools.mariadb()))
-        store = (
-            Bucket(supervisor, tools.weed(), "archive")
-            if grid.full
-            else Folder(grid.folder / "archive")
-        )
-        self.tables = [
-            Table(grid, supervisor, database, store) for database in databases
-        ]
+        store = Bucket(supervisor, tools.weed(), "archive") if grid.full else Folder(grid.folder / "archive")
+        self.tables = [Table(grid, supervisor, database, store) for database in databases]
 
         variables = self.files.variables()
         for database in databases:
@@ -96,10 +88,7 @@ class Scenario:
 
     def write_round(self):
         first = len(self.lines)
-        self.lines += [
-            f'line {number}: "quoted"'
-            for number in range(first, first + self.round_size)
-        ]
+        self.lines += [f'line {number}: "quoted"' for number in range(first, first + self.round_size)]
         self.files.append(self.lines[first:])
         for table in self.tables:
             table.change(self.round_size)
@@ -112,10 +101,7 @@ class Scenario:
         self.write_round()
         for table in self.tables:
             is_streaming = functools.partial(self.is_streaming, table.database.name)
-            self.wait(
-                f"{table.database.name} has committed the end of its snapshot",
-                is_streaming,
-            )
+            self.wait(f"{table.database.name} has committed the end of its snapshot", is_streaming)
 
     def is_streaming(self, connector):
         return any(not one["offset"].get("snapshot") for one in self.offsets(connector))
@@ -127,10 +113,7 @@ class Scenario:
         """Kills the worker that follows a table. The other one must take over all tasks."""
         for stopped in set(self.workers.addresses) - set(self.workers.running):
             self.workers.start(stopped)
-            self.wait(
-                "both workers have tasks",
-                lambda: self.busy_workers() == set(self.workers.addresses),
-            )
+            self.wait("both workers have tasks", lambda: self.busy_workers() == set(self.workers.addresses))
         victim = None
 
         def find_victim():
@@ -141,10 +124,7 @@ class Scenario:
         self.write_round_until_it_arrives(table)
         self.workers.kill(victim)
         began = time.monotonic()
-        self.wait(
-            "the other worker runs all tasks",
-            lambda: self.busy_workers() == set(self.workers.running),
-        )
+        self.wait("the other worker runs all tasks", lambda: self.busy_workers() == set(self.workers.running))
         self.takeovers.append(time.monotonic() - began)
         assert self.takeovers[-1] < TAKEOVER_SECONDS_MAX, self.takeovers
 
@@ -163,9 +143,7 @@ class Scenario:
 
     def kill_exporters(self):
         for table in self.tables:
-            self.wait(
-                f"a part of {table.topic} is exported", table.export.read_new_objects
-            )
+            self.wait(f"a part of {table.topic} is exported", table.export.read_new_objects)
         self.write_round_until_it_arrives(self.tables[0])
         for table in self.tables:
             table.export.kill()
@@ -187,15 +165,10 @@ class Scenario:
     def reset_sink(self):
         """Deletes the sink's position in one partition, for which Connect sends OffsetDelete."""
         request = self.workers.request
-        self.grid.json(
-            "group", "describe", SINK_GROUP, until=lambda group: group["lag"] == 0
-        )
+        self.grid.json("group", "describe", SINK_GROUP, until=lambda group: group["lag"] == 0)
         self.wait("the sink has a position", lambda: self.offsets("file-sink"))
         request("PUT", "connectors/file-sink/stop")
-        self.wait(
-            "the sink has stopped",
-            lambda: not request("GET", "connectors/file-sink/status")["tasks"],
-        )
+        self.wait("the sink has stopped", lambda: not request("GET", "connectors/file-sink/status")["tasks"])
         body = '{"offsets": [{"partition": {"kafka_topic": "lines", "kafka_partition": 0}, "offset": null}]}'
         request("PATCH", "connectors/file-sink/offsets", body)
         assert self.offsets("file-sink") == []
@@ -217,10 +190,7 @@ class Scenario:
         """Debezium can't restart once retention has deleted a part of this topic."""
         topic = self.grid.json("topic", "describe", "mariadb-schema-history")["topic"]
         century_ms = 100 * 365 * 24 * 3_600_000
-        assert (
-            not topic["retain_bytes"]
-            and (topic["retain_ms"] or century_ms) >= century_ms
-        ), topic
+        assert not topic["retain_bytes"] and (topic["retain_ms"] or century_ms) >= century_ms, topic
 
     def check_secrets_and_text(self):
         config = self.workers.request("GET", "connectors/postgres/config")
@@ -228,6 +198,4 @@ class Scenario:
         # This comes last, because the file source resumes at a wrong position after such characters.
         line = "ü 日本"
         self.files.append([line])
-        self.wait(
-            "a line with other alphabets is copied", lambda: line in self.files.copied()
-        )
+        self.wait("a line with other alphabets is copied", lambda: line in self.files.copied())

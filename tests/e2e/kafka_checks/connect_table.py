@@ -9,15 +9,8 @@ SNAPSHOT_ROWS = 100
 
 class Table:
     def __init__(self, grid, supervisor, database, store):
-        self.grid, self.supervisor, self.database, self.topic = (
-            grid,
-            supervisor,
-            database,
-            database.topic,
-        )
-        self.export = Export(
-            supervisor, grid.afdg, grid.listen["extension"], self.topic, store
-        )
+        self.grid, self.supervisor, self.database, self.topic = grid, supervisor, database, database.topic
+        self.export = Export(supervisor, grid.afdg, grid.listen["extension"], self.topic, store)
         self.next_id, self.changes = 0, 0
         # The cents of each id, from the oldest row to the newest.
         self.cents = {}
@@ -37,12 +30,8 @@ class Table:
         for key in deleted:
             del self.cents[key]
             self.expected.add(("d", key, None))
-        statements.append(
-            f"update orders set cents = cents + 1 where id in ({','.join(map(str, updated))})"
-        )
-        statements.append(
-            f"delete from orders where id in ({','.join(map(str, deleted))})"
-        )
+        statements.append(f"update orders set cents = cents + 1 where id in ({','.join(map(str, updated))})")
+        statements.append(f"delete from orders where id in ({','.join(map(str, deleted))})")
         self.database.sql(";\n".join(statements))
         self.changes += count
 
@@ -51,15 +40,10 @@ class Table:
         self.next_id = ids.stop
         self.cents |= {key: key for key in ids}
         self.expected |= {(operation, key, key) for key in ids}
-        return "insert into orders values " + ",".join(
-            f"({key}, 'ü 日本 {key}', {key})" for key in ids
-        )
+        return "insert into orders values " + ",".join(f"({key}, 'ü 日本 {key}', {key})" for key in ids)
 
     def has_snapshot(self):
-        return (
-            self.grid.run("topic", "describe", self.topic)
-            and self.records_in_topic() >= SNAPSHOT_ROWS
-        )
+        return self.grid.run("topic", "describe", self.topic) and self.records_in_topic() >= SNAPSHOT_ROWS
 
     def records_in_topic(self):
         return sum(self.grid.end_offsets(self.topic).values())
@@ -72,9 +56,7 @@ class Table:
         def is_complete():
             self.export.read_new_objects()
             records = self.export.records()
-            return len(records) >= self.records_in_topic() and self.expected <= set(
-                summaries(records)
-            )
+            return len(records) >= self.records_in_topic() and self.expected <= set(summaries(records))
 
         self.supervisor.wait(f"the export has all changes of {self.topic}", is_complete)
         # A connector that repeats changes passes through older states of the table.
@@ -87,9 +69,7 @@ class Table:
         for record in records:
             offsets[record["partition"]].append(record["offset"])
         for partition, stored in offsets.items():
-            assert stored == list(range(len(stored))), (
-                f"{self.topic}/{partition} has a gap or a repeat"
-            )
+            assert stored == list(range(len(stored))), f"{self.topic}/{partition} has a gap or a repeat"
         changes = list(summaries(records))
         assert set(changes) == self.expected
         return len(changes) - len(self.expected)

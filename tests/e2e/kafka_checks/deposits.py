@@ -16,9 +16,7 @@ def check(grid):
     amounts = range(1, calls + 1)
     requests = ({1: f"a{cents % ACCOUNTS}", 2: cents} for cents in amounts)
     replies = []
-    for reply in call_all(
-        grid.listen["extension"], "/bank.v1.Account/DepositAndPublish", requests
-    ):
+    for reply in call_all(grid.listen["extension"], "/bank.v1.Account/DepositAndPublish", requests):
         if replies and len(replies) % (calls // (kills + 1)) == 0:
             grid.kill(*grid.running)
             grid.start(*grid.commands)
@@ -31,18 +29,8 @@ def check(grid):
         account = f"bank.v1.Account/{record.key().decode()}"
         published.append(cents)
         sums[account] += cents
-        assert sums[account] == balance == replies[cents - 1], (
-            account,
-            cents,
-            sums[account],
-            balance,
-        )
-    assert sorted(published) == list(amounts), (
-        f"{len(published)} events for {calls} calls"
-    )
-    agents = map(
-        json.loads,
-        grid.output("agent", "export", "--type=bank.v1.Account").splitlines(),
-    )
+        assert sums[account] == balance == replies[cents - 1], (account, cents, sums[account], balance)
+    assert sorted(published) == list(amounts), f"{len(published)} events for {calls} calls"
+    agents = map(json.loads, grid.output("agent", "export", "--type=bank.v1.Account").splitlines())
     assert {agent["agent"]: agent["entities"]["balance"][0] for agent in agents} == sums
     return f"{calls:,} calls, kills of all servers: {kills}, events = balances = {sums.total():,} cents"

@@ -31,9 +31,7 @@ class Group:
     def join(self, library, through, *settings):
         with self.file.open("a") as output:
             arguments = [library, "consume", self.topic, self.name, *settings]
-            self.members.append(
-                self.grid.client(*arguments, through=through, stdout=output)
-            )
+            self.members.append(self.grid.client(*arguments, through=through, stdout=output))
 
     def wait(self, what, condition):
         def check():
@@ -61,37 +59,26 @@ class Group:
 
     def count(self, partition, offset, producer, number):
         record = (self.name, partition, offset, producer, number)
-        assert offset >= self.committed[partition], (
-            f"{record} was delivered after its commit"
-        )
-        assert offset <= self.delivered[partition], (
-            f"records before {record} were skipped"
-        )
+        assert offset >= self.committed[partition], f"{record} was delivered after its commit"
+        assert offset <= self.delivered[partition], f"records before {record} were skipped"
         if offset < self.delivered[partition]:
             self.redelivered += 1
             return
         last = self.last_number.get((producer, partition), -1)
-        assert number > last, (
-            f"{record} is stored twice or out of order: it follows {last}"
-        )
+        assert number > last, f"{record} is stored twice or out of order: it follows {last}"
         self.last_number[producer, partition] = number
         self.delivered[partition] += 1
         self.numbers[producer.partition("-")[0]].append(number)
 
     def wait_for_records(self, count):
-        self.wait(
-            f"{count} records have arrived", lambda: self.delivered.total() >= count
-        )
+        self.wait(f"{count} records have arrived", lambda: self.delivered.total() >= count)
 
     def wait_for_progress(self, producers):
         """Waits for new records from each producer in each partition."""
         self.read_reports()
         before = dict(self.last_number)
         wanted = producers * self.partitions
-        self.wait(
-            "records keep arriving",
-            lambda: len(self.last_number.items() - before.items()) == wanted,
-        )
+        self.wait("records keep arriving", lambda: len(self.last_number.items() - before.items()) == wanted)
 
     def finish(self, counts):
         """Checks that the group gets all numbers below the count of each library, and no others."""
@@ -102,9 +89,7 @@ class Group:
         self.read_reports()
         for library, count in counts.items():
             numbers = sorted(self.numbers[library])
-            assert numbers == list(range(count)), (
-                f"{self.name} has {len(numbers)} of {count} from {library}"
-            )
+            assert numbers == list(range(count)), f"{self.name} has {len(numbers)} of {count} from {library}"
 
 
 def check_leaders(grid):
@@ -127,18 +112,11 @@ def check_leaders(grid):
         grid.leader(region)
         grid.start(killed)
         grid.wait_until_healthy()
-    counts = {
-        library: int(finish(producer, FINISH_SECONDS_MAX))
-        for library, producer in producers.items()
-    }
+    counts = {library: int(finish(producer, FINISH_SECONDS_MAX)) for library, producer in producers.items()}
     for group in groups:
         group.finish(counts)
-        assert group.redelivered == 0, (
-            f"{group.name} got {group.redelivered} records twice"
-        )
-    sources = " and ".join(
-        f"{count:,} from {library}" for library, count in counts.items()
-    )
+        assert group.redelivered == 0, f"{group.name} got {group.redelivered} records twice"
+    sources = " and ".join(f"{count:,} from {library}" for library, count in counts.items())
     return f"{len(regions)} leaders killed, both groups counted {sources} once"
 
 
@@ -146,16 +124,10 @@ def named_brokers(address):
     """Returns the ports of some leaders, of some coordinators, and of the controller."""
     with Connection(address) as client:
         found = client.ask("Metadata", topics=[{"name": "spread"}])
-        groups = client.ask(
-            "FindCoordinator", coordinator_keys=[f"g{number}" for number in range(64)]
-        )
+        groups = client.ask("FindCoordinator", coordinator_keys=[f"g{number}" for number in range(64)])
     ports = {broker.node_id: broker.port for broker in found.brokers}
     leaders = [ports[partition.leader_id] for partition in found.topics[0].partitions]
-    return (
-        leaders,
-        [coordinator.port for coordinator in groups.coordinators],
-        ports[found.controller_id],
-    )
+    return leaders, [coordinator.port for coordinator in groups.coordinators], ports[found.controller_id]
 
 
 def wait_for_agreement(grid, *alive):
@@ -166,10 +138,7 @@ def wait_for_agreement(grid, *alive):
         with contextlib.suppress(ConnectionError):
             first, *others = (named_brokers(grid.kafka[name]) for name in alive)
             leaders, coordinators, controller = first
-            return (
-                all(one == first for one in others)
-                and {*leaders} == {*coordinators, controller} == ports
-            )
+            return all(one == first for one in others) and {*leaders} == {*coordinators, controller} == ports
         return False
 
     grid.wait(f"{alive} agree", agree)
@@ -199,31 +168,17 @@ def check_brokers(grid):
 def check_extensions(grid):
     """A group on three extensions loses each in turn, and misses nothing."""
     grid.create_topic("shared", "--partitions=6")
-    members = {
-        "kafka-python": "extension",
-        "java": "extension-2",
-        "librdkafka": "extension-3",
-    }
+    members = {"kafka-python": "extension", "java": "extension-2", "librdkafka": "extension-3"}
     group = Group(grid, "shared", "sharing")
-    # Once each broker has failed, newer clients keep only their bootstrap addresses. So those need all of them.
-    everyone = " ".join(members.values())
+    # Once each broker has failed, newer clients keep only their bootstrap addresses. So those need all.
+    every = " ".join(members.values())
     for library, through in members.items():
-        group.join(library, through if library == "kafka-python" else everyone)
-    producer = grid.client(
-        "librdkafka",
-        "produce",
-        "shared",
-        2_000 if grid.full else 200,
-        0,
-        through=everyone,
-    )
+        group.join(library, through if library == "kafka-python" else every)
+    producer = grid.client("librdkafka", "produce", "shared", 2_000 if grid.full else 200, 0, through=every)
 
     def wait_for_shares(libraries):
         shares = dict.fromkeys(libraries, 6 // len(libraries))
-        group.wait(
-            f"the partitions are shared as {shares}",
-            lambda: shares.items() <= group.assigned.items(),
-        )
+        group.wait(f"the partitions are shared as {shares}", lambda: shares.items() <= group.assigned.items())
         group.wait_for_progress(len(CODECS))
 
     wait_for_shares(members)

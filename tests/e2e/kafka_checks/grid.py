@@ -8,13 +8,7 @@ import subprocess
 import sys
 import urllib.request
 
-from confluent_kafka import (
-    OFFSET_BEGINNING,
-    Consumer,
-    KafkaError,
-    Producer,
-    TopicPartition,
-)
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from local_grid import SECONDS_MAX, SERVERS, LocalGrid, wait_until
 from tools import kafka_3, kafka_4
 
@@ -73,9 +67,7 @@ class KafkaGrid(LocalGrid):
 
         def check():
             for name, process in (self.running | self.clients).items():
-                assert not process.poll(), (
-                    f"{name} has exited with {process.returncode} before: {what}"
-                )
+                assert not process.poll(), f"{name} has exited with {process.returncode} before: {what}"
             return condition()
 
         wait_until(what, check, seconds)
@@ -86,9 +78,7 @@ class KafkaGrid(LocalGrid):
             return status.returncode == 0 and "cluster upgrade" not in status.stdout
 
         self.wait("the grid is healthy and has the newest format", is_healthy)
-        self.wait(
-            "all extensions are ready", lambda: all(map(self.is_ready, self.kafka))
-        )
+        self.wait("all extensions are ready", lambda: all(map(self.is_ready, self.kafka)))
 
     def is_ready(self, extension):
         command = [self.afdg, "topic", "list", "--endpoint", self.listen[extension]]
@@ -97,24 +87,15 @@ class KafkaGrid(LocalGrid):
     def spawn(self, name, command, **options):
         """Starts a program that runs at most until the end of the part."""
         with (self.folder / f"{name}.log").open("a") as log:
-            options = {
-                "stdin": subprocess.PIPE,
-                "stdout": log,
-                "stderr": log,
-                "cwd": self.folder,
-            } | options
-            self.clients[name] = subprocess.Popen(
-                list(map(str, command)), text=True, **options
-            )
+            options = {"stdin": subprocess.PIPE, "stdout": log, "stderr": log, "cwd": self.folder} | options
+            self.clients[name] = subprocess.Popen(list(map(str, command)), text=True, **options)
         return self.clients[name]
 
     def java(self, *arguments):
         """Returns a command that runs Java. Native libraries are unpacked into the grid's folder."""
         return ["java", *JVM_OPTIONS, f"-Djava.io.tmpdir={self.folder}", *arguments]
 
-    def client(
-        self, library, verb, *arguments, through="extension", stdout=subprocess.PIPE
-    ):
+    def client(self, library, verb, *arguments, through="extension", stdout=subprocess.PIPE):
         """Starts Client.java, client.py or a client for Node. `through` names one or more extensions."""
         program, env = [sys.executable, "-m", "kafka_checks.client", library], None
         if library in NODE_LIBRARIES:
@@ -123,25 +104,11 @@ class KafkaGrid(LocalGrid):
         if library == "java":
             program = self.java("-cp", self.class_path, "Client")
             if not (self.folder / "Client.class").exists():
-                javac = [
-                    "javac",
-                    "-proc:none",
-                    *(f"-J{option}" for option in JVM_OPTIONS),
-                    "-d",
-                    self.folder,
-                ]
-                subprocess.run(
-                    [*javac, "-cp", self.class_path, HERE / "Client.java"], check=True
-                )
+                javac = ["javac", "-proc:none", *(f"-J{option}" for option in JVM_OPTIONS), "-d", self.folder]
+                subprocess.run([*javac, "-cp", self.class_path, HERE / "Client.java"], check=True)
         name = f"{library}-{verb}-{len(self.clients)}"
-        bootstrap = ",".join(self.kafka[extension] for extension in through.split())
-        return self.spawn(
-            name,
-            [*program, verb, bootstrap, *arguments],
-            stdout=stdout,
-            cwd=HERE.parent,
-            env=env,
-        )
+        command = [*program, verb, ",".join(self.kafka[one] for one in through.split()), *arguments]
+        return self.spawn(name, command, stdout=stdout, cwd=HERE.parent, env=env)
 
     def json(self, *arguments, until=lambda _: True):
         """Repeats a command that only reads, until it succeeds with an accepted result."""
@@ -169,34 +136,20 @@ class KafkaGrid(LocalGrid):
         return self.json("topic", "describe", topic, until=is_complete)["partitions"]
 
     def end_offsets(self, topic):
-        return dict(
-            enumerate(partition["end_offset"] for partition in self.partitions(topic))
-        )
+        return dict(enumerate(partition["end_offset"] for partition in self.partitions(topic)))
 
     def metrics(self, server):
         """Returns the value of each series, by its name with the labels."""
-        with urllib.request.urlopen(
-            f"http://{self.health[server]}/metrics", timeout=SECONDS_MAX
-        ) as page:
-            lines = [
-                line
-                for line in page.read().decode().splitlines()
-                if not line.startswith("#")
-            ]
-        return {
-            series: float(value)
-            for series, value in (line.rsplit(" ", 1) for line in lines)
-        }
+        with urllib.request.urlopen(f"http://{self.health[server]}/metrics", timeout=SECONDS_MAX) as page:
+            lines = [line for line in page.read().decode().splitlines() if not line.startswith("#")]
+        return {series: float(value) for series, value in (line.rsplit(" ", 1) for line in lines)}
 
     def wait_for_metric(self, name, labels, value):
         """Waits until a server reports this value, and no server reports another."""
         series = f"{name}{{{labels}}}"
         self.wait(
             f"{series} is {value}",
-            lambda: (
-                {self.metrics(server).get(series) for server in self.running} - {None}
-                == {value}
-            ),
+            lambda: {self.metrics(server).get(series) for server in self.running} - {None} == {value},
         )
 
     def leader(self, region):
@@ -205,11 +158,7 @@ class KafkaGrid(LocalGrid):
         def find(regions):
             return next(one["leader_name"] for one in regions if one["id"] == region)
 
-        return find(
-            self.json(
-                "region", "list", until=lambda regions: find(regions) in self.running
-            )
-        )
+        return find(self.json("region", "list", until=lambda regions: find(regions) in self.running))
 
     def produce(self, topic, records, settings=None):
         """Publishes records, which are arguments of librdkafka's `produce`, and returns the errors."""
@@ -223,9 +172,7 @@ class KafkaGrid(LocalGrid):
         producer = Producer(defaults | (settings or {}))
         for record in records:
             enqueue(producer, topic, record)
-        assert producer.flush(SECONDS_MAX) == 0, (
-            f"records for {topic} are not acknowledged"
-        )
+        assert producer.flush(SECONDS_MAX) == 0, f"records for {topic} are not acknowledged"
         return errors
 
     def records(self, topic):
@@ -241,21 +188,13 @@ class KafkaGrid(LocalGrid):
             "fetch.queue.backoff.ms": 10,
         }
         with contextlib.closing(Consumer(settings)) as consumer:
-            unfinished = set(
-                consumer.list_topics(topic, SECONDS_MAX).topics[topic].partitions
-            )
-            consumer.assign(
-                [TopicPartition(topic, index, OFFSET_BEGINNING) for index in unfinished]
-            )
+            unfinished = set(consumer.list_topics(topic, SECONDS_MAX).topics[topic].partitions)
+            consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in unfinished])
             while unfinished:
                 record = consumer.poll(SECONDS_MAX)
-                assert record is not None, (
-                    f"no answer for the partitions {unfinished} of {topic}"
-                )
+                assert record is not None, f"no answer for the partitions {unfinished} of {topic}"
                 if record.error():
-                    assert record.error().code() == KafkaError._PARTITION_EOF, (
-                        record.error()
-                    )
+                    assert record.error().code() == KafkaError._PARTITION_EOF, record.error()
                     unfinished.discard(record.partition())
                 else:
                     yield record

@@ -14,9 +14,7 @@ COOPERATIVE = {
 
 def publish(grid, offsets):
     numbers = range(offsets.start * PARTITIONS, offsets.stop * PARTITIONS)
-    assert not grid.produce(
-        TOPIC, ({"partition": n % PARTITIONS, "value": f"test {n}"} for n in numbers)
-    )
+    assert not grid.produce(TOPIC, ({"partition": n % PARTITIONS, "value": f"test {n}"} for n in numbers))
 
 
 def wait_for_state(group, state):
@@ -25,18 +23,13 @@ def wait_for_state(group, state):
             return False
         found = group.grid.json("group", "describe", group.name)
         owners = {position["member_id"] for position in found["positions"]} - {None}
-        return found["state"] == state and len(owners) == (
-            len(group.members) if state == "stable" else 0
-        )
+        return found["state"] == state and len(owners) == (len(group.members) if state == "stable" else 0)
 
     group.wait(f"the group is {state}", is_reached)
 
 
 def pause(group):
-    group.wait(
-        "all records are committed",
-        lambda: group.committed.total() == BEFORE * PARTITIONS,
-    )
+    group.wait("all records are committed", lambda: group.committed.total() == BEFORE * PARTITIONS)
     refused = group.grid.execute("group", "seek", group.name, TOPIC, "--to=end", REASON)
     assert "afdg group pause" in refused.stderr, refused
     group.grid.output("group", "pause", group.name, REASON)
@@ -47,17 +40,12 @@ def pause(group):
 
 def seek_and_resume(group):
     grid = group.grid
-    group.wait(
-        "seek",
-        lambda: grid.run("group", "seek", group.name, TOPIC, f"--to={TARGET}", REASON),
-    )
+    group.wait("seek", lambda: grid.run("group", "seek", group.name, TOPIC, f"--to={TARGET}", REASON))
     lag = (BEFORE + DURING - TARGET) * PARTITIONS
     assert grid.json("group", "describe", group.name)["lag"] == lag
     grid.wait_for_metric("afdg_group_lag_records", f'group="{group.name}"', lag)
     group.read_reports()
-    assert set(group.delivered.values()) == {BEFORE}, (
-        f"{group.name} got records during its pause"
-    )
+    assert set(group.delivered.values()) == {BEFORE}, f"{group.name} got records during its pause"
     group.redelivered = 0
     group.committed.subtract(dict.fromkeys(range(PARTITIONS), BEFORE - TARGET))
     grid.output("group", "resume", group.name, REASON)
@@ -67,9 +55,7 @@ def check(grid):
     """Eager and cooperative consumers stop during a pause, and continue where a seek says."""
     grid.create_topic(TOPIC, f"--partitions={PARTITIONS}")
     groups = [Group(grid, TOPIC, "eager")]
-    for library, through in zip(
-        ["java", "librdkafka", "kafka-python"], grid.kafka, strict=True
-    ):
+    for library, through in zip(["java", "librdkafka", "kafka-python"], grid.kafka, strict=True):
         groups[0].join(library, through)
     for library in COOPERATIVE if grid.full else ["librdkafka"]:
         groups.append(Group(grid, TOPIC, f"cooperative-{library}"))
@@ -85,8 +71,5 @@ def check(grid):
         seek_and_resume(group)
     for group in groups:
         group.finish({"test": (BEFORE + DURING) * PARTITIONS})
-        assert group.redelivered == (BEFORE - TARGET) * PARTITIONS, (
-            group.name,
-            group.redelivered,
-        )
+        assert group.redelivered == (BEFORE - TARGET) * PARTITIONS, (group.name, group.redelivered)
     return f"{len(groups)} groups got nothing while paused, and continued at the new offsets"

@@ -70,27 +70,13 @@ def frame(key, version, body):
 def malformed_frames():
     for name, (version, skipped) in FIRST_COUNTS.items():
         for count in [HUGE, b"\x80\0\0\0", b"\0\0\0\1"]:
-            yield frame(
-                CLASSES[f"{name}Request"].API_KEY, version, bytes(skipped) + count
-            )
+            yield frame(CLASSES[f"{name}Request"].API_KEY, version, bytes(skipped) + count)
     # Wrong sizes, and other protocols.
-    yield from [
-        HUGE,
-        b"\xff\xff\xff\xff",
-        bytes(4),
-        b"\0\0\0\1\0",
-        b"GET / HTTP/1.1\r\n",
-        b"\x16\3\1\2\0",
-    ]
+    yield from [HUGE, b"\xff\xff\xff\xff", bytes(4), b"\0\0\0\1\0", b"GET / HTTP/1.1\r\n", b"\x16\3\1\2\0"]
     # Unknown request types and versions.
-    yield from (
-        frame(key, version, bytes(40))
-        for key, version in [(-1, 0), (26, 0), (1, 99), (3, -1)]
-    )
+    yield from (frame(key, version, bytes(40)) for key, version in [(-1, 0), (26, 0), (1, 99), (3, -1)])
     # DeleteGroups: the number of tags, the size of a tag, the number of groups, and the size of a name.
-    yield from (
-        frame(42, 2, start + HUGE_VARINT) for start in [b"", b"\1\0", b"\0", b"\0\2"]
-    )
+    yield from (frame(42, 2, start + HUGE_VARINT) for start in [b"", b"\1\0", b"\0", b"\0\2"])
     # An endless number, a name that is not UTF-8, and too many topics that are really there.
     yield frame(42, 2, 20 * b"\x80")
     yield frame(3, 1, b"\0\0\0\1\0\1\xff")
@@ -106,16 +92,12 @@ def malformed_batches():
         return data[:17] + struct.pack(">I", calc_crc32c(data[21:])) + data[21:]
 
     # Missing bytes and wrong checksums.
-    yield from (
-        (2, data) for data in [None, b"", good[:30], good[:-1], good[:-2] + b"!\0"]
-    )
+    yield from ((2, data) for data in [None, b"", good[:30], good[:-1], good[:-2] + b"!\0"])
     yield 10, changed(8, HUGE)
     yield 43, changed(16, b"\1")
     yield 76, changed(22, b"\7")
     # Records that are not compressed as their attributes say, and parts of transactions.
-    yield from (
-        (87, changed(22, bytes([attributes]))) for attributes in [1, 2, 3, 4, 16, 32]
-    )
+    yield from ((87, changed(22, bytes([attributes]))) for attributes in [1, 2, 3, 4, 16, 32])
     # The number of records, the size of a record, and a second batch.
     yield 87, changed(57, HUGE, changed(23, b"\x7f\xff\xff\xfe"))
     yield 87, changed(61, b"\xfe\xff\xff\xff\x0f")

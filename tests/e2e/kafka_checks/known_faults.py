@@ -1,21 +1,11 @@
 """Faults that were reported for other brokers with Kafka's protocol, tried with librdkafka."""
 
 from confluent_kafka import OFFSET_END, KafkaError, TopicPartition
-from confluent_kafka.admin import (
-    AdminClient,
-    ConfigSource,
-    NewPartitions,
-    NewTopic,
-    OffsetSpec,
-)
+from confluent_kafka.admin import AdminClient, ConfigSource, NewPartitions, NewTopic, OffsetSpec
 
 from kafka_checks.admin import change_config, describe, outcome, replace_config, result
 
-COMPACT_AT_ONCE = {
-    "cleanup.policy": "compact",
-    "min.compaction.lag.ms": 0,
-    "max.compaction.lag.ms": 1_000,
-}
+COMPACT_AT_ONCE = {"cleanup.policy": "compact", "min.compaction.lag.ms": 0, "max.compaction.lag.ms": 1_000}
 FIRST_MS = 1_700_000_000_000
 
 
@@ -39,9 +29,7 @@ def delete_records(grid, admin, topic):
     result(admin.create_topics([NewTopic(topic, 1)]))
     # Deletes from an empty partition, and beyond the end.
     assert result(delete(OFFSET_END)).low_watermark == 0
-    assert not grid.produce(
-        topic, [{"value": "v", "timestamp": FIRST_MS + n} for n in range(10)]
-    )
+    assert not grid.produce(topic, [{"value": "v", "timestamp": FIRST_MS + n} for n in range(10)])
     assert outcome(delete(11)) == KafkaError.OFFSET_OUT_OF_RANGE
     # The first offset can be inside a batch.
     assert result(delete(4)).low_watermark == 4
@@ -57,52 +45,25 @@ def delete_records(grid, admin, topic):
 
 
 def compact(grid, admin, topic):
-    result(
-        admin.create_topics(
-            [
-                NewTopic(
-                    topic, 1, config=COMPACT_AT_ONCE | {"delete.retention.ms": 1_000}
-                )
-            ]
-        )
-    )
+    result(admin.create_topics([NewTopic(topic, 1, config=COMPACT_AT_ONCE | {"delete.retention.ms": 1_000})]))
     # A missing key is refused. An empty key is a key, and an empty value is no tombstone.
     [error] = grid.produce(topic, [{"value": "v"}])
     assert error.code() == KafkaError.INVALID_RECORD, error
-    pairs = [
-        (b"", b"old"),
-        (b"gone", b"old"),
-        (b"empty", b""),
-        (b"", b"new"),
-        (b"gone", None),
-        (b"z", b"z"),
-    ]
+    pairs = [(b"", b"old"), (b"gone", b"old"), (b"empty", b""), (b"", b"new"), (b"gone", None), (b"z", b"z")]
     records = [
-        {"key": key, "value": value, "timestamp": FIRST_MS + n}
-        for n, (key, value) in enumerate(pairs)
+        {"key": key, "value": value, "timestamp": FIRST_MS + n} for n, (key, value) in enumerate(pairs)
     ]
     for batch in [records[:-1], records[-1:]]:
         assert not grid.produce(topic, batch)
     remaining = [pairs[2], pairs[3], pairs[5]]
-    grid.wait(
-        "compaction",
-        lambda: [(one.key(), one.value()) for one in grid.records(topic)] == remaining,
-    )
+    grid.wait("compaction", lambda: [(one.key(), one.value()) for one in grid.records(topic)] == remaining)
     # Searches for the time of a removed record.
-    assert [
-        offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS + n)) for n in [0, 3, 4]
-    ] == [2, 3, 5]
-    assert [
-        offset(admin, topic, spec)
-        for spec in [OffsetSpec.earliest(), OffsetSpec.max_timestamp()]
-    ] == [
+    assert [offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS + n)) for n in [0, 3, 4]] == [2, 3, 5]
+    assert [offset(admin, topic, spec) for spec in [OffsetSpec.earliest(), OffsetSpec.max_timestamp()]] == [
         0,
         5,
     ]
-    assert (
-        outcome(admin.delete_records([TopicPartition(topic, 0, 3)]))
-        == KafkaError.POLICY_VIOLATION
-    )
+    assert outcome(admin.delete_records([TopicPartition(topic, 0, 3)])) == KafkaError.POLICY_VIOLATION
 
 
 def alter_configs(grid, admin, topic):
@@ -115,10 +76,7 @@ def alter_configs(grid, admin, topic):
 
     result(admin.create_topics([NewTopic(topic, 1)]))
     # Changes a property that nobody has set.
-    assert (
-        describe(admin, "topic", topic)["cleanup.policy"].source
-        == ConfigSource.DEFAULT_CONFIG.value
-    )
+    assert describe(admin, "topic", topic)["cleanup.policy"].source == ConfigSource.DEFAULT_CONFIG.value
     # An incremental change keeps the other properties.
     assert not change_config(admin, topic, "SET", "cleanup.policy", "compact")
     assert not change_config(admin, topic, "SET", "max.message.bytes", "5000")
@@ -135,9 +93,7 @@ def add_partitions(grid, admin, topic):
     duplicate = admin.create_topics([NewTopic(topic, 2)], validate_only=True)
     assert outcome(duplicate) == KafkaError.TOPIC_ALREADY_EXISTS
     for count in [1, 2]:
-        too_few = admin.create_partitions(
-            [NewPartitions(topic, count)], validate_only=True
-        )
+        too_few = admin.create_partitions([NewPartitions(topic, count)], validate_only=True)
         assert outcome(too_few) == KafkaError.INVALID_PARTITIONS
     result(admin.create_partitions([NewPartitions(topic, 9)], validate_only=True))
     result(admin.create_partitions([NewPartitions(topic, 3)]))

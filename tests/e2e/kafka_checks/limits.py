@@ -37,25 +37,13 @@ def check_full_topic(grid):
     name, _ = grid.clients.popitem()
     assert "full" in grid.log(name)
     grid.output("topic", "update", "small", "--bytes-max=1000000", REASON)
-    grid.wait(
-        "the topic accepts records again", lambda: not grid.produce("small", [RECORD])
-    )
-    assert (
-        sum(len(record) == len(RECORD["value"]) for record in grid.records("small"))
-        == accepted + 1
-    )
+    grid.wait("the topic accepts records again", lambda: not grid.produce("small", [RECORD]))
+    assert sum(len(record) == len(RECORD["value"]) for record in grid.records("small")) == accepted + 1
     size = grid.partitions("small")[0]["stored_bytes"]
     assert size > (accepted + 1) * len(RECORD["value"]), size
-    metrics = {
-        "first_offset": 0,
-        "end_offset": accepted + 1,
-        "bytes": size,
-        "limit_bytes": 1_000_000,
-    }
+    metrics = {"first_offset": 0, "end_offset": accepted + 1, "bytes": size, "limit_bytes": 1_000_000}
     for name, value in metrics.items():
-        grid.wait_for_metric(
-            f"afdg_partition_{name}", 'topic="small",partition="0"', value
-        )
+        grid.wait_for_metric(f"afdg_partition_{name}", 'topic="small",partition="0"', value)
     return "librdkafka, Java and afdg are refused until the limit is raised"
 
 
@@ -72,29 +60,15 @@ def read_beside_backlog(grid):
     topics, partitions = {"deep": (12, 20_000), "shallow": (1, 10)}, range(PARTITIONS)
     for topic, (count, size) in topics.items():
         grid.create_topic(topic, f"--partitions={PARTITIONS}")
-        records = [
-            {"partition": index, "value": size * "x"}
-            for index in count * list(partitions)
-        ]
+        records = [{"partition": index, "value": size * "x"} for index in count * list(partitions)]
         assert not grid.produce(topic, records, {"batch.num.messages": 1})
-    settings = {
-        "bootstrap.servers": grid.broker,
-        "group.id": "unused",
-        "enable.auto.commit": False,
-    }
+    settings = {"bootstrap.servers": grid.broker, "group.id": "unused", "enable.auto.commit": False}
     settings |= {"fetch.max.bytes": 50_000, "message.max.bytes": 50_000}
     with contextlib.closing(Consumer(settings)) as consumer:
         leaders = {
-            topic: consumer.list_topics(topic, SECONDS_MAX).topics[topic].partitions
-            for topic in topics
+            topic: consumer.list_topics(topic, SECONDS_MAX).topics[topic].partitions for topic in topics
         }
-        consumer.assign(
-            [
-                TopicPartition(topic, index, 0)
-                for topic in topics
-                for index in partitions
-            ]
-        )
+        consumer.assign([TopicPartition(topic, index, 0) for topic in topics for index in partitions])
         # The connections to the extensions begin at different times, so each is judged alone.
         read, waits = collections.Counter(), []
         while len(waits) < PARTITIONS:
@@ -126,19 +100,12 @@ def check_stalled_consumers(grid):
     with contextlib.ExitStack() as stack:
         address = tuple(grid.broker.split(":"))
         count = 200 if grid.full else 32
-        stalled = [
-            stack.enter_context(socket.create_connection(address)) for _ in range(count)
-        ]
+        stalled = [stack.enter_context(socket.create_connection(address)) for _ in range(count)]
         for connection in stalled:
             connection.sendall(FETCHES_EACH * fetch_request(b"backlog"))
-        grid.wait(
-            "all have a response",
-            lambda: len(select.select(stalled, [], [], 0)[0]) == len(stalled),
-        )
+        grid.wait("all have a response", lambda: len(select.select(stalled, [], [], 0)[0]) == len(stalled))
         sizes = [int.from_bytes(connection.recv(4), "big") for connection in stalled]
-        assert max(sizes) > len(RECORD["value"]), (
-            f"the responses have no records: {sizes}"
-        )
+        assert max(sizes) > len(RECORD["value"]), f"the responses have no records: {sizes}"
         beside = work(2 * BACKLOG_RECORDS)
         growth = memory_mib(grid.running["extension"]) - before
     assert growth < GROWTH_MIB_MAX, f"the extension has grown by {growth} MiB"
@@ -150,11 +117,7 @@ def fetch_request(topic):
     bytes_max = 50 << 20
     header = struct.pack(">hhih", 1, 4, 0, -1)
     limits = struct.pack(">iiiib", -1, 500, 1, bytes_max, 0)
-    topics = (
-        struct.pack(">ih", 1, len(topic))
-        + topic
-        + struct.pack(">iiqi", 1, 0, 0, bytes_max)
-    )
+    topics = struct.pack(">ih", 1, len(topic)) + topic + struct.pack(">iiqi", 1, 0, 0, bytes_max)
     return struct.pack(">i", len(header + limits + topics)) + header + limits + topics
 
 

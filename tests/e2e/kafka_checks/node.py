@@ -15,13 +15,7 @@ def check(grid):
     """kafkajs and @platformatic/kafka publish, read in groups and manage topics."""
     grid.create_topic("refreshed", "--partitions=6")
     refresh = grid.client("kafkajs", "refresh", "refreshed", 15 if grid.full else 3)
-    for tour in [
-        grid.client(library, "tour", f"toured-by-{library}")
-        for library in NODE_LIBRARIES
-    ]:
+    for tour in [grid.client(library, "tour", f"toured-by-{library}") for library in NODE_LIBRARIES]:
         finish(tour)
-    grid.wait(
-        "the topics are deleted",
-        lambda: "toured-by" not in grid.output("topic", "list"),
-    )
+    grid.wait("the topics are deleted", lambda: "toured-by" not in grid.output("topic", "list"))
     return f"both tours are complete; refreshes delayed kafkajs by at most {int(finish(refresh))} ms"

@@ -10,10 +10,7 @@ from local_grid import SECONDS_MAX
 
 TOPIC, BEGINNING = "positions", -2
 # The names are long, so that the description of a group needs several responses.
-WIDE_TOPICS, WIDE_PARTITIONS = (
-    [f"wide-{number}-{240 * 'x'}" for number in range(10)],
-    1_024,
-)
+WIDE_TOPICS, WIDE_PARTITIONS = [f"wide-{number}-{240 * 'x'}" for number in range(10)], 1_024
 MANY_GROUPS = 10_100
 
 
@@ -22,10 +19,7 @@ def check(grid):
     grid.create_topic(TOPIC, "--partitions=3")
     with Connection(grid.broker) as client:
         for index, count in enumerate([10, 20, 30]):
-            assert (
-                client.produce(TOPIC, batch(*count * [b"v"]), index=index).error_code
-                == 0
-            )
+            assert client.produce(TOPIC, batch(*count * [b"v"]), index=index).error_code == 0
         check_lag(grid, client)
         check_negative_offsets(grid, client)
         check_deletion(client)
@@ -38,18 +32,13 @@ def check(grid):
 
 def commit_fields(group, offsets, **fields):
     partitions = [
-        {"partition_index": index, "committed_offset": at} | fields
-        for index, at in offsets.items()
+        {"partition_index": index, "committed_offset": at} | fields for index, at in offsets.items()
     ]
     return {"group_id": group, "topics": [{"name": TOPIC, "partitions": partitions}]}
 
 
 def codes(response):
-    return [
-        partition.error_code
-        for topic in response.topics
-        for partition in topic.partitions
-    ]
+    return [partition.error_code for topic in response.topics for partition in topic.partitions]
 
 
 def commit(client, group, offsets, **fields):
@@ -60,15 +49,9 @@ def fetch(client, *groups):
     """Returns all offsets of each group."""
     wanted = [{"group_id": group, "topics": None} for group in groups]
     found = client.ask("OffsetFetch", groups=wanted).groups
-    assert [(one.group_id, one.error_code) for one in found] == [
-        (group, 0) for group in groups
-    ]
+    assert [(one.group_id, one.error_code) for one in found] == [(group, 0) for group in groups]
     return [
-        {
-            one.partition_index: one.committed_offset
-            for topic in group.topics
-            for one in topic.partitions
-        }
+        {one.partition_index: one.committed_offset for topic in group.topics for one in topic.partitions}
         for group in found
     ]
 
@@ -85,52 +68,22 @@ def check_lag(grid, client):
 def check_negative_offsets(grid, client):
     assert commit(client, "reset", {0: 10, 1: 20, 2: 30}) == [0, 0, 0]
     assert commit(client, "reset", {0: BEGINNING, 1: -1}) == [0, 0]
-    assert fetch(client, "reset", "unknown", "partial") == [
-        {0: BEGINNING, 1: -1, 2: 30},
-        {},
-        {0: 4},
-    ]
+    assert fetch(client, "reset", "unknown", "partial") == [{0: BEGINNING, 1: -1, 2: 30}, {}, {0: 4}]
     positions = grid.json("group", "describe", "reset")["positions"]
-    assert [(one["offset"], one["lag"]) for one in positions] == [
-        (0, 10),
-        (None, 20),
-        (30, 0),
-    ], positions
-    assert (
-        grid.json("topic", "read", TOPIC, "--group=reset", "--partition=0", "--max=1")[
-            "offset"
-        ]
-        == 0
-    )
+    assert [(one["offset"], one["lag"]) for one in positions] == [(0, 10), (None, 20), (30, 0)], positions
+    assert grid.json("topic", "read", TOPIC, "--group=reset", "--partition=0", "--max=1")["offset"] == 0
 
 
 def check_deletion(client):
     def delete(group, *indexes):
-        topics = [
-            {
-                "name": TOPIC,
-                "partitions": [{"partition_index": index} for index in indexes],
-            }
-        ]
+        topics = [{"name": TOPIC, "partitions": [{"partition_index": index} for index in indexes]}]
         return client.ask("OffsetDelete", group_id=group, topics=topics)
 
     assert delete("unknown", 0).error_code == errors.GroupIdNotFoundError.errno
-    assert codes(delete("reset", 1, 3)) == [
-        0,
-        errors.UnknownTopicOrPartitionError.errno,
-    ]
-    subscription = (
-        b"\0\0\0\0\0\1" + len(TOPIC).to_bytes(2) + TOPIC.encode() + b"\0\0\0\0"
-    )
-    join = {
-        "group_id": "reset",
-        "session_timeout_ms": 600_000,
-        "protocol_type": "consumer",
-    }
-    join |= {
-        "group_instance_id": "one",
-        "protocols": [{"name": "range", "metadata": subscription}],
-    }
+    assert codes(delete("reset", 1, 3)) == [0, errors.UnknownTopicOrPartitionError.errno]
+    subscription = b"\0\0\0\0\0\1" + len(TOPIC).to_bytes(2) + TOPIC.encode() + b"\0\0\0\0"
+    join = {"group_id": "reset", "session_timeout_ms": 600_000, "protocol_type": "consumer"}
+    join |= {"group_instance_id": "one", "protocols": [{"name": "range", "metadata": subscription}]}
     assert client.ask("JoinGroup", **join).error_code == 0
     assert codes(delete("reset", 2)) == [errors.GroupSubscribedToTopicError.errno]
     assert fetch(client, "reset") == [{0: 1, 2: 30}]
@@ -140,25 +93,11 @@ def check_refused_commits(grid, client):
     """Both a refusal by the group and one of a single partition are counted and logged."""
     assert commit(client, "reset", {0: 5}) == [errors.UnknownMemberIdError.errno]
     too_large = errors.OffsetMetadataTooLargeError.errno
-    assert commit(client, "partial", {0: 5}, committed_metadata=5_000 * "x") == [
-        too_large
-    ]
+    assert commit(client, "partial", {0: 5}, committed_metadata=5_000 * "x") == [too_large]
     for error in ["UNKNOWN_MEMBER_ID", "OFFSET_METADATA_TOO_LARGE"]:
-        assert (
-            grid.metrics("extension")[
-                f'afdg_group_refused_commits_total{{error="{error}"}}'
-            ]
-            > 0
-        )
-        grid.wait(
-            f"{error} is logged", lambda error=error: error in grid.log("extension")
-        )
-    assert (
-        client.ask(
-            "LeaveGroup", group_id="reset", members=[{"group_instance_id": "one"}]
-        ).error_code
-        == 0
-    )
+        assert grid.metrics("extension")[f'afdg_group_refused_commits_total{{error="{error}"}}'] > 0
+        grid.wait(f"{error} is logged", lambda error=error: error in grid.log("extension"))
+    assert client.ask("LeaveGroup", group_id="reset", members=[{"group_instance_id": "one"}]).error_code == 0
 
 
 def check_wide_group(grid):
@@ -172,20 +111,13 @@ def check_wide_group(grid):
         # Fetching from all of them would only cost time.
         consumer.assign([])
 
-    settings = {
-        "bootstrap.servers": grid.broker,
-        "group.id": "wide",
-        "enable.auto.commit": False,
-    }
+    settings = {"bootstrap.servers": grid.broker, "group.id": "wide", "enable.auto.commit": False}
     with contextlib.closing(Consumer(settings | {"client.id": 64 * "c"})) as consumer:
         consumer.subscribe(WIDE_TOPICS, on_assign=on_assign)
         grid.wait(
-            "all partitions are assigned",
-            lambda: not consumer.poll(0.1) and len(assigned) == len(keys),
+            "all partitions are assigned", lambda: not consumer.poll(0.1) and len(assigned) == len(keys)
         )
-        consumer.commit(
-            offsets=[TopicPartition(*key, key[1]) for key in keys], asynchronous=False
-        )
+        consumer.commit(offsets=[TopicPartition(*key, key[1]) for key in keys], asynchronous=False)
         stored = consumer.committed([TopicPartition(*key) for key in keys], SECONDS_MAX)
         assert [one.offset for one in stored] == [index for _, index in keys]
         positions = grid.json("group", "describe", "wide")["positions"]

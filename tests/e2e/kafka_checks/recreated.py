@@ -8,10 +8,7 @@ retries with the old id, and then fails.
 from kafka_checks.grid import REASON, finish
 
 TOPIC = "recreated"
-OLD, NEW = (
-    [f"old-{number}" for number in range(20)],
-    [f"new-{number}" for number in range(3)],
-)
+OLD, NEW = [f"old-{number}" for number in range(20)], [f"new-{number}" for number in range(3)]
 
 
 def create(grid, values):
@@ -23,30 +20,17 @@ def check(grid):
     """Running consumers notice that their topic was deleted and created again."""
     create(grid, OLD)
     files, clients = {}, {}
-    for library, verb in {
-        "java": "consume",
-        "librdkafka": "follow",
-        "platformatic": "follow",
-    }.items():
+    for library, verb in {"java": "consume", "librdkafka": "follow", "platformatic": "follow"}.items():
         files[library] = grid.folder / f"{TOPIC}-{library}.lines"
         with files[library].open("w") as output:
-            clients[library] = grid.client(
-                library, verb, TOPIC, f"{TOPIC}-{library}", stdout=output
-            )
+            clients[library] = grid.client(library, verb, TOPIC, f"{TOPIC}-{library}", stdout=output)
 
     def wait_for_commit(library, values):
-        last = f"{values[-1]}\n" + (
-            "" if library == "platformatic" else f"committed 0 {len(values)}\n"
-        )
-        grid.wait(
-            f"{library} has committed {values[-1]}",
-            lambda: last in files[library].read_text(),
-        )
+        last = f"{values[-1]}\n" + ("" if library == "platformatic" else f"committed 0 {len(values)}\n")
+        grid.wait(f"{library} has committed {values[-1]}", lambda: last in files[library].read_text())
 
     def delivered(library):
-        return [
-            word for word in files[library].read_text().split() if word in OLD + NEW
-        ]
+        return [word for word in files[library].read_text().split() if word in OLD + NEW]
 
     for library in clients:
         wait_for_commit(library, OLD)
@@ -54,17 +38,13 @@ def check(grid):
     create(grid, NEW)
     wait_for_commit("java", NEW)
     # librdkafka sends no commit until it passes the offset that it committed for the old topic.
-    grid.wait(
-        "librdkafka reads the new topic", lambda: NEW[-1] in delivered("librdkafka")
-    )
+    grid.wait("librdkafka reads the new topic", lambda: NEW[-1] in delivered("librdkafka"))
     for library in ["java", "librdkafka"]:
         finish(clients[library])
         assert delivered(library) == OLD + NEW, (library, delivered(library))
     finish(clients["platformatic"])
     assert files["platformatic"].read_text().split() == [*OLD, "UNKNOWN_TOPIC_ID"]
     # The group's offset was deleted with the topic.
-    restarted = finish(
-        grid.client("platformatic", "drain", TOPIC, f"{TOPIC}-platformatic", len(NEW))
-    )
+    restarted = finish(grid.client("platformatic", "drain", TOPIC, f"{TOPIC}-platformatic", len(NEW)))
     assert [line.split()[-1] for line in restarted.splitlines()] == NEW, restarted
     return "Java and librdkafka continue with the new topic; platformatic fails, and then starts anew"

@@ -23,11 +23,7 @@ from kafka_checks.software import node_clients
 BYTES_MAX = 100_000
 # The errors for a full topic, for a missing key and for a large record. Without the first, a record waits.
 ERRORS = {
-    "java": (
-        "PolicyViolationException",
-        "InvalidRecordException",
-        "RecordTooLargeException",
-    ),
+    "java": ("PolicyViolationException", "InvalidRecordException", "RecordTooLargeException"),
     "librdkafka": ("POLICY_VIOLATION", "INVALID_RECORD", "MSG_SIZE_TOO_LARGE"),
     "kafkajs": (None, "INVALID_RECORD", "MESSAGE_TOO_LARGE"),
     # These two don't survive any permanent error, also with Kafka, so each can show only one.
@@ -54,28 +50,19 @@ def check_library(grid, library, full_error, key_error, size_error):
     else:
         before = count_postponed(grid)
         producer.send(full, "waiting")
-        grid.wait(
-            f"{library} repeats its record", lambda: count_postponed(grid) > before + 1
-        )
+        grid.wait(f"{library} repeats its record", lambda: count_postponed(grid) > before + 1)
     assert producer.ask(other, "beside") == "ok"
 
     grid.output("topic", "update", full, f"--bytes-max={10 * BYTES_MAX}", REASON)
     if not full_error:
         assert producer.receive("waiting") == "ok"
-    grid.wait(
-        "the topic accepts records again", lambda: producer.ask(full, "last") == "ok"
-    )
+    grid.wait("the topic accepts records again", lambda: producer.ask(full, "last") == "ok")
     keys = [record.key().decode() for record in grid.records(full)]
-    assert keys == (
-        ["first", "last"] if full_error else ["first", "waiting", "last"]
-    ), (library, keys)
+    assert keys == (["first", "last"] if full_error else ["first", "waiting", "last"]), (library, keys)
 
     for error, key, size in [(key_error, "-", 1), (size_error, "large", 20_000)]:
         if error:
-            assert (result := producer.ask(other, key, size)) == error, (
-                library,
-                result,
-            )
+            assert (result := producer.ask(other, key, size)) == error, (library, result)
     if key_error and size_error:
         assert producer.ask(other, "after") == "ok"
         assert [record.key() for record in grid.records(other)] == [b"beside", b"after"]
@@ -100,9 +87,7 @@ class Producer:
             options["env"] = os.environ | {"NODE_PATH": str(node_clients())}
         self.process = grid.spawn(library, [*command, grid.broker], **options)
         self.lines = queue.Queue()
-        threading.Thread(
-            target=lambda: list(map(self.lines.put, self.process.stdout)), daemon=True
-        ).start()
+        threading.Thread(target=lambda: list(map(self.lines.put, self.process.stdout)), daemon=True).start()
 
     def send(self, topic, key, size=1):
         print(topic, key, size, file=self.process.stdin, flush=True)
@@ -119,11 +104,7 @@ class Producer:
 
 def parse(line):
     topic, name, size = line.split()
-    return (
-        topic,
-        name,
-        {"key": None if name == "-" else name.encode(), "value": int(size) * b"x"},
-    )
+    return (topic, name, {"key": None if name == "-" else name.encode(), "value": int(size) * b"x"})
 
 
 def report(name, error=None):
@@ -131,15 +112,9 @@ def report(name, error=None):
 
 
 def with_librdkafka(broker):
-    producer = confluent_kafka.Producer(
-        {"bootstrap.servers": broker, "enable.idempotence": True}
-    )
+    producer = confluent_kafka.Producer({"bootstrap.servers": broker, "enable.idempotence": True})
     for topic, name, record in map(parse, sys.stdin):
-        producer.produce(
-            topic,
-            **record,
-            on_delivery=lambda e, _, name=name: report(name, e and e.name()),
-        )
+        producer.produce(topic, **record, on_delivery=lambda e, _, name=name: report(name, e and e.name()))
         producer.flush()
 
 
@@ -159,9 +134,7 @@ async def with_aiokafka(broker):
         except aiokafka.errors.KafkaError as error:
             report(name, type(error).__name__)
 
-    producer = aiokafka.AIOKafkaProducer(
-        bootstrap_servers=broker, enable_idempotence=True
-    )
+    producer = aiokafka.AIOKafkaProducer(bootstrap_servers=broker, enable_idempotence=True)
     async with producer, asyncio.TaskGroup() as tasks:
         while line := await asyncio.to_thread(sys.stdin.readline):
             tasks.create_task(send(*parse(line)))

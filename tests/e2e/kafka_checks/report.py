@@ -20,13 +20,10 @@ PAY_WITHIN_MS = 24 * 60 * 60 * 1000
 def load_purchases(full):
     """Returns the name of the data, and the customer and cents of each purchase."""
     if not (full and CDNOW.exists()):
-        return "made-up", [
-            (f"c{number % 7}", 199 * (number % 11)) for number in range(100)
-        ]
+        return "made-up", [(f"c{number % 7}", 199 * (number % 11)) for number in range(100)]
     with CDNOW.open() as file:
         return "CDNOW", [
-            (row["ID"], int(100 * decimal.Decimal(row["Amount"])))
-            for row in csv.DictReader(file)
+            (row["ID"], int(100 * decimal.Decimal(row["Amount"]))) for row in csv.DictReader(file)
         ]
 
 
@@ -36,22 +33,13 @@ def check(grid):
     # The advertised port is also the one on which the grid listens.
     port = free_port()
     ports = ["--listen=127.0.0.1:0", f"--kafka-advertise=localhost:{port}"]
-    grid.spawn(
-        "dev", [grid.afdg, "dev", *ports, "--data=dev", "--ready-file", ready_file]
-    )
-    grid.wait(
-        "the development grid is ready",
-        lambda: ready_file.exists() and ready_file.read_text(),
-    )
+    grid.spawn("dev", [grid.afdg, "dev", *ports, "--data=dev", "--ready-file", ready_file])
+    grid.wait("the development grid is ready", lambda: ready_file.exists() and ready_file.read_text())
     ready = json.loads(ready_file.read_text())
     with Connection(ready["kafka"]) as client:
-        assert [(one.host, one.port) for one in client.ask("Metadata").brokers] == [
-            ("localhost", port)
-        ]
+        assert [(one.host, one.port) for one in client.ask("Metadata").brokers] == [("localhost", port)]
     address = ready["endpoint"].removeprefix("http://")
-    subprocess.check_output(
-        [grid.afdg, "topic", "create", "orders", "--endpoint", address]
-    )
+    subprocess.check_output([grid.afdg, "topic", "create", "orders", "--endpoint", address])
 
     source, purchases = load_purchases(grid.full)
     spent = collections.Counter()
@@ -59,17 +47,15 @@ def check(grid):
         spent[customer] += cents
     place_orders(address, purchases, spent)
 
-    report = subprocess.check_output(
-        [sys.executable, ROOT / "examples/order/report.py", ready["kafka"]]
-    )
-    rows = {
-        row[0]: row[1:] for row in map(str.split, report.decode().splitlines()) if row
-    }
+    report = subprocess.check_output([sys.executable, ROOT / "examples/order/report.py", ready["kafka"]])
+    rows = {row[0]: row[1:] for row in map(str.split, report.decode().splitlines()) if row}
     [(best, most)] = spent.most_common(1)
     assert rows["PAID"] == [f"{len(purchases):,}", f"{spent.total() / 100:,.2f}"], rows
     assert rows[best][1] == f"{most / 100:,.2f}", rows
     assert rows["REJECTED"] == ["1", "0.00"] and "AWAITING_PAYMENT" not in rows, rows
-    return f"{rows['PAID'][0]} {source} orders of {rows['PAID'][1]}, best customer {best} with {rows[best][1]}"
+    return (
+        f"{rows['PAID'][0]} {source} orders of {rows['PAID'][1]}, best customer {best} with {rows[best][1]}"
+    )
 
 
 def place_orders(address, purchases, spent):
@@ -90,17 +76,8 @@ def place_orders(address, purchases, spent):
         }
 
     prices = collections.Counter(cents for _, cents in purchases)
-    call(
-        "Product/Restock",
-        ({1: f"p{cents}", 2: units, 3: cents} for cents, units in prices.items()),
-    )
-    call(
-        "Account/Deposit",
-        ({1: customer, 2: cents} for customer, cents in spent.items()),
-    )
-    call(
-        "Order/Place",
-        (order(number, *purchase) for number, purchase in enumerate(purchases)),
-    )
+    call("Product/Restock", ({1: f"p{cents}", 2: units, 3: cents} for cents, units in prices.items()))
+    call("Account/Deposit", ({1: customer, 2: cents} for customer, cents in spent.items()))
+    call("Order/Place", (order(number, *purchase) for number, purchase in enumerate(purchases)))
     call("Order/Pay", ({1: f"o{number}"} for number in range(0, len(purchases), 10)))
     call("Order/Place", [order(len(purchases), *purchases[0])])

@@ -24,10 +24,7 @@ class Counter:
 
     def __init__(self, grid, name):
         self.grid, self.name, self.topic = grid, name, f"counted-by-{name}"
-        self.state, self.file = (
-            grid.folder / f"{name}-state",
-            grid.folder / f"{name}.lines",
-        )
+        self.state, self.file = grid.folder / f"{name}-state", grid.folder / f"{name}.lines"
 
     def restore(self):
         grid = self.grid
@@ -47,29 +44,17 @@ class Counter:
         self.publish("probe", KEYS)
         lines = [line.split() for line in self.file.read_text().splitlines()]
         wanted = [
-            [
-                "probe",
-                key,
-                str(1 if key in FORGOTTEN else ROUNDS * RECORDS_PER_ROUND + 1),
-            ]
-            for key in KEYS
+            ["probe", key, str(1 if key in FORGOTTEN else ROUNDS * RECORDS_PER_ROUND + 1)] for key in KEYS
         ]
         assert sorted(lines) == sorted(wanted), (self.name, lines)
         return f"{self.name} restored {len(KEYS) - len(FORGOTTEN)} keys from {remaining} of {written} changes"
 
     def start(self):
-        program = [
-            stream_processor(self.name),
-            HERE / f"tables/count_with_{self.name}.py",
-        ]
+        program = [stream_processor(self.name), HERE / f"tables/count_with_{self.name}.py"]
         grid, ready = self.grid, PROCESSORS[self.name]
         (grid.folder / f"{self.name}.log").write_text("")
         with self.file.open("w") as output:
-            process = grid.spawn(
-                self.name,
-                [*program, grid.broker, self.topic, self.state],
-                stdout=output,
-            )
+            process = grid.spawn(self.name, [*program, grid.broker, self.topic, self.state], stdout=output)
         # Faust resumes fetching before its streams, and can drop a record that arrives in between.
         grid.wait(f"{self.name} is ready", lambda: ready in grid.log(self.name))
         return process
@@ -83,9 +68,7 @@ class Counter:
         ends = grid.end_offsets(self.topic)
 
         def is_committed(group):
-            positions = [
-                one for one in group["positions"] if one["topic"] == self.topic
-            ]
+            positions = [one for one in group["positions"] if one["topic"] == self.topic]
             return {one["partition"]: one["offset"] for one in positions} == ends
 
         grid.json("group", "describe", self.topic, until=is_committed)
@@ -94,9 +77,7 @@ class Counter:
         """Returns the number of records that were written, and of those that remain."""
         grid = self.grid
         names = [topic["name"] for topic in grid.json("topic", "list")]
-        [changelog] = [
-            name for name in names if self.topic in name and "changelog" in name
-        ]
+        [changelog] = [name for name in names if self.topic in name and "changelog" in name]
         # This only shortens the delays. The processor has asked for compaction itself.
         grid.output("topic", "update", changelog, *AT_ONCE, REASON)
         versions = collections.Counter()

@@ -27,10 +27,7 @@ RULES = [
     "jwt:ann publish sessions",
 ]
 JWT_SECRET = 32 * b"k"
-TOPIC_DENIED, GROUP_DENIED = (
-    errors.TopicAuthorizationFailedError,
-    errors.GroupAuthorizationFailedError,
-)
+TOPIC_DENIED, GROUP_DENIED = (errors.TopicAuthorizationFailedError, errors.GroupAuthorizationFailedError)
 
 
 def check(shared):
@@ -52,9 +49,7 @@ def check(shared):
             use_stock_clients(grid)
             check_strangers(grid)
             check_rules(grid)
-            wait_until(
-                "a revoked token ends its connection", lambda: not can_read(leaver)
-            )
+            wait_until("a revoked token ends its connection", lambda: not can_read(leaver))
         check_audit(grid)
         check_lifetimes(grid)
         authenticate_again(grid)
@@ -64,11 +59,7 @@ def check(shared):
 def accept_tokens(grid, *names):
     """Each token equals its name."""
     new = grid.folder / "tokens.new"
-    new.write_text(
-        "".join(
-            f"{name} {hashlib.sha256(name.encode()).hexdigest()}\n" for name in names
-        )
-    )
+    new.write_text("".join(f"{name} {hashlib.sha256(name.encode()).hexdigest()}\n" for name in names))
     new.replace(grid.folder / "tokens")
 
 
@@ -76,22 +67,13 @@ def accept_jwts(grid):
     key = {"kty": "oct", "alg": "HS256", "k": encode(JWT_SECRET)}
     (grid.folder / "keys.json").write_text(json.dumps({"keys": [key]}))
     with (grid.folder / "extension.toml").open("a") as file:
-        file.write(
-            'jwt = { keys = "keys.json", issuer = "login", audience = "grid" }\n'
-        )
+        file.write('jwt = { keys = "keys.json", issuer = "login", audience = "grid" }\n')
 
 
 def jwt(seconds, subject="ann"):
     """Returns a token that expires after this time. The extension accepts it for another minute."""
-    claims = {
-        "sub": subject,
-        "iss": "login",
-        "aud": "grid",
-        "exp": int(time.time() + seconds),
-    }
-    signed = ".".join(
-        encode(json.dumps(part).encode()) for part in [{"alg": "HS256"}, claims]
-    )
+    claims = {"sub": subject, "iss": "login", "aud": "grid", "exp": int(time.time() + seconds)}
+    signed = ".".join(encode(json.dumps(part).encode()) for part in [{"alg": "HS256"}, claims])
     return f"{signed}.{encode(hmac.digest(JWT_SECRET, signed.encode(), 'sha256'))}"
 
 
@@ -121,26 +103,15 @@ def can_read(client):
 
 def use_stock_clients(grid):
     broker, authority = grid.kafka["extension"], str(grid.admin / "ca.crt")
-    common = {
-        "bootstrap.servers": broker,
-        "security.protocol": "SASL_SSL",
-        "ssl.ca.location": authority,
-    }
+    common = {"bootstrap.servers": broker, "security.protocol": "SASL_SSL", "ssl.ca.location": authority}
     identities = {
         "certificate": {
             "security.protocol": "SSL",
             "ssl.certificate.location": grid.admin / "tls.crt",
             "ssl.key.location": grid.admin / "tls.key",
         },
-        "plain": {
-            "sasl.mechanism": "PLAIN",
-            "sasl.username": "any",
-            "sasl.password": "writer",
-        },
-        "bearer": {
-            "sasl.mechanism": "OAUTHBEARER",
-            "oauth_cb": lambda _: ("writer", 2**32),
-        },
+        "plain": {"sasl.mechanism": "PLAIN", "sasl.username": "any", "sasl.password": "writer"},
+        "bearer": {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": lambda _: ("writer", 2**32)},
     }
     for name, identity in identities.items():
         producer = Producer(common | identity | {"enable.idempotence": True})
@@ -166,10 +137,7 @@ def use_stock_clients(grid):
 def check_strangers(grid):
     with connect(grid) as client:
         assert not client.ask("Metadata", topics=None).topics and not can_read(client)
-        assert (
-            authenticate(client, "guess").error_code
-            == errors.SaslAuthenticationFailedError.errno
-        )
+        assert authenticate(client, "guess").error_code == errors.SaslAuthenticationFailedError.errno
         assert client.is_closed()
     with connect(grid) as client:
         client.send("Metadata", topics=[{"name": 20_000 * "x"}])
@@ -184,13 +152,9 @@ def check_strangers(grid):
 
 def check_rules(grid):
     with connect(grid, "reader") as reader, connect(grid, "writer") as writer:
-        assert [topic.name for topic in reader.ask("Metadata", topics=None).topics] == [
-            "orders"
-        ]
+        assert [topic.name for topic in reader.ask("Metadata", topics=None).topics] == ["orders"]
         assert reader.ask("ListGroups").groups and not writer.ask("ListGroups").groups
-        secrets, orders = (
-            [{"name": name, "partitions": [{}]}] for name in ["secrets", "orders"]
-        )
+        secrets, orders = ([{"name": name, "partitions": [{}]}] for name in ["secrets", "orders"])
         new = {"name": "new", "num_partitions": 1, "replication_factor": 1}
         with connect(grid, "operator") as operator:
             secret_id = reader.topic_ids["secrets"] = operator.topic_id("secrets")
@@ -198,16 +162,11 @@ def check_rules(grid):
             reader.produce("orders", batch(b"")),
             *writer.fetch("orders", [0]),
             *reader.fetch("secrets", [0]),
-            *reader.ask(
-                "Metadata", topics=[{"name": "secrets"}, {"name": "missing"}]
-            ).topics,
+            *reader.ask("Metadata", topics=[{"name": "secrets"}, {"name": "missing"}]).topics,
             *reader.ask("ListOffsets", topics=secrets).topics[0].partitions,
-            *reader.ask("OffsetCommit", group_id="billing", topics=secrets)
-            .topics[0]
-            .partitions,
+            *reader.ask("OffsetCommit", group_id="billing", topics=secrets).topics[0].partitions,
             *reader.ask(
-                "DescribeConfigs",
-                resources=[{"resource_type": 2, "resource_name": "secrets"}],
+                "DescribeConfigs", resources=[{"resource_type": 2, "resource_name": "secrets"}]
             ).results,
             *writer.ask("CreateTopics", topics=[new]).topics,
             *writer.ask("CreateTopics", topics=[new], validate_only=True).topics,
@@ -218,9 +177,7 @@ def check_rules(grid):
             *add_partitions(writer, "orders", 100),
             *delete_records(writer, "orders", -1),
             *delete_records(reader, "orders", -1),
-            *reader.ask("OffsetDelete", group_id="billing", topics=secrets)
-            .topics[0]
-            .partitions,
+            *reader.ask("OffsetDelete", group_id="billing", topics=secrets).topics[0].partitions,
         ]:
             assert result.error_code == TOPIC_DENIED.errno, result
         [of_broker] = alter(writer, "AlterConfigs", "", resource_type=4)
@@ -228,31 +185,19 @@ def check_rules(grid):
         # An id gives no access, and does not reveal its name.
         reader.choose = lambda kind: reader.versions[kind.API_KEY][-1]
         for result in [
-            *reader.ask(
-                "Metadata", topics=[{"name": None, "topic_id": secret_id}]
-            ).topics,
+            *reader.ask("Metadata", topics=[{"name": None, "topic_id": secret_id}]).topics,
             *reader.fetch("secrets", [0]),
             *delete(reader, topic_id=secret_id),
             reader.produce("secrets", batch(b"")),
         ]:
-            assert result.error_code == TOPIC_DENIED.errno and "secrets" not in str(
-                result
-            ), result
-        of_members = [
-            "JoinGroup",
-            "SyncGroup",
-            "Heartbeat",
-            "LeaveGroup",
-            "OffsetDelete",
-        ]
+            assert result.error_code == TOPIC_DENIED.errno and "secrets" not in str(result), result
+        of_members = ["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup", "OffsetDelete"]
         for result in [
             *(writer.ask(name, group_id="billing") for name in of_members),
             *writer.ask("OffsetFetch", groups=[{"group_id": "billing"}]).groups,
             *writer.ask("FindCoordinator", coordinator_keys=["billing"]).coordinators,
             *writer.ask("DescribeGroups", groups=["billing"]).groups,
-            *reader.ask("OffsetCommit", group_id="other", topics=orders)
-            .topics[0]
-            .partitions,
+            *reader.ask("OffsetCommit", group_id="other", topics=orders).topics[0].partitions,
             *reader.ask("DeleteGroups", groups_names=["billing"]).results,
         ]:
             assert result.error_code == GROUP_DENIED.errno, result
@@ -264,16 +209,9 @@ def check_audit(grid):
     with connect(grid, "operator") as operator:
         for topic in 4 * ["orders", "app-repartition"]:
             assert delete_records(operator, topic, -1)[0].error_code == 0
-    entries = [
-        line
-        for line in grid.output("audit", "list").splitlines()
-        if "delete records" in line
-    ]
+    entries = [line for line in grid.output("audit", "list").splitlines() if "delete records" in line]
     assert all("token:operator" in entry for entry in entries), entries
-    assert [
-        sum(name in entry for entry in entries)
-        for name in ["orders/0", "repartition/0"]
-    ] == [4, 2]
+    assert [sum(name in entry for entry in entries) for name in ["orders/0", "repartition/0"]] == [4, 2]
 
 
 def check_lifetimes(grid):
@@ -282,26 +220,15 @@ def check_lifetimes(grid):
         assert authenticate(client, "reader").session_lifetime_ms == 0
     with connect(grid) as client:
         for seconds in [600, 7_200]:
-            assert (
-                0
-                <= seconds
-                - authenticate(client, jwt(seconds)).session_lifetime_ms / 1_000
-                < SECONDS_MAX
-            )
+            assert 0 <= seconds - authenticate(client, jwt(seconds)).session_lifetime_ms / 1_000 < SECONDS_MAX
         # 0 would stand for no limit, and the Java client overflows at 292 years.
         assert authenticate(client, jwt(-1)).session_lifetime_ms == 1_000
         assert 0 < authenticate(client, jwt(2**40)).session_lifetime_ms < 2**31
         assert client.produce("sessions", batch(b"")).error_code == 0
-        assert (
-            authenticate(client, jwt(600, "bob")).error_code
-            == errors.SaslAuthenticationFailedError.errno
-        )
+        assert authenticate(client, jwt(600, "bob")).error_code == errors.SaslAuthenticationFailedError.errno
         assert client.is_closed()
     with connect(grid, jwt(600)) as client:
-        assert (
-            authenticate(client, jwt(-600)).error_code
-            == errors.SaslAuthenticationFailedError.errno
-        )
+        assert authenticate(client, jwt(-600)).error_code == errors.SaslAuthenticationFailedError.errno
         assert client.is_closed()
 
 
@@ -324,10 +251,7 @@ def authenticate_again(grid):
         producer.produce("sessions", b"")
         assert producer.flush(SECONDS_MAX) == 0
         producer.poll(0)
-        return any(
-            one["req"]["SaslAuthenticate"] >= one["connects"] + 2
-            for one in brokers.values()
-        )
+        return any(one["req"]["SaslAuthenticate"] >= one["connects"] + 2 for one in brokers.values())
 
     wait_until("librdkafka authenticates again", has_repeated)
     assert results and not any(results), results

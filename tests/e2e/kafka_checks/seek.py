@@ -16,17 +16,10 @@ def check(grid):
     times = [first_ms + 2_000 * offset for offset in range(COUNT + 1)]
     # Producers set the times, so they need not ascend.
     times[420], times[700] = times[460], times[5]
-    records = [
-        {"timestamp": ms, "key": f"k{n}", "value": f"v{n}"}
-        for n, ms in enumerate(times)
-    ]
+    records = [{"timestamp": ms, "key": f"k{n}", "value": f"v{n}"} for n, ms in enumerate(times)]
     lines = [f"{n},{ms},k{n},v{n}" for n, ms in enumerate(times)]
-    assert not grid.produce(
-        "seek", records[:COUNT], {"compression.type": "gzip", "batch.num.messages": 64}
-    )
-    clients = [
-        grid.client(library, "read", "seek") for library in ["java", "kafka-python"]
-    ]
+    assert not grid.produce("seek", records[:COUNT], {"compression.type": "gzip", "batch.num.messages": 64})
+    clients = [grid.client(library, "read", "seek") for library in ["java", "kafka-python"]]
     # From where, the maximum, the wait in milliseconds, and the records to get.
     reads = [
         ("offset", 0, 3, 0, lines[:3]),
@@ -50,9 +43,7 @@ def check(grid):
             assert not grid.produce("seek", records[COUNT:])
         got = [client.stdout.readline().split() for client in clients]
         printed = map(json.loads, finish(command_line).splitlines())
-        got.append(
-            ["{offset},{time_ms},{key},{value}".format(**record) for record in printed]
-        )
+        got.append(["{offset},{time_ms},{key},{value}".format(**record) for record in printed])
         assert got == 3 * [wanted], (read, got)
     return f"{len(reads)} reads agree in Java, kafka-python and afdg"
 
@@ -60,15 +51,7 @@ def check(grid):
 def start_command_line(grid, kind, start, records_max, wait_ms):
     if kind == "time":
         start = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(start // 1_000))
-    command = [
-        grid.afdg,
-        "topic",
-        "read",
-        "seek",
-        "--partition=0",
-        f"--from={start}",
-        f"--max={records_max}",
-    ]
+    command = [grid.afdg, "topic", "read", "seek", "--partition=0", f"--from={start}", f"--max={records_max}"]
     command += [f"--wait={wait_ms}ms"] if wait_ms else []
     command += ["-ojson", "--endpoint", grid.listen["extension"]]
     return grid.spawn("afdg-read", command, stdout=subprocess.PIPE)

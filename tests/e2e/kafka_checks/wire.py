@@ -25,19 +25,11 @@ class Connection(contextlib.AbstractContextManager):
         self.socket = socket.create_connection(tuple(address.split(":")), SECONDS_MAX)
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_hostname="localhost")
-        self.input, self.ids, self.waiting = (
-            self.socket.makefile("rb"),
-            itertools.count(),
-            [],
-        )
+        self.input, self.ids, self.waiting = (self.socket.makefile("rb"), itertools.count(), [])
         self.choose, self.topic_ids = lambda _: 0, {}
         apis = self.ask("ApiVersions").api_keys
-        self.versions = {
-            api.api_key: range(api.min_version, api.max_version + 1) for api in apis
-        }
-        self.choose = choose or (
-            lambda kind: LAST_WITH_NAMES.get(kind, self.versions[kind.API_KEY][-1])
-        )
+        self.versions = {api.api_key: range(api.min_version, api.max_version + 1) for api in apis}
+        self.choose = choose or (lambda kind: LAST_WITH_NAMES.get(kind, self.versions[kind.API_KEY][-1]))
 
     def __exit__(self, *_):
         self.input.close()
@@ -51,8 +43,7 @@ class Connection(contextlib.AbstractContextManager):
         if version > LAST_WITH_NAMES.get(kind, version):
             for topic in request.topics if name == "Fetch" else request.topic_data:
                 topic.topic_id = (
-                    topic.topic_id
-                    or self.topic_ids[topic.topic if name == "Fetch" else topic.name]
+                    topic.topic_id or self.topic_ids[topic.topic if name == "Fetch" else topic.name]
                 )
         request.with_header(correlation_id=number)
         if fields.get("acks") != 0:
@@ -68,19 +59,11 @@ class Connection(contextlib.AbstractContextManager):
         frame = self.input.read(int.from_bytes(self.input.read(4), "big"))
         if not frame:
             raise ConnectionError(f"no response to version {version} of {name}")
-        response = CLASSES[f"{name}Response"].decode(
-            frame, version=version, header=True
-        )
+        response = CLASSES[f"{name}Response"].decode(frame, version=version, header=True)
         response.with_header(correlation_id=number)
-        assert response.encode(header=True) == frame, (
-            f"version {version} of {name}: {frame[:200]}"
-        )
+        assert response.encode(header=True) == frame, f"version {version} of {name}: {frame[:200]}"
         if name == "Metadata":
-            self.topic_ids |= {
-                topic.name: topic.topic_id
-                for topic in response.topics
-                if topic.topic_id
-            }
+            self.topic_ids |= {topic.name: topic.topic_id for topic in response.topics if topic.topic_id}
         return response
 
     def ask(self, name, **fields):
@@ -88,16 +71,10 @@ class Connection(contextlib.AbstractContextManager):
         return self.receive()
 
     def produce(self, topic, records, **options):
-        return produced(
-            self.ask("Produce", **produce_fields(topic, records, **options))
-        )
+        return produced(self.ask("Produce", **produce_fields(topic, records, **options)))
 
     def fetch(self, topic, offsets, **fields):
-        return (
-            self.ask("Fetch", **fetch_fields(topic, offsets) | fields)
-            .responses[0]
-            .partitions
-        )
+        return self.ask("Fetch", **fetch_fields(topic, offsets) | fields).responses[0].partitions
 
     def topic_id(self, topic):
         """Asks for the id of a topic, whichever versions the other requests have."""
@@ -117,15 +94,9 @@ def build(kind, fields):
     """Converts nested dictionaries to kafka-python's classes."""
 
     def convert(field, value):
-        return (
-            [build(field.data_class, one) for one in value]
-            if value and field.is_struct_array()
-            else value
-        )
+        return [build(field.data_class, one) for one in value] if value and field.is_struct_array() else value
 
-    return kind(
-        **{name: convert(kind.fields[name], value) for name, value in fields.items()}
-    )
+    return kind(**{name: convert(kind.fields[name], value) for name, value in fields.items()})
 
 
 def produce_fields(topic, records, index=0, acks=-1):
@@ -140,26 +111,17 @@ def produced(response):
 def fetch_fields(topic, offsets):
     """`offsets` has one offset for each partition from 0 on."""
     limit = {"partition_max_bytes": 1 << 20}
-    partitions = [
-        {"partition": index, "fetch_offset": at} | limit
-        for index, at in enumerate(offsets)
-    ]
+    partitions = [{"partition": index, "fetch_offset": at} | limit for index, at in enumerate(offsets)]
     return {"min_bytes": 1, "topics": [{"topic": topic, "partitions": partitions}]}
 
 
 def batch(*contents, producer_id=-1, sequence=-1, codec=0):
     epoch = min(producer_id, 0)
-    builder = DefaultRecordBatchBuilder(
-        2, codec, False, producer_id, epoch, sequence, 1 << 30
-    )
+    builder = DefaultRecordBatchBuilder(2, codec, False, producer_id, epoch, sequence, 1 << 30)
     for offset, value in enumerate(contents):
         builder.append(offset, FIRST_TIME_MS + offset, None, value, [])
     return bytes(builder.build())
 
 
 def values(partition):
-    return [
-        record.value
-        for one in MemoryRecords(bytes(partition.records))
-        for record in one
-    ]
+    return [record.value for one in MemoryRecords(bytes(partition.records)) for record in one]

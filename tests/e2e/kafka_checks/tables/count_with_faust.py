@@ -5,25 +5,11 @@ import sys
 import faust
 
 broker, topic, folder = sys.argv[1:]
-app = faust.App(
-    topic,
-    broker=f"kafka://{broker}",
-    datadir=folder,
-    web_enabled=False,
-    topic_partitions=2,
-)
+app = faust.App(topic, broker=f"kafka://{broker}", datadir=folder, web_enabled=False, topic_partitions=2)
 counts = app.Table("counts", default=int)
 
 
-@app.agent(
-    app.topic(
-        topic,
-        key_type=str,
-        value_type=str,
-        key_serializer="raw",
-        value_serializer="raw",
-    )
-)
+@app.agent(app.topic(topic, key_type=str, value_type=str, key_serializer="raw", value_serializer="raw"))
 async def count(stream):
     async for key, value in stream.items():
         if value == "forget":
@@ -33,6 +19,4 @@ async def count(stream):
         print(value, key, counts[key], flush=True)
 
 
-faust.Worker(
-    app, loglevel="info", quiet=True, redirect_stdouts=False
-).execute_from_commandline()
+faust.Worker(app, loglevel="info", quiet=True, redirect_stdouts=False).execute_from_commandline()

@@ -6,11 +6,7 @@ from quixstreams import Application
 
 broker, topic, folder = sys.argv[1:]
 app = Application(
-    broker,
-    consumer_group=topic,
-    auto_offset_reset="earliest",
-    state_dir=folder,
-    commit_interval=0.2,
+    broker, consumer_group=topic, auto_offset_reset="earliest", state_dir=folder, commit_interval=0.2
 )
 
 
