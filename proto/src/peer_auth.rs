@@ -133,6 +133,10 @@ fn callers(own: Role, path: &str) -> &'static [Role] {
         ("afdg.internal.v1.RegionNode", "ChangeSnapshot" | "ReadSnapshot" | "RestoreRegion") => {
             &[Role::Extension]
         }
+        (
+            "afdg.internal.v1.RegionNode",
+            "ListMessages" | "DescribeMessage" | "RetryMessage" | "ListLogLines" | "GetSeries",
+        ) => &[Role::Extension],
         ("afdg.internal.v1.RegionNode", "AcceptRecords") => &[Role::RegionNode],
         ("afdg.internal.v1.RegionNode", _) => &[Role::RegionNode, Role::Extension],
         _ => &[],
@@ -293,6 +297,10 @@ mod tests {
             !may(node, catalog, "/afdg.internal.v1.Catalog/ChangeTopics"),
             "a region node deletes topics"
         );
+        for method in ["ListMessages", "DescribeMessage", "RetryMessage", "ListLogLines", "GetSeries"] {
+            let path = format!("/afdg.internal.v1.RegionNode/{method}");
+            assert!(may(extension, node, &path) && !may(node, node, &path), "{method}");
+        }
         for path in ["/", "/afdg.internal.v1.Catalog/Unknown", "/x.Y/Z", "/afdg.internal.v1.Catalog//Watch"] {
             assert!(!may(catalog, catalog, path), "{path}");
         }

@@ -5,20 +5,25 @@ use crate::{
     link::{CONNECT_MS_MAX, Link, NodeClient},
 };
 use afdg_proto::{
-    pb::admin::{ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse},
+    pb::admin::{
+        ListHistoryResponse, ListLogLinesRequest, ListLogLinesResponse, ReadSnapshotRequest,
+        ReadSnapshotResponse, RetryMessageResponse,
+    },
     pb::internal::{
         AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
         CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-        ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, Forwarded,
-        GetActivityRequest, GetProgressRequest, GetProgressResponse, InspectAgentRequest,
-        InspectAgentResponse, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
-        ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest,
-        ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse,
-        ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
-        ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
-        RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
-        SampleItemsResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
-        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
+        ChangeSnapshotRequest, ChangeSnapshotResponse, DescribeMessageRequest, DescribeMessageResponse,
+        FindMessageRequest, FindMessageResponse, Forwarded, GetActivityRequest, GetProgressRequest,
+        GetProgressResponse, GetSeriesRequest, GetSeriesResponse, InspectAgentRequest, InspectAgentResponse,
+        ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse,
+        ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest, ListMessagesRequest,
+        ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
+        OfferLeadershipResponse, ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest,
+        ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest,
+        ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse,
+        RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, ScatterStart, SearchAgentsRequest,
+        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
+        TransferLeaderResponse,
     },
     peer_auth::PeerToken,
     status::to_call_error,
@@ -173,6 +178,16 @@ requests! {
     get_progress(GetProgressRequest) -> GetProgressResponse;
     /// Reads the stored items of one region's agents of a type. The node must lead the region.
     read_agent_data(ReadAgentDataRequest) -> ReadAgentDataResponse;
+    /// Lists the unfinished messages of one region. The node must lead the region.
+    list_messages(ListMessagesRequest) -> ListMessagesResponse;
+    /// Returns one message with its timeline, if the region knows it. The node must lead the region.
+    describe_message(DescribeMessageRequest) -> DescribeMessageResponse;
+    /// Ends the backoff of a failed send. The node must lead the agent's region.
+    retry_message(RetryMessageRequest) -> RetryMessageResponse;
+    /// Returns the last lines that handlers have logged on the node.
+    list_log_lines(ListLogLinesRequest) -> ListLogLinesResponse;
+    /// Returns one region's turns of the last minutes. The node must lead the region.
+    get_series(GetSeriesRequest) -> GetSeriesResponse;
 }
 
 impl RegionClient {

@@ -1,20 +1,24 @@
 //! A fake region node, whose answers are set by a test.
 
-use afdg_proto::pb::admin::{ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse};
+use afdg_proto::pb::admin::{
+    ListHistoryResponse, ListLogLinesRequest, ListLogLinesResponse, ReadSnapshotRequest,
+    ReadSnapshotResponse, RetryMessageResponse,
+};
 use afdg_proto::pb::internal::{
     AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
     CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-    ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
-    Forwarded, GetActivityRequest, GetProgressRequest, GetProgressResponse, InspectAgentRequest,
-    InspectAgentResponse, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
-    ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest,
-    ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, Outcome,
-    OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
-    ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
-    RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
-    SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
-    SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-    TransferLeaderResponse, outcome,
+    ChangeSnapshotRequest, ChangeSnapshotResponse, DescribeMessageRequest, DescribeMessageResponse,
+    FindMessageRequest, FindMessageResponse, ForwardFrame, Forwarded, GetActivityRequest, GetProgressRequest,
+    GetProgressResponse, GetSeriesRequest, GetSeriesResponse, InspectAgentRequest, InspectAgentResponse,
+    ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse,
+    ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest, ListMessagesRequest,
+    ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
+    OfferLeadershipResponse, Outcome, OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse,
+    ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
+    ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
+    RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, ScatterRequest,
+    ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
+    SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -332,6 +336,38 @@ impl RegionNode for Service {
         &self,
         _: Request<ReadAgentDataRequest>,
     ) -> Result<Response<ReadAgentDataResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn list_messages(
+        &self,
+        _: Request<ListMessagesRequest>,
+    ) -> Result<Response<ListMessagesResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn describe_message(
+        &self,
+        _: Request<DescribeMessageRequest>,
+    ) -> Result<Response<DescribeMessageResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn retry_message(
+        &self,
+        _: Request<RetryMessageRequest>,
+    ) -> Result<Response<RetryMessageResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn list_log_lines(
+        &self,
+        _: Request<ListLogLinesRequest>,
+    ) -> Result<Response<ListLogLinesResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn get_series(&self, _: Request<GetSeriesRequest>) -> Result<Response<GetSeriesResponse>, Status> {
         Err(Status::unimplemented("like a node of an older version"))
     }
 
