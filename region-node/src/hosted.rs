@@ -4,7 +4,7 @@ use crate::{declared::Declared, executor::threads::HandlerThreads, system_types:
 use afdg_agent::host::{AgentHost, TypeDescription};
 use afdg_catalog_client::{MethodInfo, TypeInfo};
 use afdg_region_leader::Program;
-use afdg_runtime::World;
+use afdg_runtime::{World, handler_log::HandlerLog};
 use afdg_types::{HostedVersions, ProgramVersions, TypeLimits};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,6 +18,7 @@ pub struct Hosted {
     pub versions: Arc<ProgramVersions>,
     pub declared: Arc<Declared>,
     pub handler_threads: HandlerThreads,
+    pub handler_log: HandlerLog,
 }
 
 impl Hosted {
@@ -28,7 +29,9 @@ impl Hosted {
         let types = host.types();
         let names = types.iter().map(|hosted| hosted.name.as_str());
         let handler_threads = HandlerThreads::new(Arc::clone(&world.serving), names);
-        Self { host, program: Arc::new(Program::new(&types)), versions, declared, handler_threads }
+        let handler_log = HandlerLog::new(Arc::clone(&world.clock));
+        let program = Arc::new(Program::new(&types));
+        Self { host, program, versions, declared, handler_threads, handler_log }
     }
 }
 

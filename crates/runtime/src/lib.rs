@@ -13,6 +13,7 @@ mod entropy;
 mod episodes;
 mod from_files;
 mod gather;
+pub mod handler_log;
 mod http2;
 mod log_limiter;
 mod memory;

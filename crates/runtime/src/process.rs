@@ -1,8 +1,9 @@
 //! The life of a server process: logging, signals, exit codes.
 
+use crate::handler_log::{self, Style};
 use std::{io::IsTerminal, process::ExitCode};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing_subscriber::{EnvFilter, fmt, prelude::*};
+use tracing_subscriber::util::SubscriberInitExt;
 
 /// Success.
 pub const EXIT_OK: u8 = 0;
@@ -16,19 +17,11 @@ pub const EXIT_SERVER_FAILED: u8 = 3;
 pub const EXIT_KILLED_IN_DRAIN: u8 = 4;
 
 /// Starts logging to standard error, as text or as one JSON object per line. `filter` has the form
-/// `info,afdg_router=debug`.
+/// `info,afdg_router=debug`. The directive `afdg_handlers=info` sets the default level of handlers' lines.
 pub fn init_tracing(filter: &str, json: bool) -> Result<(), String> {
-    let filter =
-        EnvFilter::try_new(filter).map_err(|error| format!("the log filter '{filter}' is wrong: {error}"))?;
-    let registry = tracing_subscriber::registry().with(filter);
-    let result = if json {
-        registry.with(fmt::layer().json().with_writer(std::io::stderr)).try_init()
-    } else {
-        // Colour codes are only useful in a terminal.
-        let colours = std::io::stderr().is_terminal();
-        registry.with(fmt::layer().with_ansi(colours).with_writer(std::io::stderr)).try_init()
-    };
-    result.map_err(|error| error.to_string())
+    // Colour codes are only useful in a terminal.
+    let style = if json { Style::Json } else { Style::Text { has_colours: std::io::stderr().is_terminal() } };
+    handler_log::subscriber(filter, style, std::io::stderr)?.try_init().map_err(|error| error.to_string())
 }
 
 /// Creates the runtime of a process, and disables transparent huge pages, which triple the memory of a small server.
