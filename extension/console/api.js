@@ -6,6 +6,12 @@ const CHANGE_MS_MAX = 30_000;
 const GRACE_MS = 2_000;
 const CACHE_ENTRIES_MAX = 500;
 const CACHE_AGE_MS_MAX = 60_000;
+/** Maximum number of requests for one list. */
+const PAGES_MAX = 20;
+/** The largest page that the lists of the administration API offer. */
+const PAGE_ROWS_MAX = 1_000;
+/** The error of an earlier extension, which a load balancer can choose during an update, for a newer method. */
+const UNKNOWN_PATH = "the console has nothing at this path";
 const TOKEN_KEY = "afdg-token";
 
 const readsInFlight = new Map();
@@ -18,6 +24,8 @@ export class ApiError extends Error {
     this.metadata = metadata;
     this.isFinal = is_final;
     this.isDenial = reason === "ACCESS_DENIED" || reason === "NOT_AUTHENTICATED";
+    /** For the administration API: a server is too old for the request. */
+    this.isOutdated = reason === "UNKNOWN_METHOD" || message === UNKNOWN_PATH;
   }
 }
 
@@ -42,12 +50,35 @@ export function read(method, request = {}) {
   return readsInFlight.get(key);
 }
 
+/**
+ * Reads pages from `token` on, until the lists `field` have `rowsMax` rows. Returns the `rows`, the `pages` with
+ * `isFull`, the `silent` regions, and the token `next`, which is empty at the end.
+ */
+export async function readPages(method, request, { field, token = "", rowsMax }) {
+  const [rows, pages] = [[], []];
+  let next = token;
+  // Some lists fail at a silent region, with a token that continues after it.
+  const skipRegion = (error) => {
+    const { silent_region, next_page_token = "" } = error.metadata;
+    if (!silent_region) throw error;
+    return { [field]: [], silent_regions: [silent_region], next_page_token };
+  };
+  do {
+    const page_size = Math.min(PAGE_ROWS_MAX, rowsMax - rows.length);
+    const page = await read(method, { ...request, page_size, page_token: next }).catch(skipRegion);
+    pages.push({ ...page, isFull: page[field].length >= page_size });
+    rows.push(...page[field]);
+    next = page.next_page_token;
+  } while (next && rows.length < rowsMax && pages.length < PAGES_MAX);
+  return { rows, pages, next, silent: [...new Set(pages.flatMap((page) => page.silent_regions ?? []))] };
+}
+
 /** Makes an audited change. The gateway replaces the actor by the verified identity, if there is one. */
 export function change(method, request) {
   return post(`api/afdg.admin.v1.${method}`, { ...request, actor: "console" }, CHANGE_MS_MAX);
 }
 
-/** Submits a message to an agent. `verb` is `Call` or `Send`. */
+/** Submits a message to an agent. `verb` is `Call`, `Send` or `Complete`. */
 export function submit(verb, request) {
   return post(`api/afdg.v1.Grid/${verb}`, request, CHANGE_MS_MAX);
 }
@@ -74,6 +105,11 @@ export function splitAgent(agent) {
   return { type, key: key.join("/") };
 }
 
+/** Returns `TYPE/KEY` for the text of a filter, which may be only a key if there is a `type`. */
+export function wholeAgent(type, text) {
+  return type && text && !text.startsWith(`${type}/`) ? `${type}/${text}` : text;
+}
+
 /** Runs `describe`, `encode` or `decode` for the messages of an agent type. */
 export function convert(type, operation, request = {}) {
   return post(`types/${encodeURIComponent(type)}/${operation}`, request, CHANGE_MS_MAX);
@@ -81,6 +117,7 @@ export function convert(type, operation, request = {}) {
 
 /** Returns the `request` or `response` of a method as JSON text. `content` is base64. */
 export async function decode(agent, methodName, part, content) {
+  if (!agent || !methodName) throw new Error("the message's method is no longer known");
   const { type } = splitAgent(agent);
   const types = await cached(["types"], listTypes);
   const method = types.find(({ name }) => name === type)?.methods.find(({ name }) => name === methodName);

@@ -11,12 +11,14 @@ import {
   button,
   card,
   decoded,
+  detail,
   empty,
   errorNotice,
   form,
   jsonBlock,
   labelled,
   messageId,
+  notice,
 } from "./widgets.js";
 
 const REPEAT_ADVICE = "Submitting this form again unchanged is safe: the message takes effect at most once.";
@@ -44,8 +46,9 @@ export function callCard(typeName, key) {
 }
 
 function callForm(type, schema, fixedKey) {
-  const option = ({ name, read_only }) => h("option", { value: name }, name, read_only && " (read-only)");
-  const select = h("select", { onchange: showFields }, type.methods.map(option));
+  // An earlier extension does not list these methods.
+  const isStreaming = ({ name }) => schema.streaming_methods?.includes(name) ?? false;
+  const select = h("select", { onchange: showFields }, methodOptions(type.methods, isStreaming));
   const fields = h("div");
   const result = h("div", { class: "result", role: "status" });
   // A fast reply arrives between the two clicks of a double click.
@@ -59,11 +62,14 @@ function callForm(type, schema, fixedKey) {
   let isBusy = false;
 
   function showFields() {
-    method = type.methods[select.selectedIndex];
+    method = type.methods.find(({ name }) => name === select.value);
+    // A disabled default button also prevents a submission with the Enter key.
+    call.disabled = !method || isStreaming(method);
+    send.hidden = call.disabled || method.read_only;
+    toJson.hidden = reset.hidden = call.disabled;
+    if (call.disabled) return fill(fields, method && streamAdvice(type.name, fixedKey, method));
     editor = valueEditor(schema, method.request, "", method.key_field);
     fill(fields, editor.element);
-    send.hidden = method.read_only;
-    toJson.hidden = false;
   }
 
   function showJson() {
@@ -94,6 +100,27 @@ function callForm(type, schema, fixedKey) {
   return [form({}, act, target, fields, h("div", { class: "row" }, call, send, toJson, reset)), result];
 }
 
+/** Preselects a method only if it changes nothing. */
+function methodOptions(methods, isStreaming) {
+  const harmless = methods.find((method) => method.read_only && !isStreaming(method));
+  function option(method) {
+    const note = isStreaming(method) ? " (stream)" : method.read_only && " (read-only)";
+    return h("option", { value: method.name, selected: method === harmless }, method.name, note);
+  }
+  return [!harmless && h("option", { value: "" }, "Choose a method"), methods.map(option)];
+}
+
+function streamAdvice(type, key = "KEY", { name }) {
+  const agent = `${type}/${key}`;
+  const word = /^[\w./-]+$/.test(agent) ? agent : `'${agent.replaceAll("'", "'\\''")}'`;
+  return notice(
+    "plain",
+    h("p", {}, "This method streams, so the form can't call it. Follow it in a terminal:"),
+    h("code", {}, `afdg call ${word} ${name}`),
+    detail(`Browsers get it as server-sent events from the HTTP port, at GET /${type}/${name}.`),
+  );
+}
+
 /** Returns a function that submits a message. A repeat after an unknown outcome has the same idempotency key. */
 function submitter() {
   const unsettledKeys = new Map();
@@ -122,7 +149,7 @@ function submitter() {
         ` in ${duration(performance.now() - began)}`,
       ),
       verb === "Call" && (await decoded(agent, method.name, "response", reply.response, jsonBlock)),
-      messageId(reply.message_id),
+      messageId(reply.message_id, agent),
     ];
   };
 }

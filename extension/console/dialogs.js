@@ -37,8 +37,15 @@ export function ask({ title, text, input, verb, isDangerous }, act) {
 /** Asks for a confirmation and a reason. `act` gets the reason, and returns a description of the result. */
 export function confirmChange(question, act) {
   const input = h("input", { name: "reason", required: true, pattern: ".*\\S.*" });
-  ask({ ...question, input: labelled("Reason, for the audit log", input) }, async ({ reason }) => {
-    toast(await act(reason));
+  askChange({ ...question, input: labelled("Reason, for the audit log", input) }, ({ reason }) =>
+    act(reason),
+  );
+}
+
+/** Opens a dialog for a change. `act` gets the named inputs, and returns a description of the result. */
+export function askChange(question, act) {
+  ask(question, async (values) => {
+    toast(await act(values));
     refresh();
   });
 }

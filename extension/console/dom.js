@@ -2,7 +2,15 @@
 
 /** Returns an element. Attributes and children that are `false`, `null` or `undefined` are left out. */
 export function h(tag, attributes = {}, ...children) {
-  const element = document.createElement(tag);
+  return setUp(document.createElement(tag), attributes, children);
+}
+
+/** Like `h`, for an element of an image. */
+export function svg(tag, attributes = {}, ...children) {
+  return setUp(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
+}
+
+function setUp(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (name.startsWith("on")) element[name] = value;
     else if (isPresent(value)) element.setAttribute(name, value === true ? "" : value);

@@ -1,13 +1,10 @@
-// The indexes of an agent type, and the search for its agents by a value.
+// The indexes of an agent type.
 
 import { read } from "./api.js";
 import { h } from "./dom.js";
 import { plural } from "./format.js";
-import { ifEmpty, PAGE_SIZE, pager, panel, RARELY_MS } from "./live.js";
-import { agentLink, badge, detail, json, silentRegions, table } from "./widgets.js";
-
-/** Maximum number of pages without a match that one update reads. */
-const EMPTY_PAGES_MAX = 16;
+import { panel } from "./live.js";
+import { badge, detail, table } from "./widgets.js";
 
 export function indexesPanel(type) {
   const cells = {
@@ -29,34 +26,4 @@ function stateOf({ regions_built, regions, silent_regions }) {
     badge(isSilent ? "unknown" : "building", "warn"),
     detail(`built in ${regions_built} of ${plural(regions, "region")}`),
   ];
-}
-
-/** Returns a panel with the agents that meet a condition such as `order.total >= 100`. */
-export function searchPanel(type, condition) {
-  const load = (token) => searchPage(type, condition, token);
-  return pager("Matching agents", load, { everyMs: RARELY_MS });
-}
-
-async function searchPage(type, condition, token) {
-  const request = { type, conditions: [condition], page_size: PAGE_SIZE };
-  const pages = [];
-  let [agents, next] = [[], token];
-  do {
-    const page = await read("Agents/SearchAgents", { ...request, page_token: next });
-    pages.push(page);
-    [agents, next] = [page.agents, page.next_page_token];
-  } while (agents.length === 0 && next && pages.length < EMPTY_PAGES_MAX);
-  const total = pages.reduce((sum, page) => sum + Number(page.agents_checked), 0);
-  const checked = `${plural(total, "agent")} checked`;
-  const isIndexed = pages.every((page) => page.is_indexed);
-  const cells = {
-    Agent: (row) => agentLink(row.agent),
-    Value: (row) => row.values_json.map((value) => json(value)),
-  };
-  const content = [
-    silentRegions([...new Set(pages.flatMap((page) => page.silent_regions))]),
-    table(agents, { key: (row) => row.agent, none: ifEmpty("No agent matches.", token, next) }, cells),
-    detail(isIndexed ? `Answered by an index: ${checked}.` : `Scanned without an index: ${checked}.`),
-  ];
-  return { content, next };
 }

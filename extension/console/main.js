@@ -9,6 +9,9 @@ import { agentPage } from "./pages/agent.js";
 import { auditPage } from "./pages/audit.js";
 import { deadLettersPage } from "./pages/dead-letters.js";
 import { groupPage } from "./pages/groups.js";
+import { logsPage } from "./pages/logs.js";
+import { messagePage } from "./pages/message.js";
+import { messagesPage } from "./pages/messages.js";
 import { overviewPage } from "./pages/overview.js";
 import { schedulesPage } from "./pages/schedules.js";
 import { subscriptionPage, subscriptionsPage } from "./pages/subscriptions.js";
@@ -23,12 +26,15 @@ const PAGES = [
   { name: "types", title: "Agents", render: typesPage },
   { name: "type", parent: "types", render: typePage },
   { name: "agent", parent: "types", render: agentPage },
+  { name: "messages", title: "Messages", render: messagesPage },
+  { name: "message", parent: "messages", render: messagePage },
   { name: "topics", title: "Topics", render: topicsPage },
   { name: "topic", parent: "topics", render: topicPage },
   { name: "group", parent: "topics", render: groupPage },
   { name: "subscriptions", title: "Subscriptions", render: subscriptionsPage },
   { name: "subscription", parent: "subscriptions", render: subscriptionPage },
   { name: "activity", title: "Activity", render: activityPage },
+  { name: "logs", title: "Logs", render: logsPage },
   { name: "waits", title: "Waits", render: waitsPage },
   { name: "schedules", title: "Schedules", render: schedulesPage },
   { name: "dead-letters", title: "Dead letters", render: deadLettersPage },

@@ -1,7 +1,7 @@
 // Small elements that several pages use.
 
-import { decode, splitAgent } from "./api.js";
-import { h } from "./dom.js";
+import { decode, listTypes, splitAgent } from "./api.js";
+import { fill, h } from "./dom.js";
 import { layOut, time } from "./format.js";
 
 /** Longer JSON is folded. */
@@ -28,7 +28,14 @@ export const columns = (...children) =>
 export const button = (text, onclick, attributes) =>
   h("button", { type: "button", onclick, ...attributes }, text);
 export const timeOf = (ms) => h("time", { title: new Date(Number(ms)).toJSON() }, time(ms));
-export const messageId = (id) => detail(h("code", { class: "id", title: "Message id" }, id));
+
+/** Returns a link to the page of a message. `agent` is its receiver. Some clients may not see ids. */
+export function messageId(message, agent) {
+  if (!message) return false;
+  return detail(
+    link(h("code", { class: "id", title: "Message id" }, message), "message", { message, agent }),
+  );
+}
 
 /** `tone` is `good`, `warn`, `bad` or `plain`. */
 export const badge = (text, tone = "plain") => h("span", { class: `badge ${tone}` }, text);
@@ -61,10 +68,10 @@ export function card(title, ...content) {
   return h("section", { "aria-label": title }, h("h2", {}, title), content);
 }
 
-/** Returns large figures, from an object with their labels as keys. */
-export function figures(values) {
+/** Returns figures, from an object with their labels as keys. `size` is `large` or `small`. */
+export function figures(values, size = "large") {
   const figure = ([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, value));
-  return h("dl", { class: "figures" }, Object.entries(values).map(figure));
+  return h("dl", { class: `figures ${size}` }, Object.entries(values).map(figure));
 }
 
 /** `cells` has a function for each column title. `none` is shown if there are no rows. */
@@ -140,10 +147,33 @@ export function form(attributes, act, ...content) {
 
 export const labelled = (text, control) => h("label", {}, h("span", {}, text), control);
 
-/** Returns a form that puts a filter into the page's URL. `labels` has the editable fields as keys. */
+/** Returns a labelled list to choose from. Each option is a value and its text. */
+export function choice(text, name, options, chosen = "") {
+  return labelled(text, h("select", { name }, optionList(options, chosen)));
+}
+
+/** Returns a list of all agent types, for a filter's field `type`. */
+export function typeChoice(chosen = "") {
+  const options = (names) => [...new Set(["", ...names, chosen])].map((name) => [name, name || "All types"]);
+  const element = choice("Agent type", "type", options([]), chosen);
+  listTypes().then(
+    (types) => fill(element.control, optionList(options(types.map(({ name }) => name)), chosen)),
+    () => element.append(detail("The types could not be loaded.")),
+  );
+  return element;
+}
+
+function optionList(options, chosen) {
+  return options.map(([value, text]) => h("option", { value, selected: value === chosen }, text));
+}
+
+/**
+ * Returns a form that puts a filter into the page's URL. `labels` has the editable fields as keys. A value is the label
+ * of a text, or a `choice`.
+ */
 export function filterForm(page, filter, labels) {
   const inputs = Object.entries(labels).map(([name, text]) =>
-    labelled(text, h("input", { name, value: filter[name] })),
+    text instanceof Element ? text : labelled(text, h("input", { name, value: filter[name] })),
   );
   const apply = (values) =>
     location.assign(

@@ -1,6 +1,7 @@
-// The busiest agents and regions, and recent errors.
+// Rates and latencies, the busiest agents and regions, and recent errors.
 
 import { read } from "../api.js";
+import { chartsPanel } from "../charts.js";
 import { h } from "../dom.js";
 import { decimal } from "../format.js";
 import { ifEmpty, pageOf, pager } from "../live.js";
@@ -30,6 +31,7 @@ export function activityPage({ type }) {
   const upToPage = (token) => ({ limit: Number(token) + ROWS_MAX });
   return [
     filterForm("activity", { type }, { type: "Agent type" }),
+    chartsPanel(type),
     columns(
       part("Busiest agents", upToPage, agentPage),
       part("Busiest regions", () => ({}), regionPage),
@@ -81,7 +83,7 @@ function errorPage({ errors, next_page_token: next }, token) {
     {
       Time: (row) => timeOf(row.at_ms),
       Agent: (row) => agentLink(row.agent),
-      Message: (row) => [row.method, messageId(row.message_id)],
+      Message: (row) => [row.method, messageId(row.message_id, row.agent)],
       Error: (row) => failure(row.reason, row.error),
     },
   );

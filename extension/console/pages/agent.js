@@ -1,10 +1,12 @@
-// One agent: its turn, queue, data and recent messages.
+// One agent: its unfinished messages, turn, data, history and log lines.
 
 import { read, readRecords, splitAgent } from "../api.js";
 import { callCard } from "../call.js";
 import { h } from "../dom.js";
 import { count, duration, plural } from "../format.js";
 import { ifEmpty, PAGE_SIZE, pager, panel, refresh } from "../live.js";
+import { logPreview } from "../logs.js";
+import { messagesPanel } from "../messages.js";
 import { bytesOf } from "../records.js";
 import {
   agentLink,
@@ -29,7 +31,7 @@ import {
 } from "../widgets.js";
 import { waitedCalls } from "./waits.js";
 
-const TONES = { running: "good", calling: "warn", stuck: "bad" };
+const TONES = { running: "good", calling: "warn", waiting: "warn", stuck: "bad" };
 const ENTITIES_PER_PAGE = 100;
 /** Items of each entity in the list of entities. */
 const ITEMS_MAX = 20;
@@ -46,7 +48,13 @@ export function agentPage({ agent, prefix, entity }) {
         filterForm("agent", { agent, prefix }, { prefix: "Entity key starts with" }),
         pager("Entities", (token) => entityPage(agent, prefix, token)),
       ];
-  const panels = [activityPanel(agent), data, panel("Recent messages", () => history(agent))];
+  const panels = [
+    messagesPanel({ agent }, { size: MESSAGES_DEFAULT }),
+    activityPanel(agent),
+    data,
+    panel("Recent messages", () => history(agent)),
+    logPreview({ agent }),
+  ];
   return [
     h(
       "div",
@@ -79,9 +87,19 @@ function activity(state, more) {
   const { agent, turn } = state;
   const unlisted = state.waiting - state.held - state.next.length;
   const isCounted = state.sends < LISTED_MAX;
+  const word = state.activity === "idle" && state.suspended > 0 ? "waiting" : state.activity;
+  const messageTable = (messages, title, cells) =>
+    table(
+      messages,
+      { key: (message) => message.message_id },
+      { [title]: (message) => messageCell({ ...message, agent: message.receiver ?? agent }), ...cells },
+    );
   return [
     figures({
-      State: badge(state.activity, TONES[state.activity]),
+      State: [
+        badge(word, TONES[word]),
+        state.suspended > 0 && detail(plural(state.suspended, "suspended handler")),
+      ],
       Queued: count(state.waiting),
       "Pending sends": [
         `${isCounted ? "" : "at least "}${count(state.sends)}`,
@@ -110,15 +128,15 @@ function activity(state, more) {
       state.promises,
       { key: (promise) => promise.id },
       {
-        "Open promise": (promise) => [json(JSON.stringify(promise.id)), messageId(promise.message_id)],
-        "Times out": ({ until_ms }) => (until_ms === "0" ? muted("not awaited yet") : timeOf(until_ms)),
+        "Open promise": (promise) => [
+          Boolean(promise.label) && h("div", {}, h("strong", {}, promise.label)),
+          json(JSON.stringify(promise.id)),
+          messageId(promise.message_id, agent),
+        ],
+        "Times out": ({ until_ms }) => (until_ms === "0" ? muted("no deadline") : timeOf(until_ms)),
       },
     ),
   ];
-}
-
-function messageTable(messages, title, cells) {
-  return table(messages, { key: (message) => message.message_id }, { [title]: messageCell, ...cells });
 }
 
 function messageCell(message) {
@@ -126,7 +144,7 @@ function messageCell(message) {
     h("strong", {}, message.method),
     muted(" from "),
     sender(message.sender),
-    messageId(message.message_id),
+    messageId(message.message_id, message.agent),
   ];
 }
 
@@ -188,16 +206,19 @@ async function history(agent) {
     rows,
     {
       key: (row) => `${row.message_id} ${row.at_ms} ${row.duration_us}`,
-      none: ["No recent messages. The region's leader knows none from before ", timeOf(since_ms), "."],
+      none: ["The history is empty. The region's leader knows no turns from before ", timeOf(since_ms), "."],
     },
     {
       Time: (row) => [timeOf(row.at_ms), detail(duration(row.duration_us / 1_000))],
       Message: messageCell,
-      Result: (row) =>
-        row.reason
-          ? failure(row.reason, row.error)
-          : [badge("OK", "good"), row.decoded || muted("response not available")],
+      Result: resultOf,
     },
   );
   return [list, rows.length > 0 && detail("Only the latest messages are kept.")];
+}
+
+function resultOf(row) {
+  if (row.reason) return failure(row.reason, row.error);
+  if (row.suspended) return [badge("suspended", "warn"), muted("this turn ended with a wait")];
+  return [badge("OK", "good"), row.decoded || muted("response not available")];
 }

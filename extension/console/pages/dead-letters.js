@@ -21,7 +21,7 @@ import {
 } from "../widgets.js";
 
 /** The method of a record that could not be decoded into a request. */
-const RECORD_METHOD = "$record";
+export const RECORD_METHOD = "$record";
 const RETRY = { action: "ACTION_RETRY", verb: "Retry", done: "Retried" };
 const DROP = { action: "ACTION_DROP", verb: "Drop", done: "Dropped", isDangerous: true };
 const KINDS = [
@@ -68,22 +68,35 @@ async function letterTable(kind, letters) {
   const rows = await withDecoded(letters, ({ agent, method, request }) =>
     method === RECORD_METHOD ? showEncodedRecord(agent, request) : decoded(agent, method, "request", request),
   );
-  const buttons = (chosen, suffix) =>
-    kind.actions.map((action) => button(action.verb + suffix, () => settle(kind, action, chosen)));
   return [
     table(
       rows,
       { key: (row) => row.name },
       {
         Receiver: (row) => [agentLink(row.agent), detail("from ", sender(row.sender))],
-        Message: (row) => [h("div", {}, nameOf(row)), row.decoded, position(row), messageId(row.message_id)],
+        Message: (row) => [
+          h("div", {}, nameOf(row)),
+          row.decoded,
+          position(row),
+          messageId(row.message_id, row.agent),
+        ],
         Error: (row) => [failure(row.reason, row.error), madeCalls(row)],
         Since: (row) => [timeOf(row.died_ms), !row.stuck && detail(plural(row.attempts, "attempt"))],
-        Actions: (row) => h("div", { class: "actions" }, buttons([row], "")),
+        Actions: (row) => h("div", { class: "actions" }, settleButtons(row)),
       },
     ),
-    rows.length > 1 && h("footer", { "data-key": "all" }, buttons(rows, ` these ${rows.length}`)),
+    rows.length > 1 && h("footer", { "data-key": "all" }, buttons(kind, rows, ` these ${rows.length}`)),
   ];
+}
+
+/** Returns the buttons that retry or drop one dead letter or stuck turn. */
+export function settleButtons(letter) {
+  const kind = KINDS.find(({ stuck }) => stuck === letter.stuck);
+  return buttons(kind, [letter], "");
+}
+
+function buttons(kind, letters, suffix) {
+  return kind.actions.map((action) => button(action.verb + suffix, () => settle(kind, action, letters)));
 }
 
 function nameOf({ method }) {

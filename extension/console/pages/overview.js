@@ -1,9 +1,11 @@
-// The health of the cluster, with its servers and regions.
+// The health of the cluster, with its messages, servers and regions.
 
 import { read } from "../api.js";
+import { chartsPanel } from "../charts.js";
 import { h } from "../dom.js";
 import { count, duration, plural, size } from "../format.js";
 import { panel, RARELY_MS } from "../live.js";
+import { countsPanel } from "../messages.js";
 import { badge, columns, detail, figures, link, muted, notice, table } from "../widgets.js";
 
 const TONES = { live: "good", leader: "good", follower: "good", dead: "bad", silent: "bad" };
@@ -15,6 +17,8 @@ const LAG_ENTRIES_MIN = 100;
 export function overviewPage() {
   return [
     columns(panel("Health", health), panel("Needs a decision", decisions, RARELY_MS)),
+    countsPanel(),
+    chartsPanel(),
     panel("Region nodes", nodeTable),
     panel("Regions", regionTiles),
     panel("Catalog servers", catalogTable),

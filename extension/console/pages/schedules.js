@@ -30,12 +30,7 @@ async function scheduleTable(schedules) {
     { key: (row) => JSON.stringify([row.agent, row.name]) },
     {
       Schedule: (row) => [h("strong", {}, row.name), h("div", {}, agentLink(row.agent))],
-      When: ({ calendar, period_ms, until_ms }) => [
-        calendar
-          ? [h("code", { class: "id" }, calendar.cron), detail(calendar.zone)]
-          : `every\u00a0${duration(period_ms)}`,
-        until_ms !== "0" && detail("until ", timeOf(until_ms)),
-      ],
+      When: timing,
       "Next due, your time": (row) => timeOf(row.next_due_ms),
       Sent: (row) => count(row.fired),
       Message: (row) => [
@@ -45,6 +40,16 @@ async function scheduleTable(schedules) {
       Actions: (row) => button("Cancel", () => cancel(row)),
     },
   );
+}
+
+function timing({ calendar, period_ms, start_ms, until_ms }) {
+  if (start_ms !== "0" && start_ms === until_ms) return "once";
+  return [
+    calendar
+      ? [h("code", { class: "id" }, calendar.cron), detail(calendar.zone)]
+      : `every\u00a0${duration(period_ms)}`,
+    until_ms !== "0" && detail("until ", timeOf(until_ms)),
+  ];
 }
 
 function cancel({ agent, name }) {

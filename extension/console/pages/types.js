@@ -1,22 +1,15 @@
 // The list of agent types, and the page of one type.
 
-import { listTypes, splitAgent } from "../api.js";
+import { agentsForm, agentsPanel } from "../agent-list.js";
+import { listTypes } from "../api.js";
 import { callCard } from "../call.js";
+import { chartsPanel } from "../charts.js";
 import { h } from "../dom.js";
-import { indexesPanel, searchPanel } from "../indexes.js";
-import { pagedPanel, panel, RARELY_MS } from "../live.js";
-import {
-  badge,
-  columns,
-  detail,
-  filterForm,
-  form,
-  href,
-  labelled,
-  link,
-  table,
-  withVisibleSpaces,
-} from "../widgets.js";
+import { indexesPanel } from "../indexes.js";
+import { panel, RARELY_MS } from "../live.js";
+import { logPreview } from "../logs.js";
+import { countsPanel } from "../messages.js";
+import { badge, columns, detail, form, href, labelled, link, table } from "../widgets.js";
 
 export function typesPage() {
   return [
@@ -25,22 +18,15 @@ export function typesPage() {
   ];
 }
 
-/** With `where`, lists only the agents that meet this condition. */
-export function typePage({ type, where }) {
-  const list = {
-    method: "Agents/ListAgents",
-    request: { type },
-    field: "agents",
-    none: "No agent of this type has data yet. Call a method to create one.",
-  };
-  const entry = (agent) =>
-    h("li", { "data-key": agent }, link(withVisibleSpaces(splitAgent(agent).key), "agent", { agent }));
-  const keys = (page) => h("ul", { class: "keys" }, page.map(entry));
-  const agents = where ? searchPanel(type, where) : pagedPanel("Agents with data", list, keys);
+/** The other parameters filter and sort the list of agents. */
+export function typePage(parameters) {
+  const { type } = parameters;
   return [
     openForm(`${type}/`, "Find an agent", { placeholder: "KEY" }),
-    filterForm("type", { type, where }, { where: "Condition, such as order.total >= 100" }),
-    columns([agents, indexesPanel(type)], callCard(type)),
+    agentsForm(parameters),
+    columns([agentsPanel(parameters), countsPanel(type), indexesPanel(type)], callCard(type)),
+    chartsPanel(type),
+    logPreview({ type }, RARELY_MS),
   ];
 }
 

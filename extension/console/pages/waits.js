@@ -4,7 +4,17 @@ import { read } from "../api.js";
 import { h } from "../dom.js";
 import { count, duration } from "../format.js";
 import { ifEmpty, PAGE_SIZE, pager } from "../live.js";
-import { agentLink, badge, detail, filterForm, muted, silentRegions, table } from "../widgets.js";
+import {
+  agentLink,
+  badge,
+  detail,
+  filterForm,
+  link,
+  messageId,
+  muted,
+  silentRegions,
+  table,
+} from "../widgets.js";
 
 /** Waits for the outside world are reported as calls whose method starts with one of these words. */
 const OUTSIDE = new Map([
@@ -16,6 +26,10 @@ export function waitsPage({ type }) {
   return [
     filterForm("waits", { type }, { type: "Agent type" }),
     pager("Who waits for whom", (token) => waits(type, token)),
+    detail(
+      "A handler that has released its agent blocks nobody. ",
+      link("Show all waiting messages", "messages", { ...(type && { type }), state: "waiting" }),
+    ),
   ];
 }
 
@@ -31,7 +45,7 @@ async function waits(type, page_token) {
       { key: (row) => row.agent, none: ifEmpty("No agent is waiting.", page_token, next) },
       {
         Agent: (row) => agentLink(row.agent),
-        Turn: (row) => row.turn.method,
+        Turn: (row) => [row.turn.method, messageId(row.turn.message_id, row.agent)],
         "Waits for": (row) => [waitedCalls(row.turn), further(row.chain)],
         "Queued behind it": (row) => count(row.behind),
       },

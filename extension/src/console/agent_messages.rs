@@ -8,7 +8,7 @@ use super::{
 };
 use afdg_catalog_client::TypeInfo;
 use data_encoding::BASE64;
-use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tonic::Status;
@@ -33,7 +33,7 @@ pub(super) fn find_operation(name: &str) -> Option<Operation> {
     }
 }
 
-/// Returns the fields of all messages and the values of all enums, by full name.
+/// Returns the fields of all messages and the values of all enums, by full name, and the methods that stream.
 fn describe(info: &TypeInfo, _: &[u8]) -> Result<Vec<u8>, Status> {
     let pool = pool_of(info)?;
     let messages: Map<_, _> = pool
@@ -44,7 +44,13 @@ fn describe(info: &TypeInfo, _: &[u8]) -> Result<Vec<u8>, Status> {
         .all_enums()
         .map(|one| (one.full_name().to_owned(), one.values().map(|value| value.name().to_owned()).collect()))
         .collect();
-    Ok(json!({ "messages": messages, "enums": enums }).to_string().into_bytes())
+    let mut streaming = Vec::new();
+    if let Some(service) = pool.get_service_by_name(&info.name) {
+        let methods = service.methods().filter(MethodDescriptor::is_server_streaming);
+        streaming.extend(methods.map(|method| method.name().to_owned()));
+    }
+    let description = json!({ "messages": messages, "enums": enums, "streaming_methods": streaming });
+    Ok(description.to_string().into_bytes())
 }
 
 fn describe_field(field: FieldDescriptor) -> Value {

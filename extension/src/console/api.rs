@@ -12,7 +12,16 @@ use tonic::{Code, Status, body::Body};
 use tower::Service;
 
 /// The methods that the page uses besides the reads of the administration API. A defect in the page can't reach any others.
-const OTHER_METHODS: [&str; 5] = ["Call", "Send", "Read", "SettleDeadLetters", "CancelSchedules"];
+const OTHER_METHODS: [&str; 8] = [
+    "afdg.v1.Grid.Call",
+    "afdg.v1.Grid.Send",
+    "afdg.v1.Grid.Complete",
+    "afdg.v1.Topics.Read",
+    "afdg.admin.v1.Agents.CancelMessages",
+    "afdg.admin.v1.DeadLetters.SettleDeadLetters",
+    "afdg.admin.v1.Messages.RetryMessage",
+    "afdg.admin.v1.Schedules.CancelSchedules",
+];
 const FORWARDED_HEADERS: [&str; 2] = ["authorization", "grpc-timeout"];
 /// Size of the compression flag and the length before a gRPC message.
 const PREFIX_BYTES: usize = 5;
@@ -26,7 +35,8 @@ pub(super) fn find_method(service: &str, name: &str) -> Option<MethodDescriptor>
     let is_read = Permission::of(service, name) != Permission::Administer;
     let service = POOLS.iter().find_map(|pool| pool.get_service_by_name(service))?;
     let method = service.methods().find(|method| method.name() == name)?;
-    ((is_read || OTHER_METHODS.contains(&name)) && !method.is_server_streaming()).then_some(method)
+    let is_offered = is_read || OTHER_METHODS.contains(&method.full_name());
+    (is_offered && !method.is_server_streaming()).then_some(method)
 }
 
 /// Makes a unary call. Takes and returns encoded messages.

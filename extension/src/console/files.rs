@@ -7,8 +7,10 @@ macro_rules! embed {
 }
 
 const FILES: &[(&str, &str)] = embed![
+    "/agent-list.js",
     "/api.js",
     "/call.js",
+    "/charts.js",
     "/dialogs.js",
     "/dom.js",
     "/editors.js",
@@ -17,12 +19,18 @@ const FILES: &[(&str, &str)] = embed![
     "/index.html",
     "/indexes.js",
     "/live.js",
+    "/logs.js",
     "/main.js",
+    "/message-actions.js",
+    "/messages.js",
     "/pages/activity.js",
     "/pages/agent.js",
     "/pages/audit.js",
     "/pages/dead-letters.js",
     "/pages/groups.js",
+    "/pages/logs.js",
+    "/pages/message.js",
+    "/pages/messages.js",
     "/pages/overview.js",
     "/pages/schedules.js",
     "/pages/subscriptions.js",
@@ -31,6 +39,7 @@ const FILES: &[(&str, &str)] = embed![
     "/pages/waits.js",
     "/records.js",
     "/style.css",
+    "/timeline.js",
     "/widgets.js"
 ];
 

@@ -1,0 +1,101 @@
+// One message: its state, request, timeline and log lines.
+
+import { read } from "../api.js";
+import { h } from "../dom.js";
+import { count } from "../format.js";
+import { panel } from "../live.js";
+import { logLines } from "../logs.js";
+import { messageActions, promiseTable } from "../message-actions.js";
+import { since, stateBadge, stateOf, UNFINISHED, waitsFor } from "../messages.js";
+import { showEncodedRecord } from "../records.js";
+import { timeline } from "../timeline.js";
+import {
+  agentLink,
+  columns,
+  decoded,
+  empty,
+  errorNotice,
+  figures,
+  jsonBlock,
+  muted,
+  notice,
+  sender,
+  timeOf,
+} from "../widgets.js";
+import { RECORD_METHOD } from "./dead-letters.js";
+
+/** `message` is the id, or the idempotency key if `by` is `key`. Without `agent`, all regions are searched. */
+export function messagePage({ message, agent, by }) {
+  const describe = describer({ agent, [by === "key" ? "idempotency_key" : "message_id"]: message });
+  const part = (title, render, unknown = () => empty("Not known.")) =>
+    panel(title, async () => {
+      const found = await describe();
+      return found.message ? render(found) : unknown(found.error);
+    });
+  return [
+    part("Message", summary, notFound),
+    part("Timeline", timeline),
+    columns(part("Request", request), part("Response", response)),
+    part("Log lines", ({ message }) => logLines({ agent: message.agent, message_id: message.message_id })),
+  ];
+}
+
+/** Returns a function that describes the message, or returns the `error` that says why it is unknown. */
+function describer(request) {
+  // The grid forgets these two before it forgets the response, which can't be decoded without them.
+  let [agent, method] = [request.agent ?? "", ""];
+  return async () => {
+    try {
+      const found = await read("Messages/DescribeMessage", { ...request, agent });
+      agent = found.message.agent || agent;
+      method = found.message.method || method;
+      return { ...found, message: { ...found.message, agent, method } };
+    } catch (error) {
+      if (error.reason === "NOT_FOUND" && !error.isOutdated) return { error };
+      throw error;
+    }
+  };
+}
+
+function notFound(error) {
+  return notice("plain", h("strong", {}, "Not found: "), error.message);
+}
+
+function summary(found) {
+  const { message, caller, started_ms } = found;
+  const isWaiting = UNFINISHED.includes(stateOf(message)) && (message.waits_for || message.due_ms !== "0");
+  const facts = {
+    Agent: message.agent ? agentLink(message.receiver || message.agent) : muted("no longer known"),
+    Method: message.method || muted("no longer known"),
+    ...(message.method && { [message.sent ? "Sent by" : "Called by"]: sender(message.sender) }),
+    Caller: caller || muted("anonymous or unknown"),
+    Started: started_ms === "0" ? muted("unknown") : timeOf(started_ms),
+    "Failed attempts": count(message.attempts),
+    Id: h("code", { class: "id" }, message.message_id),
+  };
+  return [
+    figures({
+      State: stateBadge(message),
+      Since: since(message.since_ms),
+      ...(isWaiting && { "Waits for": waitsFor(message) }),
+    }),
+    message.reason !== "" && errorNotice({ reason: message.reason, message: message.error }),
+    figures(facts, "small"),
+    promiseTable(found),
+    messageActions(found),
+  ];
+}
+
+function request({ message, request: content }) {
+  const [agent, method] = [message.receiver || message.agent, message.method];
+  if (content === undefined) return empty("The request is no longer kept.");
+  if (method === RECORD_METHOD) return showEncodedRecord(agent, content);
+  return decoded(agent, method, "request", content, jsonBlock);
+}
+
+function response({ message, response: content }) {
+  if (content !== undefined) return decoded(message.agent, message.method, "response", content, jsonBlock);
+  const state = stateOf(message);
+  if (state === "succeeded") return empty("The response is not kept.");
+  return empty(UNFINISHED.includes(state) ? "No response yet." : "None: the message has failed.");
+}

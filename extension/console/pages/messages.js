@@ -1,0 +1,44 @@
+// The list of unfinished messages, and the search for one message.
+
+import { wholeAgent } from "../api.js";
+import { h } from "../dom.js";
+import { messagesPanel, UNFINISHED } from "../messages.js";
+import { card, choice, columns, detail, filterForm, form, href, labelled, typeChoice } from "../widgets.js";
+
+const ID_PATTERN = String.raw`\s*(-?[0-9a-fA-F]){32}\s*`;
+
+export function messagesPage({ type, agent, state }) {
+  const states = [["", "All states"], ...UNFINISHED.map((name) => [name, name])];
+  const fields = {
+    type: typeChoice(type),
+    agent: "Agent, or a key of this type",
+    state: choice("State", "state", states, state),
+  };
+  return [
+    filterForm("messages", { type, agent, state }, fields),
+    messagesPanel({ type, agent: wholeAgent(type, agent), state }),
+    card(
+      "Find a message",
+      columns(keyForm(wholeAgent(type, agent)), idForm()),
+      detail("Also finds messages that have ended, as long as the grid remembers them."),
+    ),
+  ];
+}
+
+function idForm() {
+  const open = ({ id }) => location.assign(href("message", { message: id.trim() }));
+  const input = h("input", { name: "id", required: true, pattern: ID_PATTERN, title: "An id like a UUID" });
+  return form({ class: "row" }, open, labelled("Message id", input), h("button", {}, "Find by id"));
+}
+
+function keyForm(value) {
+  const open = ({ agent, key }) => location.assign(href("message", { message: key, agent, by: "key" }));
+  const receiver = { name: "agent", value, required: true, placeholder: "TYPE/KEY", pattern: "[^\\/]+\\/.+" };
+  return form(
+    { class: "row" },
+    open,
+    labelled("Receiver", h("input", receiver)),
+    labelled("Idempotency key", h("input", { name: "key", required: true })),
+    h("button", {}, "Find by key"),
+  );
+}
