@@ -1,0 +1,140 @@
+//! The result of one run of a streaming method's handler.
+
+use super::Cursor;
+use crate::context::Context;
+use afdg_types::{AgentError, Code, RequestDigest, streams::StreamMessage};
+use prost::Message;
+use serde::de::DeserializeOwned;
+use std::{fmt, marker::PhantomData};
+
+/// Maximum number of items that one run of [`Updates::follow`] returns.
+const PAGE_ITEMS_MAX: usize = 256;
+/// [`Updates::follow`] stops once its items or its messages have this many bytes.
+const PAGE_BYTES_TARGET: usize = 256 * 1024;
+
+/// The messages that a streaming method has for a client after the client's [`Cursor`].
+///
+/// The handler of `rpc Watch(WatchRequest) returns (stream Change)` is read-only, and returns without waiting. If it
+/// returns messages, it runs again at once with the cursor of the last one. Otherwise it runs again when the agent's
+/// entities change. Neither time nor a change of another agent causes a run. An error ends the stream.
+///
+/// ```text
+/// async fn watch(&self, ctx: &mut Context, _: WatchRequest, cursor: Option<Cursor>) -> Result<Updates<Change>, AgentError> {
+///     Updates::follow(ctx, "changes", cursor, |text: String| Change { text, ..Change::default() }).await
+/// }
+/// ```
+///
+/// Clients with the same request and cursor share a run, unless the handler uses [`Context::caller`] or
+/// [`Context::metadata`]. The messages of one run may have at most
+/// [`MESSAGE_BYTES_MAX`](afdg_types::limits::MESSAGE_BYTES_MAX) bytes together.
+#[must_use = "updates reach the client only if the handler returns them"]
+pub struct Updates<M> {
+    pub(super) messages: Vec<StreamMessage>,
+    is_end: bool,
+    /// [`Updates::follow`] has left items for the next run.
+    has_more: bool,
+    message: PhantomData<fn() -> M>,
+}
+
+impl<M> Updates<M> {
+    /// Returns updates without messages: the client is up to date.
+    pub fn new() -> Self {
+        Self { messages: Vec::new(), is_end: false, has_more: false, message: PhantomData }
+    }
+
+    /// Ends the stream after these messages. After [`Updates::follow`], the stream ends once it has sent the whole list.
+    pub fn end(self) -> Self {
+        Self { is_end: true, ..self }
+    }
+
+    pub(super) fn is_end(&self) -> bool {
+        self.is_end && !self.has_more
+    }
+}
+
+impl<M: Message> Updates<M> {
+    /// Appends a message. A run that gets `cursor` must return only the messages after this one.
+    ///
+    /// The stream fails with `CURSOR_INVALID` if the cursor's text is not [allowed](Cursor), and with `CURSOR_REPEATED` if
+    /// a run ends at the cursor that it began with.
+    pub fn push(&mut self, cursor: impl Into<Cursor>, message: &M) {
+        let Cursor(cursor) = cursor.into();
+        self.messages.push(StreamMessage { cursor, response: message.encode_to_vec().into() });
+    }
+
+    /// Returns the message unless the client has it already. For streams of current data, which may skip states in between.
+    ///
+    /// The cursor is a digest of the message. So the message must not depend on the time or on random numbers: the handler
+    /// would run without a pause.
+    pub fn latest(cursor: Option<Cursor>, message: &M) -> Self {
+        let response = message.encode_to_vec();
+        let digest = format!("{:016x}", RequestDigest::of(&response).0);
+        let mut updates = Self::new();
+        if cursor.is_none_or(|cursor| cursor.as_str() != digest) {
+            updates.messages.push(StreamMessage { cursor: digest, response: response.into() });
+        }
+        updates
+    }
+
+    /// Returns a message for each item of an entity after `cursor`, or from the first item on. The cursor of a message is
+    /// the index of its item. One run returns at most 256 messages of about 256 KiB together, and the next run continues.
+    ///
+    /// A client gets each item once, provided that handlers only [append](crate::Entity::push) to the entity. It does not
+    /// get an item again that was [replaced](crate::Entity::set). If the list is truncated or cleared and then grows past
+    /// the cursor before the next run, the client misses the new items up to its cursor.
+    ///
+    /// # Errors
+    ///
+    /// - `CURSOR_OUT_OF_RANGE` (OUT_OF_RANGE): the list no longer has the cursor's item, for example because the agent was
+    ///   deleted. The client should discard its data and start again without a cursor.
+    /// - Those of [`Cursor::to_u64`] and of [`Entity`](crate::Entity).
+    pub async fn follow<T: DeserializeOwned>(
+        ctx: &mut Context,
+        entity: &str,
+        cursor: Option<Cursor>,
+        mut message_of: impl FnMut(T) -> M,
+    ) -> Result<Self, AgentError> {
+        let length = ctx.entity(entity).len().await?;
+        let mut index = first_index(cursor.as_ref(), length)?;
+        let (mut updates, mut message_bytes) = (Self::new(), 0_usize);
+        let given_before = ctx.store.given_bytes();
+        while updates.messages.len() < PAGE_ITEMS_MAX
+            && message_bytes.max(ctx.store.given_bytes() - given_before) < PAGE_BYTES_TARGET
+        {
+            let Some(item) = ctx.entity(entity).get::<T>(index).await? else { break };
+            updates.push(index, &message_of(item));
+            message_bytes += updates.messages.last().map_or(0, |message| message.response.len());
+            index += 1;
+        }
+        updates.has_more = index < length;
+        Ok(updates)
+    }
+}
+
+impl<M> Default for Updates<M> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<M> fmt::Debug for Updates<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cursors: Vec<_> = self.messages.iter().map(|message| &message.cursor).collect();
+        f.debug_struct("Updates").field("cursors", &cursors).field("is_end", &self.is_end()).finish()
+    }
+}
+
+/// Returns the index of the first item after `cursor` in a list of `length` items.
+fn first_index(cursor: Option<&Cursor>, length: u64) -> Result<u64, AgentError> {
+    match cursor.map(Cursor::to_u64).transpose()? {
+        None => Ok(0),
+        Some(last) if last < length => Ok(last + 1),
+        Some(last) => {
+            let text = format!(
+                "the cursor {last} is past the end of the stream's list, which has {length} items and may have been \
+                 cleared; start again without a cursor"
+            );
+            Err(AgentError::new(Code::OutOfRange, "CURSOR_OUT_OF_RANGE", text))
+        }
+    }
+}
