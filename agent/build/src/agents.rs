@@ -35,6 +35,15 @@ pub(crate) struct Method {
     pub(crate) request: String,
     /// Full name of the response message.
     pub(crate) response: String,
+    /// `Some` if the method streams its responses.
+    pub(crate) stream: Option<Stream>,
+}
+
+/// The names of a streaming method's fields with the option `(afdg.cursor)`.
+#[derive(Clone, Debug)]
+pub(crate) struct Stream {
+    pub(crate) request_cursor: Option<String>,
+    pub(crate) response_cursor: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -43,11 +52,13 @@ pub(crate) struct Key {
     pub(crate) number: u32,
 }
 
-/// The options of `afdg/options.proto`. All are `None` if no file imports it.
+/// The options of `afdg/options.proto`. All are `None` if no file imports it, and some if a descriptor set has an older
+/// version.
 struct Options {
     agent: Option<ExtensionDescriptor>,
     read_only: Option<ExtensionDescriptor>,
     key: Option<ExtensionDescriptor>,
+    cursor: Option<ExtensionDescriptor>,
     reentrant: Option<ExtensionDescriptor>,
 }
 
@@ -67,6 +78,7 @@ impl Agents {
             agent: pool.get_extension_by_name("afdg.agent"),
             read_only: pool.get_extension_by_name("afdg.read_only"),
             key: pool.get_extension_by_name("afdg.key"),
+            cursor: pool.get_extension_by_name("afdg.cursor"),
             reentrant: pool.get_extension_by_name("afdg.reentrant"),
         };
         let mut agents = Agents::default();
@@ -160,25 +172,56 @@ impl Options {
         Ok(found)
     }
 
-    /// Reads the options of a method. Fails if the method is streaming, because agents support unary methods
-    /// only.
+    /// Reads the options of a method. Fails if the method streams its requests.
     fn method(&self, method: &MethodDescriptor) -> Result<Method, Error> {
-        let streamed = match (method.is_client_streaming(), method.is_server_streaming()) {
-            (true, _) => Some("requests"),
-            (_, true) => Some("responses"),
-            _ => None,
-        };
-        if let Some(streamed) = streamed {
-            return Err(Error::Streaming { method: method.full_name().to_owned(), streamed });
+        if method.is_client_streaming() {
+            return Err(Error::Streaming { method: method.full_name().to_owned(), streamed: "requests" });
         }
-        let read_only = self.read_only.as_ref();
+        let stream = method.is_server_streaming().then(|| self.stream(method)).transpose()?;
+        let is_set =
+            |option: &ExtensionDescriptor| *method.options().get_extension(option) == Value::Bool(true);
         Ok(Method {
-            read_only: read_only
-                .is_some_and(|option| *method.options().get_extension(option) == Value::Bool(true)),
+            read_only: stream.is_some() || self.read_only.as_ref().is_some_and(is_set),
             key: self.key_of(&method.input())?,
             request: method.input().full_name().to_owned(),
             response: method.output().full_name().to_owned(),
+            stream,
         })
+    }
+
+    fn stream(&self, method: &MethodDescriptor) -> Result<Stream, Error> {
+        Ok(Stream {
+            request_cursor: self.cursor_of(&method.input()).map_err(Error::Proto)?,
+            response_cursor: self.cursor_of(&method.output()).map_err(Error::Proto)?,
+        })
+    }
+
+    /// Returns the name of the message's field with the option `(afdg.cursor)`, if there is one.
+    fn cursor_of(&self, message: &MessageDescriptor) -> Result<Option<String>, String> {
+        let has = |field: &FieldDescriptor, option: Option<&ExtensionDescriptor>| {
+            option.is_some_and(|option| *field.options().get_extension(option) == Value::Bool(true))
+        };
+        let mut marked = message.fields().filter(|field| has(field, self.cursor.as_ref()));
+        let Some(field) = marked.next() else { return Ok(None) };
+        if let Some(second) = marked.next() {
+            return Err(format!(
+                "{} marks both '{}' and '{}' as (afdg.cursor); a message has one cursor",
+                message.full_name(),
+                field.name(),
+                second.name()
+            ));
+        }
+        let name = field.full_name();
+        if has(&field, self.key.as_ref()) {
+            return Err(format!("{name} is marked both (afdg.key) and (afdg.cursor); use two fields"));
+        }
+        match not_a_plain_string(&field) {
+            Some(kind) => Err(format!(
+                "{name} is marked (afdg.cursor) but is {kind}; a cursor is a plain string field: not optional, \
+                 repeated or in a oneof"
+            )),
+            None => Ok(Some(field.name().to_owned())),
+        }
     }
 
     /// Returns the message's field with the option `(afdg.key)`, if there is one.
@@ -241,10 +284,13 @@ fn not_a_plain_string(field: &FieldDescriptor) -> Option<String> {
         Kind::Enum(values) => values.full_name().to_owned(),
         scalar => format!("{scalar:?}").to_lowercase(),
     };
-    // Descriptors represent an optional field as a oneof with a single field.
+    let is_optional_string = field.kind() == Kind::String
+        && field.cardinality() == Cardinality::Optional
+        && field.supports_presence();
+    // Descriptors of `proto3` represent an optional field as a oneof with a single field.
     if field.cardinality() == Cardinality::Repeated {
         Some(format!("a repeated {kind}"))
-    } else if field.containing_oneof().is_some() {
+    } else if field.containing_oneof().is_some() || is_optional_string {
         Some(format!("an optional {kind} or one in a oneof"))
     } else {
         (field.kind() != Kind::String).then(|| format!("of type {kind}"))

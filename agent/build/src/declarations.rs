@@ -55,6 +55,11 @@ fn check_methods(service: &ServiceDescriptor, agents: &Agents) -> Result<(), Str
                 "{subscribes}, but its service is no agent type; add `option (afdg.agent) = {{}};`"
             ));
         };
+        if known.stream.is_some() {
+            return Err(format!(
+                "{subscribes}, but streams its responses and so is read-only; let another method handle the records"
+            ));
+        }
         if known.read_only {
             return Err(format!(
                 "{subscribes}, but is read-only, so records would have no effect; remove (afdg.read_only)"

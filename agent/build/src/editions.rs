@@ -14,8 +14,8 @@ const TYPE_STRING: i32 = 9;
 const TYPE_GROUP: i32 = 10;
 const TYPE_MESSAGE: i32 = 11;
 const TYPE_BYTES: i32 = 12;
-/// Number of the option `(afdg.key)`.
-const KEY_OPTION: u32 = 50_903;
+/// Numbers of the options `(afdg.key)` and `(afdg.cursor)`.
+const PLAIN_STRING_OPTIONS: [u32; 2] = [50_903, 50_906];
 
 /// The features of a field that affect messages, with the numbers of `google.protobuf.FeatureSet`.
 #[derive(Clone, Copy)]
@@ -133,23 +133,23 @@ fn translate_field(field: &mut DynamicMessage, inherited: Features) -> Result<bo
         }
         return Ok(false);
     }
-    // Fields of an edition have explicit presence by default, but a key field must not be `optional`: an
-    // empty key already means that there is no key.
-    let is_key = options(field).is_some_and(|options| options.unknown_fields().any(marks_key));
+    // Fields of an edition have explicit presence by default, but a key or a cursor must not be `optional`: an
+    // empty one already means that there is none.
+    let is_plain = options(field).is_some_and(|options| options.unknown_fields().any(marks_plain_string));
     match features.field_presence {
         LEGACY_REQUIRED => refuse("has the presence LEGACY_REQUIRED"),
-        EXPLICIT if !is_key => {
+        EXPLICIT if !is_plain => {
             Ok(!is_message && !field.has_field_by_name("oneof_index") && !field.has_field_by_name("extendee"))
         }
         _ => Ok(false),
     }
 }
 
-/// Returns `true` for the option `(afdg.key) = true`.
-fn marks_key(option: &UnknownField) -> bool {
+/// Returns `true` for the options `(afdg.key) = true` and `(afdg.cursor) = true`.
+fn marks_plain_string(option: &UnknownField) -> bool {
     let mut encoded = Vec::new();
     option.encode(&mut encoded);
-    option.number() == KEY_OPTION && encoded.last() == Some(&1)
+    PLAIN_STRING_OPTIONS.contains(&option.number()) && encoded.last() == Some(&1)
 }
 
 fn translate_enum(declared: &mut DynamicMessage) -> Result<(), String> {

@@ -5,7 +5,7 @@
 //! of `async_trait`.
 
 use crate::{
-    agents::{AgentType, Agents, Method},
+    agents::{AgentType, Agents, Method, Stream},
     descriptors_file,
 };
 use heck::ToSnakeCase;
@@ -86,13 +86,18 @@ impl Agent<'_> {
         writeln!(out, "pub trait {name}Agent: Send + Sync + 'static {{")?;
         for method in &self.service.methods {
             write_comments(out, &method.comments)?;
+            let (request, response) = (from_within(&method.input_type), from_within(&method.output_type));
+            let (cursor, result) = match self.methods[&method.proto_name].stream {
+                None => ("", response),
+                Some(_) => {
+                    (", cursor: Option<::afdg_agent::Cursor>", format!("::afdg_agent::Updates<{response}>"))
+                }
+            };
             writeln!(
                 out,
-                "async fn {}(&self, ctx: &mut ::afdg_agent::Context, request: {}) \
-                 -> Result<{}, ::afdg_agent::AgentError>;",
-                method.name,
-                from_within(&method.input_type),
-                from_within(&method.output_type)
+                "async fn {}(&self, ctx: &mut ::afdg_agent::Context, request: {request}{cursor}) \
+                 -> Result<{result}, ::afdg_agent::AgentError>;",
+                method.name
             )?;
         }
         writeln!(out, "}}")
@@ -123,7 +128,7 @@ impl Agent<'_> {
                      methods: vec!["
         )?;
         for method in &self.service.methods {
-            let Method { read_only, key, request, response } = &self.methods[&method.proto_name];
+            let Method { read_only, key, request, response, .. } = &self.methods[&method.proto_name];
             let key = key.as_ref().map(|key| key.number);
             let proto_name = &method.proto_name;
             writeln!(out, "method({proto_name:?}, {read_only}, {key:?}, {request:?}, {response:?}),")?;
@@ -163,14 +168,28 @@ impl Agent<'_> {
         )?;
         for method in &self.service.methods {
             let (proto_name, function) = (&method.proto_name, &method.name);
-            let message = &self.methods[proto_name].request;
-            writeln!(
-                out,
-                "{proto_name:?} => {{
-                     let request = ::afdg_agent::native::decode(request, {message:?})?;
-                     ::afdg_agent::native::encode(self.0.{function}(context, request).await)
-                 }}"
-            )?;
+            let Method { request: message, stream, .. } = &self.methods[proto_name];
+            let decode = format!("let request = ::afdg_agent::native::decode(request, {message:?})?;");
+            match stream {
+                None => writeln!(
+                    out,
+                    "{proto_name:?} => {{
+                         {decode}
+                         ::afdg_agent::native::encode(self.0.{function}(context, request).await)
+                     }}"
+                )?,
+                Some(_) => writeln!(
+                    out,
+                    "{proto_name:?} => match ::afdg_agent::StreamRun::begin(method, &request) {{
+                         Ok((run, request)) => {{
+                             {decode}
+                             let updates = self.0.{function}(context, request, run.cursor()).await;
+                             run.finish(context, updates)?
+                         }}
+                         Err(refusal) => Err(refusal),
+                     }},"
+                )?,
+            }
         }
         writeln!(
             out,
@@ -196,22 +215,45 @@ impl Agent<'_> {
         for method in &self.service.methods {
             let (function, proto_name) = (&method.name, &method.proto_name);
             let (request, response) = (from_within(&method.input_type), from_within(&method.output_type));
-            let body = match &self.methods[proto_name].key {
+            let Method { key, stream, .. } = &self.methods[proto_name];
+            let constructor = match key {
                 None => format!("new({type_name:?}, key, {proto_name:?}, &request)"),
                 Some(key) => format!(
                     "keyed({type_name:?}, key, {proto_name:?}, request, |request| &mut request.{})",
                     field_name(&key.field)
                 ),
             };
+            let call = format!("::afdg_agent::Call::{constructor}");
+            let (result, body) = match stream {
+                None => ("Call", call),
+                Some(stream) => ("StreamCall", stream_call(stream, &call, &response)),
+            };
             write_comments(out, &method.comments)?;
             writeln!(
                 out,
-                "pub fn {function}(key: &str, request: {request}) -> ::afdg_agent::Call<{response}> {{
-                     ::afdg_agent::Call::{body}
+                "pub fn {function}(key: &str, request: {request}) -> ::afdg_agent::{result}<{response}> {{
+                     {body}
                  }}"
             )?;
         }
         writeln!(out, "}}")
+    }
+}
+
+/// Returns the body of a streaming method's caller. `call` is an expression that creates a `Call` from `request`.
+fn stream_call(stream: &Stream, call: &str, response: &str) -> String {
+    let mut body = format!("::afdg_agent::StreamCall::<{response}>::new({call})");
+    if let Some(field) = stream.response_cursor.as_deref().map(field_name) {
+        body = format!("{body}.with_cursor_field(|response| &mut response.{field})");
+    }
+    match stream.request_cursor.as_deref().map(field_name) {
+        None => body,
+        // The cursor leaves the request, so that `StreamCall::after` can also return to the beginning.
+        Some(field) => format!(
+            "let mut request = request;
+             let cursor = ::core::mem::take(&mut request.{field});
+             {body}.after(cursor)"
+        ),
     }
 }
 

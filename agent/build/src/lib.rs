@@ -34,6 +34,10 @@
 //! `afdg.Record` becomes `afdg_agent::Record`. The build reports common mistakes in this option and in `topics` and
 //! `indexes`. A `TestGrid` and a region node check the rest when they start.
 //!
+//! **Streams.** A method that `returns (stream Change)` is read-only. Its handler also gets a cursor, and returns
+//! `afdg_agent::Updates<Change>`. Its function in `AccountCalls` creates a `StreamCall`, which clients and tests can follow.
+//! A string field of the request or the response may have the option `(afdg.cursor)`. Requests can't stream.
+//!
 //! Map fields become `BTreeMap`s. Their order is stable, so a handler that runs again visits the entries in
 //! the same order and makes the same calls.
 //!
@@ -345,7 +349,9 @@ pub enum Error {
         "{service} sets (afdg.reentrant) to {given}, which this version does not support; use CALL_CHAIN"
     )]
     UnknownReentrancy { service: String, given: i32 },
-    #[error("{method} streams its {streamed}; an agent's method takes one message and returns one")]
+    #[error(
+        "{method} streams its {streamed}; an agent's method takes one request, and only responses can stream"
+    )]
     Streaming { method: String, streamed: &'static str },
     #[error("the service {service} is an agent type but has no package; add `package ...;` to {file}")]
     NoPackage { service: String, file: String },

@@ -141,13 +141,74 @@ fn wrong_keys_are_refused() {
 }
 
 #[test]
-fn streams_are_refused() {
-    assert_eq!(
-        refusal(&service("(stream Q) returns (R)", "")),
-        "test.v1.S.M streams its requests; an agent's method takes one message and returns one"
-    );
-    let responses = refusal(&service("(Q) returns (stream R)", ""));
-    assert!(responses.starts_with("test.v1.S.M streams its responses;"), "{responses}");
+fn streams_of_requests_are_refused() {
+    for rpc in ["(stream Q) returns (R)", "(stream Q) returns (stream R)"] {
+        assert_eq!(
+            refusal(&service(rpc, "")),
+            "test.v1.S.M streams its requests; an agent's method takes one request, and only responses can stream"
+        );
+    }
+}
+
+#[test]
+fn a_streaming_method_is_read_only_and_has_a_caller_of_another_type() {
+    let body = "service S {
+          option (afdg.agent) = {};
+          rpc Watch(Q) returns (stream R) { option (afdg.read_only) = false; }
+          rpc Tick(google.protobuf.Empty) returns (stream google.protobuf.Empty);
+        }
+        message Q { string id = 1 [(afdg.key) = true]; string in = 2 [(afdg.cursor) = true]; }
+        message R { string at = 1 [(afdg.cursor) = true]; }";
+    let rust = fs::read_to_string(compiled(body).unwrap().path().join("test.v1.rs")).unwrap();
+    let squeeze = |text: &str| text.replace([' ', ',', '\n', '{', '}'], "");
+    for part in [
+        "request: super::Q, cursor: Option<::afdg_agent::Cursor>) -> Result<::afdg_agent::Updates<super::R>,",
+        "method(\"Watch\", true, Some(1), \"test.v1.Q\", \"test.v1.R\")",
+        "\"Watch\" => match ::afdg_agent::StreamRun::begin(method, &request)",
+        "pub fn watch(key: &str, request: super::Q) -> ::afdg_agent::StreamCall<super::R>",
+        "::core::mem::take(&mut request.r#in)",
+        ".with_cursor_field(|response| &mut response.at).after(cursor)",
+        "pub fn tick(key: &str, request: ()) -> ::afdg_agent::StreamCall<()>",
+    ] {
+        assert!(squeeze(&rust).contains(&squeeze(part)), "{part} is not in\n{rust}");
+    }
+}
+
+#[test]
+fn wrong_cursors_are_refused_in_requests_and_in_responses() {
+    for rpc in ["(Q) returns (stream R)", "(R) returns (stream Q)"] {
+        for (fields, expected) in [
+            (
+                "uint64 a = 1 [MARK];",
+                "test.v1.Q.a is marked (afdg.cursor) but is of type uint64; a cursor is",
+            ),
+            ("repeated string a = 1 [MARK];", "is a repeated string;"),
+            ("optional string a = 1 [MARK];", "is an optional string or one in a oneof;"),
+            (
+                "string a = 1 [MARK]; string b = 2 [MARK];",
+                "test.v1.Q marks both 'a' and 'b' as (afdg.cursor)",
+            ),
+            ("string a = 1 [MARK, (afdg.key) = true];", "is marked both (afdg.key) and (afdg.cursor)"),
+        ] {
+            let refusal = refusal(&service(rpc, &fields.replace("MARK", "(afdg.cursor) = true")));
+            assert!(refusal.contains(expected), "{fields}: {refusal}");
+        }
+    }
+    let of_proto2 = r#"syntax = "proto2"; package test.v1; import "afdg/options.proto";"#.to_owned()
+        + &service("(Q) returns (stream Q)", "optional string a = 1 [(afdg.cursor) = true];");
+    let refused = compiled_file(&of_proto2).unwrap_err().to_string();
+    assert!(refused.contains("is an optional string"), "{refused}");
+}
+
+#[test]
+fn a_streaming_method_cannot_subscribe() {
+    let body = r#"service S {
+          option (afdg.agent) = {};
+          rpc M(Q) returns (stream Q) { option (afdg.subscribe) = { topic: "t" }; }
+        }
+        message Q {}"#;
+    let refusal = refusal(body);
+    assert!(refusal.starts_with("test.v1.S.M subscribes to \"t\", but streams its responses"), "{refusal}");
 }
 
 #[test]
@@ -253,6 +314,17 @@ fn a_field_of_an_edition_that_is_expressly_no_key_keeps_its_presence() {
 }
 
 #[test]
+fn a_cursor_of_an_edition_is_a_plain_string() {
+    let (mut set, key_is_true) = (OF_EDITION.to_vec(), [0xb8, 0xed, 0x18, 1]);
+    let at = set.windows(4).position(|bytes| bytes == key_is_true).unwrap();
+    // The number of `(afdg.cursor)` is greater by 3, and a tag has three bits for its wire type.
+    set[at] += 3 << 3;
+    let pool = DescriptorPool::decode(&editions::to_proto3(&set).unwrap()[..]).unwrap();
+    let request = pool.get_message_by_name("edition.v1.DepositRequest").unwrap();
+    assert!(!request.get_field_by_name("account").unwrap().supports_presence());
+}
+
+#[test]
 fn a_descriptor_set_of_an_edition_is_compiled() {
     let folder = TempDir::new().unwrap();
     let set = folder.path().join("edition.binpb");
@@ -299,7 +371,7 @@ fn what_is_no_descriptor_set_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn a_project_with_an_outdated_copy_of_the_options_can_subscribe() {
+fn a_project_with_an_outdated_copy_of_the_options_can_subscribe_and_stream() {
     let folder = TempDir::new().unwrap();
     fs::create_dir(folder.path().join("afdg")).unwrap();
     fs::write(folder.path().join(OPTIONS_PROTO_NAME), "syntax = \"proto3\"; package afdg;").unwrap();
@@ -309,12 +381,13 @@ fn a_project_with_an_outdated_copy_of_the_options_can_subscribe() {
           option (afdg.agent) = { topics: { name: "t" retain: "forever" } indexes: "state.cents" };
           rpc Raw(afdg.Record) returns (Kept) { option (afdg.subscribe) = { topic: "t" }; }
           rpc Typed(Kept) returns (Kept) { option (afdg.subscribe) = { topic: "t" format: JSON }; }
+          rpc Watch(Kept) returns (stream Kept);
         }
-        message Kept { afdg.Record.Header header = 1; }"#;
+        message Kept { afdg.Record.Header header = 1; string at = 2 [(afdg.cursor) = true]; }"#;
     fs::write(&proto, text).unwrap();
     Builder::new().out_dir(folder.path()).compile(&[proto], &[folder.path()]).unwrap();
     let rust = fs::read_to_string(folder.path().join("test.v1.rs")).unwrap();
-    for part in ["request: ::afdg_agent::Record", "::afdg_agent::RecordHeader"] {
+    for part in ["request: ::afdg_agent::Record", "::afdg_agent::RecordHeader", "&mut response.at"] {
         assert!(rust.contains(part), "{part} is not in\n{rust}");
     }
 }
