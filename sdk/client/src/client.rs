@@ -1,11 +1,12 @@
 //! The entry point of all requests.
 
 use crate::{
-    Call, CallBuilder, ClientBuilder, Condition, ConfigError, Error, Finder, Producer, Reader, SendBuilder,
-    Start,
-    internal::{Endpoints, Failure, Identified, Retries},
+    Call, CallBuilder, ClientBuilder, Condition, ConfigError, Error, Finder, Follower, Producer, Reader,
+    SendBuilder, Start, StreamCall,
+    internal::{Endpoints, Failure, Identified, RawStream, Retries},
     message, reader,
 };
+use afdg_types::CallError;
 use prost::Message;
 use std::{sync::Arc, time::Duration};
 use tonic::{Request, Response, Status};
@@ -64,6 +65,14 @@ impl Client {
         idempotency_key: &str,
     ) -> Result<R, Error> {
         message::attach(self, call, idempotency_key).await
+    }
+
+    /// Follows a server-streaming method of an agent. The first [`Follower::next`] opens the stream.
+    pub fn follow<R: Message + Default>(&self, call: StreamCall<R>) -> Follower<R> {
+        let stream = call.parts().map_err(CallError::from).map(|(agent, method, request)| {
+            RawStream::new(self.endpoints.clone(), Retries::within(self.timeout), agent, method, request)
+        });
+        Follower::new(call, stream)
     }
 
     /// Creates a search for the agents of a type whose data meets 1 to 8 conditions, such as

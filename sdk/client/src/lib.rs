@@ -1,4 +1,4 @@
-//! The Rust client of AFDG: calls and sends to agents, searches for them, and records of topics.
+//! The Rust client of AFDG: calls and sends to agents, their streams, searches for them, and records of topics.
 //!
 //! ```no_run
 //! use afdg_client::{Client, Outcome};
@@ -37,6 +37,7 @@ mod client;
 mod condition;
 mod error;
 mod finder;
+mod follower;
 #[doc(hidden)] // For AFDG's own tools. Not a stable interface.
 pub mod internal;
 mod message;
@@ -44,13 +45,14 @@ mod producer;
 mod reader;
 mod record;
 
-pub use afdg_agent::Call;
+pub use afdg_agent::{Call, StreamCall};
 pub use afdg_types::Code;
 pub use builder::{ClientBuilder, ConfigError};
 pub use client::Client;
 pub use condition::{Condition, Operand};
 pub use error::{Error, Outcome};
 pub use finder::Finder;
+pub use follower::Follower;
 pub use message::{Accepted, CallBuilder, SendBuilder};
 pub use producer::{Producer, Published};
 pub use reader::{Reader, Start};

@@ -156,7 +156,7 @@ fn request_of<R>(call: Call<R>, key: &str) -> Result<CallRequest, Failure> {
     Ok(CallRequest { agent, method, request, idempotency_key, ..CallRequest::default() })
 }
 
-fn decode<R: Message + Default>(response: Bytes) -> Result<R, Failure> {
+pub(crate) fn decode<R: Message + Default>(response: Bytes) -> Result<R, Failure> {
     R::decode(response).map_err(|error| {
         let text = format!("the agent's response is not a {}: {error}", std::any::type_name::<R>());
         GridError::new(Reason::Internal, text).into()

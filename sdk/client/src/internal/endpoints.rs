@@ -68,7 +68,7 @@ impl Endpoints {
     {
         let used = AtomicUsize::new(0);
         let attempt = |limit| {
-            let (index, start) = (self.current.load(Relaxed), Instant::now());
+            let (index, start) = (self.current(), Instant::now());
             used.store(index, Relaxed);
             let Connection { channel, is_retired } = self.extensions[index].connection();
             let mut request = Request::new(message.clone());
@@ -97,8 +97,13 @@ impl Endpoints {
         retries.run(attempt, on_failure).await
     }
 
+    /// Returns the index of the extension that requests use.
+    pub(super) fn current(&self) -> usize {
+        self.current.load(Relaxed)
+    }
+
     /// Moves on to the extension after `failed`, unless another request has already left it.
-    fn leave(&self, failed: usize) {
+    pub(super) fn leave(&self, failed: usize) {
         let _ = self.current.compare_exchange(failed, (failed + 1) % self.extensions.len(), Relaxed, Relaxed);
     }
 }

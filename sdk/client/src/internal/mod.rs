@@ -1,16 +1,20 @@
 //! The client's connections and retry loop, for AFDG's own tools, which also use other services and streams.
 
+mod codec;
 mod endpoints;
 mod failure;
 mod pem;
+mod raw_stream;
 mod retries;
 mod token;
 mod transport;
 
+pub use codec::BytesCodec;
 pub use endpoints::Endpoints;
 pub(crate) use failure::is_transient;
 pub use failure::{Failure, error_with_causes};
 pub use pem::{read_certificates, read_key};
+pub use raw_stream::{RawStream, StreamEvent};
 pub use retries::Retries;
 pub use token::{Identified, ShowToken};
 pub use transport::{CONNECT_TIMEOUT, InvalidSetting, is_local, transport};

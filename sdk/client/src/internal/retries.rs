@@ -89,7 +89,7 @@ pub(super) fn no_response(limit: Duration) -> GridError {
 /// Returns the pause before the next attempt, or `None` if the error is final.
 ///
 /// The jitter comes on top of the grid's delay, because the grid gives the same delay to many clients.
-fn pause_after(error: &CallError, failures: u32) -> Option<Duration> {
+pub(super) fn pause_after(error: &CallError, failures: u32) -> Option<Duration> {
     let asked_ms = match error {
         CallError::Grid(grid) if is_transient(error) => grid.retry_after_ms.unwrap_or(0),
         _ => return None,

@@ -6,4 +6,5 @@ mod connections;
 mod find;
 mod messages;
 mod mock;
+mod streams;
 mod topics;

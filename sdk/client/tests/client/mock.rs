@@ -1,4 +1,4 @@
-//! A gRPC server that answers any unary request from a script, and records the requests.
+//! A gRPC server that answers any unary or server-streaming request from a script, and records the requests.
 
 use afdg_client::{Call, Client};
 use afdg_example_bank::v1::{AccountCalls, Balance, DepositRequest};
@@ -6,7 +6,10 @@ use afdg_proto::{pb::v1::CallResponse, status::of_grid_error};
 use afdg_runtime::Http2Limits;
 use afdg_types::{GridError, Reason};
 use bytes::{Buf, BufMut, Bytes};
-use futures::future::{BoxFuture, pending};
+use futures::{
+    future::{BoxFuture, pending},
+    stream,
+};
 use prost::Message;
 use std::{
     collections::VecDeque,
@@ -30,6 +33,8 @@ use tower::service_fn;
 #[derive(Clone)]
 pub enum Step {
     Respond(Vec<u8>),
+    /// Opens a stream, and ends it after these messages or at the error.
+    Stream(Vec<Result<Vec<u8>, Status>>),
     Fail(Status),
     Hang,
 }
@@ -53,6 +58,7 @@ pub fn deposit() -> Call<Balance> {
 #[derive(Clone)]
 pub struct Seen {
     pub at: Instant,
+    pub path: String,
     pub metadata: MetadataMap,
     message: Bytes,
 }
@@ -122,20 +128,23 @@ fn serve(
     state: Arc<Mutex<State>>,
     request: http::Request<Body>,
 ) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
+    let path = request.uri().path().to_owned();
     let method = service_fn(move |request: Request<Bytes>| {
         let (metadata, _, message) = request.into_parts();
         let State { script, seen } = &mut *state.lock().unwrap();
-        seen.push(Seen { at: Instant::now(), metadata, message });
+        seen.push(Seen { at: Instant::now(), path: path.clone(), metadata, message });
         let step = if script.len() > 1 { script.pop_front().unwrap() } else { script[0].clone() };
         async {
             match step {
-                Step::Respond(bytes) => Ok(Response::new(bytes)),
+                Step::Respond(bytes) => Ok(Response::new(stream::iter(vec![Ok(bytes)]))),
+                Step::Stream(messages) => Ok(Response::new(stream::iter(messages))),
                 Step::Fail(status) => Err(status),
                 Step::Hang => pending().await,
             }
         }
     });
-    Box::pin(async { Ok(Grpc::new(Undecoded).unary(method, request).await) })
+    // On the wire, a unary response is a stream of one message.
+    Box::pin(async { Ok(Grpc::new(Undecoded).server_streaming(method, request).await) })
 }
 
 struct Undecoded;
