@@ -7,6 +7,7 @@ mod letter;
 mod many;
 pub mod send;
 mod sorted_json;
+mod stream;
 mod transcode;
 
 pub use transcode::{Types, message_to_json, method_summaries, reentrancy};
@@ -20,7 +21,7 @@ use crate::{
 use afdg_extension::SCATTER_PARALLEL_MAX;
 use afdg_proto::pb::{admin::ListTypesRequest, v1::CallRequest};
 use afdg_runtime::{Entropy, SystemEntropy, process};
-use afdg_types::{MessageId, Reason, limits::IDEMPOTENCY_KEY_BYTES_MAX};
+use afdg_types::{AgentRef, MessageId, Reason, limits::IDEMPOTENCY_KEY_BYTES_MAX, streams::check_cursor};
 use anyhow::Context;
 use clap::Args;
 use many::{Message, Recipient};
@@ -40,11 +41,16 @@ const ANSWER_GRACE_MS: u64 = 2_000;
   afdg call 'bank.v1.Account/*' GetBalance
   afdg call 'bank.v1.Account/de-*' Deposit '{\"cents\":5}' --timeout 5m
   afdg call 'bank.v1.Account/*' GetBalance --where 'balance >= 10000'
+  afdg call tickets.v1.Show/premiere Watch --cursor 17
 
 A '*' at the end of the key calls all agents of the type that have data and
 whose keys start with the text before it. Each result is printed on one line.
 The exit code is 1 if any call failed. To finish an interrupted command, repeat
 it with the same --idempotency-key: no call takes effect twice.
+
+A streaming method prints each message on one line, until the stream ends or you
+press Ctrl-C. After an interruption, it continues at the last message's field
+with (afdg.cursor), or else starts again. --timeout limits each reconnection.
 
 64-bit numbers are printed as JSON strings, as in protobuf's JSON mapping.
 'afdg type describe TYPE' shows the methods of an agent type and their fields.")]
@@ -66,6 +72,9 @@ pub struct CallArgs {
     /// Let any replica respond whose data is at most this old, such as 5s, for read-only methods [default: current data]
     #[arg(long, value_name = "AGE", value_parser = duration, allow_hyphen_values = true)]
     max_staleness: Option<Duration>,
+    /// Continue a streaming method after the message with this cursor [default: its beginning]
+    #[arg(long, value_parser = cursor, allow_hyphen_values = true)]
+    cursor: Option<String>,
     #[command(flatten)]
     many: ManyArgs,
     #[command(flatten)]
@@ -98,6 +107,10 @@ fn parallel(text: &str) -> Result<u32, String> {
     within.ok_or_else(|| format!("expected a whole number from 1 to {SCATTER_PARALLEL_MAX}"))
 }
 
+fn cursor(text: &str) -> Result<String, String> {
+    check_cursor(text).map(|()| text.to_owned()).map_err(|error| error.message)
+}
+
 impl ManyArgs {
     fn recipient(&self, agent: &str) -> anyhow::Result<Recipient> {
         let recipient = Recipient::parse(agent, self.exact)?;
@@ -122,6 +135,9 @@ pub async fn run(args: CallArgs, output: &mut Output) -> anyhow::Result<u8> {
         Recipient::Many(_) if args.max_staleness.is_some() => {
             return usage("--max-staleness is for calls of one agent");
         }
+        Recipient::Many(_) if args.cursor.is_some() => {
+            return usage("--cursor is for the stream of one agent");
+        }
         Recipient::Many(pattern) => {
             let message = Message {
                 pattern: &pattern,
@@ -137,9 +153,28 @@ pub async fn run(args: CallArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
     };
     let client = Client::connect(&args.endpoint).await?;
-    let method = look_up(&client, agent.agent_type(), &args.method, args.timeout).await?;
+    let method = look_up_any(&client, agent.agent_type(), &args.method, args.timeout).await?;
     let request = method.encode(agent.key(), &json)?;
+    if method.is_streaming() {
+        return stream::run(args, agent, &method, request, output).await;
+    }
+    if args.cursor.is_some() {
+        return usage(format!(
+            "--cursor is for streaming methods, and {} returns one response",
+            method.name()
+        ));
+    }
+    call_one(args, &client, agent, &method, request, output).await
+}
 
+async fn call_one(
+    args: CallArgs,
+    client: &Client,
+    agent: AgentRef,
+    method: &Method,
+    request: Vec<u8>,
+    output: &mut Output,
+) -> anyhow::Result<u8> {
     // A generated key lets the user repeat the call safely if its outcome is unknown. Reads don't need one.
     let is_repeatable = args.idempotency_key.is_some();
     let key = match args.idempotency_key {
@@ -168,7 +203,7 @@ pub async fn run(args: CallArgs, output: &mut Output) -> anyhow::Result<u8> {
             if is_repeatable && !is_other {
                 // An earlier send with the same key may have become a dead letter.
                 let id = MessageId::from_idempotency_key(&agent, &key).to_string();
-                letter::look_for(&client, agent.as_str(), &id, &mut failure).await;
+                letter::look_for(client, agent.as_str(), &id, &mut failure).await;
                 failure.letter = failure.letter.filter(|letter| matches!(letter, LetterKnown::Is(_)));
             }
             Err(failure.into())
@@ -185,8 +220,24 @@ fn check_idempotency_key(key: Option<&str>) -> anyhow::Result<()> {
     }
 }
 
-/// Looks up a method in the grid's agent types.
+/// Like [`look_up_any`], but refuses a streaming method.
 async fn look_up(
+    client: &Client,
+    agent_type: &str,
+    method: &str,
+    timeout: Duration,
+) -> anyhow::Result<Method> {
+    let found = look_up_any(client, agent_type, method, timeout).await?;
+    if found.is_streaming() {
+        return usage(format!(
+            "{method} streams its responses, so it can only be called on one agent: 'afdg call {agent_type}/KEY {method}'"
+        ));
+    }
+    Ok(found)
+}
+
+/// Looks up a method in the grid's agent types.
+async fn look_up_any(
     client: &Client,
     agent_type: &str,
     method: &str,

@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde_json::ser::Formatter;
 
 /// Full names of the options in `afdg/options.proto`.
+const CURSOR_OPTION: &str = "afdg.cursor";
 const KEY_OPTION: &str = "afdg.key";
 const READ_ONLY_OPTION: &str = "afdg.read_only";
 const REENTRANT_OPTION: &str = "afdg.reentrant";
@@ -111,7 +112,20 @@ impl Method {
 
     pub fn read_only(&self) -> bool {
         let option = self.extension(READ_ONLY_OPTION);
-        option.is_some_and(|option| flag(&self.descriptor.options(), &option))
+        self.is_streaming() || option.is_some_and(|option| flag(&self.descriptor.options(), &option))
+    }
+
+    pub fn is_streaming(&self) -> bool {
+        self.descriptor.is_server_streaming()
+    }
+
+    /// Returns the value of a response's field with the option `(afdg.cursor)`, if it has one.
+    pub fn cursor_of(&self, response: &[u8]) -> Option<String> {
+        let output = self.descriptor.output();
+        let field = self.string_field(&output, CURSOR_OPTION)?;
+        let message = DynamicMessage::decode(output, response).ok()?;
+        let cursor = message.get_field(&field).as_str()?.to_owned();
+        (!cursor.is_empty()).then_some(cursor)
     }
 
     /// Encodes a request and fills in the agent's key.
@@ -198,11 +212,12 @@ impl Method {
 
     /// Returns the request's field with the option `(afdg.key)`, if there is one.
     fn key_field(&self) -> Option<FieldDescriptor> {
-        let option = self.extension(KEY_OPTION)?;
-        self.descriptor
-            .input()
-            .fields()
-            .find(|field| matches!(field.kind(), Kind::String) && flag(&field.options(), &option))
+        self.string_field(&self.descriptor.input(), KEY_OPTION)
+    }
+
+    fn string_field(&self, message: &MessageDescriptor, option: &str) -> Option<FieldDescriptor> {
+        let option = self.extension(option)?;
+        message.fields().find(|field| matches!(field.kind(), Kind::String) && flag(&field.options(), &option))
     }
 
     fn extension(&self, name: &str) -> Option<ExtensionDescriptor> {
@@ -304,11 +319,12 @@ pub fn method_summaries(agent_type: &AgentType) -> anyhow::Result<Vec<MethodSumm
                 .collect();
             format!("{{{}}}", fields.join(", "))
         };
+        let stream = if method.is_streaming() { "stream of " } else { "" };
         summaries.push(MethodSummary {
             name: method.name().to_owned(),
             read_only: method.read_only(),
             request: braces(method.descriptor.input()),
-            response: braces(method.descriptor.output()),
+            response: format!("{stream}{}", braces(method.descriptor.output())),
         });
     }
     Ok(summaries)
@@ -458,6 +474,21 @@ mod tests {
         assert_eq!(shown("option (afdg.reentrant) = CALL_CHAIN;").as_deref(), Some("CALL_CHAIN"));
         assert_eq!(shown("option (afdg.reentrant) = REENTRANCY_UNSPECIFIED;"), None);
         assert_eq!(shown(""), None);
+    }
+
+    #[test]
+    fn a_streaming_method_is_read_only_and_its_responses_may_have_cursors() {
+        let streaming = BANK.replace("(DepositRequest) returns (", "(DepositRequest) returns (stream ");
+        let types = types_of(&streaming);
+        let without = types.method("test.v1.Account", "Deposit").unwrap();
+        assert!(without.is_streaming() && without.read_only());
+        assert_eq!(without.cursor_of(b"\x1a\x0217"), None);
+        let summaries = method_summaries(types.named("test.v1.Account").unwrap()).unwrap();
+        assert_eq!(summaries[0].response, "stream of {cents: int64, kind: test.v1.Kind}");
+
+        let proto = streaming.replace("kind = 2; }", "kind = 2; string at = 3 [(afdg.cursor) = true]; }");
+        let with = types_of(&proto).method("test.v1.Account", "Deposit").unwrap();
+        assert_eq!((with.cursor_of(b"\x1a\x0217").as_deref(), with.cursor_of(b"")), (Some("17"), None));
     }
 
     #[test]
