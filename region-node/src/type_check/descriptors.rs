@@ -22,6 +22,7 @@ pub(super) fn compare(deployed: &AgentType, new: &TypeDescription, report: &mut 
     else {
         return report.errors.push("the descriptors can't be decoded".to_owned());
     };
+    compare_streaming(deployed, &before, &after, report);
     let (mut open, mut seen) = (compare_methods(deployed, new, report), BTreeSet::new());
     while let Some((name, new_name)) = open.pop() {
         if !seen.insert((name, new_name)) {
@@ -37,11 +38,13 @@ pub(super) fn compare(deployed: &AgentType, new: &TypeDescription, report: &mut 
     }
 }
 
-/// Messages and enums by their full names.
+/// Messages, enums and methods by their full names.
 #[derive(Default)]
 struct Schema {
     messages: BTreeMap<String, DescriptorProto>,
     enums: BTreeMap<String, EnumDescriptorProto>,
+    /// Whether each method streams its responses.
+    streams: BTreeMap<String, bool>,
 }
 
 impl Schema {
@@ -49,6 +52,12 @@ impl Schema {
         let mut schema = Self::default();
         for file in FileDescriptorSet::decode(descriptors).ok()?.file {
             schema.add(file.package(), &file.message_type, &file.enum_type);
+            for service in &file.service {
+                for method in &service.method {
+                    let name = format!("{}.{}.{}", file.package(), service.name(), method.name());
+                    schema.streams.insert(name, method.server_streaming());
+                }
+            }
         }
         Some(schema)
     }
@@ -60,6 +69,20 @@ impl Schema {
             self.add(&full(message.name()), &message.nested_type, &message.enum_type);
             self.messages.insert(full(message.name()), message.clone());
         }
+    }
+}
+
+fn compare_streaming(deployed: &AgentType, before: &Schema, after: &Schema, report: &mut Report) {
+    for method in &deployed.methods {
+        let name = format!("{}.{}", deployed.name, method.name);
+        let change = match before.streams.get(&name).zip(after.streams.get(&name)) {
+            Some((false, true)) => "now streams its responses",
+            Some((true, false)) => "no longer streams its responses",
+            _ => continue,
+        };
+        report
+            .errors
+            .push(format!("method {} {change}; add a method with another name instead", method.name));
     }
 }
 

@@ -12,7 +12,8 @@ use serde_json::json;
 const PROTO: &str = "
     syntax = 'proto3';
     package t;
-    service S { rpc Put(Order) returns (Line); rpc Get(Order) returns (Line); }
+    service S { rpc Put(Order) returns (Line); rpc Get(Order) returns (Line);
+                rpc Watch(Order) returns (stream Line); }
     message Order { string key = 1; int32 cents = 2; int32 tax = 3; map<string, Line> lines = 4; reserved 9; }
     message Line { Order parent = 1; State state = 2; oneof how { string card = 3; string bank = 4; } }
     enum State { NEW = 0; PAID = 1; }";
@@ -120,6 +121,8 @@ fn incompatible_changes_are_errors() {
         (edited("PAID = 1;", ""), "value PAID of t.State is missing"),
         (edited("PAID = 1;", "SENT = 1; PAID = 2;"), "PAID of t.State has moved"),
         (edited("rpc Put", "rpc Place"), "method Put is missing"),
+        (edited("Get(Order) returns (", "Get(Order) returns (stream "), "method Get now streams"),
+        (edited("stream Line", "Line"), "method Watch no longer streams"),
         (edited("Put(Order)", "Put(Line)"), "from string to message"),
         (changed(|new| new.methods[1].read_only = false), "Get is no longer read-only"),
         (changed(|new| new.methods[0].key_field = None), "key from field 1"),
