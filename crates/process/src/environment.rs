@@ -13,6 +13,8 @@ pub const HEALTH_LISTEN: &str = "AFDG_HEALTH_LISTEN";
 pub const METRICS_TOKEN: &str = "AFDG_METRICS_TOKEN";
 /// `host:port` of an extension's web console.
 pub const CONSOLE_LISTEN: &str = "AFDG_CONSOLE_LISTEN";
+/// `host:port` of an extension's HTTP port.
+pub const HTTP_LISTEN: &str = "AFDG_HTTP_LISTEN";
 /// `host:port` of an extension's Kafka port.
 pub const KAFKA_LISTEN: &str = "AFDG_KAFKA_LISTEN";
 /// `host:port` at which Kafka clients reach an extension.
@@ -64,13 +66,14 @@ pub const CARGO_MANIFEST_DIR: &str = "CARGO_MANIFEST_DIR";
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";
 /// The variables above, and those that commands read (`cli/src/environment.rs`).
-const KNOWN: [&str; 33] = [
+const KNOWN: [&str; 34] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
     HEALTH_LISTEN,
     METRICS_TOKEN,
     CONSOLE_LISTEN,
+    HTTP_LISTEN,
     KAFKA_LISTEN,
     KAFKA_ADVERTISE,
     DATA,

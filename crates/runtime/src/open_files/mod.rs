@@ -25,8 +25,10 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// Maximum number of connections of clients, and of other servers, however high the limit is.
+/// Maximum number of connections of other servers, however high the limit is.
 const CONNECTIONS_MAX: u64 = 10_000;
+/// The same for clients. 10,000 of them may hold streams, and leave room for ordinary clients.
+const CLIENTS_MAX: u64 = 20_000;
 /// The same for health checks and metrics.
 const PROBES_MAX: u64 = 1_024;
 /// The lowest limit that allows [`CONNECTIONS_MAX`] clients.
@@ -58,7 +60,7 @@ impl OpenFiles {
             limit,
             probes: Pool::new("health", eighths(1, PROBES_MAX)),
             servers: Pool::new("servers", eighths(2, CONNECTIONS_MAX)),
-            clients: Pool::new("clients", eighths(5, CONNECTIONS_MAX)),
+            clients: Pool::new("clients", eighths(5, CLIENTS_MAX)),
         }
     }
 

@@ -74,7 +74,7 @@ fn the_pools_follow_the_limit_up_to_their_maximum() {
     assert_eq!(pools(0), [1, 1, 1]);
     assert_eq!(pools(1_024), [128, 256, 640]);
     assert_eq!(pools(LIMIT_WANTED), [1_024, 4_000, 10_000]);
-    assert_eq!(pools(u64::MAX), [1_024, 10_000, 10_000]);
+    assert_eq!(pools(u64::MAX), [1_024, 10_000, 20_000]);
 }
 
 #[tokio::test(start_paused = true)]
