@@ -64,6 +64,8 @@ enum Command {
     Type(admin::agent_type::TypeArgs),
     /// Show, export, import or delete agents
     Agent(admin::agent::AgentArgs),
+    /// Show unfinished messages and their timelines, or retry them
+    Message(admin::message::MessageArgs),
     /// Show, retry or drop dead letters, which are failed sends
     DeadLetter(admin::dead_letter::DeadLetterArgs),
     /// Show, retry or abandon stuck turns, which block their agents
@@ -178,6 +180,7 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Subscription(args) => admin::subscription::run(args, output).await,
         Command::Index(args) => admin::index::run(args, output).await,
         Command::Sql(args) => Box::pin(sql::run(args, output)).await,
+        Command::Message(args) => admin::message::run(args, output).await,
         Command::DeadLetter(args) => admin::dead_letter::run(args, output).await,
         Command::StuckTurn(args) => admin::stuck_turn::run(args, output).await,
         Command::Schedule(args) => admin::schedule::run(args, output).await,
@@ -327,6 +330,11 @@ mod tests {
             "afdg agent describe bank.v1.Account/alice",
             "afdg agent inspect bank.v1.Account/alice --items 5",
             "afdg agent blocked --type bank.v1.Account --min 500ms --limit 5 -o json",
+            "afdg agent logs a.B/c --message id --limit 5",
+            "afdg message list --type a.B --state waiting,retrying --limit 0 -o json",
+            "afdg message describe id --agent a.B/c",
+            "afdg message describe --agent a.B/c --idempotency-key k",
+            "afdg message retry id --dry-run",
             "afdg audit list --limit 5",
             "afdg demo --customers 10 --purchases 30 --seed 7 --in-flight 8 -o json",
             "afdg demo --file purchases.csv --endpoint http://a:1 --key-prefix x",
@@ -352,6 +360,12 @@ mod tests {
             "afdg region move 3 --to node-1 --reason x",
             "afdg agent inspect a.B/c --items 0",
             "afdg agent blocked --min 5",
+            "afdg agent logs --limit 1001",
+            "afdg message list --state dead",
+            "afdg message describe --agent a.B/c",
+            "afdg message describe --idempotency-key k",
+            "afdg message describe id --agent a.B/c --idempotency-key k",
+            "afdg message retry id",
             "afdg bench --in-flight 0",
             "afdg bench --seconds 0",
             "afdg bench --calibrate",

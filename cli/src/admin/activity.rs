@@ -85,19 +85,25 @@ pub fn print_failing(found: &InspectAgentResponse, output: &mut Output) -> anyho
 
 /// Prints the promises that can be completed.
 pub fn print_promises(found: &InspectAgentResponse, output: &mut Output) -> anyhow::Result<()> {
-    for OpenPromise { id, message_id, until_ms } in &found.promises {
+    for OpenPromise { id, message_id, until_ms, label } in &found.promises {
         let mut fields = Table::fields();
         fields.field("open promise", id);
+        if !label.is_empty() {
+            fields.field("label", label);
+        }
         fields.field("message id", message_id);
-        fields.field("times out", if *until_ms == 0 { "not awaited yet".to_owned() } else { utc(*until_ms) });
+        fields.field("times out", if *until_ms == 0 { "no deadline yet".to_owned() } else { utc(*until_ms) });
         output.line("")?;
         output.table(&fields)?;
     }
     Ok(())
 }
 
-pub fn promise_as_json(OpenPromise { id, message_id, until_ms }: &OpenPromise) -> Value {
-    json!({"id": id, "message_id": message_id, "until_ms": (*until_ms != 0).then_some(until_ms)})
+pub fn promise_as_json(OpenPromise { id, message_id, until_ms, label }: &OpenPromise) -> Value {
+    json!({
+        "id": id, "message_id": message_id, "until_ms": (*until_ms != 0).then_some(until_ms),
+        "label": (!label.is_empty()).then_some(label),
+    })
 }
 
 pub fn failing_as_json(send: &FailingSend) -> Value {

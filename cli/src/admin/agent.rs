@@ -5,7 +5,7 @@ use super::{
     deletion::Selection,
     events, export,
     gaps::{Gaps, tell_more},
-    grouped, history, inspect,
+    grouped, history, inspect, logs,
     pause::{self, AgentScope, PauseArgs, ResumeArgs},
     response_of, response_of_read, search,
 };
@@ -69,6 +69,8 @@ With -o json, prints one JSON string per line; with --where or --largest, one ob
     Describe(inspect::InspectArgs),
     /// Show an agent's last messages with their results
     History(history::HistoryArgs),
+    /// Show the last lines that handlers have logged
+    Logs(logs::LogsArgs),
     /// Show the events of an event-sourced agent, oldest first
     Events(events::EventsArgs),
     /// List agents that wait for calls to other agents, longest wait first
@@ -174,6 +176,7 @@ pub async fn run(args: AgentArgs, output: &mut Output) -> anyhow::Result<u8> {
         AgentCommand::Export(args) => return export::export(args).await,
         AgentCommand::Import(args) => return export::import(args, output).await,
         AgentCommand::History(args) => return history::history(args, output).await,
+        AgentCommand::Logs(args) => return logs::run(args, output).await,
         AgentCommand::Events(args) => return events::run(args, output).await,
         AgentCommand::List { agent_type, search, limit, endpoint, output: OutputArgs { output: format } } => {
             let client = Client::connect(&endpoint).await?;

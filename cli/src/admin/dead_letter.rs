@@ -315,7 +315,7 @@ fn print(letters: &[DeadLetter], kind: Kind, format: Format, output: &mut Output
 /// Maximum length of an error in a table. `show` prints the whole error.
 const ERROR_CHARS_MAX: usize = 60;
 
-fn shortened(error: &str) -> String {
+pub(super) fn shortened(error: &str) -> String {
     if error.chars().count() <= ERROR_CHARS_MAX {
         return error.to_owned();
     }

@@ -104,14 +104,15 @@ pub fn response_of_new_service<T>(
     client: &Client,
     action: &str,
 ) -> anyhow::Result<T> {
+    let is_unimplemented = result.as_ref().is_err_and(|status| status.code() == Code::Unimplemented);
     let result = result.map_err(|status| match purpose {
         Purpose::Read => CallFailure::of_read(&status),
         Purpose::Message | Purpose::Change => CallFailure::of_change(&status),
     });
-    if let Err(failure) = &result
-        && failure.reason == Reason::UnknownType.as_str()
-        && failure.message.contains("afdg.admin.v1.")
-    {
+    let is_unknown = result.as_ref().is_err_and(|failure| {
+        failure.reason == Reason::UnknownType.as_str() && failure.message.contains("afdg.admin.v1.")
+    });
+    if is_unimplemented || is_unknown {
         bail!("can't {action} at {}: the grid's servers need a newer version of AFDG", client.endpoint());
     }
     response_of(result, client, action)

@@ -201,7 +201,14 @@ fn result(message: &HandledMessage, response: Option<Value>) -> String {
     if !message.reason.is_empty() {
         return format!("{}: {}", message.reason, message.error);
     }
-    let Some(response) = response else { return "ok".to_owned() };
+    if message.suspended {
+        return "began to wait".to_owned();
+    }
+    response.as_ref().map_or_else(|| "ok".to_owned(), abridged)
+}
+
+/// Formats a response for a table's cell.
+pub(super) fn abridged(response: &Value) -> String {
     // With spaces between the fields, at which a table can wrap.
     let json = format!("{response:#}").lines().map(str::trim).collect::<Vec<_>>().join(" ");
     match json.char_indices().nth(RESPONSE_CHARS_MAX) {
@@ -217,5 +224,6 @@ pub fn as_json(message: &HandledMessage, response: Option<Value>) -> Value {
         "sender": (!message.sender.is_empty()).then_some(&message.sender), "sent": message.sent,
         "at_ms": message.at_ms, "duration_us": message.duration_us, "response": response,
         "reason": has_failed.then_some(&message.reason), "error": has_failed.then_some(&message.error),
+        "suspended": message.suspended,
     })
 }

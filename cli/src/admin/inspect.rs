@@ -1,6 +1,8 @@
 //! `afdg agent describe` and `afdg agent inspect`: one agent's activity and entities.
 
-use super::{activity, check_names, grouped, node_names, response_of_read, utc};
+use super::{
+    activity, check_names, counted, grouped, message::shell_word, node_names, response_of_read, utc,
+};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client},
@@ -184,9 +186,12 @@ fn describe(found: &InspectAgentResponse, is_filtered: bool, output: &mut Output
         "" => fields.field("leader", node_names::label(&[], found.leader)),
         name => fields.field("leader", name),
     };
-    fields.field("activity", &found.activity);
+    fields.field("activity", activity_shown(found));
     activity::add_fields(found, &mut fields);
     fields.field("accepted sends", sends_shown(found));
+    if found.turn.is_some() || found.waiting > 0 || found.sends > 0 {
+        fields.field("unfinished", format_args!("afdg message list --agent {}", shell_word(&found.agent)));
+    }
     fields.field("schedules", schedules_shown(found));
     output.table(&fields)?;
     activity::print_waits(found, output)?;
@@ -203,6 +208,16 @@ fn describe(found: &InspectAgentResponse, is_filtered: bool, output: &mut Output
     }
     output.table(&table)?;
     Ok(())
+}
+
+/// The grid calls an agent idle whenever it has no turn, even if its handlers wait for promises.
+fn activity_shown(found: &InspectAgentResponse) -> String {
+    let suspended = counted(found.suspended.into(), "suspended message");
+    match found.activity.as_str() {
+        activity if found.suspended == 0 => activity.to_owned(),
+        "idle" => format!("waiting, with {suspended}"),
+        activity => format!("{activity}, with {suspended}"),
+    }
 }
 
 fn schedules_shown(found: &InspectAgentResponse) -> String {
@@ -260,7 +275,7 @@ fn as_json(found: &InspectAgentResponse, with_items: bool) -> anyhow::Result<Val
         "leader": (found.leader != 0).then_some(found.leader), "activity": found.activity,
         "leader_name": (!found.leader_name.is_empty()).then_some(&found.leader_name),
         "turn": found.turn.as_ref().map(activity::turn_as_json),
-        "waiting": found.waiting, "held": found.held,
+        "waiting": found.waiting, "held": found.held, "suspended": found.suspended,
         "next": found.next.iter().map(activity::queued_as_json).collect::<Vec<_>>(), "sends": found.sends,
         "promises": found.promises.iter().map(activity::promise_as_json).collect::<Vec<_>>(),
         "failing": found.failing.iter().map(activity::failing_as_json).collect::<Vec<_>>(),

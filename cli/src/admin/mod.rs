@@ -1,5 +1,6 @@
 //! Commands for operators: `status`, `cluster`, `catalog`, `node`, `region`, `type`, `agent`, `dead-letter`,
-//! `stuck-turn`, `schedule`, `group`, `subscription`, `index`, `rule`, `audit`, `backup`, `restore`, `top`, `errors`.
+//! `stuck-turn`, `message`, `schedule`, `group`, `subscription`, `index`, `rule`, `audit`, `backup`, `restore`, `top`,
+//! `errors`.
 
 mod activity;
 pub mod agent;
@@ -18,7 +19,9 @@ pub mod group;
 pub mod history;
 pub mod index;
 mod inspect;
+mod logs;
 mod members;
+pub mod message;
 pub mod node;
 pub mod node_names;
 mod pause;

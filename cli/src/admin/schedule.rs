@@ -194,7 +194,15 @@ fn print(schedules: &[Schedule], format: Format, output: &mut Output) -> anyhow:
     Ok(())
 }
 
+/// Returns `true` for a schedule that is due only once, such as a named send.
+fn is_once(schedule: &Schedule) -> bool {
+    schedule.start_ms != 0 && schedule.start_ms == schedule.until_ms
+}
+
 fn when(schedule: &Schedule) -> String {
+    if is_once(schedule) {
+        return "once".to_owned();
+    }
     let mut text = match &schedule.timing {
         Some(Timing::PeriodMs(period_ms)) => format!("every {}", period(*period_ms)),
         Some(Timing::Calendar(Calendar { cron, zone })) => format!("{cron} {zone}"),
@@ -226,6 +234,7 @@ fn as_json(schedule: &Schedule) -> Value {
         "zone": calendar.map(|calendar| &calendar.zone), "start_ms": some(schedule.start_ms),
         "until_ms": some(schedule.until_ms), "missed": schedule.missed,
         "next_due_ms": schedule.next_due_ms, "sent": schedule.fired, "set_ms": schedule.set_ms,
+        "once": is_once(schedule),
     })
 }
 
@@ -297,6 +306,12 @@ mod tests {
     fn a_period_is_told_in_the_unit_that_suits_it() {
         let told = [250, 1_000, 90_000, 3_600_000, 172_800_000].map(period);
         assert_eq!(told, ["250ms", "1s", "90s", "1h", "2d"]);
+    }
+
+    #[test]
+    fn a_named_send_is_due_once() {
+        let named = Schedule { start_ms: 5, until_ms: 5, ..schedule(Timing::PeriodMs(1_000)) };
+        assert_eq!([when(&named), when(&schedule(Timing::PeriodMs(1_000)))], ["once", "every 1s"]);
     }
 
     #[test]

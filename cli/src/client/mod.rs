@@ -16,8 +16,9 @@ use afdg_client::internal::{CONNECT_TIMEOUT, InvalidSetting, ShowToken, transpor
 use afdg_proto::pb::{
     admin::{
         agents_client::AgentsClient, cluster_client::ClusterClient, dead_letters_client::DeadLettersClient,
-        groups_client::GroupsClient, indexes_client::IndexesClient, schedules_client::SchedulesClient,
-        subscriptions_client::SubscriptionsClient, topics_client::TopicsClient as TopicsAdminClient,
+        groups_client::GroupsClient, indexes_client::IndexesClient, messages_client::MessagesClient,
+        schedules_client::SchedulesClient, subscriptions_client::SubscriptionsClient,
+        topics_client::TopicsClient as TopicsAdminClient,
     },
     v1::{grid_client::GridClient, topics_client::TopicsClient},
 };
@@ -97,6 +98,10 @@ impl Client {
 
     pub fn indexes(&self) -> IndexesClient<Identified> {
         IndexesClient::new(self.identified())
+    }
+
+    pub fn messages(&self) -> MessagesClient<Identified> {
+        MessagesClient::new(self.identified()).max_decoding_message_size(FRAME_BYTES_MAX)
     }
 
     pub fn schedules(&self) -> SchedulesClient<Identified> {

@@ -24,7 +24,7 @@ use words::Words;
   ~/.config/fish/config.fish   afdg completion fish | source
 
 Tab then completes commands, flags, contexts and settings, and the grid's
-agent types, agents, methods, topics, groups, nodes and regions."#)]
+agent types, agents, methods, messages, topics, groups, nodes and regions."#)]
 pub struct CompletionArgs {
     /// Shell for which the script is printed
     shell: Shell,

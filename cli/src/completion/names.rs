@@ -9,7 +9,7 @@ use crate::{
     context::Contexts,
     environment, topic,
 };
-use afdg_proto::pb::admin::ListAgentsRequest;
+use afdg_proto::pb::admin::{ListAgentsRequest, ListMessagesRequest};
 use afdg_types::{ClusterSetting, TypeLimit, limits::LIST_AGENTS_MAX};
 use std::{path::PathBuf, time::Duration};
 
@@ -49,6 +49,12 @@ async fn collect(position: &Position<'_>, names: &mut Vec<String>) -> anyhow::Re
         "ENTITY[.field]" => {
             let indexes = index::fetch(&client().await?, position.agent_type().unwrap_or_default()).await?;
             names.extend(indexes.into_iter().map(|index| index.path));
+        }
+        "ID" if position.group() == Some("message") => {
+            let agent = position.flag("agent").unwrap_or_default();
+            let request = ListMessagesRequest { agent, ..Default::default() };
+            let page = client().await?.messages().list_messages(request).await?.into_inner();
+            names.extend(page.messages.into_iter().map(|message| message.message_id));
         }
         "POSITION" => names.extend(["beginning", "end"].map(str::to_owned)),
         "METHOD" => {

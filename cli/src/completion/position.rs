@@ -5,6 +5,8 @@ use clap::{Arg, ArgAction, Command, ValueHint};
 
 pub struct Position<'a> {
     command: &'a Command,
+    /// The name of the first command after `afdg`.
+    group: Option<&'a str>,
     /// The argument whose value is being typed.
     argument: Option<&'a Arg>,
     /// The values before the cursor.
@@ -17,12 +19,19 @@ pub struct Position<'a> {
 
 impl<'a> Position<'a> {
     pub fn of(root: &'a Command, words: &'a Words) -> Self {
-        let mut position =
-            Self { command: root, argument: None, given: Vec::new(), flag_prefix: "", typed: "" };
+        let mut position = Self {
+            command: root,
+            group: None,
+            argument: None,
+            given: Vec::new(),
+            flag_prefix: "",
+            typed: "",
+        };
         for word in words.finished.iter().skip(1) {
             position.enter(word);
             if let Some(command) = position.command.find_subcommand(word) {
                 position.command = command;
+                position.group.get_or_insert(command.get_name());
             } else if let Some(argument) = position.argument.take() {
                 position.given.push((argument, position.typed));
             } else {
@@ -36,6 +45,11 @@ impl<'a> Position<'a> {
     /// Returns the name of the expected value as the help shows it, such as `NODE`.
     pub fn value_name(&self) -> Option<&str> {
         self.argument.and_then(value_name)
+    }
+
+    /// Returns the name of the first command, such as `agent` in `afdg agent list`.
+    pub fn group(&self) -> Option<&str> {
+        self.group
     }
 
     /// Returns the value of an earlier flag.

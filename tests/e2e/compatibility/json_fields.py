@@ -13,6 +13,7 @@ from compatibility.programs import execute
 # Commands with `-o json` that are not run here, each with the reason. Any other such command fails the check.
 NOT_RUN: dict[str, str] = {
     "afdg agent events": "no agent of the tests is event-sourced",
+    "afdg agent logs": "no handler of the tests logs",
     **{
         f"afdg subscription {verb}": "no agent type of the tests subscribes"
         for verb in ["list", "describe", "pause", "resume", "seek", "rebuild", "delete"]
@@ -115,6 +116,8 @@ def messages(c: Collector, label: str) -> None:
     c.run("attach", sent["message_id"], TIMEOUT)
     c.run("attach", account, "Deposit", "--idempotency-key=deposit", TIMEOUT)
     [promise] = c.run("agent", "describe", f"checkout.v1.Releasing/{label}")["promises"]
+    waiting = c.run("message", "list", f"--agent=checkout.v1.Releasing/{label}")
+    c.run("message", "describe", waiting["message_id"])
     c.run("complete", promise["id"], '"paid"', TIMEOUT)
     c.run_failing("call", account, "Withdraw", '{"cents":9000}', TIMEOUT)
     c.run_failing("call", "--no-such-option")
@@ -149,8 +152,10 @@ def agents(c: Collector, label: str) -> None:
         c.run("agent", "cancel", busy, "--waiting", REASON)
 
     failing = "bank.v1.Account/failing"
-    c.run("send", failing, "Withdraw", '{"cents":1}', TIMEOUT)
+    sent = c.run("send", failing, "Withdraw", '{"cents":1}', TIMEOUT)
     c.run("agent", "describe", failing, until=lambda agent: agent["failing"])
+    # The command fails while an attempt runs.
+    c.run_until_accepted("message", "retry", sent["message_id"], REASON)
 
     file = c.grid.folder / "agents.jsonl"
     file.write_text(c.grid.output("agent", "export", account))

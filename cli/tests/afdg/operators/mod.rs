@@ -14,6 +14,7 @@ mod files;
 mod groups;
 mod imports;
 mod indexes;
+mod messages;
 mod new_project;
 mod node_names;
 mod paging;

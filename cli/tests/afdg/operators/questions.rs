@@ -26,6 +26,8 @@ const ANSWERS: &[(&str, &str)] = &[
     ("agents exist", AGENT),
     ("Where is", "node-"),
     ("What data", "0: 500"),
+    ("handlers logged", "no lines found"),
+    ("messages wait", "none found"),
     ("waits for whom", "no agent has waited"),
     ("failed for good", "none found"),
     ("can't finish", "none found"),

@@ -1,0 +1,166 @@
+//! `afdg message list`.
+
+use super::{
+    agent_field,
+    summary::{self, known},
+};
+use crate::{
+    admin::{
+        check_names, counted,
+        dead_letter::shortened,
+        gaps::{Gaps, response_of_new_service, tell_more},
+    },
+    arguments::{EndpointArgs, Format, OutputArgs},
+    client::{Client, Purpose},
+    output::{Output, Table},
+};
+use afdg_proto::pb::admin::{ListMessagesRequest, MessageState, MessageSummary};
+use afdg_runtime::{Clock, SystemClock};
+use clap::{Args, ValueEnum};
+
+/// The limit of `ListMessages`.
+const PAGE_SIZE_MAX: usize = 1_000;
+
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  afdg message list --agent bank.v1.Account/alice
+  afdg message list --type bank.v1.Account --state waiting,retrying
+
+FOR is the time in the current state. 'afdg message describe ID' shows more. \
+'afdg agent history' and 'afdg dead-letter list' show messages that have ended.
+
+If a region does not respond, the messages of the others are listed, and the exit code is 1. \
+With -o json, prints one JSON object per line.")]
+pub struct ListArgs {
+    /// Only messages to agents of this type
+    #[arg(long = "type", value_name = "TYPE", default_value = "", hide_default_value = true)]
+    agent_type: String,
+    /// Only messages to this agent (TYPE/KEY)
+    #[arg(long)]
+    agent: Option<String>,
+    /// Only messages in these states, separated by commas
+    #[arg(long = "state", value_name = "STATE", value_enum, value_delimiter = ',')]
+    states: Vec<State>,
+    /// Maximum number of messages; 0 lists all
+    #[arg(long, default_value_t = 100)]
+    limit: usize,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug)]
+enum State {
+    Queued,
+    Running,
+    Waiting,
+    Delayed,
+    Retrying,
+    Stuck,
+}
+
+impl State {
+    fn encoded(self) -> i32 {
+        i32::from(match self {
+            Self::Queued => MessageState::Queued,
+            Self::Running => MessageState::Running,
+            Self::Waiting => MessageState::Waiting,
+            Self::Delayed => MessageState::Delayed,
+            Self::Retrying => MessageState::Retrying,
+            Self::Stuck => MessageState::Stuck,
+        })
+    }
+}
+
+pub async fn run(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let request = ListMessagesRequest {
+        r#type: args.agent_type,
+        agent: agent_field(args.agent.as_deref())?,
+        states: args.states.into_iter().map(State::encoded).collect(),
+        ..Default::default()
+    };
+    let limit = if args.limit == 0 { usize::MAX } else { args.limit };
+    let client = Client::connect(&args.endpoint).await?;
+    let (mut messages, gaps) = fetch(&client, request, limit).await?;
+    let has_more = messages.len() > limit;
+    messages.truncate(limit);
+    print(&messages, args.output.output, output)?;
+    if has_more {
+        tell_more(limit);
+    }
+    gaps.check()
+}
+
+/// Returns the matching messages: all of them, or more than `limit`.
+async fn fetch(
+    client: &Client,
+    mut request: ListMessagesRequest,
+    limit: usize,
+) -> anyhow::Result<(Vec<MessageSummary>, Gaps)> {
+    let (mut messages, mut gaps) = (Vec::new(), Gaps::default());
+    loop {
+        // A token does not prove that more messages follow, so one more is requested.
+        request.page_size = (limit - messages.len()).saturating_add(1).min(PAGE_SIZE_MAX) as u32;
+        let page = client.messages().list_messages(request.clone()).await;
+        let page = response_of_new_service(page, Purpose::Read, client, "list messages")?;
+        messages.extend(page.messages);
+        gaps.add(&page.silent_regions, &[]);
+        if messages.len() > limit || page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+    }
+    if messages.is_empty() {
+        check_names(client, &request.agent, &request.r#type, "").await?;
+    }
+    Ok((messages, gaps))
+}
+
+pub fn print(messages: &[MessageSummary], format: Format, output: &mut Output) -> std::io::Result<()> {
+    match format {
+        Format::Json => messages.iter().try_for_each(|message| output.json_line(&summary::as_json(message))),
+        Format::Table if messages.is_empty() => output.line("none found"),
+        Format::Table => output.table(&table(messages, SystemClock.now_ms())),
+    }
+}
+
+/// The columns are few and short, so that only the last one moves below its row at 80 columns.
+pub fn table(messages: &[MessageSummary], now_ms: u64) -> Table {
+    let mut table = Table::new(&["ID", "AGENT", "STATE", "#FOR", "DETAILS"]);
+    for message in messages {
+        table.row([
+            known(&message.message_id).unwrap_or("-").to_owned(),
+            message.agent.clone(),
+            summary::state_name(message.state()).to_owned(),
+            age(message.since_ms, now_ms),
+            details(message),
+        ]);
+        table.tint("STATE", summary::tone(message.state()));
+    }
+    table
+}
+
+/// Formats the time since `since_ms` in one unit, such as `12m`.
+fn age(since_ms: u64, now_ms: u64) -> String {
+    match now_ms.saturating_sub(since_ms) / 1_000 {
+        _ if since_ms == 0 => "-".to_owned(),
+        seconds @ 0..60 => format!("{seconds}s"),
+        seconds @ 60..3_600 => format!("{}m", seconds / 60),
+        seconds @ 3_600..172_800 => format!("{}h", seconds / 3_600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
+fn details(message: &MessageSummary) -> String {
+    let parts = [
+        known(&message.method).map(str::to_owned),
+        known(&message.receiver).map(|receiver| format!("to {receiver}")),
+        known(&message.name).map(|name| format!("named {name}")),
+        known(&message.waits_for).map(str::to_owned),
+        summary::due(message).map(|(name, time)| format!("{name} {time}")),
+        (message.attempts > 0).then(|| counted(message.attempts.into(), "failed attempt")),
+        summary::error(&message.reason, &shortened(&message.error)),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,73 @@
+//! `afdg message`: unfinished messages, and the timeline of one message.
+
+mod commands;
+mod describe;
+mod list;
+mod retry;
+mod summary;
+mod timeline;
+
+use super::gaps::response_of_new_service;
+use crate::{
+    client::{Client, Purpose},
+    failure::Usage,
+    output::Output,
+};
+use afdg_proto::pb::admin::{DescribeMessageRequest, DescribeMessageResponse, describe_message_request};
+use afdg_types::{AgentRef, MessageId};
+use clap::{Args, Subcommand};
+
+pub(super) use commands::shell_word;
+
+#[derive(Args, Debug)]
+pub struct MessageArgs {
+    #[command(subcommand)]
+    command: MessageCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum MessageCommand {
+    /// List unfinished messages, and what they wait for
+    List(list::ListArgs),
+    /// Show a message's state, request and timeline
+    Describe(describe::DescribeArgs),
+    /// Retry a failed send now, instead of after its backoff
+    Retry(retry::RetryArgs),
+}
+
+pub async fn run(args: MessageArgs, output: &mut Output) -> anyhow::Result<u8> {
+    match args.command {
+        MessageCommand::List(args) => list::run(args, output).await,
+        MessageCommand::Describe(args) => describe::run(args, output).await,
+        MessageCommand::Retry(args) => retry::run(args, output).await,
+    }
+}
+
+/// Checks an optional agent of the command line, and returns it as a request's field.
+pub(super) fn agent_field(agent: Option<&str>) -> anyhow::Result<String> {
+    let Some(agent) = agent else { return Ok(String::new()) };
+    Ok(agent.parse::<AgentRef>().map_err(|error| Usage(error.to_string()))?.to_string())
+}
+
+/// Checks a message id of the command line, and returns it as the grid writes it.
+pub(super) fn id_field(id: &str) -> anyhow::Result<String> {
+    let wrong = |_| {
+        let id = id.escape_debug();
+        Usage(format!("'{id}' is not a message id; copy all 36 characters from 'afdg message list'"))
+    };
+    Ok(id.parse::<MessageId>().map_err(wrong)?.to_string())
+}
+
+/// Returns one message. If `agent` is empty, all regions are searched.
+async fn fetch(
+    client: &Client,
+    agent: String,
+    message: describe_message_request::Message,
+) -> anyhow::Result<DescribeMessageResponse> {
+    let request = DescribeMessageRequest { agent, message: Some(message) };
+    let found = client.messages().describe_message(request).await;
+    response_of_new_service(found, Purpose::Read, client, "find the message")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,109 @@
+//! The events of a message, as tables and as JSON.
+
+use super::summary::{self, known, known_ms};
+use crate::{
+    admin::{activity::span, counted, history::abridged, utc},
+    call::Types,
+    output::{Output, Table, Tone},
+};
+use afdg_proto::pb::admin::{DescribeMessageResponse, TimelineEvent};
+use serde_json::{Value, json};
+
+/// Prints the events, and the messages that they have caused.
+pub fn print(
+    found: &DescribeMessageResponse,
+    types: &Types,
+    now_ms: u64,
+    output: &mut Output,
+) -> std::io::Result<()> {
+    if !found.events.is_empty() {
+        let mut table = Table::new(&["TIME", "#TOOK", "EVENT", "RESULT"]);
+        for event in &found.events {
+            let time = known_ms(event.started_ms).map_or_else(|| "-".to_owned(), utc);
+            table.row([time, took(event, now_ms), title(event), outcome(event, types)]);
+            table.tint("RESULT", if event.reason.is_empty() { Tone::Plain } else { Tone::Bad });
+        }
+        output.line("")?;
+        output.table(&table)?;
+    }
+    if found.events_omitted > 0 {
+        output.prose(format_args!("the timeline omits {}", counted(found.events_omitted.into(), "event")))?;
+    }
+    if found.is_partial {
+        output.prose("events may be missing, because they were only in the memory of a leader")?;
+    }
+    let caused: Vec<_> = found.events.iter().filter(|event| !event.message_id.is_empty()).collect();
+    if !caused.is_empty() {
+        let mut table = Table::new(&["CAUSED MESSAGE", "AGENT", "METHOD"]);
+        for event in caused {
+            table.row([&event.message_id, &event.agent, &event.name]);
+        }
+        output.line("")?;
+        output.table(&table)?;
+    }
+    Ok(())
+}
+
+/// For an event in progress, returns the time so far.
+fn took(event: &TimelineEvent, now_ms: u64) -> String {
+    if event.started_ms == 0 || event.is_repeated {
+        return "-".to_owned();
+    }
+    span(known_ms(event.ended_ms).unwrap_or(now_ms).saturating_sub(event.started_ms))
+}
+
+fn title(event: &TimelineEvent) -> String {
+    let mut title = event.kind.clone();
+    if let Some(name) = known(&event.name) {
+        // A promise without a label is named like `promise 0`.
+        title = if event.kind == "promise" && name.starts_with("promise ") {
+            name.to_owned()
+        } else {
+            format!("{title} {name}")
+        };
+    }
+    match event.attempts {
+        0 | 1 => title,
+        number if event.kind == "turn" => format!("{title} (attempt {number})"),
+        number => format!("{title} ({number} attempts)"),
+    }
+}
+
+fn outcome(event: &TimelineEvent, types: &Types) -> String {
+    let until = known_ms(event.until_ms).map(utc);
+    if event.ended_ms == 0 {
+        return until.map_or_else(|| "in progress".to_owned(), |until| format!("in progress, until {until}"));
+    }
+    let parts = [
+        summary::error(&event.reason, &event.text).or_else(|| known(&event.text).map(str::to_owned)),
+        result(event, types).map(|result| abridged(&result)),
+        until.filter(|_| event.kind == "send").map(|due| format!("due {due}")),
+    ];
+    let outcome = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
+    let repeated = if event.is_repeated { " (from an earlier run)" } else { "" };
+    format!("{}{repeated}", known(&outcome).unwrap_or("ok"))
+}
+
+/// Returns the response of a call, or the result of an action or a wait.
+fn result(event: &TimelineEvent, types: &Types) -> Option<Value> {
+    match &event.response {
+        Some(bytes) => response(types, &event.agent, &event.name, bytes),
+        None => serde_json::from_str(&event.result_json).ok(),
+    }
+}
+
+/// Decodes a response. Returns `None` if that fails, for example because its method was removed.
+pub fn response(types: &Types, agent: &str, method: &str, bytes: &[u8]) -> Option<Value> {
+    let method = types.method(agent.split('/').next()?, method).ok()?;
+    serde_json::from_str(&method.decode_line(bytes).ok()?).ok()
+}
+
+pub fn as_json(event: &TimelineEvent, types: &Types) -> Value {
+    json!({
+        "kind": event.kind, "name": known(&event.name), "agent": known(&event.agent),
+        "message_id": known(&event.message_id), "started_ms": known_ms(event.started_ms),
+        "ended_ms": known_ms(event.ended_ms), "until_ms": known_ms(event.until_ms), "attempts": event.attempts,
+        "reason": known(&event.reason), "text": known(&event.text), "result": result(event, types),
+        "is_repeated": event.is_repeated,
+    })
+}
