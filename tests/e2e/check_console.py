@@ -1,7 +1,8 @@
 """Uses the web console in Chromium, against a grid of separate processes with TLS.
 
 Answers twelve questions of an administrator through the page, and kills a region node after the third one.
-Then checks forms, hostile data, live updates, failures and access rules. A second grid has subscriptions.
+Then checks messages, forms, hostile data, live updates, failures and access rules.
+A second grid has subscriptions.
 """
 
 import contextlib
@@ -14,6 +15,8 @@ import ssl
 import sys
 import time
 
+import console_messages
+from console_page import CONDITIONS, NEVER_MS, Console, shows
 from local_grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
 from playwright.sync_api import expect, sync_playwright
 
@@ -22,7 +25,6 @@ SPENDING = "retail.v1.Spending"
 # JavaScript's numbers can't represent it.
 LARGE = str(2**53 + 1)
 TOO_MUCH = 2**63 - 1
-NEVER_MS = 2**62
 TOKEN = "a-token-of-a-tenant"
 
 
@@ -36,77 +38,6 @@ def console_grid(afdg, node):
         file.write(f'console_listen = "{grid.spare_address}"\n')
     (grid.folder / "tokens").write_text(f"tenant {hashlib.sha256(TOKEN.encode()).hexdigest()}\n")
     return grid
-
-
-class Console:
-    """The page, which is operated only by the roles and names that a person sees."""
-
-    def __init__(self, page, grid):
-        self.page, self.grid, self.url = page, grid, f"https://{grid.spare_address}/"
-        self.defects = []
-        page.set_default_timeout(SECONDS_MAX * 1000)
-        page.on("pageerror", lambda error: self.defects.append(error))
-        page.on("console", self.check_log)
-        page.goto(self.url)
-
-    def check_log(self, line):
-        # The browser logs violations of the content security policy, but also each refused request.
-        if line.type == "error" and "Failed to load resource" not in line.text:
-            self.defects.append(line.text)
-
-    def follow(self, *links):
-        for name in links:
-            link = self.page.get_by_role("link", name=name, exact=True).first
-            link.click()
-            expect(self.page.get_by_role("heading", level=1)).to_contain_text(name)
-
-    def open_agent(self, agent):
-        self.follow("Agents")
-        self.fill({"Find an agent": agent})
-        self.page.keyboard.press("Enter")
-        expect(self.page.get_by_role("heading", level=1)).to_have_text(agent)
-
-    def card(self, title):
-        return self.page.get_by_role("region", name=title, exact=True)
-
-    def row(self, title, text):
-        return self.card(title).get_by_role("row").filter(has_text=text)
-
-    def input(self, label):
-        return self.page.get_by_label(label, exact=True)
-
-    def fill(self, values):
-        for label, value in values.items():
-            self.input(label).fill(value)
-
-    def press(self, *names, within=None):
-        for name in names:
-            (within or self.page).get_by_role("button", name=name, exact=True).click()
-
-    def choose(self, label, option):
-        self.page.get_by_role("combobox", name=label).select_option(option)
-
-    def confirm(self, verb, reason):
-        dialog = self.page.get_by_role("dialog")
-        # Without a reason, nothing may happen.
-        self.press(verb, within=dialog)
-        self.fill({"Reason, for the audit log": reason})
-        self.press(verb, within=dialog)
-        expect(dialog).to_have_count(0)
-
-    def sign_in(self, token):
-        self.press("Sign in")
-        self.fill({"Token": token})
-        self.page.keyboard.press("Enter")
-
-    def message(self, verb, agent, method, **request):
-        """Calls or sends from outside the browser."""
-        self.grid.output(verb, agent, method, json.dumps(request))
-
-
-def shows(locator, *texts):
-    for text in texts:
-        expect(locator).to_contain_text(text)
 
 
 def is_the_grid_healthy(console):
@@ -253,7 +184,7 @@ def how_far_behind_is_a_consumer_group(console):
 def which_agents_have_a_value(console):
     console.follow("Agents", "bank.v1.Account")
     shows(console.card("Indexes"), "no indexes")
-    console.fill({"Condition, such as order.total >= 100": f"balance > {LARGE}"})
+    console.fill({CONDITIONS: f"balance > {LARGE}"})
     console.page.keyboard.press("Enter")
     shows(console.card("Matching agents"), "bank.v1.Account/saver", "Scanned without an index")
     console.grid.output("index", "create", "bank.v1.Account", "balance")
@@ -312,6 +243,7 @@ def long_lists_have_pages(console):
 
 def forms_have_every_kind_of_field(console):
     console.open_agent("mirror.v1.Mirror/m")
+    console.choose("Method", "Reflect")
     console.fill({"large": str(2**64)})
     console.press("Call")
     expect(console.input("large")).to_be_focused()
@@ -361,6 +293,7 @@ def keys_that_differ_in_spaces_look_different(console):
 
 def a_held_enter_key_makes_one_call(console):
     console.open_agent("counter.v1.Counter/held")
+    console.choose("Method", "Add")
     console.fill({"delta": "1"})
     # Without `up`, each further `down` is an automatic repeat.
     for _ in range(3):
@@ -386,6 +319,7 @@ def a_busy_group_leads_to_its_page(console):
 def updates_keep_input_focus_and_selection(console):
     agent = "counter.v1.Counter/live"
     console.open_agent(agent)
+    console.choose("Method", "Add")
     console.fill({"delta": "12"})
     console.message("call", agent, "Add", delta=4000)
     shows(console.card("Entities"), "4000")
@@ -408,6 +342,7 @@ def a_repeat_after_a_lost_reply_has_no_second_effect(console):
         route.abort()
 
     console.open_agent("counter.v1.Counter/once")
+    console.choose("Method", "Add")
     console.fill({"delta": "5"})
     console.page.route("**/Call", lose_reply, times=1)
     for text in ["NO_ANSWER", '"value": "5"', '"value": "10"']:
@@ -498,7 +433,7 @@ def how_far_behind_is_a_subscription(console):
 def a_declared_index_answers_a_search(console):
     console.follow(SPENDING)
     shows(console.row("Indexes", "total.cents"), "ready", "declared by the type")
-    console.fill({"Condition, such as order.total >= 100": "total.cents >= 100"})
+    console.fill({CONDITIONS: "total.cents >= 100"})
     console.page.keyboard.press("Enter")
     shows(console.row("Matching agents", f"{SPENDING}/ann"), "905")
     shows(console.card("Matching agents"), "Answered by an index: 1 agent checked")
@@ -545,6 +480,7 @@ STEPS = [
     which_agents_have_a_value,
     records_can_have_any_content,
     promises_are_shown_until_they_are_completed,
+    *console_messages.STEPS,
     long_lists_have_pages,
     forms_have_every_kind_of_field,
     keys_and_data_are_only_text,

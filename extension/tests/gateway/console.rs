@@ -75,9 +75,24 @@ async fn only_the_pages_files_and_methods_are_served() {
         "GET /api/afdg.v1.Grid/Call",
         "POST /api/afdg.v1.Grid/Pipe",
         "POST /api/afdg.admin.v1.Cluster/ChangeRules",
+        "POST /api/afdg.admin.v1.Agents/DeleteAgents",
         "POST /api/afdg.internal.v1.Catalog/ReadClock",
     ] {
         assert!(request(&grid, line, OWN, "{}").await.starts_with("HTTP/1.1 404"), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn the_methods_for_the_page_of_a_message_reach_the_gateway() {
+    let grid = grid().await;
+    for method in [
+        "afdg.v1.Grid/Complete",
+        "afdg.admin.v1.Agents/CancelMessages",
+        "afdg.admin.v1.Messages/DescribeMessage",
+        "afdg.admin.v1.Messages/RetryMessage",
+    ] {
+        let error = post(&grid, &format!("/api/{method}"), OWN, "{}").await;
+        assert_ne!(error["reason"].as_str().unwrap(), "NOT_FOUND", "{method}: {error}");
     }
 }
 
