@@ -1,7 +1,7 @@
 //! A bare gRPC server that returns each request. It shows the cost of the transport on this machine.
 
-use super::codec::BytesCodec;
 use crate::{arguments::IdentityArgs, client::Client, output::Output};
+use afdg_client::internal::BytesCodec;
 use afdg_program::dev::stdin_closed;
 use afdg_proto::pb::v1::{CallResponse, CallResult, PipeRequest, PipeResponse, call_result, pipe_request};
 use afdg_runtime::{Http2Limits, process};

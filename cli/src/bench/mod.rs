@@ -4,7 +4,6 @@
 //! call. Responses during the warm-up are not counted, but errors are. Any error makes a run invalid.
 
 mod calibration;
-mod codec;
 mod cpu;
 mod echo;
 mod entries;

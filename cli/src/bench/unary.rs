@@ -1,11 +1,11 @@
 //! Load over ordinary gRPC: unary calls to the agent type's own service.
 
 use super::{
-    codec::BytesCodec,
     recorder::{Recorder, Window},
     workload::Targets,
 };
 use crate::client::{CallFailure, Client, Identified};
+use afdg_client::internal::BytesCodec;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use http::uri::PathAndQuery;
