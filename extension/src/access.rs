@@ -262,6 +262,15 @@ impl Access {
         }
     }
 
+    /// Checks whether the caller may still call the method of an open stream. Counts nothing towards a quota.
+    pub(crate) fn check_stream(&self, who: &Who, agent: &str, method: &str) -> Result<(), GridError> {
+        self.check_token(who)?;
+        if self.rules().may_call(&who.name, Target::Agent(agent), method) == Decision::Denied {
+            return Err(self.deny(who, "call this agent"));
+        }
+        Ok(())
+    }
+
     /// Checks whether the caller may send a message to all agents whose names start with `prefix`, and may still do so
     /// while the scatter runs. Counts nothing towards a quota.
     pub(crate) fn check_scatter(&self, who: &Who, prefix: &str, method: &str) -> Result<(), GridError> {

@@ -3,7 +3,9 @@
 use crate::{
     access::{Access, Who},
     grpc::{headers, key_field},
+    streams::{StreamRequest, Streams, Subscription, cursor_fields},
 };
+use afdg_catalog_client::TypeInfo;
 use afdg_proto::{
     pb::v1::{AttachRequest, AttachResponse, CallRequest, CallResponse, SendRequest, attach_request},
     status::{of_call_error, of_grid_error},
@@ -30,6 +32,7 @@ pub(crate) struct Caller {
     pub(crate) access: Arc<Access>,
     pub(crate) who: Who,
     tracer: Tracer,
+    streams: Streams,
     /// The client's identity and metadata, without a trace.
     origin: Origin,
     trace: ClientTrace,
@@ -47,11 +50,12 @@ pub(crate) struct Call<'a> {
 
 impl Caller {
     /// Returns a caller for an anonymous client.
-    pub(crate) fn new(router: Router, access: Arc<Access>, tracer: Tracer) -> Self {
+    pub(crate) fn new(router: Router, access: Arc<Access>, tracer: Tracer, streams: Streams) -> Self {
         Self {
             router,
             access,
             tracer,
+            streams,
             who: Who::nobody(),
             origin: Origin::EMPTY,
             trace: ClientTrace::NotSampled,
@@ -70,6 +74,7 @@ impl Caller {
             access: Arc::clone(&self.access),
             who,
             tracer: self.tracer.clone(),
+            streams: self.streams.clone(),
             origin: self.origin.clone(),
             trace: self.trace,
         }
@@ -135,6 +140,44 @@ impl Caller {
             Ok(response) => Ok((response, id)),
             Err(error) => Err(with_message_id(of_call_error(&error, agent.agent_type()), id)),
         }
+    }
+
+    /// Returns `true` for a server-streaming method.
+    pub(crate) fn is_streaming(&self, info: &TypeInfo, method: &str) -> bool {
+        cursor_fields(info, method).is_some()
+    }
+
+    /// Fails for a server-streaming method, which has no single response.
+    pub(crate) fn check_unary(&self, info: &TypeInfo, method: &str) -> Result<(), GridError> {
+        if !self.is_streaming(info, method) {
+            return Ok(());
+        }
+        let text = format!("{method} returns a stream; open it as /{}/{method}", info.name);
+        Err(GridError::malformed("method", text))
+    }
+
+    /// Opens a stream of a server-streaming method, and waits for its first run. Counts as one call.
+    pub(crate) async fn open_stream(&self, request: StreamRequest) -> Result<Subscription, Status> {
+        let refused = |error: GridError| of_grid_error(&error);
+        let (agent, method) = (request.agent.clone(), request.method.clone());
+        self.access.check_call(&self.who, Target::Agent(agent.as_str()), &method).map_err(refused)?;
+        let info = self.router.agent_type(agent.agent_type(), headers::deadline_after(None)).await;
+        let info = info.map_err(refused)?;
+        let Some(fields) = cursor_fields(&info, &method) else {
+            return Err(refused(match info.methods.contains_key(&method) {
+                true => GridError::malformed("method", format!("{method} does not return a stream; call it")),
+                false => unknown_method(&info, &method),
+            }));
+        };
+        let (span, origin) = self.start_span(&info.name, &method).map_err(refused)?;
+        let span = span.with_agent(&agent);
+        let (access, who) = (Arc::clone(&self.access), self.who.clone());
+        let check_access = Box::new(move || access.check_stream(&who, agent.as_str(), &method));
+        let began = Instant::now();
+        let opened = Box::pin(self.streams.open(request, fields, &origin, check_access)).await;
+        span.end(&opened);
+        self.access.metrics.called(&info.name, began.elapsed(), opened.as_ref().err());
+        opened.map_err(|error| of_call_error(&error, &info.name))
     }
 
     /// Handles a call through `afdg.v1.Grid`. `transport_deadline` is the deadline of the
@@ -269,6 +312,9 @@ impl Caller {
         let Some(method) = info.methods.get(&call.method) else {
             return Err(unknown_method(&info, &call.method).into());
         };
+        if method.read_only {
+            self.check_unary(&info, &call.method)?;
+        }
         let mut request = call.request.clone();
         if let Some(number) = method.key_field {
             let field = key_field::find(&request, number)?;

@@ -1,6 +1,6 @@
 //! The metrics of an extension for Prometheus.
 
-use crate::{groups::RefusedCommits, kafka::KafkaMetrics};
+use crate::{groups::RefusedCommits, kafka::KafkaMetrics, streams::StreamMetrics};
 use afdg_router::Router;
 use afdg_runtime::{Measure, World, durations, put_gauge, put_security};
 use afdg_types::{CallError, Reason};
@@ -26,6 +26,7 @@ pub(crate) struct Metrics {
     refusals: Family<Labels, Counter>,
     pub(crate) kafka: KafkaMetrics,
     pub(crate) refused_commits: RefusedCommits,
+    pub(crate) streams: StreamMetrics,
 }
 
 impl Metrics {
@@ -42,6 +43,7 @@ impl Metrics {
             refusals,
             kafka: KafkaMetrics::new(),
             refused_commits: RefusedCommits::new(),
+            streams: StreamMetrics::default(),
         }
     }
 
@@ -77,6 +79,7 @@ impl Metrics {
             put_security(&mut registry, &world);
             self.kafka.register(&mut registry);
             self.refused_commits.register(&mut registry);
+            self.streams.register(&mut registry);
             let help = "Time from the receipt of a message to an agent until its response";
             registry.register("afdg_extension_message_seconds", help, self.durations.clone());
             let help = "Messages to agents that ended with an error. The reason AGENT stands for all errors of handlers";

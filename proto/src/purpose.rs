@@ -28,6 +28,9 @@ pub fn to_wire(purpose: &Purpose) -> Option<forwarded::Purpose> {
             };
             forwarded::Purpose::Cancel(internal::Cancel { caller })
         }
+        Purpose::Control(Control::Watch { seen }) => {
+            forwarded::Purpose::Watch(internal::Watch { seen: *seen })
+        }
     })
 }
 
@@ -57,6 +60,9 @@ pub fn from_wire(purpose: Option<forwarded::Purpose>) -> Result<Purpose, GridErr
         Some(forwarded::Purpose::Cancel(internal::Cancel { caller })) => {
             let cancel = if caller == 0 { Cancel::Turn } else { Cancel::Caller(caller) };
             Purpose::Control(Control::Cancel(cancel))
+        }
+        Some(forwarded::Purpose::Watch(internal::Watch { seen })) => {
+            Purpose::Control(Control::Watch { seen })
         }
     })
 }
@@ -129,6 +135,7 @@ mod tests {
             Purpose::Control(probe(ProbeStage::Break)),
             Purpose::Control(Control::Cancel(Cancel::Turn)),
             Purpose::Control(Control::Cancel(Cancel::Caller(7))),
+            Purpose::Control(Control::Watch { seen: 7 }),
         ] {
             assert_eq!(from_wire(to_wire(&purpose)), Ok(purpose));
         }

@@ -95,6 +95,8 @@ impl Measured {
         self.storage.disk_space.put(&mut registry);
         self.hops.put(&mut registry);
         put_gauge(&mut registry, "afdg_cache_bytes", "Memory of cached rows", self.storage.cache.bytes());
+        let help = "Agents whose changes this node reports to extensions, for live streams";
+        put_gauge(&mut registry, "afdg_watched_agents", help, self.regions.watches().agents() as u64);
         if let Some(replica_host) = self.replica_host.get() {
             replica_host.put_metrics(&mut registry);
         }

@@ -6,6 +6,7 @@ use crate::{
     region::{self, NodeContext, RegionHandle},
     replica::NoObserver,
     snapshots::Snapshots,
+    watches::Watches,
 };
 use afdg_catalog_client::{RouteRegion, Routes};
 use afdg_replication::{Addresses, ReplicaHost, StartError};
@@ -55,6 +56,7 @@ pub struct Regions {
     is_stopping: Arc<AtomicBool>,
     /// `None` until the catalog has answered a heartbeat.
     orders: Arc<Mutex<Option<Orders>>>,
+    watches: Arc<Watches>,
 }
 
 /// The catalog's last answer to a heartbeat of this node.
@@ -76,6 +78,11 @@ impl Regions {
     pub fn all(&self) -> Vec<(RegionId, RegionHandle)> {
         let handles = self.handles.read().unwrap_or_else(PoisonError::into_inner);
         handles.iter().map(|(region, handle)| (*region, handle.clone())).collect()
+    }
+
+    /// Returns the requests that wait for changes of the regions' agents.
+    pub fn watches(&self) -> &Arc<Watches> {
+        &self.watches
     }
 
     /// Returns the regions whose rows are being fetched from a peer.
@@ -292,7 +299,7 @@ async fn recover(regions: &Regions, node_context: &NodeContext, route: &RouteReg
     }
     tracing::warn!(region = %route.id, "this node's replica continues without the others, which are lost");
     regions.remove(route.id);
-    let machine = node_context.storage.machine(route.id);
+    let machine = node_context.storage.machine(route.id).with_watches(regions.watches());
     let published = machine.published();
     match handle.replica.continue_alone(machine, Box::new(NoObserver)).await {
         Ok(replica) => {
@@ -350,7 +357,7 @@ async fn start_replica(
     node_context: &NodeContext,
     region: RegionId,
 ) {
-    let machine = node_context.storage.machine(region);
+    let machine = node_context.storage.machine(region).with_watches(regions.watches());
     let published = machine.published();
     match afdg_replication::Replica::start(replica_host, region.0, machine, Box::new(NoObserver)).await {
         Ok(replica) => {

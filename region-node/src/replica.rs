@@ -1,9 +1,11 @@
-//! The region's state machine as it runs on this node's replicas. Removes changed rows from the node's cache.
+//! The region's state machine as it runs on this node's replicas. Removes changed rows from the node's cache, and
+//! answers the watches of their agents.
 
 use crate::{
     cache::{Change, RowCache},
     partitions::Readers,
     shift::Changes,
+    watches::Watches,
 };
 use afdg_region_machine::{Outcome, RegionMachine};
 use afdg_replication::{Machine, Observer, Position};
@@ -31,6 +33,9 @@ pub struct CachedRegionMachine {
     readers: Arc<Readers>,
     /// Bytes that the last entry has appended to partitions.
     appended: BTreeMap<PartitionId, usize>,
+    watches: Option<Arc<Watches>>,
+    /// Keys of the entity rows that the last entry has changed.
+    changed: Vec<Bytes>,
 }
 
 /// The slots of a replica, shortly after its rows have changed. `None` until the rows list them.
@@ -72,12 +77,19 @@ impl CachedRegionMachine {
             shifted: Vec::new(),
             readers: Arc::default(),
             appended: BTreeMap::new(),
+            watches: None,
+            changed: Vec::new(),
         }
     }
 
     /// Makes the machine wake these readers when it appends to their partitions.
     pub fn with_readers(self, readers: &Arc<Readers>) -> Self {
         Self { readers: Arc::clone(readers), ..self }
+    }
+
+    /// Makes the machine answer these watches when it changes their agents.
+    pub fn with_watches(self, watches: &Arc<Watches>) -> Self {
+        Self { watches: Some(Arc::clone(watches)), ..self }
     }
 
     pub fn published(&self) -> Published {
@@ -103,6 +115,9 @@ impl Machine for CachedRegionMachine {
         self.cache.forget(self.region);
         self.changes.lose();
         self.machine.restore(rows)?;
+        if let Some(watches) = &self.watches {
+            watches.notify_all(self.region);
+        }
         self.publish();
         Ok(())
     }
@@ -112,11 +127,16 @@ impl Machine for CachedRegionMachine {
         let mut tracked = TrackedRows { rows, changed: Vec::new(), appended: &mut self.appended, shifted };
         let outcome = self.machine.apply(at.term, &command, &mut tracked)?;
         self.change = Some(self.cache.change(self.region, &tracked.changed));
+        self.changed = tracked.changed;
         Ok(outcome)
     }
 
     fn visible(&mut self) {
         self.change = None;
+        let changed = std::mem::take(&mut self.changed);
+        if let Some(watches) = &self.watches {
+            watches.notify(self.region, &changed);
+        }
         self.changes.add(&mut self.shifted);
         for (partition, bytes) in std::mem::take(&mut self.appended) {
             self.readers.notify(partition, bytes);

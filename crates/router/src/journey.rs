@@ -11,7 +11,7 @@ use crate::{
 };
 use afdg_region_client::{Answer, ForwardError, ForwardResult};
 use afdg_types::{
-    CallError, FailedAttempts, GridError, Purpose, Reason, RequestDigest, Retry, Slot,
+    CallError, Control, FailedAttempts, GridError, Purpose, Reason, RequestDigest, Retry, Slot,
     planted::{Bug, planted},
 };
 use bytes::Bytes;
@@ -150,6 +150,8 @@ impl<'a> Journey<'a> {
             Err(error) => Next::Result(stop, Err(error)),
             Ok(in_flight) => match self.attempts.open(stop, in_flight, now) {
                 Some((stop, given_up)) => Next::Result(stop, given_up),
+                // The leader is expected to be silent. Asking the followers would only cause traffic.
+                None if self.watched_token().is_some_and(|seen| seen != 0) => Next::Wait(self.deadline),
                 None => Next::Wait(now + Duration::from_millis(ATTEMPT_MS_MAX)),
             },
         }
@@ -180,6 +182,8 @@ impl<'a> Journey<'a> {
         let entropy = &*self.router.entropy;
         let pause = match (self.attempts.is_empty(), self.course.is_shifting()) {
             (false, _) => self.pauses.next_quiet(entropy),
+            // Thousands of watches lose their leader at the same moment. They start again when the routes name another.
+            (true, _) if self.watched_token().is_some() => self.pauses.next_quiet(entropy),
             (true, true) => self.pauses.next_short(),
             (true, false) => self.pauses.next(entropy, None),
         };
@@ -217,7 +221,16 @@ impl<'a> Journey<'a> {
     }
 
     fn may_be_delivered(&self) -> bool {
-        self.maybe_delivered || !self.attempts.is_empty()
+        // A watch has no effect that an error could hide.
+        (self.maybe_delivered || !self.attempts.is_empty()) && self.watched_token().is_none()
+    }
+
+    /// Returns `None` unless the message is a watch.
+    fn watched_token(&self) -> Option<u64> {
+        match self.message.purpose {
+            Purpose::Control(Control::Watch { seen }) => Some(seen),
+            _ => None,
+        }
     }
 
     /// Updates the leader hint and the retry state after a failed attempt. Returns the end of the pause before the next attempt, or `None` to
@@ -250,6 +263,9 @@ impl<'a> Journey<'a> {
             How::Stuck => {
                 self.maybe_delivered = true;
                 Some(Instant::now() + self.pauses.next(&*self.router.entropy, retry_after_ms))
+            }
+            How::Later if self.watched_token().is_some() => {
+                Some(Instant::now() + self.pauses.next_quiet(&*self.router.entropy))
             }
             How::Later => Some(Instant::now() + self.pauses.next(&*self.router.entropy, retry_after_ms)),
             How::Overloaded => {

@@ -19,6 +19,8 @@
 //!
 //! [`split_by_region`] returns the routed slots of each region, and skips regions without any.
 //!
+//! [`Router::watch`] takes the path of a message, and waits at the leader until an agent's data changes.
+//!
 //! The router does not manage connections, which is the task of `afdg-region-client`. It does not watch the
 //! catalog either, but reads the newest [`Routes`](afdg_catalog_client::Routes) from a channel.
 
@@ -40,6 +42,7 @@ mod router;
 mod sample;
 mod table;
 mod verdict;
+mod watch;
 
 pub use coverage::{Covering, Part, ask_slots, change_slots, split_by_region};
 pub use find::{Found, Whereabouts};

@@ -189,6 +189,16 @@ impl Router {
         self.inner.table()
     }
 
+    /// Returns the retry loop of a message that needs no admission, and whose caller can't cancel it.
+    pub(crate) fn journey<'a>(
+        &'a self,
+        message: &'a OutgoingMessage,
+        table: Arc<Table>,
+        deadline: Instant,
+    ) -> Journey<'a> {
+        Journey::new(&self.inner, message, 0, table, deadline)
+    }
+
     pub(crate) fn leaving(&self) -> &Arc<Semaphore> {
         &self.inner.leaving
     }

@@ -4,6 +4,8 @@
 
 #[path = "call/shifts.rs"]
 mod shifts;
+#[path = "call/watches.rs"]
+mod watches;
 
 use afdg_catalog_client::Routes;
 use afdg_proto::{

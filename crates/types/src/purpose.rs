@@ -25,8 +25,8 @@ impl Purpose {
     }
 }
 
-/// A request about an earlier message with the same id. Regions handle such requests before all calls and sends, and
-/// don't limit them by agent type.
+/// A request about an earlier message with the same id, or about the agent. Regions handle such requests before all calls
+/// and sends, and don't limit them by agent type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
     /// Waits for the outcome of the message.
@@ -35,6 +35,11 @@ pub enum Control {
     Probe(Probe),
     /// Reports that a caller no longer waits for the message.
     Cancel(Cancel),
+    /// Waits until the agent's data changes. The response is a token of 8 bytes, little-endian.
+    Watch {
+        /// The token that the previous watch has returned, or 0.
+        seen: u64,
+    },
 }
 
 /// The caller that no longer waits for a call.

@@ -5,7 +5,8 @@ use crate::{
     access::{Access, Who},
     admin::{
         agents::AgentsAdmin, backups::BackupsAdmin, cluster::ClusterAdmin, data::DataService,
-        dead_letters::DeadLettersAdmin, indexes::IndexesService, schedules::SchedulesAdmin,
+        dead_letters::DeadLettersAdmin, indexes::IndexesService, messages::MessagesAdmin,
+        schedules::SchedulesAdmin,
     },
     budget::Budget,
     caller::Caller,
@@ -29,8 +30,9 @@ use afdg_proto::{
         admin::{
             agents_server::AgentsServer, backups_server::BackupsServer, cluster_server::ClusterServer,
             data_server::DataServer, dead_letters_server::DeadLettersServer, groups_server::GroupsServer,
-            indexes_server::IndexesServer, schedules_server::SchedulesServer,
-            subscriptions_server::SubscriptionsServer, topics_server::TopicsServer as TopicsAdminServer,
+            indexes_server::IndexesServer, messages_server::MessagesServer,
+            schedules_server::SchedulesServer, subscriptions_server::SubscriptionsServer,
+            topics_server::TopicsServer as TopicsAdminServer,
         },
         v1::{grid_server::GridServer, topics_server::TopicsServer},
     },
@@ -112,6 +114,7 @@ struct MainServices {
     agents: AgentsServer<AgentsAdmin>,
     dead_letters: DeadLettersServer<DeadLettersAdmin>,
     groups: GroupsServer<GroupsAdmin>,
+    messages: MessagesServer<MessagesAdmin>,
     schedules: SchedulesServer<SchedulesAdmin>,
     backups: BackupsServer<BackupsAdmin>,
     topics_admin: TopicsAdminServer<TopicDirectory>,
@@ -140,6 +143,11 @@ impl Gateway {
         let schedules = SchedulesAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let agents =
             AgentsAdmin { catalog: cluster.catalog.clone(), router: router.clone(), caller: caller.clone() };
+        let messages = MessagesAdmin {
+            catalog: cluster.catalog.clone(),
+            router: router.clone(),
+            caller: caller.clone(),
+        };
         let backups = BackupsAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let subscriptions = SubscriptionsService::new(router.clone(), topics.directory.clone());
         let indexes = IndexesService::new(cluster.catalog.clone(), router.clone());
@@ -152,6 +160,7 @@ impl Gateway {
             agents: built_in!(AgentsServer::new(agents), ENVELOPED_BYTES_MAX),
             dead_letters: built_in!(DeadLettersServer::new(letters), ENVELOPED_BYTES_MAX),
             groups: built_in!(GroupsServer::new(groups), ENVELOPED_BYTES_MAX),
+            messages: built_in!(MessagesServer::new(messages), ENVELOPED_BYTES_MAX),
             schedules: built_in!(SchedulesServer::new(schedules), ENVELOPED_BYTES_MAX),
             // A row can be larger than the largest request, which it contains.
             backups: built_in!(BackupsServer::new(backups), FRAME_BYTES_MAX)
@@ -184,6 +193,26 @@ impl Gateway {
             closing: Closing(Arc::new(closing.clone())),
             unread: self.0.unread.of_connection(),
         }))
+    }
+
+    /// Identifies the client that sends `headers`, as for a gRPC request. The caller has no origin yet.
+    pub(crate) async fn caller_for(&self, headers: &http::HeaderMap) -> Result<Caller, Status> {
+        let MainServices { access, caller, .. } = &*self.0.main;
+        if !access.is_ready() || access.lacks_key(headers) {
+            // Boxed, so that the future of the usual case stays small.
+            let waiting = Box::pin(async move {
+                let fetched = access.fetch_key(headers).await;
+                access.ready().await.and(fetched)
+            });
+            waiting.await.map_err(|error| of_grid_error(&error))?;
+        }
+        let who = access.identify(&self.0.who, headers).map_err(|error| of_grid_error(&error))?;
+        Ok(caller.for_client(who))
+    }
+
+    /// Returns the limit on the memory of requests that are being received.
+    pub(crate) fn receiving(&self) -> &Budget {
+        &self.0.receiving
     }
 
     /// Checks whether the client that sends `headers` may use the console.
@@ -241,13 +270,13 @@ impl OfConnection {
             return self.health.clone().call(request);
         }
         if self.main.access.is_ready() && !self.main.access.lacks_key(request.headers()) {
-            return self.main.call(&self.who, request);
+            return self.main.call(&self.who, &self.closing, request);
         }
-        let (main, who) = (Arc::clone(&self.main), self.who.clone());
+        let (main, who, closing) = (Arc::clone(&self.main), self.who.clone(), self.closing.clone());
         Box::pin(async move {
             let fetched = main.access.fetch_key(request.headers()).await;
             match main.access.ready().await.and(fetched) {
-                Ok(()) => main.call(&who, request).await,
+                Ok(()) => main.call(&who, &closing, request).await,
                 Err(error) => Ok(of_grid_error(&error).into_http()),
             }
         })
@@ -262,7 +291,7 @@ fn service_and_method(request: &http::Request<Body>) -> (&str, &str) {
 
 impl MainServices {
     /// Every name other than those of the built-in services is taken as an agent type.
-    fn call(&self, of_connection: &Who, mut request: http::Request<Body>) -> Answer {
+    fn call(&self, of_connection: &Who, closing: &Closing, mut request: http::Request<Body>) -> Answer {
         let identified = self.access.identify(of_connection, request.headers());
         let (service, method) = service_and_method(&request);
         let checked =
@@ -273,7 +302,7 @@ impl MainServices {
         };
         // Most requests end here, without the allocations for the request's extensions.
         if !BUILT_IN_PREFIXES.iter().any(|prefix| service.starts_with(prefix)) {
-            return self.call_agent(who, request);
+            return self.call_agent(who, closing, request);
         }
         let service = service.to_owned();
         request.extensions_mut().insert(who.clone());
@@ -284,6 +313,7 @@ impl MainServices {
             "afdg.admin.v1.Agents" => self.agents.clone().call(request),
             "afdg.admin.v1.DeadLetters" => self.dead_letters.clone().call(request),
             "afdg.admin.v1.Groups" => self.groups.clone().call(request),
+            "afdg.admin.v1.Messages" => self.messages.clone().call(request),
             "afdg.admin.v1.Schedules" => self.schedules.clone().call(request),
             "afdg.admin.v1.Backups" => self.backups.clone().call(request),
             "afdg.admin.v1.Topics" => self.topics_admin.clone().call(request),
@@ -292,12 +322,12 @@ impl MainServices {
             "afdg.admin.v1.Data" => self.data.clone().call(request),
             "grpc.reflection.v1.ServerReflection" => self.reflection_v1.clone().call(request),
             "grpc.reflection.v1alpha.ServerReflection" => self.reflection_v1alpha.clone().call(request),
-            _ => self.call_agent(who, request),
+            _ => self.call_agent(who, closing, request),
         }
     }
 
-    fn call_agent(&self, who: Who, request: http::Request<Body>) -> Answer {
-        agent_calls::serve(self.caller.for_client(who), request)
+    fn call_agent(&self, who: Who, closing: &Closing, request: http::Request<Body>) -> Answer {
+        agent_calls::serve(self.caller.for_client(who), closing.clone(), request)
     }
 }
 

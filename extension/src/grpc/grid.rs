@@ -52,6 +52,15 @@ impl Grid {
         caller.with_origin(request.metadata().as_ref()).map_err(|error| of_grid_error(&error))
     }
 
+    /// Refuses a scatter of a server-streaming method. The scatter itself reports all other errors.
+    fn check_scattered(caller: &Caller, request: &ScatterRequest) -> Result<(), Status> {
+        let routes = caller.router.routes();
+        let info = routes.types.get(&request.r#type);
+        let info = info.filter(|info| caller.access.may_know(&caller.who, &info.name));
+        let checked = info.map_or(Ok(()), |info| caller.check_unary(info, &request.method));
+        checked.map_err(|error| of_grid_error(&error))
+    }
+
     /// Makes one call of a `CallMany`. If the deadline for all calls has passed, the call is not sent.
     async fn call_before(
         caller: &Caller,
@@ -142,6 +151,7 @@ impl grid_server::Grid for Grid {
         let deadline = transport_deadline(request.metadata())?;
         let caller = self.caller_of(&request)?;
         let request = request.into_inner();
+        Self::check_scattered(&caller, &request)?;
         let started = self.scatters.start(&caller, &self.tasks, request, Vec::new(), deadline).await;
         started.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }
@@ -157,6 +167,7 @@ impl grid_server::Grid for Grid {
         let ScatterWhereRequest { scatter, conditions } = request.into_inner();
         check_conditions(&conditions).map_err(|error| of_grid_error(&error))?;
         let request = scatter.unwrap_or_default();
+        Self::check_scattered(&caller, &request)?;
         let started = self.scatters.start(&caller, &self.tasks, request, conditions, deadline).await;
         started.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }

@@ -17,8 +17,10 @@ pub(crate) const IDEMPOTENCY_KEY: &str = "afdg-idempotency-key";
 const MODE: &str = "afdg-mode";
 const DELAY: &str = "afdg-delay";
 const MAX_STALENESS: &str = "afdg-max-staleness";
+/// Only for server-streaming methods.
+const CURSOR: &str = "afdg-cursor";
 const TIMEOUT: &str = "grpc-timeout";
-/// All request metadata that AFDG defines. `grpc-timeout` and others belong to the transport.
+/// All metadata that AFDG defines for messages. `grpc-timeout` and others belong to the transport.
 const KNOWN: [&str; 5] = [KEY, IDEMPOTENCY_KEY, MODE, DELAY, MAX_STALENESS];
 const PREFIX: &str = "afdg-";
 /// Prefix of the metadata that handlers can read.
@@ -129,6 +131,18 @@ pub(crate) fn purpose(headers: &HeaderMap, now_ms: impl FnOnce() -> u64) -> Resu
         }
         Some(_) => Err(GridError::malformed(MODE, "afdg-mode is 'call', 'send' or absent")),
     }
+}
+
+/// Returns the cursor after which a stream begins. Refuses metadata that would make the request anything but a call.
+pub(crate) fn stream_cursor(headers: &HeaderMap) -> Result<Option<String>, GridError> {
+    let mut others = headers.clone();
+    others.remove(CURSOR);
+    let field = match purpose(&others, || 0)? {
+        Purpose::Call => return Ok(single(headers, CURSOR)?.map(str::to_owned)),
+        Purpose::Read { .. } => MAX_STALENESS,
+        Purpose::Send(_) | Purpose::Control(_) => MODE,
+    };
+    Err(GridError::malformed(field, format!("this method returns a stream; leave out {field}")))
 }
 
 /// Refuses metadata that is meant for the agents' own services. `afdg.v1.Grid` has request fields instead.
@@ -347,6 +361,16 @@ mod tests {
             assert_eq!(of(&[(MAX_STALENESS, bad)]), Err(Reason::RequestMalformed), "{bad}");
         }
         assert_eq!(of(&[(MODE, "send"), (MAX_STALENESS, "5s")]), Err(Reason::RequestMalformed));
+    }
+
+    #[test]
+    fn only_streams_have_cursors_and_they_are_not_sent() {
+        assert_eq!(stream_cursor(&headers(&[(KEY, "a"), (CURSOR, "17")])), Ok(Some("17".to_owned())));
+        assert_eq!(stream_cursor(&headers(&[])), Ok(None));
+        for bad in [(MODE, "send"), (MAX_STALENESS, "5s"), ("afdg-cursors", "17")] {
+            assert_eq!(stream_cursor(&headers(&[bad])).unwrap_err().metadata["field"], bad.0);
+        }
+        assert!(purpose(&headers(&[(CURSOR, "17")]), || 0).is_err());
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 pub(crate) mod agent_calls;
 pub(crate) mod agent_codec;
+pub(crate) mod agent_streams;
 pub(crate) mod complete;
 pub(crate) mod descriptors;
 pub(crate) mod encodings;

@@ -7,7 +7,7 @@
 use crate::grpc::{agent_codec::AsIs, headers::GRPC_STATUS};
 use afdg_proto::status::of_grid_error;
 use afdg_types::{GridError, Reason, limits::MESSAGE_BYTES_MAX};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue};
 use http_body::Frame;
@@ -73,9 +73,21 @@ pub(crate) async fn read(mut messages: Streaming<Bytes>) -> Result<Bytes, Status
 
 /// Returns the body of a successful response: the uncompressed message, and then the status.
 pub(crate) fn write_uncompressed(message: &[u8]) -> Result<Body, Status> {
-    let prefix =
-        prefix_of(message).ok_or_else(|| Status::resource_exhausted("the response exceeds 4 GiB"))?;
+    let prefix = prefix_of(message).ok_or_else(too_long)?;
     Ok(Body::new(Success { framed: Some([&prefix[..], message].concat().into()), has_ended: false }))
+}
+
+/// Appends one uncompressed message of a stream.
+pub(super) fn put_uncompressed(chunk: &mut BytesMut, message: &[u8]) -> Result<(), Status> {
+    let prefix = prefix_of(message).ok_or_else(too_long)?;
+    chunk.reserve(PREFIX_BYTES + message.len());
+    chunk.extend_from_slice(&prefix);
+    chunk.extend_from_slice(message);
+    Ok(())
+}
+
+fn too_long() -> Status {
+    Status::resource_exhausted("the response exceeds 4 GiB")
 }
 
 /// Has no size hint, from which hyper would derive a `content-length`.

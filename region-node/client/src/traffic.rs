@@ -4,7 +4,7 @@
 //! await.
 
 use crate::{ForwardError, ForwardResult};
-use afdg_proto::pb::internal::{Forwarded, OutcomeFrame};
+use afdg_proto::pb::internal::{Forwarded, OutcomeFrame, forwarded};
 use afdg_types::{
     FairQueue, GridError, Reason,
     limits::{FRAME_BYTES_TARGET, MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
@@ -18,6 +18,8 @@ use tokio::{sync::oneshot, time::Instant};
 
 /// Maximum number of messages that wait for the transport to one node.
 pub(crate) const QUEUED_MESSAGES_MAX: usize = 16_384;
+/// A watch is refused if this many messages wait for the transport, so that watches leave room for other messages.
+const QUEUED_BEFORE_WATCH_MAX: usize = QUEUED_MESSAGES_MAX / 2;
 /// Maximum size of the messages that wait for the transport to one node.
 pub(crate) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Largest message including its address and call chain. A frame may exceed its target size by one message
@@ -34,6 +36,8 @@ pub(crate) struct Traffic {
     queue: FairQueue<Forwarded>,
     queued_bytes: usize,
     waiting: HashMap<u64, Waiting, BuildHasherDefault<RequestIdHasher>>,
+    /// Number of watches in `waiting`. They don't count towards its limit, because the limit on streams bounds them.
+    watches: usize,
     last_request_id: u64,
     pub(crate) connection: Connection,
     /// Number of the connection, so that the frame stream of an earlier one takes no messages.
@@ -66,6 +70,7 @@ impl Default for Traffic {
             queue: FairQueue::new(|message| &message.r#type, bytes_of),
             queued_bytes: 0,
             waiting: HashMap::default(),
+            watches: 0,
             last_request_id: 0,
             connection: Connection::default(),
             generation: 0,
@@ -79,6 +84,7 @@ impl Default for Traffic {
 struct Waiting {
     reply: oneshot::Sender<ForwardResult>,
     sent: bool,
+    is_watch: bool,
 }
 
 impl Traffic {
@@ -94,9 +100,13 @@ impl Traffic {
                 format!("the message has {bytes} bytes; at most {FORWARDED_BYTES_MAX} can be forwarded"),
             )));
         }
-        if self.is_full(bytes) {
-            self.drop_abandoned();
-            if self.is_full(bytes) {
+        let is_watch = matches!(message.purpose, Some(forwarded::Purpose::Watch(_)));
+        let is_refused_watch = is_watch && self.queue.len() >= QUEUED_BEFORE_WATCH_MAX;
+        if is_refused_watch || self.is_full(bytes) {
+            if !is_watch {
+                self.drop_abandoned();
+            }
+            if is_refused_watch || self.is_full(bytes) {
                 return Err(ForwardError::Refused(
                     GridError::new(
                         Reason::Overloaded,
@@ -114,7 +124,8 @@ impl Traffic {
         let request_id = self.last_request_id;
         message.request_id = request_id;
         let (reply, receiver) = oneshot::channel();
-        self.waiting.insert(request_id, Waiting { reply, sent: false });
+        self.waiting.insert(request_id, Waiting { reply, sent: false, is_watch });
+        self.watches += usize::from(is_watch);
         self.queued_bytes += bytes;
         self.queue.push(message);
         Ok((request_id, receiver))
@@ -123,7 +134,7 @@ impl Traffic {
     fn is_full(&self, bytes: usize) -> bool {
         self.queue.len() >= QUEUED_MESSAGES_MAX
             || self.queued_bytes + bytes > QUEUED_BYTES_MAX
-            || self.waiting.len() >= ROUTER_IN_FLIGHT_MESSAGES_MAX
+            || self.waiting.len() - self.watches >= ROUTER_IN_FLIGHT_MESSAGES_MAX
     }
 
     fn drop_abandoned(&mut self) {
@@ -172,7 +183,7 @@ impl Traffic {
             .outcomes
             .into_iter()
             .filter_map(|outcome| {
-                let waiting = self.waiting.remove(&outcome.request_id)?;
+                let waiting = self.remove(outcome.request_id)?;
                 Some(Settled { reply: waiting.reply, result: crate::answer::result_of(outcome) })
             })
             .collect()
@@ -182,6 +193,7 @@ impl Traffic {
     pub(crate) fn fail_all(&mut self, why: &str) -> Vec<Settled> {
         self.queue.clear();
         self.queued_bytes = 0;
+        self.watches = 0;
         std::mem::take(&mut self.waiting)
             .into_values()
             .map(|waiting| Settled { result: Err(without_answer(waiting.sent, why)), reply: waiting.reply })
@@ -190,7 +202,13 @@ impl Traffic {
 
     /// Removes a waiter and returns whether its message was sent. `None` if there is no such waiter.
     pub(crate) fn forget(&mut self, request_id: u64) -> Option<bool> {
-        self.waiting.remove(&request_id).map(|waiting| waiting.sent)
+        self.remove(request_id).map(|waiting| waiting.sent)
+    }
+
+    fn remove(&mut self, request_id: u64) -> Option<Waiting> {
+        let waiting = self.waiting.remove(&request_id)?;
+        self.watches -= usize::from(waiting.is_watch);
+        Some(waiting)
     }
 }
 
@@ -289,6 +307,21 @@ mod tests {
         assert_eq!(traffic.forget(kept[0].0), Some(false));
         assert!(traffic.enqueue(message(MESSAGE_BYTES_MAX)).is_ok());
         assert_eq!(traffic.next_frame()[0].request_id, kept[1].0);
+    }
+
+    #[test]
+    fn watches_leave_room_for_other_messages() {
+        let mut traffic = Traffic::default();
+        let watch =
+            || Forwarded { purpose: Some(forwarded::Purpose::Watch(Default::default())), ..message(0) };
+        while traffic.waiting.len() < ROUTER_IN_FLIGHT_MESSAGES_MAX {
+            while traffic.enqueue(watch()).is_ok() {}
+            assert!(traffic.enqueue(message(0)).is_ok());
+            while !traffic.next_frame().is_empty() {}
+        }
+        assert!(traffic.enqueue(message(0)).is_ok());
+        let watches = traffic.watches;
+        assert_eq!((traffic.forget(1), traffic.watches), (Some(true), watches - 1));
     }
 
     #[test]

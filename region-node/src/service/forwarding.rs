@@ -4,10 +4,11 @@ use super::not_here;
 use crate::{
     region::{NodeContext, Outgoing, RegionHandle, ReplyTo},
     regions::Regions,
+    watches::{self, Watch},
 };
 use afdg_proto::{
     origin,
-    pb::internal::{ForwardFrame, Forwarded, OutcomeFrame},
+    pb::internal::{ForwardFrame, Forwarded, OutcomeFrame, forwarded},
     purpose,
 };
 use afdg_region_leader::{Arrival, Attach, Caller, Input, Signal};
@@ -42,13 +43,23 @@ pub(super) async fn receive(
         let mut handle: Option<(u64, RegionHandle)> = None;
         for message in frame.messages {
             let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
-            let reply_to = ReplyTo::new(message.request_id, outcomes.clone(), permit);
+            let reply_with = |permit| ReplyTo::new(message.request_id, outcomes.clone(), permit);
+            // Watches wait for long, so they have permits of their own.
+            let is_watch = matches!(message.purpose, Some(forwarded::Purpose::Watch(_)));
+            let reply_to = match is_watch.then(|| regions.watches().permit()) {
+                None => reply_with(permit),
+                Some(Ok(of_watch)) => reply_with(of_watch),
+                Some(Err(error)) => {
+                    reply_with(permit).refuse(error);
+                    continue;
+                }
+            };
             // Consecutive messages of a frame are often for the same region.
             if handle.as_ref().is_none_or(|(region, _)| *region != message.region) {
                 handle = regions.get(RegionId(message.region)).map(|found| (message.region, found));
             }
             match &handle {
-                Some((_, handle)) => admit(&here, handle, message, reply_to),
+                Some((_, handle)) => admit(&regions, &here, handle, message, reply_to),
                 None => reply_to.refuse(not_here(message.region)),
             }
         }
@@ -56,7 +67,13 @@ pub(super) async fn receive(
 }
 
 /// Validates a message and passes it to the region's owner. Refuses an invalid message.
-fn admit(here: &NodeContext, handle: &RegionHandle, message: Forwarded, reply_to: ReplyTo) {
+fn admit(
+    regions: &Regions,
+    here: &NodeContext,
+    handle: &RegionHandle,
+    message: Forwarded,
+    reply_to: ReplyTo,
+) {
     let agent = match AgentRef::new(&message.r#type, &message.key) {
         Ok(agent) => agent,
         Err(error) => {
@@ -107,6 +124,10 @@ fn admit(here: &NodeContext, handle: &RegionHandle, message: Forwarded, reply_to
         Purpose::Control(Control::Cancel(cancel)) => {
             let signal = Signal::Cancel(cancel);
             return handle.send(Input::Signal { agent, message_id, signal, reply_to });
+        }
+        Purpose::Control(Control::Watch { seen }) => {
+            let watch = Watch { region: RegionId(message.region), agent, seen, timeout, reply_to };
+            return watches::admit(regions, here, handle, watch);
         }
     };
     // Computed here, on the connection's task, because hashing a large request takes long.

@@ -1,0 +1,181 @@
+//! Live streams: runs server-streaming methods again whenever their agents change, and passes the messages to clients.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `subscription` | one client's stream, with its cursor and its current page |
+//! | `feed` | the task of one agent, which watches the agent and starts runs |
+//! | `groups` | the subscriptions that wait for a page, and which of them share a run |
+//! | `run` | one run, with its retries |
+//! | `pages` | the messages that clients have not taken yet |
+//! | `methods` | which methods stream, and their cursor fields |
+//! | `source` | the requests to the grid |
+//!
+//! A subscription asks for the next page only after its client has taken the previous one. So a slow client delays nobody.
+//! Only the cursor is essential state: any page can be dropped and read again. The protocols belong to the ports.
+
+mod feed;
+mod groups;
+mod methods;
+mod metrics;
+mod pages;
+mod run;
+mod source;
+mod subscription;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use methods::{CursorFields, cursor_fields};
+pub(crate) use metrics::StreamMetrics;
+pub(crate) use pages::Pushed;
+pub(crate) use subscription::{CheckAccess, Subscription};
+
+use crate::{budget::Budget, metrics::Metrics};
+use afdg_router::Router;
+use afdg_runtime::{OnEnd, Tasks};
+use afdg_types::{AgentRef, CallError, GridError, Origin, Reason, streams::check_cursor};
+use bytes::Bytes;
+use feed::{Command, Commands, Feed};
+use groups::{Identity, Key, Read};
+use pages::Pages;
+use source::Source;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+use subscription::Admitted;
+use tokio::sync::{Semaphore, mpsc};
+
+/// Maximum number of open streams of one extension.
+const STREAMS_MAX: usize = 50_000;
+/// Maximum size of the requests of all open streams.
+const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum size of the pages that clients have not taken yet.
+const PAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum number of runs of one agent type at the same time. So a slow handler does not delay other types.
+const TYPE_RUNS_MAX: usize = 256;
+const FULL_RETRY_AFTER_MS: u64 = 1_000;
+
+/// A client's request for a stream.
+pub(crate) struct StreamRequest {
+    pub(crate) agent: AgentRef,
+    pub(crate) method: String,
+    pub(crate) request: Bytes,
+    /// From a header. Takes precedence over the request's `(afdg.cursor)` field.
+    pub(crate) cursor: Option<String>,
+}
+
+/// The streams of one extension. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Streams(Arc<Hub>);
+
+struct Hub {
+    source: Box<dyn Source>,
+    tasks: Tasks,
+    metrics: StreamMetrics,
+    /// One permit for each open stream.
+    permits: Arc<Semaphore>,
+    requests: Budget,
+    pages: Pages,
+    /// The agents that have subscriptions. Each task removes its own entry.
+    feeds: Mutex<BTreeMap<AgentRef, mpsc::WeakUnboundedSender<Command>>>,
+    /// Permits for runs, by agent type.
+    runs: Mutex<BTreeMap<String, Arc<Semaphore>>>,
+    last_subscription: AtomicU64,
+}
+
+impl Streams {
+    /// All streams end when `tasks` drain.
+    pub(crate) fn new(router: Router, tasks: Tasks, metrics: Metrics) -> Self {
+        Self::with_limits(Box::new(router), tasks, metrics.streams, STREAMS_MAX, PAGE_BYTES_MAX)
+    }
+
+    fn with_limits(
+        source: Box<dyn Source>,
+        tasks: Tasks,
+        metrics: StreamMetrics,
+        streams_max: usize,
+        page_bytes_max: usize,
+    ) -> Self {
+        Self(Arc::new(Hub {
+            source,
+            tasks,
+            metrics,
+            permits: Arc::new(Semaphore::new(streams_max)),
+            requests: Budget::new(REQUEST_BYTES_MAX),
+            pages: Pages::new(page_bytes_max),
+            feeds: Mutex::default(),
+            runs: Mutex::default(),
+            last_subscription: AtomicU64::new(0),
+        }))
+    }
+
+    /// Opens a stream, and waits until its first run has succeeded. Handlers see `origin`.
+    pub(crate) async fn open(
+        &self,
+        request: StreamRequest,
+        fields: CursorFields,
+        origin: &Origin,
+        check_access: CheckAccess,
+    ) -> Result<Subscription, CallError> {
+        let StreamRequest { agent, method, request, cursor } = request;
+        let (request, in_request) = fields.split_request(&request)?;
+        let cursor = cursor.filter(|cursor| !cursor.is_empty()).or(in_request);
+        cursor.as_deref().map_or(Ok(()), check_cursor)?;
+        let admitted = self.admit(request.len())?;
+        let read = Arc::new(Read { method, request, response_field: fields.response });
+        let key = Key { read, cursor, identity: None };
+        let (feed, identity) = (self.feed_of(&agent), Identity::of(origin));
+        Subscription::open(agent, feed, key, identity, admitted, check_access).await
+    }
+
+    fn admit(&self, request_bytes: usize) -> Result<Admitted, GridError> {
+        let full = |what: &str| {
+            let text = format!("this extension has reached its limit of {what}; try again later");
+            GridError::new(Reason::Overloaded, text).retry_after_ms(FULL_RETRY_AFTER_MS)
+        };
+        let permit = Arc::clone(&self.0.permits).try_acquire_owned().map_err(|_| full("open streams"))?;
+        let mut share = self.0.requests.share();
+        if !share.grow(request_bytes) {
+            return Err(full("memory for the requests of open streams"));
+        }
+        let id = self.0.last_subscription.fetch_add(1, Relaxed) + 1;
+        Ok(Admitted::new(id, permit, share, self.0.metrics.clone()))
+    }
+
+    /// Returns the queue of the agent's task. Spawns the task if there is none.
+    fn feed_of(&self, agent: &AgentRef) -> Commands {
+        let mut feeds = lock(&self.0.feeds);
+        let known = feeds.get(agent).and_then(mpsc::WeakUnboundedSender::upgrade);
+        if let Some(commands) = known.filter(|commands| !commands.is_closed()) {
+            return commands;
+        }
+        let (commands, received) = mpsc::unbounded_channel();
+        feeds.insert(agent.clone(), commands.downgrade());
+        drop(feeds);
+        let mut runs = lock(&self.0.runs);
+        let of_type = runs.entry(agent.agent_type().to_owned());
+        let of_type = Arc::clone(of_type.or_insert_with(|| Arc::new(Semaphore::new(TYPE_RUNS_MAX))));
+        drop(runs);
+        let feed = Feed::new(Arc::clone(&self.0), agent.clone(), of_type);
+        self.0.tasks.spawn("feed streams", OnEnd::Finish, feed.serve(received));
+        commands
+    }
+}
+
+impl Hub {
+    /// Removes the agent's entry, unless a new task has replaced it.
+    fn remove_feed(&self, agent: &AgentRef) {
+        let mut feeds = lock(&self.feeds);
+        if feeds.get(agent).is_some_and(|commands| commands.strong_count() == 0) {
+            feeds.remove(agent);
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No section that holds one of these locks can panic between two changes.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
