@@ -17,11 +17,11 @@ pub(crate) const IDEMPOTENCY_KEY: &str = "afdg-idempotency-key";
 const MODE: &str = "afdg-mode";
 const DELAY: &str = "afdg-delay";
 const MAX_STALENESS: &str = "afdg-max-staleness";
-/// Only for server-streaming methods.
+/// Has no meaning for unary methods.
 const CURSOR: &str = "afdg-cursor";
 const TIMEOUT: &str = "grpc-timeout";
-/// All metadata that AFDG defines for messages. `grpc-timeout` and others belong to the transport.
-const KNOWN: [&str; 5] = [KEY, IDEMPOTENCY_KEY, MODE, DELAY, MAX_STALENESS];
+/// All request metadata that AFDG defines. `grpc-timeout` and others belong to the transport.
+const KNOWN: [&str; 6] = [KEY, IDEMPOTENCY_KEY, MODE, DELAY, MAX_STALENESS, CURSOR];
 const PREFIX: &str = "afdg-";
 /// Prefix of the metadata that handlers can read.
 const FOR_HANDLERS: &str = "afdg-meta-";
@@ -135,9 +135,7 @@ pub(crate) fn purpose(headers: &HeaderMap, now_ms: impl FnOnce() -> u64) -> Resu
 
 /// Returns the cursor after which a stream begins. Refuses metadata that would make the request anything but a call.
 pub(crate) fn stream_cursor(headers: &HeaderMap) -> Result<Option<String>, GridError> {
-    let mut others = headers.clone();
-    others.remove(CURSOR);
-    let field = match purpose(&others, || 0)? {
+    let field = match purpose(headers, || 0)? {
         Purpose::Call => return Ok(single(headers, CURSOR)?.map(str::to_owned)),
         Purpose::Read { .. } => MAX_STALENESS,
         Purpose::Send(_) | Purpose::Control(_) => MODE,
@@ -211,7 +209,7 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<Cow<'_, str>>, GridError
     Ok(Some(Cow::Owned(text)))
 }
 
-fn percent_decoded(text: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn percent_decoded(text: &[u8]) -> Option<Vec<u8>> {
     let hex = |byte: &u8| char::from(*byte).to_digit(16);
     let mut decoded = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -364,13 +362,12 @@ mod tests {
     }
 
     #[test]
-    fn only_streams_have_cursors_and_they_are_not_sent() {
+    fn a_stream_has_a_cursor_and_is_neither_sent_nor_stale() {
         assert_eq!(stream_cursor(&headers(&[(KEY, "a"), (CURSOR, "17")])), Ok(Some("17".to_owned())));
         assert_eq!(stream_cursor(&headers(&[])), Ok(None));
         for bad in [(MODE, "send"), (MAX_STALENESS, "5s"), ("afdg-cursors", "17")] {
             assert_eq!(stream_cursor(&headers(&[bad])).unwrap_err().metadata["field"], bad.0);
         }
-        assert!(purpose(&headers(&[(CURSOR, "17")]), || 0).is_err());
     }
 
     #[test]
