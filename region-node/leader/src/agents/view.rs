@@ -17,6 +17,16 @@ impl<'a> AgentView<'a> {
         self.0.running.as_ref()
     }
 
+    /// Returns the running turn, and the turn that has entered it.
+    pub fn turns(self) -> impl Iterator<Item = &'a RunningTurn> {
+        self.0.running.iter().chain(self.0.inner.iter().flat_map(|inner| &inner.running))
+    }
+
+    /// Returns the message of the stuck turn.
+    pub fn stuck_message(self) -> Option<MessageId> {
+        self.0.stuck.as_ref().map(|stuck| stuck.message_id())
+    }
+
     pub fn is_stuck(self) -> bool {
         self.0.stuck.is_some()
     }

@@ -1,7 +1,8 @@
 //! One message in a history.
 
 use afdg_region_machine::table::replies::TurnReply;
-use afdg_types::{AgentRef, GridError, MessageId};
+use afdg_types::{AgentRef, GridError, MessageId, timeline::Timeline};
+use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 
 /// Longer reasons are cut.
@@ -24,6 +25,7 @@ pub struct Handled {
     /// Time from the start of the turn to its end. 0 without a turn.
     pub duration_us: u64,
     pub failure: Option<Arc<Failure>>,
+    pub details: Option<Arc<Details>>,
     /// The reply table got a response that is small enough to be shown.
     pub has_small_response: bool,
     /// The message is an operator's deletion of its agent.
@@ -40,13 +42,44 @@ pub struct Failure {
     pub text: String,
 }
 
+/// What a handler has done. Exists only for turns with events of their own, such as calls, actions and waits.
+#[derive(Clone, Debug, Default)]
+pub struct Details {
+    /// The events of all turns of the message so far.
+    pub timeline: Timeline,
+    /// A copy of the original request, unless it has more than [`Details::REQUEST_BYTES_MAX`] bytes.
+    pub request: Option<Bytes>,
+    /// The identity of the client that has caused the message.
+    pub caller: Option<String>,
+    /// The turn has ended with a wait, so the message has no outcome yet.
+    pub is_suspension: bool,
+}
+
+impl Details {
+    /// Larger requests are not kept.
+    pub const REQUEST_BYTES_MAX: usize = 1024;
+
+    fn bytes(&self) -> usize {
+        // An event has a name, and often a result.
+        let allocations = 4 + 2 * self.timeline.events().len();
+        let texts = self.request.as_ref().map_or(0, Bytes::len) + self.caller.as_ref().map_or(0, String::len);
+        size_of::<Self>() + self.timeline.bytes() + texts + allocations * ALLOCATION_BYTES
+    }
+}
+
 impl Handled {
     /// Returns the reason of the failure, or an empty text for a success.
     pub fn reason(&self) -> &str {
         self.failure.as_ref().map_or("", |failure| &failure.reason)
     }
 
-    pub(super) fn new(id: MessageId, method: Arc<str>, sender: Option<AgentRef>, is_send: bool) -> Self {
+    /// Returns `true` if the turn has ended with a wait, and not with the message's outcome.
+    pub fn is_suspension(&self) -> bool {
+        self.failure.is_none() && self.details.as_ref().is_some_and(|details| details.is_suspension)
+    }
+
+    /// Returns a success without a turn.
+    pub fn new(id: MessageId, method: Arc<str>, sender: Option<AgentRef>, is_send: bool) -> Self {
         let (at_ms, duration_us, failure, has_small_response, is_deletion, number) = Default::default();
         Self {
             id,
@@ -56,6 +89,7 @@ impl Handled {
             at_ms,
             duration_us,
             failure,
+            details: None,
             has_small_response,
             is_deletion,
             number,
@@ -66,7 +100,11 @@ impl Handled {
         Self { duration_us: u64::try_from(duration.as_micros()).unwrap_or(u64::MAX), ..self }
     }
 
-    pub(crate) fn failed(self, error: &GridError) -> Self {
+    pub fn with_details(self, details: Details) -> Self {
+        Self { details: Some(Arc::new(details)), ..self }
+    }
+
+    pub fn failed(self, error: &GridError) -> Self {
         Self { failure: Some(Failure::new(error.reason.as_str(), &error.message)), ..self }
     }
 
@@ -74,7 +112,8 @@ impl Handled {
         let failure = self.failure.as_ref().map_or(0, |failure| {
             size_of::<Failure>() + failure.reason.len() + failure.text.len() + 3 * ALLOCATION_BYTES
         });
-        failure + self.sender.as_ref().map_or(0, agent_bytes)
+        let details = self.details.as_deref().map_or(0, Details::bytes);
+        failure + details + self.sender.as_ref().map_or(0, agent_bytes)
     }
 }
 

@@ -6,18 +6,21 @@
 //! | `others` | the region's last reads, and messages that got no turn | [`OTHERS_BYTES_MAX`], and the rest of that share |
 //! | `errors` | the region's last errors | [`ERRORS_MAX`] |
 //! | `rates` | messages per second, of types and of the busiest agents | a table of fixed size |
+//! | `series` | messages and durations of the last 15 minutes, by type | 91 intervals for each type |
 //!
 //! Reads and floods of refused messages are kept apart from turns, so that they can't evict them. It also spares a read
 //! the lookup of its agent.
 
 mod handled;
 mod rates;
+mod series;
 #[cfg(test)]
 mod tests;
 mod turns;
 
-pub use handled::{Failure, Handled};
+pub use handled::{Details, Failure, Handled};
 pub use rates::Rates;
+pub use series::Interval;
 
 use crate::{input::Arrival, load::NodeLoad, message::Message, now::Now};
 use afdg_region_machine::table::replies::TurnReply;
@@ -99,6 +102,27 @@ impl History {
         AgentHistory { messages, is_off: limit_of(&self.limits, agent) == 0, since_ms: self.since_ms }
     }
 
+    /// Returns the agent and the entries of a message, newest first. Without `agent`, the turns of all agents are searched.
+    pub fn of_message(&self, agent: Option<&AgentRef>, id: MessageId) -> Option<(AgentRef, Vec<Handled>)> {
+        if let Some(agent) = agent.or_else(|| self.turns.agent_of(id)) {
+            let turns = self.turns.of(hash_of(agent), agent).filter(|handled| handled.id == id);
+            let mut turns: Vec<_> = turns.cloned().collect();
+            turns.reverse();
+            if !turns.is_empty() {
+                return Some((agent.clone(), turns));
+            }
+        }
+        let mut others = self.others.iter().rev().chain(self.errors.iter().rev());
+        let found =
+            others.find(|(other, handled)| handled.id == id && agent.is_none_or(|agent| agent == other));
+        found.map(|(agent, handled)| (agent.clone(), vec![handled.clone()]))
+    }
+
+    /// Returns the recent intervals that have messages, oldest first. An empty `agent_type` means all types.
+    pub fn series(&self, agent_type: &str, now: Now) -> Vec<Interval> {
+        self.counters.series().sums(|other| agent_type.is_empty() || other == agent_type, now.wall_ms())
+    }
+
     /// Returns at most `limit` agents and errors. An empty `agent_type` means all types.
     pub fn traffic(&self, agent_type: &str, limit: usize, now: Now) -> Traffic {
         let is_wanted = |other: &str| agent_type.is_empty() || other == agent_type;
@@ -172,10 +196,12 @@ impl History {
         Handled::new(id, method, sender.cloned(), is_send)
     }
 
-    /// Adds a turn. If `reply` is a response, the turn must be committed.
+    /// Adds a turn. If `reply` is a response, the turn must be committed. The same holds for a suspension, whose
+    /// `reply` is an empty response.
     pub(crate) fn add_turn(&mut self, agent: &AgentRef, mut handled: Handled, reply: &TurnReply, now: Now) {
         handled.failure = Failure::of(reply);
-        handled.has_small_response = handled.failure.is_none() && reply.bytes() <= RESPONSE_BYTES_MAX;
+        let has_response = handled.failure.is_none() && !handled.is_suspension();
+        handled.has_small_response = has_response && reply.bytes() <= RESPONSE_BYTES_MAX;
         let hash = hash_of(agent);
         self.count(hash, agent, &mut handled, now);
         if handled.is_deletion && handled.failure.is_none() {
@@ -213,7 +239,10 @@ impl History {
     fn count(&mut self, hash: u64, agent: &AgentRef, handled: &mut Handled, now: Now) {
         self.last_number += 1;
         (handled.number, handled.at_ms) = (self.last_number, now.wall_ms());
-        self.counters.add(hash, agent, handled.failure.is_some(), now.elapsed());
+        // A suspended message counts once, when it ends.
+        if !handled.is_suspension() {
+            self.counters.add(hash, agent, handled, now.elapsed());
+        }
         if handled.failure.is_some() {
             self.add_error(agent, handled);
         }
@@ -227,7 +256,8 @@ impl History {
             let oldest = similar.next().filter(|_| similar.nth(SIMILAR_ERRORS_MIN - 2).is_some());
             self.errors.remove(oldest.map_or(0, |(index, _)| index));
         }
-        self.errors.push_back((agent.clone(), handled.clone()));
+        // Errors are kept even if the type's history is off, and their memory is not counted.
+        self.errors.push_back((agent.clone(), Handled { details: None, ..handled.clone() }));
     }
 
     fn evict(&mut self) {

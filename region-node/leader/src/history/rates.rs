@@ -4,6 +4,7 @@
 //! Top-k Elements in Data Streams", 2005), within small sets that the agent's hash selects. An agent's count is never too
 //! high. It is exact unless the agent has lost its counter, which happens to agents with less than about 0.4 % of the messages.
 
+use super::{Handled, series::Series};
 use afdg_types::AgentRef;
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -27,15 +28,23 @@ pub(super) struct Counters {
     started: Duration,
     /// Even and odd windows.
     windows: [Window; 2],
+    /// Kept here, so that one lookup of a message's type serves both.
+    series: Series,
 }
 
 #[derive(Default)]
 struct Window {
     number: u64,
-    /// Messages and errors.
-    types: BTreeMap<String, (u64, u64)>,
+    types: BTreeMap<String, TypeCounts>,
     /// Empty until the first message.
     sets: Vec<[Counter; AGENTS_PER_SET]>,
+}
+
+struct TypeCounts {
+    messages: u64,
+    errors: u64,
+    /// See [`Series::register`].
+    series: Option<usize>,
 }
 
 #[derive(Default)]
@@ -50,17 +59,24 @@ struct Counter {
 
 impl Counters {
     pub fn new(now: Duration) -> Self {
-        Self { started: now, windows: Default::default() }
+        Self { started: now, windows: Default::default(), series: Series::default() }
     }
 
-    pub fn add(&mut self, hash: u64, agent: &AgentRef, is_error: bool, now: Duration) {
+    pub fn add(&mut self, hash: u64, agent: &AgentRef, handled: &Handled, now: Duration) {
         let number = now.as_secs() / WINDOW_S;
         let window = &mut self.windows[(number % 2) as usize];
         if window.number != number {
             *window = Window { number, ..Window::default() };
         }
-        window.count_type(agent.agent_type(), is_error.into());
+        let errors = handled.failure.is_some().into();
+        if let Some(number) = window.count_type(agent.agent_type(), errors, &mut self.series) {
+            self.series.add(number, handled);
+        }
         window.count_agent(hash, agent);
+    }
+
+    pub fn series(&self) -> &Series {
+        &self.series
     }
 
     /// Returns the rates of the wanted types, with at most `limit` agents.
@@ -71,7 +87,9 @@ impl Counters {
         let seconds = now.saturating_sub(since).as_secs_f64().max(1.0);
         let (mut rates, mut agents) = (Rates::default(), BTreeMap::new());
         for window in self.windows.iter().filter(|window| window.number >= first) {
-            for (_, (messages, errors)) in window.types.iter().filter(|(name, _)| is_wanted(name)) {
+            for (_, TypeCounts { messages, errors, .. }) in
+                window.types.iter().filter(|(name, _)| is_wanted(name))
+            {
                 rates.messages_per_second += *messages as f64 / seconds;
                 rates.errors_per_second += *errors as f64 / seconds;
             }
@@ -92,12 +110,18 @@ impl Counters {
 }
 
 impl Window {
-    fn count_type(&mut self, agent_type: &str, errors: u64) {
+    /// Returns the type's number in `series`.
+    fn count_type(&mut self, agent_type: &str, errors: u64, series: &mut Series) -> Option<usize> {
         if let Some(counts) = self.types.get_mut(agent_type) {
-            *counts = (counts.0 + 1, counts.1 + errors);
-        } else if self.types.len() < TYPES_MAX {
-            self.types.insert(agent_type.to_owned(), (1, errors));
+            counts.messages += 1;
+            counts.errors += errors;
+            return counts.series;
         }
+        let series = series.register(agent_type);
+        if self.types.len() < TYPES_MAX {
+            self.types.insert(agent_type.to_owned(), TypeCounts { messages: 1, errors, series });
+        }
+        series
     }
 
     fn count_agent(&mut self, hash: u64, agent: &AgentRef) {

@@ -1,5 +1,8 @@
 use super::*;
-use afdg_types::{AgentError, DELETE_METHOD};
+use afdg_types::{
+    AgentError, DELETE_METHOD,
+    timeline::{Event, EventKind, Timeline},
+};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -29,6 +32,23 @@ fn read(history: &mut History, key: impl ToString, now: Now) {
 
 fn refused(reason: &str, text: &str) -> TurnReply {
     TurnReply::Refused(AgentError::refused(reason, text))
+}
+
+/// Adds a turn of the message `id(number)`, with a timeline of 200 events.
+fn detailed(history: &mut History, key: impl ToString, number: u64, is_suspension: bool, reply: &TurnReply) {
+    let mut timeline = Timeline::default();
+    (0..200).for_each(|time| timeline.push(Event::new(EventKind::Action, "charge", time)));
+    let details = Details { timeline, is_suspension, ..Details::default() };
+    let handled = history.describe_parts(id(number), "Book", None, false).with_details(details);
+    history.add_turn(&agent(key), handled, reply, at(0));
+}
+
+fn id(number: u64) -> MessageId {
+    MessageId::from_router(number, 0)
+}
+
+fn events(handled: &Handled) -> usize {
+    handled.details.as_ref().map_or(0, |details| details.timeline.events().len())
 }
 
 fn methods(history: &History, key: impl ToString) -> Vec<String> {
@@ -125,4 +145,58 @@ fn a_busy_agent_is_found_among_many_and_rates_return_to_zero() {
     assert!((195.0..=200.0).contains(&rates.agents[0].1) && rates.agents[1].1 == 0.125, "{rates:?}");
     assert_eq!(history.traffic("t.Other", 2, at(108)).rates, Rates::default());
     assert_eq!(history.traffic("", 2, at(115)).rates, Rates::default());
+}
+
+#[test]
+fn a_suspension_is_listed_without_a_response_and_its_message_counts_once() {
+    let mut history = History::new(NodeLoad::default(), at(0));
+    for is_suspension in [true, true, false] {
+        detailed(&mut history, "a", 1, is_suspension, &OK);
+    }
+    let (found, turns) = history.of_message(None, id(1)).unwrap();
+    let shown = turns.iter().map(|turn| (turn.is_suspension(), turn.has_small_response, events(turn)));
+    assert_eq!(shown.collect::<Vec<_>>(), [(false, true, 200), (true, false, 0), (true, false, 0)]);
+    assert_eq!((found, history.series("", at(0))[0].messages), (agent("a"), 1));
+    assert!(history.of_message(Some(&agent("b")), id(1)).is_none());
+    assert!(history.of_message(None, id(2)).is_none());
+}
+
+#[test]
+fn timelines_count_towards_the_memory_of_the_history() {
+    let node = NodeLoad::default();
+    let _others: Vec<_> = (1..32).map(|_| History::new(node.clone(), at(0))).collect();
+    let mut history = History::new(node, at(0));
+    (0..100).for_each(|key| detailed(&mut history, key, key, false, &OK));
+    let kept = (0..100).filter(|key| !methods(&history, key).is_empty()).count();
+    assert!((1..NODE_BYTES_MAX / 32 / (200 * size_of::<Event>())).contains(&kept), "{kept}");
+}
+
+#[test]
+fn no_timeline_outlasts_a_deletion_or_a_history_that_is_off() {
+    let mut history = History::new(NodeLoad::default(), at(0));
+    detailed(&mut history, "a", 1, false, &refused("NO", ""));
+    let deletion = Handled { is_deletion: true, ..message(&mut history, DELETE_METHOD) };
+    history.add_turn(&agent("a"), deletion, &OK, at(0));
+    assert!(history.of_message(None, id(1)).is_none());
+
+    history.limits.insert("t.T".to_owned(), 0);
+    detailed(&mut history, "a", 2, false, &refused("NO", ""));
+    let (_, errors) = history.of_message(None, id(2)).unwrap();
+    assert_eq!((errors.len(), errors[0].reason(), events(&errors[0])), (1, "NO", 0));
+}
+
+#[test]
+fn a_series_covers_15_minutes_and_counts_durations_by_powers_of_two() {
+    let mut history = History::new(NodeLoad::default(), at(0));
+    for seconds in (0..2_000).step_by(5) {
+        let (micros, reply) = if seconds % 10 == 0 { (1_023, OK) } else { (1_024, refused("NO", "")) };
+        let handled = message(&mut history, "Do").took(Duration::from_micros(micros));
+        history.add_turn(&agent("a"), handled, &reply, at(seconds));
+    }
+    let series = history.series("t.T", at(1_999));
+    assert_eq!((series.len(), series[0].start_ms, series[90].start_ms), (91, 1_090_000, 1_990_000));
+    assert_eq!((series[0].messages, series[0].errors), (2, 1));
+    assert_eq!(series[0].durations[9..13], [0, 1, 1, 0]);
+    assert_eq!(history.series("", at(1_999)), series);
+    assert!(history.series("t.Other", at(1_999)).is_empty() && history.series("", at(2_900)).is_empty());
 }

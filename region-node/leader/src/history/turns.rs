@@ -1,8 +1,11 @@
 //! The last turns of each agent. If memory is short, agents without recent turns lose their history.
 
-use super::handled::{Handled, agent_bytes};
-use afdg_types::AgentRef;
-use std::collections::{BTreeMap, VecDeque};
+use super::handled::{Details, Handled, agent_bytes};
+use afdg_types::{AgentRef, MessageId};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 /// Memory of an agent's entry in a map whose nodes are half full.
 const ENTRY_BYTES: usize = 2 * size_of::<(u64, AgentTurns)>();
@@ -32,6 +35,12 @@ impl Turns {
             .filter(|known| known.agent == *agent)
             .into_iter()
             .flat_map(|known| &known.turns)
+    }
+
+    /// Returns an agent that has a turn of this message.
+    pub fn agent_of(&self, id: MessageId) -> Option<&AgentRef> {
+        let has_turn = |known: &&AgentTurns| known.turns.iter().any(|handled| handled.id == id);
+        self.agents.values().find(has_turn).map(|known| &known.agent)
     }
 
     /// Adds a turn, and keeps the agent's last `limit` turns. `limit` is at least 1.
@@ -82,6 +91,9 @@ impl AgentTurns {
 
     fn push(&mut self, handled: Handled, limit: usize) {
         self.truncate(limit - 1);
+        if handled.details.is_some() {
+            self.drop_timeline_of_suspension(handled.id);
+        }
         let length = self.turns.len();
         if length == self.turns.capacity() {
             // Most agents have few turns, and the default growth would exceed the limit.
@@ -90,6 +102,16 @@ impl AgentTurns {
         self.heap_bytes += handled.heap_bytes();
         self.turns.push_back(handled);
         self.is_recent = true;
+    }
+
+    /// The timeline of a message's next turn repeats that of its last suspension.
+    fn drop_timeline_of_suspension(&mut self, id: MessageId) {
+        let is_it = |earlier: &&mut Handled| earlier.id == id && earlier.is_suspension();
+        if let Some(earlier) = self.turns.iter_mut().rfind(is_it) {
+            self.heap_bytes -= earlier.heap_bytes();
+            earlier.details = Some(Arc::new(Details { is_suspension: true, ..Details::default() }));
+            self.heap_bytes += earlier.heap_bytes();
+        }
     }
 
     fn truncate(&mut self, limit: usize) {

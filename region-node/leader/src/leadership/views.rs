@@ -1,9 +1,16 @@
 //! What operators and metrics see of the leader.
 
 use super::Leadership;
-use crate::{agents::AgentView, input::WaitingCall, message::Message, outbox::UndeliveredSend};
-use afdg_types::{AgentRef, MessageId, steps::Resumed};
+use crate::{
+    agents::AgentView, input::WaitingCall, message::Message, now::Now, outbox::UndeliveredSend,
+    overlay::TurnNumber,
+};
+use afdg_types::{AgentRef, MessageId, Origin, Slot, SlotRange, steps::Resumed, timeline::Timeline};
+use bytes::Bytes;
 use std::time::Duration;
+
+/// A view of slots ends after the slot in which it reaches this number of messages.
+const LIVE_MESSAGES_TARGET: usize = 1_000;
 
 /// Numbers for the region's metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,6 +86,51 @@ pub struct BlockedAgent {
     pub waiting: usize,
 }
 
+/// Selects [`LiveMessages`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    Agent(AgentRef),
+    Slots(SlotRange),
+    Message(MessageId),
+}
+
+/// The messages whose state is not in the inbox: queued calls, and running and stuck turns.
+#[derive(Debug, Default)]
+pub struct LiveMessages {
+    pub messages: Vec<LiveMessage>,
+    /// The first wanted slot that was left out, because there are many messages.
+    pub end: Option<Slot>,
+}
+
+/// A message in the leader's memory. Method and request are as stored, so they differ after a suspension.
+#[derive(Debug)]
+pub struct LiveMessage {
+    pub agent: AgentRef,
+    pub id: MessageId,
+    pub method: String,
+    pub request: Bytes,
+    pub origin: Origin,
+    /// The agent that has sent the message or waits for it.
+    pub sender: Option<AgentRef>,
+    pub is_send: bool,
+    /// Number of failed attempts.
+    pub attempts: u32,
+    pub state: LiveState,
+}
+
+#[derive(Debug)]
+pub enum LiveState {
+    Queued,
+    Running {
+        /// Milliseconds since the Unix epoch.
+        started_ms: u64,
+        /// The events of this turn's handler.
+        timeline: Timeline,
+    },
+    /// Only the agent and the id are set. The recorded turn has the rest.
+    Stuck,
+}
+
 impl<R> Leadership<R> {
     /// Returns the number of agents with something in flight.
     pub fn active_agents(&self) -> usize {
@@ -135,6 +187,41 @@ impl<R> Leadership<R> {
         }
     }
 
+    /// Returns the wanted messages. `timeline_of` returns the events of a running turn.
+    pub fn live_messages(
+        &self,
+        wanted: &Wanted,
+        now: Now,
+        timeline_of: &dyn Fn(TurnNumber) -> Timeline,
+    ) -> LiveMessages {
+        let is_wanted = |agent: &AgentRef| match wanted {
+            Wanted::Agent(wanted) => agent == wanted,
+            Wanted::Slots(slots) => slots.contains(Slot::of(agent)),
+            Wanted::Message(_) => true,
+        };
+        let has_wanted_id = |id| !matches!(wanted, Wanted::Message(wanted) if *wanted != id);
+        let agents = self.agents.views().filter(|(agent, _)| is_wanted(agent));
+        let mut agents: Vec<_> = agents.map(|(agent, view)| (Slot::of(agent), agent, view)).collect();
+        agents.sort_by_key(|(slot, ..)| *slot);
+        let (mut messages, mut last_slot) = (Vec::new(), None);
+        for (slot, agent, view) in agents {
+            if last_slot.replace(slot) != Some(slot) && messages.len() >= LIVE_MESSAGES_TARGET {
+                return LiveMessages { messages, end: Some(slot) };
+            }
+            for turn in view.turns().filter(|turn| has_wanted_id(turn.message.id)) {
+                let running_ms = now.elapsed().saturating_sub(turn.started).as_millis() as u64;
+                let started_ms = now.wall_ms().saturating_sub(running_ms);
+                let state = LiveState::Running { started_ms, timeline: timeline_of(turn.number) };
+                messages.push(live_message(agent, &turn.message, state));
+            }
+            let calls = view.queue().filter(|message| message.send.is_none() && has_wanted_id(message.id));
+            messages.extend(calls.map(|message| live_message(agent, message, LiveState::Queued)));
+            let stuck = view.stuck_message().filter(|id| has_wanted_id(*id));
+            messages.extend(stuck.map(|id| stuck_message(agent, id)));
+        }
+        LiveMessages { messages, end: None }
+    }
+
     /// Returns the agents whose turns have waited for a call for longest, and whether there are more than `limit`. Agents of
     /// `agent_type` come first.
     pub fn blocked_agents(&self, agent_type: &str, limit: usize, now: Duration) -> (Vec<BlockedAgent>, bool) {
@@ -173,5 +260,33 @@ fn message_view(message: &Message) -> MessageView {
         method: Resumed::original(&message.method).to_owned(),
         sender: sent_by.or(message.chain.last()).cloned(),
         is_send: !message.is_call(),
+    }
+}
+
+fn live_message(agent: &AgentRef, message: &Message, state: LiveState) -> LiveMessage {
+    LiveMessage {
+        agent: agent.clone(),
+        id: message.id,
+        method: message.method.clone(),
+        request: message.request.clone(),
+        origin: message.origin.clone(),
+        sender: message.sender().or(message.chain.last()).cloned(),
+        is_send: !message.is_call(),
+        attempts: message.send.as_ref().map_or(0, |send| send.attempts),
+        state,
+    }
+}
+
+fn stuck_message(agent: &AgentRef, id: MessageId) -> LiveMessage {
+    LiveMessage {
+        agent: agent.clone(),
+        id,
+        method: String::new(),
+        request: Bytes::new(),
+        origin: Origin::EMPTY,
+        sender: None,
+        is_send: false,
+        attempts: 0,
+        state: LiveState::Stuck,
     }
 }
