@@ -3,9 +3,9 @@
 use crate::{inspect::storage, owned::Owned, questions};
 use afdg_proto::pb::{
     admin::{AgentActivity, HandledMessage, ListHistoryResponse, RegionActivity},
-    internal::RegionActivityResponse,
+    internal::{GetSeriesResponse, RegionActivityResponse, SeriesInterval},
 };
-use afdg_region_leader::{AgentHistory, Handled, Rates, Traffic};
+use afdg_region_leader::{AgentHistory, Handled, Interval, Rates, Traffic};
 use afdg_region_machine::table::replies::{self, TurnReply};
 use afdg_types::{AgentRef, GridError, Rows, Slot};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ pub fn with_responses(
     let (mut messages, mut ids) = (Vec::new(), BTreeSet::new());
     for handled in &history.messages {
         // An expired id can be used again. The recorded response then belongs to the newest success.
-        let is_newest = handled.failure.is_none() && ids.insert(handled.id);
+        let is_newest = handled.failure.is_none() && !handled.is_suspension() && ids.insert(handled.id);
         let recorded = match is_newest && handled.has_small_response {
             true => replies::get(rows, handled.id).map_err(storage)?,
             false => None,
@@ -55,6 +55,16 @@ pub fn activity(region: u64, traffic: Traffic, owned: &Owned) -> RegionActivityR
     }
 }
 
+pub fn series(intervals: Vec<Interval>) -> GetSeriesResponse {
+    let intervals = intervals.into_iter().map(|interval| SeriesInterval {
+        start_ms: interval.start_ms,
+        messages: interval.messages.into(),
+        errors: interval.errors.into(),
+        durations: interval.durations.map(u64::from).to_vec(),
+    });
+    GetSeriesResponse { intervals: intervals.collect() }
+}
+
 fn message(agent: &AgentRef, handled: &Handled) -> HandledMessage {
     HandledMessage {
         agent: agent.to_string(),
@@ -67,5 +77,6 @@ fn message(agent: &AgentRef, handled: &Handled) -> HandledMessage {
         reason: handled.reason().to_owned(),
         error: handled.failure.as_ref().map(|failure| failure.text.clone()).unwrap_or_default(),
         response: None,
+        suspended: handled.is_suspension(),
     }
 }

@@ -10,12 +10,13 @@ use crate::{
     owned::Owned,
     questions,
     region::{NodeContext, RegionHandle, not_leader},
+    unfinished::state_of,
 };
 use afdg_agent::{
     host::TurnView,
     inspect::{self, InspectError},
 };
-use afdg_proto::pb::admin::OpenPromise;
+use afdg_proto::pb::admin::{MessageState, OpenPromise};
 use afdg_proto::pb::internal::{
     self, FailingSend, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
     ListBlockedAgentsRequest, ListBlockedAgentsResponse, QueuedMessage, ReadEntityRequest,
@@ -30,7 +31,7 @@ use afdg_region_machine::{
         outbox::{self, OutgoingSend},
         replies::TurnReply,
         schedules,
-        steps::{self, StepKey, StepState},
+        steps::{self, StepKey, StepState, StoredStep},
     },
 };
 use afdg_types::{
@@ -226,11 +227,13 @@ async fn activity(
     let later = sends.iter().map(|send| send.due_ms).filter(|due_ms| *due_ms > now_ms);
     let (failing, more_failing) = failing_sends(stored, agent, &sends, doing.undelivered, messages_max)?;
     let (promises, promises_next) = open_promises(stored, agent, &request.promises_from)?;
+    let suspended = sends.iter().filter(|send| state_of(send, now_ms) == MessageState::Waiting);
     let calls_max = messages_max.max(CALLS_DEFAULT);
     Ok(InspectAgentResponse {
         activity: word_of(doing.state).to_owned(),
         waiting: doing.waiting as u32,
         sends: sends.len() as u32,
+        suspended: suspended.count() as u32,
         next_due_ms: later.min().unwrap_or(0),
         turn: doing.turn.map(|turn| running_turn(turn, calls_max, handle.elapsed_at(Instant::now()))),
         next: doing.next.into_iter().take(messages_max).map(queued_message).collect(),
@@ -276,16 +279,19 @@ fn open_promises(
     from: &[u8],
 ) -> Result<(Vec<OpenPromise>, Bytes), GridError> {
     let (steps, next) = steps::page_of_agent(rows, agent, from, PAGE_STEPS_MAX).map_err(storage)?;
-    let open = steps.into_iter().filter_map(|(StepKey { agent, message_id, name }, step)| {
-        let StepState::Open { until_ms } = step.state else { return None };
-        let id = PromiseId { agent, message_id, number: promise_number(&name)? };
-        Some(OpenPromise {
-            id: id.to_string(),
-            message_id: message_id.to_string(),
-            until_ms: until_ms.unwrap_or(0),
-        })
-    });
-    Ok((open.collect(), next.unwrap_or_default()))
+    Ok((steps.into_iter().filter_map(open_promise).collect(), next.unwrap_or_default()))
+}
+
+/// Returns `None` unless the step is a promise without a result. Waits are open too, but can't be completed.
+pub fn open_promise((key, step): (StepKey, StoredStep)) -> Option<OpenPromise> {
+    let (until_ms, label) = match step.state {
+        StepState::Open { until_ms } => (until_ms.unwrap_or(0), String::new()),
+        StepState::Labelled { label } => (0, label),
+        StepState::Done(_) | StepState::Failed(_) => return None,
+    };
+    let StepKey { agent, message_id, name } = key;
+    let id = PromiseId { agent, message_id, number: promise_number(&name)? };
+    Some(OpenPromise { id: id.to_string(), message_id: message_id.to_string(), until_ms, label })
 }
 
 /// Returns the reason and the text of a failure.

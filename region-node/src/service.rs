@@ -4,7 +4,7 @@
 mod forwarding;
 
 use crate::{
-    agent_data, dead_letters, history, inspect, messages,
+    agent_data, dead_letters, handler_log, history, inspect, messages,
     owned::Owned,
     partitions,
     questions::{self, Paged},
@@ -15,24 +15,29 @@ use crate::{
     schedules, search,
     snapshots::Snapshots,
     subscriptions::{self, ActiveReaders},
-    type_check,
+    type_check, unfinished,
 };
 use afdg_proto::{
-    pb::admin::{ListHistoryResponse, ReadSnapshotRequest, ReadSnapshotResponse},
+    pb::admin::{
+        ListHistoryResponse, ListLogLinesRequest, ListLogLinesResponse, ReadSnapshotRequest,
+        ReadSnapshotResponse, RetryMessageResponse,
+    },
     pb::internal::{
         AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
         CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
-        ChangeSnapshotRequest, ChangeSnapshotResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
-        GetActivityRequest, GetProgressRequest, GetProgressResponse, InspectAgentRequest,
-        InspectAgentResponse, ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest,
-        ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest,
-        ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse,
-        OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
-        ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
-        RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, SampleItemsRequest,
-        SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
-        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-        TransferLeaderResponse, region_node_server::RegionNode,
+        ChangeSnapshotRequest, ChangeSnapshotResponse, DescribeMessageRequest, DescribeMessageResponse,
+        FindMessageRequest, FindMessageResponse, ForwardFrame, GetActivityRequest, GetProgressRequest,
+        GetProgressResponse, GetSeriesRequest, GetSeriesResponse, InspectAgentRequest, InspectAgentResponse,
+        ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse,
+        ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest, ListMessagesRequest,
+        ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
+        OfferLeadershipResponse, OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse,
+        ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
+        ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
+        RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, ScatterRequest,
+        ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
+        SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
+        region_node_server::RegionNode,
     },
     status::of_grid_error,
     versions::versions_to_wire,
@@ -56,6 +61,8 @@ pub struct RegionService {
     indexed_searches: Arc<Semaphore>,
     /// The same for pages of agents' data.
     data_pages: Arc<Semaphore>,
+    /// The same for pages of messages, and for searches of one message.
+    message_reads: Arc<Semaphore>,
     snapshots: Snapshots,
     readers: Arc<ActiveReaders>,
 }
@@ -75,6 +82,7 @@ impl RegionService {
             searches: permits(search::PAGES_AT_ONCE),
             indexed_searches: permits(search::INDEXED_PAGES_AT_ONCE),
             data_pages: permits(DATA_PAGES_AT_ONCE),
+            message_reads: permits(unfinished::READS_AT_ONCE),
             snapshots,
             readers,
         }
@@ -497,6 +505,78 @@ impl RegionNode for RegionService {
                 agent_data::page(rows, request)
             })
             .await
+        })
+        .await
+    }
+
+    async fn list_messages(
+        &self,
+        request: Request<ListMessagesRequest>,
+    ) -> Result<Response<ListMessagesResponse>, Status> {
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
+            // Before the leader's memory is read, so that both cover the same slots.
+            let owned = Owned::read(&self.here, &handle.replica)?;
+            let first_slot = Some(request.first_slot);
+            let listing = unfinished::Listing::ask(&handle, &owned, request).await?;
+            let now_ms = self.here.world.clock.now_ms();
+            self.read(move || {
+                let _permit = permit;
+                questions::read_page(owned, first_slot, |rows| listing.page(rows, now_ms))
+            })
+            .await
+        })
+        .await
+    }
+
+    async fn describe_message(
+        &self,
+        request: Request<DescribeMessageRequest>,
+    ) -> Result<Response<DescribeMessageResponse>, Status> {
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
+            let owned = questions::of_slots(&self.here, &handle, &request.slots)?;
+            let search = unfinished::Search::ask(&handle, &owned, &request).await?;
+            let now_ms = self.here.world.clock.now_ms();
+            self.read(move || {
+                let _permit = permit;
+                let found = questions::confirmed(&owned, search.describe(owned.rows(), now_ms))?;
+                Ok(DescribeMessageResponse { covered: questions::coverage(&owned), ..found })
+            })
+            .await
+        })
+        .await
+    }
+
+    async fn retry_message(
+        &self,
+        request: Request<RetryMessageRequest>,
+    ) -> Result<Response<RetryMessageResponse>, Status> {
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            let owned = questions::of_agent(&self.here, &handle, &request.agent)?;
+            unfinished::retry(&handle, &owned, &request).await.map(|()| RetryMessageResponse {})
+        })
+        .await
+    }
+
+    async fn list_log_lines(
+        &self,
+        request: Request<ListLogLinesRequest>,
+    ) -> Result<Response<ListLogLinesResponse>, Status> {
+        let lines = handler_log::lines(&self.here.hosted.handler_log, request.get_ref());
+        lines.map(Response::new).map_err(to_status)
+    }
+
+    async fn get_series(
+        &self,
+        request: Request<GetSeriesRequest>,
+    ) -> Result<Response<GetSeriesResponse>, Status> {
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            handle.series(request.r#type).await.map(history::series).ok_or_else(not_leader)
         })
         .await
     }

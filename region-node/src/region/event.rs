@@ -7,7 +7,8 @@ use super::{
     stale_reads::CaughtUp,
 };
 use afdg_region_leader::{
-    Activity, AgentHistory, BlockedAgent, Input, Known, Measures, Offer, OperatorCommand, Traffic,
+    Activity, AgentHistory, BlockedAgent, Handled, Input, Interval, Known, LiveMessages, Measures, Offer,
+    OperatorCommand, Traffic, Wanted,
 };
 use afdg_replication::Lead;
 use afdg_types::{AgentRef, GridError, MessageId, SubscriptionId};
@@ -72,6 +73,19 @@ pub enum Question {
         agent_type: String,
         limit: usize,
         answer: oneshot::Sender<Traffic>,
+    },
+    Series {
+        agent_type: String,
+        answer: oneshot::Sender<Vec<Interval>>,
+    },
+    Live {
+        wanted: Wanted,
+        answer: oneshot::Sender<LiveMessages>,
+    },
+    Turns {
+        agent: Option<AgentRef>,
+        message_id: MessageId,
+        answer: oneshot::Sender<Option<(AgentRef, Vec<Handled>)>>,
     },
     HasEntriesInFlight {
         answer: oneshot::Sender<bool>,

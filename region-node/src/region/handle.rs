@@ -14,7 +14,8 @@ use crate::{
 use afdg_catalog_client::Routes;
 use afdg_proto::pb::internal::{AcceptRecordsRequest, Outcome};
 use afdg_region_leader::{
-    Activity, AgentHistory, BlockedAgent, Caller, Input, Known, Measures, OperatorCommand, Traffic,
+    Activity, AgentHistory, BlockedAgent, Caller, Handled, Input, Interval, Known, LiveMessages, Measures,
+    OperatorCommand, Traffic, Wanted,
 };
 use afdg_region_machine::{
     Op,
@@ -157,6 +158,25 @@ impl RegionHandle {
     /// Returns the region's rates, with at most `limit` agents and errors. An empty type means all types.
     pub async fn traffic(&self, agent_type: String, limit: usize) -> Option<Traffic> {
         self.ask(|answer| Question::Traffic { agent_type, limit, answer }).await
+    }
+
+    /// Returns the recent intervals that have messages. An empty type means all types.
+    pub async fn series(&self, agent_type: String) -> Option<Vec<Interval>> {
+        self.ask(|answer| Question::Series { agent_type, answer }).await
+    }
+
+    /// Returns queued calls, and running and stuck turns.
+    pub async fn live_messages(&self, wanted: Wanted) -> Option<LiveMessages> {
+        self.ask(|answer| Question::Live { wanted, answer }).await
+    }
+
+    /// Returns a message's agent and its entries in the history, newest first, if there are any.
+    pub async fn turns_of(
+        &self,
+        agent: Option<AgentRef>,
+        message_id: MessageId,
+    ) -> Result<Option<(AgentRef, Vec<Handled>)>, GridError> {
+        self.ask(|answer| Question::Turns { agent, message_id, answer }).await.ok_or_else(not_leader)
     }
 
     pub async fn measures(&self) -> Option<Measures> {

@@ -396,6 +396,16 @@ impl Owner {
             Question::Traffic { agent_type, limit, answer } => {
                 let _ = answer.send(leader.history().traffic(&agent_type, limit, self.now));
             }
+            Question::Series { agent_type, answer } => {
+                let _ = answer.send(leader.history().series(&agent_type, self.now));
+            }
+            Question::Live { wanted, answer } => {
+                let timeline_of = |turn| leading.runner.timeline(turn);
+                let _ = answer.send(leader.live_messages(&wanted, self.now, &timeline_of));
+            }
+            Question::Turns { agent, message_id, answer } => {
+                let _ = answer.send(leader.history().of_message(agent.as_ref(), message_id));
+            }
             Question::HasEntriesInFlight { answer } => {
                 let _ = answer.send(leading.runner.has_entries_in_flight());
             }

@@ -1,0 +1,124 @@
+//! Assembles and encodes the timeline of a message.
+
+use afdg_agent::inspect::item_to_json;
+use afdg_proto::pb::admin::TimelineEvent;
+use afdg_region_leader::Handled;
+use afdg_types::timeline::{Event, EventEnd, EventKind, Timeline};
+use std::collections::BTreeMap;
+
+/// The text of what a message waits for names this many events or promises.
+const NAMED_MAX: usize = 4;
+
+/// Appends the running turn and its handler's events to the timeline of earlier turns.
+pub(super) fn continue_timeline(timeline: &mut Timeline, started_ms: u64, attempt: u32, current: &Timeline) {
+    let mut events = current.events().iter().peekable();
+    if let Some(wait) = timeline.in_progress(|event| event.kind == EventKind::Wait) {
+        // The first event of a resumed turn only tells how the earlier wait has ended.
+        let resumed = events.next_if(|event| event.kind == EventKind::Wait && event.name.is_empty());
+        wait.end = resumed.and_then(|resumed| resumed.end.clone());
+    }
+    timeline.push(Event { attempts: attempt, ..Event::new(EventKind::Turn, "", started_ms) });
+    events.for_each(|event| timeline.push(event.clone()));
+}
+
+/// Returns the events of `timeline` and of the message's entries in the history, with each turn once.
+///
+/// A stored timeline lacks the failed attempts. The timeline of each of those repeats the turns before it.
+pub(super) fn merge(timeline: &Timeline, history: &[Handled]) -> Vec<Event> {
+    let open = |events: &[Event]| events.iter().filter(|event| event.end.is_none()).count();
+    let mut turns = by_turn(timeline.events());
+    for handled in history {
+        let found = match &handled.details {
+            Some(details) => by_turn(details.timeline.events()),
+            None => by_turn(plain_turn(handled).as_slice()),
+        };
+        for (key, events) in found {
+            // A later turn has seen the end of this turn's wait.
+            if turns.get(&key).is_none_or(|known| open(&events) < open(known)) {
+                turns.insert(key, events);
+            }
+        }
+    }
+    turns.into_values().flatten().collect()
+}
+
+/// Groups events by the start and the attempt of their turn.
+fn by_turn(events: &[Event]) -> BTreeMap<(u64, u32), Vec<Event>> {
+    let mut turns: BTreeMap<_, Vec<Event>> = BTreeMap::new();
+    for turn in events.chunk_by(|_, next| next.kind != EventKind::Turn) {
+        turns.entry((turn[0].started_ms, turn[0].attempts)).or_default().extend_from_slice(turn);
+    }
+    turns
+}
+
+/// Returns the turn of an entry without a timeline, unless its message got no turn.
+fn plain_turn(handled: &Handled) -> Option<Event> {
+    let end = match &handled.failure {
+        Some(failure) => EventEnd::failure(handled.at_ms, &failure.reason, &failure.text),
+        None => EventEnd::success(handled.at_ms, None),
+    };
+    let started_ms = handled.at_ms.saturating_sub(handled.duration_us / 1_000);
+    (handled.duration_us > 0).then(|| Event {
+        attempts: 1,
+        end: Some(end),
+        ..Event::new(EventKind::Turn, "", started_ms)
+    })
+}
+
+/// Describes events in progress, such as `promise payment or cancelled`. Returns `None` if there are none.
+pub(super) fn waits_for(newest_first: &[&Event]) -> Option<String> {
+    let texts = newest_first.iter().rev().filter_map(|event| match (event.kind, &event.caused) {
+        (EventKind::Wait, _) if event.name.is_empty() => Some("sleep".to_owned()),
+        (EventKind::Wait, _) => {
+            let names =
+                event.name.split(',').map(|name| name.trim().trim_start_matches("promise ").to_owned());
+            Some(format!("promise {}", join(names.collect(), " or ")))
+        }
+        (EventKind::Action, _) => Some(format!("action {}", event.name)),
+        (EventKind::Call, Some((callee, _))) => Some(format!("call {} of {callee}", event.name)),
+        _ => None,
+    });
+    Some(join(texts.collect(), " and ")).filter(|text| !text.is_empty())
+}
+
+fn join(mut texts: Vec<String>, separator: &str) -> String {
+    if texts.len() > NAMED_MAX {
+        let more = texts.split_off(NAMED_MAX).len();
+        texts.push(format!("{more} more"));
+    }
+    texts.join(separator)
+}
+
+pub(super) fn encode(event: Event) -> TimelineEvent {
+    let Event { kind, name, caused, started_ms, until_ms, attempts, end } = event;
+    let word = match kind {
+        EventKind::Turn => "turn",
+        EventKind::Call => "call",
+        EventKind::Send => "send",
+        EventKind::Action => "action",
+        EventKind::Promise => "promise",
+        EventKind::Wait if name.is_empty() => "sleep",
+        EventKind::Wait => "wait",
+        EventKind::Publish => "publish",
+    };
+    let (agent, message_id) =
+        caused.map(|(agent, id)| (agent.to_string(), id.to_string())).unwrap_or_default();
+    let shown = TimelineEvent {
+        kind: word.to_owned(),
+        name,
+        agent,
+        message_id,
+        started_ms,
+        until_ms: until_ms.unwrap_or(0),
+        attempts,
+        ..TimelineEvent::default()
+    };
+    let Some(EventEnd { at_ms, reason, text, result, is_repeated }) = end else { return shown };
+    let (result_json, response) = match (kind, result) {
+        (EventKind::Action, Some(result)) => (item_to_json(&result).to_string(), None),
+        (EventKind::Wait, Some(result)) => (String::from_utf8_lossy(&result).into_owned(), None),
+        (EventKind::Call, response) => (String::new(), response),
+        _ => (String::new(), None),
+    };
+    TimelineEvent { ended_ms: at_ms, reason, text, result_json, response, is_repeated, ..shown }
+}
