@@ -303,7 +303,7 @@ impl AgentsAdmin {
 }
 
 /// Returns `true` if the caller may know an agent, or the topic of a partition that has sent a message.
-fn may_see(caller: &Caller, name: &str) -> bool {
+pub(super) fn may_see(caller: &Caller, name: &str) -> bool {
     match senders::topic_of(name) {
         Some(topic) => caller.access.may_know_topic(&caller.who, topic),
         None => caller.access.may_see(&caller.who, name),
@@ -311,7 +311,7 @@ fn may_see(caller: &Caller, name: &str) -> bool {
 }
 
 /// Parses the name of an agent, and checks that the caller may read its data.
-fn readable(caller: &Caller, agent: &str) -> Result<AgentRef, GridError> {
+pub(super) fn readable(caller: &Caller, agent: &str) -> Result<AgentRef, GridError> {
     let agent = key_field::parse_agent(agent)?;
     caller.access.check_read(&caller.who, agent.as_str())?;
     Ok(agent)

@@ -58,6 +58,7 @@ pub(super) async fn inspect(
         activity: found.activity,
         waiting: found.waiting,
         sends: found.sends,
+        suspended: found.suspended,
         next_due_ms: found.next_due_ms,
         schedules: found.schedules,
         promises: found.promises,

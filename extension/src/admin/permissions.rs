@@ -50,6 +50,13 @@ const METHODS: &[(&str, &[(&str, Permission)])] = &[
         ("CancelMessages", Administer),
         ("DeleteAgents", Administer),
     ]),
+    ("afdg.admin.v1.Messages", &[
+        ("ListMessages", Filtered),
+        ("DescribeMessage", Filtered),
+        ("RetryMessage", Administer),
+        ("ListLogLines", Observe),
+        ("GetSeries", Observe),
+    ]),
     ("afdg.admin.v1.DeadLetters", &[
         ("ListDeadLetters", Observe),
         ("SettleDeadLetters", Administer),

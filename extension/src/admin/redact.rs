@@ -3,7 +3,7 @@
 //! A caller that may read an agent must not learn the names of other agents from it. Nor may it learn results and error
 //! texts, which can be meant for their callers alone, or the ids of messages, which are enough to attach to them.
 
-use afdg_proto::pb::admin::{HandledMessage, InspectAgentResponse};
+use afdg_proto::pb::admin::{DescribeMessageResponse, HandledMessage, InspectAgentResponse, MessageSummary};
 use afdg_types::steps::is_step;
 
 /// `may_see` tells whether the caller may know that an agent exists.
@@ -35,6 +35,33 @@ pub(super) fn inspection(agent: &mut InspectAgentResponse, may_see: impl Fn(&str
     }
 }
 
+pub(super) fn summary(message: &mut MessageSummary, may_see: impl Fn(&str) -> bool) {
+    (message.message_id, message.error) = Default::default();
+    for agent in [&mut message.agent, &mut message.sender, &mut message.receiver] {
+        hide(agent, &may_see);
+    }
+    // The text of a call names its receiver.
+    if message.waits_for.contains("call ") {
+        message.waits_for = "a call".to_owned();
+    }
+}
+
+/// Keeps the promises, like [`inspection`].
+pub(super) fn description(found: &mut DescribeMessageResponse, may_see: impl Fn(&str) -> bool) {
+    (found.request, found.response, found.caller, found.letter) = Default::default();
+    if let Some(message) = &mut found.message {
+        summary(message, &may_see);
+    }
+    for event in &mut found.events {
+        (event.message_id, event.text, event.result_json, event.response) = Default::default();
+        hide(&mut event.agent, &may_see);
+        // The name is a topic, which the caller may not know.
+        if event.kind == "publish" {
+            event.name.clear();
+        }
+    }
+}
+
 fn hide(agent: &mut String, may_see: &impl Fn(&str) -> bool) {
     if !may_see(agent) {
         agent.clear();
@@ -44,7 +71,43 @@ fn hide(agent: &mut String, may_see: &impl Fn(&str) -> bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use afdg_proto::pb::admin::{FailingSend, QueuedMessage, RunningTurn, WaitedCall};
+    use afdg_proto::pb::admin::{FailingSend, QueuedMessage, RunningTurn, TimelineEvent, WaitedCall};
+
+    #[test]
+    fn a_description_has_no_ids_texts_or_data_and_names_only_agents_that_the_caller_may_see() {
+        let (text, bytes) = (|| "secret".to_owned(), || Some("secret".into()));
+        let message = MessageSummary {
+            message_id: text(),
+            agent: "a.B/own".to_owned(),
+            waits_for: "call Get of a.B/secret".to_owned(),
+            error: text(),
+            sender: text(),
+            receiver: text(),
+            ..Default::default()
+        };
+        let event = TimelineEvent {
+            kind: "publish".to_owned(),
+            name: text(),
+            agent: text(),
+            message_id: text(),
+            text: text(),
+            result_json: text(),
+            response: bytes(),
+            ..Default::default()
+        };
+        let mut found = DescribeMessageResponse {
+            message: Some(message),
+            request: bytes(),
+            response: bytes(),
+            caller: text(),
+            events: vec![event],
+            letter: text(),
+            ..Default::default()
+        };
+        description(&mut found, |name| name == "a.B/own");
+        let shown = format!("{found:?}");
+        assert!(shown.contains("a.B/own") && !shown.contains("secret"), "{shown}");
+    }
 
     #[test]
     fn an_inspection_names_only_agents_that_the_caller_may_see() {
