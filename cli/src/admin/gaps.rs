@@ -76,6 +76,11 @@ pub fn tell_more(shown: usize) {
     tell(format_args!("only the first {} are shown; use --limit 0 to list all", grouped(shown as u64)));
 }
 
+/// Returns `true` if the grid has refused a read because it does not know an agent type.
+pub fn is_unknown_type(status: &Status) -> bool {
+    CallFailure::of_read(status).reason == Reason::UnknownType.as_str()
+}
+
 fn named(regions: &[u64]) -> Option<String> {
     match regions.len() {
         0 => None,

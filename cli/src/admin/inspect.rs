@@ -1,16 +1,17 @@
 //! `afdg agent describe` and `afdg agent inspect`: one agent's activity and entities.
 
 use super::{
-    activity, check_names, counted, grouped, message::shell_word, node_names, response_of_read, utc,
+    activity, check_names, counted, gaps::is_unknown_type, grouped, message::shell_word, node_names,
+    response_of_read, utc,
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client},
+    client::Client,
     failure::{Usage, tell_prose},
     output::{Output, Table},
 };
 use afdg_proto::pb::admin::{InspectAgentRequest, InspectAgentResponse};
-use afdg_types::{AgentRef, Reason, limits::INSPECT_ITEMS_MAX};
+use afdg_types::{AgentRef, limits::INSPECT_ITEMS_MAX};
 use anyhow::{Context, bail};
 use clap::Args;
 use serde_json::{Value, json};
@@ -126,8 +127,7 @@ async fn fetch_page(client: &Client, request: InspectAgentRequest) -> anyhow::Re
         .iter()
         .any(|text| !text.is_empty());
     let found = client.agents().inspect_agent(request).await;
-    let is_unknown = |status| CallFailure::of_read(status).reason == Reason::UnknownType.as_str();
-    if found.as_ref().is_err_and(is_unknown) {
+    if found.as_ref().is_err_and(is_unknown_type) {
         check_names(client, &agent, "", "").await?;
     }
     let found = response_of_read(found, client, format_args!("inspect {agent}"))?;

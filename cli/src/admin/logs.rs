@@ -2,7 +2,7 @@
 
 use super::{
     check_names,
-    gaps::response_of_new_service,
+    gaps::{is_unknown_type, response_of_new_service},
     message::{agent_field, id_field},
     utc,
 };
@@ -59,10 +59,10 @@ pub async fn run(args: LogsArgs, output: &mut Output) -> anyhow::Result<u8> {
     };
     let client = Client::connect(&args.endpoint).await?;
     let found = client.messages().list_log_lines(request.clone()).await;
-    let found = response_of_new_service(found, Purpose::Read, &client, "read the handlers' log")?;
-    if found.lines.is_empty() {
+    if found.as_ref().map_or_else(is_unknown_type, |found| found.get_ref().lines.is_empty()) {
         check_names(&client, &request.agent, &request.r#type, "").await?;
     }
+    let found = response_of_new_service(found, Purpose::Read, &client, "read the handlers' log")?;
     print(&found.lines, args.output.output, output)?;
     if found.lines.len() >= request.limit as usize {
         let advice = if request.limit < LINES_MAX { "raise --limit" } else { "select fewer lines" };

@@ -8,7 +8,7 @@ use crate::{
     admin::{
         check_names, counted,
         dead_letter::shortened,
-        gaps::{Gaps, response_of_new_service, tell_more},
+        gaps::{Gaps, is_unknown_type, response_of_new_service, tell_more},
     },
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{Client, Purpose},
@@ -103,6 +103,9 @@ async fn fetch(
         // A token does not prove that more messages follow, so one more is requested.
         request.page_size = (limit - messages.len()).saturating_add(1).min(PAGE_SIZE_MAX) as u32;
         let page = client.messages().list_messages(request.clone()).await;
+        if page.as_ref().is_err_and(is_unknown_type) {
+            check_names(client, &request.agent, &request.r#type, "").await?;
+        }
         let page = response_of_new_service(page, Purpose::Read, client, "list messages")?;
         messages.extend(page.messages);
         gaps.add(&page.silent_regions, &[]);
@@ -110,9 +113,6 @@ async fn fetch(
             break;
         }
         request.page_token = page.next_page_token;
-    }
-    if messages.is_empty() {
-        check_names(client, &request.agent, &request.r#type, "").await?;
     }
     Ok((messages, gaps))
 }
