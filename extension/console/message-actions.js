@@ -114,6 +114,8 @@ function confirmCancel(message, effect, act) {
   confirmChange(
     { title: "Cancel this message?", text, verb: "Cancel message", isDangerous: true },
     async (reason) =>
-      (await act(reason)) > 0 ? "Cancelled the message." : "Nothing was cancelled: the message has moved on.",
+      (await act(reason)) > 0
+        ? "Cancelled the message."
+        : "Nothing was cancelled: the message has ended, or is on its way to its receiver.",
   );
 }

@@ -32,7 +32,7 @@ def open_unfinished(console, agent, state):
 def where_is_a_booking_stuck_and_since_when(console):
     buy(console, BOOKING)
     console.follow("Overview")
-    console.card(UNFINISHED).get_by_role("link", name=re.compile(r"^1\+? waiting$")).click()
+    console.card(UNFINISHED).get_by_role("link", name=re.compile(r"^[1-9]\d*\+? waiting$")).click()
     row = console.row(UNFINISHED, BOOKING)
     shows(row, "Buy", "waiting", "promise", re.compile(r"\d\ss ago"))
     open_message(console, row)

@@ -47,9 +47,11 @@ function describer(request) {
   return async () => {
     try {
       const found = await read("Messages/DescribeMessage", { ...request, agent });
-      agent = found.message.agent || agent;
-      method = found.message.method || method;
-      return { ...found, message: { ...found.message, agent, method } };
+      const { message } = found;
+      // A named send moves to its receiver when it is due.
+      agent = message.receiver || message.agent || agent;
+      method = message.method || method;
+      return { ...found, message: { ...message, agent: message.agent || agent, method } };
     } catch (error) {
       if (error.reason === "NOT_FOUND" && !error.isOutdated) return { error };
       throw error;
@@ -88,7 +90,7 @@ function summary(found) {
 
 function request({ message, request: content }) {
   const [agent, method] = [message.receiver || message.agent, message.method];
-  if (content === undefined) return empty("The request is no longer kept.");
+  if (content === undefined) return empty("The request is not kept, or you may not see it.");
   if (method === RECORD_METHOD) return showEncodedRecord(agent, content);
   return decoded(agent, method, "request", content, jsonBlock);
 }
@@ -96,6 +98,6 @@ function request({ message, request: content }) {
 function response({ message, response: content }) {
   if (content !== undefined) return decoded(message.agent, message.method, "response", content, jsonBlock);
   const state = stateOf(message);
-  if (state === "succeeded") return empty("The response is not kept.");
+  if (state === "succeeded") return empty("The response is not kept, or you may not see it.");
   return empty(UNFINISHED.includes(state) ? "No response yet." : "None: the message has failed.");
 }

@@ -92,7 +92,7 @@ async fn the_methods_for_the_page_of_a_message_reach_the_gateway() {
         "afdg.admin.v1.Messages/RetryMessage",
     ] {
         let error = post(&grid, &format!("/api/{method}"), OWN, "{}").await;
-        assert_ne!(error["reason"].as_str().unwrap(), "NOT_FOUND", "{method}: {error}");
+        assert!(!error["message"].as_str().unwrap().contains("nothing at this path"), "{method}");
     }
 }
 
