@@ -1,10 +1,15 @@
 //! The interface between a handler and the grid.
 
+mod actions;
 mod entities;
 mod events;
+mod named_promises;
+mod named_sends;
 mod outside;
 mod publish;
 mod record_info;
+mod steps;
+mod waits;
 
 pub use entities::{ENTITIES_LISTED_MAX, EntityPage};
 pub use outside::Promise;
@@ -15,8 +20,9 @@ use crate::{
     declared::Declared,
     due_times::DueTimes,
     entity::Entity,
-    error::{CallError, refusal_of},
+    error::{CallError, refusal_of, truncated},
     host::{Turn, TurnFailure, TurnOutput, TurnRecord, TurnSchedule, TurnSend, TurnView},
+    labels::Labels,
     list,
     schedule::{Schedule, ScheduleError, check_name},
     store::Store,
@@ -39,12 +45,6 @@ use std::{
     },
     time::{Duration, SystemTime},
 };
-
-/// Maximum length of a refusal's message in bytes. Longer messages are truncated, because refusals travel in
-/// response headers, whose size clients limit.
-pub const REFUSAL_MESSAGE_BYTES_MAX: usize = 2 * 1024;
-/// Maximum total size of a refusal's metadata keys and values in bytes. Further entries are omitted.
-pub const REFUSAL_METADATA_BYTES_MAX: usize = 4 * 1024;
 
 /// Access to the agent's data and to the grid during one turn.
 ///
@@ -81,9 +81,10 @@ pub struct Context {
     /// Failures that the handler may handle, each with the error that the handler got for it. Only the last
     /// [`TURN_CALLS_MAX`] are kept, which is enough for those of all calls.
     recoverable: VecDeque<(AgentError, TurnFailure)>,
-    outside: outside::Outside,
+    steps: steps::Steps,
     pub(crate) store: Store,
     pub(crate) declared: Declared,
+    pub(crate) labels: Labels,
 }
 
 impl Context {
@@ -106,9 +107,10 @@ impl Context {
             send_bytes: 0,
             failure: None,
             recoverable: VecDeque::new(),
-            outside: outside::Outside::default(),
+            steps: steps::Steps::default(),
             store: Store::new(view, turn.bounds),
             declared: Declared::default(),
+            labels: Labels::default(),
         }
     }
 
@@ -285,7 +287,8 @@ impl Context {
     /// The message leaves when this turn is committed, and takes effect exactly once. Messages from this
     /// agent to the same receiver take effect in the order in which they were sent. If the receiver's turn
     /// fails or refuses, the message is retried with backoff, and becomes a dead letter after the last
-    /// attempt. The response is recorded under the returned message id.
+    /// attempt. A [final](AgentError::into_final) refusal ends it at once. The response is recorded under the returned
+    /// message id.
     ///
     /// Each send counts towards the turn's limit of [`TURN_CALLS_MAX`] calls and sends. The total size of a
     /// turn's sends and schedules is limited by `turn_effect_bytes_max` of the agent type.
@@ -296,20 +299,13 @@ impl Context {
     /// [`Context::send`] with a delay, which starts at [`Context::now`].
     ///
     /// Delayed messages take effect in the order of their due times. A delay of more than
-    /// [`SEND_DELAY_MS_MAX`] ms (366 days) is an error.
+    /// [`SEND_DELAY_MS_MAX`] ms (366 days) is an error. To cancel the message later, use [`Context::send_named`].
     pub fn send_after<R: Message + Default>(
         &mut self,
         delay: Duration,
         call: Call<R>,
     ) -> Result<MessageId, CallError> {
-        let target = call.target()?;
-        let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-        if delay_ms > SEND_DELAY_MS_MAX {
-            return Err(CallError::grid(
-                Reason::RequestMalformed,
-                format!("a send can be delayed by at most {SEND_DELAY_MS_MAX} ms; got {delay_ms}"),
-            ));
-        }
+        let (target, delay_ms) = (call.target()?, checked_delay_ms(delay)?);
         self.check_writable().map_err(CallError::Agent)?;
         let Some(ordinal) = self.number_messages(1) else { return Err(self.failure_error()) };
         let Target { agent, method, request } = target;
@@ -356,6 +352,17 @@ impl Context {
         schedule: Schedule,
         target: Target,
     ) -> Result<(), ScheduleError> {
+        let set = self.checked_schedule(name, schedule, target)?;
+        Ok(self.change_schedules(set)?)
+    }
+
+    /// Returns the change that sets a schedule, if the schedule is valid.
+    fn checked_schedule(
+        &self,
+        name: String,
+        schedule: Schedule,
+        target: Target,
+    ) -> Result<TurnSchedule, ScheduleError> {
         check_name(&name)?;
         let Schedule { when, missed } = schedule;
         if DueTimes::new(&when)?.first(self.now_ms).is_none() {
@@ -365,7 +372,7 @@ impl Context {
         if request.len() > SCHEDULE_REQUEST_BYTES_MAX {
             return Err(ScheduleError::RequestTooLarge { bytes: request.len() });
         }
-        Ok(self.change_schedules(TurnSchedule::Set { name, when, missed, agent, method, request })?)
+        Ok(TurnSchedule::Set { name, when, missed, agent, method, request })
     }
 
     /// Cancels the schedule with this name when the turn is committed. Does nothing if there is none.
@@ -397,7 +404,7 @@ impl Context {
         self.schedules.push(change);
         if self.schedules.len() > TURN_SCHEDULE_CHANGES_MAX {
             let text = format!("a turn sets and cancels at most {TURN_SCHEDULE_CHANGES_MAX} schedules");
-            return Err(CallError::Agent(self.fail(TurnFailure::TooLarge(text))));
+            return Err(CallError::Agent(self.fail_hopeless(TurnFailure::TooLarge(text))));
         }
         Ok(())
     }
@@ -415,7 +422,7 @@ impl Context {
                 Some(first)
             }
             _ => {
-                self.fail(TurnFailure::TooLarge(format!(
+                self.fail_hopeless(TurnFailure::TooLarge(format!(
                     "a turn can make at most {TURN_CALLS_MAX} calls and sends; this one tried {}",
                     count.saturating_add(first as usize)
                 )));
@@ -450,6 +457,15 @@ impl Context {
         let refusal = refusal_of(GridError::from(&failure));
         self.failure.get_or_insert(failure);
         refusal
+    }
+
+    /// [`Context::fail`] for a defect of the handler that another attempt would repeat.
+    fn fail_hopeless(&mut self, failure: TurnFailure) -> AgentError {
+        // After an earlier failure, this one may be a mere consequence.
+        if self.failure.is_none() {
+            self.store.view().report_hopeless();
+        }
+        self.fail(failure)
     }
 
     /// Returns an error that the handler may handle. If the handler returns the same error instead, the turn
@@ -516,20 +532,12 @@ impl Context {
     }
 }
 
-/// Returns the refusal with its message and metadata truncated to the sizes that fit into response headers.
-fn truncated(mut refusal: AgentError) -> AgentError {
-    if refusal.message.len() > REFUSAL_MESSAGE_BYTES_MAX {
-        let mut end = REFUSAL_MESSAGE_BYTES_MAX - "…".len();
-        while !refusal.message.is_char_boundary(end) {
-            end -= 1;
-        }
-        refusal.message.truncate(end);
-        refusal.message.push('…');
+/// Returns the delay of a send in milliseconds, unless it is too long.
+fn checked_delay_ms(delay: Duration) -> Result<u64, CallError> {
+    let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+    if delay_ms > SEND_DELAY_MS_MAX {
+        let text = format!("a send can be delayed by at most {SEND_DELAY_MS_MAX} ms; got {delay_ms}");
+        return Err(CallError::grid(Reason::RequestMalformed, text));
     }
-    let mut bytes = 0;
-    refusal.metadata.retain(|key, value| {
-        bytes += key.len() + value.len();
-        bytes <= REFUSAL_METADATA_BYTES_MAX
-    });
-    refusal
+    Ok(delay_ms)
 }

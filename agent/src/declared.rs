@@ -1,8 +1,11 @@
 //! The entities that an agent type declares, with the types of their items.
 
-use crate::{host::ItemCheck, item};
-use afdg_types::access::fits;
-use serde::{Deserialize, Deserializer, de::DeserializeOwned};
+use crate::{host::ItemCheck, item, promise::Settled};
+use afdg_types::{access::fits, waits::PROMISE_ENTITY_PREFIX};
+use serde::{
+    Deserialize, Deserializer,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use std::{marker::PhantomData, sync::Arc};
 
 /// The declarations of one agent type. Cheap to clone.
@@ -34,8 +37,9 @@ impl Declared {
     pub fn check(&self, entity: &str, item: &[u8]) -> ItemCheck {
         match self.find(entity) {
             Some(declaration) => (declaration.check)(item),
-            None if self.0.is_some() => ItemCheck::Undeclared,
-            None => ItemCheck::Unchecked,
+            None if self.0.is_none() => ItemCheck::Unchecked,
+            None if entity.starts_with(PROMISE_ENTITY_PREFIX) => check_named_promise(item),
+            None => ItemCheck::Undeclared,
         }
     }
 
@@ -50,7 +54,16 @@ impl Declared {
     }
 
     fn find(&self, entity: &str) -> Option<&Declaration> {
-        self.0.as_ref()?.iter().find(|declaration| fits(&declaration.pattern, entity))
+        // A pattern such as `*` is not meant for named promises.
+        let declarations = self.0.as_ref().filter(|_| !entity.starts_with(PROMISE_ENTITY_PREFIX))?;
+        declarations.iter().find(|declaration| fits(&declaration.pattern, entity))
+    }
+}
+
+fn check_named_promise(item: &[u8]) -> ItemCheck {
+    match item::decode::<Settled<IgnoredAny>>(item) {
+        Ok(_) => ItemCheck::Readable { ignored: Vec::new() },
+        Err(error) => ItemCheck::Unreadable { error },
     }
 }
 

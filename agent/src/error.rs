@@ -1,6 +1,12 @@
-//! Errors of calls to other agents.
+//! Errors of calls to other agents, and the size limits of refusals.
 
-use afdg_types::{AgentError, GridError, Reason};
+use afdg_types::{AgentError, FINAL_REFUSAL, GridError, Reason};
+
+/// Maximum length of a refusal's message in bytes. Longer messages are truncated, because refusals travel in
+/// response headers, whose size clients limit.
+pub const REFUSAL_MESSAGE_BYTES_MAX: usize = 2 * 1024;
+/// Maximum total size of a refusal's metadata keys and values in bytes. Further entries are omitted.
+pub const REFUSAL_METADATA_BYTES_MAX: usize = 4 * 1024;
 
 /// Why a call has no response. In a handler, `?` converts this error into the handler's own refusal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,4 +65,32 @@ pub(crate) fn refusal_of(error: GridError) -> AgentError {
     let mut refusal = AgentError::new(error.reason.code(), error.reason.as_str(), error.message);
     refusal.metadata = error.metadata;
     refusal
+}
+
+/// Returns the refusal with its message and metadata truncated to the sizes that fit into response headers.
+pub(crate) fn truncated(mut refusal: AgentError) -> AgentError {
+    shorten(&mut refusal.message, REFUSAL_MESSAGE_BYTES_MAX);
+    // This entry decides whether a send is retried, so it is always kept.
+    let is_final = refusal.is_final();
+    let mut bytes = if is_final { FINAL_REFUSAL.len() + "true".len() } else { 0 };
+    refusal.metadata.retain(|key, value| {
+        if is_final && key == FINAL_REFUSAL {
+            return true;
+        }
+        bytes += key.len() + value.len();
+        bytes <= REFUSAL_METADATA_BYTES_MAX
+    });
+    refusal
+}
+
+/// Truncates a text that has more than `bytes_max` bytes, and ends it with an ellipsis.
+pub(crate) fn shorten(text: &mut String, bytes_max: usize) {
+    if text.len() > bytes_max {
+        let mut end = bytes_max - "…".len();
+        while !text.is_char_boundary(end) {
+            end -= 1;
+        }
+        text.truncate(end);
+        text.push('…');
+    }
 }

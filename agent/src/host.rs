@@ -282,6 +282,11 @@ pub trait TurnView: Send + Sync + 'static {
         Ok(results)
     }
 
+    /// Pauses between two attempts of an action. A view for tests may return at once.
+    async fn pause_action(&self, pause: Duration) {
+        tokio::time::sleep(pause).await;
+    }
+
     /// [`Step::Create`] for a promise whose values [`AgentHost::check_promise`] checks. The inner error says that there is
     /// no room for the promise.
     async fn create_promise(

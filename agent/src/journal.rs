@@ -5,12 +5,15 @@
 //! discarded, until it has passed its last wait.
 
 use crate::{
-    host::{PromiseWait, Step, Suspension, Turn, TurnFailure, TurnView},
+    host::{
+        AwaitedPromise, FirstWait, PromiseWait, Step, Suspension, TimedAction, Turn, TurnFailure, TurnView,
+        WaitState,
+    },
     row::Row,
 };
 use afdg_types::{
-    AgentRef, CallError, GridError, MessageId, RequestDigest, encoding, limits::MESSAGE_BYTES_MAX,
-    steps::StepResult,
+    AgentError, AgentRef, CallError, GridError, MessageId, RequestDigest, encoding,
+    limits::MESSAGE_BYTES_MAX, steps::StepResult, waits::WaitEnd,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,9 +22,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 const VERSION: u8 = 1;
+const OTHER_STEP: &str = "used another action, promise or wait";
 
 /// A [`TurnView`] that replays the handler's earlier turns, and records the current one.
 pub(crate) struct Journal {
@@ -61,7 +66,7 @@ struct TurnRecord {
     /// By ordinal.
     calls: BTreeMap<u32, (CallKey, Result<Bytes, CallError>)>,
     steps: BTreeMap<StepKey, Option<StepResult>>,
-    /// The promise whose wait has ended the turn.
+    /// The promise whose wait has ended the turn, or the number of a [`FirstWait`] with `WAIT_BIT`.
     promise: u16,
     /// Number of the handler's calls and sends at that point.
     messages: u32,
@@ -84,11 +89,17 @@ enum Read {
     Range(Vec<u8>, Vec<u8>, usize),
 }
 
+/// Variants are stored by position: add new ones at the end.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum StepKey {
     Run(String),
     Create(u16),
     Wait(u16),
+    CreateLabelled(u16, String),
+    Close(u16),
+    /// The wait's number, and a digest of its promises, because its end refers to them by position. A wait has this entry
+    /// in the turn that it ends, and in the turn after it.
+    First(u16, u64),
 }
 
 /// Agent, method and digest of the request.
@@ -114,8 +125,18 @@ impl Stored {
     }
 }
 
+impl TurnRecord {
+    /// Returns the results of these steps, or `None` if one is missing.
+    fn results(&self, keys: &[StepKey]) -> Option<Vec<StepResult>> {
+        keys.iter().map(|key| self.steps.get(key)?.clone()).collect()
+    }
+}
+
 impl Journal {
     pub(crate) fn new(stored: Stored, turn: &Turn, view: Arc<dyn TurnView>) -> Self {
+        if !stored.turns.is_empty() {
+            view.set_replaying(true);
+        }
         let messages = stored.next_ordinal();
         let current = TurnRecord {
             start: Start { parent: turn.parent, now_ms: turn.now_ms, seed: turn.seed, messages },
@@ -162,6 +183,9 @@ impl Journal {
             return Err(state.differ("waited for another promise"));
         }
         state.position += 1;
+        if state.replayed().is_none() {
+            self.view.set_replaying(false);
+        }
         Ok(Some(state.start()))
     }
 
@@ -186,6 +210,7 @@ impl Journal {
         let Some(wait) = state.wait else { return Ok(None) };
         let journal = encoding::encode(VERSION, &state.stored).map_err(step_failure)?;
         if journal.len() > MESSAGE_BYTES_MAX {
+            self.view.report_hopeless();
             return Err(TurnFailure::TooLarge(format!(
                 "the handler has read {} bytes of requests, entities and results before a wait that releases its agent; \
                  at most {MESSAGE_BYTES_MAX}",
@@ -233,6 +258,21 @@ impl Journal {
             state.current.calls.insert(ordinal, (key, result.clone()));
         }
         result
+    }
+
+    /// Returns the recorded result of a step. After the replay, awaits `live` and records its result.
+    async fn step_with(
+        &self,
+        key: StepKey,
+        live: impl Future<Output = Result<Option<StepResult>, TurnFailure>>,
+    ) -> Result<Option<StepResult>, TurnFailure> {
+        let recorded = self.state().replay(|past| past.steps.get(&key).cloned(), OTHER_STEP)?;
+        if let Some(result) = recorded {
+            return Ok(result);
+        }
+        let result = live.await?;
+        self.state().current.steps.insert(key, result.clone());
+        Ok(result)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -342,15 +382,67 @@ impl TurnView for Journal {
             Step::Create(promise) => StepKey::Create(promise),
             Step::Wait(PromiseWait { promise, .. }) | Step::Check(promise) => StepKey::Wait(promise),
         };
-        let recorded =
-            self.state().replay(|past| past.steps.get(&key).cloned(), "used another action or promise")?;
-        if let Some(result) = recorded {
-            return Ok(result);
-        }
-        let result = self.view.step(step).await?;
-        self.state().current.steps.insert(key, result.clone());
-        Ok(result)
+        self.step_with(key, self.view.step(step)).await
     }
+
+    async fn run_actions(&self, actions: Vec<TimedAction<'_>>) -> Result<Vec<StepResult>, TurnFailure> {
+        let keys: Vec<StepKey> = actions.iter().map(|action| StepKey::Run(action.name.to_owned())).collect();
+        let recorded = self.state().replay(|past| past.results(&keys), OTHER_STEP)?;
+        if let Some(results) = recorded {
+            return Ok(results);
+        }
+        let results = self.view.run_actions(actions).await?;
+        self.state().current.steps.extend(keys.into_iter().zip(results.iter().cloned().map(Some)));
+        Ok(results)
+    }
+
+    async fn pause_action(&self, pause: Duration) {
+        self.view.pause_action(pause).await;
+    }
+
+    async fn create_promise(&self, number: u16, label: &str) -> Result<Result<(), AgentError>, TurnFailure> {
+        let live = async { Ok(self.view.create_promise(number, label).await?.err().map(Err)) };
+        let result = self.step_with(StepKey::CreateLabelled(number, label.to_owned()), live).await?;
+        Ok(result.transpose().map(drop))
+    }
+
+    async fn close_promise(&self, number: u16) -> Result<StepResult, TurnFailure> {
+        let live = async { self.view.close_promise(number).await.map(Some) };
+        let result = self.step_with(StepKey::Close(number), live).await?;
+        result.ok_or_else(|| step_failure("the journal has no result for a closed promise"))
+    }
+
+    async fn wait_for_first(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
+        let live = async {
+            match self.view.wait_for_first(wait).await? {
+                WaitState::Open => Ok(None),
+                WaitState::Ended(end) => Ok(Some(Ok(end.encode().map_err(step_failure)?))),
+                WaitState::Refused(error) => Ok(Some(Err(error))),
+            }
+        };
+        match self.step_with(wait_key(wait), live).await? {
+            None => Ok(WaitState::Open),
+            Some(Ok(end)) => WaitEnd::decode(&end).map(WaitState::Ended).map_err(step_failure),
+            Some(Err(error)) => Ok(WaitState::Refused(error)),
+        }
+    }
+
+    fn report_hopeless(&self) {
+        // Some version of the handler has passed the replayed part, and that version may continue the message.
+        if self.state().replayed().is_none() {
+            self.view.report_hopeless();
+        }
+    }
+}
+
+/// The digest is stored, so its input must not change.
+fn wait_key(wait: &FirstWait) -> StepKey {
+    let line = |promise: &AwaitedPromise| match promise {
+        AwaitedPromise::Own { number, .. } => format!("own {number}\n"),
+        AwaitedPromise::Named { name, .. } => format!("named {name}\n"),
+    };
+    let lines: String = wait.promises.iter().map(line).collect();
+    StepKey::First(wait.number, RequestDigest::of(lines.as_bytes()).0)
 }
 
 fn call_key(agent: &AgentRef, method: &str, request: &[u8]) -> CallKey {

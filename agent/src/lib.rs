@@ -36,11 +36,15 @@
 //! A method with the option `(afdg.subscribe)` handles the records of a topic: see [`Context::record`].
 //! [`EventSourced`] keeps an agent's state as a list of events.
 //!
+//! A workflow runs [`Action`]s, and waits for the outside world ([`TypedPromise`]) or for other handlers ([`NamedPromise`]).
+//! A method that `returns (stream ..)` pushes an agent's changes to clients: see [`Updates`].
+//!
 //! Region nodes use [`host`] to run agents. Tools read stored data
 //! with [`inspect`].
 
 #![warn(missing_docs)]
 
+mod action;
 mod call;
 mod context;
 mod declared;
@@ -59,8 +63,10 @@ pub mod item;
 mod journal;
 mod json;
 mod keyed_record;
+mod labels;
 mod list;
 pub mod native;
+mod promise;
 #[doc(hidden)] // For region nodes.
 pub mod read_set;
 #[doc(hidden)] // For region nodes.
@@ -72,21 +78,22 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use action::{Action, Attempt, RetryPolicy};
 pub use afdg_declarations::{Header as RecordHeader, Record};
 pub use afdg_types::{AgentError, AgentRef, Code, GridError, MessageId, Missed, Reason};
 pub use async_trait::async_trait;
 pub use call::Call;
-pub use context::{
-    Context, ENTITIES_LISTED_MAX, EntityPage, Promise, REFUSAL_MESSAGE_BYTES_MAX, REFUSAL_METADATA_BYTES_MAX,
-    RecordInfo,
-};
+pub use context::{Context, ENTITIES_LISTED_MAX, EntityPage, Promise, RecordInfo};
 pub use entity::Entity;
-pub use error::CallError;
+pub use error::{CallError, REFUSAL_MESSAGE_BYTES_MAX, REFUSAL_METADATA_BYTES_MAX};
 #[doc(inline)]
 pub use events::{EventSourced, PastEvent};
 pub use native::{AgentType, NativeHost};
+pub use promise::{Awaitable, Branch, NamedPromise, TypedPromise};
 pub use schedule::{Schedule, ScheduleError};
-pub use stream::{Cursor, Updates};
+#[doc(hidden)] // For generated code.
+pub use stream::StreamRun;
+pub use stream::{Cursor, StreamCall, Updates};
 // Re-exported for generated code, so that an agent crate needs no direct dependency on them.
 pub use {bytes, prost, prost_types};
 

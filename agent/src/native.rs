@@ -6,6 +6,7 @@ use crate::{
     events::{self, EventSourced},
     host::{AgentHost, ItemCheck, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
     journal::{Journal, Stored},
+    labels::Labels,
 };
 use afdg_types::{AgentError, limits::TYPE_VERSIONS_MAX, steps::Resumed};
 use async_trait::async_trait;
@@ -84,7 +85,7 @@ impl AgentHost for NativeHost {
             return Box::pin(agent_type.run_with_journal(turn, resumed, view)).await;
         }
         let mut context = Context::new(&turn, view);
-        context.declared = agent_type.entities.clone();
+        agent_type.declare(&mut context);
         let reply = agent_type.handlers.handle(&mut context, &turn.method, turn.request).await?;
         context.finish(reply)
     }
@@ -96,6 +97,18 @@ impl AgentHost for NativeHost {
     fn adapt_item(&self, agent_type: &str, entity: &str, item: &[u8]) -> Option<Vec<u8>> {
         self.find(agent_type, None)?.entities.with_integers(entity, item)
     }
+
+    async fn check_promise(
+        &self,
+        agent_type: &str,
+        version: Option<u32>,
+        label: &str,
+        value: &[u8],
+    ) -> Result<(), String> {
+        // Without the version that has begun a handler, a newer one continues it.
+        let found = self.find(agent_type, version).or_else(|| self.find(agent_type, None));
+        found.map_or(Ok(()), |found| found.labels.check(label, value))
+    }
 }
 
 /// An agent type: its description and its handlers.
@@ -103,13 +116,15 @@ pub struct AgentType {
     description: TypeDescription,
     handlers: Box<dyn Handlers>,
     entities: Declared,
+    labels: Labels,
     releases: bool,
 }
 
 impl AgentType {
     /// Creates an agent type. Called by generated code.
     pub fn new(description: TypeDescription, handlers: impl Handlers) -> Self {
-        Self { description, handlers: Box::new(handlers), entities: Declared::default(), releases: false }
+        let (entities, labels) = (Declared::default(), Labels::default());
+        Self { description, handlers: Box::new(handlers), entities, labels, releases: false }
     }
 
     /// Sets the option `release_while_waiting`: see [`Context::wait`]. Called by generated code.
@@ -155,9 +170,21 @@ impl AgentType {
         self
     }
 
+    /// Declares that promises with this label have values of the type `T`: see [`Context::promise_of`].
+    ///
+    /// A final `*` in `label` stands for any text. The first matching declaration counts.
+    pub fn with_promise<T: DeserializeOwned>(mut self, label: &str) -> Self {
+        self.labels.add::<T>(label);
+        self
+    }
+
     /// Returns the type's name, methods and options.
     pub fn description(&self) -> &TypeDescription {
         &self.description
+    }
+
+    fn declare(&self, context: &mut Context) {
+        (context.declared, context.labels) = (self.entities.clone(), self.labels.clone());
     }
 
     /// Runs a handler until it ends or releases its agent.
@@ -171,7 +198,7 @@ impl AgentType {
         let request = stored.request.clone();
         let journal = Arc::new(Journal::new(stored, &turn, view));
         let mut context = Context::with_journal(&turn, Arc::clone(&journal));
-        context.declared = self.entities.clone();
+        self.declare(&mut context);
         // A handler asks for its suspension only while it is polled, so this needs no waker.
         let suspended = poll_fn(|_| journal.suspension().transpose().map_or(Poll::Pending, Poll::Ready));
         tokio::select! {

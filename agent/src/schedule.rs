@@ -46,6 +46,12 @@ impl Schedule {
         Self::of(Timing::Cron { text: text.into(), zone: zone.into() })
     }
 
+    /// Creates a schedule that is due only at this time, however late it fires.
+    pub(crate) fn once(due_ms: u64) -> Self {
+        let timing = Timing::Every { period_ms: SCHEDULE_PERIOD_MS_MAX };
+        Self { when: When { timing, start_ms: Some(due_ms), until_ms: Some(due_ms) }, missed: Missed::Once }
+    }
+
     fn of(timing: Timing) -> Self {
         Self { when: When { timing, start_ms: None, until_ms: None }, missed: Missed::default() }
     }

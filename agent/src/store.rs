@@ -51,6 +51,11 @@ impl Store {
         )))
     }
 
+    /// Returns the bytes of the items and responses that the handler has got.
+    pub(crate) fn given_bytes(&self) -> usize {
+        self.given_bytes
+    }
+
     pub(crate) fn bounds(&self) -> TurnBounds {
         self.bounds
     }

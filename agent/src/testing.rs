@@ -7,10 +7,12 @@
 //!   type is re-entrant.
 //! - Time and random numbers are set by the test.
 //! - A handler that waits for a promise continues when the test completes it: see [`TestGrid::start`].
+//!   Timeouts and sleeps end when the test moves the time.
 //! - Sends are delivered after the test's call has been answered. Delayed sends and schedules are delivered
 //!   once they are due: move the time with [`TestGrid::advance`].
 //! - Records are delivered to subscribers like sends: see [`TestGrid::publish`].
 //! - [`TestGrid::given`] tests an event-sourced agent in the form given, when, then.
+//! - [`TestGrid::follow`] opens a stream.
 //!
 //! Everything that needs more than one machine is left out:
 //!
@@ -18,6 +20,8 @@
 //!   run in list order.
 //! - Messages have no deadline. If a handler drops an unfinished call, the called turn ends without any changes.
 //! - A send whose turn fails is not retried. The test can check it with [`TestGrid::take_failed_sends`].
+//! - The attempts of an [`Action`](crate::Action) follow each other without pauses, and the grid's time stands still
+//!   meanwhile. Their time limits use tokio's clock, which `#[tokio::test(start_paused = true)]` makes virtual.
 //! - A topic has one partition, and keeps all records.
 //! - A panic of a handler propagates to the test.
 
@@ -27,28 +31,34 @@ mod scenario;
 mod schedules;
 mod streams;
 mod topics;
+mod view;
+mod waits;
 
 pub use outside_record::OutsideRecord;
 pub use promises::Started;
 pub use scenario::{Given, Outcome};
+pub use streams::TestStream;
+pub(crate) use view::view_of;
 
-use self::{promises::Promises, schedules::Schedules, topics::Topics};
+use self::{
+    promises::Promises,
+    schedules::Schedules,
+    topics::Topics,
+    view::{Caller, Seen, TestView, lock},
+    waits::Waits,
+};
 use crate::{
     call::{Call, Target},
     error::CallError,
     host::{
-        AgentHost, Reentrancy, RowWrite, Step, Suspension, Turn, TurnBounds, TurnFailure, TurnSend, TurnView,
-        TypeDescription,
+        AgentHost, Reentrancy, RowWrite, Suspension, Turn, TurnBounds, TurnOutput, TurnSend, TurnView,
+        TypeDescription, completed_names,
     },
     inspect,
     native::{AgentType, NativeHost},
     read_set::{ReadSet, entity_of},
-    row::Row,
 };
-use afdg_types::{
-    AgentRef, GridError, MessageId, Origin, Reason, Rows, limits::CALL_CHAIN_AGENTS_MAX, steps::StepResult,
-};
-use async_trait::async_trait;
+use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, limits::CALL_CHAIN_AGENTS_MAX};
 use bytes::Bytes;
 use prost::Message;
 use std::{
@@ -101,11 +111,13 @@ struct State {
     sent: u64,
     schedules: Schedules,
     promises: Promises,
+    waits: Waits,
     failed_sends: Vec<FailedSend>,
+    refused_sends: Vec<FailedSend>,
     topics: Topics,
 }
 
-/// A send or a record whose turn failed or refused. A grid would retry it, and then make it a dead letter.
+/// A send or a record whose turn failed or refused.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FailedSend {
     /// The receiver.
@@ -143,7 +155,9 @@ impl TestGrid {
             sent: 0,
             schedules: Schedules::default(),
             promises: Promises::default(),
+            waits: Waits::default(),
             failed_sends: Vec::new(),
+            refused_sends: Vec::new(),
             topics: Topics::new(&types),
         };
         Self {
@@ -203,7 +217,7 @@ impl TestGrid {
         self.deliver().await;
     }
 
-    /// Returns the number of sends that are not yet due.
+    /// Returns the number of sends that are not yet due. Named sends are among the [schedules](TestGrid::schedules).
     pub fn sends_waiting(&self) -> usize {
         self.state().sends.len()
     }
@@ -214,9 +228,16 @@ impl TestGrid {
         self.state().schedules.of(agent)
     }
 
-    /// Removes and returns the failed sends, in the order in which they failed.
+    /// Removes and returns the failed sends, in the order in which they failed. A grid would make them dead letters, most
+    /// of them after retries.
     pub fn take_failed_sends(&self) -> Vec<FailedSend> {
         std::mem::take(&mut self.state().failed_sends)
+    }
+
+    /// Removes and returns the sends that have ended with a [final](crate::AgentError::into_final) refusal. A grid would
+    /// neither retry them nor keep them as dead letters.
+    pub fn take_refused_sends(&self) -> Vec<FailedSend> {
+        std::mem::take(&mut self.state().refused_sends)
     }
 
     async fn deliver(&self) {
@@ -226,7 +247,7 @@ impl TestGrid {
             let (grid, agent, method) = (self.clone(), target.agent.clone(), target.method.clone());
             let message = async move {
                 if let Err(error) = grid.run(message_id, target, origin, Vec::new()).await {
-                    grid.state().failed_sends.push(FailedSend { agent, method, error });
+                    grid.state().add_failed(FailedSend { agent, method, error });
                 }
             };
             self.drive(Box::pin(message)).await;
@@ -291,6 +312,7 @@ impl TestGrid {
         if holds_agent {
             self.wait_until_free(&agent).await;
         }
+        self.state().schedules.begin_turn(message_id).map_err(CallError::Grid)?;
         let (now_ms, seed, rows) = {
             let state = self.state();
             let rows = state.agents.get(&agent).cloned().unwrap_or_default();
@@ -324,38 +346,7 @@ impl TestGrid {
         let output = self.host.run(turn, view).await;
         drop(held);
         let output = output.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
-        let response = output.reply.map_err(CallError::Agent)?;
-        let mut state = self.state();
-        let outer = state.seen.get(&agent).cloned();
-        if let Some(outer) = &outer
-            && let Some(key) = lock(outer).reads.changed_by(&output.writes)
-        {
-            let text = format!(
-                "the message has entered {agent} while a turn of it waits, and would have changed the entity '{}', \
-                 which that turn has read",
-                entity_of(key)
-            );
-            return Err(CallError::grid(Reason::ReentrantConflict, text));
-        }
-        let records = state.topics.records_of_turn(&agent, output.records).map_err(CallError::Grid)?;
-        let changed = state.schedules.change(&agent, output.schedules, &origin, now_ms);
-        changed.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
-        for record in records {
-            state.append(record, now_ms);
-        }
-        let rows = state.agents.entry(agent).or_default();
-        let bytes = apply(Arc::make_mut(rows), output.writes);
-        if let Some(outer) = outer {
-            lock(&outer).rows = Arc::clone(rows);
-        }
-        state.last_turn_bytes = bytes;
-        for TurnSend { ordinal, agent, method, request, delay_ms } in output.sends {
-            state.sent += 1;
-            let place = (now_ms.saturating_add(delay_ms), state.sent);
-            let target = Target { agent, method, request };
-            state.sends.insert(place, (MessageId::of_send(message_id, ordinal), target, origin.clone()));
-        }
-        Ok((response, output.suspension))
+        self.state().commit(agent, message_id, &origin, now_ms, output)
     }
 
     fn lets_in(&self, agent_type: &str) -> bool {
@@ -376,6 +367,58 @@ impl TestGrid {
 }
 
 impl State {
+    /// Applies the effects of a turn, all or none of them. `now_ms` is the turn's time.
+    fn commit(
+        &mut self,
+        agent: AgentRef,
+        message_id: MessageId,
+        origin: &Origin,
+        now_ms: u64,
+        output: TurnOutput,
+    ) -> Result<(Bytes, Option<Box<Suspension>>), CallError> {
+        let response = output.reply.map_err(CallError::Agent)?;
+        let outer = self.seen.get(&agent).cloned();
+        if let Some(outer) = &outer
+            && let Some(key) = lock(outer).reads.changed_by(&output.writes)
+        {
+            let text = format!(
+                "the message has entered {agent} while a turn of it waits, and would have changed the entity '{}', \
+                 which that turn has read",
+                entity_of(key)
+            );
+            return Err(CallError::grid(Reason::ReentrantConflict, text));
+        }
+        let records = self.topics.records_of_turn(&agent, output.records).map_err(CallError::Grid)?;
+        let changed = self.schedules.change(&agent, output.schedules, origin, now_ms);
+        changed.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
+        for record in records {
+            self.append(record, now_ms);
+        }
+        self.waits.wake(&agent, &completed_names(&output.writes));
+        let rows = self.agents.entry(agent).or_default();
+        let bytes = apply(Arc::make_mut(rows), output.writes);
+        if let Some(outer) = outer {
+            lock(&outer).rows = Arc::clone(rows);
+        }
+        self.last_turn_bytes = bytes;
+        for TurnSend { ordinal, agent, method, request, delay_ms } in output.sends {
+            self.sent += 1;
+            let place = (now_ms.saturating_add(delay_ms), self.sent);
+            let target = Target { agent, method, request };
+            self.sends.insert(place, (MessageId::of_send(message_id, ordinal), target, origin.clone()));
+        }
+        Ok((response, output.suspension))
+    }
+
+    fn add_failed(&mut self, send: FailedSend) {
+        match &send.error {
+            CallError::Agent(error) if error.is_final() => self.refused_sends.push(send),
+            // A turn has cancelled the message's schedule.
+            CallError::Grid(error) if error.reason == Reason::MessageCancelled => {}
+            _ => self.failed_sends.push(send),
+        }
+    }
+
     fn first_due_ms(&self) -> Option<u64> {
         let send = self.sends.keys().next().map(|(due_ms, _)| *due_ms);
         send.into_iter().chain(self.schedules.first_due_ms()).min()
@@ -436,12 +479,6 @@ pub(crate) fn apply(rows: &mut AgentRows, writes: Vec<RowWrite>) -> usize {
     bytes
 }
 
-/// Returns a view of these rows that refuses calls.
-pub(crate) fn view_of(rows: Arc<AgentRows>) -> Arc<dyn TurnView> {
-    let seen = Arc::new(Mutex::new(Seen { rows, reads: ReadSet::default() }));
-    Arc::new(TestView { seen, caller: None })
-}
-
 fn check_chain(chain: &[AgentRef], called: &AgentRef, enters: bool) -> Result<(), CallError> {
     let (reason, what) = if chain.contains(called) && !enters {
         (Reason::CallCycle, "the call would close a cycle of agents that wait for each other")
@@ -456,112 +493,4 @@ fn check_chain(chain: &[AgentRef], called: &AgentRef, enters: bool) -> Result<()
 
 fn low_half(id: MessageId) -> u64 {
     id.as_bytes()[8..].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
-}
-
-/// The view of one turn: its agent's rows as of the start of the turn, with the changes of inner
-/// turns since then.
-struct TestView {
-    seen: Arc<Mutex<Seen>>,
-    caller: Option<Caller>,
-}
-
-struct Seen {
-    rows: Arc<AgentRows>,
-    reads: ReadSet,
-}
-
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// A turn in its role as the caller of other agents.
-struct Caller {
-    grid: TestGrid,
-    agent: AgentRef,
-    origin: Origin,
-    message_id: MessageId,
-    /// The call chain, from the first caller to this turn's agent.
-    chain: Vec<AgentRef>,
-    /// This is an inner turn: another turn of the same agent waits for it.
-    is_inner: bool,
-    /// Allows one call at a time. All running turns then form a single call chain, so the check for cycles in
-    /// that chain detects every deadlock.
-    one_call: tokio::sync::Mutex<()>,
-}
-
-#[async_trait]
-impl TurnView for TestView {
-    async fn row(&self, key: &[u8]) -> Result<Option<Arc<Row>>, TurnFailure> {
-        let mut seen = lock(&self.seen);
-        seen.reads.row(key);
-        Rows::get(&*seen.rows, key).map_err(storage)?.map(|row| decode(&row)).transpose()
-    }
-
-    async fn last_row_at_or_before(
-        &self,
-        from: &[u8],
-        at: &[u8],
-    ) -> Result<Option<(Bytes, Arc<Row>)>, TurnFailure> {
-        let mut seen = lock(&self.seen);
-        let found = seen.rows.last_at_or_before(from, at).map_err(storage)?;
-        seen.reads.last_at_or_before(from, at, found.as_ref().map(|(key, _)| &key[..]));
-        found.map(|(key, row)| Ok((key, decode(&row)?))).transpose()
-    }
-
-    async fn rows(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        limit: usize,
-    ) -> Result<Vec<(Bytes, Arc<Row>)>, TurnFailure> {
-        let mut seen = lock(&self.seen);
-        let found = seen.rows.scan(from, Some(to), limit).map_err(storage)?;
-        seen.reads.rows_from(from, to, limit, found.len(), found.last().map(|(key, _)| &key[..]));
-        found.into_iter().map(|(key, row)| Ok((key, decode(&row)?))).collect()
-    }
-
-    fn may_write(&self, agent_type: &str, method: &str) -> bool {
-        let caller = self.caller.as_ref();
-        caller.is_some_and(|caller| caller.grid.reads_only(agent_type, method) == Some(false))
-    }
-
-    async fn call(
-        &self,
-        ordinal: u32,
-        agent: AgentRef,
-        method: &str,
-        request: Bytes,
-    ) -> Result<Bytes, afdg_types::CallError> {
-        let caller = self.caller()?;
-        let _one_call = caller.one_call.lock().await;
-        let message_id = MessageId::derived(caller.message_id, ordinal);
-        let target = Target { agent, method: method.to_owned(), request };
-        Ok(caller.grid.run(message_id, target, caller.origin.clone(), caller.chain.clone()).await?)
-    }
-
-    async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
-        let caller = self.caller().map_err(|error| TurnFailure::Step(error.message))?;
-        caller.grid.step(&caller.agent, caller.message_id, step).await
-    }
-}
-
-impl TestView {
-    fn caller(&self) -> Result<&Caller, GridError> {
-        let Some(caller) = &self.caller else {
-            return Err(GridError::new(Reason::Internal, "a view for inspection makes no calls"));
-        };
-        if caller.is_inner {
-            let text = "a message that has entered while a turn of its agent waits calls nobody";
-            return Err(GridError::new(Reason::ReentrantCall, text));
-        }
-        Ok(caller)
-    }
-}
-
-fn storage(error: impl std::fmt::Display) -> TurnFailure {
-    TurnFailure::Storage(error.to_string())
-}
-
-fn decode(row: &[u8]) -> Result<Arc<Row>, TurnFailure> {
-    Row::decode(row).map(Arc::new).map_err(storage)
 }

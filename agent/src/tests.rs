@@ -1,6 +1,7 @@
 //! Shared code of the crate's tests: one agent in memory, whose turns run one by one.
 
 mod abandoned;
+mod actions;
 mod calls;
 mod declarations;
 mod entities;
@@ -10,9 +11,12 @@ mod limits;
 mod listing;
 mod outside;
 mod publish;
+mod reports;
+mod sends;
 mod streams;
 mod subscriptions;
 mod values;
+mod waits;
 
 use crate::{
     AgentType, Context,

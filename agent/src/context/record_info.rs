@@ -31,6 +31,7 @@ impl Context {
     /// Calls, sends and schedules pass the record on, like [`Context::metadata`]. So the record may have been delivered
     /// to another agent, long ago.
     pub fn record(&self) -> Option<RecordInfo> {
+        self.mark_personal();
         let metadata = self.origin.metadata();
         Some(RecordInfo {
             topic: metadata.get(TOPIC_METADATA)?.clone(),

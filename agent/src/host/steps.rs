@@ -48,7 +48,8 @@ pub enum AwaitedPromise {
     Named {
         /// The promise's name.
         name: String,
-        /// The result that the turn has read from the agent's data.
+        /// The result that the turn has read from the agent's data. A value is the whole item, which is MessagePack of
+        /// `{"value": ...}`.
         result: Option<StepResult>,
     },
 }

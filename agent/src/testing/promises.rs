@@ -6,11 +6,12 @@ use super::{State, TestGrid};
 use crate::{
     call::{Call, Target},
     error::CallError,
-    host::{Step, TurnFailure},
+    host::{PromiseWait, Step, TurnFailure},
 };
 use afdg_types::{
     AgentRef, GridError, MessageId, Origin, Reason,
     steps::{self, PromiseId, Resumed, StepResult},
+    waits::WAIT_BIT,
 };
 use bytes::Bytes;
 use futures::{channel::oneshot, future::BoxFuture};
@@ -50,6 +51,7 @@ impl<R: Message + Default> Started<R> {
 pub(super) struct Promises {
     /// The promises of unfinished messages. The result is `None` while a promise is open.
     results: BTreeMap<PromiseId, Option<StepResult>>,
+    labels: BTreeMap<PromiseId, String>,
     /// Set by the running message when it begins to wait.
     announced: Option<Wait>,
     waiting: Vec<(Wait, BoxFuture<'static, ()>)>,
@@ -58,6 +60,39 @@ pub(super) struct Promises {
 impl Promises {
     pub(super) fn first_deadline_ms(&self) -> Option<u64> {
         self.waiting.iter().filter_map(|(wait, _)| wait.until_ms).min()
+    }
+
+    pub(super) fn create_labelled(&mut self, id: PromiseId, label: &str) {
+        self.results.entry(id.clone()).or_default();
+        self.labels.insert(id, label.to_owned());
+    }
+
+    pub(super) fn result(&self, id: &PromiseId) -> Option<StepResult> {
+        self.results.get(id)?.clone()
+    }
+
+    /// Returns the result of a promise. An open one times out.
+    pub(super) fn close(&mut self, id: PromiseId) -> StepResult {
+        self.results.entry(id).or_default().get_or_insert_with(|| Err(steps::timed_out())).clone()
+    }
+
+    fn is_open(&self, id: &PromiseId) -> bool {
+        matches!(self.results.get(id), Some(None))
+    }
+
+    /// Returns the open promises with this label.
+    fn labelled(&self, label: &str) -> Vec<&PromiseId> {
+        self.labels
+            .iter()
+            .filter(|(id, known)| *known == label && self.is_open(id))
+            .map(|(id, _)| id)
+            .collect()
+    }
+
+    /// Forgets the promises of a message that has ended.
+    fn remove(&mut self, message_id: MessageId) {
+        self.results.retain(|id, _| id.message_id != message_id);
+        self.labels.retain(|id, _| id.message_id != message_id);
     }
 }
 
@@ -102,10 +137,41 @@ impl TestGrid {
             .collect()
     }
 
-    /// Completes a promise with `value` as JSON, and lets its handler continue. Fails if the promise is not open.
+    /// Returns the ids of the open promises with this [label](crate::Context::promise_of), ordered by agent.
+    pub fn open_promises_labelled(&self, label: &str) -> Vec<String> {
+        self.state().promises.labelled(label).into_iter().map(PromiseId::to_string).collect()
+    }
+
+    /// [`TestGrid::open_promises_labelled`] for one agent.
+    pub fn open_promises_of(&self, agent: &AgentRef, label: &str) -> Vec<String> {
+        let state = self.state();
+        let of_agent = state.promises.labelled(label).into_iter().filter(|id| id.agent == *agent);
+        of_agent.map(PromiseId::to_string).collect()
+    }
+
+    /// Completes a promise with `value` as JSON, and lets its handler continue.
+    ///
+    /// # Errors
+    ///
+    /// `NOT_FOUND` if the promise is not open. `REQUEST_MALFORMED` if the type of the promise's label can't decode the
+    /// value. The promise then stays open.
     pub async fn complete(&self, promise: &str, value: &impl Serialize) -> Result<(), GridError> {
         let json = serde_json::to_vec(value).map_err(|error| GridError::malformed("value", error))?;
-        self.settle(promise.parse()?, Ok(json.into())).await
+        let id: PromiseId = promise.parse()?;
+        let label = {
+            let state = self.state();
+            state.promises.labels.get(&id).filter(|_| state.promises.is_open(&id)).cloned()
+        };
+        if let Some(label) = label {
+            let checked = self.host.check_promise(id.agent.agent_type(), None, &label, &json).await;
+            checked.map_err(|error| {
+                GridError::malformed(
+                    "value",
+                    format!("the value does not fit the promise '{label}': {error}"),
+                )
+            })?;
+        }
+        self.settle(id, Ok(json.into())).await
     }
 
     /// Rejects a promise, and lets its handler continue. Fails if the promise is not open.
@@ -136,12 +202,18 @@ impl TestGrid {
             let turn =
                 self.run_turn(message_id, target.clone(), origin.clone(), chain.clone(), resumptions).await;
             let Ok((_, Some(suspension))) = turn else { break turn.map(|(response, _)| response) };
-            let id = PromiseId { agent: target.agent.clone(), message_id, number: suspension.wait.promise };
-            self.wait_for_promise(id, suspension.wait.timeout_ms).await;
+            let PromiseWait { promise: number, timeout_ms } = suspension.wait;
+            if number & WAIT_BIT == 0 {
+                let id = PromiseId { agent: target.agent.clone(), message_id, number };
+                self.wait_for_promise(id, timeout_ms).await;
+            } else {
+                self.wait_until_woken(message_id).await;
+            }
             (target.method, target.request) = (resumed.clone(), suspension.journal);
             resumptions += 1;
         };
-        self.state().promises.results.retain(|id, _| id.message_id != message_id);
+        self.state().promises.remove(message_id);
+        self.state().waits.remove(message_id);
         result
     }
 
@@ -178,7 +250,11 @@ impl TestGrid {
         self.wait_until(None, move |state| !state.seen.contains_key(&agent)).await;
     }
 
-    async fn wait_until(&self, until_ms: Option<u64>, is_over: impl Fn(&State) -> bool + Send + 'static) {
+    pub(super) async fn wait_until(
+        &self,
+        until_ms: Option<u64>,
+        is_over: impl Fn(&State) -> bool + Send + 'static,
+    ) {
         if !is_over(&self.state()) {
             let (waker, woken) = oneshot::channel();
             self.state().promises.announced = Some(Wait { until_ms, is_over: Box::new(is_over), waker });

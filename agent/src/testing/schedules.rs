@@ -6,13 +6,22 @@ use crate::{
     host::{TurnFailure, TurnSchedule},
     schedule::ScheduleError,
 };
-use afdg_types::{AgentRef, MessageId, Missed, Origin, When, limits::AGENT_SCHEDULES_MAX};
+use afdg_types::{AgentRef, GridError, MessageId, Missed, Origin, Reason, When, limits::AGENT_SCHEDULES_MAX};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct Schedules {
     standing: BTreeMap<(AgentRef, String), Standing>,
     generations: u64,
+    /// The messages to a schedule's own agent whose turns have not begun.
+    fired: BTreeMap<MessageId, Fired>,
+}
+
+#[derive(Clone)]
+struct Fired {
+    agent: AgentRef,
+    name: String,
+    is_cancelled: bool,
 }
 
 #[derive(Clone)]
@@ -34,13 +43,22 @@ impl Schedules {
         origin: &Origin,
         now_ms: u64,
     ) -> Result<(), TurnFailure> {
-        let mut standing = self.standing.clone();
+        let (mut standing, mut fired) = (self.standing.clone(), self.fired.clone());
+        let mut cancel_fired = |name: Option<&str>| {
+            for message in fired.values_mut().filter(|message| message.agent == *agent) {
+                message.is_cancelled |= name.is_none_or(|name| name == message.name);
+            }
+        };
         for change in changes {
             match change {
                 TurnSchedule::Cancel { name } => {
+                    cancel_fired(Some(&name));
                     standing.remove(&(agent.clone(), name));
                 }
-                TurnSchedule::CancelAll => standing.retain(|(of, _), _| of != agent),
+                TurnSchedule::CancelAll => {
+                    cancel_fired(None);
+                    standing.retain(|(of, _), _| of != agent);
+                }
                 TurnSchedule::Set { name, when, missed, agent: to, method, request } => {
                     let first = DueTimes::new(&when).map(|times| times.first(now_ms));
                     let first = first.and_then(|first| first.ok_or(ScheduleError::NeverDue));
@@ -64,8 +82,18 @@ impl Schedules {
                 format!("{agent} would have {count} schedules; an agent has {AGENT_SCHEDULES_MAX} at most");
             return Err(TurnFailure::TooLarge(text));
         }
-        self.standing = standing;
+        (self.standing, self.fired) = (standing, fired);
         Ok(())
+    }
+
+    /// Notes that a message gets its turn. Fails if a turn has cancelled its schedule since that has fired.
+    pub(super) fn begin_turn(&mut self, id: MessageId) -> Result<(), GridError> {
+        match self.fired.remove(&id) {
+            Some(Fired { is_cancelled: true, .. }) => {
+                Err(GridError::new(Reason::MessageCancelled, "the message's schedule was cancelled"))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn first_due_ms(&self) -> Option<u64> {
@@ -91,6 +119,10 @@ impl Schedules {
         }
         let (agent, name) = key;
         let id = |due_ms| MessageId::of_firing(&agent, &name, generation, due_ms);
+        if target.agent == agent {
+            let fired = Fired { agent: agent.clone(), name: name.clone(), is_cancelled: false };
+            self.fired.extend(firings.iter().map(|due_ms| (id(*due_ms), fired.clone())));
+        }
         firings.into_iter().map(|due_ms| (due_ms, id(due_ms), target.clone(), origin.clone())).collect()
     }
 

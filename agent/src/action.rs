@@ -1,0 +1,256 @@
+//! Actions with a retry policy and a time limit.
+
+use crate::{
+    error::{refusal_of, truncated},
+    host::{TimedAction, TurnFailure, TurnView},
+};
+use afdg_types::{
+    AgentError, Backoff, Code,
+    limits::{ACTION_MS_MAX, STEP_RESULT_BYTES_MAX},
+    steps::StepResult,
+};
+use futures::future::BoxFuture;
+use serde::{Serialize, de::DeserializeOwned};
+use std::{
+    marker::PhantomData,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+use tokio::time::Instant;
+
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+const BACKOFF_DEFAULT: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+/// With the limit of the total time, this bounds the number of attempts.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// Allowance for the late timers of one attempt and its pause.
+const TIMER_DELAY: Duration = Duration::from_millis(100);
+const TIME_MAX: Duration = Duration::from_millis(ACTION_MS_MAX);
+
+/// A request to a service outside of the grid, for [`Context::run_action`](crate::Context::run_action) and
+/// [`Context::run_all`](crate::Context::run_all).
+///
+/// ```text
+/// let charge = Action::new("charge", |attempt| async move {
+///     self.provider.charge(attempt.idempotency_key(), cents).await
+/// });
+/// let receipt = ctx.run_action(charge.retry(RetryPolicy::attempts(5)).timeout(2 * MINUTE)).await?;
+/// ```
+///
+/// By default, an action has one attempt of at most 60 s. All attempts and pauses together end after [`ACTION_MS_MAX`] ms
+/// (an hour), whatever the policy allows.
+#[must_use = "an action does nothing until it is given to Context::run_action"]
+pub struct Action<'a, T> {
+    encoded: EncodedAction<'a>,
+    value: PhantomData<fn() -> T>,
+}
+
+impl<'a, T: Serialize + DeserializeOwned + 'a> Action<'a, T> {
+    /// Creates an action that calls `run` for each attempt. `name` must be unique among the handler's actions.
+    pub fn new<F>(name: impl Into<String>, run: impl FnMut(Attempt) -> F + Send + 'a) -> Self
+    where
+        F: Future<Output = Result<T, AgentError>> + Send + 'a,
+    {
+        let encoded = EncodedAction {
+            name: name.into(),
+            code: Box::new(Closure::<_, F, T>(run, PhantomData)),
+            retry: RetryPolicy::attempts(1),
+            timeout: TIMEOUT_DEFAULT,
+        };
+        Self { encoded, value: PhantomData }
+    }
+}
+
+impl<'a, T> Action<'a, T> {
+    /// Repeats an attempt that fails or times out, unless its error is [final](AgentError::into_final).
+    pub fn retry(mut self, policy: RetryPolicy) -> Self {
+        self.encoded.retry = policy;
+        self
+    }
+
+    /// Sets the time limit of each attempt. At the limit, the attempt's future is dropped, and the attempt fails with
+    /// `ACTION_TIMED_OUT`. Its request may still take effect.
+    pub fn timeout(mut self, per_attempt: Duration) -> Self {
+        self.encoded.timeout = per_attempt;
+        self
+    }
+
+    pub(crate) fn into_encoded(self) -> EncodedAction<'a> {
+        self.encoded
+    }
+}
+
+/// One attempt of an [`Action`].
+#[derive(Clone, Debug)]
+pub struct Attempt {
+    number: u32,
+    idempotency_key: String,
+}
+
+impl Attempt {
+    /// Returns the number of the attempt, from 1. Only the action's result is recorded, so the numbers start again if the
+    /// node fails before that.
+    pub fn number(&self) -> u32 {
+        self.number
+    }
+
+    /// Returns [`Context::idempotency_key`](crate::Context::idempotency_key) of the action, which is the same in all
+    /// attempts.
+    pub fn idempotency_key(&self) -> &str {
+        &self.idempotency_key
+    }
+}
+
+/// The number of attempts of an [`Action`], and the pauses between them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "a policy does nothing until it is given to Action::retry"]
+pub struct RetryPolicy {
+    attempts_max: u32,
+    backoff: Backoff,
+}
+
+impl RetryPolicy {
+    /// Allows this many attempts, including the first one. 0 counts as 1. The backoff doubles from 100 ms to 10 s.
+    pub const fn attempts(attempts_max: u32) -> Self {
+        Self { attempts_max: if attempts_max == 0 { 1 } else { attempts_max }, backoff: BACKOFF_DEFAULT }
+    }
+
+    /// Sets the pause after the first failed attempt. It doubles after each further one, up to `max`.
+    pub const fn backoff(mut self, first: Duration, max: Duration) -> Self {
+        self.backoff = Backoff::new(first, max);
+        self
+    }
+
+    fn pause(&self, failures: u32) -> Duration {
+        self.backoff.pause(failures).max(PAUSE_MIN)
+    }
+}
+
+/// The error of an attempt, or its encoded value. An attempt whose value can't be stored has still succeeded, and must
+/// not be repeated.
+type Attempted = Result<Result<StepResult, TurnFailure>, AgentError>;
+
+/// The author's code. A boxed `FnMut` would name the lifetime in its output, and actions with different lifetimes would then
+/// not fit into one list.
+trait ActionCode: Send {
+    fn begin<'s>(&'s mut self, name: &'s str, attempt: Attempt) -> BoxFuture<'s, Attempted>;
+}
+
+struct Closure<R, F, T>(R, PhantomData<fn() -> (F, T)>);
+
+impl<R, F, T> ActionCode for Closure<R, F, T>
+where
+    R: FnMut(Attempt) -> F + Send,
+    F: Future<Output = Result<T, AgentError>> + Send,
+    T: Serialize + DeserializeOwned,
+{
+    fn begin<'s>(&'s mut self, name: &'s str, attempt: Attempt) -> BoxFuture<'s, Attempted> {
+        let running = (self.0)(attempt);
+        Box::pin(async move { running.await.map(|value| encode_result(name, Ok(value))) })
+    }
+}
+
+/// An action whose attempts return encoded values.
+pub(crate) struct EncodedAction<'a> {
+    name: String,
+    code: Box<dyn ActionCode + 'a>,
+    retry: RetryPolicy,
+    timeout: Duration,
+}
+
+impl EncodedAction<'_> {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the action as a view runs it. `name` is a copy of its name.
+    pub(crate) fn timed<'b>(
+        &'b mut self,
+        name: &'b str,
+        idempotency_key: String,
+        view: &'b dyn TurnView,
+    ) -> TimedAction<'b> {
+        let (time_max, attempts) = (self.time_max(), Arc::new(AtomicU32::new(0)));
+        let run = Box::pin(self.run(idempotency_key, view, Arc::clone(&attempts)));
+        TimedAction { name, run, time_max, attempts }
+    }
+
+    /// Returns an upper bound for the time of all attempts and pauses.
+    fn time_max(&self) -> Duration {
+        let attempts = self.retry.attempts_max;
+        let pauses = self.retry.pause(attempts).saturating_mul(attempts - 1);
+        let running = self.timeout.saturating_add(TIMER_DELAY).saturating_mul(attempts);
+        running.saturating_add(pauses).min(TIME_MAX)
+    }
+
+    async fn run(
+        &mut self,
+        idempotency_key: String,
+        view: &dyn TurnView,
+        attempts: Arc<AtomicU32>,
+    ) -> Result<StepResult, TurnFailure> {
+        let mut left = TIME_MAX;
+        loop {
+            let number = attempts.fetch_add(1, Ordering::Relaxed) + 1;
+            let (began, limit) = (Instant::now(), self.timeout.min(left));
+            let attempt = Attempt { number, idempotency_key: idempotency_key.clone() };
+            let attempted = within(limit, self.code.begin(&self.name, attempt)).await;
+            let error = match attempted {
+                Some(Ok(result)) => return result,
+                Some(Err(error)) => error,
+                None => timed_out(&self.name, number, limit),
+            };
+            left = left.saturating_sub(began.elapsed());
+            let pause = self.retry.pause(number);
+            if error.is_final() || number >= self.retry.attempts_max || pause >= left {
+                return Ok(Err(truncated(error)));
+            }
+            let paused = Instant::now();
+            view.pause_action(pause).await;
+            // A pause counts in full even if a test's view has skipped it.
+            left = left.saturating_sub(paused.elapsed().max(pause));
+        }
+    }
+}
+
+/// Returns `None` at the time limit. Unlike `tokio::time::timeout`, needs no timer for an attempt that is ready at once,
+/// so tests can use any executor.
+async fn within(limit: Duration, attempt: BoxFuture<'_, Attempted>) -> Option<Attempted> {
+    let expired = async move { tokio::time::sleep(limit).await };
+    tokio::select! {
+        biased;
+        attempted = attempt => Some(attempted),
+        () = expired => None,
+    }
+}
+
+fn timed_out(name: &str, number: u32, limit: Duration) -> AgentError {
+    let text = format!(
+        "attempt {number} of the action '{name}' has not ended within {} ms; it may still take effect",
+        limit.as_millis()
+    );
+    // `DEADLINE_EXCEEDED` would tell clients that the outcome of their own call is unknown.
+    AgentError::new(Code::Aborted, "ACTION_TIMED_OUT", text)
+}
+
+/// Returns the result that is recorded for the action with this name.
+pub(crate) fn encode_result<T: Serialize + DeserializeOwned>(
+    name: &str,
+    result: Result<T, AgentError>,
+) -> Result<StepResult, TurnFailure> {
+    match result.map(|value| crate::item::encode_checked(&value, STEP_RESULT_BYTES_MAX)) {
+        Err(error) => Ok(Err(truncated(error))),
+        Ok(Ok(bytes)) if bytes.len() <= STEP_RESULT_BYTES_MAX => Ok(Ok(bytes.into())),
+        Ok(Ok(bytes)) => Err(TurnFailure::TooLarge(format!(
+            "the result of '{name}' has {} bytes; at most {STEP_RESULT_BYTES_MAX}",
+            bytes.len()
+        ))),
+        // Recorded as the action's error, because a failure would leave the turn stuck.
+        Ok(Err(error)) => {
+            let text = format!("the action '{name}' has run, but its result can't be stored: {error}");
+            Ok(Err(truncated(refusal_of((&TurnFailure::ItemUnwritable(text)).into()))))
+        }
+    }
+}

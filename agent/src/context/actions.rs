@@ -1,0 +1,84 @@
+//! Runs [`Action`]s.
+
+use super::{Context, steps::dropped};
+use crate::{
+    action::{Action, EncodedAction},
+    host::TurnFailure,
+};
+use afdg_types::{AgentError, steps::StepResult};
+use serde::de::DeserializeOwned;
+
+impl Context {
+    /// Runs an action with its retry policy and its time limit, and records its result.
+    ///
+    /// The rules of [`Context::run`] apply, except that the action's time does not count towards the handler's time limit.
+    /// The agent is held meanwhile, also during the pauses between attempts.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of the last attempt, which is `ACTION_TIMED_OUT` if that attempt has exceeded its time limit.
+    pub async fn run_action<T: DeserializeOwned>(&mut self, action: Action<'_, T>) -> Result<T, AgentError> {
+        match self.run_all(vec![action]).await.pop() {
+            Some(result) => result,
+            None => Err(self.fail(lacks_results())),
+        }
+    }
+
+    /// Runs actions in parallel, as [`Context::run_action`] runs one, and waits for all of them.
+    ///
+    /// Returns one result for each action, in the order of `actions`. Each result is recorded as soon as it is known, so a
+    /// turn that runs again repeats only the unfinished actions. For values of different types, use an enum.
+    pub async fn run_all<T: DeserializeOwned>(
+        &mut self,
+        actions: Vec<Action<'_, T>>,
+    ) -> Vec<Result<T, AgentError>> {
+        let actions: Vec<_> = actions.into_iter().map(Action::into_encoded).collect();
+        let names: Vec<String> = actions.iter().map(|action| action.name().to_owned()).collect();
+        let results = match self.run_encoded(&names, actions).await {
+            Ok(results) => results,
+            Err(error) => vec![Err(error); names.len()],
+        };
+        let decode = |(name, result): (&String, StepResult)| -> Result<T, AgentError> {
+            let value = self.count_result(result)?;
+            self.decode_result(name, &value)
+        };
+        names.iter().zip(results).map(decode).collect()
+    }
+
+    /// Runs actions with these names. An error means that the turn has failed.
+    async fn run_encoded(
+        &mut self,
+        names: &[String],
+        mut actions: Vec<EncodedAction<'_>>,
+    ) -> Result<Vec<StepResult>, AgentError> {
+        let Some(first) = names.first() else { return Ok(Vec::new()) };
+        for name in names {
+            self.add_action(name)?;
+        }
+        let view = self.begin_step(dropped(&format!("the action '{first}'"), "use Action::timeout"))?;
+        let mut timed = Vec::with_capacity(names.len());
+        for (name, action) in names.iter().zip(&mut actions) {
+            timed.push(action.timed(name, self.idempotency_key(name), &*view));
+        }
+        let results = view.run_actions(timed).await;
+        let results = self.end_step(results)?;
+        if results.len() == names.len() { Ok(results) } else { Err(self.fail(lacks_results())) }
+    }
+
+    /// Decodes an action's recorded value. The first run decodes it too, so that all runs get the same value.
+    pub(super) fn decode_result<T: DeserializeOwned>(
+        &mut self,
+        name: &str,
+        value: &[u8],
+    ) -> Result<T, AgentError> {
+        crate::item::decode(value).map_err(|error| {
+            let text =
+                format!("the result of '{name}' can't be decoded as {}: {error}", std::any::type_name::<T>());
+            self.fail(TurnFailure::ItemUnreadable(text))
+        })
+    }
+}
+
+fn lacks_results() -> TurnFailure {
+    TurnFailure::Step("the view has not returned one result for each action".to_owned())
+}

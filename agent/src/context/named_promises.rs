@@ -1,0 +1,119 @@
+//! Completes and reads [`NamedPromise`]s, which are entities of the agent.
+
+use super::Context;
+use crate::{
+    error::{shorten, truncated},
+    host::TurnFailure,
+    item, list,
+    promise::{Awaitable, NamedPromise, Settled, result_of_item},
+    row::EntityKey,
+    store::Store,
+};
+use afdg_types::{
+    AgentError,
+    limits::{PROMISE_NAME_BYTES_MAX, REJECTION_BYTES_MAX, STEP_RESULT_BYTES_MAX},
+    steps::StepResult,
+    waits::promise_entity,
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+impl Context {
+    /// Completes a named promise when this turn is committed, which wakes the handlers that wait for it.
+    ///
+    /// Returns `false` and changes nothing if the promise has a result already.
+    ///
+    /// # Errors
+    ///
+    /// `ITEM_UNWRITABLE` if `T` can't encode the value or read it back. The turn fails if the method is read-only, or if the
+    /// value exceeds [`STEP_RESULT_BYTES_MAX`].
+    pub async fn complete<T: Serialize + DeserializeOwned>(
+        &mut self,
+        promise: &NamedPromise<T>,
+        value: &T,
+    ) -> Result<bool, AgentError> {
+        let encoded = item::encode(&Settled::Value(value)).map_err(|error| error.to_string());
+        // A value that no handler can read must not use up the promise.
+        let encoded = encoded.and_then(|bytes| item::decode::<Settled<T>>(&bytes).map(|_| bytes));
+        self.settle(promise.name(), encoded).await
+    }
+
+    /// Like [`Context::complete`], but the waiting handlers get the error `PROMISE_REJECTED` with this text.
+    ///
+    /// The text is truncated to [`REJECTION_BYTES_MAX`] bytes.
+    pub async fn reject<T>(&mut self, promise: &NamedPromise<T>, text: &str) -> Result<bool, AgentError> {
+        let mut text = text.to_owned();
+        shorten(&mut text, REJECTION_BYTES_MAX);
+        let encoded = item::encode(&Settled::<()>::Rejection(text)).map_err(|error| error.to_string());
+        self.settle(promise.name(), encoded).await
+    }
+
+    /// Returns the value of a named promise without waiting, or `None` if it has no result. Read-only methods may use it.
+    ///
+    /// # Errors
+    ///
+    /// `PROMISE_REJECTED`, or `PROMISE_UNREADABLE` if the stored value is not a `T`.
+    pub async fn peek<T: DeserializeOwned>(
+        &mut self,
+        promise: &NamedPromise<T>,
+    ) -> Result<Option<T>, AgentError> {
+        self.check_promise_name(promise.name())?;
+        let result = read_named(&self.store, promise.name()).await;
+        let Some(result) = result.map_err(|failure| self.fail(failure))? else { return Ok(None) };
+        let source = promise.source();
+        let value = self.count_result(result.map_err(|error| source.name_in(error)))?;
+        source.decode(&value).map(Some)
+    }
+
+    /// Deletes the result of a named promise, so that it can be completed again.
+    ///
+    /// A woken handler reads the result in its next turn. If the promise is reset before that turn, the handler keeps
+    /// waiting. So let the handler that has waited reset the promise.
+    pub async fn reset<T>(&mut self, promise: &NamedPromise<T>) -> Result<(), AgentError> {
+        self.check_promise_name(promise.name())?;
+        let key = promise_entity(promise.name());
+        self.entity(&key).clear().await
+    }
+
+    pub(super) fn check_promise_name(&mut self, name: &str) -> Result<(), AgentError> {
+        self.check_name("the name or label of a promise", name, PROMISE_NAME_BYTES_MAX)
+    }
+
+    /// Stores a promise's item, unless it has one. `encoded` is the item, or the reason why there is none.
+    async fn settle(&mut self, name: &str, encoded: Result<Vec<u8>, String>) -> Result<bool, AgentError> {
+        self.check_writable()?;
+        self.check_promise_name(name)?;
+        let item = encoded.map_err(|error| {
+            let text = format!("the value of the promise '{name}' can't be stored: {error}");
+            self.fail_unless_handled(TurnFailure::ItemUnwritable(text))
+        })?;
+        check_size(name, &item).map_err(|failure| self.fail_hopeless(failure))?;
+        let key = promise_entity(name);
+        let mut entity = self.entity(&key);
+        let is_open = entity.is_empty().await?;
+        if is_open {
+            entity.push_encoded(item.into()).await?;
+        }
+        Ok(is_open)
+    }
+}
+
+/// Returns the result of a named promise. A value is the whole item.
+pub(super) async fn read_named(store: &Store, name: &str) -> Result<Option<StepResult>, TurnFailure> {
+    let key = promise_entity(name);
+    let entity = EntityKey::new(&key).map_err(|error| TurnFailure::Step(error.to_string()))?;
+    let Some(item) = list::get(store, entity, 0).await? else { return Ok(None) };
+    // An import may have written the entity.
+    check_size(name, &item)?;
+    Ok(Some(result_of_item(item).map_err(truncated)))
+}
+
+/// Fails if the item is too large to be recorded as the end of a wait.
+fn check_size(name: &str, item: &[u8]) -> Result<(), TurnFailure> {
+    if item.len() <= STEP_RESULT_BYTES_MAX {
+        return Ok(());
+    }
+    Err(TurnFailure::TooLarge(format!(
+        "the value of the promise '{name}' has {} bytes; at most {STEP_RESULT_BYTES_MAX}",
+        item.len()
+    )))
+}

@@ -1,0 +1,240 @@
+//! Typed promises, and the waits that leave their promises open.
+
+use super::{Context, named_promises::read_named, steps::dropped};
+use crate::{
+    host::{AwaitedPromise, FirstWait, PromiseWait, TurnFailure, WaitState},
+    promise::{Awaitable, Branch, Source, TypedPromise},
+    store::Store,
+};
+use afdg_types::{
+    AgentError,
+    limits::WAIT_PROMISES_MAX,
+    steps::timed_out,
+    waits::{WAIT_BIT, WaitEnd},
+};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+impl Context {
+    /// Creates a promise whose completions must have a value of the label's type.
+    ///
+    /// The agent type declares the label with [`AgentType::with_promise`](crate::AgentType::with_promise). The grid refuses
+    /// a value of another shape, and the promise stays open. Operators see the label.
+    ///
+    /// ```text
+    /// let paid: TypedPromise<Payment> = ctx.promise_of("payment").await?;
+    /// ctx.run("ask", self.provider.ask(paid.id())).await?;
+    /// let payment = ctx.wait_for(&paid, HOUR).await?;
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for [`Context::promise`]. The turn also fails if the label is not declared.
+    pub async fn promise_of<T: DeserializeOwned>(
+        &mut self,
+        label: &str,
+    ) -> Result<TypedPromise<T>, AgentError> {
+        let number = self.create_labelled(label).await?;
+        Ok(TypedPromise::new(self.promise_with(number), label))
+    }
+
+    /// Waits for a [`TypedPromise`] or a [`NamedPromise`](crate::NamedPromise), and returns its value.
+    ///
+    /// Returns `None` at the timeout. The promise then stays open, so the handler can wait again or
+    /// [close](Context::close) it.
+    ///
+    /// The wait holds or releases the agent as [`Context::wait`] does, with the same limits of `timeout`. A releasing wait
+    /// always ends the turn, even if the promise has its result. Each wait counts towards
+    /// [`MESSAGE_STEPS_MAX`](afdg_types::limits::MESSAGE_STEPS_MAX).
+    ///
+    /// # Errors
+    ///
+    /// `PROMISE_REJECTED`, or `PROMISE_UNREADABLE` if the value has another type. The detail `promise` has the promise's
+    /// name or label. `TOO_MANY_WAITING` if the region has no room for more suspended messages.
+    ///
+    /// The turn fails if the method is read-only, if `timeout` is too long, or if the wait would hold the agent for a named
+    /// promise, which no other handler could then complete.
+    pub async fn wait_for<P: Awaitable>(
+        &mut self,
+        promise: &P,
+        timeout: Duration,
+    ) -> Result<Option<P::Value>, AgentError> {
+        let sources = [promise.source()];
+        let first = self.wait_encoded(&sources, timeout).await?;
+        first.map(|(index, value)| sources[index].decode(&value)).transpose()
+    }
+
+    /// [`Context::wait_for`] with up to [`WAIT_PROMISES_MAX`] promises. Returns the outcome of the first one that has a
+    /// result, and leaves the others open.
+    ///
+    /// ```text
+    /// let branches = [paid.map(Outcome::Paid), CANCELLED.map(Outcome::Cancelled)];
+    /// match ctx.wait_for_first(branches, HOUR).await? {
+    ///     Some(Outcome::Paid(payment)) => ..,
+    ///     Some(Outcome::Cancelled(reason)) => ..,
+    ///     None => ..,
+    /// }
+    /// ```
+    ///
+    /// If several promises have a result when the handler continues, the earliest one in `branches` counts.
+    pub async fn wait_for_first<'a, O: 'a>(
+        &mut self,
+        branches: impl IntoIterator<Item = Branch<'a, O>>,
+        timeout: Duration,
+    ) -> Result<Option<O>, AgentError> {
+        let mut branches: Vec<Branch<'a, O>> = branches.into_iter().collect();
+        let sources: Vec<Source> = branches.iter().map(Branch::source).collect();
+        let first = self.wait_encoded(&sources, timeout).await?;
+        first.map(|(index, value)| branches.swap_remove(index).into_outcome(&value)).transpose()
+    }
+
+    /// Closes a promise, and returns its value if it was completed before. A later completion gets `NOT_FOUND`.
+    ///
+    /// A completion can arrive just after a wait has ended for another reason, and its sender is then told that it has
+    /// succeeded. So close a promise before acting on its absence.
+    ///
+    /// # Errors
+    ///
+    /// `PROMISE_REJECTED`, or `PROMISE_UNREADABLE` if the value is not a `T`.
+    pub async fn close<T: DeserializeOwned>(
+        &mut self,
+        promise: TypedPromise<T>,
+    ) -> Result<Option<T>, AgentError> {
+        let source = promise.source();
+        let value = self.close_encoded(promise.number(), &source).await?;
+        value.map(|value| source.decode(&value)).transpose()
+    }
+
+    /// Waits for `time`. The deadline survives failures. The rules of [`Context::wait_for`] apply.
+    pub async fn sleep(&mut self, time: Duration) -> Result<(), AgentError> {
+        self.wait_encoded(&[], time).await.map(drop)
+    }
+
+    /// Creates a promise with a label, and returns its number.
+    async fn create_labelled(&mut self, label: &str) -> Result<u16, AgentError> {
+        self.check_promise_name(label)?;
+        if !self.labels.contains(label) {
+            let text = format!(
+                "the agent type declares no promise '{label}'; add .with_promise::<TYPE>(\"{label}\") to its AgentType"
+            );
+            return Err(self.fail_hopeless(TurnFailure::Step(text)));
+        }
+        let number = self.steps.add_promise();
+        let view = self.begin_step(dropped("Context::promise_of", "await it to its end"))?;
+        let created = view.create_promise(number, label).await;
+        self.end_step(created)?.map(|()| number)
+    }
+
+    async fn close_encoded(&mut self, number: u16, source: &Source) -> Result<Option<Bytes>, AgentError> {
+        let view = self.begin_step(dropped("Context::close", "await it to its end"))?;
+        let result = view.close_promise(number).await;
+        match self.end_step(result)? {
+            Err(error) if error.reason == timed_out().reason => Ok(None),
+            result => self.count_result(result.map_err(|error| source.name_in(error))).map(Some),
+        }
+    }
+
+    /// Waits, and returns the index in `sources` and the value of the first promise with a result.
+    async fn wait_encoded(
+        &mut self,
+        sources: &[Source],
+        timeout: Duration,
+    ) -> Result<Option<(usize, Bytes)>, AgentError> {
+        self.check_writable()?;
+        self.check_sources(sources)?;
+        let (timeout_ms, journal) = (self.check_timeout(timeout)?, self.steps.journal());
+        let (number, holds_agent) = (self.steps.add_wait(), journal.is_none());
+        let mut wait = FirstWait { number, promises: Vec::new(), timeout_ms, holds_agent };
+        let mut state = self.ask_view(&mut wait, sources).await?;
+        // The wait ends the turn even if it is over, so that the handler's commits don't depend on timing.
+        if let Some(journal) = journal
+            && !matches!(state, WaitState::Refused(_))
+        {
+            let suspension = PromiseWait { promise: WAIT_BIT | number, timeout_ms };
+            state = match self.end_turn(&journal, suspension)? {
+                true => self.ask_view(&mut wait, sources).await?,
+                false => WaitState::Open,
+            };
+            if state == WaitState::Open {
+                match self.release(&journal, suspension, dropped_wait()).await {}
+            }
+        }
+        match state {
+            WaitState::Refused(error) => Err(error),
+            WaitState::Ended(WaitEnd::TimedOut) => Ok(None),
+            WaitState::Ended(WaitEnd::First { index, result }) if usize::from(index) < sources.len() => {
+                let index = usize::from(index);
+                let value = self.count_result(result.map_err(|error| sources[index].name_in(error)))?;
+                Ok(Some((index, value)))
+            }
+            WaitState::Ended(WaitEnd::First { .. }) | WaitState::Open => {
+                let text = format!(
+                    "the recorded end of wait {number} does not fit its promises; if the handler's code has changed, \
+                     deploy the version that has begun it"
+                );
+                Err(self.fail(TurnFailure::Step(text)))
+            }
+        }
+    }
+
+    fn check_sources(&mut self, sources: &[Source]) -> Result<(), AgentError> {
+        if sources.len() > WAIT_PROMISES_MAX {
+            let text = format!("a wait has at most {WAIT_PROMISES_MAX} promises; got {}", sources.len());
+            return Err(self.fail_hopeless(TurnFailure::TooLarge(text)));
+        }
+        sources.iter().try_for_each(|source| match source {
+            Source::Named(name) => self.check_promise_name(name),
+            Source::Own { .. } => Ok(()),
+        })
+    }
+
+    /// Reads the named promises into `wait`, and lets the view begin or continue it.
+    async fn ask_view(&mut self, wait: &mut FirstWait, sources: &[Source]) -> Result<WaitState, AgentError> {
+        self.begin_step(dropped_wait())?;
+        let promises = read_promises(&self.store, sources).await;
+        wait.promises = self.end_step(promises)?;
+        if let Some(name) = blocked_name(wait) {
+            let text = format!(
+                "the handler waits for the named promise '{name}' while it holds its agent, so no other handler can \
+                 complete it; give the type the option (afdg.agent) = {{ release_while_waiting: true }}"
+            );
+            return Err(self.fail_hopeless(TurnFailure::Step(text)));
+        }
+        let view = self.begin_step(dropped_wait())?;
+        let state = view.wait_for_first(wait).await;
+        self.end_step(state)
+    }
+}
+
+async fn read_promises(store: &Store, sources: &[Source]) -> Result<Vec<AwaitedPromise>, TurnFailure> {
+    let mut promises = Vec::with_capacity(sources.len());
+    for source in sources {
+        let promise = match source.clone() {
+            Source::Own { number, label } => AwaitedPromise::Own { number, label },
+            Source::Named(name) => {
+                let result = read_named(store, &name).await?;
+                AwaitedPromise::Named { name, result }
+            }
+        };
+        promises.push(promise);
+    }
+    Ok(promises)
+}
+
+/// Returns a named promise that can't be completed during the wait, unless the wait ends at once.
+fn blocked_name(wait: &FirstWait) -> Option<&str> {
+    let has_result =
+        |promise: &AwaitedPromise| matches!(promise, AwaitedPromise::Named { result: Some(_), .. });
+    if !wait.holds_agent || wait.timeout_ms == 0 || wait.promises.iter().any(has_result) {
+        return None;
+    }
+    wait.promises.iter().find_map(|promise| match promise {
+        AwaitedPromise::Named { name, .. } => Some(name.as_str()),
+        AwaitedPromise::Own { .. } => None,
+    })
+}
+
+fn dropped_wait() -> TurnFailure {
+    dropped("a wait", "pass the timeout and all promises to Context::wait_for_first")
+}

@@ -1,0 +1,171 @@
+//! The [`TurnView`] of a [`TestGrid`].
+
+use super::{AgentRows, TestGrid};
+use crate::{
+    call::Target,
+    host::{FirstWait, Step, TimedAction, TurnFailure, TurnView, WaitState},
+    read_set::ReadSet,
+    row::Row,
+};
+use afdg_types::{
+    AgentError, AgentRef, GridError, MessageId, Origin, Reason, Rows,
+    steps::{PromiseId, StepResult},
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// Returns a view of these rows that refuses calls.
+pub(crate) fn view_of(rows: Arc<AgentRows>) -> Arc<dyn TurnView> {
+    let seen = Arc::new(Mutex::new(Seen { rows, reads: ReadSet::default() }));
+    Arc::new(TestView { seen, caller: None })
+}
+
+/// The view of one turn: its agent's rows as of the start of the turn, with the changes of inner
+/// turns since then.
+pub(super) struct TestView {
+    pub seen: Arc<Mutex<Seen>>,
+    pub caller: Option<Caller>,
+}
+
+pub(super) struct Seen {
+    pub rows: Arc<AgentRows>,
+    pub reads: ReadSet,
+}
+
+pub(super) fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+    seen.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A turn in its role as the caller of other agents.
+pub(super) struct Caller {
+    pub grid: TestGrid,
+    pub agent: AgentRef,
+    pub origin: Origin,
+    pub message_id: MessageId,
+    /// The call chain, from the first caller to this turn's agent.
+    pub chain: Vec<AgentRef>,
+    /// This is an inner turn: another turn of the same agent waits for it.
+    pub is_inner: bool,
+    /// Allows one call at a time. All running turns then form a single call chain, so the check for cycles in
+    /// that chain detects every deadlock.
+    pub one_call: tokio::sync::Mutex<()>,
+}
+
+impl Caller {
+    fn promise(&self, number: u16) -> PromiseId {
+        PromiseId { agent: self.agent.clone(), message_id: self.message_id, number }
+    }
+}
+
+#[async_trait]
+impl TurnView for TestView {
+    async fn row(&self, key: &[u8]) -> Result<Option<Arc<Row>>, TurnFailure> {
+        let mut seen = lock(&self.seen);
+        seen.reads.row(key);
+        Rows::get(&*seen.rows, key).map_err(storage)?.map(|row| decode(&row)).transpose()
+    }
+
+    async fn last_row_at_or_before(
+        &self,
+        from: &[u8],
+        at: &[u8],
+    ) -> Result<Option<(Bytes, Arc<Row>)>, TurnFailure> {
+        let mut seen = lock(&self.seen);
+        let found = seen.rows.last_at_or_before(from, at).map_err(storage)?;
+        seen.reads.last_at_or_before(from, at, found.as_ref().map(|(key, _)| &key[..]));
+        found.map(|(key, row)| Ok((key, decode(&row)?))).transpose()
+    }
+
+    async fn rows(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Vec<(Bytes, Arc<Row>)>, TurnFailure> {
+        let mut seen = lock(&self.seen);
+        let found = seen.rows.scan(from, Some(to), limit).map_err(storage)?;
+        seen.reads.rows_from(from, to, limit, found.len(), found.last().map(|(key, _)| &key[..]));
+        found.into_iter().map(|(key, row)| Ok((key, decode(&row)?))).collect()
+    }
+
+    fn may_write(&self, agent_type: &str, method: &str) -> bool {
+        let caller = self.caller.as_ref();
+        caller.is_some_and(|caller| caller.grid.reads_only(agent_type, method) == Some(false))
+    }
+
+    async fn call(
+        &self,
+        ordinal: u32,
+        agent: AgentRef,
+        method: &str,
+        request: Bytes,
+    ) -> Result<Bytes, afdg_types::CallError> {
+        let caller = self.caller()?;
+        let _one_call = caller.one_call.lock().await;
+        let message_id = MessageId::derived(caller.message_id, ordinal);
+        let target = Target { agent, method: method.to_owned(), request };
+        Ok(caller.grid.run(message_id, target, caller.origin.clone(), caller.chain.clone()).await?)
+    }
+
+    async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
+        let caller = self.caller_of_step()?;
+        caller.grid.step(&caller.agent, caller.message_id, step).await
+    }
+
+    async fn run_actions(&self, actions: Vec<TimedAction<'_>>) -> Result<Vec<StepResult>, TurnFailure> {
+        self.caller_of_step()?;
+        let runs: Vec<_> = actions.into_iter().map(|action| action.run).collect();
+        try_join_all(runs).await
+    }
+
+    async fn pause_action(&self, _: Duration) {
+        // Lets the handler's other actions run.
+        tokio::task::yield_now().await;
+    }
+
+    async fn create_promise(&self, number: u16, label: &str) -> Result<Result<(), AgentError>, TurnFailure> {
+        let caller = self.caller_of_step()?;
+        caller.grid.state().promises.create_labelled(caller.promise(number), label);
+        Ok(Ok(()))
+    }
+
+    async fn close_promise(&self, number: u16) -> Result<StepResult, TurnFailure> {
+        let caller = self.caller_of_step()?;
+        Ok(caller.grid.state().promises.close(caller.promise(number)))
+    }
+
+    async fn wait_for_first(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
+        let caller = self.caller_of_step()?;
+        Ok(caller.grid.wait_for_first(&caller.agent, caller.message_id, wait).await)
+    }
+}
+
+impl TestView {
+    fn caller_of_step(&self) -> Result<&Caller, TurnFailure> {
+        self.caller().map_err(|error| TurnFailure::Step(error.message))
+    }
+
+    fn caller(&self) -> Result<&Caller, GridError> {
+        let Some(caller) = &self.caller else {
+            return Err(GridError::new(Reason::Internal, "a view for inspection makes no calls"));
+        };
+        if caller.is_inner {
+            let text = "a message that has entered while a turn of its agent waits calls nobody";
+            return Err(GridError::new(Reason::ReentrantCall, text));
+        }
+        Ok(caller)
+    }
+}
+
+fn storage(error: impl std::fmt::Display) -> TurnFailure {
+    TurnFailure::Storage(error.to_string())
+}
+
+fn decode(row: &[u8]) -> Result<Arc<Row>, TurnFailure> {
+    Row::decode(row).map(Arc::new).map_err(storage)
+}
