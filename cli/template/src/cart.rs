@@ -29,14 +29,17 @@ struct Cart;
 impl CartAgent for Cart {
     async fn add(&self, ctx: &mut Context, request: AddRequest) -> Result<Contents, AgentError> {
         let AddRequest { product, units, .. } = request;
+        // Without `into_final`, a refused send is retried, and might add its item much later.
         if units == 0 {
-            return Err(AgentError::invalid("NO_UNITS", "add at least one unit"));
+            return Err(AgentError::invalid("NO_UNITS", "add at least one unit").into_final());
         }
         if ctx.entity(ITEMS).len().await? >= ITEMS_MAX {
-            return Err(AgentError::refused("CART_FULL", "the cart is full"));
+            return Err(AgentError::refused("CART_FULL", "the cart is full").into_final());
         }
         let item = StoredItem { product, units };
         ctx.entity(ITEMS).push(&item).await?;
+        // The grid adds the agent, the method and the message's id to the line.
+        tracing::info!(units, "added an item");
 
         // Replaces the schedule of the previous addition, which has the same name.
         let tomorrow = Schedule::every(DAY).starting_at(ctx.now() + DAY);
