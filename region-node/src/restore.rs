@@ -18,7 +18,7 @@ use afdg_proto::{
 use afdg_region_machine::{
     op::{Restore, RestoreStep},
     table::{
-        backup_row::{BackupRow, is_of_compaction},
+        backup_row::{BackupRow, is_of_compaction, is_of_workflow},
         ownership,
         restore::{self, Gap},
     },
@@ -26,7 +26,7 @@ use afdg_region_machine::{
 use afdg_types::{
     GridError, Reason, Rows, SlotSet,
     definitions::BACKUP_ID_BYTES_MAX,
-    limits::{RESTORE_FORMAT_VERSION, TURN_EFFECT_BYTES_MAX},
+    limits::{RESTORE_FORMAT_VERSION, TURN_EFFECT_BYTES_MAX, WORKFLOWS_FORMAT_VERSION},
     shift::SHIFT_FORMAT_VERSION,
     topic_options::check_options_version,
 };
@@ -151,6 +151,10 @@ fn check_row(
     }
     if is_of_compaction(&row.key, &row.value) {
         check_options_version("a backup with compacted or deleted records", routes.format_version)?;
+    }
+    if routes.format_version < WORKFLOWS_FORMAT_VERSION && is_of_workflow(&row.key, &row.value) {
+        let text = "a backup with waiting messages needs a newer format version; run 'afdg cluster upgrade'";
+        return Err(GridError::new(Reason::NotReady, text));
     }
     // Topics exist only in clusters with their format version, so this checks that too.
     if decoded.partition().is_some_and(|partition| partition.topic > routes.topics.last_id) {

@@ -32,6 +32,7 @@ impl WithSystemTypes {
     }
 }
 
+#[async_trait]
 impl AgentHost for WithSystemTypes {
     fn types(&self) -> Vec<TypeDescription> {
         [self.program.types(), self.system.types()].concat()
@@ -58,6 +59,16 @@ impl AgentHost for WithSystemTypes {
 
     fn adapt_item(&self, agent_type: &str, entity: &str, item: &[u8]) -> Option<Vec<u8>> {
         self.program.adapt_item(agent_type, entity, item)
+    }
+
+    async fn check_promise(
+        &self,
+        agent_type: &str,
+        version: Option<u32>,
+        label: &str,
+        value: &[u8],
+    ) -> Result<(), String> {
+        self.program.check_promise(agent_type, version, label, value).await
     }
 }
 

@@ -28,6 +28,7 @@ impl Core {
             Action::ResumeGroup => ManyAction::ResumeGroup,
             Action::DeleteGroup => ManyAction::DeleteGroup,
             Action::DeleteRecords => ManyAction::DeleteRecords,
+            Action::RetryMessages => ManyAction::RetryMessages,
             Action::Unspecified => {
                 let text = "the action to be recorded is missing, or this catalog is too old to know it";
                 return Err(GridError::new(Reason::InvalidRequest, text).with("field", "action"));

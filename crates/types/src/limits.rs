@@ -151,6 +151,12 @@ pub const LIST_SCHEDULES_MAX: u32 = 1_000;
 pub const INSPECT_ITEMS_MAX: u32 = 1_000;
 /// Agents returned by one page of a listing.
 pub const LIST_AGENTS_MAX: u32 = 1_000;
+/// Messages or log lines returned by one page of a listing.
+pub const LIST_MESSAGES_MAX: u32 = 1_000;
+/// Length of an interval in the series of rates and durations.
+pub const SERIES_INTERVAL_MS: u64 = 10_000;
+/// Number of intervals in such a series.
+pub const SERIES_INTERVALS: usize = 90;
 
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader

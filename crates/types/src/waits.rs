@@ -23,6 +23,11 @@ pub fn wait_step(number: u16) -> String {
     format!("{WAIT_PREFIX}{number}")
 }
 
+/// Returns `true` for the name of a wait's step.
+pub fn is_wait(step: &str) -> bool {
+    step.starts_with(WAIT_PREFIX)
+}
+
 /// Returns the key of the entity with a named promise's result.
 pub fn promise_entity(name: &str) -> String {
     format!("{PROMISE_ENTITY_PREFIX}{name}")

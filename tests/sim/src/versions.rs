@@ -84,4 +84,14 @@ impl AgentHost for Program {
         self.versions.check(&turn, self.hosted);
         self.agents.run(turn, view).await
     }
+
+    async fn check_promise(
+        &self,
+        agent_type: &str,
+        version: Option<u32>,
+        label: &str,
+        value: &[u8],
+    ) -> Result<(), String> {
+        self.agents.check_promise(agent_type, version, label, value).await
+    }
 }

@@ -8,7 +8,9 @@ use crate::{
     limits::{ACTION_PART_BYTES_MAX, ACTOR_BYTES_MAX, REASON_BYTES_MAX},
 };
 use afdg_types::{
-    NodeId, RegionId, limits::RESTORE_FORMAT_VERSION, topic_options::OPTIONS_FORMAT_VERSION,
+    NodeId, RegionId,
+    limits::{RESTORE_FORMAT_VERSION, WORKFLOWS_FORMAT_VERSION},
+    topic_options::OPTIONS_FORMAT_VERSION,
     topics::TOPICS_FORMAT_VERSION,
 };
 use serde::{Deserialize, Serialize};
@@ -52,6 +54,7 @@ pub enum ManyAction {
     ResumeGroup,
     DeleteGroup,
     DeleteRecords,
+    RetryMessages,
 }
 
 impl ManyAction {
@@ -72,6 +75,7 @@ impl ManyAction {
             Self::ResumeGroup => ["resume", "group", "groups"],
             Self::DeleteGroup => ["delete", "group", "groups"],
             Self::DeleteRecords => ["delete records of", "partition", "partitions"],
+            Self::RetryMessages => ["retry", "message", "messages"],
         }
     }
 }
@@ -108,6 +112,7 @@ impl RecordAction {
                 ..
             } => TOPICS_FORMAT_VERSION,
             AdminAction::Many { kind: ManyAction::DeleteRecords, .. } => OPTIONS_FORMAT_VERSION,
+            AdminAction::Many { kind: ManyAction::RetryMessages, .. } => WORKFLOWS_FORMAT_VERSION,
             AdminAction::Many { .. } | AdminAction::TransferLeader { .. } => 1,
         }
     }

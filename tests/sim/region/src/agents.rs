@@ -315,7 +315,16 @@ impl Turn {
                 cycles: self.cycles,
             })
         });
-        TurnEnd { result, waited: Duration::ZERO, ended, calls, needs_space, conflict: None, trace: None }
+        TurnEnd {
+            result,
+            waited: Duration::ZERO,
+            ended,
+            calls,
+            needs_space,
+            conflict: None,
+            trace: None,
+            notes: None,
+        }
     }
 
     /// Returns `true` if the turn has made calls, so that a failure has consequences.

@@ -359,6 +359,7 @@ impl World {
                 | Effect::Compact(_)
                 | Effect::InnerTurnsCommitted { .. }
                 | Effect::PromiseCompleted { .. }
+                | Effect::CheckPromise(_)
                 | Effect::OperatorDone { .. }
                 | Effect::OfferEnded { .. }
                 | Effect::Found { .. } => {}
