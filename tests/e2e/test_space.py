@@ -8,7 +8,8 @@ pytestmark = pytest.mark.timeout(2_400, func_only=True)
 
 @pytest.mark.release
 def test_full_disks_regain_the_space_of_deleted_agents(check, afdg):
-    check("check_space.py", "--afdg", afdg, "full")
+    # With three regions, a quick deletion of more than 40 % can need an operator: see ADR 0037.
+    check("check_space.py", "--afdg", afdg, "--tenths=3", "full")
 
 
 @pytest.mark.long

@@ -9,14 +9,16 @@
 //! | below the reserve | `Short` | tells its peers; a region node refuses messages that would add data |
 //! | below a quarter of the reserve | `Exhausted` | accepts no entries from leaders on other servers |
 //!
-//! The reserve is for writes that free space, for Raft's own log, for checkpoints and for compactions.
+//! The reserve is for writes that free space, for Raft's own log, for checkpoints and for compactions. The space that
+//! changed rows will need at their checkpoint counts towards `Short` already, because fast writers outrun checkpoints.
 
 use afdg_runtime::{Disk, DiskUse, put_gauge};
 use prometheus_client::registry::Registry;
 use std::{
+    fmt,
     path::PathBuf,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU8, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -31,7 +33,13 @@ const BACK_PART: u64 = 4;
 /// The threshold of `Exhausted` is the reserve divided by this, but at most [`EXHAUSTED_BYTES_MAX`].
 const EXHAUSTED_PART: u64 = 4;
 const EXHAUSTED_BYTES_MAX: u64 = 256 * 1024 * 1024;
-const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// Bounds of the pause between two measurements.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause ends before writers of this speed can reach the reserve.
+const WRITTEN_BYTES_PER_MS_MAX: u64 = 1024 * 1024;
+/// Disk space that a checkpoint needs for each byte of changed rows.
+const CHECKPOINT_FACTOR: u64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
@@ -51,6 +59,16 @@ struct Measured {
     free_bytes: AtomicU64,
     total_bytes: AtomicU64,
     level: AtomicU8,
+    dirty_bytes: OnceLock<DirtyBytes>,
+}
+
+/// Returns the size of the rows that wait for a checkpoint.
+struct DirtyBytes(Box<dyn Fn() -> u64 + Send + Sync>);
+
+impl fmt::Debug for DirtyBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DirtyBytes")
+    }
 }
 
 impl DiskSpace {
@@ -58,6 +76,11 @@ impl DiskSpace {
     /// reserve.
     pub fn new(reserve_bytes: Option<u64>) -> Self {
         Self(Arc::new(Measured { reserve_bytes, ..Measured::default() }))
+    }
+
+    /// Sets the function that returns the size of the rows that wait for a checkpoint. Only the first one counts.
+    pub(crate) fn count_dirty_rows(&self, bytes: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.0.dirty_bytes.get_or_init(|| DirtyBytes(Box::new(bytes)));
     }
 
     /// Returns the free space. 0 if unknown.
@@ -124,7 +147,7 @@ impl DiskSpace {
         put_gauge(registry, "afdg_disk_is_short", help, u64::from(self.is_short()));
     }
 
-    /// Measures the disk of `folder` once a second. Returns only if the disk does not support measurements.
+    /// Measures the disk of `folder` regularly. Returns only if the disk does not support measurements.
     pub async fn watch(self, disk: Arc<dyn Disk>, folder: PathBuf) {
         loop {
             match disk.space(&folder).await {
@@ -132,21 +155,27 @@ impl DiskSpace {
                 Ok(None) => return,
                 Err(error) => tracing::debug!(%error, "the free space of the disk can't be read"),
             }
-            tokio::time::sleep(MEASURE_EVERY).await;
+            tokio::time::sleep(self.pause()).await;
         }
+    }
+
+    fn pause(&self) -> Duration {
+        let headroom = self.free_bytes().saturating_sub(self.reserved_bytes());
+        Duration::from_millis(headroom / WRITTEN_BYTES_PER_MS_MAX).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
     pub(crate) fn measured(&self, DiskUse { free_bytes, total_bytes }: DiskUse) {
         self.0.free_bytes.store(free_bytes, Relaxed);
         self.0.total_bytes.store(total_bytes, Relaxed);
         let (before, reserved) = (self.level(), self.reserved_bytes());
-        let is_below = |threshold: u64, level: DiskLevel| {
+        let is_below = |bytes: u64, threshold: u64, level: DiskLevel| {
             let back = if before >= level { threshold / BACK_PART } else { 0 };
-            free_bytes < threshold.saturating_add(back)
+            bytes < threshold.saturating_add(back)
         };
-        let level = if is_below(self.exhausted_bytes(), DiskLevel::Exhausted) {
+        let needed = self.0.dirty_bytes.get().map_or(0, |dirty| CHECKPOINT_FACTOR * dirty.0());
+        let level = if is_below(free_bytes, self.exhausted_bytes(), DiskLevel::Exhausted) {
             DiskLevel::Exhausted
-        } else if is_below(reserved, DiskLevel::Short) {
+        } else if is_below(free_bytes.saturating_sub(needed), reserved, DiskLevel::Short) {
             DiskLevel::Short
         } else {
             DiskLevel::Enough
@@ -195,5 +224,17 @@ mod tests {
         // The default reserve of a small disk is smaller.
         let space = DiskSpace::new(None);
         assert_eq!([50, 49, 61, 62].map(|free| level_at(&space, free, 250)), [Enough, Short, Short, Enough]);
+    }
+
+    #[test]
+    fn writers_are_stopped_before_their_checkpoint_takes_the_reserve() {
+        const MIB: u64 = 1 << 20;
+        let space = DiskSpace::new(Some(100 * MIB));
+        space.count_dirty_rows(|| 50 * MIB);
+        let at = |free_mib| {
+            space.measured(DiskUse { free_bytes: free_mib * MIB, total_bytes: 10_000 * MIB });
+            (space.level(), space.pause().as_millis())
+        };
+        assert_eq!([5_000, 200, 199, 30].map(at), [(Enough, 1_000), (Enough, 100), (Short, 99), (Short, 50)]);
     }
 }

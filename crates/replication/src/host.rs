@@ -138,6 +138,10 @@ impl ReplicaHost {
                 config,
             };
             let host = Self { shared: Arc::new(shared) };
+            let shared = Arc::downgrade(&host.shared);
+            let dirty_bytes =
+                move || shared.upgrade().map_or(0, |shared| shared.checkpoints.memory_use().0 as u64);
+            host.shared.config.disk_space.count_dirty_rows(dirty_bytes);
             host.spawn_tasks();
             host.start_segment_upkeep(look_every).await?;
             Ok(host)

@@ -24,6 +24,8 @@ const DELETED_PERCENT: u64 = 10;
 /// Part of the live bytes, in percent, whose deletion starts a compaction without waiting for further deletions, if there
 /// is no room for a copy. Later, a compaction in place might not work anymore.
 const DELETED_PERCENT_URGENT: u64 = 20;
+/// The same holds once the greatest length of the file is this, in percent of the live bytes.
+const PEAK_PERCENT_URGENT: u64 = 200;
 /// Time without further deletions after which a compaction starts.
 const CALM: Duration = Duration::from_secs(10);
 /// Longest wait for the end of deletions.
@@ -147,7 +149,9 @@ impl CompactionPlan {
         if now < due_since || (now < self.paused_until && !is_scarce) {
             return false;
         }
-        let is_urgent = !room.fits_copy(usage) && deleted >= percent(self.live_peak, DELETED_PERCENT_URGENT);
+        let is_urgent = !room.fits_copy(usage)
+            && (deleted >= percent(self.live_peak, DELETED_PERCENT_URGENT)
+                || self.file_peak >= percent(live, PEAK_PERCENT_URGENT));
         is_urgent || now >= self.last_deletion.1 + CALM || now >= due_since + CALM_WAIT_MAX
     }
 }
