@@ -12,11 +12,13 @@ pub struct ExampleArgs {
     example: Option<Example>,
 }
 
-/// The examples that are not hosted by default, because every grid would get their topics.
+/// The examples that are not hosted by default, because every grid would get their types and topics.
 #[derive(ValueEnum, Clone, Copy, Debug)]
 enum Example {
     /// A shop with events, subscriptions and indexes
     Retail,
+    /// Seats that a browser watches and books, paid by a webhook
+    Tickets,
     /// The subscriber of `afdg bench --subscriptions`
     #[value(hide = true)]
     Feed,
@@ -26,6 +28,7 @@ impl ExampleArgs {
     pub fn host(self) -> Arc<dyn AgentHost> {
         let added = match self.example {
             Some(Example::Retail) => afdg_example_retail::types(),
+            Some(Example::Tickets) => afdg_example_tickets::types(),
             Some(Example::Feed) => vec![afdg_example_counter::feed::counter()],
             None => Vec::new(),
         };
