@@ -1,14 +1,16 @@
-//! Reads the JSON that a person wrote as a request, for the console and for `afdg call`.
+//! Reads the JSON that a person wrote as a request, for the console, the HTTP port and `afdg call`.
 //!
 //! `prost-reflect` converts the JSON, but it rounds numbers, lets the last of two equal fields win, and builds
 //! a message of any size. So a first pass over the text refuses these, without building anything.
 
 mod check;
+mod map_order;
 mod number;
 mod shape;
 #[cfg(test)]
 mod tests;
 
+use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use shape::Shape;
 use std::fmt;
@@ -46,6 +48,13 @@ pub fn parse(descriptor: MessageDescriptor, json: &str) -> Result<DynamicMessage
         let path = if path.iter().len() == 0 { String::new() } else { path.to_string() };
         RequestJsonError { path, problem: error.to_string() }
     })
+}
+
+/// Converts protobuf's JSON format to the binary format. The same text always has the same bytes.
+pub fn encode(descriptor: MessageDescriptor, json: &str) -> Result<Vec<u8>, RequestJsonError> {
+    let mut encoded = parse(descriptor.clone(), json)?.encode_to_vec();
+    map_order::sort(&descriptor, &mut encoded);
+    Ok(encoded)
 }
 
 /// Checks JSON whose type only its receiver knows: the syntax, and that no object has a name twice.

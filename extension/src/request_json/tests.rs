@@ -1,5 +1,4 @@
 use super::*;
-use prost::Message;
 use std::sync::LazyLock;
 
 const PROTO: &str = r#"
@@ -155,4 +154,19 @@ fn a_request_beyond_a_limit_is_refused_with_a_short_message() {
     assert_refused(&[(&large, "field 'noteText': the encoded message exceeds the limit")]);
     let deep = parse(REQUEST.clone(), &r#"{"parts":["#.repeat(10_000)).unwrap_err().to_string();
     assert!(deep.ends_with("nested more than 127 levels deep") && deep.len() < 300, "{deep}");
+}
+
+#[test]
+fn equal_requests_have_equal_bytes_whatever_maps_they_contain() {
+    let entries = |value: &str| (0..20).map(|n| format!(r#""{n}":{value}"#)).collect::<Vec<_>>().join(",");
+    let free = format!(r#""free":{{{}}}"#, entries("true"));
+    let by_id = entries(&format!("{{{free}}}"));
+    let json = format!(r#"{{"parts":[{{"cents":2}},{{"cents":1}}],"byId":{{{by_id}}}}}"#);
+    let in_any = format!(r#"{{"any":{{"@type":"type.googleapis.com/R",{free}}}}}"#);
+    for json in [&json, &in_any] {
+        assert_eq!(encode(REQUEST.clone(), json).unwrap(), encode(REQUEST.clone(), json).unwrap());
+    }
+    let encoded = encode(REQUEST.clone(), &json).unwrap();
+    let decoded = DynamicMessage::decode(REQUEST.clone(), encoded.as_slice()).unwrap();
+    assert_eq!(decoded, parse(REQUEST.clone(), &json).unwrap());
 }

@@ -1,0 +1,64 @@
+//! Writes a message in protobuf's JSON format, for the console and the HTTP port.
+
+use bytes::Bytes;
+use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
+use std::io::{self, Write};
+
+/// Maximum size of a message as JSON. Fields with default values take no space before the conversion.
+const JSON_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Maximum nesting of objects. Protobuf's own limit restarts in each `Any`, so it does not protect the stack.
+const DEPTH_MAX: usize = 64;
+/// Initial size of the output, which is enough for most responses.
+const BUFFER_BYTES: usize = 256;
+
+/// The spelling of field names.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Names {
+    /// As in the `.proto`.
+    Declared,
+    /// In lowerCamelCase, unless the field has a `json_name`.
+    Canonical,
+}
+
+/// Converts the binary format to one line of JSON, with default values. 64-bit integers become strings.
+pub(crate) fn decode(descriptor: MessageDescriptor, encoded: Bytes, names: Names) -> Result<Vec<u8>, String> {
+    let message = DynamicMessage::decode(descriptor, encoded).map_err(|error| error.to_string())?;
+    let options =
+        SerializeOptions::new().use_proto_field_name(names == Names::Declared).skip_default_fields(false);
+    let output = SizeLimit(Vec::with_capacity(BUFFER_BYTES));
+    let mut writer = serde_json::Serializer::with_formatter(output, DepthLimit(0));
+    message.serialize_with_options(&mut writer, &options).map_err(|error| error.to_string())?;
+    Ok(writer.into_inner().0)
+}
+
+struct SizeLimit(Vec<u8>);
+
+impl Write for SizeLimit {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > JSON_BYTES_MAX {
+            return Err(io::Error::other(format!("its JSON has more than {JSON_BYTES_MAX} bytes")));
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct DepthLimit(usize);
+
+impl serde_json::ser::Formatter for DepthLimit {
+    fn begin_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
+        self.0 += 1;
+        if self.0 > DEPTH_MAX {
+            return Err(io::Error::other(format!("it has more than {DEPTH_MAX} levels")));
+        }
+        writer.write_all(b"{")
+    }
+
+    fn end_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
+        self.0 -= 1;
+        writer.write_all(b"}")
+    }
+}
