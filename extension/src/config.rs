@@ -1,6 +1,6 @@
 //! The configuration and the limits of an extension.
 
-use crate::tokens::TokenFiles;
+use crate::{tokens::TokenFiles, web::HttpOrigin};
 use afdg_proto::peer_auth::PeerToken;
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ pub struct ExtensionConfig {
     pub health_listen: Option<String>,
     /// `None` disables the web console.
     pub console: Option<ConsoleConfig>,
+    /// `None` disables the HTTP port.
+    pub http: Option<HttpConfig>,
     /// `None` disables the Kafka port.
     pub kafka: Option<KafkaConfig>,
     /// Addresses of the catalog's servers, each as `host:port`.
@@ -37,6 +39,25 @@ pub struct ConsoleConfig {
     pub hosts: Vec<String>,
 }
 
+/// The configuration of the HTTP port, which serves the agents' methods as JSON.
+#[derive(Clone, Debug)]
+pub struct HttpConfig {
+    /// `host:port` for HTTP clients, with the same TLS as for other clients. Port 0 selects a free port.
+    pub listen: String,
+    /// The origins of the web pages that may use the port.
+    pub origins: Vec<HttpOrigin>,
+    /// Host names under which the port is served, besides `localhost` and IP addresses. If there are none, a port that
+    /// other machines can reach is served under any name.
+    pub hosts: Vec<String>,
+}
+
+impl HttpConfig {
+    /// Returns `true` if the text is a host name without a scheme, a port or a wildcard.
+    pub fn is_host_name(text: &str) -> bool {
+        !text.is_empty() && !text.contains([':', '/', '*'])
+    }
+}
+
 /// The configuration of the Kafka port.
 #[derive(Clone, Debug)]
 pub struct KafkaConfig {
@@ -55,10 +76,22 @@ pub struct KafkaConfig {
 /// Default of [`ExtensionConfig::drain_delay`].
 pub const DRAIN_DELAY_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Time limit for a new connection to send the HTTP/2 preface.
+/// Time limit for a new connection to send the HTTP/2 preface, or to begin a request of HTTP/1.
 pub(crate) const GREETING_TIME_MAX: Duration = Duration::from_secs(10);
 /// Maximum age of a connection to the console. Closing it releases the responses that a browser never reads.
 pub(crate) const CONSOLE_CONNECTION_AGE_MAX: Duration = Duration::from_secs(120);
+/// Idle timeout of an HTTP/1 connection to the HTTP port. Load balancers commonly reuse one for 60 s.
+pub(crate) const HTTP_IDLE_TIME_MAX: Duration = Duration::from_secs(75);
+/// Maximum size of a body on the HTTP port. JSON is larger than the message that it encodes.
+pub(crate) const HTTP_JSON_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Messages up to this size are converted from and to JSON on the threads that serve clients.
+pub(crate) const HTTP_INLINE_BYTES_MAX: usize = 16 * 1024;
+/// Maximum number of larger messages that are converted at the same time. Each can need many times its size.
+pub(crate) const HTTP_CONVERSIONS_MAX: usize = 2;
+/// Maximum size of large unread responses to calls, over all connections of the HTTP port.
+pub(crate) const HTTP_UNREAD_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Interval of comments in an idle stream of server-sent events. They keep proxies from closing it.
+pub(crate) const HTTP_HEARTBEAT_EVERY: Duration = Duration::from_secs(15);
 /// Maximum size of incomplete requests, over all connections.
 pub(crate) const RECEIVING_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Maximum size of unread results, over all `Pipe` streams.

@@ -5,6 +5,7 @@
 
 use crate::{
     config::{DRAIN_TIME_MAX, GREETING_TIME_MAX},
+    greeting::Greeted,
     grpc::gathered_writes::GatheredWrites,
     kafka::{self, KafkaPort},
     port::Port,
@@ -16,20 +17,11 @@ use hyper_util::{
     server::conn::auto::Builder,
     service::TowerToHyperService,
 };
-use std::{
-    io,
-    pin::{Pin, pin},
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-    task::{Context, Poll},
-};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use std::{pin::pin, sync::Arc};
+use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
-/// Length of the HTTP/2 connection preface. HTTP/1 has a separate time limit for headers.
-const GREETING_BYTES: usize = 24;
+/// Limits the headers of an HTTP/1 request, and the part of a stream that waits for a slow client.
+const HTTP1_BUFFER_BYTES_MAX: usize = 64 * 1024;
 
 /// The connections of one server. Cheap to clone.
 #[derive(Clone)]
@@ -105,28 +97,35 @@ impl Connections {
     }
 }
 
-fn builder(port: &Port) -> Builder<TokioExecutor> {
+fn builder(port: &Port, is_http2: bool) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
-    Http2Limits::CLIENTS.apply(builder.http2().timer(TokioTimer::new()));
-    // On the port for clients, an HTTP/1 request gets one response, which explains that gRPC is required.
+    if is_http2 {
+        Http2Limits::CLIENTS.apply(builder.http2().timer(TokioTimer::new()));
+        return builder.http2_only();
+    }
+    // On the gRPC port, an HTTP/1 request gets one response, which explains that gRPC is required.
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(GREETING_TIME_MAX)
-        .keep_alive(port.is_for_browsers());
-    builder
+        .header_read_timeout(port.http1_idle_time_max())
+        .max_buf_size(HTTP1_BUFFER_BYTES_MAX)
+        .keep_alive(port.serves_http1());
+    builder.http1_only()
 }
 
 async fn serve_one(mut connection: BoxIo, port: Port, closing: CancellationToken, cut: CancellationToken) {
     let (remote, mut invalidated) = (connection.remote().clone(), connection.take_invalidated());
-    let received = Arc::new(AtomicUsize::new(0));
-    let io = Counted { io: connection, received: Arc::clone(&received) };
-    let io = TokioIo::new(GatheredWrites::new(io));
-    let builder = builder(&port);
     let mut expiry = pin!(port.expiry());
-    let mut connection = pin!(builder.serve_connection(io, TowerToHyperService::new(port)));
-    let mut greeting = pin!(tokio::time::sleep(GREETING_TIME_MAX));
-    let (mut greeted, mut stopping) = (false, false);
+    let greeting = tokio::time::timeout(GREETING_TIME_MAX, Greeted::read(connection));
+    let Some(Ok(Ok(io))) = closing.run_until_cancelled(greeting).await else {
+        tracing::debug!("a connection was closed: it has not said what it wants");
+        return;
+    };
+    let builder = builder(&port, io.is_http2());
+    // HTTP/1 has one response at a time, so there is nothing to gather.
+    let io = if io.is_http2() { Either::Left(GatheredWrites::new(io)) } else { Either::Right(io) };
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), TowerToHyperService::new(port)));
+    let mut stopping = false;
     loop {
         tokio::select! {
             ended = &mut connection => {
@@ -145,64 +144,10 @@ async fn serve_one(mut connection: BoxIo, port: Port, closing: CancellationToken
                 break;
             }
             () = &mut expiry, if !stopping => break,
-            () = &mut greeting, if !greeted => {
-                greeted = true;
-                if received.load(Relaxed) < GREETING_BYTES {
-                    tracing::debug!("a connection was closed: it has not said what it wants");
-                    return;
-                }
-            }
         }
     }
     // Calls in flight may finish, so that a client that connects again loses none.
     closing.cancel();
     connection.as_mut().graceful_shutdown();
     cut.run_until_cancelled(tokio::time::timeout(DRAIN_TIME_MAX, connection)).await;
-}
-
-/// Counts received bytes up to the length of the preface.
-struct Counted {
-    io: BoxIo,
-    received: Arc<AtomicUsize>,
-}
-
-impl AsyncRead for Counted {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let polled = Pin::new(&mut self.io).poll_read(cx, buffer);
-        if self.received.load(Relaxed) < GREETING_BYTES {
-            self.received.fetch_add(buffer.filled().len().saturating_sub(before), Relaxed);
-        }
-        polled
-    }
-}
-
-impl AsyncWrite for Counted {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
-    }
 }

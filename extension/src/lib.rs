@@ -10,7 +10,7 @@
 //!   to region nodes.
 //! - Server reflection and health.
 //!
-//! Optional ports serve the web console and the Kafka protocol.
+//! Optional ports serve the web console, the Kafka protocol, and the agents' methods as JSON over HTTP.
 //!
 //! This crate protects the system from its clients. It limits the size and the duration of each request,
 //! validates all input once, and reports errors as a status that says what was wrong. No input can cause a
@@ -25,6 +25,7 @@ mod connections;
 mod console;
 #[doc(hidden)]
 pub mod decoders;
+mod greeting;
 mod groups;
 mod grpc;
 mod kafka;
@@ -33,12 +34,18 @@ mod port;
 pub mod process;
 #[doc(hidden)]
 pub mod request_json;
+mod response_json;
 mod scatter;
 mod server;
+mod streams;
 mod subscriptions;
 mod tokens;
 mod topics;
+mod web;
 
-pub use config::{ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, KafkaConfig, SCATTER_PARALLEL_MAX};
+pub use config::{
+    ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, HttpConfig, KafkaConfig, SCATTER_PARALLEL_MAX,
+};
 pub use server::{ExtensionServer, Running, StartError};
 pub use tokens::{JwtSettings, KeySource, KeyUrl, TokenFileError, TokenFiles, token_line};
+pub use web::HttpOrigin;

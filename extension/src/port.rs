@@ -1,6 +1,11 @@
-//! The service behind a connection: the gateway, or the console in front of the gateway.
+//! The service behind a connection: the gateway, or the console or the HTTP port in front of the gateway.
 
-use crate::{config::CONSOLE_CONNECTION_AGE_MAX, console::Console, grpc::gateway::Gateway};
+use crate::{
+    config::{CONSOLE_CONNECTION_AGE_MAX, GREETING_TIME_MAX, HTTP_IDLE_TIME_MAX},
+    console::Console,
+    grpc::gateway::Gateway,
+    web::Web,
+};
 use afdg_types::Remote;
 use bytes::Bytes;
 use futures::{
@@ -11,6 +16,7 @@ use std::{
     convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -20,16 +26,28 @@ use tower::Service;
 #[derive(Clone)]
 pub(crate) struct Port {
     gateway: Gateway,
-    console: Option<Arc<Console>>,
+    front: Front,
+}
+
+/// The receiver of a port's requests.
+#[derive(Clone)]
+enum Front {
+    Gateway,
+    Console(Arc<Console>),
+    Web(Arc<Web>),
 }
 
 impl Port {
     pub(crate) fn for_clients(gateway: Gateway) -> Self {
-        Self { gateway, console: None }
+        Self { gateway, front: Front::Gateway }
     }
 
-    pub(crate) fn for_browsers(gateway: Gateway, console: Console) -> Self {
-        Self { gateway, console: Some(Arc::new(console)) }
+    pub(crate) fn for_console(gateway: Gateway, console: Console) -> Self {
+        Self { gateway, front: Front::Console(Arc::new(console)) }
+    }
+
+    pub(crate) fn for_http(gateway: Gateway, web: Web) -> Self {
+        Self { gateway, front: Front::Web(Arc::new(web)) }
     }
 
     /// Returns the service for one connection.
@@ -37,15 +55,23 @@ impl Port {
         Self { gateway: self.gateway.of_connection(remote, closing), ..self }
     }
 
-    pub(crate) fn is_for_browsers(&self) -> bool {
-        self.console.is_some()
+    pub(crate) fn serves_http1(&self) -> bool {
+        !matches!(self.front, Front::Gateway)
+    }
+
+    /// Returns how long an HTTP/1 connection waits for the headers of its next request.
+    pub(crate) fn http1_idle_time_max(&self) -> Duration {
+        match self.front {
+            Front::Gateway | Front::Console(_) => GREETING_TIME_MAX,
+            Front::Web(_) => HTTP_IDLE_TIME_MAX,
+        }
     }
 
     /// Returns a future that completes when a connection that starts now has to be closed.
     pub(crate) fn expiry(&self) -> impl Future<Output = ()> + use<> {
-        match self.console {
-            Some(_) => Either::Left(tokio::time::sleep(CONSOLE_CONNECTION_AGE_MAX)),
-            None => Either::Right(std::future::pending()),
+        match self.front {
+            Front::Console(_) => Either::Left(tokio::time::sleep(CONSOLE_CONNECTION_AGE_MAX)),
+            Front::Gateway | Front::Web(_) => Either::Right(std::future::pending()),
         }
     }
 }
@@ -67,10 +93,13 @@ where
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        match self.console.clone() {
-            None => Either::Left(self.gateway.call(request)),
-            Some(console) => {
+        match self.front.clone() {
+            Front::Gateway => Either::Left(self.gateway.call(request)),
+            Front::Console(console) => {
                 Either::Right(console.respond(self.gateway.clone(), request.map(Body::new)).map(Ok).boxed())
+            }
+            Front::Web(web) => {
+                Either::Right(web.respond(self.gateway.clone(), request.map(Body::new)).map(Ok).boxed())
             }
         }
     }

@@ -5,7 +5,10 @@ use crate::{
     admin::{cluster::ClusterAdmin, page_tokens::PageTokens},
     budget::Budget,
     caller::Caller,
-    config::{DRAIN_QUIET_TIME, DRAIN_TIME_MAX, ExtensionConfig, KafkaConfig, RECEIVING_BYTES_MAX},
+    config::{
+        ConsoleConfig, DRAIN_QUIET_TIME, DRAIN_TIME_MAX, ExtensionConfig, HttpConfig, KafkaConfig,
+        RECEIVING_BYTES_MAX,
+    },
     connections::Connections,
     console::Console,
     groups::measure_lag,
@@ -13,8 +16,10 @@ use crate::{
     kafka::{Brokers, KafkaPort},
     metrics::Metrics,
     port::Port,
+    streams::Streams,
     tokens::{TokenFileError, Tokens},
     topics::{TopicDirectory, TopicsService},
+    web::Web,
 };
 use afdg_catalog_client::{CatalogClient, InvalidAddresses, RoutesReporter};
 use afdg_region_client::RegionClients;
@@ -38,6 +43,7 @@ pub struct Running {
     local_address: SocketAddr,
     health_address: Option<SocketAddr>,
     console_address: Option<SocketAddr>,
+    http_address: Option<SocketAddr>,
     kafka_address: Option<SocketAddr>,
     router: Router,
     health: Health,
@@ -52,7 +58,8 @@ pub struct Running {
 struct Listeners {
     clients: Box<dyn Listener>,
     health: Option<Box<dyn Listener>>,
-    console: Option<(Box<dyn Listener>, Console)>,
+    console: Option<(Box<dyn Listener>, ConsoleConfig)>,
+    http: Option<(Box<dyn Listener>, HttpConfig)>,
     kafka: Option<(Box<dyn Listener>, KafkaConfig)>,
 }
 
@@ -96,20 +103,10 @@ impl ExtensionServer {
                 Some(address) => Some(bind(&world, address, Audience::Probes).await?),
                 None => None,
             };
-            let (console, console_address) = match config.console {
-                Some(console) => {
-                    let (listener, address) = bind(&world, &console.listen, Audience::Clients).await?;
-                    (Some((listener, Console::new(console.hosts, Arc::clone(&world.threads)))), Some(address))
-                }
-                None => (None, None),
-            };
-            let (kafka, kafka_address) = match config.kafka {
-                Some(kafka) => {
-                    let (listener, address) = bind(&world, &kafka.listen, Audience::Clients).await?;
-                    (Some((listener, kafka)), Some(address))
-                }
-                None => (None, None),
-            };
+            let (console, console_address) =
+                bind_optional(&world, config.console, |console| &console.listen).await?;
+            let (http, http_address) = bind_optional(&world, config.http, |http| &http.listen).await?;
+            let (kafka, kafka_address) = bind_optional(&world, config.kafka, |kafka| &kafka.listen).await?;
             catalog.report_reloads(&tasks, Role::Extension, &config.name, &world.reloads);
             let clock = ClusterClock::new(Arc::clone(&world.clock));
             let world = World { clock: clock.clone(), ..world };
@@ -123,6 +120,7 @@ impl ExtensionServer {
                 local_address,
                 health_address: health_listener.as_ref().map(|(_, address)| *address),
                 console_address,
+                http_address,
                 kafka_address,
                 health: Health::new(&router),
                 router,
@@ -133,14 +131,15 @@ impl ExtensionServer {
             };
             let health = health_listener.map(|(listener, _)| listener);
             running.serve(
-                Listeners { clients: listener, health, console, kafka },
+                Listeners { clients: listener, health, console, http, kafka },
                 catalog,
                 clock,
                 tokens,
                 world,
             );
-            let [console, kafka] = [console_address, kafka_address].map(|at| at.map(tracing::field::display));
-            tracing::info!(name = config.name, address = %local_address, console, kafka, "the extension serves");
+            let [console, http, kafka] =
+                [console_address, http_address, kafka_address].map(|at| at.map(tracing::field::display));
+            tracing::info!(name = config.name, address = %local_address, console, http, kafka, "the extension serves");
             Ok(running)
         })
     }
@@ -157,6 +156,19 @@ async fn bind(
     Ok((listener, local))
 }
 
+/// A port's listener with its configuration, and its address. Both are `None` if the port is disabled.
+type OptionalPort<C> = (Option<(Box<dyn Listener>, C)>, Option<SocketAddr>);
+
+async fn bind_optional<C>(
+    world: &World,
+    config: Option<C>,
+    listen: fn(&C) -> &String,
+) -> Result<OptionalPort<C>, StartError> {
+    let Some(config) = config else { return Ok((None, None)) };
+    let (listener, address) = bind(world, listen(&config), Audience::Clients).await?;
+    Ok((Some((listener, config)), Some(address)))
+}
+
 impl Running {
     /// Returns the address at which clients are served.
     pub fn local_address(&self) -> SocketAddr {
@@ -171,6 +183,11 @@ impl Running {
     /// Returns the address of the web console, if it is enabled.
     pub fn console_address(&self) -> Option<SocketAddr> {
         self.console_address
+    }
+
+    /// Returns the address of the HTTP port, if it is enabled.
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.http_address
     }
 
     /// Returns the address of the Kafka port, if it is enabled.
@@ -239,7 +256,8 @@ impl Running {
         let metrics = Metrics::new();
         let access = Arc::new(Access::new(self.router.clone(), tokens.0, tokens.1, metrics.clone()));
         let directory = TopicDirectory::new(catalog.clone(), self.router.clone(), Arc::clone(&access));
-        let caller = Caller::new(self.router.clone(), access, world.tracer.clone());
+        let streams = Streams::new(self.router.clone(), self.serving.clone(), metrics.clone());
+        let caller = Caller::new(self.router.clone(), access, world.tracer.clone(), streams);
         if let Some(((listener, config), address)) = listeners.kafka.zip(self.kafka_address) {
             let (brokers, threads) = (Brokers::new(&config, address), Arc::clone(&world.threads));
             brokers.spawn_probes(&self.serving);
@@ -257,8 +275,14 @@ impl Running {
             let task = self.connections.clone().serve(listener, port, self.serving.draining());
             self.serving.spawn_until_done(name, OnEnd::StopServer, task);
         };
-        if let Some((listener, console)) = listeners.console {
-            accept("accept browsers", listener, Port::for_browsers(gateway.clone(), console));
+        if let Some((listener, config)) = listeners.console {
+            let console = Console::new(config.hosts, Arc::clone(&world.threads));
+            accept("accept browsers", listener, Port::for_console(gateway.clone(), console));
+        }
+        if let Some(((listener, config), address)) = listeners.http.zip(self.http_address) {
+            let web =
+                Web::new(config, address, self.router.clone(), Arc::clone(&world.threads), metrics.clone());
+            accept("accept HTTP clients", listener, Port::for_http(gateway.clone(), web));
         }
         accept("accept", listeners.clients, Port::for_clients(gateway));
         if let Some(listener) = listeners.health {

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer, Running};
+use afdg_extension::{ConsoleConfig, ExtensionConfig, ExtensionServer, HttpConfig, Running};
 use afdg_proto::{
     pb::{
         admin::{
@@ -54,6 +54,14 @@ mod connections;
 mod console;
 #[path = "gateway/encodings.rs"]
 mod encodings;
+#[path = "gateway/http_calls.rs"]
+mod http_calls;
+#[path = "gateway/http_client.rs"]
+mod http_client;
+#[path = "gateway/http_openapi.rs"]
+mod http_openapi;
+#[path = "gateway/http_streams.rs"]
+mod http_streams;
 #[path = "gateway/indexes.rs"]
 mod indexes;
 #[path = "gateway/large_results.rs"]
@@ -64,6 +72,8 @@ mod listing;
 mod revocations;
 #[path = "gateway/scatter.rs"]
 mod scatter;
+#[path = "gateway/streams.rs"]
+mod streams;
 
 /// [`ExtensionConfig::drain_delay`] of the tested extensions.
 const DRAIN_DELAY: Duration = Duration::from_millis(300);
@@ -204,6 +214,11 @@ async fn grid() -> Grid {
         name: "extension-1".to_owned(),
         listen: "127.0.0.1:0".to_owned(),
         health_listen: Some("127.0.0.1:0".to_owned()),
+        http: Some(HttpConfig {
+            listen: "127.0.0.1:0".to_owned(),
+            origins: vec![http_client::PAGE.parse().unwrap()],
+            hosts: Vec::new(),
+        }),
         kafka: None,
         console: Some(ConsoleConfig {
             listen: "127.0.0.1:0".to_owned(),

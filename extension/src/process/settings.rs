@@ -1,8 +1,8 @@
 //! Settings of an extension.
 
 use crate::{
-    ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, JwtSettings, KafkaConfig, KeySource, KeyUrl,
-    TokenFiles,
+    ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, HttpConfig, JwtSettings, KafkaConfig, KeySource,
+    KeyUrl, TokenFiles,
 };
 use afdg_process::{
     ProcessFile, ProcessSettings, Protection, ProtectionFile, Settings, SettingsError, TracesFile,
@@ -26,6 +26,12 @@ pub struct File {
     console_listen: Option<String>,
     /// Host names of the console, besides `localhost` and IP addresses.
     console_hosts: Option<Vec<String>>,
+    http_listen: Option<String>,
+    /// Origins of the web pages that may use the HTTP port, such as `https://shop.example.com`. `*` allows all, without
+    /// client certificates.
+    http_origins: Option<Vec<String>>,
+    /// Host names of the HTTP port, besides `localhost` and IP addresses. By default any, except on a loopback address.
+    http_hosts: Option<Vec<String>>,
     kafka_listen: Option<String>,
     /// `host:port` at which Kafka clients reach this extension or its load balancer. By default, `kafka_listen`.
     kafka_advertise: Option<String>,
@@ -106,13 +112,41 @@ fn console(
 ) -> Result<Option<ConsoleConfig>, SettingsError> {
     let listen = settings.optional("console_listen", listen, Some(environment::CONSOLE_LISTEN), None)?;
     let hosts = settings.optional("console_hosts", hosts, None, None)?.unwrap_or_default();
-    if hosts.iter().any(|host| host.is_empty() || host.contains([':', '/', '*'])) {
+    if !hosts.iter().all(|host| HttpConfig::is_host_name(host)) {
         return settings.invalid("console_hosts", "must contain host names without scheme, port or wildcard");
     }
     let Some(listen) = listen else { return Ok(None) };
     settings.check_address("console_listen", &listen)?;
     process.protection.check_listen("console_listen", &listen, settings)?;
     Ok(Some(ConsoleConfig { listen, hosts }))
+}
+
+fn http(
+    listen: Option<String>,
+    origins: Option<Vec<String>>,
+    hosts: Option<Vec<String>>,
+    process: &ProcessSettings,
+    settings: &mut Settings<'_>,
+) -> Result<Option<HttpConfig>, SettingsError> {
+    let listen = settings.optional("http_listen", listen, Some(environment::HTTP_LISTEN), None)?;
+    let written = settings.optional("http_origins", origins, None, None)?.unwrap_or_default();
+    let mut origins = Vec::new();
+    for origin in written {
+        match origin.parse() {
+            Ok(origin) => origins.push(origin),
+            Err(problem) => {
+                return settings.invalid("http_origins", format!("contains {origin:?}, but {problem}"));
+            }
+        }
+    }
+    let hosts = settings.optional("http_hosts", hosts, None, None)?.unwrap_or_default();
+    if !hosts.iter().all(|host| HttpConfig::is_host_name(host)) {
+        return settings.invalid("http_hosts", "must contain host names without scheme, port or wildcard");
+    }
+    let Some(listen) = listen else { return Ok(None) };
+    settings.check_address("http_listen", &listen)?;
+    process.protection.check_listen("http_listen", &listen, settings)?;
+    Ok(Some(HttpConfig { listen, origins, hosts }))
 }
 
 fn kafka(
@@ -178,6 +212,7 @@ pub fn resolve(
         listen,
         health_listen: process.health_listen.clone(),
         console: console(file.console_listen, file.console_hosts, &process, settings)?,
+        http: http(file.http_listen, file.http_origins, file.http_hosts, &process, settings)?,
         kafka: kafka(
             file.kafka_listen,
             file.kafka_advertise,

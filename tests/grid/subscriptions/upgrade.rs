@@ -88,6 +88,7 @@ impl Servers<'_> {
             listen: "127.0.0.1:0".to_owned(),
             health_listen: None,
             console: None,
+            http: None,
             kafka: None,
             catalog_addresses: vec![self.catalog.to_owned()],
             peer_token: self.token.clone(),

@@ -239,6 +239,7 @@ fn extension(name: String, number: usize, directory: Directory) -> Program {
             listen: directory.address(number),
             health_listen: None,
             console: None,
+            http: None,
             kafka: None,
             catalog_addresses: directory.catalogs().into_values().collect(),
             peer_token: token(),

@@ -1,0 +1,161 @@
+//! Receives the body of a request, within the limits of size, memory and time.
+
+use super::{Exchange, failure::Failure};
+use crate::{
+    budget::{Budget, Share},
+    config::{HTTP_INLINE_BYTES_MAX, HTTP_JSON_BYTES_MAX, RECEIVE_TIME_MAX},
+};
+use afdg_types::{GridError, Reason};
+use flate2::read::MultiGzDecoder;
+use http::{HeaderMap, HeaderName, StatusCode, header};
+use http_body::Body as _;
+use http_body_util::BodyExt;
+use std::{io::Read, time::Duration};
+use tokio::time::{Instant, timeout, timeout_at};
+use tonic::body::Body;
+
+/// Time limit for reading the rest of a refused request.
+const DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
+const FULL_RETRY_AFTER_MS: u64 = 200;
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+pub(super) struct RequestBody<'a> {
+    body: Body,
+    receiving: &'a Budget,
+}
+
+/// A complete body. If it is large, it counts against the budget for receiving until it is dropped.
+pub(super) struct Content {
+    pub(super) bytes: Vec<u8>,
+    share: Share,
+}
+
+impl<'a> RequestBody<'a> {
+    pub(super) fn new(body: Body, receiving: &'a Budget) -> Self {
+        Self { body, receiving }
+    }
+
+    /// Receives and decompresses the body. `bytes_max` applies before and after the decompression.
+    pub(super) async fn receive(
+        &mut self,
+        exchange: &Exchange<'_>,
+        bytes_max: usize,
+    ) -> Result<Content, Failure> {
+        let is_gzip = is_gzip(exchange.headers, header::CONTENT_ENCODING)?;
+        let deadline = exchange.deadline.min(Instant::now() + RECEIVE_TIME_MAX);
+        let content = timeout_at(deadline, self.collect(bytes_max)).await.map_err(|_| too_slow())??;
+        if is_gzip { content.decompress(exchange, bytes_max).await } else { Ok(content) }
+    }
+
+    /// Reads what is left. HTTP/1 would otherwise close the connection, and a client that is still sending would see a
+    /// reset instead of the response.
+    pub(super) async fn discard(&mut self) {
+        if self.body.is_end_stream() {
+            return;
+        }
+        let read_rest = async {
+            let mut bytes = 0;
+            while bytes <= HTTP_JSON_BYTES_MAX
+                && let Some(Ok(frame)) = self.body.frame().await
+            {
+                bytes += frame.data_ref().map_or(0, |chunk| chunk.len());
+            }
+        };
+        // After the time limit, the connection is closed.
+        let _ = timeout(DISCARD_TIME_MAX, read_rest).await;
+    }
+
+    async fn collect(&mut self, bytes_max: usize) -> Result<Content, Failure> {
+        if self.body.size_hint().lower() > bytes_max as u64 {
+            return Err(too_large(bytes_max));
+        }
+        let mut content = Content { bytes: Vec::new(), share: self.receiving.share() };
+        while let Some(frame) = self.body.frame().await {
+            let broken =
+                |_| GridError::malformed("request", "the body is incomplete; the request has had no effect");
+            let Ok(chunk) = frame.map_err(broken)?.into_data() else { continue };
+            if content.bytes.len() + chunk.len() > bytes_max {
+                return Err(too_large(bytes_max));
+            }
+            // As on the gRPC port, small requests that arrive at once are served even if the budget is exhausted.
+            if chunk.len() > HTTP_INLINE_BYTES_MAX || !self.body.is_end_stream() {
+                content.reserve(chunk.len())?;
+            }
+            content.bytes.extend_from_slice(&chunk);
+        }
+        self.body = Body::empty();
+        Ok(content)
+    }
+}
+
+impl Content {
+    /// Returns the text without a byte order mark, and without white space at its ends.
+    pub(super) fn text(&self) -> Result<&str, GridError> {
+        let text = str::from_utf8(&self.bytes).map_err(|error| {
+            GridError::malformed("request", format!("the body must be UTF-8 text: {error}"))
+        })?;
+        Ok(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).trim_ascii())
+    }
+
+    /// Like [`Content::text`], with `{}` for an empty body.
+    pub(super) fn json_object(&self) -> Result<&str, GridError> {
+        self.text().map(|text| if text.is_empty() { "{}" } else { text })
+    }
+
+    /// Reverses gzip. Always uses a thread, because a small input can have a large output.
+    pub(super) async fn decompress(
+        mut self,
+        exchange: &Exchange<'_>,
+        bytes_max: usize,
+    ) -> Result<Self, Failure> {
+        if self.bytes.is_empty() {
+            return Ok(self);
+        }
+        let work = move || -> Result<Self, Failure> {
+            let mut bytes = Vec::new();
+            let read =
+                MultiGzDecoder::new(self.bytes.as_slice()).take(bytes_max as u64 + 1).read_to_end(&mut bytes);
+            read.map_err(|error| GridError::malformed("request", format!("the body is not gzip: {error}")))?;
+            if bytes.len() > bytes_max {
+                return Err(too_large(bytes_max));
+            }
+            self.reserve(bytes.len())?;
+            self.bytes = bytes;
+            Ok(self)
+        };
+        exchange.web.converter.on_thread(work).await?
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), GridError> {
+        if self.share.grow(bytes) {
+            return Ok(());
+        }
+        let text = "as many requests are being received as this server takes; try again later";
+        Err(GridError::new(Reason::Overloaded, text).retry_after_ms(FULL_RETRY_AFTER_MS))
+    }
+}
+
+/// Returns whether the header `name` announces gzip. Fails for other encodings.
+pub(super) fn is_gzip(headers: &HeaderMap, name: HeaderName) -> Result<bool, Failure> {
+    match headers.get(&name).map(|value| value.as_bytes()) {
+        None | Some(b"" | b"identity") => Ok(false),
+        Some(encoding) if encoding.eq_ignore_ascii_case(b"gzip") => Ok(true),
+        Some(_) => {
+            let error = GridError::malformed(&name, format!("{name} is 'gzip', 'identity' or absent"));
+            let failure = Failure::with_http(error, StatusCode::UNSUPPORTED_MEDIA_TYPE);
+            Err(failure.with_header(header::ACCEPT_ENCODING, "gzip"))
+        }
+    }
+}
+
+/// Connect's status 429 would make senders of webhooks try again.
+pub(super) fn too_large(bytes_max: usize) -> Failure {
+    let text = format!("the request is too large; at most {bytes_max} bytes are allowed");
+    let error = GridError::new(Reason::MessageTooLarge, text).with("bytes_max", bytes_max);
+    Failure::with_http(error, StatusCode::PAYLOAD_TOO_LARGE)
+}
+
+fn too_slow() -> Failure {
+    let text = "the request was not received in time; it has had no effect";
+    Failure::with_http(GridError::new(Reason::DeadlineExceeded, text), StatusCode::REQUEST_TIMEOUT)
+}

@@ -1,0 +1,140 @@
+//! Converts messages from and to JSON: small ones at once, large ones outside the threads that serve clients.
+
+use super::{
+    body::{Content, too_large},
+    failure::Failure,
+    media::Format,
+};
+use crate::{
+    budget::{Budget, holding},
+    config::{HTTP_CONVERSIONS_MAX, HTTP_INLINE_BYTES_MAX, HTTP_UNREAD_BYTES_MAX},
+    request_json,
+    response_json::{self, Names},
+};
+use afdg_runtime::{Blocking, blocking};
+use afdg_types::{GridError, Reason, limits::MESSAGE_BYTES_MAX};
+use bytes::Bytes;
+use prost_reflect::MessageDescriptor;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+pub(super) struct Converter {
+    permits: Arc<Semaphore>,
+    threads: Arc<dyn Blocking>,
+    /// Large responses that their clients have not read yet.
+    unread: Budget,
+}
+
+impl Converter {
+    pub(super) fn new(threads: Arc<dyn Blocking>) -> Self {
+        let permits = Arc::new(Semaphore::new(HTTP_CONVERSIONS_MAX));
+        Self { permits, threads, unread: Budget::new(HTTP_UNREAD_BYTES_MAX) }
+    }
+
+    /// Returns a request in the binary format.
+    pub(super) async fn request(
+        &self,
+        descriptor: &MessageDescriptor,
+        format: Format,
+        content: Content,
+    ) -> Result<Bytes, Failure> {
+        let encoded = match format {
+            Format::Proto => Bytes::from(content.bytes),
+            Format::Json => {
+                let descriptor = descriptor.clone();
+                self.run(content.bytes.len(), move || from_json(descriptor, content.json_object()?)).await??
+            }
+        };
+        if encoded.len() > MESSAGE_BYTES_MAX { Err(too_large(MESSAGE_BYTES_MAX)) } else { Ok(encoded) }
+    }
+
+    /// Returns the response to a message that has taken effect.
+    pub(super) async fn response(
+        &self,
+        descriptor: &MessageDescriptor,
+        format: Format,
+        encoded: Bytes,
+    ) -> Result<Bytes, GridError> {
+        if format == Format::Proto {
+            return self.hold(encoded);
+        }
+        let descriptor = descriptor.clone();
+        let json = self.run(encoded.len(), move || to_json(descriptor, encoded)).await?;
+        self.hold(json.map_err(|problem| not_json(&problem))?)
+    }
+
+    /// Runs `work` on a thread, once a permit is free.
+    pub(super) async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, GridError> {
+        // Boxed, so that the futures of small requests stay small.
+        Box::pin(async { self.with_permit(self.permit().await?, work).await }).await
+    }
+
+    pub(super) async fn permit(&self) -> Result<OwnedSemaphorePermit, GridError> {
+        Arc::clone(&self.permits).acquire_owned().await.map_err(internal)
+    }
+
+    pub(super) async fn with_permit<T: Send + 'static>(
+        &self,
+        permit: OwnedSemaphorePermit,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, GridError> {
+        let done = blocking(&self.threads, move || {
+            // The work continues if the request is cancelled, and so must the permit.
+            let _permit = permit;
+            work()
+        });
+        done.await.map_err(internal)
+    }
+
+    /// Runs `work`, whose input has `bytes`.
+    async fn run<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, GridError> {
+        if bytes <= HTTP_INLINE_BYTES_MAX { Ok(work()) } else { self.on_thread(work).await }
+    }
+
+    /// Counts a large response against the budget until its client has read it.
+    pub(super) fn hold(&self, response: Bytes) -> Result<Bytes, GridError> {
+        if response.len() <= HTTP_INLINE_BYTES_MAX {
+            return Ok(response);
+        }
+        let mut share = self.unread.share();
+        if share.grow(response.len()) {
+            return Ok(holding(response, share));
+        }
+        let text = "the response was dropped, because this server holds too many unread ones; repeat the request with \
+                    the same idempotency key";
+        Err(GridError::new(Reason::OutcomeUnknown, text))
+    }
+}
+
+pub(super) fn from_json(descriptor: MessageDescriptor, json: &str) -> Result<Bytes, GridError> {
+    match request_json::encode(descriptor.clone(), json) {
+        Ok(encoded) => Ok(encoded.into()),
+        Err(error) => {
+            let text = format!("the request is not the JSON of a {}: {error}", descriptor.full_name());
+            Err(GridError::malformed("request", text))
+        }
+    }
+}
+
+pub(super) fn to_json(descriptor: MessageDescriptor, encoded: Bytes) -> Result<Bytes, String> {
+    response_json::decode(descriptor, encoded, Names::Canonical).map(Bytes::from)
+}
+
+/// Returns the error for a response that [`to_json`] has refused.
+pub(super) fn not_json(problem: &str) -> GridError {
+    let text = format!(
+        "the handler has succeeded, but its response can't be converted to JSON: {problem}; use the binary format"
+    );
+    GridError::new(Reason::Internal, text)
+}
+
+fn internal(cause: impl std::fmt::Display) -> GridError {
+    GridError::new(Reason::Internal, format!("the conversion has failed: {cause}"))
+}

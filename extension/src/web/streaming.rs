@@ -1,0 +1,161 @@
+//! Opens the stream of a server-streaming method, and passes its messages to one client.
+
+use super::{
+    Exchange, Web,
+    body::{self, RequestBody},
+    converter::{from_json, not_json, to_json},
+    failure::Failure,
+    framing::{COMPRESSED, Framing, PREFIX_BYTES},
+    media::{self, Format},
+    metadata,
+    methods::AgentMethod,
+    query::Query,
+};
+use crate::{
+    config::{HTTP_HEARTBEAT_EVERY, HTTP_INLINE_BYTES_MAX, HTTP_JSON_BYTES_MAX},
+    grpc::headers,
+    streams::{Pushed, StreamRequest, Subscription},
+};
+use afdg_types::{GridError, Reason};
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use http::{HeaderName, Method, Response};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use std::{convert::Infallible, ops::ControlFlow, sync::Arc};
+use tokio::time::{Instant, timeout_at};
+use tonic::body::Body;
+
+const ENCODING: HeaderName = HeaderName::from_static("connect-content-encoding");
+
+/// The state of one client's stream. It is small, because an extension holds thousands.
+struct Watcher {
+    web: Arc<Web>,
+    method: Arc<AgentMethod>,
+    framing: Framing,
+    subscription: Subscription,
+    /// `None` unless the client has set a timeout.
+    deadline: Option<Instant>,
+}
+
+pub(super) async fn open(
+    exchange: &Exchange<'_>,
+    method: Arc<AgentMethod>,
+    verb: &Method,
+    query: Query,
+    body: &mut RequestBody<'_>,
+) -> Result<Response<Body>, Failure> {
+    let Exchange { web, caller, headers, .. } = exchange;
+    let framing = Framing::of(verb, headers).ok_or_else(media::not_a_stream)?;
+    let deadline = headers::timeout(headers)?.map(|timeout| Instant::now() + timeout);
+    let cursor = metadata::cursor(headers)?;
+    let request = match framing {
+        Framing::Events => from_json(method.request.clone(), &query.into_json(&method.request)?)?,
+        Framing::Connect(format) => receive(exchange, &method, format, body).await?,
+    };
+    let agent = method.agent(&request, headers)?;
+    let opening = caller.open_stream(StreamRequest { agent, method: method.name.clone(), request, cursor });
+    let subscription = timeout_at(exchange.deadline, opening).await.map_err(|_| timed_out())??;
+    let watcher = Watcher { web: Arc::clone(web), method, framing, subscription, deadline };
+    Ok(framing.response(watcher.into_body()))
+}
+
+/// Returns the one message of a Connect request.
+async fn receive(
+    exchange: &Exchange<'_>,
+    method: &AgentMethod,
+    format: Format,
+    body: &mut RequestBody<'_>,
+) -> Result<Bytes, Failure> {
+    let is_gzip = body::is_gzip(exchange.headers, ENCODING)?;
+    let mut content = body.receive(exchange, HTTP_JSON_BYTES_MAX).await?;
+    let flags = match content.bytes.split_first_chunk::<PREFIX_BYTES>() {
+        Some((&[flags, a, b, c, d], message))
+            if u32::from_be_bytes([a, b, c, d]) as usize == message.len()
+                && (flags == 0 || flags == COMPRESSED && is_gzip) =>
+        {
+            flags
+        }
+        _ => {
+            let text = "the body must be one envelope of the Connect protocol: a byte of flags, the length in four \
+                        bytes, and the message";
+            return Err(GridError::malformed("request", text).into());
+        }
+    };
+    content.bytes.drain(..PREFIX_BYTES);
+    if flags == COMPRESSED {
+        content = content.decompress(exchange, HTTP_JSON_BYTES_MAX).await?;
+    }
+    exchange.web.converter.request(&method.request, format, content).await
+}
+
+impl Watcher {
+    /// The body takes the next message only when the client has room for it.
+    fn into_body(self) -> Body {
+        let start = stream::iter(self.framing.start());
+        let chunks = stream::unfold(Some(self), |watcher| async move {
+            let mut watcher = watcher?;
+            let next = watcher.next_chunks().await;
+            Some(match next {
+                ControlFlow::Continue(chunks) => (chunks, Some(watcher)),
+                ControlFlow::Break(failure) => (vec![watcher.framing.end(failure.as_ref())], None),
+            })
+        });
+        let frames =
+            start.chain(chunks.flat_map(stream::iter)).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
+        Body::new(StreamBody::new(frames))
+    }
+
+    /// Waits for the next message, for the time of a heartbeat, or for the end.
+    async fn next_chunks(&mut self) -> ControlFlow<Option<Failure>, Vec<Bytes>> {
+        let now = Instant::now();
+        if self.deadline.is_some_and(|deadline| deadline <= now) {
+            return ControlFlow::Break(Some(timed_out().into()));
+        }
+        let heartbeat = now + HTTP_HEARTBEAT_EVERY;
+        let until = self.deadline.map_or(heartbeat, |deadline| deadline.min(heartbeat));
+        let pushed = match timeout_at(until, self.subscription.next()).await {
+            Err(_) => return ControlFlow::Continue(self.framing.heartbeat().into_iter().collect()),
+            Ok(None) => return ControlFlow::Break(None),
+            Ok(Some(Err(status))) => return ControlFlow::Break(Some(status.into())),
+            Ok(Some(Ok(pushed))) => pushed,
+        };
+        let content = match self.framing.format() {
+            Format::Proto => Ok(pushed.response.clone()),
+            Format::Json => shared_json(&self.web, &self.method, &pushed).await,
+        };
+        match content {
+            Ok(content) => ControlFlow::Continue(self.framing.message(&pushed.cursor, content)),
+            Err(error) => ControlFlow::Break(Some(error.into())),
+        }
+    }
+}
+
+fn timed_out() -> GridError {
+    GridError::new(
+        Reason::DeadlineExceeded,
+        "the deadline of the stream has passed; open it again with the last cursor",
+    )
+}
+
+/// Returns a message as JSON. Only the first of its watchers converts it.
+async fn shared_json(web: &Web, method: &AgentMethod, pushed: &Arc<Pushed>) -> Result<Bytes, GridError> {
+    if pushed.json.get().is_none() && pushed.response.len() > HTTP_INLINE_BYTES_MAX {
+        Box::pin(convert_on_thread(web, method, Arc::clone(pushed))).await?;
+    }
+    let json =
+        pushed.json.get_or_init(|| to_json(web.methods.current_response(method), pushed.response.clone()));
+    json.clone().map_err(|problem| not_json(&problem))
+}
+
+async fn convert_on_thread(web: &Web, method: &AgentMethod, pushed: Arc<Pushed>) -> Result<(), GridError> {
+    let permit = web.converter.permit().await?;
+    if pushed.json.get().is_some() {
+        return Ok(());
+    }
+    let descriptor = web.methods.current_response(method);
+    let work = move || {
+        pushed.json.get_or_init(|| to_json(descriptor, pushed.response.clone()));
+    };
+    web.converter.with_permit(permit, work).await
+}
