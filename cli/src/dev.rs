@@ -15,6 +15,7 @@ Examples:
   afdg dev
   afdg dev --data ./grid                                   # keep the data
   afdg dev --example retail                                # with subscriptions
+  afdg dev --http-listen 127.0.0.1:7470                    # JSON over HTTP
   afdg dev --listen 127.0.0.1:0 --ready-file ready.json    # for scripts
 
 ctrl-c or SIGTERM stops the grid. Its last line on standard error is then

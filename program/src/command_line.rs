@@ -65,6 +65,9 @@ mod tests {
             ("shop", &[], "error: pass --config FILE"),
             ("shop --data /data", &[], "error: pass --config FILE"),
             ("shop", &[CARGO, "AFDG_NAME"], "error: AFDG_NAME is set"),
+            ("shop --http-listen h:1 --http-origin http://a --http-origin http://b", &[CARGO], "grid"),
+            ("shop --http-listen h:1 --http-origin localhost:5173", &[CARGO], "error: invalid value"),
+            ("shop --http-origin http://a", &[CARGO], "error: the following required"),
             ("shop --confg n.toml", &[CARGO], "error: unexpected argument"),
         ];
         for (line, variables, expected) in cases {

@@ -137,6 +137,7 @@ impl DevGrid {
                 listen: options.listen.clone(),
                 health_listen: None,
                 console: options.console.clone().map(|listen| ConsoleConfig { listen, hosts: Vec::new() }),
+                http: options.http.clone(),
                 kafka: options.kafka.clone().map(|listen| KafkaConfig {
                     listen,
                     advertise: options.kafka_advertise.clone(),
@@ -214,6 +215,11 @@ impl DevGrid {
     /// Returns `host:port` of the Kafka port, if it is enabled.
     pub fn kafka_address(&self) -> Option<String> {
         self.extension.kafka_address().map(|address| address.to_string())
+    }
+
+    /// Returns the URL of the HTTP port, if it is enabled.
+    pub fn http_url(&self) -> Option<String> {
+        self.extension.http_address().map(|address| format!("http://{address}"))
     }
 
     /// Returns the URL of the web console, if it is enabled.

@@ -14,6 +14,7 @@ mod ports;
 pub mod processes;
 mod readiness;
 
+pub use afdg_extension::{HttpConfig, HttpOrigin};
 pub use config_text::{PEER_TOKEN, bootstrap_text, config_text};
 pub use error::{DevGridError, LayoutError};
 pub use grid::DevGrid;

@@ -2,7 +2,7 @@
 
 use crate::readiness::Probe;
 use afdg_agent::host::AgentHost;
-use afdg_extension::TokenFiles;
+use afdg_extension::{HttpConfig, TokenFiles};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_replication::{CheckpointPolicy, Timing};
 use afdg_runtime::Tracer;
@@ -14,6 +14,8 @@ pub struct DevGridOptions {
     pub listen: String,
     /// `host:port` for the web console. `None` disables it.
     pub console: Option<String>,
+    /// `None` disables the HTTP port.
+    pub http: Option<HttpConfig>,
     /// `host:port` for Kafka clients, which create topics by using them. `None` disables the port.
     pub kafka: Option<String>,
     /// `host:port` to which Kafka clients are sent after their first request. `None` means `kafka`.
@@ -49,6 +51,7 @@ impl DevGridOptions {
         Self {
             listen: "127.0.0.1:0".to_owned(),
             console: None,
+            http: None,
             kafka: None,
             kafka_advertise: None,
             size: Size::default(),

@@ -1,7 +1,7 @@
 //! The command-line options of a development grid.
 
 use afdg_agent::host::AgentHost;
-use afdg_dev_grid::{DevGridOptions, Size};
+use afdg_dev_grid::{DevGridOptions, HttpConfig, HttpOrigin, Size};
 use afdg_process::{Collector, environment};
 use afdg_proto::peer_auth::PeerToken;
 use clap::Args;
@@ -15,7 +15,7 @@ pub(super) const LISTEN_DEFAULT: &str = "127.0.0.1:7400";
 const CONSOLE_DEFAULT: &str = "127.0.0.1:7480";
 const KAFKA_DEFAULT: &str = "127.0.0.1:9092";
 /// The extension starts before the catalog, so its warnings about a missing routing table are expected.
-const LOG_DEFAULT: &str = "warn,openraft=off,afdg_catalog_client::watch=error";
+const LOG_DEFAULT: &str = "warn,afdg_handlers=info,openraft=off,afdg_catalog_client::watch=error";
 
 /// The options of a development grid.
 #[derive(Args, Debug)]
@@ -31,6 +31,15 @@ pub struct DevArgs {
         value_parser = address,
     )]
     console_listen: Option<String>,
+    /// Address for JSON over HTTP, for browsers, webhooks and curl, such as 127.0.0.1:7470 [default: none]
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    http_listen: Option<String>,
+    /// Origin of a web page that may use the HTTP port, such as http://localhost:5173; can be repeated
+    #[arg(long, value_name = "ORIGIN", requires = "http_listen")]
+    http_origin: Vec<HttpOrigin>,
+    /// Host name of the HTTP port besides localhost, such as that of a tunnel for webhooks; can be repeated
+    #[arg(long, value_name = "NAME", requires = "http_listen", value_parser = host_name)]
+    http_host: Vec<String>,
     #[arg(
         long,
         help = format!("Address for Kafka clients [default: {KAFKA_DEFAULT}, or a free port]"),
@@ -84,6 +93,11 @@ impl DevArgs {
         DevGridOptions {
             listen: self.listen.clone(),
             console: Some(self.console_listen.clone().unwrap_or_else(|| self.if_free(CONSOLE_DEFAULT))),
+            http: self.http_listen.clone().map(|listen| HttpConfig {
+                listen,
+                origins: self.http_origin.clone(),
+                hosts: self.http_host.clone(),
+            }),
             kafka: Some(self.kafka_listen.clone().unwrap_or_else(|| self.kafka_default())),
             kafka_advertise: self.kafka_advertise.clone(),
             size: Size { catalogs: self.catalogs, nodes: self.nodes, regions: self.regions },
@@ -123,6 +137,13 @@ fn reachable_address(text: &str) -> Result<String, String> {
     let is_wildcard = text.parse().is_ok_and(|at: SocketAddr| at.ip().is_unspecified());
     let address = address(text).ok().filter(|_| has_port && !is_wildcard && !text.contains(['/', ',']));
     address.ok_or_else(|| "expected a host:port that clients can connect to, such as afdg:9092".to_owned())
+}
+
+fn host_name(text: &str) -> Result<String, String> {
+    if HttpConfig::is_host_name(text) {
+        return Ok(text.to_owned());
+    }
+    Err("expected a host name without scheme, port or wildcard, such as hooks.example.com".to_owned())
 }
 
 /// Returns `true` if the text can be a host. An IPv6 address needs brackets.

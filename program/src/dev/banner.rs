@@ -19,6 +19,7 @@ pub(super) fn banner(
     let mut lines = vec![format!("The grid is ready: {}\n", grid.size())];
     lines.extend(grid.console_url().map(|url| field("console", &url)));
     lines.push(field("endpoint", &format!("{endpoint}   (gRPC, with reflection)")));
+    lines.extend(grid.http_url().map(|url| field("http", &format!("{url}   (JSON, see /openapi.json)"))));
     if let Some(bound) = grid.kafka_address() {
         lines.push(field("kafka", &format!("{}   (bootstrap server)", kafka_advertise.unwrap_or(&bound))));
         lines.extend(kafka_note(&bound, kafka_advertise.is_some()).map(|note| field("", &note)));

@@ -5,7 +5,7 @@ use afdg_process::SettingsError;
 use serde::{Deserialize, Serialize};
 use std::{io, path::Path};
 
-/// The content of the file that `--ready-file` names.
+/// The content of the file that `--ready-file` names. The file also has `http`: the URL of the HTTP port, or `null`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ready {
     /// Address for clients, such as `http://127.0.0.1:7400`.
@@ -29,6 +29,14 @@ pub struct Server {
     pub name: String,
     /// `host:port`.
     pub address: String,
+}
+
+/// Users can construct a [`Ready`], so further fields stand beside it.
+#[derive(Serialize)]
+struct Content<'a> {
+    #[serde(flatten)]
+    ready: &'a Ready,
+    http: Option<String>,
 }
 
 impl Ready {
@@ -67,11 +75,11 @@ impl Ready {
     }
 
     /// Writes the file atomically: once it exists, it is complete.
-    pub(super) fn write(&self, file: &Path) -> io::Result<()> {
+    pub(super) fn write(&self, http: Option<String>, file: &Path) -> io::Result<()> {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(".new");
         let new = file.with_file_name(name);
-        std::fs::write(&new, serde_json::to_vec_pretty(self)?)?;
+        std::fs::write(&new, serde_json::to_vec_pretty(&Content { ready: self, http })?)?;
         std::fs::rename(new, file)
     }
 }

@@ -61,7 +61,8 @@ pub fn failure(error: DevGridError) -> ProcessError {
         | DevGridError::NeedsMigration(_)
         | DevGridError::Folder(_) => SettingsError(error.to_string()).into(),
         DevGridError::Extension(_) => ProcessError::Server(format!(
-            "{error}\nIf another grid is running, stop it, or choose other ports with --listen,\n--console-listen and --kafka-listen."
+            "{error}\nIf another grid is running, stop it, or choose other ports with --listen,\n\
+             --console-listen, --http-listen and --kafka-listen."
         )),
         error => ProcessError::server(error),
     }
@@ -91,7 +92,7 @@ async fn announce(
     }
     if let Some(file) = &args.ready_file {
         let failed = |error| format!("can't write the ready file {}: {error}", file.display());
-        Ready::of(grid).write(file).map_err(|error| ProcessError::Server(failed(error)))?;
+        Ready::of(grid).write(grid.http_url(), file).map_err(|error| ProcessError::Server(failed(error)))?;
     }
     // The grid also runs if nobody reads its output.
     let _ = writeln!(
