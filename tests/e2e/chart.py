@@ -80,6 +80,7 @@ EVERYTHING = {
             "traces": {"endpoint": "http://collector:4317", "sample_ratio": 0.5},
         },
         "console": {"enabled": True, "hosts": ["console.example.com"]},
+        "http": {"enabled": True, "origins": ["https://shop.example.com"], "hosts": ["api.example.com"]},
         "kafka": {"enabled": True, "createTopics": True},
         "service": {
             "type": "LoadBalancer",

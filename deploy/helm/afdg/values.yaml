@@ -140,6 +140,13 @@ extension:
     enabled: false
     # Host names under which browsers may open it, besides localhost and IP addresses.
     hosts: []
+  # The agents' methods as JSON, for browsers and webhooks, on port 7470 of the service for clients.
+  http:
+    enabled: false
+    # Origins of the web pages that may use it, such as https://shop.example.com.
+    origins: []
+    # Host names under which it is served, besides localhost and IP addresses. Empty allows all names.
+    hosts: []
   # The Kafka protocol, on port 9092 of the service for clients: see docs/topics/kafka.md.
   kafka:
     enabled: false

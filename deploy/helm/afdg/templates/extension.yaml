@@ -24,6 +24,12 @@ spec:
       port: 7400
       targetPort: grpc
       appProtocol: {{ if include "afdg.clientsUseTls" . }}https{{ else }}kubernetes.io/h2c{{ end }}
+    {{- if (.Values.extension.http).enabled }}
+    - name: http
+      port: 7470
+      targetPort: http
+      appProtocol: {{ if include "afdg.clientsUseTls" . }}https{{ else }}http{{ end }}
+    {{- end }}
     {{- if (.Values.extension.kafka).enabled }}
     - name: kafka
       port: 9092
@@ -143,6 +149,11 @@ health_listen = "{{ include "afdg.anyAddress" . }}:7500"
 console_listen = "{{ include "afdg.anyAddress" . }}:7480"
 console_hosts = {{ toJson (.Values.extension.console.hosts | default list) }}
 {{- end }}
+{{- if (.Values.extension.http).enabled }}
+http_listen = "{{ include "afdg.anyAddress" . }}:7470"
+http_origins = {{ toJson (.Values.extension.http.origins | default list) }}
+http_hosts = {{ toJson (.Values.extension.http.hosts | default list) }}
+{{- end }}
 {{- if (.Values.extension.kafka).enabled }}
 {{- $service := printf "%s-extension.%s.svc:9092" (include "afdg.fullname" .) .Release.Namespace }}
 kafka_listen = "{{ include "afdg.anyAddress" . }}:9092"
@@ -187,6 +198,10 @@ spec:
         {{- if (.Values.extension.console).enabled }}
         - name: console
           containerPort: 7480
+        {{- end }}
+        {{- if (.Values.extension.http).enabled }}
+        - name: http
+          containerPort: 7470
         {{- end }}
         {{- if (.Values.extension.kafka).enabled }}
         - name: kafka

@@ -56,6 +56,9 @@ spec:
         {{- if ($.Values.extension.console).enabled }}
         - port: console
         {{- end }}
+        {{- if ($.Values.extension.http).enabled }}
+        - port: http
+        {{- end }}
         {{- if ($.Values.extension.kafka).enabled }}
         - port: kafka
         {{- end }}
