@@ -29,9 +29,14 @@ def free_addresses(count):
 
 
 class LocalGrid:
-    """The servers of a grid. They run within a `with` block. `traces` are the extension's settings."""
+    """The servers of a grid. They run within a `with` block. `traces` are the extension's settings.
 
-    def __init__(self, afdg, tls=True, traces=None, servers=SERVERS, regions=3, kafka=False):
+    With `http`, each extension has an HTTP port, which the pages of `origins` may use.
+    """
+
+    def __init__(
+        self, afdg, tls=True, traces=None, servers=SERVERS, regions=3, kafka=False, http=False, origins=()
+    ):
         self.temporary = tempfile.TemporaryDirectory()
         self.folder, self.afdg = pathlib.Path(self.temporary.name), afdg
         self.tls, self.traces, self.regions = tls, traces, regions
@@ -39,6 +44,8 @@ class LocalGrid:
         brokers = [server for server in servers if kafka and server.startswith("extension")]
         self.spare_address, *addresses = free_addresses(2 * len(servers) + len(brokers) + 1)
         self.kafka = {server: addresses.pop() for server in brokers}
+        extensions = [server for server in servers if http and server.startswith("extension")]
+        self.http, self.origins = dict(zip(extensions, free_addresses(len(extensions)), strict=True)), origins
         self.listen = dict(zip(servers, addresses, strict=False))
         self.health = dict(zip(servers, addresses[len(servers) :], strict=True))
         subprocess.run([afdg, "tls", "init", self.folder / "certificates"], check=True, capture_output=True)
@@ -91,6 +98,9 @@ class LocalGrid:
         if server in self.kafka:
             settings["kafka_listen"] = self.kafka[server]
             settings["kafka_brokers"] = list(self.kafka.values())
+        if server in self.http:
+            settings["http_listen"] = self.http[server]
+            settings["http_origins"] = list(self.origins)
         file = self.folder / f"{server}.toml"
         file.write_text("".join(f"{key} = {toml(value)}\n" for key, value in settings.items()))
         return [self.afdg, "server", role, "--config", file]
