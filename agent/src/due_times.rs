@@ -52,11 +52,6 @@ impl DueTimes {
         Ok(Self { calendar, start_ms: when.start_ms, until_ms: when.until_ms.unwrap_or(u64::MAX) })
     }
 
-    /// Returns `true` if the schedule starts and ends at the same time, as a named send does.
-    pub fn fires_once(&self) -> bool {
-        self.start_ms == Some(self.until_ms)
-    }
-
     /// Returns the first due time of a schedule that is set at `now_ms`.
     pub fn first(&self, now_ms: u64) -> Option<u64> {
         let first = match (&self.calendar, self.start_ms) {
