@@ -2,12 +2,12 @@
 //! (`tests/grid/decoders.rs`) and fuzzers (`tests/fuzz`).
 
 use crate::{
-    CallsMade, Command, Op, RegionMachine,
+    CallsMade, Command, Op, RegionMachine, Suspended,
     op::{
         AcceptRecords, CollectGarbage, CommitTurn, CompactRecords, Content, Counters, Event, FireSchedule,
-        FollowDefinitions, ForgetIds, KeyedEvent, MarkStuck, NewSchedule, Publication, RecordTurn,
-        RemoveTombstones, RowChange, SavePositions, ScheduleChange, ShiftStep, SubscribedRecord,
-        TrimPartition, Upkeep,
+        FollowDefinitions, ForgetIds, KeyedEvent, MarkStuck, NewSchedule, Publication, RecordStep,
+        RecordTurn, RemoveTombstones, RowChange, SavePositions, ScheduleChange, ShiftStep, SubscribedRecord,
+        SuspendTurn, TrimPartition, Upkeep, WakeMessages,
     },
     table::{
         compacted::CompactedRecord,
@@ -18,6 +18,7 @@ use crate::{
         positions::Position,
         recorded_turns::{RecordedTurn, Stuck},
         replies::TurnReply,
+        steps::{StepKey, StepState, StoredStep},
     },
     validate,
 };
@@ -28,7 +29,9 @@ use afdg_types::{
     SubscriptionId, Timing, TopicId, When,
     indexes::Index,
     shift::{Ownership, Transfer},
+    steps::{Resumed, promise_step},
     topics::PartitionId,
+    waits::{Awaiting, WAIT_BIT, wait_step},
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -130,7 +133,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         Op::CollectGarbage(CollectGarbage {}),
     ];
     let command = Command { term: 1, sequence: 1, ops };
-    let with_definitions = with_definitions(command.clone());
+    let (with_definitions, with_wait) = (with_definitions(command.clone()), with_wait(command.clone()));
     let mut with_origins = command.clone();
     let origin = Origin::new(Some("cert:ann".into()), [("a".into(), "b".into())].into()).unwrap_or_default();
     with_origins.ops.iter_mut().filter_map(Op::origin_mut).for_each(|field| *field = origin.clone());
@@ -158,11 +161,54 @@ pub fn commands() -> Vec<Vec<u8>> {
         Op::CompactRecords(CompactRecords { partition, offsets: 0..1, records, now_ms: 6 }),
         Op::RemoveTombstones(RemoveTombstones { partition, until_ms: 6 }),
     ]);
-    [command, with_origins, with_records, with_compaction, with_definitions]
+    [command, with_origins, with_records, with_compaction, with_definitions, with_wait]
         .iter()
         .flat_map(Command::encode)
         .map(|bytes| bytes.to_vec())
         .collect()
+}
+
+/// Suspends and wakes a message, and gives the command's recorded turn a promise with a label and a wait.
+fn with_wait(mut command: Command) -> Command {
+    let (Some(Op::RecordTurn(record)), Some(turn)) =
+        (command.ops.first(), command.ops.iter().find_map(Op::turn))
+    else {
+        return command;
+    };
+    let (agent, message_id) = (record.agent.clone(), record.turn.message_id);
+    let waiting = MessageId::from_idempotency_key(&agent, "waiting");
+    let turn = CommitTurn { message_id: waiting, ..turn.clone() };
+    let step = |name, state| {
+        let key = StepKey { agent: agent.clone(), message_id, name };
+        Op::RecordStep(RecordStep { key, step: StoredStep { course: 1, digest: 7, state } })
+    };
+    let suspended = Suspended {
+        count: 1,
+        version: None,
+        chain: Vec::new(),
+        reentries: Vec::new(),
+        next_ordinal: 0,
+        inherited: None,
+        journal: Bytes::from("journal"),
+        awaiting: Some(Awaiting {
+            number: 0,
+            promises: vec![0],
+            names: vec!["name".to_owned()],
+            until_ms: 9,
+        }),
+        timeline: Default::default(),
+    };
+    let method = Resumed { method: "Do", is_call: true }.to_string();
+    let request = suspended.encode().unwrap_or_default();
+    let suspend = SuspendTurn { turn, method, request, promise: WAIT_BIT, timeout_ms: 3, now_ms: 6 };
+    // The steps come last. A damaged turn after them could delete their record, which no leader proposes.
+    command.ops.extend([
+        Op::SuspendTurn(Box::new(suspend)),
+        Op::WakeMessages(WakeMessages { agent: agent.clone(), message_ids: vec![waiting], now_ms: 5 }),
+        step(promise_step(0), StepState::Labelled { label: "label".to_owned() }),
+        step(wait_step(0), StepState::Open { until_ms: Some(9) }),
+    ]);
+    command
 }
 
 /// Makes the command's turns change an indexed entity, and adds the operations of subscriptions.

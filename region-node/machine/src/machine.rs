@@ -180,9 +180,10 @@ impl RegionMachine {
             Op::SuspendTurn(op) => op.apply(term, has_refusals, numbers, rows)?,
             Op::RecordStep(op) => {
                 self.has_steps = true;
-                op.apply(rows)?
+                op.apply(term, has_refusals, rows)?
             }
             Op::CompletePromise(op) => op.apply(rows)?,
+            Op::WakeMessages(op) => op.apply(rows)?,
             Op::RecordTurn(op) => op.apply(term, has_refusals, rows)?,
             Op::MarkStuck(op) => op.apply(term, has_refusals, rows)?,
             Op::AcceptSend(op) => op.apply(numbers, rows)?,
@@ -256,6 +257,7 @@ impl RegionMachine {
             | OpOutcome::NotFired
             | OpOutcome::Suspended { .. }
             | OpOutcome::Completed { .. }
+            | OpOutcome::Woken { .. }
             | OpOutcome::NotCompleted
             | OpOutcome::NotRestored
             | OpOutcome::NotShifted

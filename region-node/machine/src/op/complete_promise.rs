@@ -1,12 +1,18 @@
 //! Gives an open promise its result. A message that is suspended for the promise becomes due.
 
 use super::OpOutcome;
-use crate::table::{
-    inbox,
-    replies::{self, Reply, TurnReply},
-    steps::{self, StepKey, StepState, StoredStep},
+use crate::{
+    Suspended,
+    table::{
+        inbox::{self, AcceptedSend},
+        replies::{self, Reply, TurnReply},
+        steps::{self, StepKey, StepState, StoredStep},
+    },
 };
-use afdg_types::{MessageId, RowsError, RowsMut, Slot, steps::StepResult};
+use afdg_types::{
+    MessageId, RowsError, RowsMut, Slot,
+    steps::{StepResult, promise_number},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -26,9 +32,8 @@ pub struct CompletePromise {
 
 impl CompletePromise {
     pub(crate) fn apply(&self, rows: &mut dyn RowsMut) -> Result<OpOutcome, RowsError> {
-        let Some(StoredStep { course, digest, state: StepState::Open { until_ms } }) =
-            steps::get(rows, &self.key)?
-        else {
+        let open = steps::get(rows, &self.key)?.filter(|step| step.state.is_open());
+        let Some(StoredStep { course, digest, state }) = open else {
             return Ok(OpOutcome::NotCompleted);
         };
         steps::put(
@@ -47,13 +52,24 @@ impl CompletePromise {
 
         if let Some(place) = inbox::place(rows, self.key.message_id)? {
             let mut send = inbox::get(rows, &place)?;
-            // A suspended message is due at the deadline of its promise.
-            if Some(send.due_ms) == until_ms && send.due_ms > self.now_ms {
+            // A message that is suspended for this promise alone is due at the promise's deadline.
+            let due_ms = send.due_ms;
+            if due_ms > self.now_ms && (Some(due_ms) == state.until_ms() || self.is_awaited_by(&send)) {
                 (send.due_ms, send.ready_ms) = (self.now_ms, self.now_ms);
                 inbox::put(rows, &place, &send)?;
-                return Ok(OpOutcome::Completed { was_due_ms: until_ms });
+                return Ok(OpOutcome::Completed { was_due_ms: Some(due_ms) });
             }
         }
         Ok(OpOutcome::Completed { was_due_ms: None })
+    }
+
+    /// Returns `true` if the message's wait lists the promise. After a failed attempt, the message waits for its retry
+    /// instead.
+    fn is_awaited_by(&self, send: &AcceptedSend) -> bool {
+        let number = promise_number(&self.key.name).filter(|_| send.attempts == 0);
+        number.is_some_and(|number| {
+            Suspended::awaiting(&send.method, &send.request)
+                .is_some_and(|awaiting| awaiting.promises.contains(&number))
+        })
     }
 }

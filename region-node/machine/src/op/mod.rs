@@ -37,6 +37,7 @@ mod shift;
 mod suspend_turn;
 mod trim_partition;
 mod upkeep;
+mod wake_messages;
 
 pub use accept_records::{AcceptRecords, SubscribedRecord};
 pub use accept_send::AcceptSend;
@@ -67,12 +68,16 @@ pub use shift::{Counters, ShiftStep, StepEffect};
 pub use suspend_turn::SuspendTurn;
 pub use trim_partition::TrimPartition;
 pub use upkeep::{UPKEEP_ROWS_PER_OP, Upkeep};
+pub use wake_messages::WakeMessages;
 
-use crate::table::{inbox::AcceptedSend, replies::TurnReply};
+use crate::{
+    Suspended,
+    table::{backup_row, inbox::AcceptedSend, replies::TurnReply, steps},
+};
 use afdg_types::{
     AgentRef, HostedVersions, MessageId, Origin, Slot, SlotSet,
     definitions::DEFINITIONS_FORMAT_VERSION,
-    limits::{RECOVERY_FORMAT_VERSION, STEPS_FORMAT_VERSION},
+    limits::{RECOVERY_FORMAT_VERSION, STEPS_FORMAT_VERSION, WORKFLOWS_FORMAT_VERSION},
     shift::SHIFT_FORMAT_VERSION,
     topic_options::OPTIONS_FORMAT_VERSION,
     topics::TOPICS_FORMAT_VERSION,
@@ -111,12 +116,15 @@ pub enum Op {
     Upkeep(Upkeep),
     AcceptRecords(AcceptRecords),
     SavePositions(SavePositions),
+    WakeMessages(WakeMessages),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::WakeMessages(_) => WORKFLOWS_FORMAT_VERSION,
+            op if op.stores_workflow() => WORKFLOWS_FORMAT_VERSION,
             Self::FollowDefinitions(_)
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
@@ -152,6 +160,22 @@ impl Op {
         }
     }
 
+    /// Returns `true` if the operation stores a wait, a promise with a label, or a timeline.
+    fn stores_workflow(&self) -> bool {
+        match self {
+            Self::RecordStep(op) => steps::is_of_workflow(&op.key, &op.step),
+            Self::SuspendTurn(op) => Suspended::is_of_workflow(&op.method, &op.request),
+            Self::RecordTurn(op) => Suspended::is_of_workflow(&op.turn.method, &op.turn.request),
+            Self::Restore(Restore { step: RestoreStep::Put(rows), .. }) => {
+                rows.iter().any(|(key, value)| backup_row::is_of_workflow(key, value))
+            }
+            Self::Shift(ShiftStep::Fill { rows, .. }) => rows.iter().any(|(key, value)| {
+                value.as_ref().is_some_and(|value| backup_row::is_of_workflow(key, value))
+            }),
+            _ => false,
+        }
+    }
+
     /// Returns the agent whose rows the operation changes, or `None` if it is not for one agent.
     pub fn agent(&self) -> Option<&AgentRef> {
         match self {
@@ -168,6 +192,7 @@ impl Op {
             Self::SettleDeadLetter(op) => Some(&op.agent),
             Self::FireSchedule(op) => Some(&op.agent),
             Self::CancelSchedule(op) => Some(&op.agent),
+            Self::WakeMessages(op) => Some(&op.agent),
             Self::KeepId(_)
             | Self::ForgetIds(_)
             | Self::CollectGarbage(_)
@@ -241,6 +266,7 @@ impl Op {
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
+            | Self::WakeMessages(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -272,6 +298,7 @@ impl Op {
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
+            | Self::WakeMessages(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -305,6 +332,7 @@ impl Op {
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
+            | Self::WakeMessages(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -336,6 +364,7 @@ impl Op {
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
+            | Self::WakeMessages(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -354,6 +383,8 @@ pub enum OpOutcome {
     Suspended { first_send: Option<u64>, send: Box<AcceptedSend> },
     /// The promise has its result. If its message has become due, `was_due_ms` is the previous due time.
     Completed { was_due_ms: Option<u64> },
+    /// These messages have become due. Contains their previous due times.
+    Woken { was_due_ms: Vec<(MessageId, u64)> },
     /// The promise is not open. Nothing was changed.
     NotCompleted,
     /// The message id was already answered. The turn's effects are discarded, and `reply` is the recorded

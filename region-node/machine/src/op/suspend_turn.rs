@@ -1,14 +1,21 @@
-//! Commits the effects of a turn whose handler waits for a promise. Its message gets no reply yet: it waits in the inbox
-//! like a delayed send, until the promise is completed or its deadline has passed.
+//! Commits the effects of a turn whose handler waits. Its message gets no reply yet: it waits in the inbox like a delayed
+//! send, until one of its promises is completed or its deadline has passed.
 
 use super::{CommitTurn, OpOutcome};
-use crate::table::{
-    inbox::{self, AcceptedSend, Place},
-    numbers::Numbers,
-    refusals, replies,
-    steps::{self, StepKey, StepState, StoredStep},
+use crate::{
+    Suspended,
+    table::{
+        inbox::{self, AcceptedSend, Place},
+        numbers::Numbers,
+        refusals, replies,
+        steps::{self, StepKey, StepState, StoredStep},
+    },
 };
-use afdg_types::{RowsError, RowsMut, steps::promise_step};
+use afdg_types::{
+    Rows, RowsError, RowsMut,
+    steps::promise_step,
+    waits::{Awaiting, wait_step},
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +26,7 @@ pub struct SuspendTurn {
     /// Method and request of the next turn: see [`afdg_types::steps::Resumed`] and [`crate::Suspended`].
     pub method: String,
     pub request: Bytes,
-    /// Number of the promise.
+    /// Number of the promise. Ignored, like the timeout, if the request has [`Suspended::awaiting`].
     pub promise: u16,
     pub timeout_ms: u64,
     /// The leader's time, milliseconds since the Unix epoch.
@@ -47,7 +54,10 @@ impl SuspendTurn {
             Some(place) => (inbox::get(rows, &place)?.refusals, place),
             None => (0, Place { agent: agent.clone(), number: numbers.assign(1, rows) }),
         };
-        let due_ms = self.begin_wait(rows)?;
+        let due_ms = match Suspended::awaiting(&self.method, &self.request) {
+            Some(awaiting) => self.due_ms(&awaiting, rows)?,
+            None => self.begin_wait(rows)?,
+        };
         let send = AcceptedSend {
             message_id,
             method: self.method.clone(),
@@ -69,24 +79,32 @@ impl SuspendTurn {
         Ok(OpOutcome::Suspended { first_send, send: Box::new(send) })
     }
 
-    /// Sets the promise's deadline unless it has one. Returns the time at which the message is due.
+    /// Returns the time at which the message of a wait is due: now if the wait or one of its promises has a result.
+    fn due_ms(&self, awaiting: &Awaiting, rows: &dyn Rows) -> Result<u64, RowsError> {
+        for &number in &awaiting.promises {
+            if steps::get(rows, &self.key(promise_step(number)))?.is_none_or(|step| !step.state.is_open()) {
+                return Ok(self.now_ms);
+            }
+        }
+        let wait = steps::get(rows, &self.key(wait_step(awaiting.number)))?;
+        Ok(wait.and_then(|wait| wait.state.until_ms()).unwrap_or(self.now_ms))
+    }
+
+    /// Sets the deadline of a single promise unless it has one. Returns the time at which the message is due.
     fn begin_wait(&self, rows: &mut dyn RowsMut) -> Result<u64, RowsError> {
-        let key = StepKey {
-            agent: self.turn.agent.clone(),
-            message_id: self.turn.message_id,
-            name: promise_step(self.promise),
-        };
-        let Some(StoredStep { course, digest, state: StepState::Open { until_ms } }) =
-            steps::get(rows, &key)?
-        else {
-            return Ok(self.now_ms);
-        };
-        let until_ms = until_ms.unwrap_or(self.now_ms.saturating_add(self.timeout_ms));
+        let key = self.key(promise_step(self.promise));
+        let open = steps::get(rows, &key)?.filter(|step| step.state.is_open());
+        let Some(StoredStep { course, digest, state }) = open else { return Ok(self.now_ms) };
+        let until_ms = state.until_ms().unwrap_or(self.now_ms.saturating_add(self.timeout_ms));
         steps::put(
             rows,
             &key,
             &StoredStep { course, digest, state: StepState::Open { until_ms: Some(until_ms) } },
         )?;
         Ok(until_ms)
+    }
+
+    fn key(&self, name: String) -> StepKey {
+        StepKey { agent: self.turn.agent.clone(), message_id: self.turn.message_id, name }
     }
 }

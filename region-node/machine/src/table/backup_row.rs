@@ -21,6 +21,7 @@ use super::{
     steps::{self, StepKey, StoredStep},
     take_numbered,
 };
+use crate::Suspended;
 use afdg_types::{
     AgentRef, MessageId, Origin, RowsError, RowsMut, Slot, SubscriptionId,
     planted::{Bug, planted},
@@ -62,6 +63,21 @@ pub fn is_of_compaction(key: &[u8], value: &[u8]) -> bool {
 /// Returns `true` if the key is that of a subscription's accepted offset or position.
 pub fn is_of_subscription(key: &[u8]) -> bool {
     matches!(key.first().copied(), Some(ACCEPTED_OFFSETS | POSITIONS))
+}
+
+/// Returns `true` if the row contains a wait, a promise with a label, or a timeline.
+pub fn is_of_workflow(key: &Bytes, value: &Bytes) -> bool {
+    if !matches!(key.first().copied(), Some(STEPS | RECORDED_TURNS | INBOX | DEAD_LETTERS)) {
+        return false;
+    }
+    match BackupRow::decode(key, value) {
+        Ok(BackupRow::Step { key, step }) => steps::is_of_workflow(&key, &step),
+        Ok(BackupRow::RecordedTurn { turn, .. }) => Suspended::is_of_workflow(&turn.method, &turn.request),
+        Ok(BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. }) => {
+            Suspended::is_of_workflow(&send.method, &send.request)
+        }
+        _ => false,
+    }
 }
 
 /// Returns the key prefixes of an agent's entities, unfinished messages and schedules, in order. Without an agent, returns

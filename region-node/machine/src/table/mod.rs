@@ -9,6 +9,7 @@
 
 pub mod accepted_offsets;
 pub mod backup_row;
+pub mod by_agent;
 pub mod compacted;
 mod compacted_record;
 pub mod dead_letters;

@@ -4,7 +4,9 @@
 //! The rows of a message never expire. They are deleted when its reply is committed, or when its dead letter is dropped.
 
 use super::{STEPS, decode_value, encode_value, put_agent, take_agent};
-use afdg_types::{AgentError, AgentRef, MessageId, Rows, RowsError, RowsMut, prefix_end, steps::StepResult};
+use afdg_types::{
+    AgentError, AgentRef, MessageId, Rows, RowsError, RowsMut, prefix_end, steps::StepResult, waits::is_wait,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -29,13 +31,32 @@ pub struct StoredStep {
 /// Variants are stored by position: add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum StepState {
-    /// A promise without a result. `until_ms` is set once the handler waits: its deadline in milliseconds
-    /// since the Unix epoch.
+    /// A promise or a wait without a result. `until_ms` is the deadline in milliseconds since the Unix epoch. A promise
+    /// has one once the handler waits for it alone.
     Open { until_ms: Option<u64> },
     /// The final result.
     Done(StepResult),
-    /// The action has failed, or the promise could not be created. A turn with another course tries again.
+    /// The action has failed, or there was no room for the promise or the wait. A turn with another course tries again.
     Failed(AgentError),
+    /// A promise without a result and without a deadline. The agent type declares the shape of its values under `label`.
+    Labelled { label: String },
+}
+
+impl StepState {
+    /// Returns `true` for a promise or a wait without a result.
+    pub fn is_open(&self) -> bool {
+        matches!(self, Self::Open { .. } | Self::Labelled { .. })
+    }
+
+    /// Returns the deadline of an open step, if it has one.
+    pub fn until_ms(&self) -> Option<u64> {
+        if let Self::Open { until_ms } = self { *until_ms } else { None }
+    }
+}
+
+/// Returns `true` for a wait, and for a promise with a label.
+pub(crate) fn is_of_workflow(key: &StepKey, step: &StoredStep) -> bool {
+    is_wait(&key.name) || matches!(step.state, StepState::Labelled { .. })
 }
 
 impl StepKey {

@@ -23,3 +23,4 @@ mod scripts_schedules;
 mod scripts_sends;
 mod shifts;
 mod subscriptions;
+mod waits;

@@ -358,7 +358,10 @@ fn render_op(outcome: &OpOutcome) -> String {
         OpOutcome::RecordsAccepted { sends } => format!("{} records accepted", sends.len()),
         OpOutcome::OtherGeneration => "other generation".to_owned(),
         OpOutcome::NotOwned => "not owned".to_owned(),
-        OpOutcome::Suspended { .. } | OpOutcome::Completed { .. } | OpOutcome::NotCompleted => {
+        OpOutcome::Suspended { .. }
+        | OpOutcome::Completed { .. }
+        | OpOutcome::Woken { .. }
+        | OpOutcome::NotCompleted => {
             format!("{outcome:?}")
         }
         OpOutcome::Appended(appended) => format!("{:?}", appended.to_reply()),
