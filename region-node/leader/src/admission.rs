@@ -110,6 +110,11 @@ impl Admission {
         self.cluster.format_version >= limits::STEPS_FORMAT_VERSION
     }
 
+    /// Returns `true` if all replicas can read waits, timelines and wake-ups.
+    pub fn may_record_workflows(&self) -> bool {
+        self.cluster.format_version >= limits::WORKFLOWS_FORMAT_VERSION
+    }
+
     /// See [`Condition::is_paused`].
     pub fn is_paused(&self) -> bool {
         self.condition.is_paused

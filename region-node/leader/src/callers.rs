@@ -218,6 +218,11 @@ impl<R> Callers<R> {
         }
     }
 
+    /// Returns `true` if an attempt of the message has failed since it has entered the inbox.
+    pub fn has_failed(&self, id: MessageId) -> bool {
+        self.messages.get(&id).is_some_and(|message| message.failures > 0)
+    }
+
     /// Returns `true` if the send was read before its last failure was committed.
     pub fn is_outdated(&self, send: &AcceptedSend) -> bool {
         self.messages.get(&send.message_id).is_some_and(|message| send.attempts < message.failures)

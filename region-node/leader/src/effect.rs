@@ -12,6 +12,7 @@ use afdg_agent::host::Turn;
 use afdg_region_machine::{
     CallsMade, Command,
     op::{ForgetIds, SettleDeadLetter},
+    table::steps::StepKey,
 };
 use afdg_types::{AgentRef, CallError, GridError, MessageId, Slot};
 use bytes::Bytes;
@@ -32,7 +33,9 @@ pub enum Effect<R> {
     PromiseCompleted {
         turn: TurnNumber,
     },
-    /// The turn, or its step, is recorded. So the turn may continue.
+    /// Lets the host check the value for a promise, and reports [`crate::Input::PromiseChecked`].
+    CheckPromise(CheckPromise),
+    /// The turn's oldest request for a record, of itself or of a step, is carried out. So the turn may continue.
     TurnRecorded {
         turn: TurnNumber,
     },
@@ -146,6 +149,20 @@ pub struct StartRead<R> {
     pub overlay: Overlay,
 }
 
+/// The arguments of [`afdg_agent::host::AgentHost::check_promise`].
+#[derive(Debug)]
+pub struct CheckPromise {
+    /// Id of the message that completes the promise.
+    pub completion: MessageId,
+    pub agent: AgentRef,
+    pub version: Option<u32>,
+    pub label: String,
+    /// JSON.
+    pub value: Bytes,
+    /// Time limit of the check, which runs the program's code.
+    pub time_ms_max: u64,
+}
+
 /// Stored rows that the leader needs. Answered with the variant of [`crate::RowsRead`] of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReadRows {
@@ -174,6 +191,11 @@ pub enum ReadRows {
         agent: AgentRef,
         message_id: MessageId,
         ticket: Option<Ticket>,
+    },
+    /// The promise for which the message `completion` has a value.
+    Promise {
+        completion: MessageId,
+        key: StepKey,
     },
     /// The messages that a deleted agent has sent to itself.
     OwnSends {

@@ -77,6 +77,12 @@ pub(crate) enum Then {
         promise: PromiseId,
         bytes: usize,
     },
+    /// `bytes` is the size of the rows that the operation writes again.
+    MessagesWoken {
+        agent: AgentRef,
+        bytes: usize,
+        ticket: Option<Ticket>,
+    },
     ScheduleFired {
         agent: AgentRef,
         name: String,
@@ -252,6 +258,7 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         Op::SuspendTurn(op) => turn_bytes(&op.turn) + op.request.len(),
         Op::RecordStep(op) => match &op.step.state {
             StepState::Open { .. } => 0,
+            StepState::Labelled { label } => label.len(),
             StepState::Done(result) => result_bytes(result.clone()),
             StepState::Failed(error) => result_bytes(Err(error.clone())),
         },
@@ -280,6 +287,10 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
             Then::ScheduleFired { schedule, .. } => {
                 op.firings.len() * (128 + schedule.request.len() + schedule.origin.bytes())
             }
+            _ => 0,
+        },
+        Op::WakeMessages(_) => match then {
+            Then::MessagesWoken { bytes, .. } => *bytes,
             _ => 0,
         },
         Op::SettleDeadLetter(_)

@@ -1,7 +1,7 @@
 //! Inputs: the events that the region's task reports to the leader.
 
 use crate::{lane::LaneKey, offers::Offer, overlay::TurnNumber, review::Reviewed};
-use afdg_agent::host::{TurnFailure, TurnOutput};
+use afdg_agent::host::{PromiseWait, TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, OpOutcome,
     op::{CancelSchedule, CompactRecords, RecordStep, SavePositions, SettleDeadLetter, ShiftStep},
@@ -11,6 +11,7 @@ use afdg_region_machine::{
         recorded_turns::RecordedTurn,
         replies::Reply,
         schedules::{Progress, Schedule},
+        steps::StepState,
     },
 };
 use afdg_types::{
@@ -19,7 +20,9 @@ use afdg_types::{
     definitions::Definitions,
     holds::Holds,
     shift::Ownership,
+    timeline::{EventEnd, Timeline},
     topics::{PartitionId, Topics},
+    waits::{Awaiting, WAIT_BIT},
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -66,6 +69,13 @@ pub enum Input<R> {
     TurnWantsStep {
         turn: TurnNumber,
         op: RecordStep,
+        /// The step is a wait that suspends its message, and no promise of the message has checked the room for that.
+        suspends: bool,
+    },
+    /// The response to [`crate::Effect::CheckPromise`].
+    PromiseChecked {
+        completion: MessageId,
+        result: Result<(), GridError>,
     },
     /// A turn waits for the response to a call. `ordinal` numbers the turn's calls.
     CallStarted {
@@ -228,6 +238,30 @@ pub struct TurnEnd {
     pub conflict: Option<String>,
     /// The turn's span, if the turn is traced.
     pub trace: Option<TraceContext>,
+    /// `None` if there is nothing to note.
+    pub notes: Option<Box<TurnNotes>>,
+}
+
+/// What the executor has observed of a turn, besides its result.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TurnNotes {
+    /// The turn's calls, actions and promises, and the waits that have held its agent.
+    pub events: Timeline,
+    /// The end of the wait for which the message was suspended before this turn.
+    pub wait_end: Option<EventEnd>,
+    /// The turn's last wait that releases its agent.
+    pub awaiting: Option<Awaiting>,
+    /// The name of that wait's event.
+    pub wait_name: String,
+    /// If the turn has failed, another attempt with the same code would fail too.
+    pub is_hopeless: bool,
+}
+
+impl TurnNotes {
+    /// Returns what a suspension is for, unless that is a single promise.
+    pub(crate) fn awaiting_for(&self, wait: PromiseWait) -> Option<&Awaiting> {
+        self.awaiting.as_ref().filter(|awaiting| wait.promise == WAIT_BIT | awaiting.number)
+    }
 }
 
 /// The calls of all runs of a turn.
@@ -301,6 +335,11 @@ pub enum RowsRead {
         ticket: Option<Ticket>,
         send: Option<AcceptedSend>,
     },
+    /// `state` is `None` if the promise does not exist.
+    Promise {
+        completion: MessageId,
+        state: Option<StepState>,
+    },
     OwnSends {
         agent: AgentRef,
         sends: Vec<AcceptedSend>,
@@ -348,6 +387,11 @@ pub enum OperatorCommand {
         agent: AgentRef,
         message_id: MessageId,
     },
+    /// Ends the backoff of a send whose attempt has failed. Changes nothing for any other message.
+    RetryNow {
+        agent: AgentRef,
+        message_id: MessageId,
+    },
     /// A step of a shift that leaves the served slots as they are.
     Shift(ShiftStep),
     /// A step of a [`crate::Compaction`]. Refused if that has to stop.
@@ -362,7 +406,9 @@ impl OperatorCommand {
         match self {
             Self::SettleDeadLetter(op) => Some(&op.agent),
             Self::CancelSchedule(op) => Some(&op.agent),
-            Self::SettleStuck { agent, .. } | Self::CancelMessage { agent, .. } => Some(agent),
+            Self::SettleStuck { agent, .. }
+            | Self::CancelMessage { agent, .. }
+            | Self::RetryNow { agent, .. } => Some(agent),
             Self::Shift(_) | Self::Compact(_) | Self::SavePositions(_) => None,
         }
     }

@@ -17,6 +17,7 @@
 //! | `inbox`, `outbox`, `schedules` | sends on both sides, and messages that are sent at set times |
 //! | `offers` | records of subscriptions that wait for room in the inbox |
 //! | `suspensions` | messages whose handlers have released their agents |
+//! | `promise_checks` | completions of promises whose values are being checked |
 //! | `partitions`, `review` | sizes and retention of topics' partitions |
 //! | `compactions` | partitions that wait for compaction, or are being compacted |
 //! | `cleanups` | operations that delete old rows |
@@ -52,6 +53,7 @@ mod overlay;
 mod pace;
 mod partitions;
 mod program;
+mod promise_checks;
 mod quota;
 mod reads;
 mod review;
@@ -63,17 +65,17 @@ mod window;
 pub use admission::check_region;
 pub use callers::check_method;
 pub use compactions::Compaction;
-pub use effect::{Effect, Known, ReadRows, Role, StartRead, StartTurn};
-pub use history::{AgentHistory, Failure, Handled, History, Rates, Traffic};
+pub use effect::{CheckPromise, Effect, Known, ReadRows, Role, StartRead, StartTurn};
+pub use history::{AgentHistory, Details, Failure, Handled, History, Interval, Rates, Traffic};
 pub use inbox::unfinished::UnfinishedSend;
 pub use input::{
     Arrival, Attach, CallSummary, Caller, Cluster, Condition, Delivery, FailedDelivery, Input,
-    OperatorCommand, RowsRead, RunFailure, Signal, Ticket, TurnEnd, WaitingCall,
+    OperatorCommand, RowsRead, RunFailure, Signal, Ticket, TurnEnd, TurnNotes, WaitingCall,
 };
 pub use lane::LaneKey;
 pub use leadership::{
-    ActiveTurn, Activity, AgentState, Backlog, BlockedAgent, CYCLE_BROKEN, Leadership, Measures, MessageView,
-    Start, subscribed_type, turn_of_read,
+    ActiveTurn, Activity, AgentState, Backlog, BlockedAgent, CYCLE_BROKEN, Leadership, LiveMessage,
+    LiveMessages, LiveState, Measures, MessageView, Start, Wanted, subscribed_type, turn_of_read,
 };
 pub use load::NodeLoad;
 pub use miscount::Miscount;

@@ -7,6 +7,9 @@
 //!
 //! A schedule also waits until its last message has its result. Due times that pass meanwhile count as missed. So a schedule
 //! that is faster than its handler does not fill its agent's queue, unless it sends all missed messages.
+//!
+//! A schedule with a single due time is a *named send*. If its receiver is its own agent, its rows remain until its message
+//! has ended. So a turn can cancel or replace the message even if that is queued already, and also under a new leader.
 
 use crate::{
     miscount::{Miscount, Underflow},
@@ -22,7 +25,7 @@ use afdg_region_machine::{
     table::schedules::{Progress, Schedule},
 };
 use afdg_types::{
-    AgentRef, MessageId,
+    AgentRef, MessageId, Missed,
     limits::{AGENT_SCHEDULES_MAX, LimitScale, REGION_SCHEDULES_MAX},
     topics::{GROUP_TYPE, REGION_GROUPS_MAX},
 };
@@ -72,6 +75,8 @@ struct State {
     ended: Option<MessageId>,
     /// Uncommitted changes by turns.
     uncommitted: usize,
+    /// Those of `uncommitted` that cancel the schedule.
+    cancellations: usize,
     /// Whether the schedule exists once they are committed.
     is_expected: bool,
 }
@@ -141,6 +146,7 @@ impl Schedules {
                 self.agents.entry(agent.clone()).or_default().entry(name_of(change).into()).or_default();
             let is_set = matches!(change, ScheduleChange::Set(_));
             state.uncommitted += 1;
+            state.cancellations += usize::from(!is_set);
             if std::mem::replace(&mut state.is_expected, is_set) != is_set {
                 self.count(agent, is_set);
             }
@@ -160,9 +166,14 @@ impl Schedules {
     }
 
     /// A change by a turn is committed. Its result has to be read, because it depends on the schedule that existed before.
-    pub fn committed(&mut self, agent: &AgentRef, name: &str) {
+    pub fn committed(&mut self, agent: &AgentRef, name: &str, is_set: bool) {
         if let Some(state) = self.agents.get_mut(agent).and_then(|states| states.get_mut(name)) {
             self.underflow.subtract("uncommitted changes of a schedule", &mut state.uncommitted, 1);
+            self.underflow.subtract(
+                "cancellations of a schedule",
+                &mut state.cancellations,
+                usize::from(!is_set),
+            );
         }
     }
 
@@ -216,9 +227,10 @@ impl Schedules {
         true
     }
 
-    /// Returns `true` if the schedule will exist once all ended turns are committed.
-    pub fn is_expected(&self, agent: &AgentRef, name: &str) -> bool {
-        self.agents.get(agent).and_then(|states| states.get(name)).is_some_and(|state| state.is_expected)
+    /// Returns `false` if an uncommitted turn cancels the schedule, even if it sets another one with the same name.
+    pub fn is_uncancelled(&self, agent: &AgentRef, name: &str) -> bool {
+        let state = self.agents.get(agent).and_then(|states| states.get(name));
+        state.is_some_and(|state| state.is_expected && state.cancellations == 0)
     }
 
     /// Adds messages to the schedule's own agent, and forgets those that are not in flight any more.
@@ -327,7 +339,12 @@ impl Schedules {
         let Progress { generation, due_ms, .. } = progress;
         let now_ms = now.wall_ms();
         let times = DueTimes::new(&schedule.when).map_err(|error| error.to_string())?;
-        let Firing { firings, next_due_ms } = times.fire(schedule.missed, due_ms, now_ms);
+        let Firing { firings, next_due_ms } = match (is_own_named_send(agent, schedule), progress.fired) {
+            // The due time stays. An earlier program would fire again under the same id, which has no effect.
+            (true, 0) => Firing { firings: vec![due_ms], next_due_ms: Some(due_ms) },
+            (true, _) => Firing { firings: Vec::new(), next_due_ms: None },
+            (false, _) => times.fire(schedule.missed, due_ms, now_ms),
+        };
         let amount = Amount::new(firings.len(), firings.len() * schedule.request.len());
         if let Some(state) = self.state(agent, name) {
             state.firing = Some(amount);
@@ -357,6 +374,10 @@ impl Schedules {
         let firing = states.filter(|state| state.firing.is_some()).count();
         Miscount::compare("firing schedules", "the region", self.firing, firing)
     }
+}
+
+fn is_own_named_send(agent: &AgentRef, Schedule { when, missed, to, .. }: &Schedule) -> bool {
+    to == agent && *missed == Missed::Once && when.start_ms.is_some() && when.start_ms == when.until_ms
 }
 
 fn is_group(agent: &AgentRef) -> bool {

@@ -6,7 +6,7 @@ use crate::{Backlog, ReadRows, RowsRead, UnfinishedSend};
 use afdg_region_machine::table::{
     dead_letters, definitions, garbage,
     inbox::{self, AcceptedSend},
-    outbox, ownership, partitions, recorded_turns, replies, schedules,
+    outbox, ownership, partitions, recorded_turns, replies, schedules, steps,
 };
 use afdg_types::{
     MessageId, Rows, RowsError,
@@ -73,6 +73,9 @@ impl ReadRows {
                 let found = inbox::find(rows, message_id)?.filter(|(receiver, _)| *receiver == agent);
                 let send = found.map(|(_, send)| send);
                 RowsRead::Send { agent, message_id, ticket, send }
+            }
+            Self::Promise { completion, key } => {
+                RowsRead::Promise { completion, state: steps::get(rows, &key)?.map(|step| step.state) }
             }
             Self::OwnSends { agent } => {
                 let mut sends = inbox::of_agent(rows, &agent, OWN_SENDS_MAX)?;

@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Suspensions {
     messages: BTreeMap<MessageId, Suspension>,
     by_agent: BTreeMap<AgentRef, BTreeSet<MessageId>>,
+    /// The named promises for which messages wait, once all queued operations are applied.
+    by_name: BTreeMap<AgentRef, BTreeMap<String, BTreeSet<MessageId>>>,
     /// Half of the inbox. Waits can last for months, and must leave room for sends.
     quota: Quota,
 }
@@ -26,14 +28,44 @@ struct Suspension {
     /// Number of the last committed suspension, and its due time in milliseconds since the Unix epoch.
     count: u32,
     due_ms: u64,
+    /// See [`Suspended::version`].
+    version: Option<u32>,
+    /// The message's keys in `by_name`.
+    names: Vec<String>,
     /// The agent was deleted, so the handler must not continue.
     is_deleted: bool,
+}
+
+/// The parts of a [`Suspended`] that stay in memory.
+#[derive(Clone, Debug)]
+pub(crate) struct Outline {
+    count: u32,
+    version: Option<u32>,
+    names: Vec<String>,
+}
+
+impl Outline {
+    pub fn of(suspended: &Suspended) -> Self {
+        let names = suspended.awaiting.as_ref().map(|awaiting| awaiting.names.clone()).unwrap_or_default();
+        Self { count: suspended.count, version: suspended.version, names }
+    }
+
+    /// Returns `None` if the message of this row of the inbox was never suspended.
+    pub fn of_stored(send: &AcceptedSend) -> Option<Self> {
+        let suspended = Suspended::of(&send.method, &send.request)?;
+        let mut outline = Self::of(&suspended);
+        // After a failed attempt, the message waits for its retry instead.
+        if send.attempts > 0 {
+            outline.names.clear();
+        }
+        Some(outline)
+    }
 }
 
 impl Suspensions {
     pub fn new() -> Self {
         let quota = Quota::new(limits::REGION_INBOX_MESSAGES_MAX / 2, limits::REGION_INBOX_BYTES_MAX / 2);
-        Self { messages: BTreeMap::new(), by_agent: BTreeMap::new(), quota }
+        Self { messages: BTreeMap::new(), by_agent: BTreeMap::new(), by_name: BTreeMap::new(), quota }
     }
 
     pub fn set_scale(&mut self, scale: LimitScale) {
@@ -48,35 +80,88 @@ impl Suspensions {
         self.quota.has_room(agent_type, Amount::new(1, bytes))
     }
 
-    /// Adds a message, or updates the size of its request.
-    pub fn insert(&mut self, agent: &AgentRef, id: MessageId, bytes: usize) {
+    /// Returns the size of a message's request, or 0 if it is not suspended.
+    pub fn bytes(&self, id: MessageId) -> usize {
+        self.messages.get(&id).map_or(0, |known| known.bytes)
+    }
+
+    /// Returns the version of the agent type that should continue a message.
+    pub fn version(&self, id: MessageId) -> Option<u32> {
+        self.messages.get(&id)?.version
+    }
+
+    /// Adds a message whose request has `bytes` bytes, or replaces its request and its wait.
+    pub fn insert(&mut self, agent: &AgentRef, id: MessageId, bytes: usize, outline: Outline) {
+        let Outline { version, names, .. } = outline;
+        self.stop_waiting(id);
+        for name in &names {
+            self.by_name.entry(agent.clone()).or_default().entry(name.clone()).or_default().insert(id);
+        }
         self.quota.add(agent.agent_type(), Amount::new(1, bytes));
         if let Some(known) = self.messages.get_mut(&id) {
-            return self
-                .quota
-                .remove(agent.agent_type(), Amount::new(1, std::mem::replace(&mut known.bytes, bytes)));
+            self.quota.remove(agent.agent_type(), Amount::new(1, known.bytes));
+            (known.bytes, known.version, known.names) = (bytes, version, names);
+            return;
         }
-        self.messages
-            .insert(id, Suspension { agent: agent.clone(), bytes, count: 0, due_ms: 0, is_deleted: false });
         self.by_agent.entry(agent.clone()).or_default().insert(id);
+        let agent = agent.clone();
+        self.messages
+            .insert(id, Suspension { agent, bytes, count: 0, due_ms: 0, version, names, is_deleted: false });
     }
 
     /// Takes over a row of the inbox, if its message is suspended.
     pub fn insert_stored(&mut self, agent: &AgentRef, send: &AcceptedSend) {
-        if let Some(suspended) = Suspended::of(&send.method, &send.request) {
-            self.insert_committed(agent, send, send.request.len(), suspended.count);
+        if let Some(outline) = Outline::of_stored(send) {
+            self.insert_committed(agent, send, send.request.len(), outline);
         }
     }
 
-    /// Takes over a row of the inbox whose request has `bytes` bytes, and contains the suspension with the number `count`.
-    pub fn insert_committed(&mut self, agent: &AgentRef, send: &AcceptedSend, bytes: usize, count: u32) {
-        self.insert(agent, send.message_id, bytes);
+    /// Takes over a row of the inbox whose request has `bytes` bytes.
+    pub fn insert_committed(
+        &mut self,
+        agent: &AgentRef,
+        send: &AcceptedSend,
+        bytes: usize,
+        outline: Outline,
+    ) {
+        let count = outline.count;
+        self.insert(agent, send.message_id, bytes, outline);
         self.messages
             .entry(send.message_id)
             .and_modify(|known| (known.count, known.due_ms) = (count, send.due_ms));
     }
 
+    /// Returns `true` if a message waits for a named promise of the agent.
+    pub fn awaits_names(&self, agent: &AgentRef) -> bool {
+        self.by_name.contains_key(agent)
+    }
+
+    /// Returns the messages that wait for any of these named promises. The caller has to wake them, because they no longer
+    /// wait for any name.
+    pub fn take_waiters(&mut self, agent: &AgentRef, names: &[String]) -> BTreeSet<MessageId> {
+        let Some(awaited) = self.by_name.get(agent) else { return BTreeSet::new() };
+        let waiters: BTreeSet<_> =
+            names.iter().filter_map(|name| awaited.get(name)).flatten().copied().collect();
+        waiters.iter().for_each(|id| self.stop_waiting(*id));
+        waiters
+    }
+
+    /// Named promises no longer wake the message, until it is suspended again.
+    pub fn stop_waiting(&mut self, id: MessageId) {
+        let Some(known) = self.messages.get_mut(&id) else { return };
+        let Some(awaited) = self.by_name.get_mut(&known.agent) else { return };
+        for name in std::mem::take(&mut known.names) {
+            if awaited.get_mut(&name).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+                awaited.remove(&name);
+            }
+        }
+        if awaited.is_empty() {
+            self.by_name.remove(&known.agent);
+        }
+    }
+
     pub fn remove(&mut self, id: MessageId) {
+        self.stop_waiting(id);
         let Some(Suspension { agent, bytes, .. }) = self.messages.remove(&id) else { return };
         self.quota.remove(agent.agent_type(), Amount::new(1, bytes));
         if self.by_agent.get_mut(&agent).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
@@ -106,6 +191,9 @@ impl Suspensions {
     }
 
     pub fn validate(&self) -> Result<(), Miscount> {
+        let indexed = self.by_name.values().flat_map(BTreeMap::values).map(BTreeSet::len).sum();
+        let names = self.messages.values().map(|known| known.names.iter().collect::<BTreeSet<_>>().len());
+        Miscount::compare("awaited names", "the region", indexed, names.sum())?;
         self.quota.validate()
     }
 }

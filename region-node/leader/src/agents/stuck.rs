@@ -16,7 +16,7 @@
 
 use crate::message::Message;
 use afdg_region_machine::{CallsMade, table::recorded_turns::Stuck};
-use afdg_types::{AgentRef, GridError, MessageId, Reason, limits, steps};
+use afdg_types::{AgentRef, GridError, MessageId, Reason, limits, steps, waits::is_wait};
 use std::collections::VecDeque;
 
 #[derive(Debug)]
@@ -94,8 +94,12 @@ fn describe(calls: &CallsMade) -> String {
     let is_promise = |method: &str| steps::promise_number(method).is_some();
     let kinds = [
         ("called other agents", methods().any(|method| !steps::is_step(method))),
-        ("run actions", methods().any(|method| steps::is_step(method) && !is_promise(method))),
+        (
+            "run actions",
+            methods().any(|method| steps::is_step(method) && !is_promise(method) && !is_wait(method)),
+        ),
         ("created promises", methods().any(is_promise)),
+        ("waited", methods().any(is_wait)),
     ];
     let done: Vec<_> = kinds.into_iter().filter_map(|(what, is_done)| is_done.then_some(what)).collect();
     if done.is_empty() {
@@ -117,6 +121,7 @@ mod tests {
             (&["Do", "Do"][..], "has called other agents"),
             (&[&*action], "has run actions"),
             (&[&*promise], "has created promises"),
+            (&["$wait 0"], "has waited"),
             (&[&*action, "Do"], "has called other agents, has run actions"),
             (&[], "may have called other agents or run actions"),
         ] {

@@ -9,7 +9,7 @@ use afdg_region_machine::{
     op::RecordTurn,
     table::{inbox::PastRun, recorded_turns::RecordedTurn, replies::TurnReply},
 };
-use afdg_types::{AgentRef, MessageId};
+use afdg_types::{AgentRef, MessageId, timeline::Timeline};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -36,12 +36,20 @@ pub(crate) struct RunningTurn {
     /// Calls that are cancelled because nobody waits for the turn any more: those for which the turn waited when this was
     /// first noticed. Later calls are not cancelled.
     pub cancelled: BTreeSet<MessageId>,
+    /// The events of all turns of the message. Set when the turn has ended, unless there is nothing to tell.
+    pub timeline: Option<Box<Timeline>>,
 }
 
 impl RunningTurn {
     /// Returns `true` if the turn waits for one of these calls.
     pub fn waits_for_any(&self, ids: &[MessageId]) -> bool {
         self.calls.values().any(|call| ids.contains(&call.id))
+    }
+
+    /// Returns `true` if the handler was begun by another version than the one that runs it now.
+    pub fn has_other_version(&self) -> bool {
+        let suspended_by = self.message.suspended.as_ref().and_then(|suspended| suspended.version);
+        self.lacks_version || suspended_by.is_some_and(|version| self.message.version != Some(version))
     }
 
     /// Returns the time since which the turn waits for a call.

@@ -3,10 +3,8 @@
 //! Their requests together may not fit into memory. So only the first ones are kept, and the others are read again once there
 //! is room for their turns.
 
-use afdg_region_machine::{
-    Suspended,
-    table::inbox::{self, AcceptedSend},
-};
+use crate::suspensions::Outline;
+use afdg_region_machine::table::inbox::{self, AcceptedSend};
 use afdg_types::{AgentRef, Rows, RowsError, limits, planted::simulating};
 use bytes::Bytes;
 
@@ -23,8 +21,8 @@ pub struct UnfinishedSend {
     pub(crate) send: AcceptedSend,
     /// Size of the request.
     pub(crate) bytes: usize,
-    /// See [`Suspended::count`]. `None` if the message was never suspended.
-    pub(crate) suspensions: Option<u32>,
+    /// `None` if the message was never suspended.
+    pub(crate) suspended: Option<Box<Outline>>,
 }
 
 impl UnfinishedSend {
@@ -34,12 +32,12 @@ impl UnfinishedSend {
         let mut all = Vec::new();
         inbox::for_each(rows, |receiver, mut send| {
             let bytes = send.request.len();
-            let suspensions = Suspended::of(&send.method, &send.request).map(|suspended| suspended.count);
+            let suspended = Outline::of_stored(&send).map(Box::new);
             match room.checked_sub(bytes) {
                 Some(rest) => room = rest,
                 None => send.request = Bytes::new(),
             }
-            all.push(Self { receiver, send, bytes, suspensions });
+            all.push(Self { receiver, send, bytes, suspended });
         })?;
         Ok(all)
     }

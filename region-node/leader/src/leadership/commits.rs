@@ -9,6 +9,7 @@ use crate::{
     history::Handled,
     inbox::records::sends_records,
     message::Message,
+    overlay::TurnNumber,
     pace::Hop,
     schedules::name_and_state,
 };
@@ -21,6 +22,7 @@ use afdg_types::{
     AgentRef, GridError, Reason,
     planted::{Bug, planted},
 };
+use bytes::Bytes;
 
 /// The state of a message once its turn is committed.
 enum AfterTurn {
@@ -32,7 +34,8 @@ enum AfterTurn {
 impl<R> Leadership<R> {
     /// Queues the operation that commits a turn's effects.
     pub(super) fn commit(&mut self, commit: CommitTurn, message: &Message, turn: Option<&RunningTurn>) {
-        let turn = self.expect_commit(&commit, message, turn);
+        let handled = self.describe(message, turn, false);
+        let turn = self.expect_commit(&commit, message, turn.map_or(0, |turn| turn.number), handled);
         let then = match commit.has_batch() {
             true => Then::BatchAppended(turn),
             false => Then::TurnCommitted { turn, reply: commit.reply.clone() },
@@ -45,7 +48,8 @@ impl<R> Leadership<R> {
         &mut self,
         commit: &CommitTurn,
         message: &Message,
-        turn: Option<&RunningTurn>,
+        number: TurnNumber,
+        handled: Handled,
     ) -> CommittedTurn {
         // A batch counts when it is applied, because it may be refused then.
         for publication in commit.publications.iter().filter(|one| one.is_event()) {
@@ -53,8 +57,8 @@ impl<R> Leadership<R> {
         }
         CommittedTurn {
             agent: commit.agent.clone(),
-            handled: self.describe(message, turn),
-            number: turn.map_or(0, |turn| turn.number),
+            handled,
+            number,
             sends: commit.sends.iter().map(|send| (send.to.clone(), send.request.len())).collect(),
             schedules: commit.schedules.iter().map(name_and_state).collect(),
             bytes: message.bytes(),
@@ -72,21 +76,17 @@ impl<R> Leadership<R> {
         if matches!(fail.next, Next::GiveUp { .. }) {
             fail.failure = self.final_failure(fail.message_id, fail.failure);
         }
+        // A named promise must not end the backoff. The next attempt reads it anyway.
+        self.suspensions.stop_waiting(fail.message_id);
         self.agents.add_uncommitted(&fail.agent);
         let then = Then::AttemptFailed {
             agent: fail.agent.clone(),
-            handled: self.describe(message, turn),
+            handled: self.describe(message, turn, false),
             failure: fail.failure.clone(),
             next: fail.next,
             bytes: message.bytes(),
         };
         self.entries.push(Op::FailAttempt(fail), then);
-    }
-
-    /// Describes a message for its agent's history. `turn` has ended just now.
-    pub(super) fn describe(&mut self, message: &Message, turn: Option<&RunningTurn>) -> Handled {
-        let duration = turn.map(|turn| self.now.elapsed().saturating_sub(turn.started));
-        self.history.describe(message).took(duration.unwrap_or_default())
     }
 
     /// Proposes the operations that wait, as many entries as may be in flight.
@@ -163,6 +163,9 @@ impl<R> Leadership<R> {
             }
             (Then::PromiseCompleted { promise, bytes }, outcome) => {
                 self.promise_completed(&promise, bytes, &outcome)
+            }
+            (Then::MessagesWoken { agent, ticket, .. }, OpOutcome::Woken { was_due_ms }) => {
+                self.messages_woken(&agent, &was_due_ms, ticket);
             }
             (Then::SendAccepted { message_id, due_ms }, OpOutcome::Accepted) => {
                 self.callers.accepted(message_id, &mut self.effects);
@@ -252,7 +255,10 @@ impl<R> Leadership<R> {
         self.load.record_wait(agent_type, Hop::Commit, self.now.elapsed().saturating_sub(ended));
         self.leave_inbox(&agent, &handled, bytes);
         match after {
-            AfterTurn::Suspended(send) => self.enter_inbox(&agent, &send),
+            AfterTurn::Suspended(send) => {
+                self.history.add_turn(&agent, handled, &TurnReply::Response(Bytes::new()), self.now);
+                self.enter_inbox(&agent, &send);
+            }
             AfterTurn::Ended(reply) => {
                 self.history.add_turn(&agent, handled, &reply, self.now);
                 self.answer(message_id, &reply.into_result());
@@ -271,7 +277,7 @@ impl<R> Leadership<R> {
             if !is_set {
                 self.cancel_messages_of_schedule(&agent, &name);
             }
-            self.schedules.committed(&agent, &name);
+            self.schedules.committed(&agent, &name, is_set);
             self.read_schedule(&agent, &name);
         }
     }
@@ -360,7 +366,7 @@ impl<R> Leadership<R> {
             sent.push(send.message_id);
             self.inbox.add(agent.agent_type(), send.sender.as_ref(), send.request.len());
             self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
-            if self.schedules.is_expected(agent, name) {
+            if self.schedules.is_uncancelled(agent, name) {
                 self.enqueue_due(agent.clone(), send);
                 continue;
             }

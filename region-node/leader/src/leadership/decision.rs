@@ -126,7 +126,7 @@ fn may_have_changed_others(turn: &RunningTurn, calls: Option<&CallSummary>) -> b
 fn is_retried(message: &Message, reply: &TurnReply) -> bool {
     match reply {
         TurnReply::Response(_) => false,
-        TurnReply::Refused(_) => !message.is_call(),
+        TurnReply::Refused(error) => !message.is_call() && !error.is_final(),
         TurnReply::Failed { .. } => message.send.is_some(),
     }
 }

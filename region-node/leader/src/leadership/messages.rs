@@ -62,7 +62,7 @@ impl<R> Leadership<R> {
     /// Lets a repeated message wait for the original. Returns the message if its id is not in flight.
     fn join(&mut self, arrival: Arrival<R>) -> Option<Arrival<R>> {
         if !self.callers.contains(arrival.message_id) {
-            return Some(arrival);
+            return self.promise_checks.hold(arrival);
         }
         self.load.discard(arrival.agent.agent_type(), arrival.request.len());
         self.callers.join(arrival, self.now.elapsed(), &mut self.effects);

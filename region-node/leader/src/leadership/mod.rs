@@ -10,7 +10,10 @@
 //! | `topics` | records are placed in partitions, and old ones are deleted or compacted |
 //! | `definitions` | the catalog's subscriptions and indexes are copied, and the rows follow them |
 //! | `subscriptions` | offered records enter the inbox |
-//! | `steps` | actions and promises are recorded, and messages are suspended |
+//! | `steps` | actions, promises and waits are recorded, and messages are suspended |
+//! | `promises` | completions of promises are checked and proposed |
+//! | `wakes` | suspended messages and failed sends become due before their time |
+//! | `timelines` | what operators see of an ended turn |
 //! | `commits` | operations are applied: replies are sent, and sends leave |
 //! | `due` | what happens at a set time: delayed sends, retries, deliveries, schedules |
 //! | `waits` | turns that wait for calls: re-entrant messages, deadlocks, cancelled calls |
@@ -28,20 +31,26 @@ mod messages;
 mod operators;
 mod output;
 mod pauses;
+mod promises;
 mod requests;
 mod steps;
 mod stuck;
 mod subscriptions;
+mod timelines;
 mod topics;
 mod turns;
 mod validate;
 mod views;
 mod waits;
+mod wakes;
 
 pub use requests::turn_of_read;
 pub(crate) use subscriptions::Part;
 pub use subscriptions::subscribed_type;
-pub use views::{ActiveTurn, Activity, AgentState, BlockedAgent, Measures, MessageView};
+pub use views::{
+    ActiveTurn, Activity, AgentState, BlockedAgent, LiveMessage, LiveMessages, LiveState, Measures,
+    MessageView, Wanted,
+};
 pub use waits::CYCLE_BROKEN;
 
 use crate::{
@@ -63,6 +72,7 @@ use crate::{
     outbox::Outbox,
     partitions::Partitions,
     program::Program,
+    promise_checks::PromiseChecks,
     reads::{Read, Reads},
     schedules::Schedules,
     suspensions::Suspensions,
@@ -96,6 +106,7 @@ pub struct Leadership<R> {
     outbox: Outbox,
     schedules: Schedules,
     suspensions: Suspensions,
+    promise_checks: PromiseChecks<R>,
     partitions: Partitions,
     compactions: Compactions,
     reads: Reads<R>,
@@ -164,6 +175,7 @@ impl<R> Leadership<R> {
             outbox: Outbox::new(),
             schedules: Schedules::default(),
             suspensions: Suspensions::new(),
+            promise_checks: PromiseChecks::new(),
             partitions: Partitions::new(&backlog),
             compactions: Compactions::default(),
             reads: Reads::new(),
@@ -206,7 +218,8 @@ impl<R> Leadership<R> {
             Input::Offer { ticket, offer } => self.records_offered(ticket, offer),
             Input::TurnEnded { agent, turn, end } => self.turn_ended(&agent, turn, end),
             Input::TurnWantsRecord { agent, turn } => self.record_turn(&agent, turn),
-            Input::TurnWantsStep { turn, op } => self.record_step(turn, op),
+            Input::TurnWantsStep { turn, op, suspends } => self.record_step(turn, op, suspends),
+            Input::PromiseChecked { completion, result } => self.promise_checked(completion, result),
             Input::CallStarted { agent, turn, ordinal, call } => {
                 self.agents.start_call(&agent, turn, ordinal, call);
                 self.start_inner(&agent);
@@ -285,7 +298,7 @@ impl<R> Leadership<R> {
             }
         }
         let lookups = self.lookups.take_all().flat_map(|lookup| lookup.requests);
-        let lookups = lookups.filter_map(Request::into_reply_to);
+        let lookups = lookups.filter_map(Request::into_reply_to).chain(self.promise_checks.take_all());
         let reads = self.reads.take_all().map(|read| match read {
             Read::Call(call) => call.caller.reply_to,
             Read::Attach(attach) => attach.caller.reply_to,
@@ -339,6 +352,7 @@ impl<R> Leadership<R> {
                 self.cancel_send(agent.clone(), message_id, ticket, send);
                 self.start_next(&agent);
             }
+            RowsRead::Promise { completion, state } => self.promise_read(completion, state),
             RowsRead::OwnSends { agent, sends } => {
                 for send in sends {
                     self.cancel_send(agent.clone(), send.message_id, None, Some(send));
@@ -400,12 +414,12 @@ impl<R> Leadership<R> {
     /// Takes over the inbox of earlier leaders. Sends whose turn is recorded run again.
     fn take_over_inbox(&mut self, recorded: Vec<(AgentRef, RecordedTurn)>, sends: Vec<UnfinishedSend>) {
         let mut states: BTreeMap<_, _> = recorded.iter().map(|(_, turn)| (turn.message_id, None)).collect();
-        for UnfinishedSend { receiver: agent, send, bytes, suspensions } in &sends {
+        for UnfinishedSend { receiver: agent, send, bytes, suspended } in &sends {
             self.inbox.add(agent.agent_type(), send.sender.as_ref(), *bytes);
             self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
             self.callers.set_failures(send.message_id, send.attempts);
-            if let Some(count) = suspensions {
-                self.suspensions.insert_committed(agent, send, *bytes, *count);
+            if let Some(outline) = suspended.as_deref() {
+                self.suspensions.insert_committed(agent, send, *bytes, outline.clone());
             }
             states.entry(send.message_id).and_modify(|state| *state = Some(SendState::new(send)));
             let blocks = send.attempts > 0 && send.method != RECORD_METHOD;

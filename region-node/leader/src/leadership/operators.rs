@@ -44,6 +44,7 @@ impl<R> Leadership<R> {
                     ticket: Some(ticket),
                 }));
             }
+            OperatorCommand::RetryNow { agent, message_id } => self.retry_now(ticket, agent, message_id),
             OperatorCommand::Shift(step) => self.entries.push(Op::Shift(step), Then::Shifted { ticket }),
             OperatorCommand::Compact(op) => self.compact(ticket, op),
             OperatorCommand::SavePositions(op) => self.save_positions(ticket, op),

@@ -30,7 +30,7 @@ impl<R> Leadership<R> {
             "a turn is stuck"
         );
         let failure = TurnReply::Failed { reason: Reason::TurnStuck, message: stuck.error.clone() };
-        let handled = self.describe(message, Some(turn));
+        let handled = self.describe(message, Some(turn), false);
         self.history.add_turn(agent, handled, &failure, self.now);
         self.agents.set_stuck(agent, StuckTurn::new(agent, message, &stuck));
         self.load.remove(agent.agent_type(), message.bytes());

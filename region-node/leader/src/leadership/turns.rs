@@ -19,7 +19,7 @@ use crate::{
     pace::Hop,
     schedules::cancelled_names,
 };
-use afdg_agent::host::{Suspension, Turn, TurnBounds, TurnFailure, TurnOutput};
+use afdg_agent::host::{Turn, TurnBounds, TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, Op, Suspended,
     op::{CommitTurn, FailAttempt, Next},
@@ -202,6 +202,7 @@ impl<R> Leadership<R> {
             is_reentrant: !is_inner && self.admission.program().is_reentrant(agent_type),
             calls: BTreeMap::new(),
             cancelled: BTreeSet::new(),
+            timeline: None,
         };
         match is_inner {
             true => self.agents.start_inner(agent, running),
@@ -271,16 +272,25 @@ impl<R> Leadership<R> {
     }
 
     /// Decides what happens to the message of an ended turn, and carries that out.
-    fn finish(&mut self, agent: &AgentRef, turn: RunningTurn, mut end: TurnEnd) {
-        let (calls, trace) = (end.calls.take(), end.trace);
-        let calls = calls.as_deref();
-        match self.decide(agent, &turn, end, calls) {
+    fn finish(&mut self, agent: &AgentRef, mut turn: RunningTurn, mut end: TurnEnd) {
+        let (calls, mut notes, trace) = (end.calls.take(), end.notes.take(), end.trace);
+        let (calls, caused) = (calls.as_deref(), self.caused_by(&turn, &end.result));
+        let decision = self.decide(agent, &turn, end, calls);
+        turn.timeline = self.timeline_after(&turn, notes.as_deref_mut(), caused, &decision);
+        match decision {
             Decision::StorageFailed { why } => self.storage_failed(why),
             Decision::Reject(error) => self.reject(agent, &turn.message, error),
             Decision::Stuck { reason, error } => self.set_stuck(agent, &turn, reason, error, calls),
-            Decision::Retry(failure) => self.fail_attempt(agent, &turn, failure, calls),
+            Decision::Retry(failure) => {
+                let is_reported = notes.is_some_and(|notes| notes.is_hopeless);
+                let is_hopeless = is_hopeless(&turn, &failure, is_reported);
+                self.fail_attempt(agent, &turn, failure, is_hopeless, calls);
+            }
             Decision::Suspend(changes, suspension) => {
-                self.suspend_turn(agent, &turn, changes, *suspension, calls, trace);
+                let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
+                let commit = self.take_over(agent, &turn, changes, turn.message.origin.with_trace(trace));
+                self.suspend(commit, &turn, *suspension, calls, notes.as_deref());
+                self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
             }
             Decision::Commit(changes) => self.commit_turn(agent, &turn, changes, trace),
         }
@@ -301,21 +311,6 @@ impl<R> Leadership<R> {
         self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
     }
 
-    fn suspend_turn(
-        &mut self,
-        agent: &AgentRef,
-        turn: &RunningTurn,
-        changes: Changes,
-        suspension: Suspension,
-        calls: Option<&CallSummary>,
-        trace: Option<TraceContext>,
-    ) {
-        let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
-        let commit = self.take_over(agent, turn, changes, turn.message.origin.with_trace(trace));
-        self.suspend(commit, turn, suspension, calls);
-        self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
-    }
-
     /// Takes over the changes of a turn, so that the agent's next turn can build on them. Returns the operation that commits
     /// them. `origin` is that of the messages that follow from the turn.
     fn take_over(
@@ -328,7 +323,10 @@ impl<R> Leadership<R> {
         let (Changes { output, schedules, .. }, message) = (changes, &turn.message);
         self.schedules.expect(agent, &schedules);
         self.unblock(agent, message.sender(), message.id);
-        let accepted = self.replace_acceptance(turn);
+        let accepted = self.replace_acceptance(turn, &output.reply);
+        // The turn's own message must not be woken from the wait that this turn has passed.
+        self.suspensions.stop_waiting(message.id);
+        self.wake_waiters(agent, &output.writes);
         self.agents.write(agent, turn.number, &output.writes);
         let (parent, now_ms) = (message.parent(), self.now.wall_ms());
         let sends = output.sends.into_iter().map(|send| to_outgoing(send, parent, turn.now_ms, now_ms));
@@ -390,13 +388,20 @@ impl<R> Leadership<R> {
     /// Returns `true` if the turn's message is in the inbox, or will be before the turn's effects are committed.
     ///
     /// A client's send that has not been proposed yet does not need to go there. An agent's send does, because the agent's
-    /// next one may be proposed in between, and must not be accepted without it.
-    fn replace_acceptance(&mut self, turn: &RunningTurn) -> bool {
+    /// next one may be proposed in between, and must not be accepted without it. So does a send with a final refusal,
+    /// because its sender's reply would otherwise depend on the turn's speed.
+    fn replace_acceptance(&mut self, turn: &RunningTurn, reply: &TurnReply) -> bool {
         let message = &turn.message;
         let is_clients = message.send.as_ref().is_some_and(|send| send.sender.is_none());
+        let is_refused = matches!(reply, TurnReply::Refused(_));
+        if is_clients && is_refused {
+            self.accept_now(message.id);
+        }
         match self.callers.acceptance(message.id) {
             None | Some(Acceptance::None | Acceptance::Replaced) => false,
-            Some(Acceptance::Deferred | Acceptance::Queued) if is_clients && !turn.is_recorded => {
+            Some(Acceptance::Deferred | Acceptance::Queued)
+                if is_clients && !is_refused && !turn.is_recorded =>
+            {
                 self.callers.set_acceptance(message.id, Acceptance::Replaced);
                 false
             }
@@ -413,15 +418,13 @@ impl<R> Leadership<R> {
         agent: &AgentRef,
         turn: &RunningTurn,
         failure: TurnReply,
+        is_hopeless: bool,
         calls: Option<&CallSummary>,
     ) {
         let Some(send) = &turn.message.send else { return };
         let retry = self.admission.program().send_retry(agent.agent_type());
         let (attempts, now_ms) = (send.attempts + 1, self.now.wall_ms());
         let is_cancelled = self.callers.is_being_cancelled(turn.message.id);
-        let is_quarantined = matches!(failure, TurnReply::Failed { reason: Reason::HandlerCrashed, .. });
-        // An undecodable record needs another program, not another attempt.
-        let is_hopeless = is_quarantined || turn.message.kind == MessageKind::Record;
         let next = if attempts < retry.attempts_max && !is_cancelled && !is_hopeless {
             Next::TryAgain { due_ms: now_ms + retry.pause_ms(attempts) }
         } else if self.inbox.may_give_up() {
@@ -489,6 +492,20 @@ impl<R> Leadership<R> {
         for bytes in self.agents.unblock(agent, sender, id) {
             self.load.add(agent.agent_type(), bytes);
         }
+    }
+}
+
+/// Returns `true` if a failed send needs another program, not another attempt. `is_reported` is the host's opinion.
+fn is_hopeless(turn: &RunningTurn, failure: &TurnReply, is_reported: bool) -> bool {
+    // An undecodable record.
+    if turn.message.kind == MessageKind::Record {
+        return true;
+    }
+    match failure {
+        TurnReply::Failed { reason: Reason::HandlerCrashed, .. } => true,
+        // During a deployment, the next attempt may get the version that has begun the handler.
+        TurnReply::Failed { .. } => is_reported && !turn.has_other_version(),
+        TurnReply::Response(_) | TurnReply::Refused(_) => false,
     }
 }
 

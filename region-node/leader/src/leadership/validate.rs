@@ -40,6 +40,7 @@ impl<R> Leadership<R> {
     fn census(&self) -> Census<'_> {
         let mut census = Census::default();
         self.lookups.count(&mut census);
+        self.promise_checks.count(&mut census);
         self.reads.count(&mut census);
         self.agents.count(&mut census);
         for (agent, bytes) in self.entries.follow_ups().filter_map(Then::message_in_flight) {

@@ -4,10 +4,13 @@
 
 mod calls;
 mod compaction;
+mod endings;
 mod history;
 mod limits;
+mod named_sends;
 mod operators;
 mod pauses;
+mod promises;
 mod scale;
 mod schedules;
 mod script;
@@ -15,3 +18,4 @@ mod sends;
 mod subscriptions;
 mod topics;
 mod waits;
+mod wakes;

@@ -40,12 +40,13 @@
 //! | `history AGENT` | shows the agent's history |
 //! | `lead` | begins the leadership of the next term |
 //!
-//! `subscriptions` has further lines.
+//! `steps` and `subscriptions` have further lines.
 //!
 //! `ID` is any text. `AGENT` is the key of an agent. Those whose key begins with `re` have a re-entrant type. A key with a tag
 //! is that of a partition.
 
 mod render;
+mod steps;
 mod subscriptions;
 
 use afdg_agent::{
@@ -85,7 +86,15 @@ use std::{
 const START_MS: u64 = 1_700_000_000_000;
 
 pub fn check(script: &str) {
+    check_after(&[], script);
+}
+
+/// Checks a script after running the lines of `preludes`, whose effects are ignored.
+pub fn check_after(preludes: &[&str], script: &str) {
     let (mut region, mut rendered, mut written) = (Region::new(), Vec::new(), Vec::new());
+    for line in preludes.iter().flat_map(|prelude| prelude.lines()).filter(|line| !line.trim().is_empty()) {
+        region.run(line);
+    }
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         written.push(line.to_owned());
         if !line.starts_with('>') {
@@ -119,6 +128,8 @@ struct Region {
     turns: BTreeMap<(String, String), (TurnNumber, StartTurn)>,
     reads: BTreeMap<Client, StartRead<Client>>,
     signals: Vec<(AgentRef, MessageId, Signal)>,
+    /// Completions whose values are being checked.
+    checks: VecDeque<MessageId>,
     names: BTreeMap<MessageId, String>,
     /// Calls that each turn has made.
     calls: BTreeMap<TurnNumber, CallsMade>,
@@ -194,6 +205,7 @@ impl Region {
             turns: BTreeMap::new(),
             reads: BTreeMap::new(),
             signals: Vec::new(),
+            checks: VecDeque::new(),
             names: BTreeMap::new(),
             calls: BTreeMap::new(),
             rendered: Vec::new(),
@@ -340,7 +352,7 @@ impl Region {
                 self.advance();
             }
             ["lead"] => self.lead(),
-            words => self.run_for_subscriptions(words),
+            words => self.run_for_steps(words),
         }
         std::mem::take(&mut self.rendered)
     }
@@ -355,6 +367,7 @@ impl Region {
         self.entries.clear();
         self.turns.clear();
         self.reads.clear();
+        self.checks.clear();
         let first = Command { term: self.term, sequence: Fence::first_of(1), ops: Vec::new() };
         assert!(matches!(self.apply(&first), Outcome::Applied(_)));
         let backlog = Backlog::read(&self.rows).unwrap();
@@ -510,9 +523,13 @@ impl Region {
             suspension: None,
             records: Vec::new(),
         };
-        let mut failure = None;
+        let (mut failure, mut notes) = (None, None);
         for (ordinal, part) in (0..).zip(rest) {
-            match part.split(':').collect::<Vec<_>>().as_slice() {
+            let words: Vec<&str> = part.split(':').collect();
+            if steps::add_part(key, &words, &mut output, &mut failure, &mut notes) {
+                continue;
+            }
+            match words.as_slice() {
                 ["refused"] => output.reply = Err(AgentError::refused("NO", "no")),
                 ["crashed"] => {
                     failure = Some(RunFailure::Stopped(GridError::new(Reason::HandlerCrashed, "")))
@@ -589,6 +606,7 @@ impl Region {
             needs_space: self.is_disk_full,
             conflict: None,
             trace: None,
+            notes,
         };
         self.handle(Input::TurnEnded { agent: agent(key), turn: number, end });
     }

@@ -91,6 +91,10 @@ impl Region {
                 Effect::Found { known, .. } => format!("found {}", known.is_some()),
                 Effect::StorageFailed { why } => format!("storage failed: {why}"),
                 Effect::PromiseCompleted { turn } => format!("wake turn {turn}"),
+                Effect::CheckPromise(check) => {
+                    self.checks.push_back(check.completion);
+                    format!("check {}", check.label)
+                }
                 Effect::StartOver { why } => format!("start over: {why}"),
             };
             self.rendered.push(line);
@@ -139,7 +143,20 @@ impl Region {
             Op::Recover(_) => "recover".to_owned(),
             Op::Shift(_) => "shift".to_owned(),
             Op::Restore(_) => "restore".to_owned(),
-            Op::RecordStep(_) | Op::CompletePromise(_) | Op::SuspendTurn(_) => format!("{op:?}"),
+            Op::RecordStep(op) => {
+                format!("step {} {} {}", op.key.agent.key(), self.name(op.key.message_id), op.key.name)
+            }
+            Op::CompletePromise(op) if op.key.name.is_empty() => "complete nothing".to_owned(),
+            Op::CompletePromise(op) => {
+                format!("complete {} {}", op.key.agent.key(), self.name(op.key.message_id))
+            }
+            Op::SuspendTurn(op) => {
+                format!("suspend {} {}", op.turn.agent.key(), self.name(op.turn.message_id))
+            }
+            Op::WakeMessages(op) => {
+                let ids: Vec<_> = op.message_ids.iter().map(|id| self.name(*id)).collect();
+                format!("wake {} {}", op.agent.key(), ids.join(" "))
+            }
             Op::ReleaseVersion(_) => "release version".to_owned(),
             Op::CompactRecords(op) => format!("compact {:?}", op.offsets),
             Op::RemoveTombstones(op) => format!("remove tombstones until {}", op.until_ms - START_MS),
