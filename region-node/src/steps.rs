@@ -22,6 +22,7 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         Op::RecordStep(op) => (Step::RecordStep, &op.key.agent),
         Op::SuspendTurn(op) => (Step::Suspend, &op.turn.agent),
         Op::CompletePromise(op) => (Step::Complete, &op.key.agent),
+        Op::WakeMessages(op) => (Step::Complete, &op.agent),
         Op::AcceptSend(op) if op.send.due_ms > op.send.accepted_ms => (Step::AcceptHeld, &op.agent),
         Op::AcceptSend(op) => (Step::Accept, &op.agent),
         Op::FailAttempt(op) => match op.next {
@@ -91,6 +92,7 @@ pub fn is_done(outcome: &OpOutcome) -> bool {
         | OpOutcome::Recorded
         | OpOutcome::Suspended { .. }
         | OpOutcome::Completed { .. }
+        | OpOutcome::Woken { .. }
         | OpOutcome::Accepted
         | OpOutcome::RecordsAccepted { .. }
         | OpOutcome::AcceptedAgain { .. }

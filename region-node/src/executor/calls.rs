@@ -4,9 +4,13 @@
 //! the turn is stopped, and its handler gets no response at all: a decision based on another response would not fit what
 //! the turn has already done.
 
+mod actions;
 mod cancel;
 mod new_program;
+mod notes;
+mod promises;
 mod steps;
+mod waits;
 
 pub use cancel::cancel_call;
 
@@ -129,6 +133,8 @@ struct Runs {
     waited: Option<Instant>,
     /// See [`CallSummary::cycles`].
     cycles: String,
+    actions: actions::TimedActions,
+    notes: notes::Notes,
 }
 
 /// A call from the moment at which the handler makes it until it has ended in any way.
@@ -144,8 +150,8 @@ impl Drop for InProgress<'_> {
 
 /// Why a call is not sent.
 enum NotSent {
-    /// The response that an earlier run got.
-    Response(Result<Bytes, CallError>),
+    /// The id of an earlier run's call, and its response.
+    Response(MessageId, Result<Bytes, CallError>),
     Stop(GridError),
 }
 
@@ -180,6 +186,8 @@ impl Calls {
             waiting: 0,
             waited: None,
             cycles: String::new(),
+            actions: Default::default(),
+            notes: Default::default(),
         };
         let inner = Inner {
             lacks_version: caller.lacks_version,
@@ -255,10 +263,11 @@ impl Calls {
     }
 
     /// Returns the time since which the handler has run without waiting for a call, or `None` while it waits for one. `started`
-    /// is the start of the current run.
+    /// is the start of the current run. While actions limit their own time, this is their deadline.
     pub fn computes_since(&self, started: Instant) -> Option<Instant> {
         let runs = self.inner.runs();
-        (runs.waiting == 0).then(|| runs.waited.map_or(started, |waited| waited.max(started)))
+        let since = (runs.waiting == 0).then(|| runs.waited.map_or(started, |waited| waited.max(started)));
+        since.or(runs.actions.until())
     }
 
     /// Lets the turn end with this error.
@@ -282,11 +291,11 @@ impl Calls {
     }
 
     /// Returns the pause before the turn runs again. Returns `None` if the turn may end with its result: if the handler did not
-    /// panic, has called nobody, or has panicked too often.
+    /// panic, has called nobody, is hopeless, or has panicked too often.
     pub fn pause_after(&self, result: &RunResult) -> Option<Duration> {
         let mut runs = self.inner.runs();
         let has_panicked = matches!(result, Err(RunFailure::Turn(TurnFailure::Panicked(_))));
-        if !has_panicked || runs.made.is_empty() || runs.panics + 1 >= RUNS_MAX {
+        if !has_panicked || runs.made.is_empty() || runs.notes.is_hopeless() || runs.panics + 1 >= RUNS_MAX {
             return None;
         }
         runs.panics += 1;
@@ -294,6 +303,7 @@ impl Calls {
         runs.known = runs.made.calls().len();
         runs.repeated.clear();
         runs.steps.clear();
+        runs.notes = Default::default();
         runs.last_ordinal = None;
         // The time limit of the next run begins after the pause.
         runs.waited = Some(Instant::now() + pause);
@@ -335,13 +345,18 @@ impl Calls {
         if inner.turn.is_some() {
             id = match inner.look_back(ordinal, id, &agent, method, &request).await {
                 Ok(id) => id,
-                Err(NotSent::Response(response)) => return response,
+                Err(NotSent::Response(id, response)) => {
+                    inner.begin_call_event(id, &agent, method);
+                    inner.end_call_event(id, &response, true);
+                    return response;
+                }
                 Err(NotSent::Stop(error)) => {
                     self.stop(error);
                     return std::future::pending().await;
                 }
             };
         }
+        inner.begin_call_event(id, &agent, method);
         let _waits = inner.turn.as_ref().map(|turn| turn.start_call(ordinal, id, agent.clone(), method));
         let cancel = inner.cancel_from(until_ms, agent.clone(), id);
         let span = inner.tracer.start(Hop::Call, &inner.origin, &agent, method).with_message_id(id);
@@ -367,6 +382,7 @@ impl Calls {
         inner.record_cycle(&result);
         let result = result.map_err(|error| inner.explain(ordinal, error));
         if inner.turn.is_some() {
+            inner.end_call_event(id, &result, false);
             if let Err(CallError::Grid(error)) = &result
                 && (error.reason == Reason::IdReused || error.retry() != Retry::Never)
             {
@@ -425,9 +441,10 @@ impl Inner {
         };
         let (id, may_be_old) = match earlier {
             Earlier::Same(MadeCall {
+                id,
                 end: CallEnd::Answered(Some(reply)) | CallEnd::Refused(Some(reply)),
                 ..
-            }) => return Err(NotSent::Response(reply.into_result())),
+            }) => return Err(NotSent::Response(id, reply.into_result())),
             Earlier::Same(call) => (call.id, true),
             Earlier::Other(MadeCall { callee, method: called, digest: before, .. }) => {
                 let differs = replies::differences(before, digest).join(", ");
@@ -547,5 +564,7 @@ fn milliseconds() -> u32 {
     std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u32)
 }
 
+#[cfg(test)]
+mod step_tests;
 #[cfg(test)]
 mod tests;

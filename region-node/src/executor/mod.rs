@@ -8,11 +8,12 @@ pub mod view;
 
 pub use afdg_region_leader::RunFailure;
 
-use crate::crashes::Watch;
+use crate::{crashes::Watch, handler_log};
 use afdg_agent::{
     host::{AgentHost, Turn, TurnFailure, TurnOutput, delete_agent},
     import::import_as_declared,
 };
+use afdg_runtime::handler_log::HandlerLog;
 use afdg_types::MessageKind;
 use futures::FutureExt;
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
@@ -26,14 +27,14 @@ pub type RunResult = Result<TurnOutput, RunFailure>;
 /// handler runs. `limited` says whether the time limit holds: not while the handler waits for a recorded call.
 pub async fn run<G: Send + 'static>(
     threads: &HandlerThreads,
-    (host, watch): (Arc<dyn AgentHost>, Watch),
+    (host, watch, log): (Arc<dyn AgentHost>, Watch, &HandlerLog),
     turn: Turn,
     view: Arc<View>,
     limit_ms: u64,
     begins: impl FnOnce() -> G + Send + 'static,
     limited: impl Fn() -> bool,
 ) -> RunResult {
-    let agent = turn.agent.clone();
+    let (agent, scope) = (turn.agent.clone(), handler_log::scope(log, &turn));
     // The future is dropped after a panic, and what it wrote with it: nothing half done is seen.
     let handler = Box::pin(async move {
         let _runs = begins();
@@ -42,7 +43,7 @@ pub async fn run<G: Send + 'static>(
                 MessageKind::Import => import_as_declared(host.as_ref(), turn, view).await,
                 MessageKind::Delete => delete_agent(turn, view).await,
                 MessageKind::Handler | MessageKind::Append | MessageKind::Complete | MessageKind::Record => {
-                    host.run(turn, view).await
+                    scope.run(host.run(turn, view)).await
                 }
             }
         };

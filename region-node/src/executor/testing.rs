@@ -21,9 +21,14 @@ use std::sync::Arc;
 
 /// A router that knows no route.
 pub fn router() -> Arc<Router> {
+    router_of_format(0)
+}
+
+/// The same in a cluster with this format version.
+pub fn router_of_format(format_version: u32) -> Arc<Router> {
     let world = World::real();
     let clients = RegionClients::new(Arc::clone(&world.net), PeerToken::new("secret").unwrap(), Tasks::new());
-    let (_, routes) = tokio::sync::watch::channel(Arc::new(Routes::default()));
+    let (_, routes) = tokio::sync::watch::channel(Arc::new(Routes { format_version, ..Routes::default() }));
     Arc::new(Router::new(routes, clients, &world))
 }
 
@@ -38,8 +43,12 @@ pub fn rows_of_alice() -> AgentRows {
 }
 
 pub fn calls_of(agent: &AgentRef) -> Calls {
+    Calls::new(caller_of(agent), router(), Arc::default(), None)
+}
+
+pub fn caller_of(agent: &AgentRef) -> Caller {
     let id = MessageId::from_router(1, 1);
-    let caller = Caller {
+    Caller {
         agent: agent.clone(),
         message_id: id,
         parent: id,
@@ -56,8 +65,7 @@ pub fn calls_of(agent: &AgentRef) -> Calls {
         seed: 0,
         digest: 0,
         first_ordinal: 0,
-    };
-    Calls::new(caller, router(), Arc::default(), None)
+    }
 }
 
 pub fn view() -> Arc<View> {

@@ -75,11 +75,15 @@ fn threads() -> HandlerThreads {
     HandlerThreads::new(Arc::new(afdg_runtime::ServingThreads::here()), ["t.T"].into_iter())
 }
 
+fn log() -> HandlerLog {
+    HandlerLog::new(Arc::new(afdg_runtime::SystemClock))
+}
+
 async fn panicked(method: &str) -> String {
     let host = Arc::new(Host::default());
     let ended = Arc::clone(&host.ended);
     let failure =
-        run(&threads(), (host, Watch::default()), turn(method), view(), TURN_MS_MAX, || (), || true)
+        run(&threads(), (host, Watch::default(), &log()), turn(method), view(), TURN_MS_MAX, || (), || true)
             .await
             .unwrap_err();
     assert!(ended.load(Ordering::Relaxed), "nothing of the turn is left");
@@ -98,7 +102,7 @@ async fn a_panic_ends_its_turn_only() {
     assert!(
         run(
             &threads(),
-            (Arc::new(Host::default()), Watch::default()),
+            (Arc::new(Host::default()), Watch::default(), &log()),
             turn(0),
             view(),
             TURN_MS_MAX,
@@ -114,7 +118,7 @@ async fn a_panic_ends_its_turn_only() {
 async fn a_failure_of_the_host_is_passed_on() {
     let failure = run(
         &threads(),
-        (Arc::new(Host::default()), Watch::default()),
+        (Arc::new(Host::default()), Watch::default(), &log()),
         turn("fail"),
         view(),
         TURN_MS_MAX,
@@ -131,10 +135,11 @@ async fn run_for(ms: u64, limited: impl Fn() -> bool) -> (Option<RunFailure>, u6
     let host = Arc::new(Host::default());
     let ended = Arc::clone(&host.ended);
     let start = Instant::now();
-    let failure = run(&threads(), (host, Watch::default()), turn(ms), view(), TURN_MS_MAX, || (), limited)
-        .await
-        .map(drop)
-        .err();
+    let failure =
+        run(&threads(), (host, Watch::default(), &log()), turn(ms), view(), TURN_MS_MAX, || (), limited)
+            .await
+            .map(drop)
+            .err();
     (failure, start.elapsed().as_millis() as u64, ended.load(Ordering::Relaxed))
 }
 

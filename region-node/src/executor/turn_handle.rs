@@ -22,7 +22,7 @@ pub struct TurnEvent {
 pub enum TurnProgress {
     /// The turn waits until it is recorded, or until `step` is.
     WantsRecord {
-        step: Option<Box<RecordStep>>,
+        step: Option<Box<WantedStep>>,
         recorded: oneshot::Sender<()>,
     },
     CallStarted {
@@ -37,6 +37,13 @@ pub enum TurnProgress {
         waited: Duration,
         ended: Instant,
     },
+}
+
+/// A step that a turn wants recorded.
+pub struct WantedStep {
+    pub op: RecordStep,
+    /// See [`afdg_region_leader::Input::TurnWantsStep`].
+    pub suspends: bool,
 }
 
 /// Identifies a turn for its owner. Cheap to clone.
@@ -59,9 +66,9 @@ impl TurnHandle {
     }
 
     /// Returns once the turn or its step is recorded. Never returns if the leadership ends before: the turn is dropped then.
-    pub async fn record(&self, step: Option<RecordStep>) {
+    pub async fn record(&self, step: Option<Box<WantedStep>>) {
         let (recorded, waiting) = oneshot::channel();
-        self.report(TurnProgress::WantsRecord { step: step.map(Box::new), recorded });
+        self.report(TurnProgress::WantsRecord { step, recorded });
         if waiting.await.is_err() {
             std::future::pending::<()>().await;
         }

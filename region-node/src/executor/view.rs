@@ -4,14 +4,14 @@
 use super::reentry::Reentry;
 use crate::{cache::RowCache, executor::calls::Calls};
 use afdg_agent::{
-    host::{Step, TurnFailure, TurnView},
+    host::{FirstWait, Step, TimedAction, TurnFailure, TurnView, WaitState},
     read_set::ReadSet,
     row::Row,
 };
 use afdg_region_leader::Overlay;
 use afdg_region_machine::table::entities;
 use afdg_replication::{Found, RowStore};
-use afdg_types::{AgentRef, CallError, RegionId, Rows, RowsError, steps::StepResult};
+use afdg_types::{AgentError, AgentRef, CallError, RegionId, Rows, RowsError, steps::StepResult};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
@@ -375,6 +375,30 @@ impl TurnView for View {
 
     async fn step(&self, step: Step<'_>) -> Result<Option<StepResult>, TurnFailure> {
         self.calls.step(self.rows.rows.as_ref(), step).await
+    }
+
+    async fn run_actions(&self, actions: Vec<TimedAction<'_>>) -> Result<Vec<StepResult>, TurnFailure> {
+        self.calls.run_actions(self.rows.rows.as_ref(), actions).await
+    }
+
+    async fn create_promise(&self, number: u16, label: &str) -> Result<Result<(), AgentError>, TurnFailure> {
+        self.calls.create_promise(self.rows.rows.as_ref(), number, label).await
+    }
+
+    async fn close_promise(&self, number: u16) -> Result<StepResult, TurnFailure> {
+        self.calls.close_promise(self.rows.rows.as_ref(), number).await
+    }
+
+    async fn wait_for_first(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
+        self.calls.wait_for_first(self.rows.rows.as_ref(), wait).await
+    }
+
+    fn set_replaying(&self, is_replaying: bool) {
+        afdg_runtime::handler_log::set_replaying(is_replaying);
+    }
+
+    fn report_hopeless(&self) {
+        self.calls.report_hopeless();
     }
 }
 

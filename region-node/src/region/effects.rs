@@ -14,14 +14,14 @@ use crate::{
         view::AgentRows,
     },
     fail_points::Moment,
-    partitions,
+    partitions, promise_check,
     replica::RegionReplica,
     steps,
     tenure::Tenure,
 };
 use afdg_region_leader::{
-    Compaction, Effect, Input, Known, OperatorCommand, ReadRows, Role, RowsRead, Signal, Ticket, TurnEnd,
-    TurnNumber,
+    CheckPromise, Compaction, Effect, Input, Known, OperatorCommand, ReadRows, Role, RowsRead, Signal,
+    Ticket, TurnEnd, TurnNumber,
 };
 use afdg_region_machine::{Command, Op, OpOutcome, Outcome, table::owned_rows::OwnedRows};
 use afdg_replication::{RowStore, WriteError};
@@ -29,6 +29,7 @@ use afdg_router::{OutgoingMessage, Router};
 use afdg_runtime::{OnEnd, in_order, next_of};
 use afdg_types::{
     AgentRef, CallError, Cancel, Control, GridError, MessageId, NodeId, Reason, RegionId, Rows,
+    timeline::Timeline,
 };
 use futures::{future::BoxFuture, stream::FuturesOrdered};
 use std::{
@@ -68,6 +69,7 @@ pub struct EffectRunner {
     awaited: JoinSet<()>,
     awaited_permits: Arc<Semaphore>,
     compactions: JoinSet<()>,
+    promise_checks: JoinSet<()>,
     /// Entries in flight, oldest first. With fail points, also their operations.
     entries: FuturesOrdered<BoxFuture<'static, Result<Outcome, WriteError>>>,
     operations: VecDeque<Vec<Op>>,
@@ -115,6 +117,7 @@ impl EffectRunner {
             awaited: JoinSet::new(),
             awaited_permits: Arc::new(Semaphore::new(scale.of(AWAITED_MAX))),
             compactions: JoinSet::new(),
+            promise_checks: JoinSet::new(),
             entries: FuturesOrdered::new(),
             operations: VecDeque::new(),
             rows: RowReader::default(),
@@ -161,6 +164,7 @@ impl EffectRunner {
                     task.promise_completed();
                 }
             }
+            Effect::CheckPromise(check) => self.check_promise(check),
             Effect::AbortTurn { turn } => drop(self.turns.remove(&turn)),
             Effect::StopTurn { turn, error } => {
                 if let Some(task) = self.turns.get_mut(&turn) {
@@ -287,6 +291,17 @@ impl EffectRunner {
         });
     }
 
+    fn check_promise(&mut self, check: CheckPromise) {
+        let (here, events, leadership) = (Arc::clone(&self.here), self.events.clone(), self.leadership);
+        while self.promise_checks.try_join_next().is_some() {}
+        self.promise_checks.spawn(async move {
+            let completion = check.completion;
+            let result = promise_check::check(&here.hosted, check).await;
+            let _ =
+                events.send(Event::Input { leadership, input: Input::PromiseChecked { completion, result } });
+        });
+    }
+
     fn compact(&mut self, compaction: Compaction) {
         let (here, replica) = (Arc::clone(&self.here), self.replica.clone());
         let (events, leadership) = (self.events.clone(), self.leadership);
@@ -394,7 +409,7 @@ impl EffectRunner {
             TurnProgress::WantsRecord { step, recorded } => {
                 self.turns.get_mut(&turn)?.wait_for_record(recorded);
                 match step {
-                    Some(op) => Input::TurnWantsStep { turn, op: *op },
+                    Some(step) => Input::TurnWantsStep { turn, suspends: step.suspends, op: step.op },
                     None => Input::TurnWantsRecord { agent, turn },
                 }
             }
@@ -407,6 +422,11 @@ impl EffectRunner {
                 Input::TurnEnded { agent, turn, end }
             }
         })
+    }
+
+    /// Returns the events of a running turn: see [`RunningTask::timeline`].
+    pub fn timeline(&self, turn: TurnNumber) -> Timeline {
+        self.turns.get(&turn).map(RunningTask::timeline).unwrap_or_default()
     }
 
     /// Gives up turns whose handlers occupy a thread for too long. Their own time limit has no effect, because they never

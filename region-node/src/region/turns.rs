@@ -20,13 +20,14 @@ use afdg_region_leader::{
     TurnNumber,
 };
 use afdg_region_machine::CallsMade;
-use afdg_runtime::{Hop, Span};
+use afdg_runtime::{Hop, Span, handler_log::HandlerLog};
 use afdg_types::{
     AgentRef, CallError, GridError, MessageId, Origin, Reason, Rows, Slot, steps::Resumed,
-    topics::PARTITION_TYPE,
+    timeline::Timeline, topics::PARTITION_TYPE,
 };
 use bytes::Bytes;
 use std::{
+    collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
@@ -49,8 +50,8 @@ pub struct RunningTask {
     stopped: Option<Instant>,
     task: AbortHandle,
     span: Span,
-    /// Set while the turn waits until it is recorded.
-    recorded: Option<oneshot::Sender<()>>,
+    /// One item for each record of the turn or of a step that is not applied yet, in the order of the log.
+    recorded: VecDeque<oneshot::Sender<()>>,
     /// What the turn has read, if messages of its call chain may enter its agent.
     reentry: Option<Arc<Reentry>>,
     /// The same of the outer turn, for an inner turn.
@@ -144,7 +145,12 @@ impl RunningTask {
         let reentry = is_reentrant.then(|| Arc::new(Reentry::default()));
         // Boxed, because the runtime would copy the large future several times.
         let run = Box::pin(run_turn(
-            (Arc::clone(&here.hosted.host), here.hosted.handler_threads.clone(), here.gate.clone()),
+            (
+                Arc::clone(&here.hosted.host),
+                here.hosted.handler_threads.clone(),
+                here.gate.clone(),
+                here.hosted.handler_log.clone(),
+            ),
             handle,
             turn,
             View::of_turn(rows, overlay, calls.clone()).with_reentry(reentry.clone()),
@@ -160,21 +166,26 @@ impl RunningTask {
             stopped: None,
             span,
             task: tokio::spawn(run).abort_handle(),
-            recorded: None,
+            recorded: VecDeque::new(),
             reentry,
             outer: outer.and_then(|outer| outer.reentry.clone()),
         }
     }
 
     pub fn wait_for_record(&mut self, recorded: oneshot::Sender<()>) {
-        self.recorded = Some(recorded);
+        self.recorded.push_back(recorded);
     }
 
-    /// The turn is recorded.
+    /// The oldest record for which the turn waits is applied.
     pub fn recorded(&mut self) {
-        if let Some(recorded) = self.recorded.take() {
+        if let Some(recorded) = self.recorded.pop_front() {
             let _ = recorded.send(());
         }
+    }
+
+    /// See [`Calls::timeline`].
+    pub fn timeline(&self) -> Timeline {
+        self.calls.timeline()
     }
 
     /// A promise of the turn has its result.
@@ -212,7 +223,8 @@ impl RunningTask {
         here.hops.record_turn(ended.saturating_sub(here.elapsed_at(self.started)));
         let trace = self.span.context();
         end_span(here, std::mem::take(&mut self.span), &result);
-        TurnEnd { result, waited, ended, calls: self.calls.summary(), needs_space, conflict, trace }
+        let (calls, notes) = self.calls.end();
+        TurnEnd { result, waited, ended, calls, needs_space, conflict, trace, notes }
     }
 
     /// Returns the result of a handler that still occupies a thread although it was stopped, or has exceeded its time limit
@@ -229,7 +241,7 @@ impl RunningTask {
 
 /// Runs a turn's handler, and reports its end. A call's turn runs again if its handler panics after it has called others.
 async fn run_turn(
-    (host, threads, gate): (Arc<dyn AgentHost>, HandlerThreads, Gate),
+    (host, threads, gate, log): (Arc<dyn AgentHost>, HandlerThreads, Gate, HandlerLog),
     handle: TurnHandle,
     turn: Turn,
     view: View,
@@ -260,7 +272,7 @@ async fn run_turn(
         let wait = thread_wait.clone();
         let run = executor::run(
             &threads,
-            (Arc::clone(&host), watch),
+            (Arc::clone(&host), watch, &log),
             turn.clone(),
             Arc::clone(&view),
             limit_ms,
@@ -367,7 +379,7 @@ impl RunningRead {
             let wait = thread_wait.clone();
             let run = executor::run(
                 &here.hosted.handler_threads,
-                (Arc::clone(&here.hosted.host), watch.clone()),
+                (Arc::clone(&here.hosted.host), watch.clone(), &here.hosted.handler_log),
                 turn.clone(),
                 Arc::clone(&view),
                 self.limit_ms,

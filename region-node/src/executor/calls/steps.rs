@@ -1,13 +1,10 @@
-//! The actions and promises of a turn.
+//! What the actions, promises and waits of a turn have in common.
 //!
 //! Their results are rows of the region. A step is also listed among the turn's calls, so the turn is finished, retried
 //! or stuck by the same rules as one that has called another agent.
 
-use super::{Calls, Inner};
-use crate::{
-    executor::turn_handle::TurnHandle,
-    fail_points::{self, Moment},
-};
+use super::{Calls, Inner, promises::unlabelled};
+use crate::executor::turn_handle::{TurnHandle, WantedStep};
 use afdg_agent::host::{Step, TurnFailure};
 use afdg_region_machine::{
     CallEnd, MadeCall,
@@ -17,29 +14,26 @@ use afdg_region_machine::{
         steps::{self, StepKey, StepState, StoredStep},
     },
 };
-use afdg_runtime::Hop;
 use afdg_types::{
-    CallError, MessageId, RequestDigest, Rows, RowsError,
+    MessageId, RequestDigest, Rows, RowsError,
     limits::STEPS_FORMAT_VERSION,
-    planted::{Bug, planted},
-    steps::{PromiseId, StepResult, action_step, promise_step, timed_out},
+    steps::{StepResult, action_step, promise_step},
 };
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use std::time::Duration;
 
-/// The ordinal under which the leader shows the step in progress. No call has it, and steps never overlap.
-const STEP_ORDINAL: u32 = u32::MAX;
+/// The ordinal under which the leader shows a step in progress. Parallel actions count down from it, so no call has theirs.
+pub(super) const STEP_ORDINAL: u32 = u32::MAX;
 /// Time for the routes to catch up with a cluster that has just been created or upgraded.
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One step of a running turn.
-struct RunningStep<'a> {
-    calls: &'a Calls,
-    turn: &'a TurnHandle,
-    rows: &'a (dyn Rows + Sync),
-    key: StepKey,
-    id: MessageId,
+pub(super) struct RunningStep<'a> {
+    pub calls: &'a Calls,
+    pub turn: &'a TurnHandle,
+    pub rows: &'a (dyn Rows + Sync),
+    pub key: StepKey,
+    pub id: MessageId,
 }
 
 impl Calls {
@@ -49,26 +43,27 @@ impl Calls {
         rows: &(dyn Rows + Sync),
         step: Step<'_>,
     ) -> Result<Option<StepResult>, TurnFailure> {
-        let inner = &self.inner;
-        let Some(turn) = inner.turn.as_ref().filter(|_| !inner.is_inner) else {
+        let turn = self.turn_for_steps()?;
+        self.inner.await_format(STEPS_FORMAT_VERSION).await?;
+        let named = |name: String| RunningStep::new(self, turn, rows, name);
+        match step {
+            Step::Run(name, action) => named(action_step(name)).run(name, action).await.map(Some),
+            Step::Create(number) => {
+                let open = StepState::Open { until_ms: None };
+                Ok(named(promise_step(number)).create(unlabelled(number), open).await?.err().map(Err))
+            }
+            Step::Wait(wait) => named(promise_step(wait.promise)).wait(wait).await.map(Some),
+            Step::Check(number) => named(promise_step(number)).resume(number).await,
+        }
+    }
+
+    /// Returns the turn, if it may have steps.
+    pub(super) fn turn_for_steps(&self) -> Result<&TurnHandle, TurnFailure> {
+        self.inner.turn.as_ref().filter(|_| !self.inner.is_inner).ok_or_else(|| {
             let text =
                 "a message that has entered while a turn of its agent waits can't use actions or promises";
-            return Err(TurnFailure::Step(text.to_owned()));
-        };
-        inner.await_format().await?;
-        let named = |name: String| RunningStep {
-            calls: self,
-            turn,
-            rows,
-            id: MessageId::of_step(inner.message_id, &name),
-            key: StepKey { agent: turn.agent.clone(), message_id: inner.message_id, name },
-        };
-        match step {
-            Step::Run(name, action) => named(action_step(name)).run(action).await,
-            Step::Create(number) => named(promise_step(number)).create().await,
-            Step::Wait(wait) => named(promise_step(wait.promise)).wait(wait.promise, wait.timeout_ms).await,
-            Step::Check(number) => named(promise_step(number)).check().await.map(result_of),
-        }
+            TurnFailure::Step(text.to_owned())
+        })
     }
 
     /// Wakes the turn if it waits for a promise.
@@ -92,102 +87,66 @@ impl Calls {
 }
 
 impl Inner {
-    /// Fails unless all replicas can read steps.
-    async fn await_format(&self) -> Result<(), TurnFailure> {
+    /// Fails unless all replicas can read steps of the format version `needed`.
+    pub(super) async fn await_format(&self, needed: u32) -> Result<(), TurnFailure> {
         let mut routes = self.router.watch_routes();
-        let upgraded = routes.wait_for(|routes| routes.format_version >= STEPS_FORMAT_VERSION);
+        let upgraded = routes.wait_for(|routes| routes.format_version >= needed);
         let _in_progress = self.start_waiting();
         // A turn that runs again would get stuck, perhaps only because this node has old routes.
         let timeout = if self.is_recorded { Duration::MAX } else { FORMAT_TIMEOUT };
         if matches!(tokio::time::timeout(timeout, upgraded).await, Ok(Ok(_))) {
             return Ok(());
         }
-        let text = "actions and promises need a newer format version; run 'afdg cluster upgrade'";
-        Err(TurnFailure::Step(text.to_owned()))
+        let what = match needed {
+            STEPS_FORMAT_VERSION => "actions and promises",
+            _ => "waits, typed promises and actions with a time limit",
+        };
+        Err(TurnFailure::Step(format!("{what} need a newer format version; run 'afdg cluster upgrade'")))
     }
 
     /// See [`StoredStep::course`]. A refusal changes the parent, and a suspension changes the seed.
-    fn course(&self) -> u64 {
+    pub(super) fn course(&self) -> u64 {
         RequestDigest::of(self.parent.as_bytes()).0 ^ self.seed
     }
 }
 
-impl RunningStep<'_> {
-    async fn run(
-        &self,
-        action: BoxFuture<'_, Result<StepResult, TurnFailure>>,
-    ) -> Result<Option<StepResult>, TurnFailure> {
-        let (inner, StepKey { agent, name, .. }) = (&self.calls.inner, &self.key);
-        if let Some(state) = self.begin().await? {
-            return Ok(self.end(state));
-        }
-        let _shown = self.turn.start_call(STEP_ORDINAL, self.id, agent.clone(), name);
-        let span = inner.tracer.start(Hop::Call, &inner.origin, agent, name).with_message_id(self.id);
-        inner.fail_points.reach(Moment::Before, fail_points::Step::Action, agent);
-        let result = action.await?;
-        inner.fail_points.reach(Moment::After, fail_points::Step::Action, agent);
-        span.end(&result.clone().map_err(CallError::Agent));
-        let state = result.map_or_else(StepState::Failed, |value| StepState::Done(Ok(value)));
-        Ok(self.end(if planted(Bug::ActionNotRecorded) { state } else { self.record(state).await? }))
-    }
-
-    async fn create(&self) -> Result<Option<StepResult>, TurnFailure> {
-        let state = match self.begin().await? {
-            Some(state) => state,
-            None => self.record(StepState::Open { until_ms: None }).await?,
-        };
-        // The handler must not see whether the promise was completed before this run.
-        let has_failed = matches!(state, StepState::Failed(_));
-        Ok(self.end(state).filter(|_| has_failed))
-    }
-
-    async fn wait(&self, number: u16, timeout_ms: u64) -> Result<Option<StepResult>, TurnFailure> {
-        let (inner, agent) = (&self.calls.inner, &self.key.agent);
-        let promise = PromiseId { agent: agent.clone(), message_id: inner.message_id, number };
-        let _in_progress = inner.start_waiting();
-        let _shown = self.turn.start_call(STEP_ORDINAL, self.id, agent.clone(), &promise_step(promise));
-        loop {
-            let now_ms = inner.router.now_ms();
-            match self.check().await? {
-                StepState::Open { until_ms: None } => {
-                    self.record(StepState::Open { until_ms: Some(now_ms + timeout_ms) }).await?;
-                }
-                StepState::Open { until_ms: Some(until_ms) } => {
-                    let left = Duration::from_millis(until_ms.saturating_sub(now_ms));
-                    let _ = tokio::time::timeout(left, inner.completions.notified()).await;
-                }
-                state => return Ok(result_of(state)),
-            }
-        }
-    }
-
-    /// Returns the state of a promise. Records its timeout if the deadline has passed.
-    async fn check(&self) -> Result<StepState, TurnFailure> {
-        match self.state()? {
-            StepState::Open { until_ms: Some(until_ms) } if until_ms <= self.calls.inner.router.now_ms() => {
-                self.record(StepState::Done(Err(timed_out()))).await
-            }
-            state => Ok(state),
-        }
+impl<'a> RunningStep<'a> {
+    pub fn new(calls: &'a Calls, turn: &'a TurnHandle, rows: &'a (dyn Rows + Sync), name: String) -> Self {
+        let message_id = calls.inner.message_id;
+        let id = MessageId::of_step(message_id, &name);
+        Self { calls, turn, rows, id, key: StepKey { agent: turn.agent.clone(), message_id, name } }
     }
 
     /// Records the turn, and lists the step among its calls. Returns the state that an earlier run has recorded.
-    async fn begin(&self) -> Result<Option<StepState>, TurnFailure> {
-        let (inner, StepKey { agent, name, .. }) = (&self.calls.inner, &self.key);
-        let _in_progress = inner.start_waiting();
+    pub async fn begin(&self) -> Result<Option<StepState>, TurnFailure> {
+        let _in_progress = self.calls.inner.start_waiting();
+        let recorded = self.enter().await?;
+        if recorded.is_none() {
+            self.calls.check_steps(self.rows)?;
+        }
+        self.list();
+        Ok(recorded)
+    }
+
+    /// Records the turn, and notes that this run has reached the step. Returns the state that an earlier run has recorded.
+    pub async fn enter(&self) -> Result<Option<StepState>, TurnFailure> {
+        let inner = &self.calls.inner;
         let stored = steps::get(self.rows, &self.key).map_err(storage)?;
         if stored.as_ref().is_some_and(|step| step.digest != inner.digest) {
+            self.calls.report_hopeless();
             let text = "a dead letter with another request has the same idempotency key; use a new key";
             return Err(TurnFailure::Step(text.to_owned()));
         }
         inner.record_turn().await;
+        inner.runs().steps.insert(self.key.name.clone());
         let stored = stored
             .filter(|step| step.course == inner.course() || !matches!(step.state, StepState::Failed(_)));
-        if stored.is_none() {
-            self.calls.check_steps(self.rows)?;
-        }
-        let mut runs = inner.runs();
-        runs.steps.insert(name.clone());
+        Ok(stored.map(|step| step.state))
+    }
+
+    /// Lists the step among the turn's calls.
+    pub fn list(&self) {
+        let (StepKey { agent, name, .. }, mut runs) = (&self.key, self.calls.inner.runs());
         runs.repeated.insert(self.id);
         runs.made.add(MadeCall {
             id: self.id,
@@ -197,25 +156,30 @@ impl RunningStep<'_> {
             end: CallEnd::Open,
             is_inherited: false,
         });
-        Ok(stored.map(|step| step.state))
     }
 
     /// Lists the step as answered, and returns its result. Even a failed action may have had an effect.
-    fn end(&self, state: StepState) -> Option<StepResult> {
+    pub fn end(&self, state: StepState) -> Option<StepResult> {
         self.calls.inner.runs().made.end(self.id, TurnReply::Response(Bytes::new()));
         result_of(state)
     }
 
     /// Proposes a state, and returns the one that is committed.
-    async fn record(&self, state: StepState) -> Result<StepState, TurnFailure> {
+    pub async fn record(&self, state: StepState) -> Result<StepState, TurnFailure> {
+        self.propose(state, false).await
+    }
+
+    /// [`RunningStep::record`] with [`WantedStep::suspends`].
+    pub async fn propose(&self, state: StepState, suspends: bool) -> Result<StepState, TurnFailure> {
         let _in_progress = self.calls.inner.start_waiting();
         let step = StoredStep { course: self.calls.inner.course(), digest: self.calls.inner.digest, state };
-        self.turn.record(Some(RecordStep { key: self.key.clone(), step })).await;
+        let op = RecordStep { key: self.key.clone(), step };
+        self.turn.record(Some(Box::new(WantedStep { op, suspends }))).await;
         self.state()
     }
 
     /// Reads the state of a recorded step. The row is gone if another leader has finished the message.
-    fn state(&self) -> Result<StepState, TurnFailure> {
+    pub fn state(&self) -> Result<StepState, TurnFailure> {
         let gone = || {
             TurnFailure::Step(format!(
                 "'{}' is no longer stored, because its message has ended",
@@ -226,14 +190,19 @@ impl RunningStep<'_> {
     }
 }
 
-fn result_of(state: StepState) -> Option<StepResult> {
+pub(super) fn result_of(state: StepState) -> Option<StepResult> {
     match state {
-        StepState::Open { .. } => None,
+        StepState::Open { .. } | StepState::Labelled { .. } => None,
         StepState::Done(result) => Some(result),
         StepState::Failed(error) => Some(Err(error)),
     }
 }
 
-fn storage(error: RowsError) -> TurnFailure {
+/// Returns the failure for a step whose row is open although its result was recorded.
+pub(super) fn missing_result(step: &str) -> TurnFailure {
+    TurnFailure::Step(format!("'{step}' is stored without its result"))
+}
+
+pub(super) fn storage(error: RowsError) -> TurnFailure {
     TurnFailure::Storage(error.to_string())
 }

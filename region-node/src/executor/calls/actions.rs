@@ -1,0 +1,157 @@
+//! The actions of a turn: one that counts towards the handler's time limit, or several in parallel that limit their own time.
+
+use super::{
+    Calls, Inner,
+    steps::{RunningStep, STEP_ORDINAL, missing_result},
+};
+use crate::fail_points::{Moment, Step};
+use afdg_agent::host::{TimedAction, TurnFailure};
+use afdg_region_machine::table::steps::{StepKey, StepState};
+use afdg_runtime::Hop;
+use afdg_types::{
+    CallError, Rows,
+    limits::{ACTION_MS_MAX, WORKFLOWS_FORMAT_VERSION},
+    planted::{Bug, planted},
+    steps::{StepResult, action_step},
+    timeline::{Event, EventEnd, EventKind},
+};
+use futures::future::{BoxFuture, join_all};
+use std::{
+    sync::{Arc, atomic::AtomicU32},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+type Work<'a> = BoxFuture<'a, Result<StepResult, TurnFailure>>;
+
+/// The actions in progress that limit their own time.
+#[derive(Default)]
+pub(super) struct TimedActions {
+    count: u32,
+    /// The time by which all of them should have ended.
+    until: Option<Instant>,
+}
+
+impl TimedActions {
+    /// Returns the time from which the handler's time limit counts again, although the actions have not ended.
+    pub fn until(&self) -> Option<Instant> {
+        self.until
+    }
+}
+
+/// A timed action until it has its result, or is dropped. The wait for its record is not included.
+struct Timing<'a>(&'a Inner);
+
+impl<'a> Timing<'a> {
+    fn start(inner: &'a Inner, time_max: Duration) -> Self {
+        let until = Instant::now() + time_max.min(Duration::from_millis(ACTION_MS_MAX));
+        let mut runs = inner.runs();
+        runs.actions.count += 1;
+        runs.actions.until = runs.actions.until.max(Some(until));
+        Self(inner)
+    }
+}
+
+impl Drop for Timing<'_> {
+    fn drop(&mut self) {
+        let mut runs = self.0.runs();
+        runs.actions.count = runs.actions.count.saturating_sub(1);
+        if runs.actions.count == 0 {
+            runs.actions.until = None;
+        }
+    }
+}
+
+impl Calls {
+    /// Implements [`afdg_agent::host::TurnView::run_actions`]. `rows` are the region's committed rows.
+    pub async fn run_actions(
+        &self,
+        rows: &(dyn Rows + Sync),
+        actions: Vec<TimedAction<'_>>,
+    ) -> Result<Vec<StepResult>, TurnFailure> {
+        let (inner, turn) = (&*self.inner, self.turn_for_steps()?);
+        let _in_progress = inner.start_waiting();
+        inner.await_format(WORKFLOWS_FORMAT_VERSION).await?;
+        let mut entered = Vec::with_capacity(actions.len());
+        for action in actions {
+            let step = RunningStep::new(self, turn, rows, action_step(action.name));
+            let recorded = step.enter().await?;
+            entered.push((step, recorded, action));
+        }
+        // An earlier run may have recorded any of the actions, so all of them are reached before the check.
+        if entered.iter().any(|(_, recorded, _)| recorded.is_none()) {
+            self.check_steps(rows)?;
+        }
+        let mut running = Vec::with_capacity(entered.len());
+        for (index, (step, recorded, action)) in entered.into_iter().enumerate() {
+            step.list();
+            running.push(step.run_timed(STEP_ORDINAL - index as u32, recorded, action));
+        }
+        // If one action fails the turn, the others are still recorded, and need not run again.
+        join_all(running).await.into_iter().collect()
+    }
+}
+
+impl RunningStep<'_> {
+    /// Runs the action `name`, unless an earlier run has recorded its result.
+    pub(super) async fn run(&self, name: &str, work: Work<'_>) -> Result<StepResult, TurnFailure> {
+        match self.begin().await? {
+            Some(state) => self.repeat(name, state),
+            None => self.perform(STEP_ORDINAL, name, None, work).await,
+        }
+    }
+
+    async fn run_timed(
+        self,
+        ordinal: u32,
+        recorded: Option<StepState>,
+        action: TimedAction<'_>,
+    ) -> Result<StepResult, TurnFailure> {
+        let TimedAction { name, run, time_max, attempts } = action;
+        if let Some(state) = recorded {
+            return self.repeat(name, state);
+        }
+        let timing = Timing::start(&self.calls.inner, time_max);
+        let work: Work<'_> = Box::pin(async move {
+            let _timing = timing;
+            run.await
+        });
+        self.perform(ordinal, name, Some(attempts), work).await
+    }
+
+    /// Runs the action and records its result. The leader shows it under `ordinal` meanwhile.
+    async fn perform(
+        &self,
+        ordinal: u32,
+        name: &str,
+        attempts: Option<Arc<AtomicU32>>,
+        work: Work<'_>,
+    ) -> Result<StepResult, TurnFailure> {
+        let (inner, StepKey { agent, name: step, .. }) = (&self.calls.inner, &self.key);
+        let _shown = self.turn.start_call(ordinal, self.id, agent.clone(), step);
+        let span = inner.tracer.start(Hop::Call, &inner.origin, agent, step).with_message_id(self.id);
+        inner.begin_action_event(name, attempts);
+        inner.fail_points.reach(Moment::Before, Step::Action, agent);
+        let result = work.await?;
+        inner.fail_points.reach(Moment::After, Step::Action, agent);
+        span.end(&result.clone().map_err(CallError::Agent));
+        let state = result.map_or_else(StepState::Failed, |value| StepState::Done(Ok(value)));
+        let state = if planted(Bug::ActionNotRecorded) { state } else { self.record(state).await? };
+        let result = self.end(state).ok_or_else(|| missing_result(step))?;
+        inner.end_action_event(name, self.end_of(&result, false));
+        Ok(result)
+    }
+
+    /// Returns the result that an earlier run has recorded.
+    fn repeat(&self, name: &str, state: StepState) -> Result<StepResult, TurnFailure> {
+        let inner = &self.calls.inner;
+        let result = self.end(state).ok_or_else(|| missing_result(&self.key.name))?;
+        let event = Event { end: Some(self.end_of(&result, true)), ..inner.event(EventKind::Action, name) };
+        inner.note(|notes| notes.events.push(event));
+        Ok(result)
+    }
+
+    fn end_of(&self, result: &StepResult, is_repeated: bool) -> EventEnd {
+        self.calls.inner.event_end(result.as_ref().map(|value| Some(&value[..])), is_repeated)
+    }
+}

@@ -1,0 +1,210 @@
+//! The waits of a turn for the first of several promises, or for a time.
+//!
+//! A wait's row gets its end once, and every run returns what the row says. The promises stay as they are.
+
+use super::{
+    Calls,
+    promises::unlabelled,
+    steps::{RunningStep, STEP_ORDINAL, result_of, storage},
+};
+use afdg_agent::{
+    host::{AwaitedPromise, FirstWait, TurnFailure, WaitState},
+    inspect::item_to_json,
+};
+use afdg_region_machine::table::steps::{self, StepState};
+use afdg_types::{
+    Rows,
+    limits::WORKFLOWS_FORMAT_VERSION,
+    steps::{StepResult, promise_step, timed_out},
+    timeline::{EVENT_RESULT_BYTES_MAX, Event, EventEnd, EventKind},
+    waits::{Awaiting, WaitEnd, wait_step},
+};
+use bytes::Bytes;
+
+/// The name of a wait's event lists no further promises once it has this length.
+const NAME_BYTES_TARGET: usize = 256;
+
+impl Calls {
+    /// Implements [`afdg_agent::host::TurnView::wait_for_first`]. `rows` are the region's committed rows.
+    pub async fn wait_for_first(
+        &self,
+        rows: &(dyn Rows + Sync),
+        wait: &FirstWait,
+    ) -> Result<WaitState, TurnFailure> {
+        let step = RunningStep::new(self, self.turn_for_steps()?, rows, wait_step(wait.number));
+        let _in_progress = self.inner.start_waiting();
+        match wait.holds_agent {
+            true => step.hold(wait).await,
+            false => step.release(wait).await,
+        }
+    }
+}
+
+impl RunningStep<'_> {
+    /// Returns once the wait has ended.
+    async fn hold(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
+        let inner = &self.calls.inner;
+        let event = inner.event(EventKind::Wait, name_of_wait(wait));
+        let mut state = self.begin_wait(wait).await?;
+        // An earlier run may have begun the wait.
+        let until_ms = state.until_ms();
+        let started_ms =
+            until_ms.map_or(event.started_ms, |until_ms| until_ms.saturating_sub(wait.timeout_ms));
+        inner.note(|notes| notes.events.push(Event { started_ms, until_ms, ..event }));
+        let _shown = self.turn.start_call(STEP_ORDINAL, self.id, self.key.agent.clone(), &self.key.name);
+        while let Some(until_ms) = state.until_ms() {
+            match self.find_end(wait, until_ms)? {
+                Some(ended) => state = self.record(ended).await?,
+                None => inner.await_completion(until_ms).await,
+            }
+        }
+        let state = wait_state(self.end(state))?;
+        if let Some(end) = self.end_of_wait(wait, &state) {
+            inner.end_event(|event| event.kind == EventKind::Wait, end);
+        }
+        Ok(state)
+    }
+
+    /// Begins the wait, or checks it in a later turn. Notes what a suspension would be for.
+    async fn release(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
+        let inner = &self.calls.inner;
+        // Each turn of a message has its own course.
+        let earlier = steps::get(self.rows, &self.key).map_err(storage)?.filter(|step| {
+            step.course != inner.course()
+                && step.digest == inner.digest
+                && !matches!(step.state, StepState::Failed(_))
+        });
+        let is_resumed = earlier.is_some();
+        // A resumed turn is not recorded for this. If it is lost, the next one finds the same end.
+        let mut state = match earlier {
+            Some(step) => step.state,
+            None => self.begin_wait(wait).await?,
+        };
+        let until_ms = state.until_ms();
+        // Also if the turn is retried, because nothing wakes a message whose name is completed during its backoff.
+        if let Some(until_ms) = until_ms
+            && let Some(ended) = self.find_end(wait, until_ms)?
+        {
+            state = self.record(ended).await?;
+        }
+        let state = wait_state(self.end(state))?;
+        let (event, end) = (inner.event(EventKind::Wait, name_of_wait(wait)), self.end_of_wait(wait, &state));
+        inner.note(|notes| {
+            if matches!(state, WaitState::Refused(_)) {
+                return notes.events.push(Event { end, ..event });
+            }
+            if is_resumed {
+                notes.wait_end = end;
+            }
+            notes.awaiting = Some(awaiting(wait, until_ms.unwrap_or(event.started_ms)));
+            notes.wait_name = event.name;
+        });
+        Ok(state)
+    }
+
+    /// Records the wait with its deadline or its end, unless an earlier run has. Returns its state.
+    async fn begin_wait(&self, wait: &FirstWait) -> Result<StepState, TurnFailure> {
+        let inner = &self.calls.inner;
+        inner.await_format(WORKFLOWS_FORMAT_VERSION).await?;
+        if let Some(state) = self.begin().await? {
+            return Ok(state);
+        }
+        let until_ms = inner.router.now_ms().saturating_add(wait.timeout_ms);
+        let state = self.find_end(wait, until_ms)?.unwrap_or(StepState::Open { until_ms: Some(until_ms) });
+        // The room for a suspension was checked when the promise was created. Its id may be with a third party by now.
+        let has_promise = wait.promises.iter().any(|promise| matches!(promise, AwaitedPromise::Own { .. }));
+        self.propose(state, !wait.holds_agent && !has_promise).await
+    }
+
+    /// Returns the wait's final state if a promise has a result, or else if the deadline has passed.
+    fn find_end(&self, wait: &FirstWait, until_ms: u64) -> Result<Option<StepState>, TurnFailure> {
+        // Read before the promises, so that no result from before the deadline is missed.
+        let is_late = until_ms <= self.calls.inner.router.now_ms();
+        let mut end = is_late.then_some(WaitEnd::TimedOut);
+        for (index, promise) in (0..).zip(&wait.promises) {
+            let result = match promise {
+                AwaitedPromise::Named { result, .. } => result.clone(),
+                AwaitedPromise::Own { number, .. } => result_of(
+                    RunningStep::new(self.calls, self.turn, self.rows, promise_step(number)).state()?,
+                ),
+            };
+            if let Some(result) = result {
+                end = Some(WaitEnd::First { index, result });
+                break;
+            }
+        }
+        let encoded = end.map(|end| end.encode()).transpose();
+        Ok(encoded.map_err(|error| TurnFailure::Step(error.to_string()))?.map(|end| StepState::Done(Ok(end))))
+    }
+
+    /// Returns the end of the wait's event, or `None` while the wait is open.
+    fn end_of_wait(&self, wait: &FirstWait, state: &WaitState) -> Option<EventEnd> {
+        let inner = &self.calls.inner;
+        Some(match state {
+            WaitState::Open => return None,
+            WaitState::Refused(error) => inner.event_end(Err(error), false),
+            WaitState::Ended(WaitEnd::TimedOut) if wait.promises.is_empty() => {
+                inner.event_end(Ok(None), false)
+            }
+            WaitState::Ended(WaitEnd::TimedOut) => inner.event_end(Err(&timed_out()), false),
+            WaitState::Ended(WaitEnd::First { index, result }) => {
+                let promise = wait.promises.get(usize::from(*index))?;
+                match (promise, result) {
+                    (AwaitedPromise::Named { name, .. }, Ok(item)) => {
+                        let json = json_of_named(item);
+                        EventEnd { text: name.clone(), ..inner.event_end(Ok(json.as_deref()), false) }
+                    }
+                    _ => inner.end_by_promise(name_of(promise), result),
+                }
+            }
+        })
+    }
+}
+
+fn wait_state(result: Option<StepResult>) -> Result<WaitState, TurnFailure> {
+    match result {
+        None => Ok(WaitState::Open),
+        Some(Err(error)) => Ok(WaitState::Refused(error)),
+        Some(Ok(end)) => {
+            WaitEnd::decode(&end).map(WaitState::Ended).map_err(|error| TurnFailure::Step(error.to_string()))
+        }
+    }
+}
+
+fn awaiting(wait: &FirstWait, until_ms: u64) -> Awaiting {
+    let mut awaiting = Awaiting { number: wait.number, promises: Vec::new(), names: Vec::new(), until_ms };
+    for promise in &wait.promises {
+        match promise {
+            AwaitedPromise::Own { number, .. } => awaiting.promises.push(*number),
+            AwaitedPromise::Named { name, .. } => awaiting.names.push(name.clone()),
+        }
+    }
+    awaiting
+}
+
+fn name_of_wait(wait: &FirstWait) -> String {
+    let (mut names, mut bytes) = (Vec::new(), 0);
+    for promise in &wait.promises {
+        if bytes >= NAME_BYTES_TARGET {
+            names.push("…".to_owned());
+            break;
+        }
+        let name = name_of(promise);
+        bytes += name.len();
+        names.push(name);
+    }
+    names.join(", ")
+}
+
+fn name_of(promise: &AwaitedPromise) -> String {
+    match promise {
+        AwaitedPromise::Own { number, label: None } => unlabelled(*number),
+        AwaitedPromise::Own { label: Some(name), .. } | AwaitedPromise::Named { name, .. } => name.clone(),
+    }
+}
+
+/// Returns the value in the item of a named promise, unless it is too large for an event.
+fn json_of_named(item: &Bytes) -> Option<Vec<u8>> {
+    let json = (item.len() <= 2 * EVENT_RESULT_BYTES_MAX).then(|| item_to_json(item))?;
+    serde_json::to_vec(json.get("value")?).ok()
+}
