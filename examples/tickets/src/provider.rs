@@ -40,9 +40,7 @@ struct PretendProvider {
 impl Provider for PretendProvider {
     async fn charge(&self, _: &str, cents: u64, webhook: &str) -> Result<(), AgentError> {
         let (grid_url, payment) = (&self.grid_url, json!({"id": "payment-1"}));
-        tracing::info!(
-            "to pay {cents} cents: curl {grid_url}{webhook} -H 'content-type: application/json' -d '{payment}'"
-        );
+        tracing::info!("to pay {cents} cents: curl {grid_url}{webhook} -d '{payment}'");
         Ok(())
     }
 }
