@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from local_grid import LocalGrid, free_addresses, wait_until
+from local_grid import LocalGrid, wait_until
 
 SHOW = "tickets.v1.Show/hamlet"
 BOOKING = "tickets.v1.Booking"
@@ -12,11 +12,9 @@ BOOKING = "tickets.v1.Booking"
 
 class TicketsGrid(LocalGrid):
     def __init__(self, afdg: Path, regions: int, page_url: str, provider_url: str) -> None:
-        super().__init__(afdg, tls=False, regions=regions)
-        [http] = free_addresses(1)
-        self.url = f"http://{http}"
+        super().__init__(afdg, tls=False, regions=regions, http=True, origins=[page_url])
+        self.url = f"http://{self.http['extension']}"
         with (self.folder / "extension.toml").open("a") as file:
-            file.write(f'http_listen = "{http}"\nhttp_origins = ["{page_url}"]\n')
             file.write(f'console_listen = "{self.spare_address}"\n')
         self.nodes = [name for name in self.commands if name.startswith("node")]
         variables = [f"TICKETS_PROVIDER_URL={provider_url}/charges", f"TICKETS_GRID_URL={self.url}"]
