@@ -39,6 +39,7 @@ step_scripts() {
   # The excluded file is older than this check.
   run_python_tool mypy --strict --cache-dir=/dev/null --exclude check_packages.py .ci deploy/connect
   (cd extension/console && run_npm_tool biome ci --error-on-warnings --colors=off)
+  (cd examples/tickets && run_npm_tool biome ci --error-on-warnings --colors=off)
 }
 
 # Prints the code blocks of a page without their comments.
@@ -174,6 +175,8 @@ step_soak() {
 step release release-e2e 420 "a new project; checks that need speed"
 step_release_e2e() {
   build_release
+  # Only the development build has fail points.
+  build_debug
   AFDG_PROGRAM=$release/afdg tests/e2e/run -m 'release or project' -k 'not compatibility'
 }
 
