@@ -28,7 +28,9 @@ pub fn router() -> Arc<Router> {
 pub fn router_of_format(format_version: u32) -> Arc<Router> {
     let world = World::real();
     let clients = RegionClients::new(Arc::clone(&world.net), PeerToken::new("secret").unwrap(), Tasks::new());
-    let (_, routes) = tokio::sync::watch::channel(Arc::new(Routes { format_version, ..Routes::default() }));
+    let mut routes = Routes::default();
+    routes.format_version = format_version;
+    let (_, routes) = tokio::sync::watch::channel(Arc::new(routes));
     Arc::new(Router::new(routes, clients, &world))
 }
 
