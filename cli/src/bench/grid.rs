@@ -6,7 +6,7 @@ use afdg_dev_grid::{
     PortClaims, free_addresses,
     processes::{ChildGrid, Options, ProcessGrid, UNTIL_STDIN_CLOSES},
 };
-use afdg_process::environment::HEALTH_LISTEN;
+use afdg_process::environment::{HEALTH_LISTEN, HTTP_LISTEN};
 use afdg_runtime::World;
 use anyhow::Context;
 use std::ffi::OsString;
@@ -14,7 +14,7 @@ use std::ffi::OsString;
 pub enum Grid {
     Running { endpoint: String, identity: IdentityArgs, server_pids: Vec<u32> },
     OneProcess(ChildGrid),
-    Processes { grid: ProcessGrid, node_metrics: Vec<String>, _ports: PortClaims },
+    Processes { grid: ProcessGrid, node_metrics: Vec<String>, http: String, _ports: PortClaims },
 }
 
 /// The size of a new grid.
@@ -50,7 +50,9 @@ impl Grid {
         let afdg = std::env::current_exe()?;
         let mut grid = ProcessGrid::prepare(&afdg, &options, &[UNTIL_STDIN_CLOSES]).await?;
         let world = World::real();
-        let (node_metrics, ports) = free_addresses(nodes, &*world.net, &*world.entropy).await?;
+        let (mut node_metrics, ports) = free_addresses(nodes + 1, &*world.net, &*world.entropy).await?;
+        let http = node_metrics.remove(nodes);
+        grid.process("extension-1")?.set_variable(HTTP_LISTEN, &http);
         for (number, address) in (1..).zip(&node_metrics) {
             // Replaces the prepared command, because only region nodes accept `agents`.
             let (name, config) = (format!("node-{number}"), format!("node-{number}.toml"));
@@ -62,7 +64,7 @@ impl Grid {
         }
         grid.start_all()?;
         grid.wait_until_ready().await.with_context(|| grid.last_lines(5))?;
-        Ok(Self::Processes { grid, node_metrics, _ports: ports })
+        Ok(Self::Processes { grid, node_metrics, http, _ports: ports })
     }
 
     pub async fn connect(&self) -> anyhow::Result<Client> {
@@ -72,6 +74,12 @@ impl Grid {
             Self::Processes { grid, .. } => grid.endpoint()?,
         };
         Client::connect_to(endpoint, &IdentityArgs::default()).await
+    }
+
+    /// Returns `host:port` of the HTTP port.
+    pub fn http_address(&self) -> anyhow::Result<&str> {
+        let Self::Processes { http, .. } = self else { anyhow::bail!("this measurement needs --processes") };
+        Ok(http.as_str())
     }
 
     /// Returns the processes that are measured.

@@ -1,4 +1,4 @@
-//! The steps that `--topics`, `--subscriptions` and `--indexes` share. Each fails at the first failed request.
+//! The steps that measurements such as `--topics` and `--http` share. Each fails at the first failed request.
 
 use super::{
     BenchArgs, Plan, Transport, WARM_UP_MS,

@@ -9,10 +9,13 @@ mod echo;
 mod entries;
 mod etcd;
 mod grid;
+mod http1;
 mod indexes;
+mod json_calls;
 mod measurement;
 mod pipe;
 mod recorder;
+mod streams;
 mod subscriptions;
 mod topics;
 mod unary;
@@ -60,6 +63,8 @@ Examples:
   afdg bench --topics --processes
   afdg bench --subscriptions --processes
   afdg bench --indexes --processes --agents 100000
+  afdg bench --http --processes --workload read
+  afdg bench --streams --processes
   afdg bench --endpoint http://127.0.0.1:7400 --server-pid 4711 -o json")]
 pub struct BenchArgs {
     /// Workload to measure [default: all]
@@ -72,7 +77,13 @@ pub struct BenchArgs {
     #[arg(long, value_parser = in_flight)]
     in_flight: Option<usize>,
     /// Duration of each run in seconds, up to 3600, after 1 s of warm-up
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    #[arg(
+        long,
+        default_value_t = 5,
+        // Long enough for each idle stream to get heartbeats, and to run its handler again.
+        default_value_if("streams", "true", "45"),
+        value_parser = clap::value_parser!(u64).range(1..=3_600),
+    )]
     seconds: u64,
     /// Number of agents from which each call selects one at random. The counters among them are created before the first run
     #[arg(
@@ -120,6 +131,21 @@ pub struct BenchArgs {
     /// agents; for the updates: pipe, 256 in flight]
     #[arg(long, conflicts_with_all = ["endpoint", "workload", "calibrate", "baseline", "topics", "subscriptions"])]
     indexes: bool,
+    /// Measure calls with JSON on the HTTP port instead, compared with unary gRPC calls. Implies --processes [default:
+    /// update, 64 in flight]
+    #[arg(
+        long,
+        conflicts_with_all = ["endpoint", "transport", "calibrate", "baseline", "topics", "subscriptions", "indexes"],
+    )]
+    http: bool,
+    /// Measure streams instead: the delay of a change to 1,000 watchers, and the extension's memory with an idle stream of
+    /// each agent. Implies --processes [default: idle for 45 seconds]
+    #[arg(
+        long,
+        conflicts_with_all = ["endpoint", "workload", "transport", "in_flight", "calibrate", "baseline"],
+        conflicts_with_all = ["topics", "subscriptions", "indexes", "http"],
+    )]
+    streams: bool,
     /// Run the echo server
     #[arg(long, hide = true, exclusive = true)]
     serve_echo: bool,
@@ -175,7 +201,7 @@ struct Plan {
 
 impl BenchArgs {
     fn has_processes(&self) -> bool {
-        self.processes || self.baseline.is_some()
+        self.processes || self.baseline.is_some() || self.http || self.streams
     }
 
     fn size(&self) -> Size {
@@ -183,11 +209,16 @@ impl BenchArgs {
         Size { nodes, regions: self.regions }
     }
 
-    fn check_etcd(&self) -> anyhow::Result<()> {
-        let is_possible = matches!(self.workload, Some(WorkloadKind::Update | WorkloadKind::Read))
-            && self.transport == Some(Transport::Unary);
-        if self.etcd && !is_possible {
+    fn check(&self) -> anyhow::Result<()> {
+        let is_update_or_read = matches!(self.workload, Some(WorkloadKind::Update | WorkloadKind::Read));
+        if self.etcd && !(is_update_or_read && self.transport == Some(Transport::Unary)) {
             return usage("--etcd needs --transport unary, and --workload update or read".to_owned());
+        }
+        if self.http && self.workload.is_some() && !is_update_or_read {
+            return usage("--http measures only --workload update or read".to_owned());
+        }
+        if self.streams {
+            streams::check_open_files(self)?;
         }
         Ok(())
     }
@@ -228,7 +259,7 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
     if args.serve_echo {
         return echo::serve(output).await;
     }
-    args.check_etcd()?;
+    args.check()?;
     let (plans, size) = match &args.baseline {
         Some(file) => {
             let runs = BaselineRun::read(file)?;
@@ -255,6 +286,12 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
         if args.indexes {
             return Box::pin(indexes::run(&args, &grid, output)).await.map(|()| Vec::new());
+        }
+        if args.http {
+            return Box::pin(json_calls::run(&args, &grid, output)).await.map(|()| Vec::new());
+        }
+        if args.streams {
+            return Box::pin(streams::run(&args, &grid, output)).await.map(|()| Vec::new());
         }
         run_all(&args, plans, (&grid, size), &mut runs, output).await
     };
@@ -294,7 +331,7 @@ async fn start_grid(args: &BenchArgs, size: Size) -> anyhow::Result<Grid> {
         });
     }
     let regions = size.regions();
-    let agents: &[&str] = if args.subscriptions { &["--example", "feed"] } else { &[] };
+    let agents: &[&str] = if args.subscriptions || args.streams { &["--example", "feed"] } else { &[] };
     if let Some(nodes) = size.nodes {
         tell(format_args!("starting a grid of separate processes; nodes: {nodes}, regions: {regions} ..."));
         return Grid::of_processes(nodes, size.regions, agents).await;

@@ -28,7 +28,7 @@ use prost::Message;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-const SUBSCRIBER: &str = "feed.v1.Counter";
+pub const SUBSCRIBER: &str = "feed.v1.Counter";
 const TOPIC: &str = "additions";
 /// The key of the counter that gets the records of the idle grid.
 const IDLE_KEY: &str = "idle";

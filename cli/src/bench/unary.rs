@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tonic::{Request, Status, client::Grpc, metadata::MetadataValue};
 
 /// Timeout of each call.
-const CALL_MS_MAX: u64 = 30_000;
+pub const CALL_MS_MAX: u64 = 30_000;
 
 /// Runs `in_flight` callers on one connection until the window's end.
 pub async fn load(

@@ -126,6 +126,12 @@ impl Targets {
         if self.workload == WorkloadKind::Read { etcd::range(key) } else { etcd::put(key) }
     }
 
+    /// Returns the next request for the HTTP port. Only for updates and reads.
+    pub fn next_json(&mut self) -> String {
+        let delta = if self.workload == WorkloadKind::Read { "" } else { r#","delta":"1""# };
+        format!(r#"{{"counter":"{}"{delta}}}"#, key(self.random.below(self.agents)))
+    }
+
     /// Returns the path of the method in the agent type's own service.
     pub fn path(&self) -> anyhow::Result<PathAndQuery> {
         if self.is_etcd {
@@ -212,6 +218,13 @@ mod tests {
                 assert_eq!(&request[2..2 + key.len()], key.as_bytes());
             }
         }
+    }
+
+    #[test]
+    fn only_the_json_of_an_update_has_a_delta() {
+        let json = |workload| Targets::of(workload, 1, 7).next_json();
+        assert_eq!(json(WorkloadKind::Update), r#"{"counter":"bench-0","delta":"1"}"#);
+        assert_eq!(json(WorkloadKind::Read), r#"{"counter":"bench-0"}"#);
     }
 
     #[test]

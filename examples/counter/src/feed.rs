@@ -1,7 +1,8 @@
-//! A counter that gets its additions from a topic. `afdg bench --subscriptions` compares it with the plain counter.
+//! A counter that gets its additions from a topic. `afdg bench --subscriptions` compares it with the plain counter,
+//! and `afdg bench --streams` watches it.
 
 use crate::{VALUE, overflow};
-use afdg_agent::{AgentError, AgentType, Context, async_trait};
+use afdg_agent::{AgentError, AgentType, Context, Cursor, Updates, async_trait};
 use v1::{Addition, Count, CounterAgent, GetRequest};
 
 /// The package `feed.v1`: messages, the agent's trait, and callers.
@@ -27,5 +28,14 @@ impl CounterAgent for Counter {
 
     async fn get(&self, ctx: &mut Context, _: GetRequest) -> Result<Count, AgentError> {
         Ok(Count { value: ctx.entity(VALUE).value().await?.unwrap_or(0) })
+    }
+
+    async fn watch(
+        &self,
+        ctx: &mut Context,
+        request: GetRequest,
+        cursor: Option<Cursor>,
+    ) -> Result<Updates<Count>, AgentError> {
+        Ok(Updates::latest(cursor, &self.get(ctx, request).await?))
     }
 }
