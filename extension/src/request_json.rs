@@ -11,7 +11,7 @@ mod shape;
 mod tests;
 
 use prost::Message;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
+use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage};
 use shape::Shape;
 use std::fmt;
 
@@ -52,9 +52,14 @@ pub fn parse(descriptor: MessageDescriptor, json: &str) -> Result<DynamicMessage
 
 /// Converts protobuf's JSON format to the binary format. The same text always has the same bytes.
 pub fn encode(descriptor: MessageDescriptor, json: &str) -> Result<Vec<u8>, RequestJsonError> {
-    let mut encoded = parse(descriptor.clone(), json)?.encode_to_vec();
-    map_order::sort(&descriptor, &mut encoded);
-    Ok(encoded)
+    parse(descriptor, json).map(|message| encode_message(&message))
+}
+
+/// Encodes a message that [`parse`] has returned, with the entries of its maps sorted.
+pub fn encode_message(message: &DynamicMessage) -> Vec<u8> {
+    let mut encoded = message.encode_to_vec();
+    map_order::sort(&message.descriptor(), &mut encoded);
+    encoded
 }
 
 /// Checks JSON whose type only its receiver knows: the syntax, and that no object has a name twice.

@@ -5,7 +5,6 @@ use crate::failure::{Usage, usage};
 use afdg_extension::request_json;
 use afdg_proto::pb::admin::AgentType;
 use anyhow::{Context, anyhow};
-use prost::Message;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor,
     MethodDescriptor, ServiceDescriptor, Value,
@@ -144,7 +143,7 @@ impl Method {
                 }
             }
         }
-        Ok(message.encode_to_vec())
+        Ok(request_json::encode_message(&message))
     }
 
     /// Encodes a request for many agents. The grid fills in each agent's key.
@@ -157,7 +156,7 @@ impl Method {
                     "the request's '{name}' is the key of one agent; omit '{name}' for many agents"
                 ))
             }
-            _ => Ok(message.encode_to_vec()),
+            _ => Ok(request_json::encode_message(&message)),
         }
     }
 
@@ -474,6 +473,16 @@ mod tests {
         assert_eq!(shown("option (afdg.reentrant) = CALL_CHAIN;").as_deref(), Some("CALL_CHAIN"));
         assert_eq!(shown("option (afdg.reentrant) = REENTRANCY_UNSPECIFIED;"), None);
         assert_eq!(shown(""), None);
+    }
+
+    #[test]
+    fn a_request_with_a_map_always_has_the_same_bytes() {
+        let proto = BANK.replace("repeated string tags", "map<string, bool> tags");
+        let deposit = types_of(&proto).method("test.v1.Account", "Deposit").unwrap();
+        let entries: Vec<_> = (0..20).map(|number| format!(r#""{number}":true"#)).collect();
+        let json = format!(r#"{{"tags":{{{}}}}}"#, entries.join(","));
+        assert_eq!(deposit.encode("alice", &json).unwrap(), deposit.encode("alice", &json).unwrap());
+        assert_eq!(deposit.encode_for_many(&json).unwrap(), deposit.encode_for_many(&json).unwrap());
     }
 
     #[test]

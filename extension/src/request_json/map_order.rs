@@ -1,7 +1,7 @@
 //! Sorts the entries of maps in an encoded message.
 //!
-//! `prost-reflect` encodes them in random order. But a request that is repeated with its idempotency key must have the
-//! same bytes.
+//! `prost-reflect` encodes them in random order. The digest of a request ignores that order, except inside an `Any`, where a
+//! repetition would fail with `ID_REUSED`. And streams share a run only if their requests have the same bytes.
 
 use afdg_proto::wire::{self, Value};
 use prost_reflect::{Kind, MessageDescriptor};
