@@ -356,7 +356,10 @@ impl AccessRules {
 
     /// Returns whether a caller may do anything at all.
     pub fn may_anything(&self, who: &str) -> bool {
-        self.is_empty() || self.of(who).next().is_some()
+        let applies = |allows: &Permission| {
+            !matches!(allows, Permission::CallOwn { .. }) || allows.calls(who).is_some()
+        };
+        self.is_empty() || self.of(who).any(|(_, allows)| applies(allows))
     }
 
     /// Returns whether a caller may know that an agent type exists.

@@ -58,6 +58,7 @@ mod tests {
         assert!(rules.may_list("jwt:ann", Target::Prefix("t.Cart/{ann}-")));
         assert!(!rules.may_list("jwt:ann", Target::Prefix("t.Cart/")));
         assert!(rules.may_know("jwt:ann", "t.User") && !rules.may_know("anonymous", "t.User"));
+        assert!(rules.may_anything("jwt:ann") && !rules.may_anything("anonymous"));
     }
 
     #[test]
