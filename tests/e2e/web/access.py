@@ -1,0 +1,94 @@
+"""With TLS, one rule gives each user their own agent, also in streams. Removing it ends them."""
+
+from pathlib import Path
+
+from kafka_checks.security import accept_jwts, accept_tokens, jwt
+
+from .grid import REASON, SHOW, Response, WebGrid
+from .show import Show
+from .watchers import Curl, Node, path_of
+
+DENIED = (403, "permission_denied", "ACCESS_DENIED")
+TOKEN_SECONDS = 3_600
+# The rules are numbered from 1.
+RULES = ["cert:admin admin", f"jwt:* call {SHOW}/{{subject}}", f"token:* call {SHOW}/{{subject}}"]
+JWT_RULE = "2"
+# A token of the file `tokens`, which equals its name.
+BOB = "bob"
+
+
+def create_grid(afdg: Path) -> WebGrid:
+    grid = WebGrid(afdg, tls=True)
+    accept_tokens(grid, BOB)
+    accept_jwts(grid)
+    return grid
+
+
+def check(grid: WebGrid) -> None:
+    for rule in RULES:
+        grid.output("rule", "add", *rule.split(), REASON)
+    grid.wait("the last rule applies", lambda: probe(grid, BOB, bearer(BOB)).status != 403)
+    grid.wait("the first rule applies", lambda: probe(grid, BOB).status == 403)
+    ann = jwt(TOKEN_SECONDS, "ann")
+    check_calls(grid, ann)
+    check_streams(grid, ann)
+    for server in grid.commands:
+        assert ann not in grid.log(server), f"{server} has logged a token"
+
+
+def check_calls(grid: WebGrid, ann: str) -> None:
+    certificate = ["--cert", grid.admin / "tls.crt", "--key", grid.admin / "tls.key"]
+    for key, options in [("ann", [bearer(ann)]), (BOB, [bearer(BOB)]), ("ann", certificate)]:
+        reached = probe(grid, key, *options)
+        assert (reached.version, reached.refusal()[2]) == ("HTTP/2", "NOT_HELD"), reached
+    assert probe(grid, "ann", bearer(ann), "--http1.1").refusal()[2] == "NOT_HELD"
+    for key, options in [(BOB, [bearer(ann)]), ("anna", [bearer(ann)]), ("ann", [bearer(BOB)]), ("ann", [])]:
+        assert probe(grid, key, *options).refusal() == DENIED, (key, options)
+    assert grid.post(f"/send/{SHOW}/Hold", {"show": BOB, "seat": 1}, bearer(ann)).refusal() == DENIED
+    attach = {"key": BOB, "idempotencyKey": "change-0"}
+    assert grid.post(f"/attach/{SHOW}/Hold", attach, bearer(ann)).refusal() == DENIED
+    for invalid in ["unknown", jwt(-TOKEN_SECONDS, "ann")]:
+        assert probe(grid, "ann", bearer(invalid)).refusal() == (401, "unauthenticated", "NOT_AUTHENTICATED")
+
+    def described_types(*options: str) -> set[str]:
+        paths = grid.request("/openapi.json", *options).result()["paths"]
+        return {path.split("/")[-2] for path in paths if not path.startswith("/promises")}
+
+    assert (described_types(bearer(ann)), described_types()) == ({SHOW}, set())
+
+
+def check_streams(grid: WebGrid, ann: str) -> None:
+    anns, bobs = Show(grid, "ann"), Show(grid, BOB)
+    for path, options in [
+        (path_of(bobs), [bearer(ann)]),
+        (f"{path_of(bobs)}&access_token={ann}", []),
+        (path_of(anns), []),
+    ]:
+        assert grid.request(path, *options).refusal() == DENIED, (path, options)
+    of_ann = [
+        Node(grid, "event-source", "event-source", grid.url(f"{path_of(anns)}&access_token={ann}")),
+        Node(grid, "connect", "connect", grid.url(), anns.key, ann),
+        Curl(grid, "curl-ann", path_of(anns), bearer(ann)),
+    ]
+    of_bob = Curl(grid, "curl-bob", f"{path_of(bobs)}&access_token={BOB}")
+    anns.change(2)
+    for watcher in of_ann:
+        watcher.expect(anns.changes)
+
+    grid.output("rule", "remove", JWT_RULE, REASON)
+    grid.wait("the rule no longer applies", lambda: probe(grid, "ann", bearer(ann)).status == 403)
+    anns.change()
+    bobs.change()
+    for watcher in of_ann:
+        assert watcher.wait_for("failure")["code"] == "permission_denied", watcher.events()
+        assert watcher.all_of("message") == anns.changes[:2], f"{watcher.name} has got a later change"
+    of_bob.expect(bobs.changes)
+
+
+def probe(grid: WebGrid, key: str, *options: str | Path) -> Response:
+    """Makes a call that the agent refuses with NOT_HELD, and that therefore changes nothing."""
+    return grid.post(f"/{SHOW}/Release", {"show": key, "seat": 1, "booking": "other"}, *options)
+
+
+def bearer(token: str) -> str:
+    return f"-HAuthorization: Bearer {token}"

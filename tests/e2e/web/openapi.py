@@ -1,0 +1,33 @@
+"""schemathesis finds no server error, and no response that differs from /openapi.json."""
+
+import os
+import subprocess
+
+import tools
+
+from .grid import BOOKING, WebGrid
+
+CHECKS = [
+    "not_a_server_error",
+    "status_code_conformance",
+    "content_type_conformance",
+    "response_headers_conformance",
+    "response_schema_conformance",
+]
+EXAMPLES = 25
+# A call that waits beyond its timeout rightly gets the status 504. So `Book`, which waits for a payment, is
+# only sent. And sends come last, because a call with the idempotency key of a delayed send waits for it.
+RUNS = [
+    ["--include-operation-id-regex=^(call|attach|complete|reject)_", f"--exclude-path=/{BOOKING}/Book"],
+    # Without a timeout, a stream would not end.
+    ["--include-tag=streams", "--header=Connect-Timeout-Ms: 1000"],
+    ["--include-operation-id-regex=^send_"],
+]
+
+
+def check(grid: WebGrid) -> None:
+    command = [tools.schemathesis(), "run", grid.url("/openapi.json"), f"--checks={','.join(CHECKS)}"]
+    command += [f"--max-examples={EXAMPLES}", "--generation-database=none", "--no-color"]
+    variables = os.environ | {"no_proxy": "127.0.0.1"}
+    for options in RUNS:
+        subprocess.run([*command, *options], cwd=grid.folder, env=variables, check=True)

@@ -1,0 +1,43 @@
+"""Changes the seats of a show, and knows what its watchers must get."""
+
+from typing import Any
+
+import grpc
+from local_grid import wait_until
+
+from .grid import POLL_SECONDS, WebGrid
+
+SEATS = 60
+CALL_SECONDS = 5
+# With an idempotency key, a call can be repeated after these errors.
+TRANSIENT = {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNKNOWN}
+
+
+class Show:
+    def __init__(self, grid: WebGrid, key: str) -> None:
+        self.key = key
+        # The acknowledged changes, as JSON.
+        self.changes: list[dict[str, Any]] = []
+        self._grid, self._stub = grid, grid.shows(grid.channel())
+
+    def change(self, count: int = 1) -> None:
+        """Holds all seats in turn, then releases them, and so on."""
+        for _ in range(count):
+            number = len(self.changes)
+            seat, holds = number % SEATS + 1, number // SEATS % 2 == 0
+            self._call(self._stub.Hold if holds else self._stub.Release, seat, f"change-{number}")
+            self.changes.append({"seat": seat, "state": "held" if holds else "free", "cursor": str(number)})
+
+    def _call(self, method: Any, seat: int, idempotency_key: str) -> None:
+        request = self._grid.messages.SeatRequest(show=self.key, seat=seat, booking="own")
+
+        def succeeds() -> bool:
+            try:
+                method(request, timeout=CALL_SECONDS, metadata=[("afdg-idempotency-key", idempotency_key)])
+            except grpc.RpcError as error:
+                if error.code() not in TRANSIENT:
+                    raise
+                return False
+            return True
+
+        wait_until(f"{idempotency_key} is acknowledged", succeeds, pause_seconds=POLL_SECONDS)
