@@ -99,11 +99,14 @@ step_simulation() {
   cargo build --locked --config .ci/simulator.toml -p afdg-test-features -p afdg-sim -p afdg-region-sim --bins
   "$debug/afdg-region-sim" --events 1000000 --seed "$RANDOM"
   "$debug/afdg-region-sim" --events 1000000 --bug reply-before-commit
-  "$debug/afdg-sim" --seeds 3 --twice
-  "$debug/afdg-sim" --seeds 29 --first 4
+  "$debug/afdg-sim" --seeds 2 --twice
+  "$debug/afdg-sim" --seeds 24 --first 3
   # These seeds simulate subscriptions and indexes.
   "$debug/afdg-sim" --seeds 1 --first 1000000003 --twice
-  "$debug/afdg-sim" --seeds 7 --first 1000000004
+  "$debug/afdg-sim" --seeds 5 --first 1000000004
+  # These seeds simulate waits and streams.
+  "$debug/afdg-sim" --seeds 1 --first 2000000003 --twice
+  "$debug/afdg-sim" --seeds 7 --first 2000000004
   "$debug/afdg-sim" --bugs
 }
 
@@ -189,9 +192,11 @@ step long seeds 1800 "1,000 new seeds; all planted bugs"
 step_seeds() {
   cargo build --locked --profile sim -p afdg-sim -p afdg-region-sim
   "$CARGO_TARGET_DIR/sim/afdg-region-sim" --events 100000000 --seed "$RANDOM"
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 800 --first $((1000 * (RANDOM + 1)))
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 190 --first $((1000000000 + 1000 * RANDOM))
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 650 --first $((1000 * (RANDOM + 1)))
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 140 --first $((1000000000 + 1000 * RANDOM))
   "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 10 --first $((1000000200 + 1000 * RANDOM)) --twice
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 190 --first $((2000000000 + 1000 * RANDOM))
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 10 --first $((2000000200 + 1000 * RANDOM)) --twice
   "$CARGO_TARGET_DIR/sim/afdg-sim" --bugs
 }
 

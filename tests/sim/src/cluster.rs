@@ -124,7 +124,7 @@ pub fn hosts(
     for id in 1..=CATALOGS as u64 {
         add(format!("catalog-{id}"), catalog(id, directory.clone(), shape));
     }
-    let versions = Versions::new(events.clone(), board.ledger.clone(), board.workload);
+    let versions = Versions::new(events.clone(), board.ledger.clone(), board.agency.clone(), board.workload);
     for number in 0..NODES {
         let name = format!("node-{}", number + 1);
         add(name.clone(), region_node(name, CATALOGS + number, directory.clone(), shape, versions.clone()));

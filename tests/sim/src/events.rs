@@ -78,6 +78,10 @@ impl Events {
         *self.lock().counts.entry(what).or_default() += number;
     }
 
+    pub fn has_counted(&self, what: &str) -> bool {
+        self.lock().counts.get(what).is_some_and(|count| *count > 0)
+    }
+
     pub fn violations(&self) -> Vec<String> {
         self.lock().violations.clone()
     }

@@ -12,6 +12,9 @@ use afdg_types::limits::FORMAT_VERSION;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::{io, ops::Range, time::Duration};
 
+/// Name in the statistics.
+pub const CLOCK_JUMPS: &str = "clock jumps";
+
 const MS: u64 = 1_000_000;
 const SERVERS: usize = CATALOGS + NODES + EXTENSIONS;
 
@@ -57,7 +60,7 @@ const FAULTS: &[(Fault, u32, &str)] = &[
     (Fault::SlowDisk, 2, "slow disks"),
     (Fault::LoseRows, 2, "rows lost"),
     (Fault::LoseDisk, 2, "disks lost"),
-    (Fault::ClockJump, 3, "clock jumps"),
+    (Fault::ClockJump, 3, CLOCK_JUMPS),
     (Fault::MoveCatalog, 1, "catalog servers that listen elsewhere"),
     (Fault::MoveNodes, 2, "region nodes that listen elsewhere"),
     (Fault::RollBack, 2, "rollbacks that the catalog does not see"),

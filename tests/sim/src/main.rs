@@ -23,6 +23,7 @@ mod referee;
 mod runner;
 mod simulation;
 mod store;
+mod travel;
 mod versions;
 mod witness;
 mod workload;
@@ -37,7 +38,8 @@ pub struct Arguments {
     /// How many seeds to simulate
     #[arg(long, default_value_t = 200)]
     seeds: u64,
-    /// The first of them. Seeds from 1000000000 on simulate subscriptions and indexes instead of the other clients
+    /// The first of them. Seeds from 1000000000 on simulate subscriptions and indexes instead of the other clients, and
+    /// those from 2000000000 on simulate waits and streams
     #[arg(long, default_value_t = 1)]
     first: u64,
     /// Skip the seeds whose regions never split or merge. They don't count for --seeds

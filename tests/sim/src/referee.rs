@@ -9,7 +9,7 @@ use crate::{
     invariants::{
         definitions,
         election_safety::ElectionSafety,
-        leader_completeness,
+        finished_messages, leader_completeness,
         log_matching::LogMatching,
         read_costs,
         second_machine::SecondMachine,
@@ -178,6 +178,17 @@ impl Referee {
         for (group, known) in shared.groups.iter().filter(|(group, _)| is_listed(**group)) {
             definitions::check_followed(&catalog.definitions, known.machine.rows())
                 .with_context(|| format!("region {group}"))?;
+        }
+        Ok(())
+    }
+
+    /// Checks that all messages have ended without a trace. Holds only in an idle grid without lasting schedules.
+    pub fn check_messages_finished(&self) -> anyhow::Result<()> {
+        let shared = self.lock();
+        let catalog = shared.catalog().context("there is no catalog")?;
+        let is_listed = |group: u64| catalog.regions.contains_key(&RegionId(group));
+        for (group, known) in shared.groups.iter().filter(|(group, _)| is_listed(**group)) {
+            finished_messages::check(known.machine.rows()).with_context(|| format!("region {group}"))?;
         }
         Ok(())
     }

@@ -4,8 +4,10 @@ use crate::{
     Arguments, bugs,
     changelog::COMPACTED,
     clients::{
+        following::RESUMED,
         indexes::DROPPED,
         subscriptions::{DEAD, PAUSED},
+        waits::{SHAPES_REFUSED, TRIPS_CANCELLED, TRIPS_PAID},
     },
     cluster::Shifts,
     events::Events,
@@ -31,6 +33,8 @@ const SEEDS_WITH_SHIFTS_MIN: usize = 10;
 const SEEDS_WITH_COMPACTION_MIN: usize = 20;
 /// The same for the rarer events in seeds with subscriptions.
 const SEEDS_WITH_SUBSCRIPTIONS_MIN: usize = 10;
+/// The same for seeds with waits, most of which have all events.
+const SEEDS_WITH_WAITS_MIN: usize = 5;
 /// Seeds between two lines of progress.
 const PROGRESS_EVERY: usize = 20;
 
@@ -152,10 +156,11 @@ struct Total {
 impl Total {
     /// Returns an event that has not occurred, although the batch has enough seeds of its workload.
     fn find_untested(&self) -> Option<&'static str> {
-        let expected: [(Workload, usize, &[&'static str]); 3] = [
+        let expected: [(Workload, usize, &[&'static str]); 4] = [
             (Workload::General, SEEDS_WITH_SHIFTS_MIN, &[ADOPTED, REFUSED]),
             (Workload::General, SEEDS_WITH_COMPACTION_MIN, &[COMPACTED]),
             (Workload::Subscriptions, SEEDS_WITH_SUBSCRIPTIONS_MIN, &[ADOPTED, PAUSED, DEAD, DROPPED]),
+            (Workload::Waits, SEEDS_WITH_WAITS_MIN, &[TRIPS_PAID, TRIPS_CANCELLED, SHAPES_REFUSED, RESUMED]),
         ];
         let seeds = |workload| self.seeds.iter().filter(|seed| Workload::of_seed(**seed) == workload).count();
         let due = expected.into_iter().filter(|(workload, seeds_min, _)| seeds(*workload) >= *seeds_min);

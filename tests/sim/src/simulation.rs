@@ -90,7 +90,8 @@ impl Simulation {
         }
         self.check_money();
         answers::check(&self.board.history(), &self.events);
-        self.check_idle();
+        self.await_idle(Self::find_unfinished);
+        self.check_leftovers();
         if self.board.has_backup() && !self.events.has_violation() {
             self.restore();
         }
@@ -113,6 +114,7 @@ impl Simulation {
             return self.violation("the restored grid does not answer");
         }
         self.check_money();
+        self.check_leftovers();
     }
 
     /// Injects faults for 8 s, or until the clients leave [`Stage::Load`].
@@ -133,18 +135,25 @@ impl Simulation {
         }
     }
 
-    /// Waits until all shifts have ended, and the nodes have written all records and deleted what they no longer need.
-    fn check_idle(&mut self) {
+    /// The other workloads have dead letters and schedules that remain.
+    fn check_leftovers(&mut self) {
+        if self.board.workload == Workload::Waits {
+            self.await_idle(Self::find_leftover);
+        }
+    }
+
+    /// Waits until `find` returns no invariant that does not hold yet.
+    fn await_idle(&mut self, find: fn(&Self) -> Option<(&'static str, anyhow::Error)>) {
         if !self.until(SETTLE_LIMIT, |simulation| {
-            simulation.now_ns.is_multiple_of(SECOND / 10) && simulation.find_unfinished().is_none()
+            simulation.now_ns.is_multiple_of(SECOND / 10) && find(simulation).is_none()
         }) && !self.events.has_violation()
-            && let Some((invariant, error)) = self.find_unfinished()
+            && let Some((invariant, error)) = find(self)
         {
             self.events.violation(invariant, format_args!("{error:#}"));
         }
     }
 
-    /// Returns an invariant of an idle grid that does not hold yet, and why.
+    /// Returns why the grid is not idle: a shift has not ended, or a node still has to write or delete something.
     fn find_unfinished(&self) -> Option<(&'static str, anyhow::Error)> {
         if let Err(error) = self.referee.check_shifts_ended() {
             return Some(("shifts end", error));
@@ -158,6 +167,11 @@ impl Simulation {
                 || self.referee.check_files(&host.name, &host.disk).err().map(|error| ("segments", error));
             removed.err().map(|error| ("shifts end", error)).or_else(files)
         })
+    }
+
+    /// Returns a row that a message has left behind.
+    fn find_leftover(&self) -> Option<(&'static str, anyhow::Error)> {
+        Some(("messages leave nothing behind", self.referee.check_messages_finished().err()?))
     }
 
     fn start(&mut self) {
@@ -197,7 +211,7 @@ impl Simulation {
     fn step(&mut self) {
         self.network.deliver(self.now_ns);
         self.faults.supervise(self.now_ns, &mut self.hosts, &self.events);
-        if self.board.workload == Workload::Subscriptions && self.now_ns.is_multiple_of(DEPLOY_EVERY) {
+        if self.board.workload != Workload::General && self.now_ns.is_multiple_of(DEPLOY_EVERY) {
             self.deploy();
         }
         let until_ns = self.now_ns + LATENCY_NS_MIN;
@@ -218,7 +232,7 @@ impl Simulation {
         crate::determinism::set_now(until_ns);
     }
 
-    /// Replaces one earlier program once the load has begun. Subscriptions need the upgrade, which faults rarely allow.
+    /// Replaces one earlier program once the load has begun. These clients need the upgrade, which faults rarely allow.
     fn deploy(&mut self) {
         if self.board.stage() == Stage::Open {
             return;

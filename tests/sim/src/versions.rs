@@ -1,6 +1,10 @@
 //! The programs of region nodes, and the check that a turn keeps its version.
 
-use crate::{events::Events, workload::Workload};
+use crate::{
+    events::Events,
+    travel::{Agency, Clerk},
+    workload::Workload,
+};
 use afdg_agent::{
     AgentType, NativeHost,
     host::{AgentHost, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
@@ -12,7 +16,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// The versions that a program can have of the account, or of the meter.
+/// The versions that a program can have of the account, of the meter, or of the desk and the gate.
 pub const PROGRAMS: [&[u32]; 4] = [&[1], &[1, 2], &[1, 2], &[2]];
 
 /// The id of a turn's message, and the turn's seed. They are the same in all runs of a recorded turn.
@@ -24,15 +28,16 @@ pub struct Versions {
     first: Arc<Mutex<BTreeMap<TurnKey, u32>>>,
     events: Events,
     ledger: Ledger,
+    agency: Agency,
     workload: Workload,
 }
 
 impl Versions {
-    pub fn new(events: Events, ledger: Ledger, workload: Workload) -> Self {
-        Self { first: Arc::default(), events, ledger, workload }
+    pub fn new(events: Events, ledger: Ledger, agency: Agency, workload: Workload) -> Self {
+        Self { first: Arc::default(), events, ledger, agency, workload }
     }
 
-    /// Returns a program with the workload's agent types, and these versions of the account or the meter.
+    /// Returns a program with the workload's agent types, and these versions of those in [`PROGRAMS`].
     pub fn program(&self, hosted: &'static [u32]) -> Arc<dyn AgentHost> {
         let versions =
             |new: fn() -> AgentType| hosted.iter().map(move |version| new().with_version(*version));
@@ -47,6 +52,13 @@ impl Versions {
                 .with(afdg_tests::alarm::alarm()),
             Workload::Subscriptions => {
                 versions(afdg_tests::meter::meter).fold(NativeHost::new(), NativeHost::with)
+            }
+            Workload::Waits => {
+                let clerk = Clerk::new(self.agency.clone());
+                hosted
+                    .iter()
+                    .flat_map(|version| clerk.types(*version))
+                    .fold(NativeHost::new(), NativeHost::with)
             }
         };
         Arc::new(Program { agents, hosted, versions: self.clone() })

@@ -1,7 +1,8 @@
-//! The two classes of seeds, which differ in their clients and agent types.
+//! The classes of seeds, which differ in their clients and agent types.
 
 use afdg_types::{
     definitions::DEFINITIONS_FORMAT_VERSION,
+    limits::WORKFLOWS_FORMAT_VERSION,
     planted::{Bug, planted},
     topic_options::OPTIONS_FORMAT_VERSION,
     topics::TOPICS_FORMAT_VERSION,
@@ -9,25 +10,33 @@ use afdg_types::{
 
 /// Far above the seeds that long runs of the general workload choose.
 const SUBSCRIPTION_SEEDS_START: u64 = 1_000_000_000;
+const WAIT_SEEDS_START: u64 = 2_000_000_000;
 
-/// A separate class of seeds keeps runs short, and leaves the known seeds of the other class valid.
+/// A separate class of seeds keeps runs short, and leaves the known seeds of the other classes valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     /// Calls, sends, schedules, promises, topics and scatters.
     General,
     /// Subscriptions, records with their own key, and indexes.
     Subscriptions,
+    /// Waits, retried actions, named sends, final refusals and streams.
+    Waits,
 }
 
 impl Workload {
     pub fn of_seed(seed: u64) -> Self {
-        if seed < SUBSCRIPTION_SEEDS_START { Self::General } else { Self::Subscriptions }
+        match seed {
+            0..SUBSCRIPTION_SEEDS_START => Self::General,
+            SUBSCRIPTION_SEEDS_START..WAIT_SEEDS_START => Self::Subscriptions,
+            WAIT_SEEDS_START.. => Self::Waits,
+        }
     }
 
     pub fn lowest_seed(self) -> u64 {
         match self {
             Self::General => 0,
             Self::Subscriptions => SUBSCRIPTION_SEEDS_START,
+            Self::Waits => WAIT_SEEDS_START,
         }
     }
 
@@ -38,6 +47,7 @@ impl Workload {
             Self::General if planted(Bug::NewerEntrySkipped) => TOPICS_FORMAT_VERSION,
             Self::General => OPTIONS_FORMAT_VERSION,
             Self::Subscriptions => DEFINITIONS_FORMAT_VERSION,
+            Self::Waits => WORKFLOWS_FORMAT_VERSION,
         };
         needed - 1
     }

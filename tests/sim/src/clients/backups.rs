@@ -1,6 +1,6 @@
 //! Takes backups while the clients work. Restores the last one, and checks the workload's promises there.
 
-use super::{Board, CLIENTS, Client, LAST_DEPOSIT, Question, Reply, Stage, topics::Published};
+use super::{Board, CLIENTS, Client, LAST_DEPOSIT, Question, Reply, Stage, topics::Published, waits::Trips};
 use crate::{alarms, workload::Workload};
 use afdg_backup::{Actor, Error, Grid, Manifest, Repository, RestoreOptions};
 use afdg_runtime::{World, channel_to};
@@ -15,6 +15,8 @@ pub(super) struct Backup {
     kept: Vec<(Question, Reply)>,
     alarms: Vec<alarms::Set>,
     published: Published,
+    /// With all trips that were planned before the backup ended.
+    trips: Trips,
 }
 
 impl Board {
@@ -27,26 +29,41 @@ pub async fn take(world: World, endpoints: Vec<String>, board: Board) {
     let (grid, repository) = (connect(&world, &endpoints[1]), Arc::new(Repository::in_memory()));
     while matches!(board.stage(), Stage::Open | Stage::Load) {
         sleep(Duration::from_millis(world.entropy.random_u64() % 1_000)).await;
-        let (kept, alarms, published) = {
+        let (kept, alarms, published, followed) = {
             let shared = board.lock();
-            (shared.kept.clone(), shared.alarms.clone(), shared.published.clone())
+            (
+                shared.kept.clone(),
+                shared.alarms.clone(),
+                shared.published.clone(),
+                shared.trips.followed.clone(),
+            )
         };
         if board.stage() == Stage::Load
             && let Ok(manifest) = afdg_backup::create(&grid, &repository, false).await
             && board.stage() == Stage::Load
         {
             board.events.count("backups");
-            board.lock().backup =
-                Some(Backup { repository: Arc::clone(&repository), manifest, kept, alarms, published });
+            let mut shared = board.lock();
+            let trips = Trips { planned: shared.trips.planned.clone(), ended: Vec::new(), followed };
+            shared.backup = Some(Backup {
+                repository: Arc::clone(&repository),
+                manifest,
+                kept,
+                alarms,
+                published,
+                trips,
+            });
         }
     }
 }
 
 /// Takes the place of all clients in a new grid.
 pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
-    let Some(Backup { repository, manifest, kept, alarms, published }) = board.lock().backup.take() else {
+    let Some(Backup { repository, manifest, kept, alarms, published, trips }) = board.lock().backup.take()
+    else {
         return;
     };
+    board.agency.forget_results();
     let grid = connect(&world, &endpoints[0]);
     let actor = Actor { actor: "the simulator".to_owned(), reason: "a test".to_owned() };
     let options = RestoreOptions { actor, allow_missing_types: true, ..RestoreOptions::default() };
@@ -58,6 +75,7 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
             client.read(&question).await;
         }
         Workload::Subscriptions => client.await_meters().await,
+        Workload::Waits => client.await_desks().await,
     }
     board.set_stage(Stage::Load);
 
@@ -74,6 +92,7 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
     {
         let mut shared = board.lock();
         (shared.kept, shared.alarms, shared.is_restored, shared.stage) = (kept, alarms, true, Stage::Settle);
+        shared.trips = trips;
         let last = std::mem::replace(&mut shared.published, published);
         for (changelog, later) in shared.published.changelogs.iter_mut().zip(&last.changelogs) {
             changelog.add_sent_records_of(later);
@@ -82,6 +101,7 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
     match board.workload {
         Workload::General => audit_general(client).await,
         Workload::Subscriptions => client.audit_subscriptions().await,
+        Workload::Waits => client.audit_restored_trips().await,
     }
     board.events.count("restores");
     board.lock().done = board.parties();

@@ -7,12 +7,14 @@
 pub mod backups;
 mod census;
 mod compacted;
+pub mod following;
 pub mod indexes;
 mod operator;
 mod posting;
 mod shopping;
 pub mod subscriptions;
 mod topics;
+pub mod waits;
 
 use crate::{
     alarms,
@@ -20,6 +22,7 @@ use crate::{
     events::Events,
     invariants::answers::{Answer, History, Op},
     letters,
+    travel::Agency,
     workload::Workload,
 };
 use afdg_example_bank::v1 as bank;
@@ -74,6 +77,8 @@ pub struct Board {
     events: Events,
     /// The outside service of the checkouts.
     pub ledger: Ledger,
+    /// The outside service of the trips.
+    pub agency: Agency,
     pub workload: Workload,
 }
 
@@ -89,6 +94,7 @@ struct Shared {
     letters: letters::Sent,
     alarms: Vec<alarms::Set>,
     published: topics::Published,
+    trips: waits::Trips,
     /// The last complete backup.
     backup: Option<backups::Backup>,
     /// The clients call a restored grid, which may also contain messages that were acknowledged during the backup.
@@ -131,7 +137,8 @@ enum Reply {
 
 impl Board {
     pub fn new(events: Events, workload: Workload) -> Self {
-        Self { shared: Arc::default(), events, ledger: Ledger::default(), workload }
+        let agency = Agency::new(events.clone());
+        Self { shared: Arc::default(), events, ledger: Ledger::default(), agency, workload }
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -158,7 +165,7 @@ impl Board {
             // The clients, the operator, the shoppers together, the clients of topics together, and the census.
             Workload::General => CLIENTS + 4,
             // The operator, and all clients together.
-            Workload::Subscriptions => 2,
+            Workload::Subscriptions | Workload::Waits => 2,
         }
     }
 
@@ -229,6 +236,7 @@ pub async fn run(world: World, endpoints: Vec<String>, board: Board, shifts: Shi
             parties.extend(clients.map(|client| tokio::spawn(client.run())));
         }
         Workload::Subscriptions => parties.push(tokio::spawn(client.use_subscriptions(operator(1)))),
+        Workload::Waits => parties.push(tokio::spawn(client.use_waits(operator(1)))),
     }
     for client in parties {
         if let Err(error) = client.await {

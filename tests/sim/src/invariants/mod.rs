@@ -8,6 +8,7 @@
 pub mod answers;
 pub mod definitions;
 pub mod election_safety;
+pub mod finished_messages;
 pub mod leader_completeness;
 pub mod log_matching;
 pub mod read_costs;

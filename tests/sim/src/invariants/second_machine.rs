@@ -2,7 +2,7 @@
 //!
 //! Every replica must have the same outcomes. It must have the same rows at every sixteenth entry and after
 //! every restore. The rows must be valid after each entry. A region must not apply an entry that was
-//! proposed in another term.
+//! proposed in another term, and must not count a final refusal as a failed attempt.
 
 use super::{
     unowned_rows::{Change, Recording},
@@ -10,7 +10,9 @@ use super::{
 };
 use crate::events::Events;
 use afdg_catalog_machine::{CatalogMachine, CatalogState};
-use afdg_region_machine::{Command, Op, Outcome, RegionMachine, Violation, op::ForgetIds, validate};
+use afdg_region_machine::{
+    Command, Op, Outcome, RegionMachine, Violation, op::ForgetIds, table::replies::TurnReply, validate,
+};
 use afdg_replication::{Position, RowStore};
 use afdg_types::{Rows, segments::CHUNKS, shift::Ownership};
 use bytes::Bytes;
@@ -59,8 +61,13 @@ impl Machine {
                         events.violation("unowned slots", format_args!("at {at:?}, {error}"));
                     }
                     for op in command.ops {
-                        if let Op::ForgetIds(op) = op {
-                            *forgotten = Some(op);
+                        match op {
+                            Op::ForgetIds(op) => *forgotten = Some(op),
+                            Op::FailAttempt(op) if is_final_refusal(&op.failure) => {
+                                let what = format_args!("a send to {} is not ended at {at:?}", op.agent);
+                                events.violation("final refusals", what);
+                            }
+                            _ => {}
                         }
                     }
                 }
@@ -68,6 +75,10 @@ impl Machine {
             }
         }
     }
+}
+
+fn is_final_refusal(reply: &TurnReply) -> bool {
+    matches!(reply, TurnReply::Refused(error) if error.is_final())
 }
 
 pub struct SecondMachine {

@@ -1,0 +1,3 @@
+fn main() -> Result<(), afdg_agent_build::Error> {
+    afdg_agent_build::compile(&["proto/travel/v1/travel.proto"], &["proto"])
+}
