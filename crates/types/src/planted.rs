@@ -148,6 +148,12 @@ bugs! {
     IndexNotUpdated = "index-not-updated";
     /// The agents that a shift brings are not indexed.
     IndexNotShifted = "index-not-shifted";
+    /// A turn that completes a named promise wakes none of the handlers that wait for it.
+    NamedPromiseNotWoken = "named-promise-not-woken";
+    /// The completion of a promise does not wake a handler that waits for the first of several.
+    WaitForFirstNotWoken = "wait-for-first-not-woken";
+    /// A stream ignores the cursor in its header, and repeats changes after a reconnection.
+    CursorHeaderIgnored = "cursor-header-ignored";
 }
 
 /// Whether this build supports planted bugs.

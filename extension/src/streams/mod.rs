@@ -32,7 +32,11 @@ pub(crate) use subscription::{CheckAccess, Subscription};
 use crate::{budget::Budget, metrics::Metrics};
 use afdg_router::Router;
 use afdg_runtime::{OnEnd, Tasks};
-use afdg_types::{AgentRef, CallError, GridError, Origin, Reason, streams::check_cursor};
+use afdg_types::{
+    AgentRef, CallError, GridError, Origin, Reason,
+    planted::{Bug, planted},
+    streams::check_cursor,
+};
 use bytes::Bytes;
 use feed::{Command, Commands, Feed};
 use groups::{Identity, Key, Read};
@@ -122,7 +126,8 @@ impl Streams {
     ) -> Result<Subscription, CallError> {
         let StreamRequest { agent, method, request, cursor } = request;
         let (request, in_request) = fields.split_request(&request)?;
-        let cursor = cursor.filter(|cursor| !cursor.is_empty()).or(in_request);
+        let cursor =
+            cursor.filter(|cursor| !cursor.is_empty() && !planted(Bug::CursorHeaderIgnored)).or(in_request);
         cursor.as_deref().map_or(Ok(()), check_cursor)?;
         let admitted = self.admit(request.len())?;
         let read = Arc::new(Read { method, request, response_field: fields.response });

@@ -8,7 +8,11 @@ use super::Leadership;
 use crate::{effect::Effect, entries::Then, input::Ticket};
 use afdg_agent::host::{RowWrite, completed_names};
 use afdg_region_machine::{Op, op::WakeMessages};
-use afdg_types::{AgentRef, MessageId, limits::ENTRY_BYTES_TARGET};
+use afdg_types::{
+    AgentRef, MessageId,
+    limits::ENTRY_BYTES_TARGET,
+    planted::{Bug, planted},
+};
 
 impl<R> Leadership<R> {
     /// Wakes the messages that wait for the named promises in `writes`.
@@ -16,7 +20,7 @@ impl<R> Leadership<R> {
     /// Must precede the operation that commits the writes. A failover between the two then causes a turn that finds nothing,
     /// and never a lost wake-up.
     pub(super) fn wake_waiters(&mut self, agent: &AgentRef, writes: &[RowWrite]) {
-        if !self.suspensions.awaits_names(agent) {
+        if !self.suspensions.awaits_names(agent) || planted(Bug::NamedPromiseNotWoken) {
             return;
         }
         // Each message's row is written again, so many or large ones need several operations.

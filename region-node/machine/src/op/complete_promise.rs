@@ -11,6 +11,7 @@ use crate::{
 };
 use afdg_types::{
     MessageId, RowsError, RowsMut, Slot,
+    planted::{Bug, planted},
     steps::{StepResult, promise_number},
 };
 use bytes::Bytes;
@@ -67,7 +68,7 @@ impl CompletePromise {
     /// instead.
     fn is_awaited_by(&self, send: &AcceptedSend) -> bool {
         let number = promise_number(&self.key.name).filter(|_| send.attempts == 0);
-        number.is_some_and(|number| {
+        number.filter(|_| !planted(Bug::WaitForFirstNotWoken)).is_some_and(|number| {
             Suspended::awaiting(&send.method, &send.request)
                 .is_some_and(|awaiting| awaiting.promises.contains(&number))
         })
