@@ -69,6 +69,14 @@ pub struct EventEnd {
 }
 
 impl Timeline {
+    /// Returns a timeline with one ended event for each item. Creates only the events that are kept.
+    pub fn of_ended<T>(items: &[T], event_of: impl FnMut(&T) -> Event) -> Self {
+        let omitted = items.len().saturating_sub(TIMELINE_EVENTS_MAX);
+        let (first, rest) = items.split_at(items.len().min(FIRST_KEPT));
+        let events = first.iter().chain(&rest[omitted..]).map(event_of).collect();
+        Self { events, omitted: u32::try_from(omitted).unwrap_or(u32::MAX) }
+    }
+
     /// Returns the events that are kept.
     pub fn events(&self) -> &[Event] {
         &self.events
@@ -160,6 +168,19 @@ mod tests {
         let times: Vec<u64> = timeline.events().iter().map(|event| event.started_ms).collect();
         assert_eq!(times, (0..32).chain([500]).chain(777..1_000).collect::<Vec<_>>());
         assert_eq!(timeline.omitted(), 744);
+    }
+
+    #[test]
+    fn a_timeline_of_ended_events_keeps_the_same_ones_as_pushing_them() {
+        let event_of = |time: &u64| Event {
+            end: Some(EventEnd::success(*time, None)),
+            ..Event::new(EventKind::Send, "Add", *time)
+        };
+        for count in [0, 1, 33, 256, 257, 1_000] {
+            let (times, mut pushed): (Vec<u64>, _) = ((0..count).collect(), Timeline::default());
+            times.iter().for_each(|time| pushed.push(event_of(time)));
+            assert_eq!(Timeline::of_ended(&times, event_of), pushed, "{count}");
+        }
     }
 
     #[test]

@@ -18,19 +18,17 @@ use bytes::Bytes;
 impl<R> Leadership<R> {
     /// Returns the events for the sends and records of an ended turn. Consecutive records for one topic share an event.
     pub(super) fn caused_by(&self, turn: &RunningTurn, result: &Result<TurnOutput, RunFailure>) -> Timeline {
-        let (mut caused, now_ms) = (Timeline::default(), self.now.wall_ms());
-        let Ok(output) = result else { return caused };
+        let Ok(output) = result else { return Timeline::default() };
+        let now_ms = self.now.wall_ms();
         let ended = |kind: EventKind, name: &str| Event {
             end: Some(EventEnd::success(now_ms, None)),
             ..Event::new(kind, name, now_ms)
         };
-        for send in &output.sends {
-            caused.push(Event {
-                caused: Some((send.agent.clone(), MessageId::of_send(turn.message.parent(), send.ordinal))),
-                until_ms: (send.delay_ms > 0).then(|| turn.now_ms.saturating_add(send.delay_ms)),
-                ..ended(EventKind::Send, &send.method)
-            });
-        }
+        let mut caused = Timeline::of_ended(&output.sends, |send| Event {
+            caused: Some((send.agent.clone(), MessageId::of_send(turn.message.parent(), send.ordinal))),
+            until_ms: (send.delay_ms > 0).then(|| turn.now_ms.saturating_add(send.delay_ms)),
+            ..ended(EventKind::Send, &send.method)
+        });
         for records in output.records.chunk_by(|one, next| one.topic == next.topic) {
             caused.push(ended(EventKind::Publish, &records[0].topic));
         }
