@@ -13,7 +13,7 @@ use afdg_agent::{
 };
 use afdg_region_machine::table::steps::{self, StepState};
 use afdg_types::{
-    Rows,
+    RequestDigest, Rows,
     limits::WORKFLOWS_FORMAT_VERSION,
     steps::{StepResult, promise_step, timed_out},
     timeline::{EVENT_RESULT_BYTES_MAX, Event, EventEnd, EventKind},
@@ -58,7 +58,7 @@ impl RunningStep<'_> {
                 None => inner.await_completion(until_ms).await,
             }
         }
-        let state = wait_state(self.end(state))?;
+        let state = wait_state(wait, self.end(state))?;
         if let Some(end) = self.end_of_wait(wait, &state) {
             inner.end_event(|event| event.kind == EventKind::Wait, end);
         }
@@ -87,7 +87,7 @@ impl RunningStep<'_> {
         {
             state = self.record(ended).await?;
         }
-        let state = wait_state(self.end(state))?;
+        let state = wait_state(wait, self.end(state))?;
         let (event, end) = (inner.event(EventKind::Wait, name_of_wait(wait)), self.end_of_wait(wait, &state));
         inner.note(|notes| {
             if matches!(state, WaitState::Refused(_)) {
@@ -133,8 +133,7 @@ impl RunningStep<'_> {
                 break;
             }
         }
-        let encoded = end.map(|end| end.encode()).transpose();
-        Ok(encoded.map_err(|error| TurnFailure::Step(error.to_string()))?.map(|end| StepState::Done(Ok(end))))
+        end.map(|end| Ok(StepState::Done(Ok(stored_end(wait, &end)?)))).transpose()
     }
 
     /// Returns the end of the wait's event, or `None` while the wait is open.
@@ -161,12 +160,34 @@ impl RunningStep<'_> {
     }
 }
 
-fn wait_state(result: Option<StepResult>) -> Result<WaitState, TurnFailure> {
+/// Returns the result of the wait's step: the end, followed by the digest of the promises to which its index refers.
+fn stored_end(wait: &FirstWait, end: &WaitEnd) -> Result<Bytes, TurnFailure> {
+    let end = end.encode().map_err(|error| TurnFailure::Step(error.to_string()))?;
+    Ok([&end[..], &digest_of(wait)].concat().into())
+}
+
+fn digest_of(wait: &FirstWait) -> [u8; 8] {
+    // Names have no control characters.
+    let promises = wait.promises.iter().map(|promise| match promise {
+        AwaitedPromise::Own { number, .. } => format!("\t{number}\n"),
+        AwaitedPromise::Named { name, .. } => format!("{name}\n"),
+    });
+    RequestDigest::of(promises.collect::<String>().as_bytes()).0.to_le_bytes()
+}
+
+fn wait_state(wait: &FirstWait, result: Option<StepResult>) -> Result<WaitState, TurnFailure> {
     match result {
         None => Ok(WaitState::Open),
         Some(Err(error)) => Ok(WaitState::Refused(error)),
-        Some(Ok(end)) => {
-            WaitEnd::decode(&end).map(WaitState::Ended).map_err(|error| TurnFailure::Step(error.to_string()))
+        Some(Ok(stored)) => {
+            let Some(end) = stored.strip_suffix(&digest_of(wait)) else {
+                return Err(TurnFailure::Step(format!(
+                    "run again, the handler waits for other promises than before in its wait {}; if its code has \
+                     changed, deploy the version that has begun it",
+                    wait.number
+                )));
+            };
+            WaitEnd::decode(end).map(WaitState::Ended).map_err(|error| TurnFailure::Step(error.to_string()))
         }
     }
 }
@@ -207,4 +228,28 @@ fn name_of(promise: &AwaitedPromise) -> String {
 fn json_of_named(item: &Bytes) -> Option<Vec<u8>> {
     let json = (item.len() <= 2 * EVENT_RESULT_BYTES_MAX).then(|| item_to_json(item))?;
     serde_json::to_vec(json.get("value")?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recorded_end_applies_only_to_the_same_promises_in_the_same_order() {
+        let own = AwaitedPromise::Own { number: 0, label: None };
+        let named = AwaitedPromise::Named { name: "0".to_owned(), result: None };
+        let wait = |promises: &[&AwaitedPromise]| FirstWait {
+            number: 0,
+            promises: promises.iter().copied().cloned().collect(),
+            timeout_ms: 1,
+            holds_agent: true,
+        };
+        let end = WaitEnd::First { index: 0, result: Ok("1".into()) };
+        let stored = stored_end(&wait(&[&own, &named]), &end).unwrap();
+        let state = |wait| wait_state(&wait, Some(Ok(stored.clone())));
+        assert_eq!(state(wait(&[&own, &named])), Ok(WaitState::Ended(end)));
+        for other in [wait(&[&named, &own]), wait(&[&own]), wait(&[])] {
+            assert!(state(other).unwrap_err().to_string().contains("waits for other promises"));
+        }
+    }
 }
