@@ -26,7 +26,8 @@ struct Invoice {
 impl InvoiceAgent for Invoice {
     async fn pay(&self, ctx: &mut Context, request: Charge) -> Result<Receipt, AgentError> {
         if ctx.entity("state").value::<String>().await?.is_some_and(|state| state != "declined") {
-            return Err(AgentError::refused("PAID", "the invoice is paid, or a payment is in progress"));
+            let text = "the invoice is paid, or a payment is in progress";
+            return Err(AgentError::refused("PAID", text).into_final());
         }
         ctx.entity("state").set_value("waiting").await?;
 

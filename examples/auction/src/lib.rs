@@ -31,12 +31,13 @@ impl AuctionAgent for Auction {
     async fn bid(&self, ctx: &mut Context, request: BidRequest) -> Result<Standing, AgentError> {
         let BidRequest { bidder, cents, .. } = request;
         if is_closed(ctx).await? {
-            return Err(AgentError::refused("CLOSED", "the auction is over"));
+            return Err(AgentError::refused("CLOSED", "the auction is over").into_final());
         }
         let previous = last_bid(ctx).await?;
         let to_beat = previous.as_ref().map_or(0, |bid| bid.cents);
         if cents <= to_beat {
-            return Err(AgentError::refused("TOO_LOW", "the bid is too low").with("to_beat", to_beat));
+            let refusal = AgentError::refused("TOO_LOW", "the bid is too low");
+            return Err(refusal.with("to_beat", to_beat).into_final());
         }
         // If the wallet refuses, `?` refuses the bid with the same reason.
         ctx.call(WalletCalls::withdraw(&bidder, amount(cents))).await?;
@@ -95,7 +96,8 @@ impl WalletAgent for Wallet {
 
     async fn withdraw(&self, ctx: &mut Context, request: Amount) -> Result<Balance, AgentError> {
         let cents = balance(ctx).await?.checked_sub(request.cents);
-        let cents = cents.ok_or_else(|| AgentError::refused("BALANCE_SHORT", "the balance is too low"))?;
+        let cents = cents
+            .ok_or_else(|| AgentError::refused("BALANCE_SHORT", "the balance is too low").into_final())?;
         ctx.entity("cents").set_value(&cents).await?;
         Ok(Balance { cents })
     }
