@@ -17,6 +17,8 @@ PORTS = [
     ("--console-listen", "127.0.0.1:7480", "console"),
     ("--kafka-listen", "127.0.0.1:9092", "kafka"),
 ]
+# The HTTP port has no default. Pages pass this address.
+HTTP_ADDRESS = "127.0.0.1:7470"
 START_SECONDS_MAX = COMMAND_SECONDS_MAX = 60
 
 
@@ -57,7 +59,8 @@ class Terminal:
         assert not self._addresses, "a grid runs already"
         ready = self.folder / "ready.json"
         options = [f"{option}=127.0.0.1:0" for option, _, _ in PORTS]
-        command = [self._afdg, "dev", *arguments, *options, "--ready-file", ready]
+        given = [argument.replace(HTTP_ADDRESS, "127.0.0.1:0") for argument in arguments]
+        command = [self._afdg, "dev", *given, *options, "--ready-file", ready]
         grid = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=self._env)
 
         def is_ready() -> bool:
@@ -67,6 +70,8 @@ class Terminal:
         wait_until("the grid is ready", is_ready, START_SECONDS_MAX)
         found = json.loads(ready.read_text())
         self._addresses = {default: found[name].removeprefix("http://") for _, default, name in PORTS}
+        if HTTP_ADDRESS in arguments:
+            self._addresses[HTTP_ADDRESS] = found["http"].removeprefix("http://")
         self._env["AFDG_ENDPOINT"] = found["endpoint"]
 
     def save(self, name: str, text: str) -> None:

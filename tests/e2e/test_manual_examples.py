@@ -1,4 +1,7 @@
-"""The commands and programs of the README, the tour and the pages for clients, against `afdg dev`."""
+"""The commands and programs of the README, the tour and the pages for clients, against `afdg dev`.
+
+Also checks that the guides quote the tickets example correctly.
+"""
 
 import os
 import re
@@ -12,6 +15,7 @@ import tools
 from local_grid import wait_until
 
 TOUR = "docs/start/tour.md"
+HTTP = "docs/clients/http.md"
 # The commands that these tests skip: the step of .ci/steps.sh that runs each, and its command there.
 RUN_BY_STEPS = {
     "cargo run -- demo": ("demo", "cargo run --locked -- demo"),
@@ -61,6 +65,9 @@ CLAIMS = {
     "{}": Claim(r"\A\{\s*\}\n\Z"),
     "carol has 300": Claim(r'carol.*"cents": ?"300"'),
     "250 twice, then BALANCE_SHORT": Claim(r"(?m)^250\n250\nbank.v1.Account BALANCE_SHORT$"),
+    "messageId": Claim(r'"messageId":"[0-9a-f-]{36}"'),
+    "expired": Claim(r'"state":"expired"'),
+    "one status, then the end": Claim(r'data: \{"state":"expired".*\s+event: end\n'),
 }
 
 
@@ -81,8 +88,8 @@ def follow(terminal, page):
     for command in commands:
         if command.text in RUN_BY_STEPS:
             check_step(*RUN_BY_STEPS[command.text])
-        elif command.text == manual.START_GRID:
-            terminal.start_grid()
+        elif command.text.startswith(manual.START_GRID):
+            terminal.start_grid(*command.text.removeprefix(manual.START_GRID).split())
         elif command.text.startswith(PIP_INSTALL):
             link_python_packages(terminal, command.text.removeprefix(PIP_INSTALL).split())
         elif command.text.startswith(NPM_INSTALL):
@@ -144,6 +151,29 @@ def test_the_pages_for_clients(terminal):
         [program] = manual.blocks(page, language)
         terminal.save(file, program)
         follow(terminal, page)
+
+
+def test_the_page_for_http(terminal):
+    follow(terminal, HTTP)
+    fetch, events = manual.blocks(HTTP, "js")
+    terminal.save("fetch.mjs", fetch)
+    check_claim(terminal, "node fetch.mjs", Claim("cents: '600'"))
+    check_quotes([events], "page/main.js")
+
+
+@pytest.mark.parametrize("name", ["logging", "outside", "streams", "workflows"])
+def test_a_guide_quotes_the_tickets_example(name):
+    page = f"docs/agents/{name}.md"
+    check_quotes(manual.blocks(page, "rust") + manual.blocks(page, "proto"), "src/*.rs", "proto/**/*.proto")
+
+
+def check_quotes(blocks, *patterns):
+    """Checks that these files of the tickets example contain each paragraph, apart from its white space."""
+    files = [file for pattern in patterns for file in (tools.ROOT / "examples/tickets").glob(pattern)]
+    sources = "".join(word for file in files for word in file.read_text().split())
+    assert blocks
+    for paragraph in "\n".join(blocks).split("\n\n"):
+        assert "".join(paragraph.split()) in sources, f"the example lacks: {paragraph}"
 
 
 def test_the_replaced_ports_are_the_defaults(afdg):

@@ -8,7 +8,7 @@ from reference import FOLDER, PAGES
 from reference.markdown import COMMAND
 from tools import ROOT
 
-MANUAL_WORDS_MAX = 34_000
+MANUAL_WORDS_MAX = 36_500
 PAGE_WORDS_MAX = 2_000
 
 

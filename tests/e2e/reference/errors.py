@@ -73,16 +73,37 @@ OF_HANDLERS = [
         "The schedule's name, calendar or zone is invalid, its period or request is beyond a "
         "[limit](limits.md#schedules), or it would never fire.",
     ),
-    ("PROMISE_REJECTED", "crates/types/src/steps.rs", "The outside system has rejected the promise."),
-    ("PROMISE_TIMED_OUT", "crates/types/src/steps.rs", "The promise was not completed in time."),
-    ("PROMISE_UNREADABLE", "agent/src/context/outside.rs", "The promise's value can't be decoded."),
+    ("ACTION_TIMED_OUT", "agent/src/action.rs", "The last attempt took too long. It may still take effect."),
+    ("PROMISE_REJECTED", "crates/types/src/steps.rs", "The promise was rejected."),
+    ("PROMISE_TIMED_OUT", "crates/types/src/steps.rs", "`ctx.wait` has got no result in time."),
+    ("PROMISE_UNREADABLE", "agent/src/promise.rs", "The promise's value can't be decoded."),
     (
         "TOO_MANY_WAITING",
         "region-node/leader/src/leadership/steps.rs",
         "The region has [no room](limits.md#actions-and-promises) for another suspended message.",
     ),
     ("AGENT_EXISTS", "agent/src/import.rs", "The agent that is imported has data already."),
+    ("CURSOR_MALFORMED", "agent/src/stream/cursor.rs", "The stream needs a number as its cursor."),
+    (
+        "CURSOR_OUT_OF_RANGE",
+        "agent/src/stream/updates.rs",
+        "The stream's list no longer has the cursor's item. Start again without a cursor.",
+    ),
+    ("CURSOR_INVALID", "agent/src/stream/run.rs", "A streaming handler has returned a forbidden cursor."),
+    (
+        "CURSOR_REPEATED",
+        "agent/src/stream/run.rs",
+        "A streaming handler's last message has the cursor that it was given, so the stream can't advance.",
+    ),
 ]
+HTTP_CODES = "extension/src/web/failure.rs"
+HTTP_NOTES = """
+Five statuses are more specific: 404 for an unknown type or method, 405 for another HTTP method, 408 for a \
+body that arrives too slowly, 413 for one that is too large, and 415 for another content type or encoding. \
+An attach whose message has not ended in time gets 409, with the reason `DEADLINE_EXCEEDED`. `Retry-After` \
+has the delay before a retry. A Connect stream reports its error in its last frame, and `EventSource` gets \
+the event `failure`.
+"""
 
 
 def generate() -> str:
@@ -106,4 +127,18 @@ def generate() -> str:
         "A handler chooses the code and the reason of its own errors. AFDG creates these errors of the same "
         "kind, which a handler can pass on with `?`:",
         table(["reason", "meaning"], [(code(reason), meaning) for reason, _, meaning in OF_HANDLERS]),
+        "A [final refusal](../agents/messages.md#final-refusals) has the detail `final_refusal`.",
+        "## HTTP statuses",
+        "The [HTTP port](../clients/http.md) names the gRPC code in the error's field `code`, and derives "
+        "the status from it:",
+        http_statuses(),
+        HTTP_NOTES,
     )
+
+
+def http_statuses() -> str:
+    codes: dict[str, list[str]] = {}
+    for name, status in re.findall(r'^    \("(\w+)", (\d{3})\),$', read(HTTP_CODES), re.MULTILINE):
+        codes.setdefault(status, []).append(name)
+    require(codes, f"{HTTP_CODES} has no table of codes")
+    return table(["status", "codes"], [(status, code(*names)) for status, names in sorted(codes.items())])

@@ -30,6 +30,8 @@ METADATA = {
     "afdg-mode": "`send` sends the message without waiting for its turn.",
     "afdg-delay": "The delay of a send, such as `5s`. The units are `ms`, `s`, `m`, `h` and `d`.",
     "afdg-max-staleness": "For read-only methods: any replica may respond whose data is at most this old.",
+    "afdg-cursor": "For streaming methods: the cursor of the last message that the client has. Takes "
+    "precedence over the request's field.",
     "afdg-meta-": "Prefix of the metadata that handlers can read.",
     "afdg-message-id": "In the response: the id under which the message took effect.",
 }

@@ -7,7 +7,6 @@ from reference.markdown import code, link, page, quantity, sentence, source_link
 from reference.sources import LIMITS, constants, evaluate, facts, read, require, require_same
 
 OF_TYPES = "crates/types/src/type_limits.rs"
-AGENT = "agent/src/context.rs"
 CATALOG = "catalog/machine/src/limits.rs"
 EXTENSION = "extension/src/config.rs"
 GROUPS = "crates/groups/src/limits.rs"
@@ -15,6 +14,7 @@ KAFKA = "extension/src/kafka/limits.rs"
 OPEN_FILES = "crates/runtime/src/open_files/mod.rs"
 READS = "extension/src/topics/read.rs"
 SNAPSHOTS = "region-node/src/snapshots/mod.rs"
+STREAMS = "extension/src/streams/mod.rs"
 SUBSCRIPTIONS = "crates/types/src/subscriptions.rs"
 TOPICS = "crates/types/src/topics.rs"
 
@@ -79,7 +79,7 @@ SECTIONS = [
             "TURN_MS_MAX TURN_EFFECT_BYTES_MAX TURN_CALLS_MAX TURN_CALLS_PARALLEL_MAX CALL_CHAIN_AGENTS_MAX "
             "TURN_CALLS_KEPT_MAX TURN_ANSWERS_KEPT_BYTES_MAX STUCK_ERROR_BYTES_MAX",
         )
-        + of(AGENT, "REFUSAL_MESSAGE_BYTES_MAX REFUSAL_METADATA_BYTES_MAX"),
+        + of("agent/src/error.rs", "REFUSAL_MESSAGE_BYTES_MAX REFUSAL_METADATA_BYTES_MAX"),
         "A turn can send, schedule and publish another {TURN_EFFECT_BYTES_MAX}. All of its effects and its "
         "response together have at most {TURN_EFFECT_BYTES_MAX + MESSAGE_BYTES_MAX}. Operators can change "
         "some of these limits [for a type](#limits-of-an-agent-type).",
@@ -122,14 +122,53 @@ SECTIONS = [
         "Actions and promises",
         of(
             LIMITS,
-            "MESSAGE_STEPS_MAX ACTION_NAME_BYTES_MAX STEP_RESULT_BYTES_MAX REJECTION_BYTES_MAX",
-            HOLDING_WAIT_MS_MAX="Longest wait for a promise that holds the agent.",
+            "ACTION_NAME_BYTES_MAX ACTION_MS_MAX PROMISE_NAME_BYTES_MAX WAIT_PROMISES_MAX "
+            "STEP_RESULT_BYTES_MAX REJECTION_BYTES_MAX",
+            MESSAGE_STEPS_MAX="Maximum number of actions, promises and waits of one message.",
+            HOLDING_WAIT_MS_MAX="Longest wait or sleep that holds the agent.",
         ),
         "A wait that releases the agent may last {SEND_DELAY_MS_MAX}. Its journal, which contains the "
         "request and all data and results that the handler has got, has at most {MESSAGE_BYTES_MAX}.\n\n"
         "Each unit of a region has room for {REGION_INBOX_MESSAGES_MAX / 4} suspended messages or "
         "{REGION_INBOX_BYTES_MAX / 4} of one type, and for twice that of all types. Beyond that, "
-        "`ctx.promise()` returns `TOO_MANY_WAITING`.",
+        "a new promise or a message's first wait returns `TOO_MANY_WAITING`.",
+    ),
+    Section(
+        "Streams",
+        of(LIMITS, "CURSOR_BYTES_MAX")
+        + of("agent/src/stream/updates.rs", "PAGE_ITEMS_MAX PAGE_BYTES_TARGET")
+        + of(
+            STREAMS,
+            "STREAMS_MAX REQUEST_BYTES_MAX",
+            PAGE_BYTES_MAX="Memory of an extension for messages that clients have not taken yet. Beyond it, "
+            "the oldest are dropped, and read again when their clients are ready.",
+            TYPE_RUNS_MAX="Runs of one type's streaming methods that an extension has in progress.",
+        )
+        + of("extension/src/streams/run.rs", AGENT_RUNS_MAX="The same for one agent.")
+        + of("extension/src/streams/subscription.rs", "OPEN_TIME_MAX ACCESS_CHECK_EVERY")
+        + of(
+            "region-node/src/watches/table.rs",
+            WATCHES_MAX="Agents that extensions watch on one node, counted for each extension. Further "
+            "agents are polled.",
+        ),
+        "The messages of one run have at most {MESSAGE_BYTES_MAX}. Each run counts as a read-only call "
+        "towards the [limits of its type](#limits-of-an-agent-type).",
+    ),
+    Section(
+        "HTTP clients",
+        of(EXTENSION, "HTTP_JSON_BYTES_MAX")
+        + of(
+            "extension/src/response_json.rs",
+            JSON_BYTES_MAX="Largest response as JSON.",
+            DEPTH_MAX="Maximum nesting of objects in a response.",
+        )
+        + of(
+            EXTENSION,
+            "HTTP_INLINE_BYTES_MAX HTTP_CONVERSIONS_MAX HTTP_UNREAD_BYTES_MAX HTTP_IDLE_TIME_MAX "
+            "HTTP_HEARTBEAT_EVERY",
+        ),
+        "The limits of [requests](#requests) apply to the converted message. Requests may be compressed "
+        "with gzip; responses never are.",
     ),
     Section(
         "Topics",
@@ -233,11 +272,11 @@ SECTIONS = [
         "Connections",
         of(
             OPEN_FILES,
-            CONNECTIONS_MAX="Connections of clients to one extension: gRPC, Kafka and the console together. "
-            "Also the connections of other servers to one server.",
+            CLIENTS_MAX="Connections of clients to one extension: gRPC, HTTP, Kafka and the console "
+            "together.",
+            CONNECTIONS_MAX="Connections of other servers to one server.",
             PROBES_MAX="Connections to `health_listen`.",
-            LIMIT_WANTED="Lowest limit of open files that allows all connections of clients. Below it, a "
-            "server warns.",
+            LIMIT_WANTED="Limit of open files below which a server warns.",
         )
         + of(
             "crates/runtime/src/open_files/connection.rs",
@@ -267,8 +306,18 @@ SECTIONS = [
         + of(
             LIMITS,
             "LIST_AGENTS_MAX LIST_BLOCKED_AGENTS_MAX LIST_DEAD_LETTERS_MAX LIST_SCHEDULES_MAX "
-            "INSPECT_ITEMS_MAX CANCEL_MESSAGES_MAX",
-        ),
+            "LIST_MESSAGES_MAX INSPECT_ITEMS_MAX CANCEL_MESSAGES_MAX SERIES_INTERVAL_MS SERIES_INTERVALS",
+        )
+        + of(
+            "crates/types/src/timeline.rs",
+            TIMELINE_EVENTS_MAX="Events in the timeline of a message. The first and the latest are kept.",
+            EVENT_RESULT_BYTES_MAX="Largest result or error that a timeline shows for an event.",
+        )
+        + of(
+            "crates/runtime/src/handler_log/ring.rs",
+            LINES_MAX="Log lines of handlers that a node keeps. The type with the most loses its oldest.",
+        )
+        + of("crates/runtime/src/handler_log/filter.rs", "TEXT_BYTES_MAX"),
     ),
     Section(
         "Backups and imports",

@@ -14,6 +14,8 @@ from reference.sources import STRING, SourceError, constants, read, require, req
 
 # The folders with the code of servers.
 FOLDERS = ["catalog", "crates", "extension", "region-node"]
+# Its strings that begin with `afdg_` are the names of crates.
+NOT_METRICS = "crates/runtime/src/handler_log/scope.rs"
 # A metric's name, and its help as a literal or as the variable `help`. A gauge's label can follow.
 REGISTRATION = re.compile(
     rf'(\w*)\(\s*(?:(?:&mut )?registry,\s*)?"(afdg_\w+)",\s*(?:{STRING}|help),\s*(?:"(\w+)"|([A-Z_]+),)?'
@@ -29,6 +31,9 @@ REGISTERED = {
     "afdg_extension_errors": "counter type reason",
     "afdg_extension_message_seconds": "histogram type",
     "afdg_extension_refusals": "counter reason",
+    "afdg_extension_stream_messages": "counter",
+    "afdg_extension_stream_runs": "counter",
+    "afdg_extension_streams": "gauge",
     "afdg_group_refused_commits": "counter error",
     "afdg_kafka_batch_bytes": "counter request",
     "afdg_kafka_closed_connections": "counter reason",
@@ -117,7 +122,7 @@ class Metric:
 def generate() -> str:
     paths = [path.relative_to(ROOT) for folder in FOLDERS for path in (ROOT / folder).rglob("*.rs")]
     files = sorted(path.as_posix() for path in paths if not {"tests", "tests.rs"} & set(path.parts))
-    metrics = [metric for file in files for metric in of_file(file)]
+    metrics = [metric for file in files if file != NOT_METRICS for metric in of_file(file)]
     require_same([metric.name for metric in metrics if metric.name in REGISTERED], REGISTERED, __file__)
     unknown = NOTES.keys() - {metric.name for metric in metrics}
     require(not unknown, f"{__file__} has notes on metrics that don't exist: {sorted(unknown)}")
