@@ -34,7 +34,7 @@ def where_is_a_booking_stuck_and_since_when(console):
     console.follow("Overview")
     console.card(UNFINISHED).get_by_role("link", name=re.compile(r"^[1-9]\d*\+? waiting$")).click()
     row = console.row(UNFINISHED, BOOKING)
-    shows(row, "Buy", "waiting", "promise", re.compile(r"\d\ss ago"))
+    shows(row, "Buy", "waiting", "promise", re.compile(r"\d\s\w+ ago"))
     open_message(console, row)
     shows(console.card("Request"), f'"order": "{BOOKING}"')
     shows(console.row("Timeline", "charge"), "action", "OK")

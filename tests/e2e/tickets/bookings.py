@@ -33,10 +33,10 @@ def check(customer: Customer) -> str:
     customer.pay()
 
     customer.book_a_sold_seat("18")
-    customer.book("19")
-    customer.cancel()
-    customer.book("20", hold_seconds=4, reminder_seconds=1)
+    customer.book("19", reminder_seconds=1)
     customer.wait_for_reminder()
+    customer.cancel()
+    customer.book("20", hold_seconds=1)
     customer.wait_for_unpaid_end("expired")
 
     grid.start(leader)

@@ -59,6 +59,9 @@ class Customer:
         assert (program, url, option) == ("curl", self.provider.last_webhook(), "-d")
         assert call_webhook(url, '{"paid": true}') == "400"
         assert call_webhook(url, body) == "200"
+        self.wait_until_paid()
+
+    def wait_until_paid(self) -> None:
         self._expect_status("paid")
         self._expect_change("sold")
 

@@ -15,8 +15,8 @@ from console_page import shows
 from local_grid import wait_until
 from playwright.sync_api import expect
 
-from tickets.customer import Customer
-from tickets.grid import BOOKING, SHOW, TicketsGrid
+from tickets.customer import Customer, call_webhook
+from tickets.grid import BOOKING, OTHER_EXTENSION, SHOW, TicketsGrid
 
 
 def paid(customer: Customer, key: str) -> None:
@@ -136,20 +136,15 @@ def reached_point(grid: TicketsGrid, node: str) -> tuple[str, str]:
 
 
 def check_lost_extension(customer: Customer) -> str:
-    """A booking expires while the page has no connection."""
+    """A booking is paid through the other extension while the page has no connection."""
     grid = customer.grid
-    customer.book("unwatched", hold_seconds=5)
+    customer.book("unwatched")
     customer.wait_until_asked_to_pay()
     grid.kill("extension")
     shows(customer.connection, "No connection")
-    wait_until("the booking has expired", lambda: has_ended(grid, "unwatched"))
+    webhook = customer.provider.last_webhook().replace(grid.http["extension"], grid.http[OTHER_EXTENSION])
+    assert call_webhook(webhook, '{"id": "unwatched"}') == "200"
     grid.start("extension")
-    customer.wait_for_unpaid_end("expired")
+    customer.wait_until_paid()
     expect(customer.connection).to_have_text("Live")
     return f"{customer.check_changes()} changes"
-
-
-def has_ended(grid: TicketsGrid, key: str) -> bool:
-    """Reads the nodes' logs, because commands need the extension."""
-    lines = (line for node in grid.nodes for line in grid.log(node).splitlines())
-    return any("the booking has ended" in line and f"{BOOKING}/{key}" in line for line in lines)

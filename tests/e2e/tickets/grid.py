@@ -4,15 +4,18 @@ import json
 from pathlib import Path
 from typing import Any
 
-from local_grid import LocalGrid, wait_until
+from local_grid import SERVERS, LocalGrid, wait_until
 
 SHOW = "tickets.v1.Show/hamlet"
 BOOKING = "tickets.v1.Booking"
+# The page never uses it.
+OTHER_EXTENSION = "extension-2"
 
 
 class TicketsGrid(LocalGrid):
     def __init__(self, afdg: Path, regions: int, page_url: str, provider_url: str) -> None:
-        super().__init__(afdg, tls=False, regions=regions, http=True, origins=[page_url])
+        servers = [*SERVERS, OTHER_EXTENSION]
+        super().__init__(afdg, tls=False, servers=servers, regions=regions, http=True, origins=[page_url])
         self.url = f"http://{self.http['extension']}"
         with (self.folder / "extension.toml").open("a") as file:
             file.write(f'console_listen = "{self.spare_address}"\n')
