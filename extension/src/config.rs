@@ -90,6 +90,10 @@ pub(crate) const HTTP_INLINE_BYTES_MAX: usize = 16 * 1024;
 pub(crate) const HTTP_CONVERSIONS_MAX: usize = 2;
 /// Maximum size of large unread responses to calls, over all connections of the HTTP port.
 pub(crate) const HTTP_UNREAD_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// A large response can be evicted once its client has read nothing for this time.
+pub(crate) const HTTP_STALL_TIME_MAX: Duration = Duration::from_secs(10);
+/// A large response can be evicted after this time even if its client still reads.
+pub(crate) const HTTP_READ_TIME_MAX: Duration = Duration::from_secs(60);
 /// Interval of comments in an idle stream of server-sent events. They keep proxies from closing it.
 pub(crate) const HTTP_HEARTBEAT_EVERY: Duration = Duration::from_secs(15);
 /// Maximum size of incomplete requests, over all connections.

@@ -4,7 +4,7 @@ use crate::{
     config::{CONSOLE_CONNECTION_AGE_MAX, GREETING_TIME_MAX, HTTP_IDLE_TIME_MAX},
     console::Console,
     grpc::gateway::Gateway,
-    web::Web,
+    web::{Admission, Connection, Web},
 };
 use afdg_types::Remote;
 use bytes::Bytes;
@@ -34,7 +34,7 @@ pub(crate) struct Port {
 enum Front {
     Gateway,
     Console(Arc<Console>),
-    Web(Arc<Web>),
+    Web(Arc<Web>, Arc<Admission>),
 }
 
 impl Port {
@@ -46,13 +46,19 @@ impl Port {
         Self { gateway, front: Front::Console(Arc::new(console)) }
     }
 
-    pub(crate) fn for_http(gateway: Gateway, web: Web) -> Self {
-        Self { gateway, front: Front::Web(Arc::new(web)) }
+    pub(crate) fn for_http(gateway: Gateway, web: Web, admission: Admission) -> Self {
+        Self { gateway, front: Front::Web(Arc::new(web), Arc::new(admission)) }
     }
 
     /// Returns the service for one connection.
     pub(crate) fn of_connection(self, remote: &Remote, closing: &CancellationToken) -> Self {
-        Self { gateway: self.gateway.of_connection(remote, closing), ..self }
+        let front = match self.front {
+            Front::Web(web, admission) => {
+                Front::Web(web, Arc::new(admission.of_connection(&remote.standing)))
+            }
+            front @ (Front::Gateway | Front::Console(_)) => front,
+        };
+        Self { gateway: self.gateway.of_connection(remote, closing), front }
     }
 
     pub(crate) fn serves_http1(&self) -> bool {
@@ -63,15 +69,16 @@ impl Port {
     pub(crate) fn http1_idle_time_max(&self) -> Duration {
         match self.front {
             Front::Gateway | Front::Console(_) => GREETING_TIME_MAX,
-            Front::Web(_) => HTTP_IDLE_TIME_MAX,
+            Front::Web(..) => HTTP_IDLE_TIME_MAX,
         }
     }
 
     /// Returns a future that completes when a connection that starts now has to be closed.
     pub(crate) fn expiry(&self) -> impl Future<Output = ()> + use<> {
-        match self.front {
+        match &self.front {
             Front::Console(_) => Either::Left(tokio::time::sleep(CONSOLE_CONNECTION_AGE_MAX)),
-            Front::Gateway | Front::Web(_) => Either::Right(std::future::pending()),
+            Front::Web(_, admission) => Either::Right(Either::Left(admission.refused())),
+            Front::Gateway => Either::Right(Either::Right(std::future::pending())),
         }
     }
 }
@@ -98,8 +105,9 @@ where
             Front::Console(console) => {
                 Either::Right(console.respond(self.gateway.clone(), request.map(Body::new)).map(Ok).boxed())
             }
-            Front::Web(web) => {
-                Either::Right(web.respond(self.gateway.clone(), request.map(Body::new)).map(Ok).boxed())
+            Front::Web(web, admission) => {
+                let connection = Connection { gateway: self.gateway.clone(), admission };
+                Either::Right(web.respond(connection, request.map(Body::new)).map(Ok).boxed())
             }
         }
     }

@@ -19,7 +19,7 @@ use crate::{
     streams::Streams,
     tokens::{TokenFileError, Tokens},
     topics::{TopicDirectory, TopicsService},
-    web::Web,
+    web::{Admission, Web},
 };
 use afdg_catalog_client::{CatalogClient, InvalidAddresses, RoutesReporter};
 use afdg_region_client::RegionClients;
@@ -282,7 +282,8 @@ impl Running {
         if let Some(((listener, config), address)) = listeners.http.zip(self.http_address) {
             let web =
                 Web::new(config, address, self.router.clone(), Arc::clone(&world.threads), metrics.clone());
-            accept("accept HTTP clients", listener, Port::for_http(gateway.clone(), web));
+            let port = Port::for_http(gateway.clone(), web, Admission::of_port(&*world.net));
+            accept("accept HTTP clients", listener, port);
         }
         accept("accept", listeners.clients, Port::for_clients(gateway));
         if let Some(listener) = listeners.health {

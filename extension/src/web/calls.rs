@@ -6,7 +6,7 @@ use super::{
     failure::Failure,
     media::{self, Format},
     methods::AgentMethod,
-    response,
+    response, response_with_body,
 };
 use crate::{
     caller::Call,
@@ -17,7 +17,7 @@ use afdg_proto::{
     pb::v1::{AttachRequest, attach_request},
     status::{of_grid_error, to_call_error},
 };
-use afdg_types::{CallError, GridError, MessageId, Reason};
+use afdg_types::{CallError, GridError, MessageId, Purpose, Reason};
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use serde::Deserialize;
@@ -39,12 +39,12 @@ pub(super) async fn call(
     exchange: &Exchange<'_>,
     method: &AgentMethod,
     body: &mut RequestBody<'_>,
-    is_send: bool,
 ) -> Result<Response<Body>, Failure> {
     let Exchange { web, caller, headers, deadline } = exchange;
     let format = Format::of_call(headers)?;
     let idempotency_key = headers::idempotency_key(headers)?;
     let purpose = headers::purpose(headers, || caller.router.now_ms())?;
+    let is_send = matches!(purpose, Purpose::Send(_));
     let content = body.receive(exchange, HTTP_JSON_BYTES_MAX).await?;
     let request = web.converter.request(&method.request, format, content).await?;
     let agent = method.agent(&request, headers)?;
@@ -80,13 +80,13 @@ async fn respond(
     encoded: Bytes,
     id: MessageId,
 ) -> Result<Response<Body>, Failure> {
-    let content =
-        exchange.web.converter.response(&method.response, format, encoded).await.map_err(|error| {
-            let mut status = of_grid_error(&error);
-            headers::put_message_id(status.metadata_mut().as_mut(), id);
-            status
-        })?;
-    let mut response = response(format.media_type(), content);
+    let content = exchange.web.converter.response(&method.response, format, encoded).await;
+    let body = content.and_then(|content| exchange.web.unread.hold(content)).map_err(|error| {
+        let mut status = of_grid_error(&error);
+        headers::put_message_id(status.metadata_mut().as_mut(), id);
+        status
+    })?;
+    let mut response = response_with_body(format.media_type(), body);
     headers::put_message_id(response.headers_mut(), id);
     Ok(response)
 }

@@ -6,8 +6,7 @@ use super::{
     media::Format,
 };
 use crate::{
-    budget::{Budget, holding},
-    config::{HTTP_CONVERSIONS_MAX, HTTP_INLINE_BYTES_MAX, HTTP_UNREAD_BYTES_MAX},
+    config::{HTTP_CONVERSIONS_MAX, HTTP_INLINE_BYTES_MAX},
     request_json,
     response_json::{self, Names},
 };
@@ -21,14 +20,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(super) struct Converter {
     permits: Arc<Semaphore>,
     threads: Arc<dyn Blocking>,
-    /// Large responses that their clients have not read yet.
-    unread: Budget,
 }
 
 impl Converter {
     pub(super) fn new(threads: Arc<dyn Blocking>) -> Self {
-        let permits = Arc::new(Semaphore::new(HTTP_CONVERSIONS_MAX));
-        Self { permits, threads, unread: Budget::new(HTTP_UNREAD_BYTES_MAX) }
+        Self { permits: Arc::new(Semaphore::new(HTTP_CONVERSIONS_MAX)), threads }
     }
 
     /// Returns a request in the binary format.
@@ -56,11 +52,11 @@ impl Converter {
         encoded: Bytes,
     ) -> Result<Bytes, GridError> {
         if format == Format::Proto {
-            return self.hold(encoded);
+            return Ok(encoded);
         }
         let descriptor = descriptor.clone();
         let json = self.run(encoded.len(), move || to_json(descriptor, encoded)).await?;
-        self.hold(json.map_err(|problem| not_json(&problem))?)
+        json.map_err(|problem| not_json(&problem))
     }
 
     /// Runs `work` on a thread, once a permit is free.
@@ -96,20 +92,6 @@ impl Converter {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, GridError> {
         if bytes <= HTTP_INLINE_BYTES_MAX { Ok(work()) } else { self.on_thread(work).await }
-    }
-
-    /// Counts a large response against the budget until its client has read it.
-    pub(super) fn hold(&self, response: Bytes) -> Result<Bytes, GridError> {
-        if response.len() <= HTTP_INLINE_BYTES_MAX {
-            return Ok(response);
-        }
-        let mut share = self.unread.share();
-        if share.grow(response.len()) {
-            return Ok(holding(response, share));
-        }
-        let text = "the response was dropped, because this server holds too many unread ones; repeat the request with \
-                    the same idempotency key";
-        Err(GridError::new(Reason::OutcomeUnknown, text))
     }
 }
 

@@ -13,6 +13,7 @@
 //! A request's query and headers are first translated to the metadata of the gRPC port, whose rules then apply. The
 //! built-in services are not served. A query can contain a token, so it is never logged or repeated in an error.
 
+mod admission;
 mod body;
 mod calls;
 mod converter;
@@ -28,12 +29,14 @@ mod promises;
 mod query;
 mod route;
 mod streaming;
+mod unread;
 
+pub(crate) use admission::Admission;
 pub use origin::HttpOrigin;
 
 use crate::{
     caller::Caller,
-    config::HttpConfig,
+    config::{HTTP_UNREAD_BYTES_MAX, HttpConfig},
     grpc::{gateway::Gateway, headers},
     metrics::Metrics,
 };
@@ -53,6 +56,7 @@ use route::Route;
 use std::{net::SocketAddr, sync::Arc};
 use tokio::time::Instant;
 use tonic::{Status, body::Body};
+use unread::Unread;
 
 const JSON: &str = "application/json";
 
@@ -61,6 +65,13 @@ pub(crate) struct Web {
     guard: Guard,
     methods: Methods,
     converter: Converter,
+    unread: Unread,
+}
+
+/// What the requests of one connection share.
+pub(crate) struct Connection {
+    pub(crate) gateway: Gateway,
+    pub(crate) admission: Arc<Admission>,
 }
 
 /// A request of an identified client.
@@ -85,21 +96,26 @@ impl Web {
             guard: Guard::new(config, address, metrics),
             methods: Methods::new(router),
             converter: Converter::new(threads),
+            unread: Unread::new(HTTP_UNREAD_BYTES_MAX),
         }
     }
 
-    /// Responds to a request. `gateway` belongs to the request's connection.
-    pub(crate) async fn respond(self: Arc<Self>, gateway: Gateway, request: Request<Body>) -> Response<Body> {
+    /// Responds to a request.
+    pub(crate) async fn respond(
+        self: Arc<Self>,
+        connection: Connection,
+        request: Request<Body>,
+    ) -> Response<Body> {
         let (mut head, body) = request.into_parts();
         if head.version == Version::HTTP_2 && media::is_grpc(&head.headers) {
             let text =
                 "this port serves JSON and the Connect protocol: for gRPC, use the port 7400 by default";
             return Status::unimplemented(text).into_http();
         }
-        let mut body = RequestBody::new(body, gateway.receiving());
+        let mut body = RequestBody::new(body, connection.gateway.receiving());
         let (result, cors) = match self.guard.admit(&head) {
             Ok(cors) if guard::is_preflight(&head) => (Ok(guard::preflight(&head.headers)), cors),
-            Ok(cors) => (self.route(&gateway, &mut head, &mut body).await, cors),
+            Ok(cors) => (self.route(&connection, &mut head, &mut body).await, cors),
             Err(error) => (Err(error.into()), guard::Cors::NoOrigin),
         };
         if head.version < Version::HTTP_2 {
@@ -113,7 +129,7 @@ impl Web {
     /// Serves a request. Reports the failure of a stream inside the stream, if its client expects that.
     async fn route(
         self: &Arc<Self>,
-        gateway: &Gateway,
+        connection: &Connection,
         head: &mut Parts,
         body: &mut RequestBody<'_>,
     ) -> Result<Response<Body>, Failure> {
@@ -127,7 +143,7 @@ impl Web {
             metadata::copy_token(headers);
         }
         let result = match metadata::translate(route, method, uri.query(), headers) {
-            Ok(query) => self.serve(gateway, route, method, query, headers, body).await,
+            Ok(query) => self.serve(connection, route, method, query, headers, body).await,
             Err(error) => Err(error.into()),
         };
         match (result, framing) {
@@ -140,7 +156,7 @@ impl Web {
 
     async fn serve(
         self: &Arc<Self>,
-        gateway: &Gateway,
+        connection: &Connection,
         route: Route<'_>,
         verb: &Method,
         query: Query,
@@ -149,7 +165,9 @@ impl Web {
     ) -> Result<Response<Body>, Failure> {
         let deadline = headers::deadline_after(headers::timeout(headers)?);
         // Before the body is read, so that strangers can't use up the budget for receiving.
-        let caller = gateway.caller_for(headers).await?.with_origin(headers)?;
+        let caller = connection.gateway.caller_for(headers).await?;
+        connection.admission.admit().inspect_err(|error| caller.access.metrics.refused(error.reason))?;
+        let caller = caller.with_origin(headers)?;
         let exchange = Exchange { web: self, caller, headers, deadline };
         // The rarer routes are boxed, so that the future of a call stays small.
         let (Route::Method(name) | Route::Send(name) | Route::Attach(name)) = route else {
@@ -165,13 +183,17 @@ impl Web {
         match route {
             Route::Attach(_) => Box::pin(calls::attach(&exchange, &method, body)).await,
             _ if method.is_streaming => Box::pin(streaming::open(&exchange, method, verb, query, body)).await,
-            _ => calls::call(&exchange, &method, body, matches!(route, Route::Send(_))).await,
+            _ => calls::call(&exchange, &method, body).await,
         }
     }
 }
 
 fn response(media_type: &'static str, content: Bytes) -> Response<Body> {
-    let mut response = Response::new(Body::new(Full::new(content)));
+    response_with_body(media_type, Body::new(Full::new(content)))
+}
+
+fn response_with_body(media_type: &'static str, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     response
 }

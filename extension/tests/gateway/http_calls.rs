@@ -72,7 +72,7 @@ async fn bodies_are_taken_as_common_clients_send_them() {
 }
 
 #[tokio::test]
-async fn http2_needs_no_upgrade() {
+async fn http2_needs_no_upgrade_and_carries_large_responses() {
     let grid = shop().await;
     let address = grid.running.http_address().unwrap();
     let socket = TokioIo::new(tokio::net::TcpStream::connect(address).await.unwrap());
@@ -80,8 +80,12 @@ async fn http2_needs_no_upgrade() {
         hyper::client::conn::http2::handshake(TokioExecutor::new(), socket).await.unwrap();
     tokio::spawn(connection);
     let request = http::Request::post(format!("http://{address}/shop.v1.Cart/Add"));
-    let response = sender.send_request(request.body(Full::new(Bytes::from(ANN))).unwrap()).await.unwrap();
-    assert!(response.into_body().collect().await.unwrap().to_bytes().starts_with(br#"{"cartId":"ann","#));
+    let large = json!({ "cartId": "ann", "tags": ["x".repeat(3_000_000)] });
+    let request = request.body(Full::new(Bytes::from(large.to_string()))).unwrap();
+    let (head, body) = sender.send_request(request).await.unwrap().into_parts();
+    let body = body.collect().await.unwrap().to_bytes();
+    assert_eq!(head.headers["content-length"], body.len().to_string());
+    assert!(serde_json::from_slice::<serde_json::Value>(&body).unwrap()["tags"] == large["tags"]);
 }
 
 #[tokio::test]
@@ -151,6 +155,14 @@ async fn a_new_version_of_a_type_is_used_at_once() {
     let extended = SOURCE.replace("tags = 10;", "tags = 10; string colour = 11;");
     deploy(&grid, &[("shop.v1.Cart", extended.as_str())]);
     until("the new field is known", async || Ok(call().await.json()["colour"] == "red")).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_mode_send_is_answered_like_the_route_for_sends() {
+    let grid = shop().await;
+    let sent = send(&grid, ADD, &[JSON, ("afdg-mode", "send"), ("idempotency-key", "k")], ANN).await;
+    assert_eq!((sent.status, sent.json()), (202, json!({ "messageId": id_of("k").to_string() })));
+    assert!(matches!(grid.node.received()[0].purpose, Some(forwarded::Purpose::Send(_))));
 }
 
 #[tokio::test]
