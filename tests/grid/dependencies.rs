@@ -61,13 +61,14 @@ const OWNED: [(&str, &[&str]); 4] = [
 ];
 
 /// Crates with code like that of the framework's users. They may depend on the agent framework only.
-const AUTHORS: [&str; 6] = [
+const AUTHORS: [&str; 7] = [
     "afdg-example-auction",
     "afdg-example-bank",
     "afdg-example-counter",
     "afdg-example-order",
     "afdg-example-retail",
     "afdg-example-shop",
+    "afdg-example-tickets",
 ];
 
 #[test]

@@ -12,6 +12,8 @@ mod club {
     afdg_agent::include_agent!("club.v1");
 }
 
+pub use backups::restore_into;
+
 use afdg_agent::{AgentType, NativeHost};
 use afdg_dev_grid::DevGrid;
 use afdg_proto::pb::admin::{ListTypesRequest, cluster_client::ClusterClient};

@@ -34,7 +34,7 @@ async fn start(program: Arc<dyn AgentHost>, size: Size) -> Result<(DevGrid, Api,
 
 /// Repeats `step` with the numbers from 0 on, until `work` has ended. Finishes the last step, so that no write is in flight
 /// afterwards.
-async fn during<T>(
+pub async fn during<T>(
     work: LocalBoxFuture<'_, Result<T>>,
     mut step: impl AsyncFnMut(i64) -> Result<()>,
 ) -> Result<T> {
