@@ -60,7 +60,8 @@ impl Framing {
     pub(super) fn response(self, body: Body) -> Response<Body> {
         let media_type = match self {
             Self::Connect(format) => format.stream_media_type(),
-            Self::Events => EVENT_STREAM,
+            // Events are always UTF-8, but Python's `requests` assumes Latin-1 without the parameter.
+            Self::Events => "text/event-stream; charset=utf-8",
         };
         let mut response = Response::new(body);
         let headers = response.headers_mut();

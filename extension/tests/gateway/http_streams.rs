@@ -44,7 +44,7 @@ async fn with_notes(is_end: bool) -> Grid {
 
 /// Returns the text after the first line, which sets the time for reconnecting.
 fn events(reply: &Reply) -> &str {
-    assert_eq!(reply.headers["content-type"], "text/event-stream");
+    assert_eq!(reply.headers["content-type"], "text/event-stream; charset=utf-8");
     let (first, rest) = reply.text().split_once("\n\n").unwrap();
     assert!(first.starts_with("retry: "), "{first}");
     rest
