@@ -92,7 +92,11 @@ pub fn print_promises(found: &InspectAgentResponse, output: &mut Output) -> anyh
             fields.field("label", label);
         }
         fields.field("message id", message_id);
-        fields.field("times out", if *until_ms == 0 { "no deadline yet".to_owned() } else { utc(*until_ms) });
+        // A promise with a label stays open when a wait for it times out.
+        if label.is_empty() {
+            let deadline = if *until_ms == 0 { "no deadline yet".to_owned() } else { utc(*until_ms) };
+            fields.field("times out", deadline);
+        }
         output.line("")?;
         output.table(&fields)?;
     }
