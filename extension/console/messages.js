@@ -31,7 +31,7 @@ const TONES = {
   failed: "bad",
 };
 const STATE_PREFIX = "MESSAGE_STATE_";
-const DUE_LABELS = { waiting: "until", retrying: "next attempt:" };
+const DUE_LABELS = { waiting: "until", retrying: "next attempt" };
 const COUNTED_MAX = 500;
 /** The latest time that a `Date` can have. */
 const TIME_MS_MAX = 8.64e15;
@@ -45,7 +45,7 @@ export const deadline = (ms) => (Number(ms) > TIME_MS_MAX ? "the far future" : t
 export function since(ms) {
   if (ms === "0") return muted("unknown");
   const ageMs = Date.now() - Number(ms);
-  return [timeOf(ms), ageMs >= 1_000 && detail(`${duration(ageMs - (ageMs % 1_000))} ago`)];
+  return [timeOf(ms), ageMs >= 1_000 && detail(`${duration(ageMs - (ageMs % 1_000))}\u00a0ago`)];
 }
 
 /** Returns what an unfinished message waits for, and until when. */
@@ -53,7 +53,7 @@ export function waitsFor(message) {
   const { waits_for, due_ms, name } = message;
   return [
     waits_for,
-    due_ms !== "0" && detail(`${DUE_LABELS[stateOf(message)] ?? "due:"} `, deadline(due_ms)),
+    due_ms !== "0" && detail(`${DUE_LABELS[stateOf(message)] ?? "due"} `, deadline(due_ms)),
     name !== "" && detail("named ", h("code", {}, name)),
   ];
 }

@@ -34,7 +34,7 @@ def where_is_a_booking_stuck_and_since_when(console):
     console.follow("Overview")
     console.card(UNFINISHED).get_by_role("link", name=re.compile(r"^[1-9]\d*\+? waiting$")).click()
     row = console.row(UNFINISHED, BOOKING)
-    shows(row, "Buy", "waiting", "promise", re.compile(r"\d\s\w+ ago"))
+    shows(row, "Buy", "waiting", "promise", re.compile(r"\d\s\w+\sago"))
     open_message(console, row)
     shows(console.card("Request"), f'"order": "{BOOKING}"')
     shows(console.row("Timeline", "charge"), "action", "OK")
@@ -133,7 +133,7 @@ def the_filter_of_messages_is_in_the_url(console):
 def charts_show_the_rate_and_the_latency(console):
     def call_and_count():
         console.grid.run("call", "counter.v1.Counter/charted", "Add", '{"delta": 1}')
-        return console.card(CHARTS).get_by_role("img").count() == 3
+        return console.card(CHARTS).get_by_role("img", name="over time").count() == 3
 
     console.follow("Agents", "counter.v1.Counter")
     wait_until("the charts are drawn", call_and_count)

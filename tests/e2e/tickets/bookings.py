@@ -76,7 +76,7 @@ def find_in_console(customer: Customer, message: Any) -> None:
         unfinished = page.get_by_role("region", name="Unfinished messages", exact=True)
         unfinished.get_by_role("link", name="1 waiting", exact=True).click()
         row = unfinished.get_by_role("row").filter(has_text=WAITING)
-        shows(row, WAITS_FOR, re.compile(r"\d\s\w+ ago"))
+        shows(row, WAITS_FOR, re.compile(r"\d\s\w+\sago"))
         row.get_by_role("link", name=message["message_id"]).click()
         expect(page.get_by_role("heading", level=1)).to_have_text(message["message_id"])
         timeline = page.get_by_role("region", name="Timeline", exact=True)
