@@ -68,10 +68,10 @@ struct Delays {
 
 /// Fails unless an extension can accept the connections of the measurement.
 pub fn check_open_files(args: &BenchArgs) -> anyhow::Result<()> {
-    // Raises the limit of this process. The extension inherits it, and gives 5/8 of it to its clients.
+    // Raises the limit of this process. The extension inherits it, and gives 9/16 of it to the HTTP port.
     OpenFiles::of_process();
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let needed = (args.agents + WATCHERS + SPARE_CONNECTIONS).div_ceil(5) * 8;
+    let needed = (args.agents + WATCHERS + SPARE_CONNECTIONS).div_ceil(9) * 16;
     ensure!(
         limit >= needed,
         "the streams need a limit of {needed} open files, but it is {limit}: raise it with 'ulimit -n', or lower --agents"

@@ -79,7 +79,7 @@ pub const TURN_ANSWERS_KEPT_BYTES_MAX: usize = 16 * 1024;
 pub const STUCK_ERROR_BYTES_MAX: usize = 1_024;
 /// Longest name of an action of `Context::run`.
 pub const ACTION_NAME_BYTES_MAX: usize = 128;
-/// Maximum number of actions and promises of one message.
+/// Maximum number of actions, promises and waits of one message.
 pub const MESSAGE_STEPS_MAX: usize = 256;
 /// Largest result of an action, and largest value of a promise.
 pub const STEP_RESULT_BYTES_MAX: usize = 256 * 1024;

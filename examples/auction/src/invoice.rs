@@ -1,4 +1,4 @@
-//! An invoice that is paid through a provider outside of the grid. `docs/agents/outside.md` explains this code.
+//! An invoice that is paid through a provider outside of the grid. It uses `ctx.run` and `ctx.wait`.
 
 use crate::{DAY, v1::*};
 use afdg_agent::{AgentError, AgentType, Context, async_trait};

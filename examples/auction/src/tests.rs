@@ -61,7 +61,6 @@ fn the_page_shows_the_tested_code() {
     let blocks = concat!(
         include_str!("../../../docs/agents/writing.md"),
         include_str!("../../../docs/agents/testing.md"),
-        include_str!("../../../docs/agents/outside.md"),
         include_str!("../../../docs/agents/publishing.md"),
     )
     .split("```");

@@ -164,11 +164,12 @@ SECTIONS = [
         )
         + of(
             EXTENSION,
-            "HTTP_INLINE_BYTES_MAX HTTP_CONVERSIONS_MAX HTTP_UNREAD_BYTES_MAX HTTP_IDLE_TIME_MAX "
-            "HTTP_HEARTBEAT_EVERY",
+            "HTTP_INLINE_BYTES_MAX HTTP_CONVERSIONS_MAX HTTP_UNREAD_BYTES_MAX HTTP_STALL_TIME_MAX "
+            "HTTP_READ_TIME_MAX HTTP_IDLE_TIME_MAX HTTP_HEARTBEAT_EVERY",
         ),
         "The limits of [requests](#requests) apply to the converted message. Requests may be compressed "
-        "with gzip; responses never are.",
+        "with gzip; responses never are. The port accepts up to 18,000 connections, and at most 9/16 of the "
+        "open files. Further ones get `OVERLOADED`. There is no limit of open streams per identity.",
     ),
     Section(
         "Topics",

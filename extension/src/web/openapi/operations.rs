@@ -184,7 +184,7 @@ fn connect_stream(method: &AgentMethod) -> Value {
         "tags": [method.agent_type, STREAMS],
         "parameters": parameters,
         "requestBody": { "required": true, "content": envelopes },
-        "responses": responses("200", envelopes),
+        "responses": responses("200", json!({ Format::Json.stream_media_type(): {} })),
     })
 }
 

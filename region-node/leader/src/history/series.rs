@@ -67,11 +67,11 @@ impl Series {
 
     /// Returns the sums of the wanted types for recent intervals that have messages, oldest first.
     pub fn sums(&self, is_wanted: impl Fn(&str) -> bool, now_ms: u64) -> Vec<Interval> {
-        let first_ms = now_ms.saturating_sub(INTERVALS_MAX as u64 * SERIES_INTERVAL_MS);
+        let span_ms = INTERVALS_MAX as u64 * SERIES_INTERVAL_MS;
         let wanted = self.types.iter().filter(|(name, _)| is_wanted(name));
         let intervals = wanted.filter_map(|(_, number)| self.intervals.get(*number)).flatten();
         let mut sums: BTreeMap<u64, Interval> = BTreeMap::new();
-        for interval in intervals.filter(|interval| interval.start_ms > first_ms) {
+        for interval in intervals.filter(|interval| interval.start_ms + span_ms > now_ms) {
             let sum = sums.entry(interval.start_ms).or_default();
             sum.start_ms = interval.start_ms;
             sum.messages = sum.messages.saturating_add(interval.messages);
