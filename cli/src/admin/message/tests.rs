@@ -32,6 +32,7 @@ fn a_list_fits_80_columns_with_whole_ids() {
     let table = list::table(&[booking(MessageState::Waiting)], 185_000);
     let expected = "\
 ID                                    AGENT                  STATE    FOR
+    DETAILS
 01980a0e-6c1c-7b60-8b1e-0f4d7c1f2a33  tickets.v1.Booking/17  waiting   2m
     Book, promise payment, until 1970-01-01T00:10:00Z
 ";
