@@ -11,14 +11,19 @@ use crate::{
     port::Port,
 };
 use afdg_runtime::{BoxIo, Http2Limits, Incoming, Listener};
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, future::select};
+use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::conn::auto::Builder,
+    server::conn::auto,
     service::TowerToHyperService,
 };
-use std::{pin::pin, sync::Arc};
-use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
+use std::{
+    fmt::Display,
+    pin::{Pin, pin},
+    sync::Arc,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Limits the headers of an HTTP/1 request, and the part of a stream that waits for a slow client.
 const HTTP1_BUFFER_BYTES_MAX: usize = 64 * 1024;
@@ -97,57 +102,81 @@ impl Connections {
     }
 }
 
-fn builder(port: &Port, is_http2: bool) -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
-    if is_http2 {
-        Http2Limits::CLIENTS.apply(builder.http2().timer(TokioTimer::new()));
-        return builder.http2_only();
-    }
-    // On the gRPC port, an HTTP/1 request gets one response, which explains that gRPC is required.
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(port.http1_idle_time_max())
-        .max_buf_size(HTTP1_BUFFER_BYTES_MAX)
-        .keep_alive(port.serves_http1());
-    builder.http1_only()
-}
-
 async fn serve_one(mut connection: BoxIo, port: Port, closing: CancellationToken, cut: CancellationToken) {
-    let (remote, mut invalidated) = (connection.remote().clone(), connection.take_invalidated());
-    let mut expiry = pin!(port.expiry());
+    let (remote, invalidated) = (connection.remote().clone(), connection.take_invalidated());
+    let invalidated = invalidated
+        .map(move |()| tracing::info!(%remote, "closing a connection whose certificate is no longer valid"));
+    let expiry = pin!(port.expiry());
+    let ends = Ends { closing, cut, expiry: select(invalidated, expiry).map(drop) };
     let greeting = tokio::time::timeout(GREETING_TIME_MAX, Greeted::read(connection));
-    let Some(Ok(Ok(io))) = closing.run_until_cancelled(greeting).await else {
+    let Some(Ok(Ok(io))) = Box::pin(ends.closing.run_until_cancelled(greeting)).await else {
         tracing::debug!("a connection was closed: it has not said what it wants");
         return;
     };
-    let builder = builder(&port, io.is_http2());
-    // HTTP/1 has one response at a time, so there is nothing to gather.
-    let io = if io.is_http2() { Either::Left(GatheredWrites::new(io)) } else { Either::Right(io) };
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), TowerToHyperService::new(port)));
-    let mut stopping = false;
-    loop {
-        tokio::select! {
-            ended = &mut connection => {
-                if let Err(error) = ended {
-                    tracing::debug!(error, "a connection ended");
-                }
-                return;
-            }
-            () = cut.cancelled() => return,
-            () = closing.cancelled(), if !stopping => {
-                stopping = true;
-                connection.as_mut().graceful_shutdown();
-            }
-            () = &mut invalidated, if !stopping => {
-                tracing::info!(%remote, "closing a connection whose certificate is no longer valid");
-                break;
-            }
-            () = &mut expiry, if !stopping => break,
-        }
+    // The connections are boxed, so that each of thousands of streams on HTTP/1 needs no room for HTTP/2.
+    if io.is_http2() {
+        ends.drive(http2(io, port), auto::Connection::graceful_shutdown).await;
+    } else {
+        ends.drive(http1(io, port), http1::Connection::graceful_shutdown).await;
     }
-    // Calls in flight may finish, so that a client that connects again loses none.
-    closing.cancel();
-    connection.as_mut().graceful_shutdown();
-    cut.run_until_cancelled(tokio::time::timeout(DRAIN_TIME_MAX, connection)).await;
+}
+
+type Service = TowerToHyperService<Port>;
+type Http2Connection = auto::Connection<'static, TokioIo<GatheredWrites<Greeted>>, Service, TokioExecutor>;
+
+fn http2(io: Greeted, port: Port) -> Pin<Box<Http2Connection>> {
+    let mut builder = auto::Builder::new(TokioExecutor::new()).http2_only();
+    Http2Limits::CLIENTS.apply(builder.http2().timer(TokioTimer::new()));
+    Box::pin(builder.serve_connection(TokioIo::new(GatheredWrites::new(io)), Service::new(port)).into_owned())
+}
+
+fn http1(io: Greeted, port: Port) -> Pin<Box<http1::Connection<TokioIo<Greeted>, Service>>> {
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(port.http1_idle_time_max())
+        .max_buf_size(HTTP1_BUFFER_BYTES_MAX)
+        // On the gRPC port, an HTTP/1 request gets one response, which explains that gRPC is required.
+        .keep_alive(port.serves_http1())
+        .serve_connection(TokioIo::new(io), Service::new(port));
+    Box::pin(connection)
+}
+
+/// The events that make the server close a connection.
+struct Ends<F> {
+    closing: CancellationToken,
+    cut: CancellationToken,
+    /// Completes when the connection is too old, is refused, or has lost its certificate.
+    expiry: F,
+}
+
+impl<F: Future<Output = ()> + Unpin> Ends<F> {
+    /// Serves a connection until it ends. `stop` makes it refuse new requests.
+    async fn drive<C, E>(mut self, mut connection: Pin<Box<C>>, stop: fn(Pin<&mut C>))
+    where
+        C: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let mut stopping = false;
+        loop {
+            tokio::select! {
+                ended = &mut connection => {
+                    if let Err(error) = ended {
+                        tracing::debug!(%error, "a connection ended");
+                    }
+                    return;
+                }
+                () = self.cut.cancelled() => return,
+                () = self.closing.cancelled(), if !stopping => {
+                    stopping = true;
+                    stop(connection.as_mut());
+                }
+                () = &mut self.expiry, if !stopping => break,
+            }
+        }
+        // Calls in flight may finish, so that a client that connects again loses none.
+        self.closing.cancel();
+        stop(connection.as_mut());
+        let finishing = tokio::time::timeout(DRAIN_TIME_MAX, connection);
+        self.cut.run_until_cancelled(finishing).await;
+    }
 }
