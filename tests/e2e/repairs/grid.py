@@ -2,6 +2,8 @@
 
 import json
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +30,16 @@ class RepairGrid(LocalGrid):
         self.kill(*names)
         for name in names:
             shutil.rmtree(self.folder / name)
+
+    @contextmanager
+    def reaching_node_1(self) -> Iterator[None]:
+        """Stops node-3 for a while, so that node-1 has every write that is acknowledged in that time.
+
+        The lag that the catalog reports would prove nothing, because it is as old as the last heartbeat.
+        """
+        self.kill("node-3")
+        yield
+        self.start("node-3")
 
     def until(self, *arguments: str) -> None:
         """Repeats a command until it succeeds."""

@@ -38,10 +38,9 @@ def check(afdg: Path) -> None:
         grid.output("cluster", "set", "moves_max=0", REASON)
         grid.commands["node-4"] = spare
         grid.start("node-4")
-        wait_until("node-4 is live", lambda: grid.status().get("nodes_live") == 4)
-        grid.add_to_counters()
-        # The survivor must have all of these additions.
-        wait_until("no replica lags", lambda: not lags(grid))
+        with grid.reaching_node_1():
+            grid.add_to_counters()
+        wait_until("all nodes are live", lambda: grid.status().get("nodes_live") == 4)
         before, regions = homes(grid), region_ids(grid)
 
         # By way of a new region, half of the source's slots reach the target.
@@ -68,8 +67,3 @@ def check(afdg: Path) -> None:
         # The outdated rows must not reappear when the slots return.
         merge(grid, TARGET, SOURCE)
         check_counters(grid, expected)
-
-
-def lags(grid: RepairGrid) -> bool:
-    followers = [region["followers"] for region in grid.json("region", "list")]
-    return not all(some and all(one["lag_entries"] == 0 for one in some) for some in followers)

@@ -46,8 +46,9 @@ def check(afdg: Path) -> None:
         for library in LIBRARIES:
             commit(grid, library.name, 0)
         clients = [library(grid.kafka["extension"], TOPIC) for library in LIBRARIES]
-        kept = exchange(clients, "kept", 3)
-        commit(grid, "behind", len(kept) - 2)
+        with grid.reaching_node_1():
+            kept = exchange(clients, "kept", 3)
+            commit(grid, "behind", len(kept) - 2)
 
         grid.kill("node-1")
         lost = exchange(clients, "lost", 2)

@@ -30,18 +30,6 @@ impl Admin {
         Ok(self.0.list_regions(ListRegionsRequest {}).await?.into_inner().regions)
     }
 
-    /// Waits until the node's replicas have all entries.
-    async fn until_up_to_date(&mut self, node: u64) -> Result<()> {
-        let give_up = Instant::now() + PATIENCE;
-        while self.regions().await?.iter().any(|region| {
-            region.leader != node
-                && region.followers.iter().any(|follower| follower.node == node && follower.lag_entries > 0)
-        }) {
-            ensure!(Instant::now() < give_up, "node {node} lacks entries");
-        }
-        Ok(())
-    }
-
     /// Recovers all regions from the replicas on one node.
     async fn recover_all(&mut self, survivor: u64) -> Result<()> {
         for region in self.regions().await? {
@@ -84,6 +72,15 @@ async fn until_complete(grid: &DevGrid) -> Result<()> {
     let is_complete =
         |status: &GetStatusResponse| status.regions_under_replicated == 0 && status.replicas_moving == 0;
     until_status(grid, "all regions have three replicas", is_complete).await.map(drop)
+}
+
+/// Adds to all counters so that node-1 has the additions, and returns its id. Without node-3, every majority includes
+/// node-1. The lag that the catalog reports would prove nothing, because it is as old as the last heartbeat.
+async fn add_on_survivor(grid: &mut DevGrid, client: &Client, admin: &mut Admin) -> Result<u64> {
+    grid.stop_node("node-3").await?;
+    add_everywhere(client).await?;
+    grid.start_node("node-3").await?;
+    Ok(admin.node("node-1").await?.id)
 }
 
 async fn expect_everywhere(client: &Client, value: i64) -> Result<()> {
@@ -137,9 +134,7 @@ async fn replicas_follow_the_nodes_that_come_and_go() -> Result<()> {
 async fn a_region_is_recovered_from_its_last_replica() -> Result<()> {
     let (mut grid, _folder) = grid(|_| {}).await?;
     let (client, mut admin) = (Client::connect(&grid.endpoint()).await?, Admin::connect(&grid).await?);
-    add_everywhere(&client).await?;
-    let survivor = admin.node("node-1").await?.id;
-    admin.until_up_to_date(survivor).await?;
+    let survivor = add_on_survivor(&mut grid, &client, &mut admin).await?;
     grid.lose_node("node-2").await?;
     grid.lose_node("node-3").await?;
     until_status(&grid, "no region has a leader", |status| status.regions_with_leader == 0).await?;
@@ -167,9 +162,7 @@ async fn a_region_is_recovered_from_its_last_replica() -> Result<()> {
 async fn replicas_that_return_after_a_recovery_are_replaced() -> Result<()> {
     let (mut grid, _folder) = grid(|_| {}).await?;
     let (client, mut admin) = (Client::connect(&grid.endpoint()).await?, Admin::connect(&grid).await?);
-    add_everywhere(&client).await?;
-    let survivor = admin.node("node-1").await?.id;
-    admin.until_up_to_date(survivor).await?;
+    let survivor = add_on_survivor(&mut grid, &client, &mut admin).await?;
     grid.stop_node("node-1").await?;
     add_everywhere(&client).await?;
     // Their terms become later than any that the survivor knows.
