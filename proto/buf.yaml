@@ -35,3 +35,5 @@ lint:
       - afdg/admin/v1/backups.proto
       # Region nodes answer `ListHistory` and `GetActivity` with the public responses.
       - afdg/admin/v1/admin.proto
+      # The same goes for `RetryMessage` and `ListLogLines`.
+      - afdg/admin/v1/messages.proto
