@@ -22,9 +22,10 @@ from tools import ROOT, install_once
 
 ALL = [*SERVERS, "catalog-2", "catalog-3", "extension-2"]
 UPGRADE = ["cluster", "upgrade", "--reason=test"]
+# The first rule must keep the caller an administrator.
 FIRST_RULE = ["rule", "add", "cert:admin", "admin", "--reason=test"]
 # Needs the newest format version, 12.
-OWN_AGENT = ["rule", "add", "token:*", "call", "bank.v1.Account/{subject}", "--reason=test"]
+SUBJECT_RULE = ["rule", "add", "token:*", "call", "bank.v1.Account/{subject}", "--reason=test"]
 # Needs format version 11.
 INDEX = ["index", "create", "bank.v1.Account", "balance"]
 # Needs format version 10.
@@ -135,7 +136,7 @@ def change_versions(grid, earlier, current, same_format):
         return
     wait_until("an upgrade is offered", lambda: "afdg cluster upgrade" in grid.execute("status").stdout)
     grid.output("backup", "create", grid.folder / "backups")
-    refused = grid.execute(*OWN_AGENT)
+    refused = grid.execute(*SUBJECT_RULE)
     assert refused.returncode != 0 and "cluster upgrade" in " ".join(refused.stderr.split()), refused
     print(grid.output(*UPGRADE), end="")
     grid.output(*PAUSE)
@@ -143,7 +144,7 @@ def change_versions(grid, earlier, current, same_format):
     grid.output(*COMPACT)
     grid.output(*INDEX)
     grid.output(*FIRST_RULE)
-    grid.output(*OWN_AGENT)
+    grid.output(*SUBJECT_RULE)
     grid.output("topic", "publish", "events", "upgraded")
     # The catalog refuses a split while a node is suspect.
     wait_until("the split is accepted", lambda: grid.run(*SPLIT))
@@ -153,7 +154,7 @@ def change_versions(grid, earlier, current, same_format):
     assert grid.output("topic", "read", "events").count("upgraded") == 1
     assert json.loads(grid.output("topic", "describe", "totals", "-ojson"))["topic"]["cleanup"] == "compact"
     assert "is paused" in " ".join(grid.execute("call", PAUSE[2], "Get").stderr.split())
-    assert OWN_AGENT[4] in grid.output("rule", "list", "-ojson")
+    assert SUBJECT_RULE[4] in grid.output("rule", "list", "-ojson")
     # This only waits until the new region has built the index.
     grid.output(*INDEX)
     found = grid.execute("agent", "list", "--type", INDEX[2], "--where=balance > 1")

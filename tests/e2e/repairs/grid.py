@@ -32,14 +32,20 @@ class RepairGrid(LocalGrid):
             shutil.rmtree(self.folder / name)
 
     @contextmanager
-    def reaching_node_1(self) -> Iterator[None]:
-        """Stops node-3 for a while, so that node-1 has every write that is acknowledged in that time.
+    def requiring_node_1(self) -> Iterator[None]:
+        """Stops node-3 during the block, so that every write needs the acknowledgement of node-1.
 
         The lag that the catalog reports would prove nothing, because it is as old as the last heartbeat.
         """
         self.kill("node-3")
         yield
+        # Otherwise, the next wait could end on a heartbeat from before the kill.
+        wait_until("node-3 is missed", lambda: not self.is_live("node-3"))
         self.start("node-3")
+        wait_until("node-3 is live", lambda: self.is_live("node-3"))
+
+    def is_live(self, name: str) -> bool:
+        return any(node["name"] == name and node["state"] == "live" for node in self.json("node", "list"))
 
     def until(self, *arguments: str) -> None:
         """Repeats a command until it succeeds."""

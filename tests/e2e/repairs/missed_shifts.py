@@ -38,7 +38,7 @@ def check(afdg: Path) -> None:
         grid.output("cluster", "set", "moves_max=0", REASON)
         grid.commands["node-4"] = spare
         grid.start("node-4")
-        with grid.reaching_node_1():
+        with grid.requiring_node_1():
             grid.add_to_counters()
         wait_until("all nodes are live", lambda: grid.status().get("nodes_live") == 4)
         before, regions = homes(grid), region_ids(grid)

@@ -46,7 +46,7 @@ def check(afdg: Path) -> None:
         for library in LIBRARIES:
             commit(grid, library.name, 0)
         clients = [library(grid.kafka["extension"], TOPIC) for library in LIBRARIES]
-        with grid.reaching_node_1():
+        with grid.requiring_node_1():
             kept = exchange(clients, "kept", 3)
             commit(grid, "behind", len(kept) - 2)
 
