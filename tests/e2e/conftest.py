@@ -10,6 +10,7 @@ from pathlib import Path
 
 import processes
 import pytest
+import sdks
 import tools
 
 # A program that test_python.py runs.
@@ -96,6 +97,16 @@ def scratch(exclusion: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 @pytest.fixture(scope="session")
 def buf() -> Path:
     return tools.buf()
+
+
+@pytest.fixture(scope="session")
+def python_sdk() -> Path:
+    return sdks.python_sdk()
+
+
+@pytest.fixture(scope="session")
+def node_sdk() -> Path:
+    return sdks.node_sdk()
 
 
 @pytest.fixture
