@@ -1,0 +1,367 @@
+//! Turns hellos into services, and into messages without numbers.
+//!
+//! Several of the authors' messages can end up in one: those of a type's versions, and equal ones of different types.
+//! Each is *merged* into its target. The newest versions come first, so they decide on names, comments and options.
+
+use super::{
+    fields,
+    folder::Folder,
+    identities::{ShapeId, hosted_types, identities, in_package},
+    model::{Field, FieldType, Item, Message, Role, Service, Signature},
+    names::{RECORD, check_full_name, field_name, is_identifier, package_of, short_name},
+    render,
+};
+use crate::{
+    ApiError, Hello,
+    hello::{FieldShape, MessageShape, MethodShape, TypeShape},
+};
+use heck::ToUpperCamelCase;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+/// What the hellos need in generated files.
+#[derive(Default)]
+pub(super) struct Draft {
+    pub(super) services: BTreeMap<String, Service>,
+    pub(super) messages: BTreeMap<String, Message>,
+    /// The messages that are published or subscribed to.
+    pub(super) in_topics: BTreeSet<String>,
+    /// For each subscribed message, the field that selects the agent.
+    pub(super) record_keys: BTreeMap<String, RecordKey>,
+    /// The former names of event messages.
+    pub(super) former_names: BTreeMap<String, Vec<String>>,
+    /// The names that older versions give their events, each with the newest name. Both get the same fields.
+    pub(super) former_events: BTreeMap<String, String>,
+}
+
+pub(super) struct RecordKey {
+    pub(super) field: Option<String>,
+    /// The first subscribed method, with its type.
+    pub(super) method: String,
+}
+
+/// One version of a type, with the index of its hello.
+#[derive(Clone, Copy)]
+struct Owner<'a> {
+    hello: usize,
+    shape: &'a TypeShape,
+}
+
+/// The names and types of a message's fields, without the names of nested messages.
+type Outline = BTreeSet<(String, String)>;
+
+struct Drafter<'a> {
+    hellos: &'a [&'a Hello],
+    old: &'a Folder,
+    identities: BTreeMap<ShapeId, String>,
+    draft: Draft,
+    /// For each target, what the types and their versions have merged into it.
+    outlines: BTreeMap<String, BTreeMap<(&'a str, u32), Outline>>,
+    merged: BTreeSet<(String, ShapeId, &'a str, u32)>,
+    /// The messages that are being merged, so that an unnamed one can contain itself.
+    parents: Vec<(ShapeId, String)>,
+    findings: Vec<String>,
+}
+
+pub(super) fn draft(hellos: &[&Hello], old: &Folder) -> Result<Draft, ApiError> {
+    let mut drafter = Drafter {
+        hellos,
+        old,
+        identities: identities(hellos, old),
+        draft: Draft::default(),
+        outlines: BTreeMap::new(),
+        merged: BTreeSet::new(),
+        parents: Vec::new(),
+        findings: Vec::new(),
+    };
+    let mut types = BTreeMap::<&str, Vec<Owner<'_>>>::new();
+    for (index, hello) in hellos.iter().enumerate() {
+        for shape in hosted_types(hello) {
+            types.entry(&shape.name).or_default().push(Owner { hello: index, shape });
+        }
+    }
+    for versions in types.values_mut() {
+        versions.sort_by_key(|owner| Reverse(owner.shape.version));
+        drafter.add_record_keys(versions);
+    }
+    types.retain(|name, _| !old.hand_written.services.contains(*name));
+    let invalid = types.keys().filter_map(|name| Some((name, check_full_name(name).err()?)));
+    ApiError::check(invalid.map(|(name, rule)| format!("the agent type `{name}` {rule}")))?;
+    for age in 0..types.values().map(Vec::len).max().unwrap_or(0) {
+        for owner in types.values().filter_map(|versions| versions.get(age)) {
+            drafter.add_version(*owner);
+        }
+    }
+    drafter.check_messages();
+    let Drafter { mut draft, mut findings, .. } = drafter;
+    for (versions, (name, service)) in types.values().zip(&mut draft.services) {
+        let methods: Vec<_> = methods_of(versions).map(|(_, method)| method).collect();
+        match render::service(versions[0].shape, &methods, service) {
+            Ok(text) => service.text = text,
+            Err(cause) => findings.push(format!("{name}.{cause}")),
+        }
+    }
+    ApiError::check(findings)?;
+    Ok(draft)
+}
+
+/// Returns each method of a type once, from the newest version that has it.
+fn methods_of<'a>(versions: &[Owner<'a>]) -> impl Iterator<Item = (Owner<'a>, &'a MethodShape)> {
+    let mut seen = BTreeSet::new();
+    let all = versions.iter().flat_map(|owner| owner.shape.methods.iter().map(|method| (*owner, method)));
+    all.filter(move |(_, method)| seen.insert(&method.name))
+}
+
+impl<'a> Drafter<'a> {
+    /// The option `(afdg.key)` belongs to the message, so all of its subscribers must agree.
+    fn add_record_keys(&mut self, versions: &[Owner<'a>]) {
+        for (owner, method) in methods_of(versions) {
+            let Some(subscribe) = &method.subscribe else { continue };
+            let Some(name) = self.identities.get(&(owner.hello, method.request)) else { continue };
+            let method = format!("{}.{}", owner.shape.name, method.name);
+            let field = subscribe.key.as_deref().map(field_name);
+            if name == RECORD && field.is_some() {
+                self.findings
+                    .push(format!("{method} takes raw records, which have no key field; remove `key`"));
+            }
+            if self.old.external_file(name).is_some() {
+                continue;
+            }
+            let own = RecordKey { field: field.clone(), method: method.clone() };
+            let first = self.draft.record_keys.entry(name.clone()).or_insert(own);
+            if first.field != field {
+                self.findings.push(format!(
+                    "{} and {method} subscribe to {name} with different keys; a message has one key field, so give \
+                     both the same `key`, or publish a second message",
+                    first.method
+                ));
+            }
+        }
+    }
+
+    fn add_version(&mut self, owner: Owner<'a>) {
+        let shape = owner.shape;
+        let mut service = self.draft.services.remove(&shape.name).unwrap_or_default();
+        for method in &shape.methods {
+            if !is_identifier(&method.name) {
+                self.findings.push(format!(
+                    "the method `{}` of {} has no protobuf name; give it a `name` of ASCII letters, digits and '_'",
+                    method.name, shape.name
+                ));
+            } else if let Some(signature) = self.add_method(owner, method, service.methods.get(&method.name))
+            {
+                service.methods.insert(method.name.clone(), signature);
+            }
+        }
+        if let Some(events) = &shape.events
+            && let Some(name) = self.identity(owner, events.message, "emits")
+        {
+            // An older version's events are in the same list, so they must have the same numbers.
+            let newest = service.events.get_or_insert(name.clone()).clone();
+            let former = events.former_names.iter().map(|former| in_package(former, package_of(&name)));
+            self.draft.former_names.entry(newest.clone()).or_default().extend(former);
+            self.merge(owner, events.message, &newest, &[]);
+            if name != newest && self.old.external_file(&name).is_none() {
+                self.draft.former_events.insert(name.clone(), newest);
+                service.publishes.push(name);
+            }
+        }
+        for &index in &shape.publishes {
+            let Some(name) = self.identity(owner, index, "publishes") else { continue };
+            self.merge(owner, index, &name, &[]);
+            service.publishes.push(name);
+        }
+        service.publishes.sort();
+        service.publishes.dedup();
+        self.draft.services.insert(shape.name.clone(), service);
+    }
+
+    /// Merges a method's messages into those of a `newer` version of the method, or else into their own.
+    fn add_method(
+        &mut self,
+        owner: Owner<'a>,
+        method: &MethodShape,
+        newer: Option<&Signature>,
+    ) -> Option<Signature> {
+        let prefix = format!("{}{}", owner.shape.name, method.name.to_upper_camel_case());
+        let request = match (newer, &method.subscribe) {
+            (Some(newer), _) => newer.request.clone(),
+            (None, Some(_)) => self.identity(owner, method.request, "subscribes to")?,
+            (None, None) => format!("{prefix}Request"),
+        };
+        let named = if method.streams { None } else { self.own_name(owner, method.response, &prefix) };
+        let response = newer.map(|newer| newer.response.clone()).or(named);
+        let response = response.unwrap_or_else(|| format!("{prefix}Response"));
+        let cursor = method.streams.then_some(Role::Cursor);
+        let key =
+            (!self.draft.in_topics.contains(&request) && method.subscribe.is_none()).then_some(Role::Key);
+        self.merge(owner, method.request, &request, &Vec::from_iter(key.into_iter().chain(cursor)));
+        self.merge(owner, method.response, &response, cursor.as_slice());
+        Some(Signature { request, response })
+    }
+
+    /// Returns the name of a message that is published or subscribed to.
+    fn identity(&mut self, owner: Owner<'a>, index: usize, verb: &str) -> Option<String> {
+        let name = self.identities.get(&(owner.hello, index)).cloned();
+        match &name {
+            Some(name) => drop(self.draft.in_topics.insert(name.clone())),
+            None => self.findings.push(format!(
+                "{} {verb} a message without a name, but records carry their message's name; in TypeScript, add \
+                 `.meta({{ title: \"Name\" }})` to the schema",
+                owner.shape.name
+            )),
+        }
+        name
+    }
+
+    /// Returns the full name of a named message that the definition `user` refers to.
+    fn own_name(&self, owner: Owner<'a>, index: usize, user: &str) -> Option<String> {
+        if let Some(identity) = self.identities.get(&(owner.hello, index)) {
+            return Some(identity.clone());
+        }
+        let name = self.shape(owner, index)?.name.as_deref()?;
+        // Generic classes and titles have names such as `Page[Item]` and `Order line`.
+        let is_loose = name.is_ascii() && !name.contains('.') && !is_identifier(name);
+        let name = if is_loose { name.to_upper_camel_case() } else { name.to_owned() };
+        Some(in_package(&name, package_of(user)))
+    }
+
+    fn shape(&self, owner: Owner<'a>, index: usize) -> Option<&'a MessageShape> {
+        self.hellos[owner.hello].messages.get(index)
+    }
+
+    /// Adds the fields of an author's message to `target`, and the key and cursor fields in `added`.
+    fn merge(&mut self, owner: Owner<'a>, index: usize, target: &str, added: &[Role]) {
+        if self.old.external_file(target).is_some() {
+            return;
+        }
+        let (type_name, version) = (owner.shape.name.as_str(), owner.shape.version);
+        let Some(shape) = self.shape(owner, index) else {
+            return self
+                .findings
+                .push(format!("the SDK has not described the message {target}; update the SDK"));
+        };
+        let new = || Message { doc: shape.doc.clone(), ..Message::default() };
+        let message = self.draft.messages.entry(target.to_owned()).or_insert_with(new);
+        for field in added.iter().copied().map(fields::added) {
+            if message.counterpart(&field).is_none() {
+                message.fields.push(field);
+            }
+        }
+        if !self.merged.insert((target.to_owned(), (owner.hello, index), type_name, version)) {
+            return;
+        }
+        let outline = self.outline(target, shape);
+        let first = self.outlines.entry(target.to_owned()).or_default().entry((type_name, version));
+        if *first.or_insert_with(|| outline.clone()) != outline {
+            return self.findings.push(two_messages(target, type_name));
+        }
+        // A request is no substitute for the author's message, because it has a key.
+        let depth = self.parents.len();
+        self.parents.extend(added.is_empty().then(|| ((owner.hello, index), target.to_owned())));
+        for field in &shape.fields {
+            self.merge_field(owner, target, field);
+        }
+        self.parents.truncate(depth);
+    }
+
+    fn outline(&mut self, target: &str, shape: &MessageShape) -> Outline {
+        let mut authors_names = BTreeMap::new();
+        let mut outline = Outline::new();
+        for given in &shape.fields {
+            match fields::convert(given) {
+                Ok((field, _)) => {
+                    if let Some(other) = authors_names.insert(field.name.clone(), &given.name) {
+                        self.findings.push(fields::too_similar(target, other, &given.name));
+                    }
+                    outline.insert((field.name, field.kind.to_string()));
+                }
+                Err(cause) => self.findings.push(format!("the field `{}` of {target} {cause}", given.name)),
+            }
+        }
+        outline
+    }
+
+    fn merge_field(&mut self, owner: Owner<'a>, target: &str, shape: &FieldShape) {
+        let Ok((mut field, nested)) = fields::convert(shape) else { return };
+        let known = self.draft.messages.get(target).and_then(|message| message.counterpart(&field));
+        let known = known.map(|known| known.kind.clone());
+        if let Some(index) = nested {
+            let known_name = known.as_ref().and_then(FieldType::message).filter(|name| !is_scalar_like(name));
+            let name = known_name.cloned().unwrap_or_else(|| self.nested_name(owner, index, target, &field));
+            field.kind.item = Item::Message(name);
+        }
+        let kind = field.kind.clone();
+        let Some(message) = self.draft.messages.get_mut(target) else { return };
+        match message.fields.iter_mut().find(|known| known.is_same(&field)) {
+            None => message.fields.push(field),
+            Some(known) if known.kind == kind => known.is_optional |= field.is_optional,
+            Some(known) => {
+                return self.findings.push(format!(
+                    "{target}.{} is `{}` in one message or version, and `{kind}` in another; give one of the fields \
+                     a new name",
+                    field.name, known.kind
+                ));
+            }
+        }
+        if let (Some(index), Some(name)) = (nested, kind.message()) {
+            self.merge(owner, index, name, &[]);
+        }
+    }
+
+    fn nested_name(&self, owner: Owner<'a>, index: usize, parent: &str, field: &Field) -> String {
+        let ancestor = self.parents.iter().find(|(id, _)| *id == (owner.hello, index));
+        let name = self.own_name(owner, index, parent).or_else(|| ancestor.map(|(_, name)| name.clone()));
+        name.unwrap_or_else(|| format!("{parent}{}", field.name.to_upper_camel_case()))
+    }
+
+    fn check_messages(&mut self) {
+        for (name, outlines) in &self.outlines {
+            if let Err(rule) = check_full_name(name) {
+                self.findings.push(format!("the message `{name}` {rule}"));
+            }
+            let is_type =
+                self.draft.services.contains_key(name) || self.old.hand_written.services.contains(name);
+            if is_type {
+                self.findings.push(format!(
+                    "{name} is the name of an agent type and of a message; rename the message, for example to {}Info",
+                    short_name(name)
+                ));
+            }
+            // Types agree if any of their versions do.
+            let of_type =
+                |name| outlines.iter().filter(move |((owner, _), _)| *owner == name).map(|(_, own)| own);
+            let Some((first, _)) = outlines.keys().next() else { continue };
+            let differs = |other| of_type(other).all(|own| of_type(*first).all(|outline| outline != own));
+            if let Some((other, _)) = outlines.keys().find(|(other, _)| differs(other)) {
+                self.findings.push(two_messages(name, &format!("{first} and {other}")));
+            }
+        }
+        for (name, key) in &self.draft.record_keys {
+            let (Some(message), Some(field)) = (self.draft.messages.get(name), &key.field) else { continue };
+            let is_fit = |known: &Field| {
+                known.name == *field && known.oneof.is_none() && known.kind == FieldType::STRING
+            };
+            if !message.fields.iter().any(is_fit) {
+                self.findings.push(format!(
+                    "{} subscribes with the key `{field}`, but {name} has no such text field outside of a oneof; name \
+                     a field that has the agent's key",
+                    key.method
+                ));
+            }
+        }
+    }
+}
+
+/// Returns `true` for the messages that stand for times and JSON values.
+fn is_scalar_like(message: &str) -> bool {
+    matches!(message, "google.protobuf.Timestamp" | "google.protobuf.Value")
+}
+
+fn two_messages(name: &str, users: &str) -> String {
+    format!(
+        "two different messages of {users} have the name {name}; rename one, or use the same one in both places"
+    )
+}

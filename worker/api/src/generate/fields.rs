@@ -1,0 +1,90 @@
+//! Converts an author's fields to protobuf's.
+
+use super::{
+    model::{Container, Field, FieldType, Item, Message, Role},
+    names::{collision_key, default_json_name, field_name},
+};
+use crate::hello::{Absent, FieldShape, Kind};
+
+/// Returns the field without a number, and the index of its message, if it has one. The caller names that message.
+pub(super) fn convert(shape: &FieldShape) -> Result<(Field, Option<usize>), &'static str> {
+    let (container, item) = match &shape.kind {
+        Kind::List(item) => (Container::List, &**item),
+        Kind::Map(key, value) => match **key {
+            Kind::Int => (Container::Map("int64"), &**value),
+            Kind::String | Kind::Enum(_) => (Container::Map("string"), &**value),
+            _ => return Err("is a map whose keys are neither texts nor integers; use a list of messages"),
+        },
+        single => (Container::Single, single),
+    };
+    if container != Container::Single && shape.oneof.is_some() {
+        return Err("is a list or a map within a oneof; wrap it in a message");
+    }
+    let name = field_name(&shape.name);
+    let has_usual_name = shape.name == name || shape.name == default_json_name(&name);
+    let field = Field {
+        name,
+        number: 0,
+        kind: FieldType { container, item: item_of(item)? },
+        is_optional: container == Container::Single && shape.absent != Absent::Zero,
+        oneof: shape.oneof.as_deref().map(field_name),
+        json_name: (!has_usual_name).then(|| shape.name.clone()),
+        role: Role::Data,
+        doc: doc(&shape.doc, item),
+    };
+    Ok((field, if let Kind::Message(index) = item { Some(*index) } else { None }))
+}
+
+fn item_of(kind: &Kind) -> Result<Item, &'static str> {
+    Ok(match kind {
+        Kind::Bool => Item::Scalar("bool"),
+        Kind::Int => Item::Scalar("int64"),
+        Kind::Float => Item::Scalar("double"),
+        Kind::String | Kind::Enum(_) => Item::Scalar("string"),
+        Kind::Bytes => Item::Scalar("bytes"),
+        Kind::Time => Item::Message("google.protobuf.Timestamp".to_owned()),
+        Kind::Json => Item::Message("google.protobuf.Value".to_owned()),
+        Kind::Message(_) => Item::Message(String::new()),
+        Kind::List(_) | Kind::Map(..) => {
+            return Err("has lists or maps as items, which protobuf lacks; wrap each item in a message");
+        }
+    })
+}
+
+/// An enum becomes a `string`, so only the comment tells its values.
+fn doc(doc: &str, item: &Kind) -> String {
+    let Kind::Enum(values) = item else { return doc.to_owned() };
+    let values: Vec<_> = values.iter().map(|value| format!("{value:?}")).collect();
+    format!("{}\nOne of {}.", doc.trim_end(), values.join(", "))
+}
+
+/// Returns the key field or the cursor field. It gets its name with its number.
+pub(super) fn added(role: Role) -> Field {
+    Field {
+        name: String::new(),
+        number: 0,
+        kind: FieldType::STRING,
+        is_optional: false,
+        oneof: None,
+        json_name: None,
+        role,
+        doc: String::new(),
+    }
+}
+
+/// Returns the finding for two fields of a message that protobuf can't tell apart.
+pub(super) fn collision(name: &str, message: &Message) -> Option<String> {
+    let fields: Vec<_> = message.fields.iter().filter(|field| !field.is_added()).collect();
+    let mut pairs =
+        fields.iter().enumerate().flat_map(|(at, one)| fields[..at].iter().map(move |other| (*other, *one)));
+    let (one, other) = pairs.find(|(one, other)| collision_key(&one.name) == collision_key(&other.name))?;
+    let [one, other] = [one, other].map(|field| field.json_name.as_ref().unwrap_or(&field.name));
+    Some(too_similar(name, one, other))
+}
+
+pub(super) fn too_similar(message: &str, one: &str, other: &str) -> String {
+    format!(
+        "{message} has the fields `{one}` and `{other}`, which protobuf can't tell apart because it ignores case and \
+         punctuation; rename one"
+    )
+}
