@@ -42,6 +42,15 @@ EVERYTHING = {
     },
     "regionNode": {
         "replicas": 6,
+        "workers": {
+            "files": ["cart.py", "stock/stock.ts"],
+            "proto": "api",
+            "count": 3,
+            "memoryMib": 500,
+            "hangMs": 3_600_000,
+            "temporarySize": "5Gi",
+            "checkTypes": True,
+        },
         "drain": {"timeout": "1h"},
         "settings": {
             "log": "debug",
@@ -147,6 +156,10 @@ EVERYTHING = {
 
 OWN_AGENTS = {"regionNode": {"image": {"repository": "shop/agents", "tag": "1.4"}}, "tls": {"mode": "off"}}
 
+PYTHON_AGENTS = OWN_AGENTS | {
+    "regionNode": OWN_AGENTS["regionNode"] | {"workers": {"files": ["cart.py"], "checkTypes": True}}
+}
+
 BEHIND_A_PROXY = {
     "tls": {"mode": "secrets", "clients": False},
     "backup": {"enabled": True, "existingClaim": "backups"},
@@ -157,6 +170,7 @@ RELEASES = {
     "afdg": {},
     "everything": EVERYTHING,
     "own-agents": OWN_AGENTS,
+    "python-agents": PYTHON_AGENTS,
     "behind-a-proxy": BEHIND_A_PROXY,
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks alerts about backups, damaged files, missing pods and subscriptions, with a real Prometheus.
+"""Checks alerts about backups, damaged files, missing pods, subscriptions and workers, with Prometheus.
 
 The metrics are prepared. Each case is a release, whose metrics are like those of kube-state-metrics and of
 the pod monitor.
@@ -41,6 +41,8 @@ SUBSCRIPTIONS = {
     "small": (10, 1, 0, None),
     "stopped": (0, 0, 1, "AfdgSubscriptionStopped"),
 }
+# By job: the cause for which two workers end in each second, and the alert.
+WORKERS = {"crashing": ("exit", "AfdgWorkersEndOften"), "replaced": ("retired", None)}
 STARTED = time.monotonic()
 
 
@@ -62,6 +64,9 @@ class Metrics(http.server.BaseHTTPRequestHandler):
                 labels = f'{{job="{job}",instance="{node}",type="a.B",topic="orders"}}'
                 lines.append(f"afdg_subscription_lag_records{labels} {now}")
                 lines.append(f"afdg_subscription_stopped_partitions{labels} {stopped}")
+        for job, (cause, _) in WORKERS.items():
+            ended = int(2 * (time.monotonic() - STARTED))
+            lines.append(f'afdg_worker_ends_total{{job="{job}",cause="{cause}"}} {ended}')
         self.send_response(200)
         self.send_header("Content-Type", "text/plain; version=0.0.4")
         self.end_headers()
@@ -112,7 +117,7 @@ def main(prometheus, folder):
     expected = {(alert, f"{release}-afdg-backup") for release, (*_, alert) in CASES.items() if alert}
     expected.add(("AfdgDamagedSegments", "damaged"))
     expected |= {("AfdgCatalogServerDown", "old"), ("AfdgCatalogServerDown", "never")}
-    expected |= {(alert, job) for job, (*_, alert) in SUBSCRIPTIONS.items() if alert}
+    expected |= {(alert, job) for job, (*_, alert) in (SUBSCRIPTIONS | WORKERS).items() if alert}
     [address] = free_addresses(1)
     with subprocess.Popen([prometheus, f"--web.listen-address={address}"], cwd=folder) as server:
         try:

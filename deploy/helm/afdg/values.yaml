@@ -107,6 +107,24 @@ regionNode:
     tag: ""
     digest: ""
     pullPolicy: IfNotPresent
+  # The processes that run agents in Python or TypeScript.
+  workers:
+    # The files with agents, as paths in the image. List all of them, including those that its entry point names.
+    files: []
+    # The folder of the .proto files in the image. By default, `proto` beside the first file.
+    proto: ""
+    # Workers for each file. Each uses up to one CPU of `resources`.
+    count: 1
+    # A worker with more memory is replaced. The chart adds files * (count + 1) * memoryMib to the memory in
+    # `resources`.
+    memoryMib: 1024
+    # A worker that does not respond for this time is killed.
+    hangMs: 10000
+    # Size limit of /tmp, which is also HOME. Kubernetes evicts a pod that exceeds it.
+    temporarySize: 1Gi
+    # Before an upgrade, a job runs `afdg type check` in the new image, which needs `afdg` on its PATH. Leave this off
+    # if the image also has agents in Rust.
+    checkTypes: false
   # Before an upgrade removes region nodes, a job moves their replicas to the others.
   drain:
     # If false, no job runs before an upgrade.

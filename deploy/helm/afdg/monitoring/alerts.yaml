@@ -112,6 +112,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions of the topic {{ $labels.topic }} deliver no records to {{ $labels.type }}."
+      - alert: AfdgWorkersEndOften
+        expr: increase(afdg_worker_ends_total{cause!="retired"}[15m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} workers of {{ $labels.instance }} have ended in 15 minutes: {{ $labels.cause }}."
       - alert: AfdgRefusedCallers
         expr: >-
           sum by (job, reason) (rate(afdg_extension_refusals_total[5m]) or rate(afdg_server_refusals_total[5m])) > 1

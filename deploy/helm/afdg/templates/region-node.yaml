@@ -72,7 +72,17 @@ catalog = [
 {{- end }}
 
 {{- define "afdg.pod.region-node" -}}
+{{- $template := include "afdg.pod.region-node.base" . }}
+{{- if (.Values.regionNode.workers).files }}
+{{- $workers := include "afdg.workerPod" (dict "root" . "container" "region-node") | fromYaml }}
+{{- $template = (include "afdg.merge" (dict "base" (fromYaml $template) "over" $workers) | fromJson).merged | toYaml }}
+{{- end }}
+{{- $template }}
+{{- end }}
+
+{{- define "afdg.pod.region-node.base" -}}
 {{- $role := dict "root" . "role" "region-node" }}
+{{- $arguments := concat (list "--config" "/etc/afdg/region-node.toml") (include "afdg.workerArguments" . | fromJsonArray) }}
 metadata:
   {{- include "afdg.podMetadata" $role | nindent 2 }}
 spec:
@@ -95,11 +105,11 @@ spec:
       {{- end }}
       image: {{ include "afdg.image" (dict "image" .) }}
       imagePullPolicy: {{ .pullPolicy }}
-      args: ["--config", "/etc/afdg/region-node.toml"]
+      args: {{ toJson $arguments }}
       {{- else }}
       image: {{ include "afdg.image" (dict "image" $.Values.image "tag" $.Chart.AppVersion) }}
       imagePullPolicy: {{ $.Values.image.pullPolicy }}
-      args: ["server", "region-node", "--config", "/etc/afdg/region-node.toml"]
+      args: {{ concat (list "server" "region-node") $arguments | toJson }}
       {{- end }}
       {{- end }}
       env:
@@ -128,7 +138,7 @@ spec:
           containerPort: 7500
       {{- include "afdg.probes" (dict "startupSeconds" 300) | nindent 6 }}
       resources:
-        {{- toYaml .Values.regionNode.resources | nindent 8 }}
+        {{- include "afdg.regionNodeResources" . | nindent 8 }}
       {{- include "afdg.containerSecurity" . | nindent 6 }}
       volumeMounts:
         - name: config
