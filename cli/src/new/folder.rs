@@ -11,7 +11,7 @@ use std::{
 /// Writes `files` into a folder that is new, or empty except for `.git`.
 ///
 /// The files are written in place: renaming a complete folder would replace the working directory of the user's shell.
-pub(super) fn create(folder: &Path, files: &[(&str, String)]) -> anyhow::Result<()> {
+pub(super) fn create(folder: &Path, files: &[(impl AsRef<Path>, impl AsRef<[u8]>)]) -> anyhow::Result<()> {
     let shown = folder.display();
     let is_content = |entry: io::Result<fs::DirEntry>| !entry.is_ok_and(|entry| entry.file_name() == ".git");
     match fs::read_dir(folder).map(|mut entries| entries.any(is_content)) {
@@ -21,9 +21,10 @@ pub(super) fn create(folder: &Path, files: &[(&str, String)]) -> anyhow::Result<
         Err(error) => return usage(format!("{shown} can't be the project's folder: {error}")),
     }
     let mut created = Vec::new();
-    let written = files.iter().try_for_each(|(path, text)| {
+    let written = files.iter().try_for_each(|(path, content)| {
         let path = folder.join(path);
-        write(&path, text, &mut created).with_context(|| format!("can't write {}", path.display()))
+        write(&path, content.as_ref(), &mut created)
+            .with_context(|| format!("can't write {}", path.display()))
     });
     if written.is_err() {
         for path in created.iter().rev() {
@@ -35,7 +36,7 @@ pub(super) fn create(folder: &Path, files: &[(&str, String)]) -> anyhow::Result<
 }
 
 /// Creates a file and its missing folders, and appends their paths to `created`.
-fn write(path: &Path, text: &str, created: &mut Vec<PathBuf>) -> io::Result<()> {
+fn write(path: &Path, content: &[u8], created: &mut Vec<PathBuf>) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing: Vec<_> = path.ancestors().skip(1).take_while(|folder| !folder.exists()).collect();
     for folder in missing.into_iter().rev() {
@@ -44,7 +45,7 @@ fn write(path: &Path, text: &str, created: &mut Vec<PathBuf>) -> io::Result<()> 
     }
     let mut file = fs::File::create_new(&path)?;
     created.push(path);
-    file.write_all(text.as_bytes())
+    file.write_all(content)
 }
 
 #[cfg(test)]

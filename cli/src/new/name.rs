@@ -1,6 +1,6 @@
 //! The name of a project.
 
-use super::template::LOCK_FILE;
+use super::{language::Language, template::LOCK_FILE};
 use crate::failure::usage;
 use std::{fmt, path::Path};
 
@@ -14,7 +14,8 @@ const RESERVED: [&str; 10] =
 pub(super) struct Name(String);
 
 impl Name {
-    pub(super) fn new(text: String) -> anyhow::Result<Self> {
+    /// `language` is `None` for Rust.
+    pub(super) fn new(text: String, language: Option<Language>) -> anyhow::Result<Self> {
         let is_word =
             |word: &str| !word.is_empty() && word.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9'));
         let starts_with_letter = text.starts_with(|c: char| c.is_ascii_lowercase());
@@ -25,7 +26,11 @@ impl Name {
             ));
         }
         let crates = LOCK_FILE.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
-        if crates.chain(RESERVED).any(|taken| taken.replace('_', "-") == text.replace('_', "-")) {
+        let is_taken = match language {
+            None => crates.chain(RESERVED).any(|taken| taken.replace('_', "-") == text.replace('_', "-")),
+            Some(_) => text == "afdg",
+        };
+        if is_taken {
             return usage(format!(
                 "Rust, AFDG or a dependency already uses the name {text:?}: try --name {text}-agents"
             ));
@@ -33,15 +38,20 @@ impl Name {
         Ok(Self(text))
     }
 
-    pub(super) fn of_folder(folder: &Path) -> anyhow::Result<Self> {
+    pub(super) fn of_folder(folder: &Path, language: Option<Language>) -> anyhow::Result<Self> {
         // Only the absolute form of `.` has a name.
         let folder = std::path::absolute(folder)?;
-        Self::new(folder.file_name().unwrap_or_default().to_string_lossy().into_owned())
+        Self::new(folder.file_name().unwrap_or_default().to_string_lossy().into_owned(), language)
     }
 
     /// Returns the protobuf package, such as `my_shop.v1`.
     pub(super) fn package(&self) -> String {
         format!("{}.v1", self.0.replace('-', "_"))
+    }
+
+    /// Returns the file that `afdg proto` writes for the package, such as `proto/my_shop/v1/my_shop.proto`.
+    pub(super) fn proto_file(&self) -> String {
+        format!("proto/{0}/v1/{0}.proto", self.0.replace('-', "_"))
     }
 }
 

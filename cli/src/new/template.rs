@@ -1,4 +1,4 @@
-//! The files of a new project, and the values of their `{{placeholders}}`.
+//! The files of a new project in Rust, and the values of their `{{placeholders}}`.
 
 use super::{
     name::Name,
@@ -48,9 +48,12 @@ pub(super) fn render(name: &Name, source: &Source) -> Vec<(&'static str, String)
         ("{{program}}", source.dependency("program")),
     ];
     values.extend(deployment(source));
-    let fill =
-        |text: &str| values.iter().fold(text.to_owned(), |text, (key, value)| text.replace(key, value));
-    FILES.iter().map(|(path, text)| (*path, fill(text))).collect()
+    FILES.iter().map(|(path, text)| (*path, fill(text, &values))).collect()
+}
+
+/// Replaces each placeholder with its value.
+pub(super) fn fill(text: &str, values: &[(&str, String)]) -> String {
+    values.iter().fold(text.to_owned(), |text, (key, value)| text.replace(key, value))
 }
 
 /// Returns the parts of the Dockerfile and the README that give a build access to AFDG's source.

@@ -1,4 +1,4 @@
-//! The files and errors of `afdg new`. `tests/e2e/check_project.py` builds and runs a project.
+//! The files and errors of `afdg new`. In `tests/e2e`, `check_project.py` and `test_packages.py` run projects.
 
 use std::{fs, path::Path, process::Command};
 
@@ -45,6 +45,13 @@ fn invalid_arguments_create_nothing() {
         (&["shop", "--git", "git@example.com:afdg"], "ssh://"),
         (&["shop", "--git", "https://example.com/\""], "without '\"'"),
         (&["shop", "--rev", "v1"], "--git"),
+        (&["shop", "--python"], "--packages DIR"),
+        (&["shop", "--python", "--packages", "."], "-py3-none-"),
+        (&["shop", "--typescript", "--packages", "missing"], "can't list missing"),
+        (&["shop", "--python", "--typescript"], "cannot be used with"),
+        (&["shop", "--python", "--path", "."], "cannot be used with"),
+        (&["shop", "--packages", "."], "--python"),
+        (&["afdg", "--typescript"], "already uses"),
     ];
     for (arguments, expected) in cases {
         let (code, error) = new(root.path(), arguments);
@@ -69,4 +76,39 @@ fn an_empty_repository_is_filled_and_never_overwritten() {
     for file in ["Dockerfile", "README.md", "server/Cargo.toml", "src/lib.rs", "values.yaml"] {
         assert!(!fs::read_to_string(project.join(file)).unwrap().contains("{{"), "{file}");
     }
+}
+
+#[test]
+fn projects_in_python_and_typescript_name_copies_of_the_packages_by_path() {
+    let (root, version) = (tempfile::tempdir().unwrap(), env!("CARGO_PKG_VERSION"));
+    let tags = ["macosx_11_0_arm64", "macosx_11_0_x86_64", "manylinux_2_28_aarch64", "manylinux_2_28_x86_64"];
+    let wheels = tags.map(|tag| format!("afdg-{version}-py3-none-{tag}.whl"));
+    let suffixes = ["", "-darwin-arm64", "-darwin-x64", "-linux-arm64", "-linux-x64"];
+    let archives = suffixes.map(|suffix| format!("afdg{suffix}-{version}.tgz"));
+    let others = [format!("afdg-{version}-py3-none-manylinux_2_34_x86_64.whl"), "afdg-0.0.1.tgz".to_owned()];
+    for file in wheels.iter().chain(&archives).chain(&others) {
+        fs::write(root.path().join(file), file).unwrap();
+    }
+    // Both names are those of crates, which only matters in Rust.
+    for (flag, name, manifest, packages) in [
+        ("--python", "bytes", "requirements.txt", &wheels[..]),
+        ("--typescript", "serde-json", "package.json", &archives),
+    ] {
+        assert_eq!(new(root.path(), &[flag, name]), (0, String::new()));
+        let project = root.path().join(name);
+        let manifest = fs::read_to_string(project.join(manifest)).unwrap();
+        assert_eq!(fs::read_dir(project.join("vendor")).unwrap().count(), packages.len());
+        for file in packages {
+            assert_eq!(&fs::read_to_string(project.join("vendor").join(file)).unwrap(), file);
+            assert!(manifest.contains(&format!("vendor/{file}")), "{manifest}");
+        }
+        assert!(
+            manifest.lines().all(|line| !line.contains("afdg-") || line.contains("vendor/")),
+            "{manifest}"
+        );
+        let proto = format!("{0}/v1/{0}.proto", name.replace('-', "_"));
+        protox::compile([proto], [project.join("proto")]).unwrap();
+    }
+    let manifest = fs::read(root.path().join("serde-json/package.json")).unwrap();
+    serde_json::from_slice::<serde_json::Value>(&manifest).unwrap();
 }
