@@ -8,48 +8,56 @@ use prost_reflect::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Agent types by their full names.
-#[derive(Default)]
-pub(crate) struct Agents {
+#[derive(Clone, Debug, Default)]
+pub struct Agents {
     types: BTreeMap<String, AgentType>,
     files: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// The AFDG options of an agent type.
 #[derive(Clone, Debug)]
-pub(crate) struct AgentType {
-    pub(crate) methods: BTreeMap<String, Method>,
+pub struct AgentType {
+    /// By the names of the rpcs.
+    pub methods: BTreeMap<String, Method>,
     /// `send_attempts_max`, `send_retry_ms_min`, `send_retry_ms_max`. 0 means the default.
-    pub(crate) send_retry: [u32; 3],
+    pub send_retry: [u32; 3],
     /// `(afdg.reentrant) = CALL_CHAIN`.
-    pub(crate) reentrant: bool,
+    pub reentrant: bool,
     /// `release_while_waiting`.
-    pub(crate) releases: bool,
+    pub releases: bool,
 }
 
 /// The AFDG options of a method.
 #[derive(Clone, Debug)]
-pub(crate) struct Method {
-    pub(crate) read_only: bool,
-    pub(crate) key: Option<Key>,
+pub struct Method {
+    /// `(afdg.read_only)`, or the method streams.
+    pub read_only: bool,
+    /// `None` if the request has no field for the key.
+    pub key: Option<Key>,
     /// Full name of the request message.
-    pub(crate) request: String,
+    pub request: String,
     /// Full name of the response message.
-    pub(crate) response: String,
+    pub response: String,
     /// `Some` if the method streams its responses.
-    pub(crate) stream: Option<Stream>,
+    pub stream: Option<Stream>,
 }
 
 /// The names of a streaming method's fields with the option `(afdg.cursor)`.
 #[derive(Clone, Debug)]
-pub(crate) struct Stream {
-    pub(crate) request_cursor: Option<String>,
-    pub(crate) response_cursor: Option<String>,
+pub struct Stream {
+    /// The field of the request.
+    pub request_cursor: Option<String>,
+    /// The field of the response.
+    pub response_cursor: Option<String>,
 }
 
+/// A field with the option `(afdg.key)`.
 #[derive(Clone, Debug)]
-pub(crate) struct Key {
-    pub(crate) field: String,
-    pub(crate) number: u32,
+pub struct Key {
+    /// The name of the field.
+    pub field: String,
+    /// The number of the field.
+    pub number: u32,
 }
 
 /// The options of `afdg/options.proto`. All are `None` if no file imports it, and some if a descriptor set has an older
@@ -120,12 +128,12 @@ impl Agents {
     }
 
     /// Returns the agent type with this name, or `None` if the service is not an agent type.
-    pub(crate) fn agent_type(&self, service: &str) -> Option<&AgentType> {
+    pub fn agent_type(&self, service: &str) -> Option<&AgentType> {
         self.types.get(service)
     }
 
     /// Returns the packages with agent types, each with the files that declare them.
-    pub(crate) fn files(&self) -> impl Iterator<Item = (&str, &BTreeSet<String>)> {
+    pub fn files(&self) -> impl Iterator<Item = (&str, &BTreeSet<String>)> {
         self.files.iter().map(|(package, files)| (package.as_str(), files))
     }
 }

@@ -89,18 +89,20 @@ fn check_topic_name(name: &str) -> Result<(), String> {
 }
 
 /// Returns an option that is set. A descriptor set may contain an older `afdg/options.proto`, which lacks it.
-fn option(options: &DynamicMessage, pool: &DescriptorPool, name: &str) -> Option<DynamicMessage> {
+pub fn option(options: &DynamicMessage, pool: &DescriptorPool, name: &str) -> Option<DynamicMessage> {
     let extension = pool.get_extension_by_name(name).filter(|extension| options.has_extension(extension))?;
     options.get_extension(&extension).as_message().cloned()
 }
 
-fn list(message: &DynamicMessage, field: &str) -> Vec<Value> {
+/// Returns the items of an option's repeated field.
+pub fn list(message: &DynamicMessage, field: &str) -> Vec<Value> {
     message
         .get_field_by_name(field)
         .and_then(|value| value.as_list().map(<[Value]>::to_vec))
         .unwrap_or_default()
 }
 
-fn text(message: &DynamicMessage, field: &str) -> String {
+/// Returns an option's string field.
+pub fn text(message: &DynamicMessage, field: &str) -> String {
     message.get_field_by_name(field).and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }

@@ -69,6 +69,8 @@ mod editions;
 mod generate;
 mod imports;
 mod layout;
+#[doc(hidden)] // For afdg-worker-api.
+pub mod reading;
 
 use agents::Agents;
 use generate::AgentGenerator;
@@ -76,23 +78,17 @@ use imports::Imports;
 use layout::Layout;
 use prost_build::Module;
 use prost_reflect::{
-    DescriptorPool, FileDescriptor,
-    prost::{
-        Message,
-        encoding::{DecodeContext, WireType, decode_key, encode_key, encode_varint, skip_field},
-    },
+    DescriptorPool,
+    prost::Message,
     prost_types::{DescriptorProto, FileDescriptorProto, FileDescriptorSet},
 };
-use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver, IncludeFileResolver};
+use protox::file::IncludeFileResolver;
+use reading::{compiler, descriptors, read_agents};
 use std::{
     collections::BTreeSet,
     fmt,
     path::{Path, PathBuf},
 };
-
-/// The file is a link, which `cargo package` replaces with a copy.
-const OPTIONS_PROTO: &str = include_str!("../options.proto");
-const OPTIONS_PROTO_NAME: &str = "afdg/options.proto";
 
 /// Compiles `protos` and the files that they import into `OUT_DIR`. All files are looked up in the
 /// folders `includes`.
@@ -138,8 +134,8 @@ impl Builder {
 
     /// Compiles `.proto` files like [`compile`], with these settings.
     pub fn compile(self, protos: &[impl AsRef<Path>], includes: &[impl AsRef<Path>]) -> Result<(), Error> {
-        let mut compiler = compiler(includes);
-        compiler.include_imports(true).include_source_info(true);
+        let mut compiler =
+            compiler(includes.iter().map(|include| IncludeFileResolver::new(include.as_ref().to_owned())));
         for proto in protos {
             compiler.open_file(proto).map_err(proto_error)?;
         }
@@ -165,8 +161,7 @@ impl Builder {
             std::fs::write(&path, bytes).map_err(|error| Error::Write { path, error })
         };
         let pool = DescriptorPool::decode(set).map_err(|error| Error::Descriptors(error.to_string()))?;
-        let agents = Agents::read(&pool, |package| self.is_extern(package))?;
-        declarations::check(&pool, &agents, |package| self.is_extern(package))?;
+        let agents = read_agents(&pool, |package| self.is_extern(package))?;
         for (package, files) in agents.files() {
             write(&descriptors_file(package), &descriptors(&pool, files))?;
         }
@@ -248,68 +243,6 @@ fn descriptors_file(package: &str) -> String {
 
 fn module_of(package: &str) -> Module {
     Module::from_protobuf_package_name(package)
-}
-
-/// Encodes a `FileDescriptorSet` of these files and all of their imports, without comments. The bytes of each
-/// file come from the pool, because `prost-types` does not support extensions and would drop the options.
-fn descriptors(pool: &DescriptorPool, files: &BTreeSet<String>) -> Vec<u8> {
-    fn add(file: &FileDescriptor, added: &mut BTreeSet<String>, set: &mut Vec<u8>) {
-        if !added.insert(file.name().to_owned()) {
-            return;
-        }
-        for import in file.dependencies() {
-            add(&import, added, set);
-        }
-        let bytes = without_comments(&file.encode_to_vec());
-        encode_key(1, WireType::LengthDelimited, set);
-        encode_varint(bytes.len() as u64, set);
-        set.extend(bytes);
-    }
-    let (mut added, mut set) = (BTreeSet::new(), Vec::new());
-    for file in files.iter().filter_map(|name| pool.get_file_by_name(name)) {
-        add(&file, &mut added, &mut set);
-    }
-    set
-}
-
-/// Removes the `source_code_info` from an encoded `FileDescriptorProto`.
-fn without_comments(file: &[u8]) -> Vec<u8> {
-    const SOURCE_CODE_INFO: u32 = 9;
-    let (mut rest, mut kept) = (file, Vec::new());
-    while !rest.is_empty() {
-        let field = rest;
-        let Ok((number, wire_type)) = decode_key(&mut rest) else { break };
-        if skip_field(wire_type, number, &mut rest, DecodeContext::default()).is_err() {
-            break;
-        }
-        if number != SOURCE_CODE_INFO {
-            kept.extend(&field[..field.len() - rest.len()]);
-        }
-    }
-    kept
-}
-
-fn compiler(includes: &[impl AsRef<Path>]) -> protox::Compiler {
-    let mut resolver = ChainFileResolver::new();
-    // Added first, so that an outdated copy in an author's folder can't replace the built-in file.
-    resolver.add(Shipped);
-    for include in includes {
-        resolver.add(IncludeFileResolver::new(include.as_ref().to_owned()));
-    }
-    resolver.add(GoogleFileResolver::new());
-    protox::Compiler::with_file_resolver(resolver)
-}
-
-/// Resolves `afdg/options.proto` to the version with which this crate was built.
-struct Shipped;
-
-impl FileResolver for Shipped {
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        match name {
-            OPTIONS_PROTO_NAME => File::from_source(name, OPTIONS_PROTO),
-            _ => Err(protox::Error::file_not_found(name)),
-        }
-    }
 }
 
 #[allow(clippy::print_stdout, reason = "this is how a build script tells cargo")]

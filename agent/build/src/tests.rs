@@ -374,7 +374,7 @@ fn what_is_no_descriptor_set_is_refused_with_what_to_do() {
 fn a_project_with_an_outdated_copy_of_the_options_can_subscribe_and_stream() {
     let folder = TempDir::new().unwrap();
     fs::create_dir(folder.path().join("afdg")).unwrap();
-    fs::write(folder.path().join(OPTIONS_PROTO_NAME), "syntax = \"proto3\"; package afdg;").unwrap();
+    fs::write(folder.path().join(reading::OPTIONS_PROTO_NAME), "syntax = \"proto3\"; package afdg;").unwrap();
     let proto = folder.path().join("test.proto");
     let text = r#"syntax = "proto3"; package test.v1; import "afdg/options.proto";
         service S {

@@ -1,0 +1,92 @@
+//! Compiles `.proto` files, and reads their agent types. Agents in other languages share this code, so that a file
+//! describes the same type in all of them.
+
+use crate::{Error, declarations};
+pub use crate::{
+    agents::{AgentType, Agents, Key, Method, Stream},
+    declarations::{list, option, text},
+};
+use prost_reflect::{
+    DescriptorPool, FileDescriptor,
+    prost::encoding::{DecodeContext, WireType, decode_key, encode_key, encode_varint, skip_field},
+};
+use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
+use std::collections::BTreeSet;
+
+/// The built-in options. The file is a link, which `cargo package` replaces with a copy.
+pub const OPTIONS_PROTO: &str = include_str!("../options.proto");
+/// The name by which files import the built-in options.
+pub const OPTIONS_PROTO_NAME: &str = "afdg/options.proto";
+
+/// Returns a compiler for the author's files, the built-in options and protobuf's own files.
+pub fn compiler(sources: impl IntoIterator<Item = impl FileResolver + 'static>) -> protox::Compiler {
+    let mut resolver = ChainFileResolver::new();
+    // Added first, so that an outdated copy in an author's folder can't replace the built-in file.
+    resolver.add(Shipped);
+    for source in sources {
+        resolver.add(source);
+    }
+    resolver.add(GoogleFileResolver::new());
+    let mut compiler = protox::Compiler::with_file_resolver(resolver);
+    compiler.include_imports(true).include_source_info(true);
+    compiler
+}
+
+/// Returns the agent types in `pool`, except those of packages for which `is_extern` returns `true`.
+/// Fails if one of them is invalid.
+pub fn read_agents(pool: &DescriptorPool, is_extern: impl Fn(&str) -> bool) -> Result<Agents, Error> {
+    let agents = Agents::read(pool, &is_extern)?;
+    declarations::check(pool, &agents, is_extern)?;
+    Ok(agents)
+}
+
+/// Encodes a `FileDescriptorSet` of these files and all of their imports, without comments. The bytes of each
+/// file come from the pool, because `prost-types` does not support extensions and would drop the options.
+pub fn descriptors(pool: &DescriptorPool, files: &BTreeSet<String>) -> Vec<u8> {
+    fn add(file: &FileDescriptor, added: &mut BTreeSet<String>, set: &mut Vec<u8>) {
+        if !added.insert(file.name().to_owned()) {
+            return;
+        }
+        for import in file.dependencies() {
+            add(&import, added, set);
+        }
+        let bytes = without_comments(&file.encode_to_vec());
+        encode_key(1, WireType::LengthDelimited, set);
+        encode_varint(bytes.len() as u64, set);
+        set.extend(bytes);
+    }
+    let (mut added, mut set) = (BTreeSet::new(), Vec::new());
+    for file in files.iter().filter_map(|name| pool.get_file_by_name(name)) {
+        add(&file, &mut added, &mut set);
+    }
+    set
+}
+
+/// Removes the `source_code_info` from an encoded `FileDescriptorProto`.
+fn without_comments(file: &[u8]) -> Vec<u8> {
+    const SOURCE_CODE_INFO: u32 = 9;
+    let (mut rest, mut kept) = (file, Vec::new());
+    while !rest.is_empty() {
+        let field = rest;
+        let Ok((number, wire_type)) = decode_key(&mut rest) else { break };
+        if skip_field(wire_type, number, &mut rest, DecodeContext::default()).is_err() {
+            break;
+        }
+        if number != SOURCE_CODE_INFO {
+            kept.extend(&field[..field.len() - rest.len()]);
+        }
+    }
+    kept
+}
+
+/// Resolves `afdg/options.proto` to the version with which this crate was built.
+struct Shipped;
+
+impl FileResolver for Shipped {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        match name {
+            OPTIONS_PROTO_NAME => File::from_source(name, OPTIONS_PROTO),
+            _ => Err(protox::Error::file_not_found(name)),
+        }
+    }
+}
