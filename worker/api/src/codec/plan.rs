@@ -1,0 +1,92 @@
+//! What the conversions know about a message and all messages within it.
+
+use super::scalar::Scalar;
+use crate::hello::Absent;
+
+/// The numbers of a map entry's fields.
+pub(super) const ENTRY_KEY: u32 = 1;
+pub(super) const ENTRY_VALUE: u32 = 2;
+/// The number of the only field of a wrapper, a `Struct` and a `ListValue`.
+pub(super) const CONTENT: u32 = 1;
+/// The numbers of the fields of `google.protobuf.Timestamp`.
+pub(super) const SECONDS: u32 = 1;
+pub(super) const NANOS: u32 = 2;
+/// The numbers of the fields of `google.protobuf.Value`, which form a oneof.
+pub(super) const NULL_VALUE: u32 = 1;
+pub(super) const NUMBER_VALUE: u32 = 2;
+pub(super) const STRING_VALUE: u32 = 3;
+pub(super) const BOOL_VALUE: u32 = 4;
+pub(super) const STRUCT_VALUE: u32 = 5;
+pub(super) const LIST_VALUE: u32 = 6;
+
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) full_name: String,
+    /// The first one is the outermost.
+    pub(super) messages: Vec<MessagePlan>,
+    /// The number of the outermost message's field with the option `(afdg.key)`.
+    pub(super) key: Option<u32>,
+}
+
+#[derive(Debug)]
+pub(super) struct MessagePlan {
+    /// The fields of the code, ordered by group and number.
+    pub(super) fields: Vec<FieldPlan>,
+    /// Field numbers in ascending order, each with its group. Includes the members of a oneof that the code lacks, because
+    /// each member replaces the others.
+    pub(super) groups: Vec<(u32, u32)>,
+}
+
+#[derive(Debug)]
+pub(super) struct FieldPlan {
+    /// The key in payloads.
+    pub(super) name: String,
+    pub(super) number: u32,
+    /// The field's number, or the lowest one of its oneof. `prost` writes fields in this order.
+    pub(super) group: u32,
+    pub(super) repetition: Repetition,
+    pub(super) element: Element,
+    /// Zero is written, because protobuf tells it from an absent value.
+    pub(super) has_presence: bool,
+    pub(super) absent: Absent,
+    /// The encoded field with its default, if `proto2` declares one that is not zero.
+    pub(super) default: Vec<u8>,
+}
+
+#[derive(Debug)]
+pub(super) enum Repetition {
+    Single,
+    List { is_packed: bool },
+    Map(MapKey),
+}
+
+#[derive(Debug)]
+pub(super) struct MapKey {
+    pub(super) scalar: Scalar,
+    /// Payloads have the key as text, even if it is an integer or a boolean.
+    pub(super) is_text: bool,
+}
+
+/// The keys of `google.protobuf.Struct`.
+pub(super) static STRUCT_KEY: MapKey = MapKey { scalar: Scalar::String, is_text: true };
+
+/// A single value, an item of a list, or a value of a map.
+#[derive(Debug)]
+pub(super) enum Element {
+    Scalar(Scalar),
+    /// Such as `google.protobuf.Int64Value`.
+    Wrapper(Scalar),
+    Timestamp,
+    Value,
+    Struct,
+    ListValue,
+    /// An index into [`Plan::messages`].
+    Message(usize),
+}
+
+impl MessagePlan {
+    pub(super) fn group(&self, number: u32) -> Option<u32> {
+        let index = self.groups.binary_search_by_key(&number, |(known, _)| *known).ok()?;
+        Some(self.groups[index].1)
+    }
+}
