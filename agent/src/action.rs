@@ -9,6 +9,7 @@ use afdg_types::{
     limits::{ACTION_MS_MAX, STEP_RESULT_BYTES_MAX},
     steps::StepResult,
 };
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
@@ -53,17 +54,27 @@ impl<'a, T: Serialize + DeserializeOwned + 'a> Action<'a, T> {
     where
         F: Future<Output = Result<T, AgentError>> + Send + 'a,
     {
-        let encoded = EncodedAction {
-            name: name.into(),
-            code: Box::new(Closure::<_, F, T>(run, PhantomData)),
-            retry: RetryPolicy::attempts(1),
-            timeout: TIMEOUT_DEFAULT,
-        };
-        Self { encoded, value: PhantomData }
+        Self::with_code(name.into(), Box::new(Closure::<_, F, T>(run, PhantomData)))
+    }
+}
+
+impl Action<'static, Bytes> {
+    /// Creates an action whose attempts return encoded values.
+    #[doc(hidden)] // For workers.
+    pub fn encoded(
+        name: String,
+        run: impl FnMut(Attempt) -> BoxFuture<'static, Attempted> + Send + 'static,
+    ) -> Self {
+        Self::with_code(name, Box::new(Encoding(run)))
     }
 }
 
 impl<'a, T> Action<'a, T> {
+    fn with_code(name: String, code: Box<dyn ActionCode + 'a>) -> Self {
+        let encoded = EncodedAction { name, code, retry: RetryPolicy::attempts(1), timeout: TIMEOUT_DEFAULT };
+        Self { encoded, value: PhantomData }
+    }
+
     /// Repeats an attempt that fails or times out, unless its error is [final](AgentError::into_final).
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
         self.encoded.retry = policy;
@@ -130,7 +141,7 @@ impl RetryPolicy {
 
 /// The error of an attempt, or its encoded value. An attempt whose value can't be stored has still succeeded, and must
 /// not be repeated.
-type Attempted = Result<Result<StepResult, TurnFailure>, AgentError>;
+pub type Attempted = Result<Result<StepResult, TurnFailure>, AgentError>;
 
 /// The author's code. A boxed `FnMut` would name the lifetime in its output, and actions with different lifetimes would then
 /// not fit into one list.
@@ -149,6 +160,14 @@ where
     fn begin<'s>(&'s mut self, name: &'s str, attempt: Attempt) -> BoxFuture<'s, Attempted> {
         let running = (self.0)(attempt);
         Box::pin(async move { running.await.map(|value| encode_result(name, Ok(value))) })
+    }
+}
+
+struct Encoding<R>(R);
+
+impl<R: FnMut(Attempt) -> BoxFuture<'static, Attempted> + Send> ActionCode for Encoding<R> {
+    fn begin<'s>(&'s mut self, _: &'s str, attempt: Attempt) -> BoxFuture<'s, Attempted> {
+        (self.0)(attempt)
     }
 }
 
@@ -240,15 +259,24 @@ pub(crate) fn encode_result<T: Serialize + DeserializeOwned>(
     name: &str,
     result: Result<T, AgentError>,
 ) -> Result<StepResult, TurnFailure> {
-    match result.map(|value| crate::item::encode_checked(&value, STEP_RESULT_BYTES_MAX)) {
+    match result {
         Err(error) => Ok(Err(truncated(error))),
-        Ok(Ok(bytes)) if bytes.len() <= STEP_RESULT_BYTES_MAX => Ok(Ok(bytes.into())),
-        Ok(Ok(bytes)) => Err(TurnFailure::TooLarge(format!(
+        Ok(value) => {
+            checked_result(name, crate::item::encode_checked(&value, STEP_RESULT_BYTES_MAX).map(Bytes::from))
+        }
+    }
+}
+
+/// Returns the result that is recorded for an action that has succeeded. `encoded` is its value, or why that can't be stored.
+pub fn checked_result(name: &str, encoded: Result<Bytes, String>) -> Result<StepResult, TurnFailure> {
+    match encoded {
+        Ok(bytes) if bytes.len() <= STEP_RESULT_BYTES_MAX => Ok(Ok(bytes)),
+        Ok(bytes) => Err(TurnFailure::TooLarge(format!(
             "the result of '{name}' has {} bytes; at most {STEP_RESULT_BYTES_MAX}",
             bytes.len()
         ))),
         // Recorded as the action's error, because a failure would leave the turn stuck.
-        Ok(Err(error)) => {
+        Err(error) => {
             let text = format!("the action '{name}' has run, but its result can't be stored: {error}");
             Ok(Err(truncated(refusal_of((&TurnFailure::ItemUnwritable(text)).into()))))
         }

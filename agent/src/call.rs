@@ -98,6 +98,12 @@ impl<R: Message + Default> Call<R> {
 }
 
 impl<R> Call<R> {
+    /// Creates a call that fails with this error when it is sent.
+    #[doc(hidden)] // For workers.
+    pub fn invalid(error: CallError) -> Self {
+        Self { target: Err(error), response: PhantomData }
+    }
+
     /// Returns the agent, the method and the encoded request.
     #[doc(hidden)] // For afdg-client.
     pub fn into_parts(self) -> Result<(AgentRef, String, Bytes), CallError> {

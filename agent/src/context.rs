@@ -1,6 +1,7 @@
 //! The interface between a handler and the grid.
 
 mod actions;
+mod encoded;
 mod entities;
 mod events;
 mod named_promises;
@@ -226,7 +227,7 @@ impl Context {
     ) -> Vec<Result<R, CallError>> {
         let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
         let until_ms = self.now_ms.saturating_add(within_ms);
-        self.call_parallel(TURN_CALLS_PARALLEL_MAX, Some(until_ms), calls).await
+        self.call_parallel(TURN_CALLS_PARALLEL_MAX, &|_| Some(until_ms), calls).await
     }
 
     /// [`Context::call_all`] with at most `parallel_max` calls in flight, for calls that are expensive for
@@ -236,14 +237,15 @@ impl Context {
         parallel_max: usize,
         calls: Vec<Call<R>>,
     ) -> Vec<Result<R, CallError>> {
-        self.call_parallel(parallel_max, None, calls).await
+        self.call_parallel(parallel_max, &|_| None, calls).await
     }
 
-    /// Calls agents in parallel, with at most `parallel_max` calls in flight and an optional deadline.
+    /// Calls agents in parallel, with at most `parallel_max` calls in flight. `until_ms` returns the deadline of the call
+    /// at an index.
     async fn call_parallel<R: Message + Default>(
         &mut self,
         parallel_max: usize,
-        until_ms: Option<u64>,
+        until_ms: &(dyn Fn(usize) -> Option<u64> + Sync),
         calls: Vec<Call<R>>,
     ) -> Vec<Result<R, CallError>> {
         self.mark_personal();
@@ -259,7 +261,7 @@ impl Context {
             let view = view.clone();
             async move {
                 let Target { agent, method, request } = call.target()?;
-                let answer = match until_ms {
+                let answer = match until_ms((ordinal - first) as usize) {
                     None => view.call(ordinal, agent, &method, request).await?,
                     Some(until_ms) => view.call_until(ordinal, agent, &method, request, until_ms).await?,
                 };

@@ -59,15 +59,35 @@ impl<'a> Entity<'a> {
 
     /// Returns the item at `index`, counted from 0, or `None` past the end.
     pub async fn get<T: DeserializeOwned>(&mut self, index: u64) -> Result<Option<T>, AgentError> {
+        let item = self.get_encoded(index).await?;
+        item.map(|item| self.decode(index, &item)).transpose()
+    }
+
+    /// [`Entity::get`] without decoding.
+    #[doc(hidden)] // For workers.
+    pub async fn get_encoded(&mut self, index: u64) -> Result<Option<Bytes>, AgentError> {
         let entity = self.key()?;
         let item = list::get(&self.context.store, entity, index).await;
-        let item = self.checked(item)?;
-        item.map(|item| self.decode(index, &item)).transpose()
+        self.checked(item)?.map(|item| self.given(item)).transpose()
     }
 
     /// Returns the items in `range`. Indexes past the end are ignored. All returned items are held in memory,
     /// so read a long list in parts.
     pub async fn range<T: DeserializeOwned>(&mut self, range: Range<u64>) -> Result<Vec<T>, AgentError> {
+        self.range_with(range, |entity, index, item| entity.decode(index, &item)).await
+    }
+
+    /// [`Entity::range`] without decoding.
+    #[doc(hidden)] // For workers.
+    pub async fn range_encoded(&mut self, range: Range<u64>) -> Result<Vec<Bytes>, AgentError> {
+        self.range_with(range, |_, _, item| Ok(item)).await
+    }
+
+    async fn range_with<T>(
+        &mut self,
+        range: Range<u64>,
+        convert: fn(&mut Self, u64, Bytes) -> Result<T, AgentError>,
+    ) -> Result<Vec<T>, AgentError> {
         let entity = self.key()?;
         let head = self.context.store.head(entity).await;
         let head = self.checked(head)?;
@@ -79,7 +99,8 @@ impl<'a> Entity<'a> {
                 if index == end {
                     break;
                 }
-                items.push(self.decode(index, &item)?);
+                let item = self.given(item)?;
+                items.push(convert(self, index, item)?);
                 index += 1;
             }
         }
@@ -94,16 +115,23 @@ impl<'a> Entity<'a> {
     }
 
     /// Appends an item that is encoded already.
-    pub(crate) async fn push_encoded(&mut self, item: Bytes) -> Result<(), AgentError> {
-        let entity = self.key()?;
-        self.check_size(&item)?;
+    #[doc(hidden)] // For workers.
+    pub async fn push_encoded(&mut self, item: Bytes) -> Result<(), AgentError> {
+        let entity = self.writing_encoded(&item)?;
         let done = list::push(&mut self.context.store, entity, item).await;
         self.checked(done)
     }
 
     /// Replaces the item at `index`. Fails with `INDEX_OUT_OF_RANGE` (OUT_OF_RANGE) if there is none.
     pub async fn set<T: Serialize + ?Sized>(&mut self, index: u64, item: &T) -> Result<(), AgentError> {
-        let (entity, item) = self.writing(item)?;
+        let (_, item) = self.writing(item)?;
+        self.set_encoded(index, item).await
+    }
+
+    /// [`Entity::set`] for an item that is encoded already.
+    #[doc(hidden)] // For workers.
+    pub async fn set_encoded(&mut self, index: u64, item: Bytes) -> Result<(), AgentError> {
+        let entity = self.writing_encoded(&item)?;
         let done = list::set(&mut self.context.store, entity, index, item).await;
         match self.checked(done)? {
             true => Ok(()),
@@ -146,6 +174,14 @@ impl<'a> Entity<'a> {
         self.checked(done)
     }
 
+    /// [`Entity::set_value`] for an item that is encoded already.
+    #[doc(hidden)] // For workers.
+    pub async fn set_value_encoded(&mut self, item: Bytes) -> Result<(), AgentError> {
+        let entity = self.writing_encoded(&item)?;
+        let done = list::replace(&mut self.context.store, entity, item).await;
+        self.checked(done)
+    }
+
     fn key(&mut self) -> Result<EntityKey<'a>, AgentError> {
         let key = EntityKey::new(self.key);
         key.map_err(|error| self.context.fail(TurnFailure::ItemUnwritable(error.to_string())))
@@ -167,6 +203,18 @@ impl<'a> Entity<'a> {
         Ok((entity, bytes.into()))
     }
 
+    fn writing_encoded(&mut self, item: &[u8]) -> Result<EntityKey<'a>, AgentError> {
+        self.context.check_writable()?;
+        let entity = self.key()?;
+        self.check_size(item).map(|()| entity)
+    }
+
+    /// Counts an item that the handler gets towards the turn's memory limit.
+    fn given(&mut self, item: Bytes) -> Result<Bytes, AgentError> {
+        let counted = self.context.store.count_given(item.len());
+        self.checked(counted).map(|()| item)
+    }
+
     fn check_size(&mut self, bytes: &[u8]) -> Result<(), AgentError> {
         if bytes.len() > ITEM_BYTES_MAX {
             let entity = self.key;
@@ -179,8 +227,6 @@ impl<'a> Entity<'a> {
     }
 
     fn decode<T: DeserializeOwned>(&mut self, index: u64, item: &[u8]) -> Result<T, AgentError> {
-        let counted = self.context.store.count_given(item.len());
-        self.checked(counted)?;
         crate::item::decode(item).map_err(|error| {
             let message = format!(
                 "item {index} of entity '{}' can't be decoded as {}: {error}",

@@ -84,7 +84,7 @@ pub(crate) fn truncated(mut refusal: AgentError) -> AgentError {
 }
 
 /// Truncates a text that has more than `bytes_max` bytes, and ends it with an ellipsis.
-pub(crate) fn shorten(text: &mut String, bytes_max: usize) {
+pub fn shorten(text: &mut String, bytes_max: usize) {
     if text.len() > bytes_max {
         let mut end = bytes_max - "…".len();
         while !text.is_char_boundary(end) {

@@ -40,6 +40,16 @@ pub trait AgentHost: Send + Sync + 'static {
         None
     }
 
+    /// [`AgentHost::check_item`] for a host that has to ask another process. The grid calls this method.
+    async fn check_item_async(&self, agent_type: &str, entity: &str, item: &[u8]) -> ItemCheck {
+        self.check_item(agent_type, entity, item)
+    }
+
+    /// [`AgentHost::adapt_item`] for a host that has to ask another process. The grid calls this method.
+    async fn adapt_item_async(&self, agent_type: &str, entity: &str, item: &[u8]) -> Option<Vec<u8>> {
+        self.adapt_item(agent_type, entity, item)
+    }
+
     /// Decodes the JSON value of a promise with this label, and returns the decoder's message if that fails. Accepts all
     /// values if the agent type does not declare the label. `None` selects the newest version.
     async fn check_promise(
@@ -312,6 +322,14 @@ pub trait TurnView: Send + Sync + 'static {
 
     /// Reports that the turn is about to fail, and that another attempt with the same code would fail too.
     fn report_hopeless(&self) {}
+
+    /// Reports that the host runs the handler again from its beginning, because it has lost the process that ran it. Calls
+    /// and steps then get their recorded results.
+    fn report_restart(&self) {}
+
+    /// Reports that the handler begins or ends a wait for the host's capacity. That time counts as the node's load, and not
+    /// towards the handler's time limit.
+    fn set_queued(&self, _is_queued: bool) {}
 }
 
 fn unsupported() -> TurnFailure {

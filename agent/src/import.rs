@@ -37,9 +37,12 @@ pub async fn import_as_declared(
     })?;
     let (mut context, agent_type) = (Context::new(&turn, view), turn.agent.agent_type());
     if import.mode == ImportMode::Check {
-        let checked = import.entities.iter().try_for_each(|(key, items)| check(host, agent_type, key, items));
-        let checked = checked.map_err(|text| AgentError::invalid(Reason::RequestMalformed.as_str(), text));
-        return context.finish(checked.map(|()| Bytes::new()));
+        for (key, items) in &import.entities {
+            if let Err(text) = check(host, agent_type, key, items).await {
+                return context.finish(Err(AgentError::invalid(Reason::RequestMalformed.as_str(), text)));
+            }
+        }
+        return context.finish(Ok(Bytes::new()));
     }
     if import.mode == ImportMode::Create && !context.store.entities("", None, 1).await?.is_empty() {
         let text = "the agent has data; --replace overwrites it";
@@ -47,7 +50,7 @@ pub async fn import_as_declared(
     }
     for (key, items) in &mut import.entities {
         for item in items {
-            if let Some(adapted) = host.adapt_item(agent_type, key, item) {
+            if let Some(adapted) = host.adapt_item_async(agent_type, key, item).await {
                 *item = adapted.into();
             }
         }
@@ -66,10 +69,10 @@ pub fn check_schedule(schedule: &ImportedSchedule) -> Result<(), ScheduleError> 
     }
 }
 
-fn check(host: &dyn AgentHost, agent_type: &str, key: &str, items: &[Bytes]) -> Result<(), String> {
+async fn check(host: &dyn AgentHost, agent_type: &str, key: &str, items: &[Bytes]) -> Result<(), String> {
     for item in items {
-        let adapted = host.adapt_item(agent_type, key, item);
-        let error = match host.check_item(agent_type, key, adapted.as_deref().unwrap_or(item)) {
+        let adapted = host.adapt_item_async(agent_type, key, item).await;
+        let error = match host.check_item_async(agent_type, key, adapted.as_deref().unwrap_or(item)).await {
             ItemCheck::Readable { .. } => continue,
             ItemCheck::Undeclared => {
                 return Err(format!("the type declares no entity '{key}'; --unchecked imports it anyway"));

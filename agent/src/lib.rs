@@ -50,6 +50,8 @@ mod context;
 mod declared;
 #[doc(hidden)] // For region nodes.
 pub mod due_times;
+#[doc(hidden)] // For workers.
+pub mod encoded;
 mod entity;
 mod error;
 #[doc(hidden)] // For the command line.

@@ -68,26 +68,11 @@ impl AgentHost for NativeHost {
             .collect()
     }
 
-    async fn run(&self, mut turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
+    async fn run(&self, turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
         let name = turn.agent.agent_type();
-        let mut resumed = None;
-        if let Some(Resumed { method, .. }) = Resumed::parse(&turn.method) {
-            (turn.method, resumed) = (method.to_owned(), Some(Stored::decode(&turn.request)?));
-        }
         let agent_type =
             self.find(name, turn.version).ok_or_else(|| TurnFailure::UnknownType(name.to_owned()))?;
-        let methods = &agent_type.description.methods;
-        let method = methods.iter().find(|method| method.name == turn.method);
-        let method = method.ok_or_else(|| TurnFailure::UnknownMethod(turn.method.clone()))?;
-        turn.read_only |= method.read_only;
-        if resumed.is_some() || (agent_type.releases && !turn.read_only) {
-            // Boxed, so that the turns of other types don't pay for the larger future.
-            return Box::pin(agent_type.run_with_journal(turn, resumed, view)).await;
-        }
-        let mut context = Context::new(&turn, view);
-        agent_type.declare(&mut context);
-        let reply = agent_type.handlers.handle(&mut context, &turn.method, turn.request).await?;
-        context.finish(reply)
+        agent_type.run_with(&*agent_type.handlers, turn, view).await
     }
 
     fn check_item(&self, agent_type: &str, entity: &str, item: &[u8]) -> ItemCheck {
@@ -183,6 +168,31 @@ impl AgentType {
         &self.description
     }
 
+    /// Runs a turn of this type with the given handlers.
+    #[doc(hidden)] // For workers.
+    pub async fn run_with(
+        &self,
+        handlers: &dyn Handlers,
+        mut turn: Turn,
+        view: Arc<dyn TurnView>,
+    ) -> Result<TurnOutput, TurnFailure> {
+        let mut resumed = None;
+        if let Some(Resumed { method, .. }) = Resumed::parse(&turn.method) {
+            (turn.method, resumed) = (method.to_owned(), Some(Stored::decode(&turn.request)?));
+        }
+        let method = self.description.methods.iter().find(|method| method.name == turn.method);
+        let method = method.ok_or_else(|| TurnFailure::UnknownMethod(turn.method.clone()))?;
+        turn.read_only |= method.read_only;
+        if resumed.is_some() || (self.releases && !turn.read_only) {
+            // Boxed, so that the turns of other types don't pay for the larger future.
+            return Box::pin(self.run_with_journal(handlers, turn, resumed, view)).await;
+        }
+        let mut context = Context::new(&turn, view);
+        self.declare(&mut context);
+        let reply = handlers.handle(&mut context, &turn.method, turn.request).await?;
+        context.finish(reply)
+    }
+
     fn declare(&self, context: &mut Context) {
         (context.declared, context.labels) = (self.entities.clone(), self.labels.clone());
     }
@@ -190,6 +200,7 @@ impl AgentType {
     /// Runs a handler until it ends or releases its agent.
     async fn run_with_journal(
         &self,
+        handlers: &dyn Handlers,
         turn: Turn,
         resumed: Option<Stored>,
         view: Arc<dyn TurnView>,
@@ -203,7 +214,7 @@ impl AgentType {
         let suspended = poll_fn(|_| journal.suspension().transpose().map_or(Poll::Pending, Poll::Ready));
         tokio::select! {
             biased;
-            reply = self.handlers.handle(&mut context, &turn.method, request) => {
+            reply = handlers.handle(&mut context, &turn.method, request) => {
                 let output = context.finish(reply?)?;
                 journal.check_end().map(|()| output)
             }

@@ -61,6 +61,14 @@ impl AgentHost for WithSystemTypes {
         self.program.adapt_item(agent_type, entity, item)
     }
 
+    async fn check_item_async(&self, agent_type: &str, entity: &str, item: &[u8]) -> ItemCheck {
+        self.program.check_item_async(agent_type, entity, item).await
+    }
+
+    async fn adapt_item_async(&self, agent_type: &str, entity: &str, item: &[u8]) -> Option<Vec<u8>> {
+        self.program.adapt_item_async(agent_type, entity, item).await
+    }
+
     async fn check_promise(
         &self,
         agent_type: &str,

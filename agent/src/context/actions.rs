@@ -46,7 +46,7 @@ impl Context {
     }
 
     /// Runs actions with these names. An error means that the turn has failed.
-    async fn run_encoded(
+    pub(super) async fn run_encoded(
         &mut self,
         names: &[String],
         mut actions: Vec<EncodedAction<'_>>,

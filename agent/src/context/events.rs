@@ -7,6 +7,7 @@ use crate::{
     host::TurnFailure,
 };
 use afdg_types::{AgentError, Reason, topics::check_topic_name};
+use bytes::Bytes;
 use prost::{Message, Name};
 use std::ops::Range;
 
@@ -123,7 +124,7 @@ impl Context {
     }
 
     /// Fails if a handler has written the entity `state` itself. The first event would overwrite that data.
-    async fn check_no_plain_state(&mut self) -> Result<(), AgentError> {
+    pub(super) async fn check_no_plain_state(&mut self) -> Result<(), AgentError> {
         if self.entity(STATE_ENTITY).is_empty().await? {
             return Ok(());
         }
@@ -134,7 +135,7 @@ impl Context {
         Err(self.fail_unless_handled(TurnFailure::ItemUnreadable(text)))
     }
 
-    fn check_emit(&mut self, topic: Option<&str>) -> Result<(), AgentError> {
+    pub(super) fn check_emit(&mut self, topic: Option<&str>) -> Result<(), AgentError> {
         self.check_writable()?;
         topic.map_or(Ok(()), check_topic_name).map_err(refusal_of)
     }
@@ -154,9 +155,18 @@ impl Context {
     }
 
     async fn append_event<S: EventSourced>(&mut self, event: &S::Event) -> Result<(), AgentError> {
-        let (message, value) = (<S::Event as Name>::full_name(), Message::encode_to_vec(event).into());
+        let value = Message::encode_to_vec(event).into();
+        self.append_encoded(<S::Event as Name>::full_name(), value, S::TOPIC).await
+    }
+
+    pub(super) async fn append_encoded(
+        &mut self,
+        message: String,
+        value: Bytes,
+        topic: Option<&str>,
+    ) -> Result<(), AgentError> {
         let stored = StoredEvent { time_ms: self.now_ms, message, value };
         self.entity(EVENTS_ENTITY).push(&stored).await?;
-        S::TOPIC.map_or(Ok(()), |topic| self.publish(topic, event))
+        topic.map_or(Ok(()), |topic| self.add_record(topic, stored.message, stored.value))
     }
 }

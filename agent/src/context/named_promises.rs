@@ -5,7 +5,7 @@ use crate::{
     error::{shorten, truncated},
     host::TurnFailure,
     item, list,
-    promise::{Awaitable, NamedPromise, Settled, result_of_item},
+    promise::{Awaitable, NamedPromise, Settled, Source, result_of_item},
     row::EntityKey,
     store::Store,
 };
@@ -15,6 +15,7 @@ use afdg_types::{
     steps::StepResult,
     waits::promise_entity,
 };
+use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 impl Context {
@@ -56,12 +57,17 @@ impl Context {
         &mut self,
         promise: &NamedPromise<T>,
     ) -> Result<Option<T>, AgentError> {
-        self.check_promise_name(promise.name())?;
-        let result = read_named(&self.store, promise.name()).await;
+        let item = self.peek_encoded(promise.name()).await?;
+        item.map(|item| promise.source().decode(&item)).transpose()
+    }
+
+    /// [`Context::peek`] without decoding. Returns the whole item, `{"value": ...}`.
+    #[doc(hidden)] // For workers.
+    pub async fn peek_encoded(&mut self, name: &str) -> Result<Option<Bytes>, AgentError> {
+        self.check_promise_name(name)?;
+        let result = read_named(&self.store, name).await;
         let Some(result) = result.map_err(|failure| self.fail(failure))? else { return Ok(None) };
-        let source = promise.source();
-        let value = self.count_result(result.map_err(|error| source.name_in(error)))?;
-        source.decode(&value).map(Some)
+        self.count_result(result.map_err(|error| Source::Named(name.to_owned()).name_in(error))).map(Some)
     }
 
     /// Deletes the result of a named promise, so that it can be completed again.
@@ -79,7 +85,11 @@ impl Context {
     }
 
     /// Stores a promise's item, unless it has one. `encoded` is the item, or the reason why there is none.
-    async fn settle(&mut self, name: &str, encoded: Result<Vec<u8>, String>) -> Result<bool, AgentError> {
+    pub(super) async fn settle(
+        &mut self,
+        name: &str,
+        encoded: Result<Vec<u8>, String>,
+    ) -> Result<bool, AgentError> {
         self.check_writable()?;
         self.check_promise_name(name)?;
         let item = encoded.map_err(|error| {

@@ -138,12 +138,18 @@ impl Context {
         promise: Promise,
         timeout: Duration,
     ) -> Result<T, AgentError> {
-        let wait = PromiseWait { promise: promise.number, timeout_ms: self.check_timeout(timeout)? };
-        let value = match self.steps.journal() {
-            None => self.step(Step::Wait(wait)).await?.unwrap_or_default(),
-            Some(journal) => self.wait_releasing(&journal, wait).await?,
-        };
+        let value = self.wait_json(promise.number, timeout).await?;
         promise.source().decode(&value)
+    }
+
+    /// [`Context::wait`] for the promise with this number, without decoding.
+    #[doc(hidden)] // For workers.
+    pub async fn wait_json(&mut self, promise: u16, timeout: Duration) -> Result<Bytes, AgentError> {
+        let wait = PromiseWait { promise, timeout_ms: self.check_timeout(timeout)? };
+        match self.steps.journal() {
+            None => Ok(self.step(Step::Wait(wait)).await?.unwrap_or_default()),
+            Some(journal) => self.wait_releasing(&journal, wait).await,
+        }
     }
 
     /// Returns the handle of this message's promise with this number.

@@ -98,13 +98,18 @@ impl Context {
         self.add_keyed_record(topic, key.as_ref(), String::new(), None)
     }
 
-    fn add_record(&mut self, topic: &str, message: String, value: Bytes) -> Result<(), AgentError> {
+    pub(super) fn add_record(
+        &mut self,
+        topic: &str,
+        message: String,
+        value: Bytes,
+    ) -> Result<(), AgentError> {
         let ordinal = self.admit_record(topic, self.key().len() + message.len() + value.len())?;
         self.records.push(TurnRecord { ordinal, topic: topic.to_owned(), message, value });
         Ok(())
     }
 
-    fn add_keyed_record(
+    pub(super) fn add_keyed_record(
         &mut self,
         topic: &str,
         key: &[u8],

@@ -1,7 +1,10 @@
 //! The record that has caused a turn.
 
 use super::Context;
-use afdg_types::subscriptions::{OFFSET_METADATA, PARTITION_METADATA, TIME_METADATA, TOPIC_METADATA};
+use afdg_types::{
+    Origin,
+    subscriptions::{OFFSET_METADATA, PARTITION_METADATA, TIME_METADATA, TOPIC_METADATA},
+};
 
 /// The position and the time of a record. Returned by [`Context::record`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,8 +35,16 @@ impl Context {
     /// to another agent, long ago.
     pub fn record(&self) -> Option<RecordInfo> {
         self.mark_personal();
-        let metadata = self.origin.metadata();
-        Some(RecordInfo {
+        RecordInfo::of(&self.origin)
+    }
+}
+
+impl RecordInfo {
+    /// Returns the record that has caused the turns with this origin.
+    #[doc(hidden)] // For workers.
+    pub fn of(origin: &Origin) -> Option<Self> {
+        let metadata = origin.metadata();
+        Some(Self {
             topic: metadata.get(TOPIC_METADATA)?.clone(),
             partition: metadata.get(PARTITION_METADATA)?.parse().ok()?,
             offset: metadata.get(OFFSET_METADATA)?.parse().ok()?,

@@ -112,7 +112,7 @@ impl Context {
     }
 
     /// Creates a promise with a label, and returns its number.
-    async fn create_labelled(&mut self, label: &str) -> Result<u16, AgentError> {
+    pub(super) async fn create_labelled(&mut self, label: &str) -> Result<u16, AgentError> {
         self.check_promise_name(label)?;
         if !self.labels.contains(label) {
             let text = format!(
@@ -126,7 +126,9 @@ impl Context {
         self.end_step(created)?.map(|()| number)
     }
 
-    async fn close_encoded(&mut self, number: u16, source: &Source) -> Result<Option<Bytes>, AgentError> {
+    /// [`Context::close`] without decoding.
+    #[doc(hidden)] // For workers.
+    pub async fn close_encoded(&mut self, number: u16, source: &Source) -> Result<Option<Bytes>, AgentError> {
         let view = self.begin_step(dropped("Context::close", "await it to its end"))?;
         let result = view.close_promise(number).await;
         match self.end_step(result)? {
@@ -136,7 +138,8 @@ impl Context {
     }
 
     /// Waits, and returns the index in `sources` and the value of the first promise with a result.
-    async fn wait_encoded(
+    #[doc(hidden)] // For workers.
+    pub async fn wait_encoded(
         &mut self,
         sources: &[Source],
         timeout: Duration,

@@ -3,6 +3,7 @@
 use super::Cursor;
 use crate::context::Context;
 use afdg_types::{AgentError, Code, RequestDigest, streams::StreamMessage};
+use bytes::Bytes;
 use prost::Message;
 use serde::de::DeserializeOwned;
 use std::{fmt, marker::PhantomData};
@@ -67,13 +68,19 @@ impl<M: Message> Updates<M> {
     /// The cursor is a digest of the message. So the message must not depend on the time or on random numbers: the handler
     /// would run without a pause.
     pub fn latest(cursor: Option<Cursor>, message: &M) -> Self {
+        let mut updates = Self::new();
+        updates.push_latest(cursor.as_ref(), message);
+        updates
+    }
+
+    /// Appends the message of [`Updates::latest`], if there is one.
+    #[doc(hidden)] // For workers.
+    pub fn push_latest(&mut self, cursor: Option<&Cursor>, message: &M) {
         let response = message.encode_to_vec();
         let digest = format!("{:016x}", RequestDigest::of(&response).0);
-        let mut updates = Self::new();
         if cursor.is_none_or(|cursor| cursor.as_str() != digest) {
-            updates.messages.push(StreamMessage { cursor: digest, response: response.into() });
+            self.messages.push(StreamMessage { cursor: digest, response: response.into() });
         }
-        updates
     }
 
     /// Returns a message for each item of an entity after `cursor`, or from the first item on. The cursor of a message is
@@ -108,6 +115,26 @@ impl<M: Message> Updates<M> {
         }
         updates.has_more = index < length;
         Ok(updates)
+    }
+}
+
+impl Context {
+    /// Returns the items of one run of [`Updates::follow`] with the index of the first one, and whether more follow.
+    #[doc(hidden)] // For workers.
+    pub async fn follow_encoded(
+        &mut self,
+        entity: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<(u64, Vec<Bytes>, bool), AgentError> {
+        let length = self.entity(entity).len().await?;
+        let first = first_index(cursor, length)?;
+        let (mut index, mut items, mut bytes) = (first, Vec::new(), 0);
+        while items.len() < PAGE_ITEMS_MAX && bytes < PAGE_BYTES_TARGET {
+            let Some(item) = self.entity(entity).get_encoded(index).await? else { break };
+            (index, bytes) = (index + 1, bytes + item.len());
+            items.push(item);
+        }
+        Ok((first, items, index < length))
     }
 }
 

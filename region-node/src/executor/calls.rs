@@ -9,6 +9,7 @@ mod cancel;
 mod new_program;
 mod notes;
 mod promises;
+mod reruns;
 mod steps;
 mod waits;
 
@@ -135,6 +136,7 @@ struct Runs {
     cycles: String,
     actions: actions::TimedActions,
     notes: notes::Notes,
+    queueing: reruns::Queueing,
 }
 
 /// A call from the moment at which the handler makes it until it has ended in any way.
@@ -188,6 +190,7 @@ impl Calls {
             cycles: String::new(),
             actions: Default::default(),
             notes: Default::default(),
+            queueing: Default::default(),
         };
         let inner = Inner {
             lacks_version: caller.lacks_version,
@@ -300,13 +303,7 @@ impl Calls {
         }
         runs.panics += 1;
         let pause = RUN_BACKOFF.pause(runs.panics);
-        runs.known = runs.made.calls().len();
-        runs.repeated.clear();
-        runs.steps.clear();
-        runs.notes = Default::default();
-        runs.last_ordinal = None;
-        // The time limit of the next run begins after the pause.
-        runs.waited = Some(Instant::now() + pause);
+        runs.begin_next(pause);
         Some(pause)
     }
 

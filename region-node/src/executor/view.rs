@@ -400,6 +400,14 @@ impl TurnView for View {
     fn report_hopeless(&self) {
         self.calls.report_hopeless();
     }
+
+    fn report_restart(&self) {
+        self.calls.report_restart();
+    }
+
+    fn set_queued(&self, is_queued: bool) {
+        self.calls.set_queued(is_queued);
+    }
 }
 
 #[cfg(test)]

@@ -299,7 +299,11 @@ async fn run_turn(
             None => break result,
         }
     };
-    handle.report(TurnProgress::Ended { result, waited: thread_wait.waited(), ended: Instant::now() });
+    handle.report(TurnProgress::Ended {
+        result,
+        waited: thread_wait.waited() + calls.queued(),
+        ended: Instant::now(),
+    });
 }
 
 /// A read-only turn. The leader does not know its caller any more: whoever takes the message replies.
@@ -326,9 +330,11 @@ impl RunningRead {
         let (running, here, thread_wait) = (read.clone(), Arc::clone(here), ThreadWait::new(handlers));
         // Boxed for the same reason as a turn.
         tokio::spawn(Box::pin(async move {
+            let mut queued = Duration::ZERO;
+            let waits = (&thread_wait, &mut queued);
             let (again, error) =
-                running.run(&here, rows, turn, (chain, reentries, digest), overlay, &thread_wait).await;
-            on_end(thread_wait.waited(), again, error);
+                running.run(&here, rows, turn, (chain, reentries, digest), overlay, waits).await;
+            on_end(thread_wait.waited() + queued, again, error);
         }));
         read
     }
@@ -341,7 +347,7 @@ impl RunningRead {
         turn: Turn,
         (chain, reentries, digest): (Vec<AgentRef>, Vec<MessageId>, u128),
         overlay: Overlay,
-        thread_wait: &ThreadWait,
+        (thread_wait, queued): (&ThreadWait, &mut Duration),
     ) -> (Option<Arrival<ReplyTo>>, Option<Box<CallError>>) {
         let watch = match here.gate.pass(&turn, digest, || thread_wait.stop_measuring()).await {
             Ok(watch) => watch,
@@ -372,9 +378,9 @@ impl RunningRead {
             self.lock().1 = Instant::now();
             let calls = Calls::new(caller, Arc::clone(&here.router), Arc::clone(&here.hosted.program), None);
             let view = Arc::new(match overlay.is_empty() {
-                true => View::of_read(rows.clone(), calls),
+                true => View::of_read(rows.clone(), calls.clone()),
                 // Only if a bug is planted.
-                false => View::of_turn(rows.clone(), overlay.clone(), calls),
+                false => View::of_turn(rows.clone(), overlay.clone(), calls.clone()),
             });
             let wait = thread_wait.clone();
             let run = executor::run(
@@ -387,6 +393,7 @@ impl RunningRead {
                 || true,
             );
             let result = run.await;
+            *queued += calls.queued();
             end_span(here, span, &result);
             if let Err(error) = tenure.confirm(Slot::of(&turn.agent)) {
                 return (None, self.reply(Err(error.into())));

@@ -54,8 +54,13 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
-/// Checks the newest version that `host` has of one of the grid's types.
+/// Checks the newest version that `host` has of one of the grid's types. Blocks while the host asks another process.
 pub fn check(host: &dyn AgentHost, deployed: &AgentType, items: &[SampledItem]) -> Report {
+    futures::executor::block_on(check_async(host, deployed, items))
+}
+
+/// [`check`] without blocking.
+pub async fn check_async(host: &dyn AgentHost, deployed: &AgentType, items: &[SampledItem]) -> Report {
     let mut report = Report { agent_type: deployed.name.clone(), ..Report::default() };
     let types = host.types();
     let Some(new) = hosted::newest(&types).remove(deployed.name.as_str()) else {
@@ -67,7 +72,7 @@ pub fn check(host: &dyn AgentHost, deployed: &AgentType, items: &[SampledItem]) 
     }
     descriptors::compare(deployed, new, &mut report);
     declarations::compare(deployed, new, &mut report);
-    check_items(host, items, &mut report);
+    check_items(host, items, &mut report).await;
     report
 }
 
@@ -104,13 +109,13 @@ pub fn serve(host: &dyn AgentHost, mut input: impl io::Read, mut output: impl io
 }
 
 /// Reports each entity key at most once as an error, and once as a warning.
-fn check_items(host: &dyn AgentHost, items: &[SampledItem], report: &mut Report) {
+async fn check_items(host: &dyn AgentHost, items: &[SampledItem], report: &mut Report) {
     let (mut with_error, mut with_warning) = (BTreeSet::new(), BTreeSet::new());
     for SampledItem { key, entity, item } in items {
         let mut error =
             |text| (with_error.len() < ITEM_FINDINGS_MAX && with_error.insert(entity)).then_some(text);
         let what = format!("entity '{entity}' of agent '{key}'");
-        match host.check_item(&report.agent_type, entity, item) {
+        match host.check_item_async(&report.agent_type, entity, item).await {
             ItemCheck::Unchecked => {
                 let text = "stored data is not checked: declare the entities with AgentType::with_entity";
                 return report.warnings.push(text.to_owned());

@@ -3,7 +3,7 @@
 //! Only a version that is newer than all deployed ones keeps the node from starting. Everything else is logged, so that
 //! the check never blocks a restart or a rollback. Without the catalog or the other nodes, the node starts unchecked.
 
-use super::{Existing, Report, check, declarations};
+use super::{Existing, Report, check_async, declarations};
 use crate::{RegionNodeConfig, declared::InvalidDeclaration, hosted};
 use afdg_agent::host::AgentHost;
 use afdg_catalog_client::CatalogClient;
@@ -82,7 +82,7 @@ pub(crate) async fn at_startup(
         };
         let items =
             items.inspect_err(|error| tracing::warn!(agent_type, %error, "stored data can't be checked"));
-        let report = check(host, &deployed, &items.unwrap_or_default());
+        let report = check_async(host, &deployed, &items.unwrap_or_default()).await;
         if is_new && !report.errors.is_empty() && !config.accept_incompatible_types {
             return Err(Incompatible::with_grid(&report, version));
         }

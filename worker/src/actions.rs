@@ -1,0 +1,134 @@
+//! The actions of a round. The node keeps their retries, time limits and records, and the worker executes each attempt.
+
+use crate::{
+    errors::{Stop, lossy_text, read_error},
+    handler::Runs,
+    items::{first_value, storable},
+    link::{AttemptId, Link},
+};
+use afdg_agent::{
+    Action, AgentError, Attempt, Context, RetryPolicy,
+    encoded::{Attempted, checked_result},
+    host::TurnFailure,
+};
+use afdg_types::steps::StepResult;
+use afdg_worker_api::wire::{Reader, WireError};
+use bytes::Bytes;
+use futures::future::{join, join_all};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+/// The operation `run`.
+pub(crate) struct Wanted {
+    /// The position among the run's actions.
+    index: u64,
+    name: String,
+    retry: RetryPolicy,
+    timeout: Duration,
+    is_recorded: bool,
+}
+
+impl Wanted {
+    pub fn read(index: u64, input: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (name, attempts) = (input.text()?.to_owned(), RetryPolicy::attempts(input.number()?));
+        let mut time = || input.number().map(Duration::from_millis);
+        let (retry, timeout) = (attempts.backoff(time()?, time()?), time()?);
+        Ok(Self { index, name, retry, timeout, is_recorded: input.bool()? })
+    }
+}
+
+/// Runs actions in parallel, and returns their results in the same order.
+pub(crate) async fn run_all(
+    context: &mut Context,
+    runs: &mut Runs,
+    wanted: Vec<Wanted>,
+) -> Result<Vec<StepResult>, Stop> {
+    let Runs { run, view, .. } = runs;
+    run.sit(Some(&**view)).await?;
+    // A spare worker runs nothing else meanwhile, so that its end has only one explanation.
+    if !run.worker.is_spare {
+        run.stand();
+    }
+    let is_lost = Arc::new(AtomicBool::new(false));
+    let kinds: Vec<bool> = wanted.iter().map(|wanted| wanted.is_recorded).collect();
+    let (mut recorded, mut unrecorded) = (Vec::new(), Vec::new());
+    for Wanted { index, name, retry, timeout, is_recorded } in wanted {
+        let (link, number, is_lost) = (Arc::clone(&run.worker.link), run.number, Arc::clone(&is_lost));
+        let remote = Arc::new(Remote { link, run: number, index, name: name.clone(), is_recorded, is_lost });
+        let action = Action::encoded(name, move |attempt| Box::pin(Arc::clone(&remote).execute(attempt)));
+        match (is_recorded, action.retry(retry).timeout(timeout)) {
+            (true, action) => recorded.push(action),
+            (false, action) => unrecorded.push(context.run_unrecorded(action)),
+        }
+    }
+    let (recorded, unrecorded) = tokio::select! {
+        biased;
+        never = run.log_lines() => match never {},
+        results = join(context.run_all_encoded(recorded), join_all(unrecorded)) => results,
+    };
+    if is_lost.load(Ordering::Relaxed) {
+        return Err(run.loss().into());
+    }
+    let (mut recorded, mut unrecorded) = (recorded.into_iter().map(Ok), unrecorded.into_iter());
+    let results = kinds
+        .into_iter()
+        .filter_map(|is_recorded| if is_recorded { recorded.next() } else { unrecorded.next() });
+    let plain = |result: StepResult| result.map(|value| value.slice_ref(first_value(&value)));
+    Ok(results.map(|result| result.map(plain)).collect::<Result<_, _>>()?)
+}
+
+/// An action whose code is in a worker.
+struct Remote {
+    link: Arc<Link>,
+    run: u64,
+    index: u64,
+    name: String,
+    is_recorded: bool,
+    is_lost: Arc<AtomicBool>,
+}
+
+impl Remote {
+    async fn execute(self: Arc<Self>, attempt: Attempt) -> Attempted {
+        let id = (self.run, self.index, attempt.number());
+        let (outcome, _cancel) = (self.link.open_attempt(id), Cancel(&self.link, id));
+        self.link.send(|out| {
+            out.list(5).text("execute").unsigned(self.run).unsigned(self.index);
+            out.unsigned(attempt.number().into()).text(attempt.idempotency_key());
+        });
+        let Ok(outcome) = outcome.await else {
+            // A failure of the turn, unlike an error of the action, is not recorded.
+            self.is_lost.store(true, Ordering::Relaxed);
+            return Ok(Err(TurnFailure::Abandoned));
+        };
+        let value = read_outcome(&outcome).unwrap_or_else(|error| Ok(Err(error.to_string())))?;
+        Ok(match value {
+            Ok(value) if !self.is_recorded => Ok(Ok(value)),
+            value => checked_result(&self.name, value),
+        })
+    }
+}
+
+/// Returns the error of an attempt, its value, or the reason why the value can't be stored.
+fn read_outcome(outcome: &[u8]) -> Result<Result<Result<Bytes, String>, AgentError>, WireError> {
+    let mut input = Reader::new(outcome);
+    input.list()?;
+    Ok(match input.text()? {
+        "ok" => Ok(storable(input.bytes()?).map_err(|failure| failure.to_string())),
+        "refused" => Err(read_error(input)?),
+        _ => Ok(Err(lossy_text(&mut input)?)),
+    })
+}
+
+/// Cancels an attempt that is dropped, as at its time limit.
+struct Cancel<'a>(&'a Link, AttemptId);
+
+impl Drop for Cancel<'_> {
+    fn drop(&mut self) {
+        self.0.close_attempt(self.1);
+    }
+}

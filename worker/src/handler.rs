@@ -1,0 +1,284 @@
+//! One run of a handler on a worker: its start, its rounds and its outcome.
+
+use crate::{
+    errors::{Stop, lossy_text, read_error},
+    items::first_value,
+    losses::Interruption,
+    round::Rounds,
+    twin,
+    worker::{Answer, Run},
+};
+use afdg_agent::{
+    AgentType, Context, Cursor, RecordInfo, StreamRun, Updates,
+    encoded::Encoded,
+    host::{Reentrancy, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
+    native::{Handlers, Reply},
+};
+use afdg_types::Origin;
+use afdg_worker_api::{
+    Api, BoundMethod, HostedType,
+    wire::{Reader, Writer},
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+/// Maximum total size of the values that a run gets in advance.
+const VALUES_BYTES_MAX: usize = 16 << 10;
+/// Maximum sizes of the summary and the trace in the error of an exception, which travels in response headers. The log has
+/// the whole texts.
+const SUMMARY_BYTES_MAX: usize = 400;
+const TRACE_BYTES_MAX: usize = 1_000;
+
+/// A version of an agent type whose handlers are in workers.
+pub(crate) struct RemoteType {
+    /// The position in the hello's types.
+    pub index: usize,
+    agent_type: AgentType,
+    releases: bool,
+}
+
+impl RemoteType {
+    pub fn new(api: &Api, hosted: &HostedType) -> Self {
+        let &HostedType { index, releases, .. } = hosted;
+        let plain = AgentType::new(hosted.description.clone(), Absent).with_release_while_waiting(releases);
+        // The workers check the values, so their type does not matter here.
+        let labels = api.hello().types[index].promises.iter();
+        let agent_type = labels.fold(plain, |agent_type, label| agent_type.with_promise::<()>(label));
+        Self { index, agent_type, releases }
+    }
+
+    pub fn description(&self) -> &TypeDescription {
+        self.agent_type.description()
+    }
+
+    /// Runs a turn. A `twin` gets the same messages as `run`, and has to give the same answers.
+    pub async fn run(
+        &self,
+        run: Run,
+        twin: Option<Run>,
+        turn: Turn,
+        view: &Arc<dyn TurnView>,
+    ) -> Result<Result<TurnOutput, TurnFailure>, Interruption> {
+        let TypeDescription { version, reentrancy, .. } = *self.description();
+        let handler = Handler {
+            runs: Mutex::new(Some(Runs { run, twin, view: Arc::clone(view) })),
+            version,
+            // Read sets and journals would record values that the handler never asks for.
+            prefetches: !self.releases && reentrancy == Reentrancy::None,
+            interruption: OnceLock::new(),
+        };
+        let result = self.agent_type.run_with(&handler, turn, Arc::clone(view)).await;
+        handler.interruption.into_inner().map_or(Ok(result), Err)
+    }
+}
+
+/// The handlers of a [`RemoteType`] without a worker.
+struct Absent;
+
+#[async_trait]
+impl Handlers for Absent {
+    async fn handle(&self, _: &mut Context, method: &str, _: Bytes) -> Result<Reply, TurnFailure> {
+        Err(TurnFailure::UnknownMethod(method.to_owned()))
+    }
+}
+
+/// The runs of one turn.
+pub(crate) struct Runs {
+    pub run: Run,
+    twin: Option<Run>,
+    pub view: Arc<dyn TurnView>,
+}
+
+impl Runs {
+    async fn ask(
+        &mut self,
+        context: &Context,
+        write: &(dyn Fn(&mut Writer, u64) + Sync),
+    ) -> Result<Answer, Stop> {
+        let answer = self.run.ask(Some(&*self.view), write).await?;
+        if let Some(twin) = &mut self.twin {
+            Box::pin(twin::compare(twin, context, write, &answer)).await?;
+        }
+        Ok(answer)
+    }
+}
+
+struct Handler {
+    runs: Mutex<Option<Runs>>,
+    version: u32,
+    prefetches: bool,
+    interruption: OnceLock<Interruption>,
+}
+
+#[async_trait]
+impl Handlers for Handler {
+    async fn handle(
+        &self,
+        context: &mut Context,
+        method: &str,
+        request: Bytes,
+    ) -> Result<Reply, TurnFailure> {
+        let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut runs = runs.ok_or(TurnFailure::Abandoned)?;
+        match self.converse(&mut runs, context, method, request).await {
+            Ok(reply) => Ok(reply),
+            Err(Stop::Refused(error)) => Ok(Err(error)),
+            Err(Stop::Failed(failure)) => Err(failure),
+            Err(Stop::Interrupted(interruption)) => {
+                self.interruption.get_or_init(|| interruption);
+                // Nobody sees this failure: `RemoteType::run` returns the interruption instead.
+                Err(TurnFailure::Abandoned)
+            }
+        }
+    }
+}
+
+impl Handler {
+    async fn converse(
+        &self,
+        runs: &mut Runs,
+        context: &mut Context,
+        name: &str,
+        request: Bytes,
+    ) -> Result<Reply, Stop> {
+        let api = Arc::clone(&runs.run.worker.api);
+        let id = api.method_id(context.agent().agent_type(), self.version, name);
+        let id = id.ok_or_else(|| TurnFailure::UnknownMethod(name.to_owned()))?;
+        let method = api.method(id).map_err(Stop::unexpected)?;
+        let shape = &api.hello().types[method.type_index];
+        let (stream, request) = match method.streams {
+            true => StreamRun::begin(name, &request).map(|(stream, request)| (Some(stream), request))?,
+            false => (None, request),
+        };
+        let cursor = stream.as_ref().and_then(StreamRun::cursor);
+        let request = method.request.to_payload(&request).map_err(|error| malformed(method, error))?;
+        let values = if self.prefetches { &shape.values[..] } else { &[] };
+        let start = write_start(context, &request, values, cursor.as_ref()).await?;
+        let mut answer = runs
+            .ask(context, &|out, run| {
+                _ = out.list(11).text("start").unsigned(run).unsigned(id as u64).raw(&start.0)
+            })
+            .await?;
+        let mut rounds = Rounds::new(&api, shape, cursor.clone());
+        while !answer.is_end {
+            // Boxed, because most turns have no such round.
+            let results = Box::pin(rounds.answer(context, runs, &answer.bytes)).await?;
+            answer = runs
+                .ask(context, &|out, run| _ = out.list(4).text("results").unsigned(run).raw(&results.0))
+                .await?;
+        }
+        let mut input = Reader::new(&answer.bytes);
+        let operations = input.value()?;
+        input.list()?;
+        let outcome = input.text()?;
+        if matches!(outcome, "ok" | "updates") {
+            rounds.apply_last(context, operations).await?;
+        }
+        Ok(match (outcome, stream) {
+            ("ok", None) => Ok(response(method, input.bytes()?)?),
+            ("updates", Some(stream)) => {
+                stream.finish(context, Ok(updates(method, input, cursor.as_ref())?))?
+            }
+            ("refused", _) => Err(read_error(input)?),
+            ("exception", _) => {
+                return Err(exception(lossy_text(&mut input)?, lossy_text(&mut input)?).into());
+            }
+            ("malformed", _) => return Err(malformed(method, lossy_text(&mut input)?).into()),
+            ("unreadable", _) => return Err(TurnFailure::ItemUnreadable(summary(&mut input)?).into()),
+            ("unwritable", _) => return Err(TurnFailure::ItemUnwritable(summary(&mut input)?).into()),
+            (other, _) => return Err(Stop::unexpected(format_args!("the outcome '{other}'"))),
+        })
+    }
+}
+
+/// Writes the elements of `start` after the method.
+async fn write_start(
+    context: &Context,
+    request: &[u8],
+    values: &[String],
+    cursor: Option<&Cursor>,
+) -> Result<Writer, TurnFailure> {
+    let mut out = Writer(Vec::with_capacity(256 + request.len()));
+    out.text(context.key()).text(&context.message_id().to_string());
+    out.unsigned(context.now_ms()).bytes(&context.seed().to_be_bytes()).bytes(request).list(values.len());
+    let mut room = VALUES_BYTES_MAX;
+    for key in values {
+        match context.prefetch(key).await? {
+            None => out.nil(),
+            Some(item) if item.len() > room => out.bool(false),
+            Some(item) => {
+                room -= item.len();
+                out.bytes(first_value(&item))
+            }
+        };
+    }
+    write_origin(&mut out, context.origin());
+    out.optional(cursor.map(Cursor::as_str), Writer::text);
+    Ok(out)
+}
+
+fn write_origin(out: &mut Writer, origin: &Origin) {
+    let metadata = origin.metadata();
+    if origin.caller().is_none() && metadata.is_empty() {
+        out.nil();
+        return;
+    }
+    out.list(3).optional(origin.caller(), Writer::text).map(metadata.len());
+    for (name, value) in metadata {
+        out.text(&name.to_ascii_lowercase()).text(value);
+    }
+    out.optional(RecordInfo::of(origin), |out, record| {
+        out.list(4)
+            .text(&record.topic)
+            .unsigned(record.partition.into())
+            .unsigned(record.offset)
+            .signed(record.time_ms)
+    });
+}
+
+fn response(method: &BoundMethod, payload: &[u8]) -> Result<Bytes, TurnFailure> {
+    method.response.to_protobuf(payload, None).map(Bytes::from).map_err(|error| {
+        exception(format!("its response is no {}: {error}", method.response.full_name()), String::new())
+    })
+}
+
+fn updates(
+    method: &BoundMethod,
+    mut input: Reader<'_>,
+    after: Option<&Cursor>,
+) -> Result<Updates<Encoded>, Stop> {
+    let mut updates = Updates::new();
+    for _ in 0..input.list()? {
+        let mut entry = Reader::new(input.value()?);
+        entry.list()?;
+        let (cursor, message) = (entry.optional(Reader::text)?, Encoded(response(method, entry.bytes()?)?));
+        match cursor {
+            Some(cursor) => updates.push(cursor, &message),
+            None => updates.push_latest(after, &message),
+        }
+    }
+    Ok(if input.bool()? { updates.end() } else { updates })
+}
+
+fn malformed(method: &BoundMethod, error: String) -> TurnFailure {
+    let message = method.request.full_name().to_owned();
+    TurnFailure::RequestMalformed { message, error: shortened(error, SUMMARY_BYTES_MAX) }
+}
+
+/// Logs an exception, and returns the turn's failure.
+fn exception(summary: String, trace: String) -> TurnFailure {
+    tracing::error!(target: "handler", "{}", format!("{summary}\n{trace}").trim_end());
+    let (summary, trace) = (shortened(summary, SUMMARY_BYTES_MAX), shortened(trace, TRACE_BYTES_MAX));
+    TurnFailure::Panicked(format!("{summary}\n{trace}").trim_end().to_owned())
+}
+
+fn summary(input: &mut Reader<'_>) -> Result<String, Stop> {
+    Ok(shortened(lossy_text(input)?, TRACE_BYTES_MAX))
+}
+
+/// Truncates a text that has more than `bytes_max` bytes, and ends it with an ellipsis.
+pub(crate) fn shortened(mut text: String, bytes_max: usize) -> String {
+    afdg_agent::encoded::shorten(&mut text, bytes_max);
+    text
+}

@@ -1,0 +1,112 @@
+//! Decides where a turn runs after it has lost its worker, and when the turn itself is to blame.
+//!
+//! Many turns share a worker, so its end says little about each of them. A suspect therefore runs *alone*: in a spare
+//! worker that executes one turn at a time. Only a loss there fails a turn.
+
+use afdg_agent::host::TurnFailure;
+use std::{fmt, time::Duration};
+
+/// Losses after which a turn runs alone.
+const SHARED_LOSSES_MAX: u32 = 2;
+
+/// Why a worker has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The process has ended or has broken the protocol, as the text says.
+    Exit(String),
+    Hang(Duration),
+    /// It has exceeded this many MiB.
+    Memory(u64),
+    /// The node no longer needs it.
+    Retired,
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exit(how) => write!(f, "has ended ({how})"),
+            Self::Hang(time) => write!(f, "was killed, because it was silent for {} ms", time.as_millis()),
+            Self::Memory(mib) => write!(f, "was killed, because it took more than {mib} MiB of memory"),
+            Self::Retired => f.write_str("is no longer needed"),
+        }
+    }
+}
+
+/// Why a run can't continue on its worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Interruption {
+    /// The worker has become unusable while none of the run's code was due.
+    Unavailable,
+    /// The worker is silent, and owes the run an answer.
+    Stalled,
+    /// The worker has ended while it owed the run an answer, or ran one of its actions.
+    Lost(Cause),
+}
+
+/// The interruptions of one turn.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Losses {
+    count: u32,
+    is_alone: bool,
+}
+
+impl Losses {
+    /// The state of a message that has failed in this way before. It need not end shared workers again.
+    pub const BLAMED: Self = Self { count: SHARED_LOSSES_MAX, is_alone: true };
+
+    pub fn is_alone(self) -> bool {
+        self.is_alone
+    }
+
+    /// Counts an interruption. Fails if the turn has caused it.
+    pub fn add(&mut self, interruption: &Interruption) -> Result<(), TurnFailure> {
+        let cause = match interruption {
+            Interruption::Unavailable | Interruption::Lost(Cause::Retired) => return Ok(()),
+            // On another shared worker, the turn that blocks this one would delay everybody again.
+            Interruption::Stalled => {
+                (self.count, self.is_alone) = (self.count + 1, true);
+                return Ok(());
+            }
+            Interruption::Lost(cause) => cause,
+        };
+        self.count += 1;
+        let advice = match cause {
+            Cause::Hang(_) => "; look for an endless loop or a blocking call, or raise --worker-hang-ms",
+            Cause::Memory(_) => "; use less, or raise --worker-memory-mib",
+            Cause::Exit(_) | Cause::Retired => "; the node's log has its last output",
+        };
+        if self.is_alone && (self.count > SHARED_LOSSES_MAX || matches!(cause, Cause::Hang(_))) {
+            return Err(TurnFailure::Panicked(format!("a worker that ran only this turn {cause}{advice}")));
+        }
+        self.is_alone |= self.count >= SHARED_LOSSES_MAX;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_turn_that_runs_alone_is_blamed() {
+        let course = |script: &str| -> String {
+            let mut losses = Losses::default();
+            let step = |letter| {
+                let interruption = match letter {
+                    'u' => Interruption::Unavailable,
+                    's' => Interruption::Stalled,
+                    'r' => Interruption::Lost(Cause::Retired),
+                    'h' => Interruption::Lost(Cause::Hang(Duration::ZERO)),
+                    _ => Interruption::Lost(Cause::Exit(String::new())),
+                };
+                losses.add(&interruption).map_or('F', |()| if losses.is_alone() { 'A' } else { '.' })
+            };
+            script.chars().map(step).collect()
+        };
+        assert_eq!(course("xxx"), ".AF");
+        assert_eq!(course("uuurrrx"), ".......");
+        assert_eq!(course("sh"), "AF");
+        assert_eq!(course("sxux"), "AAAF");
+        assert_eq!(course("hhh"), ".AF");
+    }
+}

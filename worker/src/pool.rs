@@ -1,0 +1,233 @@
+//! The workers of one file. Gives turns their seats, and starts workers until there are enough usable ones.
+
+use crate::{
+    errors::WorkerError,
+    options::WorkerOptions,
+    process::{self, Started},
+    stats::Counters,
+    supervisor::Supervisor,
+    worker::{Queued, SPARE_PATIENCE, Seat, Worker},
+};
+use afdg_agent::host::TurnView;
+use afdg_types::Backoff;
+use afdg_worker_api::Api;
+use futures::{StreamExt, stream::FuturesUnordered};
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+const SPARES_MAX: usize = 4;
+/// Besides one replacement for each shared worker, there may be this many silent or draining ones.
+const UNUSABLE_MAX: usize = 4;
+const FAILED_STARTS_MAX: u32 = 5;
+const START_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+
+/// What all pools of a node share.
+pub(crate) struct Shared {
+    pub options: WorkerOptions,
+    pub counters: Arc<Counters>,
+    /// Why workers can't be started any more.
+    pub failure: watch::Sender<Option<String>>,
+}
+
+pub(crate) struct Pool {
+    file: PathBuf,
+    pub api: Arc<Api>,
+    shared: Arc<Shared>,
+    /// Kills all workers.
+    stop: CancellationToken,
+    tasks: TaskTracker,
+    state: Mutex<State>,
+    /// Wakes the turns that have found no worker.
+    has_changed: Notify,
+    has_work: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// Oldest first.
+    workers: Vec<Arc<Worker>>,
+    wants_spare: bool,
+    is_retired: bool,
+}
+
+impl Pool {
+    /// Creates a pool from its first worker.
+    pub fn start(file: PathBuf, api: Api, first: Started, shared: Arc<Shared>) -> Arc<Self> {
+        let (stop, tasks, state, has_changed, has_work) = Default::default();
+        let pool =
+            Arc::new(Self { file, api: Arc::new(api), shared, stop, tasks, state, has_changed, has_work });
+        pool.add(first, false);
+        let (managed, stop) = (Arc::clone(&pool), pool.stop.clone());
+        pool.tasks.spawn(async move { stop.run_until_cancelled(managed.manage()).await });
+        pool
+    }
+
+    /// Waits for a seat on a shared worker, or on a spare one. Returns `None` if other code has replaced this pool's.
+    pub async fn seat(&self, is_alone: bool, view: Option<&dyn TurnView>) -> Option<Seat> {
+        if let Some(seat) = self.emptiest(is_alone).and_then(|worker| worker.try_seat()) {
+            return Some(seat);
+        }
+        let (_queued, since) = (Queued::begin(view, &self.shared.counters), Instant::now());
+        loop {
+            let changed = self.has_changed.notified();
+            if self.state().is_retired {
+                return None;
+            }
+            let worker = self.emptiest(is_alone);
+            let is_occupied =
+                |worker: &Arc<Worker>| worker.free_seats() == 0 && since.elapsed() >= SPARE_PATIENCE;
+            if is_alone && worker.as_ref().is_none_or(is_occupied) {
+                self.state().wants_spare = true;
+                self.has_work.notify_one();
+            }
+            match worker {
+                Some(worker) => {
+                    if let Some(seat) = worker.seat().await.filter(|_| worker.is_usable()) {
+                        return Some(seat);
+                    }
+                }
+                None => changed.await,
+            }
+        }
+    }
+
+    /// Lets all workers end once their runs have.
+    pub fn retire(&self) {
+        let mut state = self.state();
+        state.is_retired = true;
+        state.workers.iter().for_each(|worker| worker.drain());
+        self.notify();
+    }
+
+    /// Kills all workers, and waits for their end.
+    pub async fn stop(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    fn emptiest(&self, is_spare: bool) -> Option<Arc<Worker>> {
+        let state = self.state();
+        let usable = state.workers.iter().filter(|worker| worker.is_spare == is_spare && worker.is_usable());
+        usable.max_by_key(|worker| worker.free_seats()).cloned()
+    }
+
+    /// Starts the workers that are missing, until the pool is retired.
+    async fn manage(self: &Arc<Self>) {
+        let (mut starts, mut starting, mut failures) = (FuturesUnordered::new(), [0, 0], 0);
+        loop {
+            // After a failure, one start at a time shows whether the cause is gone.
+            while (failures == 0 || starts.is_empty())
+                && let Some(is_spare) = self.missing(starting)
+            {
+                starting[usize::from(is_spare)] += 1;
+                starts.push(async move { (is_spare, self.start_worker(failures).await) });
+            }
+            if self.state().is_retired {
+                return;
+            }
+            let (is_spare, started) = tokio::select! {
+                Some(started) = starts.next() => started,
+                () = self.has_work.notified() => continue,
+            };
+            starting[usize::from(is_spare)] -= 1;
+            match started {
+                Ok(started) => {
+                    failures = 0;
+                    self.add(started, is_spare);
+                }
+                Err(error) => {
+                    failures += 1;
+                    tracing::error!(%error, "a worker has not started");
+                    if failures >= FAILED_STARTS_MAX && !self.shared.options.writes_protos {
+                        let why = format!("{failures} workers in a row have not started: {error}");
+                        self.shared.failure.send_replace(Some(why));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns whether a missing worker is a spare one, or `None` if none is missing. Drains a worker that is too many.
+    /// `starting` counts the shared and the spare workers that are on their way.
+    fn missing(&self, [starting, starting_spares]: [usize; 2]) -> Option<bool> {
+        let (state, count) = (self.state(), self.shared.options.count.max(1));
+        let shared = || state.workers.iter().filter(|worker| !worker.is_spare);
+        let usable = shared().filter(|worker| worker.is_usable()).count();
+        // The oldest ones stay, because they have loaded what their handlers import late.
+        shared().filter(|worker| worker.is_usable()).skip(count).for_each(|worker| worker.drain());
+        if usable + starting < count && shared().count() + starting < 2 * count + UNUSABLE_MAX {
+            return (!state.is_retired).then_some(false);
+        }
+        let spares = state.workers.len() - shared().count();
+        (state.wants_spare && starting_spares == 0 && spares < SPARES_MAX && !state.is_retired)
+            .then_some(true)
+    }
+
+    async fn start_worker(&self, failures: u32) -> Result<Started, WorkerError> {
+        if failures > 0 {
+            tokio::time::sleep(START_BACKOFF.pause(failures)).await;
+        }
+        let started = start_within_limit(&self.file, &self.shared.options).await?;
+        if started.hello != *self.api.hello() {
+            let why = "its types have changed since the node started; restart the node".to_owned();
+            return Err(WorkerError::Start { file: self.file.clone(), why });
+        }
+        Ok(started)
+    }
+
+    fn add(self: &Arc<Self>, started: Started, is_spare: bool) {
+        let worker =
+            Worker::new(Arc::default(), Arc::clone(&self.api), is_spare, Arc::clone(&self.shared.counters));
+        {
+            let mut state = self.state();
+            if state.is_retired {
+                worker.drain();
+            }
+            state.wants_spare &= !is_spare;
+            state.workers.push(Arc::clone(&worker));
+        }
+        self.notify();
+        let pool = Arc::clone(self);
+        self.tasks.spawn(async move {
+            let Shared { options, counters, .. } = &*pool.shared;
+            let supervisor = Supervisor { worker: &worker, options, counters, on_change: &|| pool.notify() };
+            supervisor.run(started, &pool.stop).await;
+            pool.state().workers.retain(|other| !Arc::ptr_eq(other, &worker));
+            pool.notify();
+        });
+    }
+
+    fn notify(&self) {
+        self.has_changed.notify_waiters();
+        self.has_work.notify_one();
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // Locked only for steps that can't panic.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Starts a worker. Fails if it is too large from the beginning, because it would be replaced again and again.
+pub(crate) async fn start_within_limit(
+    file: &std::path::Path,
+    options: &WorkerOptions,
+) -> Result<Started, WorkerError> {
+    let started = process::start(file).await?;
+    let (mib, limit) = (started.process.memory_bytes() >> 20, options.memory_mib);
+    if mib >= limit {
+        let why =
+            format!("it takes {mib} MiB of memory once it is loaded; raise --worker-memory-mib from {limit}");
+        return Err(WorkerError::Start { file: file.to_owned(), why });
+    }
+    Ok(started)
+}

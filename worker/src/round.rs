@@ -1,0 +1,207 @@
+//! Executes the operations of a run on its turn's [`Context`], in the order that the protocol defines.
+
+mod effects;
+mod questions;
+
+pub(crate) use questions::decode_event;
+
+use crate::{
+    actions::{self, Wanted},
+    errors::{Stop, write_error},
+    handler::Runs,
+};
+use afdg_agent::{
+    Call, CallError, Context, Cursor, GridError, MessageId, Reason,
+    encoded::{Encoded, Source},
+    host::TurnFailure,
+};
+use afdg_worker_api::{
+    Api, BoundMethod,
+    hello::{EventsShape, TypeShape},
+    wire::{Reader, Writer},
+};
+
+/// The encoded value of a question, or its error.
+type Answered = Result<Writer, CallError>;
+
+/// What a run's operations refer to.
+pub(crate) struct Rounds<'a> {
+    api: &'a Api,
+    shape: &'a TypeShape,
+    cursor: Option<Cursor>,
+    sends: Vec<MessageId>,
+    /// By handle.
+    promises: Vec<Source>,
+    actions: u64,
+}
+
+/// The questions of a round that come after its data operations, each with its position among the results.
+#[derive(Default)]
+struct Deferred<'a> {
+    calls: Vec<(usize, Reader<'a>)>,
+    actions: Vec<(usize, Reader<'a>)>,
+    waits: Vec<(usize, &'a str, Reader<'a>)>,
+}
+
+impl<'a> Rounds<'a> {
+    pub fn new(api: &'a Api, shape: &'a TypeShape, cursor: Option<Cursor>) -> Self {
+        Self { api, shape, cursor, sends: Vec::new(), promises: Vec::new(), actions: 0 }
+    }
+
+    /// Executes a round, and returns the elements of `results` after the run's number.
+    pub async fn answer(
+        &mut self,
+        context: &mut Context,
+        runs: &mut Runs,
+        round: &[u8],
+    ) -> Result<Writer, Stop> {
+        let (mut operations, mut deferred) = (Reader::new(round), Deferred::default());
+        let mut results: Vec<Answered> = Vec::new();
+        for _ in 0..operations.list()? {
+            let (name, mut input) = next(&mut operations)?;
+            if self.apply(context, name, &mut input).await? {
+                continue;
+            }
+            let position = results.len();
+            results.push(Ok(Writer::default()));
+            match name {
+                "call" => deferred.calls.push((position, input)),
+                "run" => deferred.actions.push((position, input)),
+                "wait" | "wait_first" => deferred.waits.push((position, name, input)),
+                _ => results[position] = answered(self.ask(context, name, input).await)?,
+            }
+        }
+        self.call_all(context, deferred.calls, &mut results).await?;
+        self.run_all(context, runs, deferred.actions, &mut results).await?;
+        let clock = (context.now_ms(), context.seed());
+        for (position, name, input) in deferred.waits {
+            results[position] = answered(self.ask(context, name, input).await)?;
+        }
+        let mut out = Writer::default();
+        out.list(results.len());
+        for result in results {
+            match result {
+                Ok(value) => _ = out.list(2).bool(true).raw(&value.0),
+                Err(error) => write_error(out.list(2).bool(false), &error),
+            }
+        }
+        let new_clock = Some((context.now_ms(), context.seed())).filter(|new| *new != clock);
+        out.optional(new_clock, |out, (now_ms, seed)| {
+            out.list(2).unsigned(now_ms).bytes(&seed.to_be_bytes())
+        });
+        Ok(out)
+    }
+
+    /// Executes the effects that come with a handler's response.
+    pub async fn apply_last(&mut self, context: &mut Context, operations: &[u8]) -> Result<(), Stop> {
+        let mut operations = Reader::new(operations);
+        for _ in 0..operations.list()? {
+            let (name, mut input) = next(&mut operations)?;
+            if !self.apply(context, name, &mut input).await? {
+                let text = format!("it has ended without awaiting its operation '{name}'");
+                return Err(TurnFailure::Panicked(text).into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn call_all(
+        &self,
+        context: &mut Context,
+        wanted: Vec<(usize, Reader<'_>)>,
+        results: &mut [Answered],
+    ) -> Result<(), Stop> {
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let (mut calls, mut timeouts_ms, mut methods) = (Vec::new(), Vec::new(), Vec::new());
+        for (position, mut input) in wanted {
+            let (method, call) = self.read_call(&mut input)?;
+            calls.push(call);
+            timeouts_ms.push(input.optional(Reader::number)?);
+            methods.push((position, method));
+        }
+        for ((position, method), response) in
+            methods.into_iter().zip(context.call_each(calls, &timeouts_ms).await)
+        {
+            results[position] = response.and_then(|Encoded(response)| {
+                let method = method.ok_or_else(|| grid_error(Reason::Internal, "a call has no method"))?;
+                let payload = method.response.to_payload(&response).map_err(|error| {
+                    let failure = TurnFailure::ResponseMalformed { method: method.name.clone(), error };
+                    CallError::Agent(context.recoverable_error(failure))
+                })?;
+                Ok(written(|out| out.bytes(&payload)))
+            });
+        }
+        Ok(())
+    }
+
+    async fn run_all(
+        &mut self,
+        context: &mut Context,
+        runs: &mut Runs,
+        actions: Vec<(usize, Reader<'_>)>,
+        results: &mut [Answered],
+    ) -> Result<(), Stop> {
+        if actions.is_empty() {
+            return Ok(());
+        }
+        let (mut positions, mut wanted) = (Vec::new(), Vec::new());
+        for (position, mut input) in actions {
+            positions.push(position);
+            wanted.push(Wanted::read(self.actions, &mut input)?);
+            self.actions += 1;
+        }
+        for (position, result) in positions.into_iter().zip(actions::run_all(context, runs, wanted).await?) {
+            results[position] =
+                result.map(|value| written(|out| out.bytes(&value))).map_err(CallError::Agent);
+        }
+        Ok(())
+    }
+
+    /// Reads a method, a key and a request. As in Rust, an invalid call fails only when it is sent.
+    fn read_call(&self, input: &mut Reader<'_>) -> Result<(Option<&'a BoundMethod>, Call<Encoded>), Stop> {
+        let (method, key, request) = (self.api.method(input.number()?), input.text()?, input.bytes()?);
+        let method = match method {
+            Ok(method) => method,
+            Err(advice) => return Ok((None, Call::invalid(grid_error(Reason::UnknownType, advice)))),
+        };
+        let call = match method.request.to_protobuf(request, Some(key)) {
+            Ok(request) => Call::new(&method.agent_type, key, &method.name, &Encoded(request.into())),
+            Err(error) => {
+                let text = format!("the request is no {}: {error}", method.request.full_name());
+                Call::invalid(grid_error(Reason::RequestMalformed, text))
+            }
+        };
+        Ok((Some(method), call))
+    }
+
+    fn events(&self) -> Result<&'a EventsShape, Stop> {
+        self.shape.events.as_ref().ok_or_else(|| Stop::unexpected("its type declares no events"))
+    }
+}
+
+/// Returns the name of the next operation, and its arguments.
+fn next<'a>(operations: &mut Reader<'a>) -> Result<(&'a str, Reader<'a>), Stop> {
+    let mut input = Reader::new(operations.value()?);
+    input.list()?;
+    Ok((input.text()?, input))
+}
+
+/// Separates the errors that the handler gets from those that end its run.
+fn answered(result: Result<Writer, Stop>) -> Result<Answered, Stop> {
+    match result {
+        Err(Stop::Refused(error)) => Ok(Err(CallError::Agent(error))),
+        other => other.map(Ok),
+    }
+}
+
+fn written(write: impl FnOnce(&mut Writer) -> &mut Writer) -> Writer {
+    let mut out = Writer::default();
+    write(&mut out);
+    out
+}
+
+fn grid_error(reason: Reason, text: impl Into<String>) -> CallError {
+    CallError::Grid(GridError::new(reason, text))
+}

@@ -1,0 +1,207 @@
+//! One worker as its turns see it, and a run on it.
+
+use crate::{
+    link::{self, Event, Link},
+    losses::Interruption,
+    stats::Counters,
+};
+use afdg_agent::host::TurnView;
+use afdg_worker_api::{Api, wire::Writer};
+use bytes::Bytes;
+use std::{
+    convert::Infallible,
+    sync::{Arc, OnceLock, atomic::Ordering},
+    time::Duration,
+};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    time::Instant,
+};
+
+/// Maximum number of runs to which a shared worker owes an answer. Runs that wait for calls, actions or promises don't
+/// count, because call chains would deadlock.
+const RUNNABLE_MAX: usize = 256;
+/// After this time, a turn stops waiting for a spare worker that another turn occupies.
+pub(crate) const SPARE_PATIENCE: Duration = Duration::from_millis(500);
+
+pub(crate) struct Worker {
+    pub link: Arc<Link>,
+    pub api: Arc<Api>,
+    /// Executes the code of one run at a time, including its actions.
+    pub is_spare: bool,
+    permits: Arc<Semaphore>,
+    /// Since when it gets no new runs.
+    draining: OnceLock<Instant>,
+    counters: Arc<Counters>,
+}
+
+/// The right to let a worker execute a run's code.
+pub(crate) struct Seat {
+    worker: Arc<Worker>,
+    permit: OwnedSemaphorePermit,
+}
+
+impl Worker {
+    pub fn new(link: Arc<Link>, api: Arc<Api>, is_spare: bool, counters: Arc<Counters>) -> Arc<Self> {
+        let permits = Arc::new(Semaphore::new(if is_spare { 1 } else { RUNNABLE_MAX }));
+        Arc::new(Self { link, api, is_spare, permits, draining: OnceLock::new(), counters })
+    }
+
+    /// Returns `true` if new runs may begin here.
+    pub fn is_usable(&self) -> bool {
+        self.draining.get().is_none() && !self.link.is_stalled() && !self.permits.is_closed()
+    }
+
+    pub fn free_seats(&self) -> usize {
+        self.permits.available_permits()
+    }
+
+    /// Returns `true` if the worker executes code of any run.
+    pub fn is_busy(&self) -> bool {
+        self.free_seats() < if self.is_spare { 1 } else { RUNNABLE_MAX } || self.link.has_attempts()
+    }
+
+    /// Lets the worker end once its runs have.
+    pub fn drain(&self) {
+        self.draining.get_or_init(Instant::now);
+    }
+
+    pub fn draining_for(&self) -> Option<Duration> {
+        self.draining.get().map(Instant::elapsed)
+    }
+
+    /// Gives out no further seats, because the worker is about to end.
+    pub fn close(&self) {
+        self.permits.close();
+    }
+
+    pub fn try_seat(self: &Arc<Self>) -> Option<Seat> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
+        (!self.link.is_stalled()).then(|| Seat { worker: Arc::clone(self), permit })
+    }
+
+    /// Waits for a seat. Returns `None` if the run should go to another worker.
+    pub async fn seat(self: &Arc<Self>) -> Option<Seat> {
+        let permit = Arc::clone(&self.permits).acquire_owned();
+        let permit = match self.is_spare {
+            true => tokio::time::timeout(SPARE_PATIENCE, permit).await.ok()?,
+            false => permit.await,
+        };
+        permit
+            .ok()
+            .filter(|_| !self.link.is_stalled())
+            .map(|permit| Seat { worker: Arc::clone(self), permit })
+    }
+}
+
+/// A turn's wait for a seat, until this is dropped.
+pub(crate) struct Queued<'a>(Option<&'a dyn TurnView>, &'a Counters);
+
+impl<'a> Queued<'a> {
+    pub fn begin(view: Option<&'a dyn TurnView>, counters: &'a Counters) -> Self {
+        view.inspect(|view| view.set_queued(true));
+        counters.turns_queued.fetch_add(1, Ordering::Relaxed);
+        Self(view, counters)
+    }
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.0.inspect(|view| view.set_queued(false));
+        self.1.turns_queued.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A worker's answer: the elements of its message after the run's number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Answer {
+    pub is_end: bool,
+    pub bytes: Bytes,
+}
+
+/// One execution of a handler or of a check. Dropping it cancels that.
+pub(crate) struct Run {
+    pub worker: Arc<Worker>,
+    pub number: u64,
+    events: mpsc::UnboundedReceiver<Event>,
+    permit: Option<OwnedSemaphorePermit>,
+    /// Its lines are not logged.
+    pub is_muted: bool,
+}
+
+impl Run {
+    pub fn open(Seat { worker, permit }: Seat) -> Self {
+        let (number, events) = worker.link.open_run();
+        Self { worker, number, events, permit: Some(permit), is_muted: false }
+    }
+
+    /// Takes a seat again, unless the run has one.
+    pub async fn sit(&mut self, view: Option<&dyn TurnView>) -> Result<(), Interruption> {
+        if self.permit.is_none() {
+            let seat = match self.worker.try_seat() {
+                Some(seat) => Some(seat),
+                None => {
+                    let _queued = Queued::begin(view, &self.worker.counters);
+                    self.worker.seat().await
+                }
+            };
+            self.permit = seat.map(|seat| seat.permit);
+        }
+        let is_usable = self.permit.is_some() && !self.events.is_closed() && !self.worker.link.is_stalled();
+        if is_usable { Ok(()) } else { Err(Interruption::Unavailable) }
+    }
+
+    /// Frees the seat, because the run waits for something other than its worker.
+    pub fn stand(&mut self) {
+        self.permit = None;
+    }
+
+    /// Sends the message that `write` writes for this run's number, and waits for the answer.
+    pub async fn ask(
+        &mut self,
+        view: Option<&dyn TurnView>,
+        write: &(dyn Fn(&mut Writer, u64) + Sync),
+    ) -> Result<Answer, Interruption> {
+        self.sit(view).await?;
+        self.worker.link.send(|out| write(out, self.number));
+        let answer = loop {
+            match self.events.recv().await {
+                Some(Event::Round(bytes)) => break Answer { is_end: false, bytes },
+                Some(Event::End(bytes)) => break Answer { is_end: true, bytes },
+                Some(Event::Log(line)) => self.log(&line),
+                // On a spare worker, this run is the cause, and may yet end in time.
+                Some(Event::Stalled) if self.worker.is_spare || !self.worker.link.is_stalled() => {}
+                Some(Event::Stalled) => return Err(Interruption::Stalled),
+                None => return Err(self.loss()),
+            }
+        };
+        self.stand();
+        Ok(answer)
+    }
+
+    /// Logs the lines of the run's actions as they arrive.
+    pub async fn log_lines(&mut self) -> Infallible {
+        while let Some(event) = self.events.recv().await {
+            if let Event::Log(line) = event {
+                self.log(&line);
+            }
+        }
+        std::future::pending().await
+    }
+
+    pub fn loss(&self) -> Interruption {
+        self.worker.link.cause().map_or(Interruption::Unavailable, Interruption::Lost)
+    }
+
+    fn log(&self, line: &[u8]) {
+        if !self.is_muted {
+            link::log(line);
+        }
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.worker.link.close_run(self.number);
+    }
+}
