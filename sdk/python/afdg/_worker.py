@@ -1,0 +1,110 @@
+"""The worker of `worker/protocol.md`. A region node starts it as `python -m afdg._worker FILE`."""
+
+import contextlib
+import gc
+import logging
+import os
+import signal
+import stat
+import sys
+from typing import NoReturn
+
+from . import _traces
+from ._actions import ATTEMPT
+from ._agent import DECLARED
+from ._errors import DeclarationError, encodable
+from ._host import Host
+from ._link import Link
+from ._loading import load
+from ._program import Program
+from ._run import running
+
+_LEVELS = ((logging.ERROR, "error"), (logging.WARNING, "warn"), (logging.INFO, "info"))
+
+
+class _NodeLog(logging.Handler):
+    """Passes log records to the node, which adds the agent and the message id of their run."""
+
+    def __init__(self, link: Link) -> None:
+        super().__init__()
+        self._link = link
+
+    def emit(self, record: logging.LogRecord) -> None:
+        run, attempt = running(), ATTEMPT.get(None)
+        number = run.number if run else attempt.run if attempt else None
+        level = next((name for least, name in _LEVELS if record.levelno >= least), "debug")
+        try:
+            # At once, so that a handler that hangs or crashes loses no line.
+            self._link.send(["log", number, level, encodable(self.format(record))])
+        except Exception:
+            self.handleError(record)
+
+
+def main() -> NoReturn:
+    if len(sys.argv) != 2 or not stat.S_ISSOCK(os.fstat(0).st_mode):
+        sys.exit("a region node starts this module; run 'afdg dev FILE' instead")
+    # Unlike SIG_IGN, a handler is not inherited by subprocesses.
+    signal.signal(signal.SIGINT, lambda number, frame: None)
+    link = _take_socket()
+    try:
+        program = _load_program(sys.argv[1])
+        link.send(["hello", program.hello()])
+    except BaseException as error:
+        link.send(["failed", _failure(error)])
+        _exit(1)
+    root = logging.getLogger()
+    if not root.handlers and root.level == logging.WARNING:
+        root.setLevel(logging.INFO)
+    root.addHandler(_NodeLog(link))
+    # Collections then skip the modules' objects.
+    gc.freeze()
+    host = Host(program, link)
+    try:
+        while host.serve_frame():
+            pass
+    except BaseException:
+        sys.excepthook(*sys.exc_info())
+        _exit(1)
+    _exit(0)
+
+
+def _take_socket() -> Link:
+    """Moves the socket to a descriptor that neither `input()` nor a child process can disturb."""
+    socket, null = os.dup(0), os.open(os.devnull, os.O_RDWR)
+    os.dup2(null, 0)
+    os.set_blocking(socket, True)
+    os.register_at_fork(after_in_child=lambda: os.dup2(null, socket, inheritable=False))
+    return Link(socket, socket)
+
+
+def _load_program(file: str) -> Program:
+    load(file)
+    hosted = [agent_type.cls for agent_type in DECLARED if not agent_type.is_remote]
+    if not hosted:
+        raise DeclarationError(
+            'the file declares no agent type; decorate a subclass of afdg.Agent with @afdg.agent("a.v1.Name")'
+        )
+    program = Program(hosted)
+    program.check_called()
+    return program
+
+
+def _failure(error: BaseException) -> str:
+    lines = [encodable(error) if isinstance(error, DeclarationError) else _traces.summary(error)]
+    if isinstance(error, SyntaxError) and error.text:
+        lines.append(encodable(f"{error.filename}:{error.lineno}: {error.text.strip()}"))
+    if isinstance(error, ModuleNotFoundError):
+        lines[0] += f"; install it for {sys.executable}, or name another interpreter in AFDG_PYTHON"
+    return "\n  ".join([*lines, *_traces.trace(error).splitlines()])
+
+
+def _exit(code: int) -> NoReturn:
+    """Exits without waiting for the author's threads. The node ends the rest of the process group."""
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(Exception):
+            stream.flush()
+    os._exit(code)
+
+
+if __name__ == "__main__":
+    main()
