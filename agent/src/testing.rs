@@ -54,9 +54,11 @@ use crate::{
         AgentHost, Reentrancy, RowWrite, Suspension, Turn, TurnBounds, TurnOutput, TurnSend, TurnView,
         TypeDescription, completed_names,
     },
-    inspect,
+    inspect, list,
     native::{AgentType, NativeHost},
     read_set::{ReadSet, entity_of},
+    row::EntityKey,
+    store::Store,
 };
 use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, limits::CALL_CHAIN_AGENTS_MAX};
 use bytes::Bytes;
@@ -140,6 +142,12 @@ impl TestGrid {
 
     /// Creates a grid that runs agents on any [`AgentHost`]. Panics like [`TestGrid::new`].
     pub fn with_host(host: impl AgentHost) -> Self {
+        Self::try_with_host(host).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Like [`TestGrid::with_host`], but returns the text of an invalid declaration.
+    #[doc(hidden)] // For afdg-worker.
+    pub fn try_with_host(host: impl AgentHost) -> Result<Self, String> {
         let mut types = host.types();
         // Only the newest version of each type runs, so a search by name has to find that one.
         types.sort_by_key(|description| std::cmp::Reverse(description.version));
@@ -158,14 +166,14 @@ impl TestGrid {
             waits: Waits::default(),
             failed_sends: Vec::new(),
             refused_sends: Vec::new(),
-            topics: Topics::new(&types),
+            topics: Topics::new(&types)?,
         };
-        Self {
+        Ok(Self {
             types: types.into(),
             host: Arc::new(host),
             state: Arc::new(Mutex::new(state)),
             one_message: Arc::default(),
-        }
+        })
     }
 
     /// Returns the current time, in milliseconds since the Unix epoch.
@@ -279,6 +287,21 @@ impl TestGrid {
             let page = inspect::items(self.view(agent), entity, first, u32::MAX).await?;
             items.extend(page.items);
             next = page.next;
+        }
+        Ok(items)
+    }
+
+    /// Returns all items of an agent's entity as they are stored.
+    #[doc(hidden)] // For afdg-worker.
+    pub async fn stored_items(
+        &self,
+        agent: &AgentRef,
+        entity: &str,
+    ) -> Result<Vec<Bytes>, inspect::InspectError> {
+        let (store, entity) = (Store::new(self.view(agent), TurnBounds::default()), EntityKey::new(entity)?);
+        let (head, mut items) = (store.head(entity).await?, Vec::new());
+        while let Some(run) = list::run_at(&store, entity, &head, items.len() as u64).await? {
+            items.extend(run);
         }
         Ok(items)
     }

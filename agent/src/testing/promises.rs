@@ -16,7 +16,7 @@ use afdg_types::{
 use bytes::Bytes;
 use futures::{channel::oneshot, future::BoxFuture};
 use prost::Message;
-use serde::Serialize;
+use serde::{Serialize, de::IgnoredAny};
 use std::{
     collections::BTreeMap,
     future::poll_fn,
@@ -157,6 +157,17 @@ impl TestGrid {
     /// value. The promise then stays open.
     pub async fn complete(&self, promise: &str, value: &impl Serialize) -> Result<(), GridError> {
         let json = serde_json::to_vec(value).map_err(|error| GridError::malformed("value", error))?;
+        self.complete_with(promise, json).await
+    }
+
+    /// [`TestGrid::complete`] with the text of a JSON value.
+    #[doc(hidden)] // For afdg-worker.
+    pub async fn complete_json(&self, promise: &str, json: &[u8]) -> Result<(), GridError> {
+        serde_json::from_slice::<IgnoredAny>(json).map_err(|error| GridError::malformed("value", error))?;
+        self.complete_with(promise, json.to_vec()).await
+    }
+
+    async fn complete_with(&self, promise: &str, json: Vec<u8>) -> Result<(), GridError> {
         let id: PromiseId = promise.parse()?;
         let label = {
             let state = self.state();

@@ -4,6 +4,7 @@ use super::{TestGrid, apply, view_of};
 use crate::{
     call::Call,
     context::Context,
+    encoded::EventLayout,
     error::CallError,
     events::{EventSourced, PastEvent},
     host::{Turn, TurnBounds},
@@ -64,6 +65,27 @@ impl TestGrid {
     async fn store_event<S: EventSourced>(&self, agent: &AgentRef, event: S::Event) -> Result<(), CallError> {
         let mut context = self.context(agent, false);
         context.emit::<S>(event).await.map_err(CallError::Agent)?;
+        self.store_writes(agent, context)
+    }
+
+    /// Appends encoded events, and does not publish them. The next reader of the state folds them.
+    #[doc(hidden)] // For afdg-worker.
+    pub async fn store_encoded_events(
+        &self,
+        agent: &AgentRef,
+        layout: &EventLayout<'_>,
+        events: Vec<Bytes>,
+    ) -> Result<(), CallError> {
+        for event in events {
+            let mut context = self.context(agent, false);
+            context.emit_encoded(layout, event, None, false).await.map_err(CallError::Agent)?;
+            self.store_writes(agent, context)?;
+        }
+        Ok(())
+    }
+
+    /// Commits the context's changes of entities, and discards its other effects.
+    fn store_writes(&self, agent: &AgentRef, context: Context) -> Result<(), CallError> {
         let output =
             context.finish(Ok(Bytes::new())).map_err(|failure| CallError::Grid((&failure).into()))?;
         let mut state = self.state();

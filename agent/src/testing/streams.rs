@@ -53,6 +53,12 @@ impl<R: Message + Default> TestStream<R> {
     /// The handler runs until it has no further messages, and sees only the current data. If a run fails after others have
     /// returned messages, this fetch returns those, and the next one repeats the failed run.
     pub async fn fetch(&mut self) -> Result<Vec<R>, CallError> {
+        Ok(self.fetch_with_cursors().await?.into_iter().map(|(_, message)| message).collect())
+    }
+
+    /// [`TestStream::fetch`] with the cursor of each message.
+    #[doc(hidden)] // For afdg-worker.
+    pub async fn fetch_with_cursors(&mut self) -> Result<Vec<(String, R)>, CallError> {
         let mut messages = Vec::new();
         for _ in 0..FETCH_RUNS_MAX {
             let before = messages.len();
@@ -80,7 +86,7 @@ impl<R: Message + Default> TestStream<R> {
     }
 
     /// Appends the messages of one run.
-    async fn run(&mut self, messages: &mut Vec<R>) -> Result<(), CallError> {
+    async fn run(&mut self, messages: &mut Vec<(String, R)>) -> Result<(), CallError> {
         if self.has_ended {
             return Ok(());
         }
@@ -93,8 +99,8 @@ impl<R: Message + Default> TestStream<R> {
             if let Some(field) = self.call.cursor_field(&mut response) {
                 field.clone_from(&message.cursor);
             }
-            self.call.set_cursor(message.cursor);
-            messages.push(response);
+            self.call.set_cursor(message.cursor.clone());
+            messages.push((message.cursor, response));
         }
         self.has_ended = page.is_end;
         Ok(())

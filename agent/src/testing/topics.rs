@@ -80,13 +80,13 @@ impl TestGrid {
 }
 
 impl Topics {
-    /// Creates the topics of `types`, in which the newest version of each type comes first. Panics if a declaration
+    /// Creates the topics of `types`, in which the newest version of each type comes first. Fails if a declaration
     /// is invalid.
-    pub(super) fn new(types: &[TypeDescription]) -> Self {
+    pub(super) fn new(types: &[TypeDescription]) -> Result<Self, String> {
         let (mut topics, mut names) = (Self::default(), BTreeSet::new());
         for description in types {
             let declared = Declarations::of(&description.name, &description.descriptors);
-            let declared = declared.unwrap_or_else(|error| panic!("{error}"));
+            let declared = declared.map_err(|error| error.to_string())?;
             if !names.insert(&description.name) {
                 continue;
             }
@@ -98,7 +98,7 @@ impl Topics {
                 topics.by_name.entry(subscriber.topic().to_owned()).or_default().subscribers.push(subscriber);
             }
         }
-        topics
+        Ok(topics)
     }
 
     /// Returns a turn's records without their offsets and times, or the error that fails the turn.
