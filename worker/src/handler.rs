@@ -3,6 +3,7 @@
 use crate::{
     errors::{Stop, lossy_text, read_error},
     items::first_value,
+    log,
     losses::Interruption,
     round::Rounds,
     twin,
@@ -268,7 +269,7 @@ fn malformed(method: &BoundMethod, error: String) -> TurnFailure {
 
 /// Logs an exception, and returns the turn's failure.
 fn exception(summary: String, trace: String) -> TurnFailure {
-    tracing::error!(target: "handler", "{}", format!("{summary}\n{trace}").trim_end());
+    log::lines("error", &format!("{summary}\n{trace}"));
     let (summary, trace) = (shortened(summary, SUMMARY_BYTES_MAX), shortened(trace, TRACE_BYTES_MAX));
     TurnFailure::Panicked(format!("{summary}\n{trace}").trim_end().to_owned())
 }

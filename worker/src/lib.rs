@@ -19,6 +19,7 @@ mod errors;
 mod handler;
 mod items;
 mod link;
+mod log;
 mod losses;
 mod options;
 mod pool;

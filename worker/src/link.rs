@@ -1,6 +1,6 @@
 //! The frames on one worker's socket. Collects outgoing messages, and hands incoming ones to their runs.
 
-use crate::{errors::lossy_text, losses::Cause};
+use crate::{errors::lossy_text, log, losses::Cause};
 use afdg_worker_api::{
     Hello,
     hello::PROTOCOL,
@@ -233,7 +233,7 @@ impl Link {
             }
             "log" => match input.optional(Reader::number)? {
                 Some(run) => _ = self.tell(run, Event::Log(rest(&input))),
-                None => log(input.rest()),
+                None => log::message(input.rest()),
             },
             "pong" => {}
             _ => other(name, message.clone()),
@@ -248,18 +248,6 @@ impl Link {
     fn state(&self) -> MutexGuard<'_, State> {
         // Locked only for steps that can't panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Logs the level and the text of a `log` message. Within a turn, the line gets the names of its agent and its message.
-pub(crate) fn log(message: &[u8]) {
-    let mut input = Reader::new(message);
-    let (level, text) = (input.text().unwrap_or_default(), lossy_text(&mut input).unwrap_or_default());
-    match level {
-        "debug" => tracing::debug!(target: "handler", "{text}"),
-        "warn" => tracing::warn!(target: "handler", "{text}"),
-        "error" => tracing::error!(target: "handler", "{text}"),
-        _ => tracing::info!(target: "handler", "{text}"),
     }
 }
 
@@ -331,7 +319,7 @@ fn read_hello(message: &[u8]) -> Result<Option<Result<Hello, String>>, WireError
     Ok(match input.text()? {
         "hello" => Some(decode_hello(input.value()?)),
         "failed" => Some(Err(lossy_text(&mut input)?)),
-        "log" => input.value().map(|_| log(input.rest())).map(|()| None)?,
+        "log" => input.value().map(|_| log::message(input.rest())).map(|()| None)?,
         _ => None,
     })
 }

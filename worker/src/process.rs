@@ -1,20 +1,17 @@
 //! Starts and ends the process of one worker.
 
-use crate::{errors::WorkerError, link::Frames};
+use crate::{errors::WorkerError, link::Frames, log};
 use afdg_worker_api::Hello;
 use rustix::process::{Pid, Signal, WaitOptions};
 use std::{
-    collections::VecDeque,
     ffi::OsString,
     io,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
     process::Stdio,
-    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 use tokio::{
-    io::{AsyncBufReadExt, AsyncReadExt, BufReader},
     net::{
         UnixStream,
         unix::{OwnedReadHalf, OwnedWriteHalf, pipe},
@@ -27,10 +24,6 @@ use tokio::{
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time in which a worker that has closed its socket may exit by itself, and in which its last output arrives.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
-/// Longer lines of a worker's output are split.
-const LINE_BYTES_MAX: u64 = 16 << 10;
-/// Number of lines of its output that the error of a failed start quotes.
-const LAST_LINES_MAX: usize = 20;
 /// The node's own secrets.
 const HIDDEN_VARIABLES: [&str; 4] =
     ["AFDG_PEER_TOKEN", "AFDG_PEER_TOKEN_ACCEPTED", "AFDG_METRICS_TOKEN", "AFDG_TOKENS"];
@@ -139,8 +132,8 @@ pub(crate) struct Process {
     pid: u32,
     /// `None` once the group is killed.
     group: Option<Pid>,
-    output: JoinHandle<()>,
-    last_lines: Arc<Mutex<VecDeque<String>>>,
+    /// Logs the output, and returns its last lines.
+    output: JoinHandle<String>,
 }
 
 impl Process {
@@ -161,10 +154,9 @@ impl Process {
         command.stdin(OwnedFd::from(theirs)).stdout(printed.try_clone()?).stderr(printed);
         let child = command.process_group(leader.unwrap_or(0) as i32).spawn()?;
         let pid = child.id().unwrap_or(0);
-        let last_lines = Arc::default();
-        let output = tokio::spawn(log_output(pid, lines, Arc::clone(&last_lines)));
+        let output = tokio::spawn(log::output(pid, lines));
         let group = Pid::from_raw(leader.unwrap_or(pid) as i32);
-        Ok((Self { child, watchdog, pid, group, output, last_lines }, socket))
+        Ok((Self { child, watchdog, pid, group, output }, socket))
     }
 
     pub fn pid(&self) -> u32 {
@@ -214,28 +206,16 @@ impl Process {
     }
 
     async fn last_lines(&mut self) -> String {
-        let _ = tokio::time::timeout(EXIT_TIMEOUT, &mut self.output).await;
-        self.last_lines.lock().unwrap_or_else(PoisonError::into_inner).make_contiguous().join("\n")
+        tokio::time::timeout(EXIT_TIMEOUT, &mut self.output)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_default()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
         self.signal();
-    }
-}
-
-/// Copies a worker's standard output and error to the log.
-async fn log_output(worker: u32, lines: pipe::Receiver, last_lines: Arc<Mutex<VecDeque<String>>>) {
-    let (mut lines, mut line) = (BufReader::new(lines), Vec::new());
-    while (&mut lines).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await.is_ok_and(|read| read > 0) {
-        let text = String::from_utf8_lossy(line.trim_ascii_end()).into_owned();
-        line.clear();
-        tracing::info!(target: "afdg_worker::output", worker, "{text}");
-        let mut last_lines = last_lines.lock().unwrap_or_else(PoisonError::into_inner);
-        if last_lines.len() == LAST_LINES_MAX {
-            last_lines.pop_front();
-        }
-        last_lines.push_back(text);
     }
 }

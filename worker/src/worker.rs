@@ -1,7 +1,8 @@
 //! One worker as its turns see it, and a run on it.
 
 use crate::{
-    link::{self, Event, Link},
+    link::{Event, Link},
+    log,
     losses::Interruption,
     stats::Counters,
 };
@@ -195,7 +196,7 @@ impl Run {
 
     fn log(&self, line: &[u8]) {
         if !self.is_muted {
-            link::log(line);
+            log::message(line);
         }
     }
 }

@@ -238,3 +238,29 @@ async fn nothing_new_is_recorded_before_the_cluster_is_upgraded() {
     }
     assert_eq!(*region.0.lock().unwrap(), before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_handler_repeats_only_the_action_that_it_has_lost() {
+    let region = Region::new();
+    let (calls, lost) = (region.run(0, 12), std::future::ready(Err(TurnFailure::Abandoned)).boxed());
+    let results = calls.run_actions(&*region, vec![returning("done", "1"), action("lost", lost)]).await;
+    assert_eq!(results, Err(TurnFailure::Abandoned));
+
+    calls.report_restart();
+    assert!(calls.check_steps(&*region).is_err(), "the new run has not reached 'done' yet");
+    let results = calls.run_actions(&*region, vec![returning("done", "2"), returning("lost", "3")]).await;
+    assert_eq!(results, Ok(vec![Ok("1".into()), Ok("3".into())]));
+    assert_eq!((calls.check_steps(&*region), calls.timeline().events().len()), (Ok(()), 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_a_worker_is_load_and_not_the_handlers_time() {
+    let (calls, started) = (Region::new().run(0, 12), Instant::now());
+    for _ in 0..2 {
+        calls.set_queued(true);
+        tokio::time::sleep(HOUR).await;
+        assert_eq!(calls.computes_since(started), None);
+        calls.set_queued(false);
+    }
+    assert_eq!((calls.queued(), calls.computes_since(started)), (2 * HOUR, Some(Instant::now())));
+}

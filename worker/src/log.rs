@@ -1,0 +1,71 @@
+//! Copies what workers log and print to the node's log.
+
+use crate::errors::lossy_text;
+use afdg_worker_api::wire::Reader;
+use std::collections::VecDeque;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+
+/// The last one of this many lines of a text has all further ones.
+const TEXT_LINES_MAX: usize = 50;
+/// Longer lines of a worker's output are split.
+const LINE_BYTES_MAX: u64 = 16 << 10;
+/// Number of lines of its output that the error of a failed start quotes.
+const LAST_LINES_MAX: usize = 20;
+
+/// Logs the level and the text of a `log` message.
+pub(crate) fn message(message: &[u8]) {
+    let mut input = Reader::new(message);
+    lines(input.text().unwrap_or_default(), &lossy_text(&mut input).unwrap_or_default());
+}
+
+/// Logs a text line by line, because the log escapes line breaks, which would make a stack trace hard to read. Within a turn,
+/// each line gets the names of its agent and its message.
+pub(crate) fn lines(level: &str, text: &str) {
+    for line in text.trim_end().splitn(TEXT_LINES_MAX, '\n').map(printable) {
+        match level {
+            "debug" => tracing::debug!(target: "handler", "{line}"),
+            "warn" => tracing::warn!(target: "handler", "{line}"),
+            "error" => tracing::error!(target: "handler", "{line}"),
+            _ => tracing::info!(target: "handler", "{line}"),
+        }
+    }
+}
+
+/// Logs a worker's standard output and error until they end. Returns their last lines.
+pub(crate) async fn output(worker: u32, printed: impl AsyncRead + Unpin) -> String {
+    let (mut printed, mut line, mut last_lines) = (BufReader::new(printed), Vec::new(), VecDeque::new());
+    while (&mut printed).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await.is_ok_and(|read| read > 0) {
+        let text = printable(&String::from_utf8_lossy(line.trim_ascii_end()));
+        line.clear();
+        tracing::info!(target: "afdg_worker::output", worker, "{text}");
+        if last_lines.len() == LAST_LINES_MAX {
+            last_lines.pop_front();
+        }
+        last_lines.push_back(text);
+    }
+    last_lines.make_contiguous().join("\n")
+}
+
+/// Escapes control characters, with which users' text could forge lines or steer a terminal.
+fn printable(line: &str) -> String {
+    let mut text = String::with_capacity(line.len());
+    for character in line.chars() {
+        match character.is_control() {
+            true => text.extend(character.escape_default()),
+            false => text.push(character),
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_lines_of_any_output_are_printable() {
+        let printed = ["x\n".repeat(100).as_bytes(), b"a\rb\x1b[2J\r\n\xff"].concat();
+        let expected = "x\n".repeat(LAST_LINES_MAX - 2) + "a\\rb\\u{1b}[2J\n\u{fffd}";
+        assert_eq!(output(1, &printed[..]).await, expected);
+    }
+}
