@@ -1,10 +1,10 @@
 //! The choice between a development grid and a region node.
 
-use crate::dev::DevArgs;
+use crate::{dev::DevArgs, workers::WorkerArgs};
 use afdg_process::environment;
 use afdg_region_node::type_check;
 use clap::{Parser, error::ErrorKind};
-use std::ffi::OsString;
+use std::{ffi::OsString, path::PathBuf};
 
 /// Variables that only the servers of a cluster have. An image may start such a server with `cargo run`.
 const SERVER_VARIABLES: [&str; 3] = [environment::NAME, environment::ADVERTISE, environment::CATALOG];
@@ -22,18 +22,36 @@ struct CommandLine {
     grid: DevArgs,
 }
 
+/// Runs this program's agents, and those of files in Python or TypeScript, in a region node
+#[derive(Parser, Debug)]
+pub(crate) struct NodeLine {
+    /// Configuration file (TOML)
+    #[arg(long, value_name = "FILE", required_unless_present = "check_types")]
+    pub(crate) config: Option<PathBuf>,
+    /// Answer `afdg type check --program` instead
+    #[arg(long, hide = true, conflicts_with = "config")]
+    check_types: bool,
+    #[command(flatten)]
+    pub(crate) workers: WorkerArgs,
+}
+
 #[derive(Debug)]
 pub(crate) enum Mode {
     Dev(Box<DevArgs>),
     /// The region node reads the command line itself.
     RegionNode,
+    /// A region node with workers, or its type check if the line has no configuration file.
+    WithWorkers(NodeLine),
 }
 
 impl Mode {
     /// Selects the mode. `is_set` tells whether an environment variable has a value.
     pub(crate) fn select(line: Vec<OsString>, is_set: impl Fn(&str) -> bool) -> Result<Self, clap::Error> {
         let mut flags = line.iter().skip(1).filter_map(|argument| argument.to_str()?.split('=').next());
-        if flags.any(|flag| flag == "--config" || flag == type_check::ARGUMENT) {
+        if flags.clone().any(|flag| flag == "--config" || flag == type_check::ARGUMENT) {
+            if flags.any(|flag| flag.starts_with("--worker") || flag == "--proto") {
+                return NodeLine::try_parse_from(line).map(Self::WithWorkers);
+            }
             return Ok(Self::RegionNode);
         }
         let CommandLine { dev, grid } = CommandLine::try_parse_from(line)?;
@@ -68,6 +86,11 @@ mod tests {
             ("shop --http-listen h:1 --http-origin http://a --http-origin http://b", &[CARGO], "grid"),
             ("shop --http-listen h:1 --http-origin localhost:5173", &[CARGO], "error: invalid value"),
             ("shop --http-origin http://a", &[CARGO], "error: the following required"),
+            ("shop --worker a.py --http-origin http://a", &[CARGO], "grid"),
+            ("shop --worker a.py --worker=b.ts --workers 2 --config n.toml", &[], "node with workers"),
+            ("shop --check-types --worker a.py --proto api", &[], "check with workers"),
+            ("shop --worker a.py", &[], "error: pass --config FILE"),
+            ("shop --worker a.py --config n.toml --data d", &[], "error: unexpected argument"),
             ("shop --confg n.toml", &[CARGO], "error: unexpected argument"),
         ];
         for (line, variables, expected) in cases {
@@ -75,6 +98,8 @@ mod tests {
             let found = match Mode::select(arguments, |name| variables.contains(&name)) {
                 Ok(Mode::Dev(_)) => "grid".to_owned(),
                 Ok(Mode::RegionNode) => "node".to_owned(),
+                Ok(Mode::WithWorkers(NodeLine { config: Some(_), .. })) => "node with workers".to_owned(),
+                Ok(Mode::WithWorkers(_)) => "check with workers".to_owned(),
                 Err(error) => error.to_string(),
             };
             assert!(found.starts_with(expected), "{line} with {variables:?}: {found}");

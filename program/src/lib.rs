@@ -16,6 +16,8 @@
 //! | `PROGRAM --config FILE` | a region node of a cluster. It has the settings of `afdg server region-node` |
 //! | `PROGRAM` | nothing: it fails, so that a server without its arguments never becomes a development grid |
 //!
+//! In both modes, `--worker FILE` adds the agents of a file in Python or TypeScript.
+//!
 //! This crate sets the global allocator to mimalloc.
 
 #![warn(missing_docs)]
@@ -23,5 +25,6 @@
 mod command_line;
 pub mod dev;
 mod run;
+pub mod workers;
 
 pub use run::{run, serve};

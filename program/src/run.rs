@@ -1,8 +1,12 @@
 //! Runs the program in the mode that its command line selects.
 
-use crate::{command_line::Mode, dev};
+use crate::{
+    command_line::{Mode, NodeLine},
+    dev, workers,
+};
 use afdg_agent::host::AgentHost;
 use afdg_process::ProcessError;
+use afdg_region_node::process as region_node;
 use afdg_runtime::process;
 use futures::future::LocalBoxFuture;
 use std::{process::ExitCode, sync::Arc};
@@ -33,10 +37,20 @@ fn serve_shared(agents: Arc<dyn AgentHost>) -> LocalBoxFuture<'static, ExitCode>
     Box::pin(async move {
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let ended = match Mode::select(std::env::args_os().collect(), is_set) {
-            Ok(Mode::RegionNode) => Box::pin(afdg_region_node::process::try_run(agents)).await,
+            Ok(Mode::RegionNode) => Box::pin(region_node::try_run(agents)).await,
+            Ok(Mode::WithWorkers(line)) => Box::pin(with_workers(line, agents)).await,
             Ok(Mode::Dev(args)) => dev::run(*args, agents, None).await,
             Err(error) => error.exit(),
         };
         ended.map_or_else(|error| error.report(), |()| ExitCode::SUCCESS)
     })
+}
+
+async fn with_workers(line: NodeLine, agents: Arc<dyn AgentHost>) -> Result<(), ProcessError> {
+    let options = line.workers.options()?;
+    let Some(file) = line.config else {
+        return workers::check_with(options, agents, region_node::check_types).await?;
+    };
+    let (config, process) = region_node::begin(&file)?;
+    workers::serve(config, &process, options, agents).await
 }

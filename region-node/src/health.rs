@@ -3,16 +3,13 @@
 
 use crate::{
     RegionNodeConfig,
-    hops::Hops,
     metrics::Measured,
     regions::Regions,
     server::{self, RegionNodeError},
-    storage::Storage,
-    subscriptions::ActiveReaders,
 };
 use afdg_replication::ReplicaHost;
 use afdg_router::Router;
-use afdg_runtime::{Audience, Http2Limits, OnEnd, Tasks, World, close_silent, probe_routes};
+use afdg_runtime::{Audience, Http2Limits, OnEnd, Tasks, close_silent, probe_routes};
 use std::{
     net::SocketAddr,
     sync::{Arc, OnceLock},
@@ -44,32 +41,19 @@ pub struct Health<S> {
 /// is much of it. Kubernetes would restart a node without this port.
 pub async fn start(
     config: &RegionNodeConfig,
-    world: &World,
     tasks: &Tasks,
-    regions: &Regions,
-    storage: &Storage,
-    hops: &Arc<Hops>,
-    readers: &Arc<ActiveReaders>,
+    measured: Measured,
 ) -> Result<Health<impl HealthCheck>, RegionNodeError> {
     let (reporter, service) = tonic_health::server::health_reporter();
     begin(&reporter).await;
-    tasks.spawn("health", OnEnd::StopServer, follow(reporter, regions.clone()));
-    let replica_host = Arc::<OnceLock<ReplicaHost>>::default();
-    let node_router = Arc::default();
+    tasks.spawn("health", OnEnd::StopServer, follow(reporter, measured.regions.clone()));
+    let (replica_host, node_router) = (Arc::clone(&measured.replica_host), Arc::clone(&measured.router));
     let address = match &config.health_listen {
         None => None,
         Some(address) => {
-            let (listener, bound) = server::listen(world, address, Audience::Probes).await?;
-            let measured = Measured {
-                regions: regions.clone(),
-                replica_host: Arc::clone(&replica_host),
-                router: Arc::clone(&node_router),
-                storage: storage.clone(),
-                world: world.clone(),
-                hops: Arc::clone(hops),
-                readers: Arc::clone(readers),
-            };
-            let routes = probe_routes(service.clone(), measured.measure(), world.metrics_token.clone());
+            let (listener, bound) = server::listen(&measured.world, address, Audience::Probes).await?;
+            let token = measured.world.metrics_token.clone();
+            let routes = probe_routes(service.clone(), measured.measure(), token);
             // Prometheus uses HTTP/1.1.
             let router = Http2Limits::PEERS.server().accept_http1(true).add_routes(routes);
             server::serve(tasks, "serve-health", router, close_silent(listener));

@@ -68,6 +68,9 @@ const OF_REGIONS: [(&str, &str, Value); 11] = [
     ("afdg_region_outbox_bytes", "Size of these sends' requests", |region| region.outbox_bytes),
 ];
 
+/// Adds the metrics of a node's host to a registry.
+pub type HostMetrics = Arc<dyn Fn(&mut Registry) + Send + Sync>;
+
 /// The parts of a node that its metrics describe.
 #[derive(Clone)]
 pub struct Measured {
@@ -79,9 +82,24 @@ pub struct Measured {
     pub hops: Arc<Hops>,
     pub readers: Arc<ActiveReaders>,
     pub world: World,
+    pub of_host: HostMetrics,
 }
 
 impl Measured {
+    /// Returns the parts of a node that has no regions yet.
+    pub fn new(world: &World, storage: &Storage, of_host: HostMetrics) -> Self {
+        Self {
+            regions: Regions::default(),
+            replica_host: Arc::default(),
+            router: Arc::default(),
+            storage: storage.clone(),
+            hops: Arc::default(),
+            readers: Arc::default(),
+            world: world.clone(),
+            of_host,
+        }
+    }
+
     pub fn measure(self) -> Measure {
         Arc::new(move || {
             let measured = self.clone();
@@ -94,6 +112,7 @@ impl Measured {
         put_security(&mut registry, &self.world);
         self.storage.disk_space.put(&mut registry);
         self.hops.put(&mut registry);
+        (self.of_host)(&mut registry);
         put_gauge(&mut registry, "afdg_cache_bytes", "Memory of cached rows", self.storage.cache.bytes());
         let help = "Agents whose changes this node reports to extensions, for live streams";
         put_gauge(&mut registry, "afdg_watched_agents", help, self.regions.watches().agents() as u64);

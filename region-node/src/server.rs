@@ -11,6 +11,7 @@ use crate::{
     declared::{self, Declared},
     handover, health,
     hosted::Hosted,
+    metrics::{HostMetrics, Measured},
     region::NodeContext,
     regions::{self, CatalogHeard, Regions},
     service::RegionService,
@@ -137,9 +138,19 @@ impl RegionNodeServer {
         world: World,
         host: Arc<dyn AgentHost>,
     ) -> BoxFuture<'static, Result<RunningRegionNode, RegionNodeError>> {
+        Self::start_measured(config, world, host, Arc::new(|_| ()))
+    }
+
+    /// Like [`Self::start`], for a host that has metrics of its own.
+    pub(crate) fn start_measured(
+        config: RegionNodeConfig,
+        world: World,
+        host: Arc<dyn AgentHost>,
+        host_metrics: HostMetrics,
+    ) -> BoxFuture<'static, Result<RunningRegionNode, RegionNodeError>> {
         Box::pin(async move {
             let tasks = Tasks::new();
-            let started = start(config, world, host, &tasks).await;
+            let started = start(config, world, host, host_metrics, &tasks).await;
             if started.is_err() {
                 tasks.drain(TASKS_LIMIT).await;
             }
@@ -152,6 +163,7 @@ async fn start(
     config: RegionNodeConfig,
     world: World,
     host: Arc<dyn AgentHost>,
+    host_metrics: HostMetrics,
     tasks: &Tasks,
 ) -> Result<RunningRegionNode, RegionNodeError> {
     let declared =
@@ -167,8 +179,9 @@ async fn start(
 
     enrollment.catalog().report_reloads(tasks, Role::RegionNode, &config.name, &world.reloads);
     let storage = Storage::start(&config, &world, tasks);
-    let (regions, hops, readers) = (Regions::default(), Arc::default(), Arc::default());
-    let health = health::start(&config, &world, tasks, &regions, &storage, &hops, &readers).await?;
+    let measured = Measured::new(&world, &storage, host_metrics);
+    let Measured { regions, hops, readers, .. } = measured.clone();
+    let health = health::start(&config, tasks, measured).await?;
     let host_config =
         host_config(&config, node, folder.node_file().incarnation(), storage.disk_space.clone());
     let replica_host = ReplicaHost::open(&world, tasks, host_config).await?;

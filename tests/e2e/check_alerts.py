@@ -91,7 +91,7 @@ def check(cluster):
     wait_until("no alert is active", lambda: not cluster.alerts())
     for rule in cluster.ask("rules")["groups"][0]["rules"]:
         assert rule["health"] == "ok", rule
-        # This grid has no workers. test_chart_workers.py checks their metrics.
+        # This grid has no workers. check_alerts_of_chart.py checks their alert.
         for metric in re.findall(r"afdg_(?!worker_)\w+", rule["query"]):
             wait_until(
                 f"a value of {metric}", lambda metric=metric: cluster.ask("query", query=metric)["result"]

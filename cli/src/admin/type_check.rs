@@ -7,8 +7,10 @@ use crate::{
     client::Client,
     failure::usage,
     output::{Output, plain},
-    server::agents,
+    server::agents::ExampleArgs,
 };
+use afdg_agent::host::AgentHost;
+use afdg_program::workers::{self, WorkerFiles};
 use afdg_proto::pb::admin::{InspectTypeRequest, ListIndexesRequest, ListTopicsRequest};
 use afdg_region_node::type_check::{self, Existing, Input, Report};
 use afdg_runtime::process;
@@ -17,6 +19,7 @@ use prost::Message;
 use std::{
     path::{Path, PathBuf},
     process::Stdio,
+    sync::Arc,
     time::Duration,
 };
 use tokio::{io::AsyncWriteExt, process::Command};
@@ -30,15 +33,24 @@ program read a sample of the stored data. Also checks the declared topics,
 subscriptions and indexes. Changes nothing. Exits with 1 if a change would break
 callers or stored data, or if a declaration is invalid.
 
-Example:
-  afdg type check --program target/release/my-node")]
+With --worker, checks the agents of files in Python or TypeScript. Their .proto
+files must be up to date: see `afdg proto`. Pass the same files and examples as
+to the region nodes, because a type that the new code lacks is an error.
+
+Examples:
+  afdg type check --program target/release/my-node
+  afdg type check --worker wallet.py")]
 pub struct CheckArgs {
     /// Agent types to check [default: all types of the grid]
     #[arg(value_name = "TYPE")]
     types: Vec<String>,
     /// The new region node program [default: afdg with its example agents]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["example", "with_examples"])]
     program: Option<PathBuf>,
+    #[command(flatten)]
+    workers: WorkerFiles,
+    #[command(flatten)]
+    examples: ExampleArgs,
     /// Number of agents of each type whose data is read
     #[arg(long, value_name = "AGENTS", default_value_t = 1_000, value_parser = value_parser!(u32).range(1..=10_000))]
     sample: u32,
@@ -49,6 +61,7 @@ pub struct CheckArgs {
 }
 
 pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let options = args.workers.options()?;
     let client = Client::connect(&args.endpoint).await?;
     let known = fetch_types(&client).await?;
     args.types.iter().try_for_each(|name| known.named(name).map(drop))?;
@@ -65,11 +78,10 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
             .encode_length_delimited(&mut input)?;
     }
     let reports: Vec<Report> = match &args.program {
-        Some(program) => run_program(program, &input).await?,
+        Some(program) => run_program(program, &args.workers, &input).await?,
         None => {
-            let mut printed = Vec::new();
-            type_check::serve(agents::examples().as_ref(), input.as_slice(), &mut printed)?;
-            serde_json::from_slice(&printed)?
+            let native = args.examples.host(options.is_some());
+            workers::check_with(options, native, |host| check_here(host, input)).await??
         }
     };
     match args.output.output {
@@ -96,9 +108,19 @@ async fn existing(client: &Client) -> anyhow::Result<Option<Existing>> {
     Ok(Some(Existing { topics: response_of_read(topics, client, "list the topics")?.topics, indexes }))
 }
 
-async fn run_program(program: &Path, input: &[u8]) -> anyhow::Result<Vec<Report>> {
+async fn check_here(host: Arc<dyn AgentHost>, input: Vec<u8>) -> anyhow::Result<Vec<Report>> {
+    let check = move || {
+        let mut printed = Vec::new();
+        type_check::serve(host.as_ref(), input.as_slice(), &mut printed)?;
+        Ok(serde_json::from_slice(&printed)?)
+    };
+    tokio::task::spawn_blocking(check).await?
+}
+
+async fn run_program(program: &Path, workers: &WorkerFiles, input: &[u8]) -> anyhow::Result<Vec<Report>> {
     let mut command = Command::new(program);
-    command.arg(type_check::ARGUMENT).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    command.arg(type_check::ARGUMENT).args(workers.arguments());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child =
         command.spawn().or_else(|error| usage(format!("can't start {}: {error}", program.display())))?;
     let stdin = child.stdin.take();
@@ -107,7 +129,14 @@ async fn run_program(program: &Path, input: &[u8]) -> anyhow::Result<Vec<Report>
     let ended =
         tokio::time::timeout(PROGRAM_TIMEOUT, async { tokio::join!(write, child.wait_with_output()).1 })
             .await;
-    let printed = ended.ok().transpose()?.map(|ended| ended.stdout).unwrap_or_default();
+    let ended = ended.ok().transpose()?;
+    let is_refused =
+        ended.as_ref().is_some_and(|ended| ended.status.code() == Some(process::EXIT_USAGE.into()));
+    if is_refused && workers.has_files() {
+        // The program has printed the cause to the same standard error.
+        return usage(format!("{} can't run with these files of --worker", program.display()));
+    }
+    let printed = ended.map(|ended| ended.stdout).unwrap_or_default();
     // The program's own code may print other lines.
     match printed.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok()) {
         Some(reports) => Ok(reports),

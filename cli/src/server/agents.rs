@@ -10,6 +10,9 @@ pub struct ExampleArgs {
     /// Also host the agents of this example, and create its topics and indexes
     #[arg(long, value_enum)]
     example: Option<Example>,
+    /// Host the default example agents beside those of files in Python or TypeScript
+    #[arg(long)]
+    with_examples: bool,
 }
 
 /// The examples that are not hosted by default, because every grid would get their types and topics.
@@ -25,27 +28,32 @@ enum Example {
 }
 
 impl ExampleArgs {
-    pub fn host(self) -> Arc<dyn AgentHost> {
+    /// Returns the agents in Rust. Those of files replace the default examples, unless these are requested.
+    pub fn host(self, has_files: bool) -> Arc<dyn AgentHost> {
         let added = match self.example {
             Some(Example::Retail) => afdg_example_retail::types(),
             Some(Example::Tickets) => afdg_example_tickets::types(),
             Some(Example::Feed) => vec![afdg_example_counter::feed::counter()],
             None => Vec::new(),
         };
-        let host = NativeHost::new()
-            .with(afdg_example_counter::counter())
-            .with(afdg_example_counter::fanout())
-            .with(afdg_example_bank::account())
-            .with(afdg_example_shop::customer())
-            .with(afdg_example_order::order())
-            .with(afdg_example_order::product())
-            .with(afdg_example_order::account())
-            .with(afdg_example_order::inbox());
+        let host = if has_files && !self.with_examples { NativeHost::new() } else { default_examples() };
         Arc::new(added.into_iter().fold(host, NativeHost::with))
     }
 }
 
 /// Returns a host of the default example agents.
 pub fn examples() -> Arc<dyn AgentHost> {
-    ExampleArgs::default().host()
+    Arc::new(default_examples())
+}
+
+fn default_examples() -> NativeHost {
+    NativeHost::new()
+        .with(afdg_example_counter::counter())
+        .with(afdg_example_counter::fanout())
+        .with(afdg_example_bank::account())
+        .with(afdg_example_shop::customer())
+        .with(afdg_example_order::order())
+        .with(afdg_example_order::product())
+        .with(afdg_example_order::account())
+        .with(afdg_example_order::inbox())
 }

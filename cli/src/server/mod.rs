@@ -11,7 +11,7 @@ use crate::output::Output;
 use afdg_catalog::process as catalog;
 use afdg_extension::process as extension;
 use afdg_process::{ProcessSettings, Settings, SettingsError, Shown, read_file};
-use afdg_program::dev::stdin_closed;
+use afdg_program::{dev::stdin_closed, workers::WorkerArgs};
 use afdg_region_node::process as region_node;
 use afdg_runtime::process::EXIT_OK;
 use agents::ExampleArgs;
@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 #[command(after_help = "Examples:
   afdg server catalog --config catalog.toml
   afdg server region-node --config region-node.toml --print-config
+  afdg server region-node --config region-node.toml --worker wallet.py
   afdg config show --role extension --config extension.toml
 
 After SIGTERM or ctrl-c, a server hands over leadership, finishes what is in
@@ -41,12 +42,14 @@ impl ServerArgs {
 enum RoleCommand {
     /// Run a catalog server; a grid has 1, 3 or 5
     Catalog(ServeArgs),
-    /// Run a region node with the example agents
+    /// Run a region node with agents in Python or TypeScript, or with the examples
     RegionNode {
         #[command(flatten)]
         args: ServeArgs,
         #[command(flatten)]
-        agents: ExampleArgs,
+        examples: ExampleArgs,
+        #[command(flatten)]
+        workers: WorkerArgs,
     },
     /// Run an extension, the gateway for clients
     Extension(ServeArgs),
@@ -81,17 +84,17 @@ enum Configuration {
 }
 
 pub async fn run(args: ServerArgs, output: &mut Output) -> anyhow::Result<u8> {
-    let (role, args, agents) = match args.role {
-        RoleCommand::Catalog(args) => (Role::Catalog, args, ExampleArgs::default()),
-        RoleCommand::RegionNode { args, agents } => (Role::RegionNode, args, agents),
-        RoleCommand::Extension(args) => (Role::Extension, args, ExampleArgs::default()),
+    let (role, args, (examples, workers)) = match args.role {
+        RoleCommand::Catalog(args) => (Role::Catalog, args, Default::default()),
+        RoleCommand::RegionNode { args, examples, workers } => (Role::RegionNode, args, (examples, workers)),
+        RoleCommand::Extension(args) => (Role::Extension, args, Default::default()),
     };
     if args.print_config {
         return show::print(role, &args.config, crate::arguments::Format::Table, output);
     }
     let (configuration, process, _) = load(role, &args.config)?;
     tokio::select! {
-        served = run::serve(configuration, process, agents) => served?,
+        served = run::serve(configuration, process, examples, workers) => served?,
         () = stdin_closed(), if args.until_stdin_closes => {}
     }
     Ok(EXIT_OK)

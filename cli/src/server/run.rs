@@ -4,19 +4,21 @@ use super::{Configuration, agents::ExampleArgs, health::Health};
 use afdg_catalog::{CatalogConfig, CatalogServer, HostError};
 use afdg_extension::{ExtensionConfig, ExtensionServer};
 use afdg_process::{End, ProcessError, ProcessSettings, SettingsError, TraceExport};
+use afdg_program::workers::{self, WorkerArgs};
 use afdg_runtime::World;
 use afdg_types::Role;
 
 pub(super) async fn serve(
     configuration: Configuration,
     process: ProcessSettings,
-    agents: ExampleArgs,
+    examples: ExampleArgs,
+    workers: WorkerArgs,
 ) -> Result<(), ProcessError> {
     process.start_log()?;
     match configuration {
         Configuration::Catalog(config) => catalog(config, &process).await,
         Configuration::RegionNode(config) => {
-            afdg_region_node::process::serve(config, &process, agents.host()).await
+            workers::serve(config, &process, workers.options()?, examples.host(workers.has_files())).await
         }
         Configuration::Extension(config) => extension(config, &process).await,
     }

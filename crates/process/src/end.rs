@@ -40,6 +40,21 @@ impl End {
         Ok(Self { signal, is_starting })
     }
 
+    /// Runs a step of the start that has to clean up after a signal, such as one that starts child processes. A signal
+    /// drops `step` instead of exiting the process. The result is then `None`, and the caller must exit.
+    pub async fn unless_signalled<T>(mut self, step: impl Future<Output = T>) -> Option<(Self, T)> {
+        self.is_starting.store(false, SeqCst);
+        let output = tokio::select! {
+            signal = &mut self.signal => {
+                tracing::info!(signal = signal.ok(), "stopping before the server has started");
+                return None;
+            }
+            output = step => output,
+        };
+        self.is_starting.store(true, SeqCst);
+        Some((self, output))
+    }
+
     /// Waits for a signal or for `failed`, which resolves if the server can't continue. Returns `Ok` after a
     /// signal. In both cases the caller then drains the server.
     pub async fn wait(self, failed: impl Future<Output = String>) -> Result<(), ProcessError> {

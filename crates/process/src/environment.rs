@@ -55,6 +55,12 @@ pub const ZONE_FILE: &str = "AFDG_ZONE_FILE";
 pub const ACCEPT_OLDER_DATA: &str = "AFDG_ACCEPT_OLDER_DATA";
 /// Lets a region node start although a new version of an agent type is incompatible with the grid.
 pub const ACCEPT_INCOMPATIBLE_TYPES: &str = "AFDG_ACCEPT_INCOMPATIBLE_TYPES";
+/// Number of worker processes for each file with agents in Python or TypeScript.
+pub const WORKERS: &str = "AFDG_WORKERS";
+/// Memory of a worker in MiB, above which the worker is replaced.
+pub const WORKER_MEMORY_MIB: &str = "AFDG_WORKER_MEMORY_MIB";
+/// Time in milliseconds after which a worker that does not respond is killed.
+pub const WORKER_HANG_MS: &str = "AFDG_WORKER_HANG_MS";
 /// Points at which a region node aborts, for tests: `POINT` or `POINT:AGENT`, separated by commas. Rejected
 /// by builds without debug assertions.
 pub const FAIL_POINTS: &str = "AFDG_FAIL_POINTS";
@@ -65,8 +71,9 @@ pub const CARGO_MANIFEST_DIR: &str = "CARGO_MANIFEST_DIR";
 
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";
-/// The variables above, and those that commands read (`cli/src/environment.rs`).
-const KNOWN: [&str; 34] = [
+/// The variables above, those that commands read (`cli/src/environment.rs`), and those that name programs for workers and
+/// for the SDKs' tests.
+const KNOWN: [&str; 40] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
@@ -95,12 +102,18 @@ const KNOWN: [&str; 34] = [
     FAIL_POINTS,
     ACCEPT_INCOMPATIBLE_TYPES,
     TEST_FORMAT_VERSION,
+    WORKERS,
+    WORKER_MEMORY_MIB,
+    WORKER_HANG_MS,
     "AFDG_BACKUPS",
     "AFDG_BACKUP_KEY_FILE",
     "AFDG_CONTEXT",
     "AFDG_ENDPOINT",
     "AFDG_TOKEN",
     "AFDG_ACTOR",
+    "AFDG_PYTHON",
+    "AFDG_NODE",
+    "AFDG_PROGRAM",
 ];
 
 /// A variable with AFDG's prefix that AFDG does not read. Its name is probably misspelt, in which case a

@@ -1,5 +1,7 @@
 //! The servers of a grid: start, stop and restart.
 
+mod restart;
+
 use crate::{
     DevGridError, DevGridOptions, Layout, PortClaims, free_addresses,
     readiness::{Probe, Wanted, wait_until_ready},

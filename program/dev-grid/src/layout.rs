@@ -55,6 +55,12 @@ impl Layout {
         }
     }
 
+    /// Returns the layout stored in `folder`, or `None` if there is none that [`Self::open`] would accept.
+    pub fn stored(folder: &Path) -> Option<Self> {
+        let file = folder.join(FILE);
+        Self::read(&std::fs::read(&file).ok()?, &file).ok()
+    }
+
     fn read(text: &[u8], file: &Path) -> Result<Self, LayoutError> {
         let file = PathBuf::from(file);
         match serde_json::from_slice::<Self>(text) {

@@ -1,12 +1,16 @@
 //! The options of a grid.
 
-use crate::readiness::Probe;
+use crate::{Layout, readiness::Probe};
 use afdg_agent::host::AgentHost;
 use afdg_extension::{HttpConfig, TokenFiles};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_replication::{CheckpointPolicy, Timing};
 use afdg_runtime::Tracer;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
+
+/// A restarted replica waits for `election_max_ms` before it leads. Short timeouts are safe for a replica without peers,
+/// because no other can start an election while it is slow.
+const TIMING_ALONE: Timing = Timing { heartbeat_ms: 50, election_min_ms: 60, election_max_ms: 80 };
 
 #[derive(Clone)]
 pub struct DevGridOptions {
@@ -67,6 +71,19 @@ impl DevGridOptions {
             tracer: Tracer::default(),
             tokens: TokenFiles::default(),
         }
+    }
+
+    /// Prepares a grid for frequent calls of [`DevGrid::restart_nodes`](crate::DevGrid::restart_nodes). A new grid gets one
+    /// server of each kind, unless the options ask for more.
+    pub fn for_quick_restarts(mut self) -> Self {
+        let servers = match self.data.as_deref().and_then(Layout::stored) {
+            Some(layout) => layout.catalogs.len().max(layout.nodes.len()),
+            None => usize::from(*self.size.catalogs.get_or_insert(1).max(self.size.nodes.get_or_insert(1))),
+        };
+        if servers == 1 {
+            self.timing = TIMING_ALONE;
+        }
+        self
     }
 }
 

@@ -1,10 +1,11 @@
 //! The command-line options of a development grid.
 
+use crate::workers::WorkerArgs;
 use afdg_agent::host::AgentHost;
 use afdg_dev_grid::{DevGridOptions, HttpConfig, HttpOrigin, Size};
 use afdg_process::{Collector, environment};
 use afdg_proto::peer_auth::PeerToken;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use std::{
     net::{SocketAddr, TcpListener},
     path::PathBuf,
@@ -13,13 +14,16 @@ use std::{
 
 pub(super) const LISTEN_DEFAULT: &str = "127.0.0.1:7400";
 const CONSOLE_DEFAULT: &str = "127.0.0.1:7480";
+const HTTP_DEFAULT: &str = "127.0.0.1:7470";
 const KAFKA_DEFAULT: &str = "127.0.0.1:9092";
 /// The extension starts before the catalog, so its warnings about a missing routing table are expected.
-const LOG_DEFAULT: &str = "warn,afdg_handlers=info,openraft=off,afdg_catalog_client::watch=error";
+const LOG_DEFAULT: &str =
+    "warn,afdg_handlers=info,afdg_worker::output=info,openraft=off,afdg_catalog_client::watch=error";
 
 /// The options of a development grid.
 #[derive(Args, Debug)]
 #[group(skip)]
+#[command(group(ArgGroup::new(DevArgs::HTTP_PORT).args(["http_listen", "worker"]).multiple(true)))]
 pub struct DevArgs {
     /// Address for clients; port 0 selects a free port
     #[arg(long, default_value = LISTEN_DEFAULT, value_name = "HOST:PORT", value_parser = address)]
@@ -31,14 +35,21 @@ pub struct DevArgs {
         value_parser = address,
     )]
     console_listen: Option<String>,
-    /// Address for JSON over HTTP, for browsers, webhooks and curl, such as 127.0.0.1:7470 [default: none]
-    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    #[arg(
+        long,
+        help = format!(
+            "Address for JSON over HTTP, for browsers, webhooks and curl [default: none; with files in Python or \
+             TypeScript {HTTP_DEFAULT}, or a free port]"
+        ),
+        value_name = "HOST:PORT",
+        value_parser = address,
+    )]
     http_listen: Option<String>,
     /// Origin of a web page that may use the HTTP port, such as http://localhost:5173; can be repeated
-    #[arg(long, value_name = "ORIGIN", requires = "http_listen")]
+    #[arg(long, value_name = "ORIGIN", requires = DevArgs::HTTP_PORT)]
     http_origin: Vec<HttpOrigin>,
     /// Host name of the HTTP port besides localhost, such as that of a tunnel for webhooks; can be repeated
-    #[arg(long, value_name = "NAME", requires = "http_listen", value_parser = host_name)]
+    #[arg(long, value_name = "NAME", requires = DevArgs::HTTP_PORT, value_parser = host_name)]
     http_host: Vec<String>,
     #[arg(
         long,
@@ -52,13 +63,13 @@ pub struct DevArgs {
     pub(super) kafka_advertise: Option<String>,
     #[arg(
         long,
-        help = format!("Number of region nodes, up to 16 [default: {}]", Size::NODES),
+        help = format!("Number of region nodes, up to 16 [default: {}; with files in Python or TypeScript 1]", Size::NODES),
         value_parser = clap::value_parser!(u16).range(1..=16),
     )]
     nodes: Option<u16>,
     #[arg(
         long,
-        help = format!("Number of catalog servers: 1, 3 or 5 [default: {}]", Size::CATALOGS),
+        help = format!("Number of catalog servers: 1, 3 or 5 [default: {}; with files in Python or TypeScript 1]", Size::CATALOGS),
         value_parser = catalogs,
     )]
     catalogs: Option<u16>,
@@ -70,7 +81,7 @@ pub struct DevArgs {
     regions: Option<u16>,
     /// Folder in which the data is kept [default: a temporary folder]
     #[arg(long, value_name = "DIR")]
-    data: Option<PathBuf>,
+    pub(super) data: Option<PathBuf>,
     /// File to write when the grid is ready: JSON with the endpoint and the servers
     #[arg(long, value_name = "FILE")]
     pub(super) ready_file: Option<PathBuf>,
@@ -86,14 +97,31 @@ pub struct DevArgs {
     /// Stop when standard input is closed, so that the grid ends with the program that has started it
     #[arg(long, hide = true)]
     pub(super) until_stdin_closes: bool,
+    #[command(flatten)]
+    pub(super) workers: WorkerArgs,
 }
 
 impl DevArgs {
+    /// The group of the arguments that open the HTTP port.
+    pub const HTTP_PORT: &str = "http_port";
+
+    /// Adds files with agents in Python or TypeScript, before those of `--worker`.
+    pub fn with_files(self, files: Vec<PathBuf>) -> Self {
+        Self { workers: self.workers.with_files(files), ..self }
+    }
+
+    /// Returns `true` if the grid hosts agents in Python or TypeScript.
+    pub fn has_files(&self) -> bool {
+        self.workers.has_files()
+    }
+
     pub(super) fn options(&self, agents: Arc<dyn AgentHost>) -> DevGridOptions {
-        DevGridOptions {
+        // The SDKs' clients use the HTTP port.
+        let http = self.http_listen.clone().or_else(|| self.has_files().then(|| self.if_free(HTTP_DEFAULT)));
+        let options = DevGridOptions {
             listen: self.listen.clone(),
             console: Some(self.console_listen.clone().unwrap_or_else(|| self.if_free(CONSOLE_DEFAULT))),
-            http: self.http_listen.clone().map(|listen| HttpConfig {
+            http: http.map(|listen| HttpConfig {
                 listen,
                 origins: self.http_origin.clone(),
                 hosts: self.http_host.clone(),
@@ -106,7 +134,8 @@ impl DevArgs {
             // The author gets a warning instead.
             accept_incompatible_types: true,
             ..DevGridOptions::new(agents, None)
-        }
+        };
+        if self.has_files() { options.for_quick_restarts() } else { options }
     }
 
     /// Stays on the loopback interface. Only `--kafka-listen` opens the port to other machines.

@@ -6,10 +6,18 @@ use std::{collections::BTreeSet, net::SocketAddr};
 
 const LABEL_COLUMNS: usize = 10;
 
+/// The commands that the banner suggests. With `None`, it selects among all types.
+pub(super) struct Suggested {
+    /// The arguments of `afdg call`.
+    pub(super) call: Option<String>,
+    /// The type for `afdg type describe`.
+    pub(super) described: Option<String>,
+}
+
 pub(super) fn banner(
     grid: &DevGrid,
     types: &[TypeDescription],
-    example: Option<&str>,
+    suggested: Suggested,
     kafka_advertise: Option<&str>,
 ) -> String {
     let endpoint = grid.endpoint();
@@ -32,9 +40,10 @@ pub(super) fn banner(
     lines.push("\nIn another terminal:".to_owned());
     // Even for the default endpoint, because the user's current context may be a production cluster.
     lines.push(format!("  export AFDG_ENDPOINT={endpoint}"));
-    let call = example.map(str::to_owned).or_else(|| read_only_call(types));
+    let call = suggested.call.or_else(|| read_only_call(types));
     lines.extend(call.map(|call| format!("  afdg call {call}")));
-    lines.extend(types.first().map(|first| format!("  afdg type describe {}", first.name)));
+    let described = suggested.described.as_ref().or(types.first().map(|first| &first.name));
+    lines.extend(described.map(|name| format!("  afdg type describe {name}")));
     lines.push("  afdg status\nctrl-c stops the grid.".to_owned());
     lines.join("\n")
 }

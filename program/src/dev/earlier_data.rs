@@ -1,5 +1,6 @@
 //! Compares the program with the data of an earlier run, since the author may have edited anything in between.
 
+use super::tell;
 use afdg_agent::host::AgentHost;
 use afdg_proto::pb::admin::{
     InspectTypeRequest, ListTypesRequest, RemoveTypeRequest, agents_client::AgentsClient,
@@ -14,9 +15,17 @@ use tonic::{
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Reconciles the grid with `agents`, and prints what the author should know.
+pub(super) async fn report(endpoint: String, agents: &dyn AgentHost) {
+    match reconcile(endpoint, agents).await {
+        Ok(messages) => messages.iter().for_each(|message| tell(message)),
+        Err(status) => tracing::warn!(error = status.message(), "stored data can't be checked"),
+    }
+}
+
 /// Unregisters the types that the program no longer has, and checks a sample of the other types' data. Returns
 /// messages for the author.
-pub(super) async fn reconcile(endpoint: String, agents: &dyn AgentHost) -> Result<Vec<String>, Status> {
+async fn reconcile(endpoint: String, agents: &dyn AgentHost) -> Result<Vec<String>, Status> {
     let endpoint = Endpoint::from_shared(endpoint).map_err(|error| Status::from_error(error.into()))?;
     let channel = endpoint.timeout(REQUEST_TIMEOUT).connect_lazy();
     let mut cluster = ClusterClient::new(channel.clone());
@@ -25,7 +34,8 @@ pub(super) async fn reconcile(endpoint: String, agents: &dyn AgentHost) -> Resul
         if hosted.iter().any(|hosted| hosted.name == name) {
             let request = InspectTypeRequest { r#type: name.clone(), ..Default::default() };
             let found = AgentsClient::new(channel.clone()).inspect_type(request).await?.into_inner();
-            let report = type_check::check(agents, &found.r#type.unwrap_or_default(), &found.items);
+            let report =
+                type_check::check_async(agents, &found.r#type.unwrap_or_default(), &found.items).await;
             warnings.extend(report.errors.iter().map(|error| format!("warning: {name}: {error}")));
         } else {
             notes.push(format!("note: the program no longer has {name}; its data is kept"));

@@ -1,17 +1,26 @@
 //! The life of a development grid: start, announce, wait for a signal or a failure, stop.
 
-use super::{DevArgs, Ready, banner::banner, earlier_data};
+use super::{
+    DevArgs, Ready,
+    banner::{Suggested, banner},
+    earlier_data, example,
+    reload::Reloader,
+};
 use afdg_agent::host::AgentHost;
 use afdg_dev_grid::{DevGrid, DevGridError, DevGridOptions, LayoutError};
 use afdg_process::{ProcessError, SettingsError, TraceExport, TraceSettings};
 use afdg_runtime::process;
 use futures::future::LocalBoxFuture;
-use std::{io::Write, sync::Arc};
+use std::{convert::Infallible, io::Write, sync::Arc};
 use tokio::io::AsyncReadExt;
+
+/// Resolves with the reason for which the grid should stop.
+type Ending = LocalBoxFuture<'static, Result<&'static str, ProcessError>>;
 
 /// Runs a development grid until a signal arrives or a server fails.
 ///
-/// The grid suggests an `afdg call` with the arguments `example`, or else one of a read-only method.
+/// The grid suggests an `afdg call` of an agent in Python or TypeScript if it has one. Otherwise it suggests one with the
+/// arguments `example`, or else one of a read-only method.
 pub fn run(
     args: DevArgs,
     agents: Arc<dyn AgentHost>,
@@ -19,33 +28,76 @@ pub fn run(
 ) -> LocalBoxFuture<'_, Result<(), ProcessError>> {
     Box::pin(async move {
         process::init_tracing(&args.log, false).map_err(SettingsError)?;
-        let traces = TraceSettings::for_development(args.traces.clone());
-        let traces = TraceExport::start(&traces, "dev", "dev")?;
-        let options = DevGridOptions { tracer: traces.tracer(), ..args.options(Arc::clone(&agents)) };
         if let Some(file) = &args.ready_file {
             // The file of an earlier grid would show this one as ready.
             Ready::remove(file)?;
         }
-        let end = ending(args.until_stdin_closes);
-        tokio::pin!(end);
-        // If the grid is stopped while it starts, the servers' tasks end with the process.
-        let grid = tokio::select! {
-            grid = DevGrid::start(options) => grid.map_err(failure)?,
+        let mut end: Ending = Box::pin(ending(args.until_stdin_closes));
+        let Some(options) = args.workers.options()? else {
+            let suggested = Suggested { call: example.map(str::to_owned), described: None };
+            return run_grid(&args, agents, suggested, None, &mut end).await.map(stopped);
+        };
+        let mut reloader = tokio::select! {
+            started = Reloader::start(options, Arc::clone(&agents), args.data.as_deref()) => started?,
             why = &mut end => return why.map(stopped),
         };
-        let ended = tokio::select! {
-            Err(error) = announce(&grid, &args, &*agents, example) => Err(error),
-            why = &mut end => why,
-            why = grid.failed() => Err(ProcessError::Server(why)),
-        };
-        if let Some(file) = &args.ready_file {
-            // The file, or its folder, may have been deleted.
-            let _ = std::fs::remove_file(file);
-        }
-        grid.stop().await;
-        traces.finish().await;
+        let (host, native) = (reloader.host(), agents.types());
+        let mut own = host.types();
+        own.retain(|hosted| !native.contains(hosted));
+        let described = own.first().map(|first| first.name.clone());
+        let suggested = Suggested { call: example::call(&own), described };
+        let ended = run_grid(&args, host, suggested, Some(&mut reloader), &mut end).await;
+        reloader.stop().await;
         ended.map(stopped)
     })
+}
+
+/// Runs the servers, and returns the reason for their end.
+async fn run_grid(
+    args: &DevArgs,
+    agents: Arc<dyn AgentHost>,
+    suggested: Suggested,
+    reloader: Option<&mut Reloader>,
+    end: &mut Ending,
+) -> Result<&'static str, ProcessError> {
+    let traces = TraceSettings::for_development(args.traces.clone());
+    let traces = TraceExport::start(&traces, "dev", "dev")?;
+    let options = DevGridOptions { tracer: traces.tracer(), ..args.options(Arc::clone(&agents)) };
+    // If the grid is stopped while it starts, the servers' tasks end with the process.
+    let mut grid = tokio::select! {
+        grid = DevGrid::start(options) => grid.map_err(failure)?,
+        why = &mut *end => return why,
+    };
+    let serving = async {
+        tokio::select! {
+            announced = announce(&grid, args, agents, suggested) => announced?,
+            why = grid.failed() => return Err(ProcessError::Server(why)),
+        }
+        serve(&mut grid, reloader).await
+    };
+    let ended = tokio::select! {
+        Err(error) = serving => Err(error),
+        why = end => why,
+    };
+    if let Some(file) = &args.ready_file {
+        // The file, or its folder, may have been deleted.
+        let _ = std::fs::remove_file(file);
+    }
+    grid.stop().await;
+    traces.finish().await;
+    ended
+}
+
+/// Reloads changed code, until a server fails.
+async fn serve(grid: &mut DevGrid, reloader: Option<&mut Reloader>) -> Result<Infallible, ProcessError> {
+    let Some(reloader) = reloader else { return Err(ProcessError::Server(grid.failed().await)) };
+    loop {
+        let changed = tokio::select! {
+            changed = reloader.changed() => changed,
+            why = grid.failed() => return Err(ProcessError::Server(why)),
+        };
+        reloader.reload(grid, &changed).await.map_err(failure)?;
+    }
 }
 
 /// Converts an error to one with the right exit code, which names command-line options.
@@ -80,15 +132,12 @@ pub async fn stdin_closed() {
 async fn announce(
     grid: &DevGrid,
     args: &DevArgs,
-    agents: &dyn AgentHost,
-    example: Option<&str>,
+    agents: Arc<dyn AgentHost>,
+    suggested: Suggested,
 ) -> Result<(), ProcessError> {
     let (_, is_kept) = grid.data();
     if is_kept {
-        match earlier_data::reconcile(grid.endpoint(), agents).await {
-            Ok(messages) => messages.iter().for_each(|message| tell(message)),
-            Err(status) => tracing::warn!(error = status.message(), "stored data can't be checked"),
-        }
+        earlier_data::report(grid.endpoint(), &*agents).await;
     }
     if let Some(file) = &args.ready_file {
         let failed = |error| format!("can't write the ready file {}: {error}", file.display());
@@ -98,7 +147,7 @@ async fn announce(
     let _ = writeln!(
         std::io::stdout(),
         "{}",
-        banner(grid, &agents.types(), example, args.kafka_advertise.as_deref())
+        banner(grid, &agents.types(), suggested, args.kafka_advertise.as_deref())
     );
     Ok(())
 }
@@ -117,7 +166,7 @@ fn stopped(why: &str) {
 }
 
 /// Writes a line to standard error, which may be closed.
-fn tell(line: &str) {
+pub(super) fn tell(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 

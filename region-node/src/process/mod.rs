@@ -5,5 +5,5 @@ mod command_line;
 mod run;
 mod settings;
 
-pub use run::{run, serve, try_run};
+pub use run::{HostWatch, begin, check_types, run, serve, serve_watched, try_run};
 pub use settings::{File, resolve};

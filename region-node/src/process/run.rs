@@ -1,12 +1,13 @@
 //! The life of the process: settings, start, run until a signal or a failure, drain.
 
 use super::{command_line::config_file, resolve};
-use crate::{RegionNodeConfig, RegionNodeServer, type_check};
+use crate::{RegionNodeConfig, RegionNodeServer, metrics::HostMetrics, type_check};
 use afdg_agent::host::AgentHost;
-use afdg_process::{End, ProcessError, ProcessSettings, Settings, TraceExport, read_file};
+use afdg_process::{End, ProcessError, ProcessSettings, Settings, SettingsError, TraceExport, read_file};
 use afdg_runtime::{World, process};
 use afdg_types::Role;
-use std::{process::ExitCode, sync::Arc};
+use futures::future::BoxFuture;
+use std::{path::Path, process::ExitCode, sync::Arc};
 
 /// Runs a region node that hosts `agents`, and returns the exit code of the process.
 ///
@@ -22,14 +23,24 @@ pub async fn run(agents: impl AgentHost) -> ExitCode {
 /// Like [`run`], but returns the error instead of printing it.
 pub async fn try_run(agents: Arc<dyn AgentHost>) -> Result<(), ProcessError> {
     if std::env::args_os().nth(1).is_some_and(|argument| argument == type_check::ARGUMENT) {
-        return type_check::serve(agents.as_ref(), std::io::stdin(), std::io::stdout())
-            .map_err(ProcessError::server);
+        return check_types(agents).await;
     }
-    let file = config_file(std::env::args_os())?;
-    let environment = |name: &str| std::env::var(name).ok();
-    let (config, process) = resolve(read_file(&file)?, &mut Settings::new(&file, &environment))?;
-    process.start_log()?;
+    let (config, process) = begin(&config_file(std::env::args_os())?)?;
     serve(config, &process, agents).await
+}
+
+/// Answers `afdg type check --program` on standard input and output.
+pub async fn check_types(agents: Arc<dyn AgentHost>) -> Result<(), ProcessError> {
+    let check = move || type_check::serve(agents.as_ref(), std::io::stdin(), std::io::stdout());
+    tokio::task::spawn_blocking(check).await.map_err(ProcessError::server)?.map_err(ProcessError::server)
+}
+
+/// Reads the settings from `file` and the environment, and starts the log.
+pub fn begin(file: &Path) -> Result<(RegionNodeConfig, ProcessSettings), SettingsError> {
+    let environment = |name: &str| std::env::var(name).ok();
+    let (config, process) = resolve(read_file(file)?, &mut Settings::new(file, &environment))?;
+    process.start_log()?;
+    Ok((config, process))
 }
 
 /// Runs a region node until a signal arrives or the node fails, then drains it.
@@ -38,11 +49,43 @@ pub async fn serve(
     process: &ProcessSettings,
     agents: Arc<dyn AgentHost>,
 ) -> Result<(), ProcessError> {
-    let (end, world) = (End::listen()?, process.world(Role::RegionNode)?);
+    serve_watched(End::listen()?, config, process, agents, HostWatch::default()).await
+}
+
+/// What a node observes of a host that can fail by itself, such as one with child processes.
+pub struct HostWatch {
+    /// Resolves with the reason if the host can't continue. The node then drains, and ends as a failed server.
+    pub failed: BoxFuture<'static, String>,
+    /// Adds the host's metrics to those of the node.
+    pub metrics: HostMetrics,
+}
+
+impl Default for HostWatch {
+    fn default() -> Self {
+        Self { failed: Box::pin(std::future::pending()), metrics: Arc::new(|_| ()) }
+    }
+}
+
+/// Like [`serve`], for a program that has started its host after it has created `end`.
+pub async fn serve_watched(
+    end: End,
+    config: RegionNodeConfig,
+    process: &ProcessSettings,
+    agents: Arc<dyn AgentHost>,
+    watch: HostWatch,
+) -> Result<(), ProcessError> {
+    let world = process.world(Role::RegionNode)?;
     let traces = TraceExport::start(&process.traces, Role::RegionNode.name(), &config.name)?;
     let world = World { tracer: traces.tracer(), ..world };
-    let node = RegionNodeServer::start(config, world, agents).await.map_err(ProcessError::server)?;
-    let end = end.wait(node.failed()).await;
+    let starting = RegionNodeServer::start_measured(config, world, agents, watch.metrics);
+    let node = starting.await.map_err(ProcessError::server)?;
+    let failed = async {
+        tokio::select! {
+            why = node.failed() => why,
+            why = watch.failed => why,
+        }
+    };
+    let end = end.wait(failed).await;
     // Transfers leadership, but does not change the regions' membership: the node may come back.
     node.drain().await;
     traces.finish().await;

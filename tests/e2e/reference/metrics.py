@@ -13,7 +13,7 @@ from reference.markdown import code, page, sentence, table
 from reference.sources import STRING, SourceError, constants, read, require, require_same, unquote
 
 # The folders with the code of servers.
-FOLDERS = ["catalog", "crates", "extension", "region-node"]
+FOLDERS = ["catalog", "crates", "extension", "program/src/workers", "region-node"]
 # Its strings that begin with `afdg_` are the names of crates.
 NOT_METRICS = "crates/runtime/src/handler_log/scope.rs"
 # A metric's name, and its help as a literal or as the variable `help`. A gauge's label can follow.
@@ -50,6 +50,8 @@ REGISTERED = {
     "afdg_subscription_lag_records": "gauge type topic",
     "afdg_subscription_records": "counter type topic result",
     "afdg_subscription_stopped_partitions": "gauge type topic",
+    "afdg_worker_ends": "counter cause",
+    "afdg_worker_repeated_turns": "counter",
 }
 NOTES = {
     "afdg_apply_seconds": "Many values above 25 ms mean that the server needs more CPU.",
@@ -68,6 +70,9 @@ NOTES = {
     "afdg_stored_bytes": "`of` is `rows` or `file`.",
     "afdg_subscription_lag_records": "Also while the subscription is paused.",
     "afdg_subscription_records": "`result` is `delivered`, `skipped` or `undecodable`.",
+    "afdg_worker_memory_bytes": "Only on Linux.",
+    "afdg_worker_ends": "`cause` is `exit`, `hang` or `memory`, or `retired` if the node no longer needed "
+    "the worker.",
 }
 # The title of each section, its introduction, and a pattern for its metrics' files and names. The last
 # matching section gets a metric. cli/tests/afdg/processes/metrics.rs reads the page up to "Partitions".
@@ -96,6 +101,7 @@ SECTIONS = [
         "nodes.",
         "region-node/src/subscriptions/",
     ),
+    ("Workers", "Only region nodes with agents in Python or TypeScript report these.", "program/"),
     ("Kafka clients", "Each appears on an extension once it has counted something.", "extension/src/kafka/"),
 ]
 INTRODUCTION = """

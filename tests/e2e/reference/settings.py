@@ -90,6 +90,10 @@ Region nodes, extensions and `afdg dev` read OpenTelemetry's variables for \
 | `OTEL_BSP_*` | `MAX_QUEUE_SIZE`, `MAX_EXPORT_BATCH_SIZE` and `SCHEDULE_DELAY`. |
 | `SSL_CERT_FILE` | The certificate authorities of an `https` endpoint, if they are not the system's. |
 
+Workers for Python and TypeScript have no keys in the file. `AFDG_WORKERS`, `AFDG_WORKER_MEMORY_MIB` and \
+`AFDG_WORKER_HANG_MS` stand for [flags](commands.md#afdg-server-region-node), which override them. \
+`AFDG_PYTHON` and `AFDG_NODE` select the interpreters.
+
 `AFDG_FAIL_POINTS` and `AFDG_TEST_FORMAT_VERSION` are for [tests](../internals/testing.md) only. \
 [Commands](commands.md) lists the variables of the command line.
 """
