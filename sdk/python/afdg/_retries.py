@@ -2,6 +2,7 @@
 
 import base64
 import random
+import ssl
 from typing import Any
 
 import msgspec
@@ -58,7 +59,10 @@ class Failure(Exception):
 
 def failure_of_connection(error: OSError, url: str) -> Failure:
     if isinstance(error, NotConnected):
-        return Failure(GridError("UNREACHABLE", str(error), code=Code.UNAVAILABLE))
+        failure = Failure(GridError("UNREACHABLE", str(error), code=Code.UNAVAILABLE))
+        # Waiting would not make a certificate trusted.
+        failure.is_transient = not isinstance(error.__cause__, ssl.SSLCertVerificationError)
+        return failure
     if isinstance(error, TimeoutError):
         text = f"{url} has not responded in time"
         return Failure(GridError("DEADLINE_OUTCOME_UNKNOWN", text, code=Code.DEADLINE_EXCEEDED))

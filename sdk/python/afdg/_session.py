@@ -123,9 +123,10 @@ class Session:
             except Failure as error:
                 failure = error
             failures.append(failure)
+            if failure.is_transient or failure.error.reason == "UNREACHABLE":
+                self.leave(endpoint)
             if not failure.is_transient:
                 break
-            self.leave(endpoint)
             pause = failure.pause(len(failures))
             if time.monotonic() + pause + _RETRY_SECONDS_MIN > deadline:
                 failure = _most_telling(failures)

@@ -29,7 +29,7 @@ class GridProcess(Host):
     """Runs handlers on the calling thread while it waits for the reply to a command."""
 
     def __init__(self, program: Program, arguments: list[str], *, raises: bool) -> None:
-        command = [_find_program(), "test-grid", *arguments]
+        command = [find_program(), "test-grid", *arguments]
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
         assert process.stdin and process.stdout
         super().__init__(program, Link(process.stdout.fileno(), process.stdin.fileno()))
@@ -113,7 +113,7 @@ def _outside_of_task() -> Iterator[None]:
             asyncio._enter_task(loop, task)
 
 
-def _find_program() -> str:
+def find_program() -> str:
     if named := os.environ.get("AFDG_PROGRAM"):
         if found := shutil.which(named):
             return found
