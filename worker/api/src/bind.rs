@@ -117,6 +117,9 @@ impl<'a> Binder<'a> {
                 &rpc,
             ));
         }
+        if pair.shape.hosted && self.protos.is_generated(&pair.file()) {
+            differences.extend(options::of_generated_fields(pair, method, &self.hello.messages, &rpc));
+        }
         let mut mismatches: Vec<_> = differences.into_iter().map(|text| pair.mismatch(text)).collect();
         let codecs =
             [(method.request, rpc.input()), (method.response, rpc.output())].map(|(index, message)| {

@@ -91,6 +91,39 @@ pub(super) fn of_subscription(
     comparison.differences
 }
 
+/// Reports fields of the code that have the name of a generated field for the key or the cursor. Such a field is newer than
+/// the file, and would lose its value. Only a subscription makes one of the code's own fields the key.
+pub(super) fn of_generated_fields(
+    pair: &Pair,
+    method: &MethodShape,
+    shapes: &[MessageShape],
+    rpc: &MethodDescriptor,
+) -> Vec<String> {
+    let Some(options) = pair.options.methods.get(&method.name) else { return Vec::new() };
+    let pool = rpc.parent_pool();
+    let is_subscribed = |other: MethodDescriptor| {
+        other.input() == rpc.input() && option(&other.options(), pool, "afdg.subscribe").is_some()
+    };
+    let is_record = pool.services().any(|service| service.methods().any(is_subscribed));
+    let stream = options.stream.as_ref();
+    let generated = [
+        (method.request, rpc.input(), options.key.as_ref().filter(|_| !is_record).map(|key| &key.field)),
+        (method.request, rpc.input(), stream.and_then(|stream| stream.request_cursor.as_ref())),
+        (method.response, rpc.output(), stream.and_then(|stream| stream.response_cursor.as_ref())),
+    ];
+    let taken = generated.into_iter().filter_map(|(index, message, name)| {
+        let field = message.get_field_by_name(name?);
+        let own = shapes[index].fields.iter().find(|own| find_field(&message, &own.name) == field)?;
+        Some(format!(
+            "the field '{}' of {} is the grid's own in {}",
+            own.name,
+            message.full_name(),
+            pair.file()
+        ))
+    });
+    taken.collect()
+}
+
 impl Comparison {
     fn new(pair: &Pair) -> Self {
         Self { file: pair.file(), differences: Vec::new() }
