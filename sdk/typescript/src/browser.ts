@@ -1,0 +1,44 @@
+// The part of the package that needs nothing of Node: declarations and the client.
+
+export type {
+  Agent,
+  AgentType,
+  AnyAgent,
+  Call,
+  Handlers,
+  Implementation,
+  ImplementationOptions,
+  MethodOptions,
+  StreamCall,
+  Subscription,
+} from "./agent.js";
+export { agent } from "./agent.js";
+export type { CallOptions, ClientOptions, RequestOptions } from "./client/client.js";
+export { Client } from "./client/client.js";
+export type { Follower } from "./client/follower.js";
+export type {
+  Action,
+  ActionOptions,
+  Context,
+  Log,
+  OpenPromise,
+  PastEvent,
+  PublishOptions,
+  RecordInfo,
+  Schedule,
+} from "./context.js";
+export type {
+  Declaration,
+  EventSourced,
+  EventSourcedOptions,
+  List,
+  NamedPromise,
+  PromiseType,
+  Value,
+} from "./declarations.js";
+export { eventSourced, list, namedPromise, promise, value } from "./declarations.js";
+export type { Code, Outcome, RefusalOptions } from "./errors.js";
+export { CallError, CODES, GridError, Refused } from "./errors.js";
+export { TopicRecord } from "./record.js";
+export type { Schema } from "./schema/type.js";
+export { Updates } from "./updates.js";

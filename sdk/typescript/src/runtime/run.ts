@@ -1,0 +1,308 @@
+// One execution of a handler: its operations, its rounds and its outcome.
+
+import { type Method, nameOf } from "../agent.js";
+import { Context } from "../context.js";
+import { CallError } from "../errors.js";
+import { describe, problemOf } from "../schema/conversion.js";
+import { read } from "../schema/read.js";
+import { EMPTY } from "../schema/type.js";
+import type { Updates } from "../updates.js";
+import { Actions } from "./actions.js";
+import type { Catalog, Hosted } from "./catalog.js";
+import type { Message } from "./link.js";
+import { unpack } from "./msgpack.js";
+import { encodeMessage, fromWire, outcomeOf, type Result } from "./payloads.js";
+import { framesOf, summaryOf } from "./trace.js";
+
+/** What a run needs from its worker. */
+export interface Host {
+  readonly catalog: Catalog;
+  /** The run whose code is executing. */
+  readonly current: Run | undefined;
+  send(message: Message): void;
+  /** Lets a run continue with the answers that it has already. */
+  resume(run: Run): void;
+  /** Forgets a run. `exception` holds what it has thrown, unless that was a refusal. */
+  ended(run: Run, exception?: { thrown: unknown }): void;
+}
+
+export type Origin = [
+  caller: string | null,
+  metadata: Map<string, string>,
+  record: [topic: string, partition: number, offset: number, timeMs: number] | null,
+];
+
+export type Start = [
+  name: string,
+  run: number,
+  method: number,
+  key: string,
+  messageId: string,
+  nowMs: number,
+  seed: Buffer,
+  request: Uint8Array,
+  values: (Uint8Array | null | false)[],
+  origin: Origin | null,
+  cursor: string | null,
+];
+
+interface Question {
+  readonly operation: Message;
+  /** The result, if the worker knows it without the node. */
+  readonly known: Result | undefined;
+  readonly decode: (value: never) => unknown;
+  readonly resolve: (value: never) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+const RUN_ADVICE = 'put timers and I/O into an action: await ctx.run("name", () => fetch(..))';
+
+export class Run {
+  readonly number: number;
+  readonly key: string;
+  readonly messageId: string;
+  nowMs: number;
+  private seed: Buffer | bigint;
+  private readonly values: Start[8];
+  private operations: Message[] = [];
+  /** The questions of the round that is being formed. */
+  private questions: Question[] = [];
+  /** The questions of the round that is being answered. */
+  private asked: Question[] = [];
+  /** Waits that are held back until a round has no other questions. */
+  private readonly waits: Question[] = [];
+  private outcome: unknown[] | undefined;
+  private failure: { thrown: unknown } | undefined;
+  private unhandled: Map<Promise<unknown>, unknown> | undefined;
+  private startedActions: Actions | undefined;
+  private isPersonal = false;
+  private isOver = false;
+
+  constructor(
+    readonly host: Host,
+    readonly hosted: Hosted,
+    private readonly method: Method,
+    private readonly start: Start,
+  ) {
+    this.number = start[1];
+    this.key = start[3];
+    this.messageId = start[4];
+    this.nowMs = start[5];
+    this.seed = start[6];
+    this.values = start[8];
+  }
+
+  get actions(): Actions {
+    this.startedActions ??= new Actions(this);
+    return this.startedActions;
+  }
+
+  /** Calls the handler. */
+  async begin(): Promise<void> {
+    const { method, start } = this;
+    try {
+      const request = this.request();
+      if (this.outcome) return;
+      const returned = await this.hosted.handlers[method.property]?.(
+        new Context(this),
+        request,
+        start[10] ?? undefined,
+      );
+      this.checkTurn();
+      this.outcome = method.options.stream ? this.updates(returned) : ["ok", this.response(returned)];
+    } catch (thrown) {
+      this.failure ??= { thrown };
+    }
+  }
+
+  /** Adds an operation without a result. */
+  effect(operation: Message): void {
+    this.checkTurn();
+    this.operations.push(operation);
+  }
+
+  /** Adds a question to the round. A `known` result takes a round too, so that it can't change the order. */
+  ask<T>(operation: Message, decode: (value: never) => unknown = same, known?: Result): Promise<T> {
+    this.checkTurn();
+    if (!known) this.operations.push(operation);
+    return new Promise((resolve, reject) =>
+      this.questions.push({ operation, known, decode, resolve, reject }),
+    );
+  }
+
+  /** Adds a question that may release the agent. */
+  wait<T>(operation: Message, decode: (value: never) => unknown): Promise<T> {
+    this.checkTurn();
+    return new Promise((resolve, reject) => {
+      this.waits.push({ operation, known: undefined, decode, resolve, reject });
+    });
+  }
+
+  /** Returns the result of reading an entity's first item, if the worker has it. */
+  knownValue(key: string): Result | undefined {
+    const payload = this.values[this.hosted.values.get(key) ?? this.values.length];
+    return payload === undefined || payload === false ? undefined : [true, payload];
+  }
+
+  /** Records a change of an entity: its new single value, or `false` for any other change. */
+  changeValue(key: string, payload: Uint8Array | false): void {
+    const index = this.hosted.values.get(key);
+    if (index !== undefined && index < this.values.length) this.values[index] = payload;
+  }
+
+  forgetValues(): void {
+    this.values.fill(false);
+  }
+
+  origin(): Origin | null {
+    if (!this.isPersonal) this.operations.push(["personal"]);
+    this.isPersonal = true;
+    return this.start[9];
+  }
+
+  /** Returns the next number of SplitMix64, like Rust's `Context::random_u64`. */
+  randomU64(): bigint {
+    // A recorded action is skipped when the turn runs again, which would shift all later numbers.
+    this.checkTurn();
+    const seed = typeof this.seed === "bigint" ? this.seed : this.seed.readBigUInt64BE();
+    this.seed = BigInt.asUintN(64, seed + 0x9e3779b97f4a7c15n);
+    let z = this.seed;
+    z = BigInt.asUintN(64, (z ^ (z >> 30n)) * 0xbf58476d1ce4e5b9n);
+    z = BigInt.asUintN(64, (z ^ (z >> 27n)) * 0x94d049bb133111ebn);
+    return z ^ (z >> 31n);
+  }
+
+  /** Answers the round's questions in their order. */
+  deliver(results: Result[], clock?: [nowMs: number, seed: Buffer] | null): void {
+    if (clock) [this.nowMs, this.seed] = clock;
+    let next = 0;
+    for (const { known, decode, resolve, reject } of this.isOver ? [] : this.asked) {
+      try {
+        const [isOk, value] = known ?? (results[next++] as Result);
+        if (isOk) resolve(decode(value as never) as never);
+        else reject(fromWire(value));
+      } catch (error) {
+        reject(error);
+      }
+    }
+    this.asked = [];
+  }
+
+  /** Ends the round or the run. Called when the microtask queue is empty. */
+  settle(): void {
+    if (this.isOver) return;
+    if (this.outcome || this.failure || this.questions.length + this.waits.length === 0) {
+      this.end();
+      return;
+    }
+    const wait = this.questions.length === 0 ? this.waits.shift() : undefined;
+    if (wait) this.operations.push(wait.operation);
+    this.asked = wait ? [wait] : this.questions;
+    this.questions = [];
+    if (this.asked.every(({ known }) => known)) {
+      this.host.resume(this);
+    } else {
+      this.host.send(["round", this.number, this.operations]);
+      this.operations = [];
+    }
+  }
+
+  /** Notes a rejection without a handler. The handler may still await the promise in a later round. */
+  addUnhandled(promise: Promise<unknown>, thrown: unknown): void {
+    this.unhandled ??= new Map();
+    this.unhandled.set(promise, thrown);
+  }
+
+  removeUnhandled(promise: Promise<unknown>): void {
+    this.unhandled?.delete(promise);
+  }
+
+  /** Abandons the handler, whose promises then never settle, and aborts its actions. */
+  drop(exception?: { thrown: unknown }): void {
+    this.isOver = true;
+    this.startedActions?.abortAll();
+    this.host.ended(this, exception);
+  }
+
+  /** Fails the turn if its code runs at a time that the node has not chosen. */
+  private checkTurn(): void {
+    if (this.host.current === this && !this.isOver) return;
+    const name = nameOf(this.method);
+    if (this.isOver) throw new Error(`the turn of ${name} has ended, so its context no longer works`);
+    const thrown = new Error(
+      `${name} has used its context inside an action, or has continued after a timer or I/O; ` +
+        `let actions return their values, and ${RUN_ADVICE}`,
+    );
+    this.failure ??= { thrown };
+    throw thrown;
+  }
+
+  private end(): void {
+    const failure = this.failure ?? this.mistake();
+    if (!failure) {
+      this.host.send(["end", this.number, this.operations, this.outcome]);
+      this.drop();
+      return;
+    }
+    const { thrown } = failure;
+    const isRefusal = thrown instanceof CallError;
+    const outcome = isRefusal
+      ? outcomeOf(thrown)
+      : ["exception", summaryOf(thrown), framesOf(thrown).join("\n")];
+    // Streams share a run among clients, and that includes its refusal.
+    this.host.send(["end", this.number, this.isPersonal ? [["personal"]] : [], outcome]);
+    this.drop(isRefusal ? undefined : failure);
+  }
+
+  /** Returns the error of a handler that has not thrown, but can't end well. */
+  private mistake(): { thrown: unknown } | undefined {
+    const open = this.questions[0] ?? this.waits[0];
+    if (this.outcome && !open && !this.unhandled?.size) return undefined;
+    const name = nameOf(this.method);
+    for (const cause of this.unhandled?.values() ?? []) {
+      const thrown = new Error(`${name} has not awaited a promise that was rejected`, { cause });
+      thrown.stack = [`Error: ${thrown.message}`, ...framesOf(cause)].join("\n    ");
+      return { thrown };
+    }
+    const text = open
+      ? `${name} has returned while its operation '${open.operation[0]}' was still open; await each operation, ` +
+        "use ctx.send for a message without a response, and timeoutMs or ctx.waitForFirst instead of Promise.race"
+      : `${name} awaits something other than its context; use ctx.sleep for a pause, and ${RUN_ADVICE}`;
+    return { thrown: new Error(text) };
+  }
+
+  private request(): unknown {
+    try {
+      return read(this.method.request, unpack(this.start[7]), "message");
+    } catch (error) {
+      this.outcome = ["malformed", problemOf(error)];
+      return undefined;
+    }
+  }
+
+  private response(value: unknown): Uint8Array {
+    const type = this.method.response;
+    const isEmpty = type.kind === "object" && type.fields.length === 0;
+    return encodeMessage(
+      isEmpty ? EMPTY : type,
+      isEmpty ? {} : value,
+      `the response of ${nameOf(this.method)}`,
+    );
+  }
+
+  private updates(returned: unknown): unknown[] {
+    const updates = returned as Updates<unknown> | undefined;
+    if (!Array.isArray(updates?.messages) || typeof updates.isEnd !== "boolean") {
+      throw new TypeError(
+        `${nameOf(this.method)} streams, but has returned ${describe(returned)}; ` +
+          "return ctx.follow(list, convert), Updates.latest(message) or new Updates()",
+      );
+    }
+    const messages = updates.messages.map(([cursor, message]) => [cursor, this.response(message)]);
+    return ["updates", messages, updates.isEnd && !updates.hasMore];
+  }
+}
+
+function same(value: unknown): unknown {
+  return value;
+}

@@ -1,0 +1,54 @@
+// The worker process: `node worker.js FILE`, with the node's socket as its standard input.
+
+import { Socket } from "node:net";
+import { resolve } from "node:path";
+import { Readable } from "node:stream";
+import { Catalog } from "./runtime/catalog.js";
+import { Link } from "./runtime/link.js";
+import { LoadError, load } from "./runtime/load.js";
+import { Runner } from "./runtime/runner.js";
+import { framesOf, reportOf } from "./runtime/trace.js";
+
+/** The SDK's own frames count towards the limit, whose default is 10. */
+const STACK_FRAMES_MAX = 30;
+
+async function main(file: string): Promise<void> {
+  const socket = new Socket({ fd: 0, readable: true, writable: true });
+  const link = new Link((frame) => socket.write(frame));
+  let runner: Runner | undefined;
+  socket.on("data", (chunk: Buffer) => runner?.receive(link.receive(chunk)));
+  for (const event of ["end", "error"]) socket.on(event, () => process.exit(0));
+  // A library that opened the standard input would take the node's frames.
+  Object.defineProperty(process, "stdin", { value: Readable.from([]) });
+  // A terminal sends Ctrl-C to all processes, but the node drains first.
+  process.on("SIGINT", () => {});
+  process.on("rejectionHandled", (promise) => runner?.removeUnhandled(promise));
+  process.on("unhandledRejection", (thrown, promise) => {
+    if (runner) runner.addUnhandled(thrown, promise);
+    else console.error(`unhandled rejection while ${file} was loaded: ${reportOf(thrown)}`);
+  });
+  Error.stackTraceLimit = STACK_FRAMES_MAX;
+  try {
+    const catalog = new Catalog(await load(file));
+    runner = new Runner(catalog, link);
+    runner.send(catalog.hello());
+  } catch (thrown) {
+    link.send(["failed", explain(thrown)]);
+    link.flush();
+    socket.end(() => process.exit(1));
+  }
+}
+
+function explain(thrown: unknown): string {
+  if (thrown instanceof LoadError) return thrown.message;
+  // Node puts the file and the line of a syntax error before its message.
+  if (thrown instanceof SyntaxError) return thrown.stack?.split(/\n\s+at /)[0] ?? thrown.message;
+  return thrown instanceof Error ? [String(thrown), ...framesOf(thrown)].join("\n    ") : reportOf(thrown);
+}
+
+const [file] = process.argv.slice(2);
+if (file === undefined) {
+  console.error("a region node starts this program; run `afdg dev FILE`");
+  process.exit(2);
+}
+await main(resolve(file));
