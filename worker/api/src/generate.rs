@@ -19,7 +19,7 @@ mod render;
 #[cfg(test)]
 mod tests;
 
-use crate::{ApiError, GENERATED_MARK, Hello, ProtoFile, Protos};
+use crate::{ApiError, GENERATED_MARK, Hello, ProtoFile, Protos, bind::validate};
 use afdg_agent_build::reading::{OPTIONS_PROTO, OPTIONS_PROTO_NAME};
 use folder::Folder;
 use std::{
@@ -33,10 +33,12 @@ use std::{
 /// The copy of `afdg/options.proto` comes only with other changes. It is no part of the API, so an outdated one must not
 /// stop an upgraded server.
 pub fn generate(hellos: &[&Hello], folder: &Path) -> Result<Vec<ProtoFile>, ApiError> {
+    hellos.iter().try_for_each(|hello| validate(hello))?;
     let on_disk = ProtoFile::read_all(folder)?;
     let old = Folder::read(folder, &on_disk)?;
     let draft = draft::draft(hellos, &old)?;
-    if draft.services.is_empty() {
+    let has_moved = |name| old.hand_written.services.contains(name);
+    if draft.services.is_empty() && !old.services.keys().any(has_moved) {
         return Ok(Vec::new());
     }
     let mut files = layout::files(draft, &old)?;

@@ -1,5 +1,13 @@
 //! Puts authors' texts into generated source files, where they must stay text.
 
+use prost_reflect::prost_types::FileDescriptorProto;
+
+/// Returns `true` if the name has only ASCII letters, digits and `_`, and does not begin with a digit.
+pub(crate) fn is_identifier(name: &str) -> bool {
+    name.starts_with(|first: char| !first.is_ascii_digit())
+        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
+}
+
 /// Returns a string literal that protobuf, Python and TypeScript all read as `text`.
 pub(crate) fn quoted(text: &str) -> String {
     let mut literal = String::from('"');
@@ -16,6 +24,14 @@ pub(crate) fn quoted(text: &str) -> String {
 /// Returns one line for each line of `doc`, each beginning with `marker`.
 pub(crate) fn comment(marker: &str, doc: &str) -> String {
     doc_lines(doc).iter().map(|line| format!("{marker} {line}").trim_end().to_owned() + "\n").collect()
+}
+
+/// Returns the text of the comment above the definition at `path`. This is the inverse of [`comment`].
+pub(crate) fn doc_at(file: &FileDescriptorProto, path: &[i32]) -> String {
+    let mut locations = file.source_code_info.iter().flat_map(|info| &info.location);
+    let Some(location) = locations.find(|location| location.path == path) else { return String::new() };
+    let lines = location.leading_comments().lines().map(|line| line.strip_prefix(' ').unwrap_or(line));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the lines of a documentation text, without blank ones around them and without control characters.

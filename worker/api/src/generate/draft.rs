@@ -7,13 +7,14 @@ use super::{
     fields,
     folder::Folder,
     identities::{ShapeId, hosted_types, identities, in_package},
-    model::{Field, FieldType, Item, Message, Role, Service, Signature},
-    names::{RECORD, check_full_name, field_name, is_identifier, package_of, short_name},
+    model::{Container, Field, FieldType, Item, Message, Role, Service, Signature},
+    names::{RECORD, TIMESTAMP, VALUE, check_full_name, field_name, package_of, short_name},
     render,
 };
 use crate::{
     ApiError, Hello,
     hello::{FieldShape, MessageShape, MethodShape, TypeShape},
+    text::is_identifier,
 };
 use heck::ToUpperCamelCase;
 use std::{
@@ -95,13 +96,10 @@ pub(super) fn draft(hellos: &[&Hello], old: &Folder) -> Result<Draft, ApiError> 
         }
     }
     drafter.check_messages();
-    let Drafter { mut draft, mut findings, .. } = drafter;
-    for (versions, (name, service)) in types.values().zip(&mut draft.services) {
+    let Drafter { mut draft, findings, .. } = drafter;
+    for (versions, service) in types.values().zip(draft.services.values_mut()) {
         let methods: Vec<_> = methods_of(versions).map(|(_, method)| method).collect();
-        match render::service(versions[0].shape, &methods, service) {
-            Ok(text) => service.text = text,
-            Err(cause) => findings.push(format!("{name}.{cause}")),
-        }
+        service.text = render::service(versions[0].shape, &methods, service);
     }
     ApiError::check(findings)?;
     Ok(draft)
@@ -145,19 +143,11 @@ impl<'a> Drafter<'a> {
         let shape = owner.shape;
         let mut service = self.draft.services.remove(&shape.name).unwrap_or_default();
         for method in &shape.methods {
-            if !is_identifier(&method.name) {
-                self.findings.push(format!(
-                    "the method `{}` of {} has no protobuf name; give it a `name` of ASCII letters, digits and '_'",
-                    method.name, shape.name
-                ));
-            } else if let Some(signature) = self.add_method(owner, method, service.methods.get(&method.name))
-            {
-                service.methods.insert(method.name.clone(), signature);
-            }
+            let signature = self.add_method(owner, method, service.methods.get(&method.name));
+            service.methods.insert(method.name.clone(), signature);
         }
-        if let Some(events) = &shape.events
-            && let Some(name) = self.identity(owner, events.message, "emits")
-        {
+        if let Some(events) = &shape.events {
+            let name = self.identity(owner, events.message);
             // An older version's events are in the same list, so they must have the same numbers.
             let newest = service.events.get_or_insert(name.clone()).clone();
             let former = events.former_names.iter().map(|former| in_package(former, package_of(&name)));
@@ -169,7 +159,7 @@ impl<'a> Drafter<'a> {
             }
         }
         for &index in &shape.publishes {
-            let Some(name) = self.identity(owner, index, "publishes") else { continue };
+            let name = self.identity(owner, index);
             self.merge(owner, index, &name, &[]);
             service.publishes.push(name);
         }
@@ -179,16 +169,11 @@ impl<'a> Drafter<'a> {
     }
 
     /// Merges a method's messages into those of a `newer` version of the method, or else into their own.
-    fn add_method(
-        &mut self,
-        owner: Owner<'a>,
-        method: &MethodShape,
-        newer: Option<&Signature>,
-    ) -> Option<Signature> {
+    fn add_method(&mut self, owner: Owner<'a>, method: &MethodShape, newer: Option<&Signature>) -> Signature {
         let prefix = format!("{}{}", owner.shape.name, method.name.to_upper_camel_case());
         let request = match (newer, &method.subscribe) {
             (Some(newer), _) => newer.request.clone(),
-            (None, Some(_)) => self.identity(owner, method.request, "subscribes to")?,
+            (None, Some(_)) => self.identity(owner, method.request),
             (None, None) => format!("{prefix}Request"),
         };
         let named = if method.streams { None } else { self.own_name(owner, method.response, &prefix) };
@@ -199,20 +184,14 @@ impl<'a> Drafter<'a> {
             (!self.draft.in_topics.contains(&request) && method.subscribe.is_none()).then_some(Role::Key);
         self.merge(owner, method.request, &request, &Vec::from_iter(key.into_iter().chain(cursor)));
         self.merge(owner, method.response, &response, cursor.as_slice());
-        Some(Signature { request, response })
+        Signature { request, response }
     }
 
     /// Returns the name of a message that is published or subscribed to.
-    fn identity(&mut self, owner: Owner<'a>, index: usize, verb: &str) -> Option<String> {
-        let name = self.identities.get(&(owner.hello, index)).cloned();
-        match &name {
-            Some(name) => drop(self.draft.in_topics.insert(name.clone())),
-            None => self.findings.push(format!(
-                "{} {verb} a message without a name, but records carry their message's name; in TypeScript, add \
-                 `.meta({{ title: \"Name\" }})` to the schema",
-                owner.shape.name
-            )),
-        }
+    fn identity(&mut self, owner: Owner<'a>, index: usize) -> String {
+        // A valid hello has a name for each such message.
+        let name = self.identities.get(&(owner.hello, index)).cloned().unwrap_or_default();
+        self.draft.in_topics.insert(name.clone());
         name
     }
 
@@ -221,15 +200,11 @@ impl<'a> Drafter<'a> {
         if let Some(identity) = self.identities.get(&(owner.hello, index)) {
             return Some(identity.clone());
         }
-        let name = self.shape(owner, index)?.name.as_deref()?;
+        let name = self.hellos[owner.hello].messages[index].name.as_deref()?;
         // Generic classes and titles have names such as `Page[Item]` and `Order line`.
         let is_loose = name.is_ascii() && !name.contains('.') && !is_identifier(name);
         let name = if is_loose { name.to_upper_camel_case() } else { name.to_owned() };
         Some(in_package(&name, package_of(user)))
-    }
-
-    fn shape(&self, owner: Owner<'a>, index: usize) -> Option<&'a MessageShape> {
-        self.hellos[owner.hello].messages.get(index)
     }
 
     /// Adds the fields of an author's message to `target`, and the key and cursor fields in `added`.
@@ -238,11 +213,7 @@ impl<'a> Drafter<'a> {
             return;
         }
         let (type_name, version) = (owner.shape.name.as_str(), owner.shape.version);
-        let Some(shape) = self.shape(owner, index) else {
-            return self
-                .findings
-                .push(format!("the SDK has not described the message {target}; update the SDK"));
-        };
+        let shape = &self.hellos[owner.hello].messages[index];
         let new = || Message { doc: shape.doc.clone(), ..Message::default() };
         let message = self.draft.messages.entry(target.to_owned()).or_insert_with(new);
         for field in added.iter().copied().map(fields::added) {
@@ -271,25 +242,29 @@ impl<'a> Drafter<'a> {
         let mut authors_names = BTreeMap::new();
         let mut outline = Outline::new();
         for given in &shape.fields {
-            match fields::convert(given) {
-                Ok((field, _)) => {
-                    if let Some(other) = authors_names.insert(field.name.clone(), &given.name) {
-                        self.findings.push(fields::too_similar(target, other, &given.name));
-                    }
-                    outline.insert((field.name, field.kind.to_string()));
-                }
-                Err(cause) => self.findings.push(format!("the field `{}` of {target} {cause}", given.name)),
+            let (field, _) = fields::convert(given, false);
+            if let Some(other) = authors_names.insert(field.name.clone(), &given.name) {
+                self.findings.push(fields::too_similar(target, other, &given.name));
             }
+            if field.oneof.is_some() && field.kind.container != Container::Single {
+                let name = &given.name;
+                self.findings
+                    .push(format!("{target}.{name} is a list or a map within a oneof; wrap it in a message"));
+            }
+            outline.insert((field.name, field.kind.to_string()));
         }
         outline
     }
 
     fn merge_field(&mut self, owner: Owner<'a>, target: &str, shape: &FieldShape) {
-        let Ok((mut field, nested)) = fields::convert(shape) else { return };
+        let (mut field, nested) = fields::convert(shape, self.hellos[owner.hello].sdk.starts_with("python"));
         let known = self.draft.messages.get(target).and_then(|message| message.counterpart(&field));
         let known = known.map(|known| known.kind.clone());
         if let Some(index) = nested {
-            let known_name = known.as_ref().and_then(FieldType::message).filter(|name| !is_scalar_like(name));
+            let known_name = known
+                .as_ref()
+                .and_then(FieldType::message)
+                .filter(|name| *name != TIMESTAMP && *name != VALUE);
             let name = known_name.cloned().unwrap_or_else(|| self.nested_name(owner, index, target, &field));
             field.kind.item = Item::Message(name);
         }
@@ -353,11 +328,6 @@ impl<'a> Drafter<'a> {
             }
         }
     }
-}
-
-/// Returns `true` for the messages that stand for times and JSON values.
-fn is_scalar_like(message: &str) -> bool {
-    matches!(message, "google.protobuf.Timestamp" | "google.protobuf.Value")
 }
 
 fn two_messages(name: &str, users: &str) -> String {

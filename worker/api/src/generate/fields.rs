@@ -2,53 +2,50 @@
 
 use super::{
     model::{Container, Field, FieldType, Item, Message, Role},
-    names::{collision_key, default_json_name, field_name},
+    names::{TIMESTAMP, VALUE, collision_key, default_json_name, field_name},
 };
 use crate::hello::{Absent, FieldShape, Kind};
 
 /// Returns the field without a number, and the index of its message, if it has one. The caller names that message.
-pub(super) fn convert(shape: &FieldShape) -> Result<(Field, Option<usize>), &'static str> {
+///
+/// Python needs `from_` for the keyword `from`. Its clients drop that underscore, so JSON does too.
+pub(super) fn convert(shape: &FieldShape, is_python: bool) -> (Field, Option<usize>) {
     let (container, item) = match &shape.kind {
         Kind::List(item) => (Container::List, &**item),
-        Kind::Map(key, value) => match **key {
-            Kind::Int => (Container::Map("int64"), &**value),
-            Kind::String | Kind::Enum(_) => (Container::Map("string"), &**value),
-            _ => return Err("is a map whose keys are neither texts nor integers; use a list of messages"),
-        },
+        Kind::Map(key, value) => {
+            (Container::Map(if **key == Kind::Int { "int64" } else { "string" }), &**value)
+        }
         single => (Container::Single, single),
     };
-    if container != Container::Single && shape.oneof.is_some() {
-        return Err("is a list or a map within a oneof; wrap it in a message");
-    }
     let name = field_name(&shape.name);
-    let has_usual_name = shape.name == name || shape.name == default_json_name(&name);
+    let has_usual_name = shape.name == name
+        || shape.name == default_json_name(&name)
+        || (is_python && shape.name.strip_suffix('_') == Some(&name));
     let field = Field {
         name,
         number: 0,
-        kind: FieldType { container, item: item_of(item)? },
+        kind: FieldType { container, item: item_of(item) },
         is_optional: container == Container::Single && shape.absent != Absent::Zero,
         oneof: shape.oneof.as_deref().map(field_name),
         json_name: (!has_usual_name).then(|| shape.name.clone()),
         role: Role::Data,
         doc: doc(&shape.doc, item),
     };
-    Ok((field, if let Kind::Message(index) = item { Some(*index) } else { None }))
+    (field, if let Kind::Message(index) = item { Some(*index) } else { None })
 }
 
-fn item_of(kind: &Kind) -> Result<Item, &'static str> {
-    Ok(match kind {
+fn item_of(kind: &Kind) -> Item {
+    match kind {
         Kind::Bool => Item::Scalar("bool"),
         Kind::Int => Item::Scalar("int64"),
         Kind::Float => Item::Scalar("double"),
         Kind::String | Kind::Enum(_) => Item::Scalar("string"),
         Kind::Bytes => Item::Scalar("bytes"),
-        Kind::Time => Item::Message("google.protobuf.Timestamp".to_owned()),
-        Kind::Json => Item::Message("google.protobuf.Value".to_owned()),
-        Kind::Message(_) => Item::Message(String::new()),
-        Kind::List(_) | Kind::Map(..) => {
-            return Err("has lists or maps as items, which protobuf lacks; wrap each item in a message");
-        }
-    })
+        Kind::Time => Item::Message(TIMESTAMP.to_owned()),
+        Kind::Json => Item::Message(VALUE.to_owned()),
+        // A valid hello has no lists or maps as items.
+        Kind::Message(_) | Kind::List(_) | Kind::Map(..) => Item::Message(String::new()),
+    }
 }
 
 /// An enum becomes a `string`, so only the comment tells its values.

@@ -10,12 +10,11 @@ use super::{
     },
     names::{built_in_file, short_name},
 };
-use crate::{ApiError, ProtoFile};
+use crate::{ApiError, ProtoFile, text::doc_at};
 use afdg_agent_build::reading::OPTIONS_PROTO_NAME;
 use prost_reflect::prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorProto, ServiceDescriptorProto, UninterpretedOption,
     field_descriptor_proto::{Label, Type},
-    source_code_info::Location,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -187,18 +186,11 @@ impl Source<'_> {
         }
     }
 
-    fn location(&self, path: &[i32]) -> Option<&Location> {
-        self.parsed.source_code_info.as_ref()?.location.iter().find(|location| location.path == path)
-    }
-
-    fn doc(&self, path: &[i32]) -> String {
-        let comment = self.location(path).map(Location::leading_comments).unwrap_or_default();
-        comment.lines().map(|line| line.strip_prefix(' ').unwrap_or(line)).collect::<Vec<_>>().join("\n")
-    }
-
     fn service(&self, index: i32, service: &ServiceDescriptorProto) -> Service {
         let lines: Vec<_> = self.text.lines().collect();
-        let (first, last) = match self.location(&[FILE_SERVICES, index]).map(|location| &location.span[..]) {
+        let mut locations = self.parsed.source_code_info.iter().flat_map(|info| &info.location);
+        let location = locations.find(|location| location.path == [FILE_SERVICES, index]);
+        let (first, last) = match location.map(|location| &location.span[..]) {
             Some(&[first, _, last, _]) => (first as usize, last as usize),
             Some(&[line, _, _]) => (line as usize, line as usize),
             _ => (0, 0),
@@ -222,7 +214,7 @@ impl Source<'_> {
 
     fn message(&self, index: i32, parsed: &DescriptorProto, part: Part) -> Result<Message, String> {
         let mut message = Message {
-            doc: self.doc(&[FILE_MESSAGES, index]),
+            doc: doc_at(self.parsed, &[FILE_MESSAGES, index]),
             fields: Vec::new(),
             reserved_numbers: parsed
                 .reserved_range
@@ -248,7 +240,7 @@ impl Source<'_> {
                 oneof: oneof.filter(|_| !field.proto3_optional()).map(|oneof| oneof.name().to_owned()),
                 json_name: field.json_name.clone(),
                 role: role(field, part),
-                doc: self.doc(&[FILE_MESSAGES, index, MESSAGE_FIELDS, position]),
+                doc: doc_at(self.parsed, &[FILE_MESSAGES, index, MESSAGE_FIELDS, position]),
             });
         }
         Ok(message)

@@ -11,22 +11,27 @@ use std::collections::BTreeMap;
 /// A message of a hello: the index of the hello, and the message's index there.
 pub(super) type ShapeId = (usize, usize);
 
-/// Returns the full names of the messages that hosted types publish or subscribe to. Unnamed ones are left out.
+/// Returns the full names of the messages that hosted types publish or subscribe to.
 ///
-/// A name without a dot is in the package of the message's first publisher. For a message that its own program does not
-/// publish, that is a publisher of this name in another hello or on disk, or else its first subscriber.
+/// A name without a dot is in the package of the first type that has the message as its event, or else publishes it. If
+/// its own program does neither, a publisher of this name in another hello or on disk decides, or else the first
+/// subscriber.
 pub(super) fn identities(hellos: &[&Hello], old: &Folder) -> BTreeMap<ShapeId, String> {
     let hosted = || {
         let of_hello = |(index, hello): (usize, _)| hosted_types(hello).map(move |shape| (index, shape));
         hellos.iter().copied().enumerate().flat_map(of_hello)
     };
-    let name_of = |(hello, index): ShapeId| hellos[hello].messages.get(index)?.name.as_deref();
-    let mut names = BTreeMap::new();
-    for (hello, shape) in hosted() {
-        for index in shape.events.iter().map(|events| events.message).chain(shape.publishes.iter().copied()) {
-            if let Some(name) = name_of((hello, index)) {
-                names.entry((hello, index)).or_insert_with(|| in_package(name, package_of(&shape.name)));
-            }
+    let name_of = |(hello, index): ShapeId| hellos[hello].messages[index].name.as_deref();
+    let emitted =
+        hosted().filter_map(|(hello, shape)| Some(((hello, shape.events.as_ref()?.message), shape)));
+    let sent =
+        hosted().flat_map(|(hello, shape)| shape.publishes.iter().map(move |index| ((hello, *index), shape)));
+    let mut names = BTreeMap::<ShapeId, String>::new();
+    for (id, shape) in emitted.chain(sent) {
+        let Some(name) = name_of(id).map(|name| in_package(name, package_of(&shape.name))) else { continue };
+        let is_by_hand = |name| old.external_file(name).is_some();
+        if names.get(&id).is_none_or(|first| !is_by_hand(first) && is_by_hand(&name)) {
+            names.insert(id, name);
         }
     }
     let kept = old.services.iter().filter(|(name, _)| hosted().all(|(_, shape)| shape.name != **name));

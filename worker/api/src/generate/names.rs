@@ -1,9 +1,12 @@
 //! Protobuf's rules for names.
 
+use crate::text::is_identifier;
 use afdg_agent_build::reading::OPTIONS_PROTO_NAME;
 use heck::ToSnakeCase;
 
 pub(super) const RECORD: &str = "afdg.Record";
+pub(super) const TIMESTAMP: &str = "google.protobuf.Timestamp";
+pub(super) const VALUE: &str = "google.protobuf.Value";
 
 /// Words that protobuf's parser does not take as the start of a type's name.
 #[rustfmt::skip]
@@ -19,11 +22,6 @@ pub(super) fn package_of(full_name: &str) -> &str {
 
 pub(super) fn short_name(full_name: &str) -> &str {
     full_name.rsplit_once('.').map_or(full_name, |(_, name)| name)
-}
-
-pub(super) fn is_identifier(name: &str) -> bool {
-    name.starts_with(|first: char| !first.is_ascii_digit())
-        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
 }
 
 /// Returns the rule that the full name of a generated service or message breaks.

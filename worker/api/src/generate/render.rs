@@ -32,12 +32,8 @@ pub(super) fn preamble(package: &str, part: Part, imports: &BTreeSet<&str>, opti
     text
 }
 
-/// Prints a service with the options of `shape`. An error begins with the name of its method.
-pub(super) fn service(
-    shape: &TypeShape,
-    methods: &[&MethodShape],
-    service: &Service,
-) -> Result<String, String> {
+/// Prints a service with the options of `shape`.
+pub(super) fn service(shape: &TypeShape, methods: &[&MethodShape], service: &Service) -> String {
     let package = package_of(&shape.name);
     let mut text = format!("{}service {} {{\n", comment("//", &shape.doc), short_name(&shape.name));
     text.extend(service.events.iter().map(|name| format!("  {EVENTS_NOTE}{name}\n")));
@@ -59,7 +55,7 @@ pub(super) fn service(
             options += &format!("    option {} = true;\n", option("read_only", package));
         }
         if let Some(subscribe) = &method.subscribe {
-            let value = subscribe_options(subscribe).map_err(|cause| format!("{} {cause}", method.name))?;
+            let value = subscribe_options(subscribe);
             options += &format!("    option {} = {value};\n", option("subscribe", package));
         }
         let stream = if method.streams { "stream " } else { "" };
@@ -67,7 +63,7 @@ pub(super) fn service(
         let doc = comment("  //", &method.doc);
         text += &format!("\n{doc}  rpc {}({request}) returns ({stream}{response}){end}\n", method.name);
     }
-    Ok(text + "}\n")
+    text + "}\n"
 }
 
 fn option(name: &str, package: &str) -> String {
@@ -96,23 +92,14 @@ fn topic_options(topic: &TopicShape) -> String {
     format!("{{ {} }}", parts.join(" "))
 }
 
-fn subscribe_options(subscribe: &SubscribeShape) -> Result<String, String> {
+fn subscribe_options(subscribe: &SubscribeShape) -> String {
     let mut parts = vec![format!("topic: {}", quoted(&subscribe.topic))];
-    let choices = [
-        ("format", &subscribe.format, ["protobuf", "json"]),
-        ("from", &subscribe.from, ["beginning", "end"]),
-    ];
-    for (name, value, [one, other]) in choices {
-        let Some(value) = value else { continue };
-        if value != one && value != other {
-            return Err(format!("subscribes with {value:?} as `{name}`; write {one:?} or {other:?}"));
-        }
-        parts.push(format!("{name}: {}", value.to_ascii_uppercase()));
-    }
+    parts.extend(subscribe.format.iter().map(|format| format!("format: {}", format.to_ascii_uppercase())));
+    parts.extend(subscribe.from.iter().map(|from| format!("from: {}", from.to_ascii_uppercase())));
     parts.extend(
         (!subscribe.id_header.is_empty()).then(|| format!("id_header: {}", quoted(&subscribe.id_header))),
     );
-    Ok(format!("{{ {} }}", parts.join(" ")))
+    format!("{{ {} }}", parts.join(" "))
 }
 
 pub(super) fn message(name: &str, message: &Message) -> String {
