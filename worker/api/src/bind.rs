@@ -106,10 +106,9 @@ impl<'a> Binder<'a> {
         let missing = || vec![pair.mismatch(format!("the method is missing in {}", pair.file()))];
         let rpc = pair.rpc(&method.name).ok_or_else(missing)?;
         let mut differences = options::of_method(pair, method, &rpc);
-        let has_method = |version: &&TypeShape| version.methods.iter().any(|other| other.name == method.name);
-        if pair.shape.hosted
-            && self.versions(pair.shape).filter(has_method).all(|other| other.version <= pair.shape.version)
-        {
+        // A mock need not repeat the subscriptions of its type.
+        let may_be_mock = self.strictness == Strictness::Test && method.subscribe.is_none();
+        if self.is_newest_handler(pair.shape, &method.name) && !may_be_mock {
             differences.extend(options::of_subscription(
                 pair,
                 method,
@@ -117,7 +116,7 @@ impl<'a> Binder<'a> {
                 &rpc,
             ));
         }
-        if pair.shape.hosted && self.protos.is_generated(&pair.file()) {
+        if self.is_generated(pair.shape) {
             differences.extend(options::of_generated_fields(pair, method, &self.hello.messages, &rpc));
         }
         let mut mismatches: Vec<_> = differences.into_iter().map(|text| pair.mismatch(text)).collect();
@@ -141,7 +140,7 @@ impl<'a> Binder<'a> {
     /// Describes a hosted version. The newest one must also have the options of the service.
     fn host(&mut self, pair: &Pair) -> HostedType {
         let (shape, description) = (pair.shape, pair.describe(self.protos));
-        if self.versions(shape).all(|other| other.version <= shape.version) {
+        if self.is_newest(shape) {
             let mut differences = options::of_service(pair);
             if self.strictness == Strictness::Server {
                 differences.extend(self.missing_handlers(pair));
@@ -170,6 +169,22 @@ impl<'a> Binder<'a> {
         self.hello.types.iter().filter(|other| other.hosted && other.name == shape.name)
     }
 
+    fn is_newest(&self, shape: &TypeShape) -> bool {
+        self.versions(shape).all(|other| other.version <= shape.version)
+    }
+
+    /// Returns `true` if the type is hosted, and no newer version has the method.
+    fn is_newest_handler(&self, shape: &TypeShape, method: &str) -> bool {
+        let newer = self.versions(shape).filter(|other| other.version > shape.version);
+        shape.hosted && newer.flat_map(|other| &other.methods).all(|other| other.name != method)
+    }
+
+    /// Returns `true` if `afdg proto` writes the type's service from this program.
+    fn is_generated(&self, shape: &TypeShape) -> bool {
+        let service = self.protos.pool().get_service_by_name(&shape.name);
+        shape.hosted && service.is_none_or(|service| self.protos.is_generated(service.parent_file().name()))
+    }
+
     /// Returns the start of a finding, such as `bank.v1.Wallet.Add`.
     fn subject(&self, shape: &TypeShape, method: Option<&MethodShape>) -> String {
         let mut subject = shape.name.clone();
@@ -188,10 +203,12 @@ impl<'a> Binder<'a> {
             "change the code"
         } else if !self.protos.is_generated(file) {
             "edit the code or that file"
-        } else if shape.hosted {
+        } else if !self.is_generated(shape) {
+            "update the declaration with `afdg generate`, or that file with `afdg proto FILE` in its own program"
+        } else if self.is_newest(shape) {
             "run `afdg proto FILE` with the program's file to update it"
         } else {
-            "update the declaration with `afdg generate`, or that file with `afdg proto FILE` in the type's own program"
+            "run `afdg proto FILE` with the program's file, and make this version agree with the newer ones"
         };
         format!("{subject}: {text}; {advice}")
     }

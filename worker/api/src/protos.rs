@@ -6,9 +6,11 @@ use bytes::Bytes;
 use prost_reflect::DescriptorPool;
 use protox::file::{File, FileResolver};
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
+    rc::Rc,
 };
 
 /// The start of a file that `afdg proto` maintains.
@@ -59,19 +61,31 @@ impl Protos {
 
     /// Like [`Protos::load`], but `files` replace those on disk.
     pub fn load_with(folder: &Path, files: &[ProtoFile]) -> Result<Self, ApiError> {
-        let mut all = ProtoFile::read_all(folder)?;
-        all.extend(files.iter().map(|file| ProtoFile { name: file.name.clone(), text: clean(&file.text) }));
-        let sources = Sources(all.into_iter().map(|file| (file.name.clone(), file)).collect());
-        let names: Vec<String> = sources.0.keys().cloned().collect();
-        let generated = names.iter().filter(|name| sources.0[*name].is_generated()).cloned().collect();
-        let mut compiler = reading::compiler([sources]);
+        let given = files.iter().map(|file| (file.name.clone(), clean(&file.text)));
+        let on_disk = ProtoFile::read_all(folder)?.into_iter().map(|file| (file.name, file.text));
+        let texts: BTreeMap<_, _> = on_disk.chain(given).collect();
+        Self::compile(folder, &Vec::from_iter(texts.keys().cloned()), texts)
+    }
+
+    /// Like [`Protos::load`], but reads only the files with these names, and their imports.
+    pub fn load_files(folder: &Path, names: &[String]) -> Result<Self, ApiError> {
+        Self::compile(folder, names, BTreeMap::new())
+    }
+
+    fn compile(folder: &Path, names: &[String], texts: BTreeMap<String, String>) -> Result<Self, ApiError> {
+        let generated = Rc::new(RefCell::default());
+        let mut compiler = reading::compiler([Sources {
+            folder: folder.to_owned(),
+            texts,
+            generated: Rc::clone(&generated),
+        }]);
         let names = names.iter().map(String::as_str).chain([OPTIONS_PROTO_NAME]);
         let errors = names.filter_map(|name| compiler.open_file(name).err());
         ApiError::check(errors.map(|error| compile_finding(folder, &error)))?;
         let pool = compiler.descriptor_pool();
         let agents = reading::read_agents(&pool, |_| false)
             .map_err(|error| ApiError::new(format!("in {}: {error}", folder.display())))?;
-        Ok(Self { folder: folder.to_owned(), pool, agents, generated })
+        Ok(Self { folder: folder.to_owned(), pool, agents, generated: generated.take() })
     }
 
     /// Returns the compiled files, with their comments.
@@ -100,13 +114,27 @@ impl Protos {
     }
 }
 
-/// The author's files by name.
-struct Sources(BTreeMap<String, ProtoFile>);
+/// The author's files.
+struct Sources {
+    folder: PathBuf,
+    /// By name. Other files are read on demand.
+    texts: BTreeMap<String, String>,
+    /// Collects the names of the generated files. The compiler owns its resolver, so the set is shared.
+    generated: Rc<RefCell<BTreeSet<String>>>,
+}
 
 impl FileResolver for Sources {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        let file = self.0.get(name).ok_or_else(|| protox::Error::file_not_found(name))?;
-        File::from_source(name, &file.text)
+        let path = self.folder.join(name);
+        let text = self.texts.get(name).cloned().map_or_else(|| read_text(&path), Ok);
+        let text = text.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => protox::Error::file_not_found(name),
+            _ => protox::Error::new(unreadable(&path, &error)),
+        })?;
+        if text.starts_with(GENERATED_MARK) {
+            self.generated.borrow_mut().insert(name.to_owned());
+        }
+        File::from_source(name, &text)
     }
 }
 
@@ -133,12 +161,16 @@ fn read_folder(
         if path.is_dir() {
             read_folder(&path, &format!("{prefix}{name}/"), parents, files)?;
         } else if name.ends_with(".proto") {
-            let text = fs::read_to_string(&path).map_err(|error| unreadable(&path, &error))?;
-            files.push(ProtoFile { name: format!("{prefix}{name}"), text: clean(&text) });
+            let text = read_text(&path).map_err(|error| unreadable(&path, &error))?;
+            files.push(ProtoFile { name: format!("{prefix}{name}"), text });
         }
     }
     parents.pop();
     Ok(())
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    fs::read_to_string(path).map(|text| clean(&text))
 }
 
 fn clean(text: &str) -> String {
@@ -156,11 +188,11 @@ fn unreadable(path: &Path, error: &io::Error) -> ApiError {
 
 fn compile_finding(folder: &Path, error: &protox::Error) -> String {
     // Only the `Debug` output of this error contains the file, line and column.
-    let text = format!("{error:?}");
+    let text = if error.file().is_some() { format!("{error:?}") } else { error.to_string() };
     let advice = if text.contains("found 'edition'") {
         "; editions are not supported here, so write `syntax = \"proto3\";`"
     } else if error.is_file_not_found() {
-        "; imports are relative to that folder"
+        "; write its path relative to that folder, or name another folder with --proto"
     } else {
         ""
     };
@@ -224,6 +256,17 @@ mod tests {
         assert!(
             Protos::load_with(folder.path(), &[file]).unwrap().agents().agent_type("shop.v1.Shop").is_some()
         );
+    }
+
+    #[test]
+    fn named_files_need_only_their_imports() {
+        let main = "\u{feff}syntax = \"proto3\"; import \"shop.proto\";";
+        let folder = folder(&[("main.proto", main), ("shop.proto", SHOP), ("venv/other.proto", "broken")]);
+        let load = |name: &str| Protos::load_files(folder.path(), &[name.to_owned()]);
+        assert!(load("main.proto").unwrap().is_generated("shop.proto"));
+        assert!(load("missing.proto").unwrap_err().to_string().contains("relative to that folder"));
+        fs::write(folder.path().join("shop.proto"), b"\xff\xfe").unwrap();
+        assert!(load("main.proto").unwrap_err().to_string().ends_with("save it as UTF-8"));
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl<'a> Binder<'a> {
         let codec = codec.map_err(|findings| self.report(writer, findings))?;
         for BoundMethod { type_index, agent_type, name, request, .. } in subscribers {
             let (published, subscribed) = (codec.full_name(), request.full_name());
-            if published != subscribed && self.hello.types[*type_index].hosted {
+            if published != subscribed && self.is_newest_handler(&self.hello.types[*type_index], name) {
                 self.findings.push(format!(
                     "{agent_type}.{name}: the method takes records of {subscribed}, but {subject} publishes the same class as \
                      {published}; give the class one of these full names, and use that message in both places"
@@ -66,13 +66,20 @@ impl<'a> Binder<'a> {
         let (pool, folder) = (self.protos.pool(), self.protos.folder().display());
         let name = self.hello.messages[index].name.as_deref();
         let name = name.ok_or("a message without a name can't be a record or an event; give it one")?;
-        let missing = || format!("no .proto file in {folder} has the message {name}; {ADVICE_WITHOUT_FILE}");
+        let advice = if users.iter().any(|shape| self.is_generated(shape)) {
+            ADVICE_WITHOUT_FILE
+        } else {
+            "add it to the .proto file of the type that publishes it"
+        };
+        let missing = || format!("no .proto file in {folder} has the message {name}; {advice}");
         if name.contains('.') {
             return pool.get_message_by_name(name).ok_or_else(missing);
         }
-        let mut packages = users.iter().filter_map(|shape| Some(shape.name.rsplit_once('.')?.0));
+        let packages = users.iter().filter_map(|shape| Some(shape.name.rsplit_once('.')?.0));
+        let near = packages.filter_map(|package| pool.get_message_by_name(&format!("{package}.{name}")));
+        // A hand-written message comes first, as it does for generating.
         if let Some(message) =
-            packages.find_map(|package| pool.get_message_by_name(&format!("{package}.{name}")))
+            near.min_by_key(|message| self.protos.is_generated(message.parent_file().name()))
         {
             return Ok(message);
         }

@@ -3,6 +3,7 @@
 use crate::{
     ApiError, Hello,
     hello::{Kind, MessageShape, MethodShape, PROTOCOL, TypeShape},
+    text::is_identifier,
 };
 use afdg_types::{AgentRef, limits::TYPE_VERSIONS_MAX};
 use std::collections::BTreeSet;
@@ -160,9 +161,4 @@ impl<'a> Validator<'a> {
     fn add(&mut self, subject: &str, problem: &str) {
         self.findings.push(format!("{subject}: {problem}"));
     }
-}
-
-fn is_identifier(name: &str) -> bool {
-    name.starts_with(|first: char| !first.is_ascii_digit())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }

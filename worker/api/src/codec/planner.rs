@@ -25,11 +25,12 @@ struct Planner {
     mismatches: Vec<Mismatch>,
 }
 
-/// Returns the protobuf field that fits a field of the code with this name.
+/// Returns the protobuf field that fits a field of the code with this name. Snake case comes last, because it drops
+/// punctuation.
 pub(crate) fn find_field(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
     (message.get_field_by_name(name))
-        .or_else(|| message.get_field_by_name(&name.to_snake_case()))
         .or_else(|| message.get_field_by_json_name(name))
+        .or_else(|| message.get_field_by_name(&name.to_snake_case()))
 }
 
 pub(super) fn plan(
