@@ -1,0 +1,1 @@
+"""The parts of check_workers.py. The folder `programs` has the agents that they run."""

@@ -1,0 +1,89 @@
+"""Handlers that exit, loop, leak or throw harm no other call, and no worker outlives its node."""
+
+import json
+from http import HTTPStatus
+from pathlib import Path
+
+from shifts.grid import REASON
+from tickets.servers import QuietHandler, serve
+
+from workers import pitfalls, supervision
+from workers.client import Load, in_parallel
+from workers.grid import NODES, WorkerGrid
+from workers.project import LANGUAGES, PROGRAMS
+from workers.rogues import PANICKED, Rogue, expect
+
+FILES = ["rogue.py", "rogue.ts", "libraries.py"]
+MEMORY_MIB = 1_024
+# A looping handler is found only after the first setting, so only the full form has the defaults.
+SMALL_HANG_MS, SMALL_MEMORY_MIB = 2_000, 256
+EXITS = 'afdg_worker_ends_total{cause="exit"'
+SAMPLE = {"weight": 3.0, "reading": 10.0}
+
+
+def check(afdg: Path, full: bool) -> str:
+    flags = [] if full else [f"--worker-hang-ms={SMALL_HANG_MS}", f"--worker-memory-mib={SMALL_MEMORY_MIB}"]
+    # With one region, the same node runs all turns.
+    with WorkerGrid(afdg, FILES, flags, regions=1) as grid:
+        rogues = [Rogue(grid, language) for language in LANGUAGES]
+
+        def count(lane: int, number: int) -> None:
+            counter = f"{rogues[lane % len(rogues)].language}.v1.Counter/{lane}"
+            assert (found := grid.client.call(counter, "Add").value) == number, f"{counter} has {found}"
+
+        def misbehave(rogue: Rogue) -> None:
+            supervision.check_lost_workers(rogue, full)
+            supervision.check_leak(rogue, MEMORY_MIB if full else SMALL_MEMORY_MIB)
+
+        bystanders = Load(2 * len(rogues), count, pause_seconds=0.1)
+        with bystanders.running():
+            check_libraries(grid, rogues[-1])
+            in_parallel(check_trace, rogues)
+            in_parallel(pitfalls.check, rogues)
+            assert grid.metric(grid.leader(), EXITS) == 0, "a pitfall has ended a worker"
+            in_parallel(misbehave, rogues)
+        grid.check_nothing_is_left()
+        supervision.check_environment(grid)
+        supervision.check_killed_node(grid, rogues)
+        supervision.check_failed_starts(grid)
+    return f"{sum(bystanders.counts):,} other calls, no failure"
+
+
+def check_libraries(grid: WorkerGrid, typescript: Rogue) -> None:
+    class Handler(QuietHandler):
+        def do_GET(self) -> None:
+            self.send_response(HTTPStatus.OK)
+            self.end_headers()
+            self.wfile.write(json.dumps(SAMPLE).encode())
+
+    sensor = "python.v1.Sensor/one"
+    with serve(Handler) as url:
+        assert json.loads(typescript.do("download", "action", url)) == SAMPLE
+        for count in [2, 4]:
+            summary = grid.client.call(sensor, "Measure", url=url, samples=[{"weight": 1, "reading": 2}])
+            assert (summary.count, summary.mean) == (count, 8), summary
+        invalid = grid.client.failure(sensor, "Measure", url=url, samples=[{"weight": -1, "reading": 2}])
+    expect(invalid, "REQUEST_MALFORMED", "weight")
+
+
+def check_trace(rogue: Rogue) -> None:
+    """The operator sees the line of the author's source file that has thrown."""
+    grid, agent, text = rogue.grid, rogue.agent(), f"out of stock in {rogue.language}"
+    file = f"rogue{LANGUAGES[rogue.language]}"
+    lines = (PROGRAMS / file).read_text().splitlines()
+    [number] = [number for number, line in enumerate(lines, 1) if line.rstrip(";").endswith("Error(text)")]
+    grid.client.call(agent, "Do", {"afdg-mode": "send"}, act="throw", place="handler", argument=text)
+
+    [letter] = grid.lines("dead-letter", "list", "--agent", agent, until=lambda letters: letters)
+    assert letter["reason"] == PANICKED, letter
+    [shown] = grid.console("DeadLetters/ListDeadLetters", filter={"agent": agent})["letters"]
+    reports = {
+        "the log": "".join(grid.log(node) for node in NODES),
+        "the dead letter": grid.output("dead-letter", "show", letter["name"]),
+        "the console": str(shown),
+    }
+    for where, report in reports.items():
+        has_line = f"{file}:{number}" in report or f'{file}", line {number}' in report
+        assert text in report and has_line, f"{where} lacks line {number} of {file}: {report[-2_000:]}"
+    assert "asyncio" not in letter["error"] and "node_modules" not in letter["error"], letter
+    grid.output("dead-letter", "drop", letter["name"], REASON)

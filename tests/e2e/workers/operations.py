@@ -1,0 +1,99 @@
+"""Agents of both languages work with imports, shifts, moves, backups and access rules."""
+
+import json
+import os
+from pathlib import Path
+from unittest import mock
+
+from kafka_checks.security import accept_tokens
+from shifts.grid import REASON
+from streams.grid import SPARE_NODE
+from streams.ledger import assert_equal, totals_of
+
+from workers.client import Load
+from workers.grid import WorkerGrid
+from workers.project import LANGUAGES
+
+PROGRAMS = ["bank.py", "bank.ts"]
+TYPES = [f"{language}.v1.Customer" for language in LANGUAGES]
+# Each lane of the load has one of the imported agents.
+LANES = 8
+IMPORTED = {"count": 1, "cents": 2**40}
+KEYED = {"afdg-idempotency-key": "before-the-backup"}
+
+
+def check(afdg: Path, full: bool) -> str:
+    agents = [f"{TYPES[number % len(TYPES)]}/{number}" for number in range(20_000 if full else 100)]
+    with WorkerGrid(afdg, PROGRAMS) as grid:
+        client, backups = grid.client, grid.folder / "backups"
+
+        def buy(lane: int, number: int) -> None:
+            total = client.call(agents[lane], "Buy", cents=1)
+            assert (total.count, total.cents) == (1 + number, IMPORTED["cents"] + number), total
+
+        grid.wait_for_newest_format()
+        import_agents(grid, agents)
+        load = Load(LANES, buy)
+        with load.running():
+            split_and_move(grid, load)
+        replies = [client.call(f"{name}/ann", "Buy", KEYED, cents=5) for name in TYPES]
+        grid.output("backup", "create", backups)
+        with WorkerGrid(afdg, PROGRAMS, regions=2) as new:
+            new.wait_for_newest_format()
+            new.output("restore", backups, REASON)
+            for name, reply in zip(TYPES, replies, strict=True):
+                assert new.client.call(f"{name}/ann", "Buy", KEYED, cents=5).count == reply.count
+                assert_equal(name, *(totals_of(one.values(name, "total")) for one in [new, grid]))
+                assert new.client.call(f"{name}/ann", "Buy", cents=1).cents == 6
+            new.check_nothing_is_left()
+        grid.check_nothing_is_left()
+        check_access(grid)
+    return f"{len(agents):,} agents, {sum(load.counts):,} calls"
+
+
+def import_agents(grid: WorkerGrid, agents: list[str]) -> None:
+    """The workers check each imported item."""
+    file = grid.folder / "agents.jsonl"
+
+    def write(names: list[str], total: dict[str, object]) -> None:
+        lines = (json.dumps({"agent": name, "entities": {"total": [total]}}) for name in names)
+        file.write_text("\n".join(lines))
+
+    for name in TYPES:
+        write([f"{name}/unreadable"], {"count": 1, "cents": "much"})
+        refused = grid.execute("agent", "import", file, REASON)
+        assert refused.returncode != 0 and "cents" in refused.stdout + refused.stderr, refused
+    write(agents, {**IMPORTED})
+    grid.output("agent", "import", file, REASON)
+    assert sum(len(grid.values(name, "total")) for name in TYPES) == len(agents)
+
+
+def split_and_move(grid: WorkerGrid, load: Load) -> None:
+    # Otherwise, the catalog would undo the split.
+    grid.output("cluster", "set", "regions_per_node=0", REASON)
+    region = str(grid.answer("agent", "describe", f"{TYPES[0]}/0")["region"])
+    grid.answer("region", "split", region, "--wait", REASON)
+    load.wait_for_progress()
+    grid.commands[SPARE_NODE] = grid.spare_command
+    grid.start(SPARE_NODE)
+    grid.wait_until_ready(SPARE_NODE)
+    # All replicas of this node then move to the new one.
+    grid.answer("node", "drain", grid.leader(), "--wait", REASON)
+    grid.answer("region", "list", until=lambda all_: SPARE_NODE in [it["leader_name"] for it in all_])
+    load.wait_for_progress()
+
+
+def check_access(grid: WorkerGrid) -> None:
+    """Each token equals its name."""
+    accept_tokens(grid, "admin", "ann")
+    with mock.patch.dict(os.environ, AFDG_TOKEN="admin"):
+        grid.answer("rule", "add", "token:admin", "admin", REASON)
+        for name in TYPES:
+            grid.output("rule", "add", "token:*", "call", f"{name}/{{subject}}", REASON)
+    grid.answer("call", f"{TYPES[-1]}/ann", "GetCaller", "--token=ann")
+    grid.wait("the rules apply", lambda: not grid.run("call", f"{TYPES[0]}/ann", "GetCaller"))
+    ann = {"authorization": "Bearer ann"}
+    for name in TYPES:
+        assert grid.client.call(f"{name}/ann", "GetCaller", ann).value == "token:ann"
+        assert grid.client.failure(f"{name}/bob", "Buy", ann, cents=1).reason == "ACCESS_DENIED"
+        assert grid.client.failure(f"{name}/ann", "Buy", cents=1).reason == "ACCESS_DENIED"

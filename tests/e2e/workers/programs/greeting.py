@@ -1,0 +1,3 @@
+"""A module that greeter.py imports."""
+
+GREETING = "Hello"

@@ -1,0 +1,3 @@
+// A module that greeter.ts imports.
+
+export const GREETING = "Hello";

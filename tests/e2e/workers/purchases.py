@@ -1,0 +1,104 @@
+"""Purchases give exact totals in both languages, while workers and leaders are killed."""
+
+import concurrent.futures
+import contextlib
+import itertools
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+from streams.ledger import Ledger, Purchase, Totals, assert_equal, by_customer, totals_of
+
+from workers.grid import NODES, WorkerGrid
+from workers.project import LANGUAGES
+
+PROGRAMS = ["bank.py", "bank.ts"]
+IN_FLIGHT = 32
+SMALL_PURCHASES = 450
+REPEATED = "afdg_worker_repeated_turns_total"
+
+
+def check(afdg: Path, full: bool) -> str:
+    ledger = Ledger.load(afdg, full)
+    ledger = ledger if full else Ledger(ledger.lines[:SMALL_PURCHASES])
+    worker_kills, leader_kills = (40, 10) if full else (2, 1)
+    batches = split(ledger.purchases, worker_kills + leader_kills)
+    with WorkerGrid(afdg, PROGRAMS) as grid:
+        shop = Shop(grid)
+        for batch in batches[:worker_kills]:
+            kill_workers(grid, shop, batch)
+        repeated = sum(grid.metric(node, REPEATED) for node in NODES)
+        assert repeated, "no killed worker had a turn"
+        for batch in batches[worker_kills:]:
+            kill_leader(grid, shop, batch)
+        for language in LANGUAGES:
+            assert_equal(language, totals_of(grid.values(f"{language}.v1.Customer", "total")), ledger.totals)
+        grid.check_nothing_is_left()
+    return f"{ledger}; {worker_kills} kills of workers with {repeated:.0f} turns, {leader_kills} of leaders"
+
+
+class Shop:
+    """Reports each purchase to both languages, and checks each response."""
+
+    def __init__(self, grid: WorkerGrid) -> None:
+        self.calls = 0
+        self._totals: Totals = {}
+        self._client = grid.client
+
+    @contextlib.contextmanager
+    def selling(self, batch: list[Purchase], with_retries: bool) -> Iterator[None]:
+        """Runs the block while the batch is in flight."""
+        call = self._client.call_with_retries if with_retries else self._client.call
+        has_begun = threading.Event()
+        with concurrent.futures.ThreadPoolExecutor(IN_FLIGHT) as pool:
+            customers = [
+                pool.submit(self._buy, call, f"{language}.v1.Customer/{key}", purchases)
+                for key, purchases in by_customer(batch).items()
+                for language in LANGUAGES
+            ]
+            customers[len(customers) // 4].add_done_callback(lambda _: has_begun.set())
+            has_begun.wait()
+            yield
+        for customer in customers:
+            customer.result()
+
+    def _buy(self, call: Callable[..., Any], agent: str, purchases: list[Purchase]) -> None:
+        for purchase in purchases:
+            count, cents = self._totals.get(agent, (0, 0))
+            self._totals[agent] = expected = count + 1, cents + purchase.cents
+            total = call(agent, "Buy", cents=purchase.cents)
+            assert (total.count, total.cents) == expected, f"{agent} has {total} instead of {expected}"
+            self.calls += 1
+
+
+def split(purchases: list[Purchase], count: int) -> list[list[Purchase]]:
+    bounds = [len(purchases) * index // count for index in range(count + 1)]
+    return [purchases[start:end] for start, end in itertools.pairwise(bounds)]
+
+
+def kill_workers(grid: WorkerGrid, shop: Shop, batch: list[Purchase]) -> None:
+    """The calls have neither retries nor idempotency keys."""
+    workers, earlier = grid.workers(grid.leader()), -1
+    assert len(workers) >= len(PROGRAMS), workers
+
+    def has_stalled() -> bool:
+        nonlocal earlier
+        before, earlier = earlier, shop.calls
+        return before == earlier
+
+    with shop.selling(batch, with_retries=False):
+        # A worker is idle most of the time. A stopped one collects turns.
+        for worker in workers:
+            worker.suspend()
+        grid.wait("the calls wait for the stopped workers", has_stalled)
+        for worker in workers:
+            worker.kill()
+
+
+def kill_leader(grid: WorkerGrid, shop: Shop, batch: list[Purchase]) -> None:
+    leader = grid.leader()
+    with shop.selling(batch, with_retries=True):
+        grid.kill(leader)
+    grid.start(leader)
+    grid.wait_until_ready(leader)

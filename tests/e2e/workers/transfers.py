@@ -1,0 +1,151 @@
+"""Parallel transfers between both languages conserve money while workers and nodes are killed or stopped."""
+
+import collections
+import contextlib
+import random
+import threading
+import time
+from collections.abc import Callable
+from http import HTTPStatus
+from pathlib import Path
+
+import psutil
+from streams.ledger import assert_equal
+from tickets.servers import QuietHandler, serve
+
+from workers.client import Load
+from workers.grid import WorkerGrid
+from workers.project import LANGUAGES
+
+PROGRAMS = ["bank.py", "bank.ts"]
+# Few enough for occasional deadlocks, whose refusals must also be the same in each run.
+ACCOUNTS = [(language, str(number)) for language in LANGUAGES for number in range(50)]
+PAYEES = 3
+CHAOS_SECONDS = 600
+# The first is longer than the time after which a worker is silent, and the last than `--worker-hang-ms`.
+STOP_SECONDS = [1.5, 4, 12]
+QUOTE_SECONDS_MAX = 0.03
+
+
+def check(afdg: Path, full: bool) -> str:
+    quotes, faults = Quotes(), collections.Counter[str]()
+    with quotes.serve() as url, WorkerGrid(afdg, PROGRAMS) as grid:
+        bank = Bank(grid, quotes, url)
+        load = Load(12 if full else 4, bank.transfer)
+        with load.running():
+            end = time.monotonic() + (CHAOS_SECONDS if full else 0)
+            while not faults or time.monotonic() < end:
+                for fault in random.sample(FAULTS, len(FAULTS)):
+                    node = grid.leader()
+                    fault(grid, node, random.choice(STOP_SECONDS) if full else STOP_SECONDS[0])
+                    faults[fault.__name__] += 1
+                    # Three lost workers would rightly fail a turn.
+                    load.wait_for_progress()
+                    grid.wait_until_ready(node)
+        bank.check_balances()
+        grid.check_nothing_is_left()
+    return (
+        f"{sum(load.counts):,} transfers, {faults.total()} faults, {bank.unpaid:,} refused payments, "
+        f"{quotes.count_repeats():,} repeated actions"
+    )
+
+
+class Quotes:
+    """A service that answers after a random time. Its amounts are random too, also for a repeated request."""
+
+    def __init__(self) -> None:
+        # The idempotency key and the amount of each request, by path.
+        self.requests: dict[str, list[tuple[str, int]]] = {}
+
+    def serve(self) -> contextlib.AbstractContextManager[str]:
+        requests = self.requests
+
+        class Handler(QuietHandler):
+            def do_GET(self) -> None:
+                cents = random.randint(1, 1_000_000)
+                requests.setdefault(self.path, []).append((self.headers["idempotency-key"], cents))
+                time.sleep(random.uniform(0, QUOTE_SECONDS_MAX))
+                self.send_response(HTTPStatus.OK)
+                self.end_headers()
+                self.wfile.write(b"%d" % cents)
+
+        return serve(Handler)
+
+    def count_repeats(self) -> int:
+        """Also checks that each action had one idempotency key, which no other action had."""
+        pairs = {(path, key) for path, requests in self.requests.items() for key, _ in requests}
+        assert len(pairs) == len(self.requests) == len({key for _, key in pairs}), "the keys are wrong"
+        return sum(map(len, self.requests.values())) - len(self.requests)
+
+
+class Bank:
+    """Keeps the balances that follow from the responses. All accounts begin with 0."""
+
+    def __init__(self, grid: WorkerGrid, quotes: Quotes, url: str) -> None:
+        self.unpaid = 0
+        self._grid, self._client, self._quotes, self._url = grid, grid.client, quotes, url
+        self._balances = dict.fromkeys(ACCOUNTS, 0)
+        self._lock = threading.Lock()
+
+    def transfer(self, lane: int, number: int) -> None:
+        payer, *payees = random.sample(ACCOUNTS, 1 + PAYEES)
+        path = f"/{lane}/{number}"
+        receipt = self._client.call_with_retries(
+            "{}.v1.Account/{}".format(*payer),
+            "Transfer",
+            payees=[{"language": language, "account": key} for language, key in payees],
+            quotes_url=self._url + path,
+        )
+        with self._lock:
+            for index, (payee, cents) in enumerate(zip(payees, receipt.paid, strict=True)):
+                quoted = [amount for _, amount in self._quotes.requests[f"{path}/{index}"]]
+                assert cents in [0, *quoted], f"{payer} has paid {cents} to {payee}, instead of {quoted}"
+                self._balances[payer] -= cents
+                self._balances[payee] += cents
+                self.unpaid += cents == 0
+
+    def check_balances(self) -> None:
+        found = dict.fromkeys(ACCOUNTS, 0)
+        for language in LANGUAGES:
+            for key, cents in self._grid.values(f"{language}.v1.Account", "balance").items():
+                found[language, key] = cents
+        assert any(found.values()), "no money has moved"
+        assert sum(found.values()) == 0, f"{sum(found.values())} cents have appeared"
+        assert_equal("the balances", found, self._balances)
+
+
+def kill_workers(grid: WorkerGrid, node: str, _: float) -> None:
+    send_to_all(grid.workers(node), psutil.Process.kill)
+
+
+def stop_workers(grid: WorkerGrid, node: str, seconds: float) -> None:
+    stop(grid.workers(node), seconds)
+
+
+def kill_node(grid: WorkerGrid, node: str, _: float) -> None:
+    grid.kill(node)
+    grid.start(node)
+
+
+def stop_node(grid: WorkerGrid, node: str, seconds: float) -> None:
+    """Its workers go on, and finish actions whose turns have moved to another leader."""
+    stop([psutil.Process(grid.running[node].pid)], seconds)
+
+
+def stop(processes: list[psutil.Process], seconds: float) -> None:
+    send_to_all(processes, psutil.Process.suspend)
+    try:
+        time.sleep(seconds)
+    finally:
+        send_to_all(processes, psutil.Process.resume)
+
+
+def send_to_all(processes: list[psutil.Process], signal: Callable[[psutil.Process], None]) -> None:
+    assert processes, "the fault has no victim"
+    for process in processes:
+        # The node ends spare and hung workers by itself.
+        with contextlib.suppress(psutil.NoSuchProcess):
+            signal(process)
+
+
+FAULTS = [kill_workers, stop_workers, kill_node, stop_node]
