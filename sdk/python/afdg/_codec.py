@@ -36,12 +36,12 @@ class Codec(Generic[T]):
     @cached_property
     def decode(self) -> Callable[[bytes], T]:
         self.check()
-        return msgspec.msgpack.Decoder(self.annotation, dec_hook=_from_data).decode
+        return msgspec.msgpack.Decoder(self.annotation, dec_hook=_pydantic.from_data).decode
 
     @cached_property
     def decode_json(self) -> Callable[[bytes], T]:
         self.check()
-        return msgspec.json.Decoder(self.annotation, dec_hook=_from_data).decode
+        return msgspec.json.Decoder(self.annotation, dec_hook=_pydantic.from_data).decode
 
     def check(self) -> list[types.Type]:
         """Returns all types within this one, or raises a `DeclarationError` for an unsupported one."""
@@ -79,8 +79,9 @@ def fields_of(info: types.Type, place: str) -> list[tuple[types.Field, str]] | N
     """Returns the fields of a structure with their descriptions, or `None` for another type."""
     if isinstance(info, types.CustomType) and _pydantic.is_model(info.cls):
         try:
-            return _pydantic.fields(info.cls)
-        except (NameError, TypeError) as error:
+            prefix = f"{place}, field '{info.cls.__name__}"
+            return _pydantic.fields(info.cls, lambda hint, name: type_info(hint, f"{prefix}.{name}'"))
+        except NameError as error:
             raise DeclarationError(f"{place}: {error}") from None
     if isinstance(info, types.StructType | types.DataclassType | types.TypedDictType | types.NamedTupleType):
         return [(field, _description(field.type)) for field in info.fields]
@@ -101,15 +102,14 @@ def to_json(value: object) -> bytes:
 def _parts(info: types.Type, place: str, seen: set[object]) -> Iterator[types.Type]:
     yield info
     cls = getattr(info, "cls", None)
-    if cls in seen:
+    # pydantic checks and converts the fields of its models itself.
+    if cls in seen or _pydantic.is_model(cls):
         return
     if (fields := fields_of(info, place)) is not None:
         seen.add(cls)
         for field, _ in fields:
             yield from _parts(field.type, f"{place}, field '{field.name}'", seen)
-    elif isinstance(info, types.ExtType | types.RawType) or (
-        isinstance(info, types.CustomType) and not _pydantic.is_text(info.cls)
-    ):
+    elif isinstance(info, types.ExtType | types.RawType | types.CustomType):
         name = getattr(cls, "__name__", "msgspec's Ext or Raw")
         raise DeclarationError(
             f"{place}: the type {name} can't be encoded; use a dataclass, a msgspec Struct, a TypedDict, "
@@ -135,17 +135,13 @@ def _to_data(value: Any) -> Any:
     cls = type(value)
     if _pydantic.is_model(cls):
         return _pydantic.to_data(value)
-    if _pydantic.is_text(cls):
+    if _pydantic.kind_of(cls):
         return str(value)
     if cls.__module__ == "numpy":
         return value.tolist()
     if isinstance(value, str):
         return str.__str__(value)
     raise TypeError(f"a value of the type {cls.__name__} can't be encoded")
-
-
-def _from_data(cls: type, data: Any) -> Any:
-    return _pydantic.from_data(cls, data) if _pydantic.is_model(cls) else cls(data)
 
 
 def _with_times_as_text(data: Any) -> Any:

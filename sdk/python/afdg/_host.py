@@ -55,7 +55,9 @@ class Host:
         for action in run.actions:
             for attempt in action.attempts.values():
                 attempt.cancel()
+            # Both refer to each other, and to the author's data, which need not wait for a collection.
             action.attempts.clear()
+        run.actions.clear()
 
     def drop_all(self) -> None:
         for run in list(self._runs.values()):

@@ -1,6 +1,7 @@
 """The adapter for pydantic's models. It imports pydantic only if the program has done so."""
 
 import sys
+from collections.abc import Callable
 from typing import Any
 
 import msgspec.inspect
@@ -11,8 +12,10 @@ def is_model(cls: object) -> bool:
     return module is not None and isinstance(cls, type) and issubclass(cls, module.BaseModel)
 
 
-def fields(model: Any) -> list[tuple[msgspec.inspect.Field, str]]:
-    """Returns the fields of a model, each with its description."""
+def fields(
+    model: Any, type_of: Callable[[Any, str], msgspec.inspect.Type]
+) -> list[tuple[msgspec.inspect.Field, str]]:
+    """Returns the fields of a model, each with its description. `type_of` gets an annotation and a name."""
     model.model_rebuild()
     found = []
     for name, info in model.model_fields.items():
@@ -20,7 +23,7 @@ def fields(model: Any) -> list[tuple[msgspec.inspect.Field, str]]:
         field = msgspec.inspect.Field(
             name=name,
             encode_name=name,
-            type=msgspec.inspect.type_info(_plain(info.annotation)),
+            type=type_of(info.annotation, name),
             required=info.is_required(),
             default=info.default if has_value else msgspec.NODEFAULT,
             default_factory=info.default_factory or msgspec.NODEFAULT,
@@ -39,14 +42,8 @@ def from_data(model: Any, data: object) -> Any:
     return model.model_validate(data, strict=False, by_alias=False, by_name=True)
 
 
-def is_text(cls: type) -> bool:
-    """Returns `True` for pydantic's URLs and addresses, which are stored as text."""
-    return cls.__module__ == "pydantic.networks"
-
-
-def _plain(annotation: Any) -> Any:
-    from datetime import datetime
-
-    from pydantic import AwareDatetime
-
-    return datetime if annotation is AwareDatetime else annotation
+def kind_of(cls: type) -> str | None:
+    """Returns the kind of pydantic's own types for URLs, addresses and times."""
+    if cls.__module__ == "pydantic.types" and cls.__name__.endswith("Datetime"):
+        return "time"
+    return "string" if cls.__module__ == "pydantic.networks" else None

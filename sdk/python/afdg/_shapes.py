@@ -96,8 +96,8 @@ class Shapes:
             return {"map": [self._key_kind(info.key_type, place), self._item_kind(info.value_type, place)]}
         if is_message(info):
             return {"message": self.structure(info, place)}
-        if isinstance(info, types.CustomType) and _pydantic.is_text(info.cls):
-            return "string"
+        if isinstance(info, types.CustomType) and (kind := _pydantic.kind_of(info.cls)):
+            return kind
         name = getattr(getattr(info, "cls", None), "__name__", type(info).__name__.removesuffix("Type"))
         raise DeclarationError(
             f"{place}: the type {name} has no form in protobuf; use bool, int, float, str, bytes, datetime, "

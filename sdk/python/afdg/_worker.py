@@ -19,6 +19,7 @@ from ._loading import load
 from ._program import Program
 from ._run import running
 
+_LOG_CHARACTERS_MAX = 64 * 1024
 _LEVELS = ((logging.ERROR, "error"), (logging.WARNING, "warn"), (logging.INFO, "info"))
 
 
@@ -35,7 +36,7 @@ class _NodeLog(logging.Handler):
         level = next((name for least, name in _LEVELS if record.levelno >= least), "debug")
         try:
             # At once, so that a handler that hangs or crashes loses no line.
-            self._link.send(["log", number, level, encodable(self.format(record))])
+            self._link.send(["log", number, level, encodable(self.format(record)[:_LOG_CHARACTERS_MAX])])
         except Exception:
             self.handleError(record)
 
@@ -55,7 +56,8 @@ def main() -> NoReturn:
     root = logging.getLogger()
     if not root.handlers and root.level == logging.WARNING:
         root.setLevel(logging.INFO)
-    root.addHandler(_NodeLog(link))
+    root.addHandler(handler := _NodeLog(link))
+    os.register_at_fork(after_in_child=lambda: root.removeHandler(handler))
     # Collections then skip the modules' objects.
     gc.freeze()
     host = Host(program, link)

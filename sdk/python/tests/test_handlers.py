@@ -13,8 +13,9 @@ from unittest import mock
 
 import httpx
 import numpy
+import pydantic
 import pytest
-from agents import Echo, Point, Tally
+from agents import Customer, Echo, Point, Tally
 
 import afdg
 
@@ -79,6 +80,24 @@ def test_all_types_survive_requests_items_and_responses(grid, everything):
     assert (stored["price"], stored["customer"]["full_name"]) == ("1.10", "Ann")
     with raises(TypeError, "has no time zone"):
         Echo.at("ann").echo(dataclasses.replace(everything, time=datetime(2024, 1, 1)))
+
+
+def test_a_stored_model_may_have_fields_that_protobuf_lacks(run):
+    class Cat(pydantic.BaseModel):
+        lives: int
+
+    class Home(pydantic.BaseModel):
+        pet: Cat | Customer
+        url: pydantic.HttpUrl
+        built: pydantic.AwareDatetime | None
+
+    home = Home(pet=Cat(lives=9), url="https://home.invalid/", built=datetime(2000, 1, 1, tzinfo=UTC))
+
+    async def body(self):
+        self.ctx.value("home", Home).set(home)
+        return await self.ctx.value("home", Home).get()
+
+    assert run(body) == home
 
 
 def test_entities_behave_like_python_values(run):
@@ -231,7 +250,7 @@ async def use_httpx(self):
     "body",
     [
         lambda self: asyncio.sleep(1),
-        lambda self: asyncio.wait_for(self.count.get(), 1),
+        lambda self: asyncio.wait_for(asyncio.Future(), 1),
         lambda self: asyncio.to_thread(time.time),
         lambda self: asyncio.Event().wait(),
         lambda self: afdg.AsyncClient("127.0.0.1:9").call(Tally.at("a").add(1)),
@@ -292,7 +311,7 @@ async def send_surrogate(self):
             "result of Script.wrong does not fit",
         ),
         (lambda self: self.ctx.run("a", charge("key")), TypeError, "needs a function, and not its result"),
-        (lambda self: self.ctx.run("a", lambda: Receipt(1)), afdg.GridError, "pass returns=TYPE"),
+        (lambda self: self.ctx.run("a", lambda: Receipt(1)), afdg.Refused, "pass returns=TYPE"),
         (lambda self: self.ctx.sleep(-1), ValueError, "the duration must be 0 or more seconds"),
         (lambda self: self.ctx.publish("t", Point(x=1)), TypeError, "add publishes=[dict]"),
         (lambda self: self.ctx.publish_json("t", {"a": [1e999]}), afdg.GridError, "no inf - at `$.a.0`"),

@@ -153,7 +153,7 @@ def test_a_follower_gets_each_message_once():
 
 
 def test_twice_finds_a_handler_that_is_not_deterministic():
-    with TestGrid(Ledger, twice=True) as grid, pytest.raises(afdg.NotDeterministic, match="Ticket"):
+    with TestGrid(Ledger, twice=True) as grid, pytest.raises(afdg.NotDeterministic, match="Ledger/ann"):
         grid.call(Ledger.at("ann").ticket())
 
 
