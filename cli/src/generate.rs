@@ -51,7 +51,7 @@ pub fn run(args: GenerateArgs, output: &mut Output) -> anyhow::Result<u8> {
     };
     let names =
         args.files.iter().map(|file| import_name(file, &folder)).collect::<anyhow::Result<Vec<_>>>()?;
-    let text = Protos::load(&folder).and_then(|protos| declare(&protos, &names, language));
+    let text = Protos::load_files(&folder, &names).and_then(|protos| declare(&protos, &names, language));
     let text = text.map_err(|error| Usage(error.to_string()))?;
     let Some(out) = args.out else {
         output.data(&text)?;

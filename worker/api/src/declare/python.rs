@@ -55,7 +55,7 @@ pub(super) fn module(outline: &Outline<'_>) -> String {
     }
     // No body runs, so a mutable default of a parameter does no harm.
     format!(
-        "# ruff: noqa: B006, E501\n\nfrom __future__ import annotations\n\n{imports}\n\n{}",
+        "# ruff: noqa: B006, E501, I001\n\nfrom __future__ import annotations\n\n{imports}\n\n{}",
         blocks.join("\n\n")
     )
 }

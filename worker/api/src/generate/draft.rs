@@ -86,6 +86,7 @@ pub(super) fn draft(hellos: &[&Hello], old: &Folder) -> Result<Draft, ApiError> 
     for versions in types.values_mut() {
         versions.sort_by_key(|owner| Reverse(owner.shape.version));
         drafter.add_record_keys(versions);
+        drafter.findings.extend(changed_methods(versions));
     }
     types.retain(|name, _| !old.hand_written.services.contains(*name));
     let invalid = types.keys().filter_map(|name| Some((name, check_full_name(name).err()?)));
@@ -110,6 +111,34 @@ fn methods_of<'a>(versions: &[Owner<'a>]) -> impl Iterator<Item = (Owner<'a>, &'
     let mut seen = BTreeSet::new();
     let all = versions.iter().flat_map(|owner| owner.shape.methods.iter().map(|method| (*owner, method)));
     all.filter(move |(_, method)| seen.insert(&method.name))
+}
+
+/// Returns the findings for methods that are of another kind in an older version. A file can only say one.
+fn changed_methods(versions: &[Owner<'_>]) -> Vec<String> {
+    let kind = |method: &MethodShape| match (method.streams, method.read_only) {
+        (true, _) => "streams",
+        (false, true) => "is read-only",
+        (false, false) => "may write",
+    };
+    let mut findings = Vec::new();
+    for (newest, method) in methods_of(versions) {
+        for Owner { shape, .. } in versions {
+            let older =
+                shape.methods.iter().find(|older| older.name == method.name && kind(older) != kind(method));
+            findings.extend(older.map(|older| {
+                let (name, version) = (&method.name, newest.shape.version);
+                format!(
+                    "{}.{name} {} in version {version}, but {} in version {}; change it in both, or give the newer method a \
+                     new name",
+                    shape.name,
+                    kind(method),
+                    kind(older),
+                    shape.version
+                )
+            }));
+        }
+    }
+    findings
 }
 
 impl<'a> Drafter<'a> {
@@ -272,6 +301,10 @@ impl<'a> Drafter<'a> {
         let Some(message) = self.draft.messages.get_mut(target) else { return };
         match message.fields.iter_mut().find(|known| known.is_same(&field)) {
             None => message.fields.push(field),
+            Some(known) if known.oneof.is_some() != field.oneof.is_some() => self.findings.push(format!(
+                "{target}.{} is in a oneof in one message or version, but not in another; give one of the fields a new name",
+                field.name
+            )),
             Some(known) if known.kind == kind => known.is_optional |= field.is_optional,
             Some(known) => {
                 return self.findings.push(format!(

@@ -31,7 +31,7 @@ pub(super) fn files(mut draft: Draft, old: &Folder) -> Result<Vec<ProtoFile>, Ap
     let by_hand: Vec<_> = by_hand.cloned().collect();
     let pinned = reachable(services.values().flat_map(Service::messages).chain(&by_hand), &old.messages);
     let replaced = numbers::assign(&mut draft, old, &pinned)?;
-    mark_record_keys(&mut draft, old, &services);
+    mark_record_keys(&mut draft, old, &services)?;
     services.append(&mut draft.services);
 
     let mut messages = old.messages.clone();
@@ -70,23 +70,34 @@ fn reachable<'a>(roots: impl Iterator<Item = &'a String>, messages: &'a Messages
 }
 
 /// Marks the key fields of subscribed messages. A message keeps its key if only `kept` or hand-written types take it.
-fn mark_record_keys(draft: &mut Draft, old: &Folder, kept: &BTreeMap<String, Service>) {
+fn mark_record_keys(
+    draft: &mut Draft,
+    old: &Folder,
+    kept: &BTreeMap<String, Service>,
+) -> Result<(), ApiError> {
+    let mut findings = Vec::new();
     for (name, message) in &mut draft.messages {
-        let is_taken = old.hand_written.requests.contains(short_name(name))
-            || kept
-                .values()
-                .flat_map(|service| service.methods.values())
-                .any(|method| method.request == *name);
-        let before =
+        let takes = |service: &Service| service.methods.values().any(|method| method.request == *name);
+        let other = kept.iter().find(|(_, service)| takes(service)).map(|(other, _)| other);
+        let is_taken = other.is_some() || old.hand_written.requests.contains(short_name(name));
+        let mut before =
             old.messages.get(name).filter(|_| is_taken).into_iter().flat_map(|before| &before.fields);
-        let before =
-            before.filter(|field| field.role == Role::DataAndKey).map(|field| &field.name).next_back();
-        let key = draft.record_keys.get(name).map_or(before, |key| key.field.as_ref());
+        let before = before.find(|field| field.role == Role::DataAndKey).map(|field| &field.name);
+        let wanted = draft.record_keys.get(name);
+        let key = wanted.map_or(before, |wanted| wanted.field.as_ref());
+        if let Some((wanted, other)) = wanted.zip(other).filter(|_| key != before) {
+            findings.push(format!(
+                "{} subscribes to {name} with another key than {other}; a message has one key field, so give both the \
+                 same `key`, and run `afdg proto` with the files of both",
+                wanted.method
+            ));
+        }
         for field in message.fields.iter_mut().filter(|field| !field.is_added()) {
             field.role = if key == Some(&field.name) { Role::DataAndKey } else { Role::Data };
             field.is_optional &= field.role == Role::Data;
         }
     }
+    ApiError::check(findings)
 }
 
 impl Layout<'_> {

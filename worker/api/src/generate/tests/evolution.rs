@@ -107,7 +107,10 @@ fn versions_form_a_union_with_the_options_of_the_newest() {
     assert_eq!(project.body(BANK, "New"), "int64 x = 1; int64 y = 2;");
     assert!(project.text(BANK).contains("rpc Drop") && project.text(BANK).contains("release_while_waiting"));
 
-    let mut changed = both;
+    let mut changed = both.clone();
+    changed.types[1].methods[0].read_only = true;
+    project.refuses(&[&changed], "Add is read-only in version 2, but may write in version 1");
+    changed = both;
     changed.messages[2] = serde_json::from_value(message("", "a:string")).unwrap();
     project.refuses(&[&changed], "is `string` in one message or version, and `int64` in another");
 }

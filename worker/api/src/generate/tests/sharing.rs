@@ -113,4 +113,6 @@ fn subscribers_agree_on_the_key() {
     refuses(&[subscriber("a.A", 2, Some("topic"))], "takes raw records");
     let project = Project::of(&hello(&messages, &[subscriber("bank.v1.Wallet", 2, None)]));
     assert!(project.text(BANK).contains("rpc On(afdg.Record)"));
+    project.update(&[&hello(&messages, &[subscriber("a.A", 1, Some("who"))])]);
+    project.refuses(&[&hello(&messages, &[subscriber("a.B", 1, None)])], "with another key than a.A");
 }
