@@ -46,7 +46,6 @@ pub(crate) struct Link {
     state: Mutex<State>,
     has_output: Notify,
     has_written: Notify,
-    /// The thread of the worker's handlers has sent something.
     was_heard: AtomicBool,
     is_stalled: AtomicBool,
 }
@@ -58,6 +57,8 @@ struct State {
     messages: u32,
     is_writing: bool,
     last_run: u64,
+    /// The last run before the ping, while that is unanswered.
+    pinged_after: Option<u64>,
     runs: HashMap<u64, mpsc::UnboundedSender<Event>>,
     attempts: HashMap<AttemptId, oneshot::Sender<Bytes>>,
     end: Option<Cause>,
@@ -140,7 +141,17 @@ impl Link {
         !self.state().attempts.is_empty()
     }
 
-    /// Returns `true` if the worker has answered anything since the last call.
+    /// Sends a ping, unless one is unanswered.
+    pub fn ping(&self) {
+        let mut state = self.state();
+        if state.pinged_after.is_none() {
+            state.pinged_after = Some(state.last_run);
+            drop(state);
+            self.send(|out| _ = out.list(1).text("ping"));
+        }
+    }
+
+    /// Returns `true` if the worker has answered the ping, or a message before it, since the last call.
     pub fn take_heard(&self) -> bool {
         self.was_heard.swap(false, Ordering::Relaxed)
     }
@@ -215,16 +226,18 @@ impl Link {
         let mut input = Reader::new(message);
         input.list()?;
         let name = input.text()?;
-        if matches!(name, "round" | "end" | "checked" | "pong") {
-            self.was_heard.store(true, Ordering::Relaxed);
-            self.is_stalled.store(false, Ordering::SeqCst);
-        }
         let rest = |input: &Reader<'_>| message.slice_ref(input.rest());
         match name {
-            "round" => _ = self.tell(input.number()?, Event::Round(rest(&input))),
-            "end" | "checked" => {
-                let run = self.state().runs.remove(&input.number()?);
-                run.inspect(|run| _ = run.send(Event::End(rest(&input))));
+            "round" | "end" | "checked" => {
+                let (run, mut state) = (input.number()?, self.state());
+                // A worker that answers later runs, but not the ping, is blocked in its actions.
+                if state.pinged_after.is_none_or(|last| run <= last) {
+                    self.hear();
+                }
+                match name {
+                    "round" => _ = state.runs.get(&run).map(|run| run.send(Event::Round(rest(&input)))),
+                    _ => _ = state.runs.remove(&run).map(|run| run.send(Event::End(rest(&input)))),
+                }
             }
             "executed" => {
                 let id = (input.number()?, input.number()?, input.number()?);
@@ -232,17 +245,21 @@ impl Link {
                 _ = attempt.map(|attempt| attempt.send(rest(&input)));
             }
             "log" => match input.optional(Reader::number)? {
-                Some(run) => _ = self.tell(run, Event::Log(rest(&input))),
+                Some(run) => _ = self.state().runs.get(&run).map(|run| run.send(Event::Log(rest(&input)))),
                 None => log::message(input.rest()),
             },
-            "pong" => {}
+            "pong" => {
+                self.state().pinged_after = None;
+                self.hear();
+            }
             _ => other(name, message.clone()),
         }
         Ok(())
     }
 
-    fn tell(&self, run: u64, event: Event) -> Option<()> {
-        self.state().runs.get(&run)?.send(event).ok()
+    fn hear(&self) {
+        self.was_heard.store(true, Ordering::Relaxed);
+        self.is_stalled.store(false, Ordering::SeqCst);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -339,4 +356,43 @@ fn decode_hello(hello: &[u8]) -> Result<Hello, String> {
         ));
     }
     rmp_serde::from_slice(hello).map_err(unreadable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn receive(link: &Link, name: &str, run: u64) {
+        let mut message = Writer::default();
+        message.list(3).text(name).unsigned(run).list(0);
+        link.deliver(&message.0.into(), &mut |name, _| panic!("{name}")).unwrap();
+    }
+
+    #[test]
+    fn a_backlog_is_a_sign_of_life_but_a_skipped_ping_is_not() {
+        let link = Link::default();
+        let (before, mut events) = link.open_run();
+        link.ping();
+        let (after, _events) = link.open_run();
+        link.stall();
+        receive(&link, "end", after);
+        assert!(link.is_stalled() && !link.take_heard());
+        receive(&link, "round", before);
+        assert!(!link.is_stalled() && link.take_heard());
+        assert!(matches!((events.try_recv(), events.try_recv()), (Ok(Event::Stalled), Ok(Event::Round(_)))));
+        receive(&link, "pong", 0);
+        assert!(link.take_heard() && !link.take_heard());
+    }
+
+    #[tokio::test]
+    async fn frames_may_arrive_in_any_pieces_and_bad_ones_end_the_link() {
+        let (mut worker, node) = tokio::io::duplex(1);
+        tokio::spawn(async move {
+            worker.write_all(b"\0\0\0\x01\x90\0\0\0\x07\x92\x91\xa1a\x91\xa1b\0\0\0\x01\x05").await
+        });
+        let mut names = String::new();
+        let why = Link::default().read_frames(&mut Frames::new(node), |name, _| names += name).await;
+        assert_eq!(names, "ab");
+        assert_eq!(why, "it has sent an invalid message: expected a list, found an integer");
+    }
 }

@@ -13,10 +13,8 @@ use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-/// Silence is counted in ticks, so that a pause of the node itself is not taken for a worker's.
+/// The interval of pings. Silence is counted in ticks, so that a pause of the node itself is not taken for a worker's.
 const TICK: Duration = Duration::from_millis(100);
-/// A worker gets a ping after this many silent ticks.
-const PING_TICKS: u32 = 2;
 /// After this time, a draining worker no longer waits for runs that only wait themselves. They run again elsewhere.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A spare worker ends after this time without runs.
@@ -89,12 +87,11 @@ impl Supervisor<'_> {
                 _ = ticks.tick() => {}
             }
             silent_ticks = if worker.link.take_heard() { 0 } else { silent_ticks.saturating_add(1) };
-            let unanswered = TICK * silent_ticks.saturating_sub(PING_TICKS);
-            if silent_ticks == PING_TICKS {
-                worker.link.send(|out| _ = out.list(1).text("ping"));
-            } else if silent_ticks > PING_TICKS && unanswered >= *hang {
+            worker.link.ping();
+            let silence = TICK * silent_ticks;
+            if silence > *hang {
                 return Cause::Hang(*hang);
-            } else if silent_ticks > PING_TICKS && unanswered >= *hang / 10 && !worker.link.is_stalled() {
+            } else if silence > (*hang / 10).max(TICK) && !worker.link.is_stalled() {
                 tracing::warn!(
                     worker = process.pid(),
                     "a worker is silent, so its turns move to other workers"
