@@ -29,17 +29,26 @@ step_format() {
   cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
 }
 
-step change scripts 40 "shellcheck, ruff, mypy, biome"
+step change scripts 50 "shellcheck, actionlint, ruff, mypy, biome"
 step_scripts() {
-  local scripts options=(--no-cache --line-length=110) folders=(.ci cli/template deploy/connect examples tests/e2e)
+  local scripts typescript options=(--no-cache --line-length=110)
+  local folders=(.ci cli/template cli/template-python deploy/connect examples sdk/package sdk/python tests/conformance tests/e2e)
   mapfile -t scripts < <(git ls-files '*.sh' '*.bash')
   run_python_tool shellcheck --external-sources .ci/run deploy/connect/run tests/e2e/run "${scripts[@]}"
+  run_conda_tool actionlint -shellcheck "$cache/python-lint/bin/shellcheck" .github/workflows/*.yml
   run_python_tool ruff check --quiet "${options[@]}" --select=E,F,B,UP,SIM,RET "${folders[@]}"
   run_python_tool ruff format --quiet "${options[@]}" --check "${folders[@]}"
   # The excluded file is older than this check.
-  run_python_tool mypy --strict --cache-dir=/dev/null --exclude check_packages.py .ci deploy/connect
+  run_python_tool mypy --strict --cache-dir=/dev/null --exclude check_packages.py .ci deploy/connect sdk/package
   (cd extension/console && run_npm_tool biome ci --error-on-warnings --colors=off)
   (cd examples/tickets && run_npm_tool biome ci --error-on-warnings --colors=off)
+  (cd sdk/typescript && run_npm_tool biome ci --error-on-warnings --colors=off)
+  mapfile -t typescript < <(list_users_of_typescript_sdk)
+  run_npm_tool biome ci --error-on-warnings --colors=off --indent-style=space --line-width=110 "${typescript[@]}"
+}
+
+list_users_of_typescript_sdk() {
+  git ls-files '*.ts' ':!sdk/typescript'
 }
 
 # Prints the code blocks of a page without their comments.
@@ -74,6 +83,26 @@ step_clippy() {
   cargo clippy --workspace --all-targets --locked -- -D warnings
   RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --lib \
     -p afdg-test-features -p afdg-agent -p afdg-agent-build -p afdg-program -p afdg-client
+}
+
+# The libraries come from the installation for tests/e2e, which runs beside the earlier steps.
+step change sdk-types 40 "strict mypy and tsc on the SDKs and their users"
+step_sdk_types() {
+  local python modules files copy=$work/typescript
+  python=$(tests/e2e/run --python -c 'import sys; print(sys.executable)')
+  mapfile -t files < <(git ls-files {cli/template-python,examples/{chat,counter},tests/conformance}'/*.py' ':!*/test_*')
+  run_python_tool mypy --strict --cache-dir="$cache/mypy" --python-executable="$python" sdk/python/afdg "${files[@]}"
+
+  modules=$(tests/e2e/run --python tests/e2e/sdks.py)
+  mkdir "$copy"
+  ln -s "$modules" "$copy/node_modules"
+  { git ls-files sdk/typescript && list_users_of_typescript_sdk; } | xargs cp --parents --target-directory="$copy"
+  "$modules/.bin/tsc" --project "$copy/sdk/typescript"
+  # The other files see the built SDK, with the settings of a new project.
+  rm -r "$copy/sdk"
+  cp cli/template-typescript/tsconfig.json "$copy"
+  echo '{"type": "module"}' >"$copy/package.json"
+  "$modules/.bin/tsc" --project "$copy"
 }
 
 step change demo 420 "the README's first command"

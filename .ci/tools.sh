@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
 # The cache of .ci/run, and the linters that it installs there in pinned versions.
 
-declare -A conda_versions=([cargo-deny]=0.19.0 [cargo-machete]=0.9.1)
+declare -A conda_versions=([actionlint]=1.7.12 [cargo-deny]=0.19.0 [cargo-machete]=0.9.1)
 npm_packages=(@biomejs/biome@2.6.11 remark-cli@12.0.1 remark-validate-links@13.1.0)
 cargo_fuzz_version=0.13.2
 npm_folder=$cache/npm-lint

@@ -1,6 +1,6 @@
 """Makes the checkout's SDKs for Python and TypeScript usable by tests, without writing to the checkout.
 
-As a program, installs both. The fixtures of the same names are in conftest.py.
+As a program, installs both and prints the result of `node_sdk`. conftest.py has fixtures of the same names.
 """
 
 import hashlib
@@ -71,4 +71,4 @@ def _digest(files: Iterable[Path]) -> str:
 
 if __name__ == "__main__":
     python_sdk()
-    node_sdk()
+    print(node_sdk())

@@ -1,0 +1,215 @@
+"""The packages of `sdk/package` in the hands of an author, who has neither the checkout nor Rust."""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+import manual
+import pytest
+import yaml
+from chart import render
+from check import Manifests, role_of
+from connect_cases.commands import curl, run
+from local_grid import SECONDS_MAX, LocalGrid, wait_until
+from processes import wait_for_exit
+from tools import ROOT
+
+GRPC_CLIENT = """
+import sys
+import grpc
+from bank.v1 import bank_pb2, bank_pb2_grpc
+
+with grpc.insecure_channel(sys.argv[1], [("grpc.enable_http_proxy", 0)]) as channel:
+    request = bank_pb2.WalletGiveRequest(key="ann", to=["bob", "eve"], cents=20)
+    print(bank_pb2_grpc.WalletStub(channel).Give(request, timeout=60).cents)
+"""
+
+
+@dataclass(frozen=True)
+class Language:
+    name: str
+    # The ending of its files, and the language of its code blocks.
+    suffix: str
+    block: str
+    test_file: str
+    # Commands in a folder beside `my packages`.
+    install: str
+    test: str
+    # Commands in a new project.
+    install_project: str
+    test_project: str
+
+
+PYTHON = Language(
+    name="python",
+    suffix="py",
+    block="python",
+    test_file="test_wallet.py",
+    install="python3 -m venv .venv && .venv/bin/pip install --no-compile ../my\\ packages/*.whl pytest",
+    test="pytest",
+    install_project="python3 -m venv .venv && .venv/bin/pip install -r requirements-dev.txt",
+    test_project="pytest",
+)
+TYPESCRIPT = Language(
+    name="typescript",
+    suffix="ts",
+    block="ts",
+    test_file="wallet.test.ts",
+    install="npm install --loglevel=http ../my\\ packages/*.tgz zod tsx",
+    test="tsx --test wallet.test.ts",
+    install_project="npm install",
+    test_project="npm test",
+)
+each_language = pytest.mark.parametrize("language", [PYTHON, TYPESCRIPT], ids=lambda language: language.name)
+
+
+class Shell:
+    """Runs commands in a folder, with its installed programs on PATH, but without Rust."""
+
+    def __init__(self, folder: Path):
+        folder.mkdir(exist_ok=True)
+        self.folder = folder
+        unwanted = ("AFDG_", "CARGO", "RUST", "PYTEST_", "PYTHON", "VIRTUAL_ENV")
+        self.env = {name: value for name, value in os.environ.items() if not name.startswith(unwanted)}
+        path = [folder / ".venv/bin", folder / "node_modules/.bin"]
+        for entry in os.get_exec_path():
+            if not any(shutil.which(name, path=entry) for name in ["cargo", "rustc", "afdg"]):
+                path.append(entry)
+        self.env |= {
+            "PATH": ":".join(map(str, path)),
+            "PIP_CONSTRAINT": str(ROOT / "tests/e2e/requirements.txt"),
+            "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+            "npm_config_audit": "false",
+            "npm_config_prefer_offline": "true",
+        }
+
+    def __call__(self, command: str) -> str:
+        """Returns all output of a command, which must succeed."""
+        return run("bash", "-ec", f"exec 2>&1; {command}", cwd=self.folder, env=self.env)
+
+    def pack(self, afdg: Path, language: Language) -> None:
+        options = ["--out", self.folder.parent / "my packages", "--only", language.name, "--compression=1"]
+        run(ROOT / "sdk/package", "--afdg", afdg, *options, env=self.env)
+
+
+@each_language
+def test_the_wallet_of_the_manual_and_a_new_project_work(language, afdg, scratch):
+    shell = Shell(scratch / "wallet")
+    shell.pack(afdg, language)
+    output = shell(language.install)
+    assert not re.search(r"https?://\S+/afdg", output), "the registry was asked for an unpublished name"
+
+    for name in [f"wallet.{language.suffix}", language.test_file]:
+        blocks = manual.blocks(f"docs/agents/{language.name}.md", language.block)
+        [code] = [block for block in blocks if re.match(rf"(#|//) {name}\n", block)]
+        (shell.folder / name).write_text(code)
+    assert re.search(r"1 passed|pass 1\n", shell(language.test))
+    check_three_clients(shell, f"wallet.{language.suffix}")
+
+    # The program finds the files from which it was installed. The project uses the installation above it.
+    shell(f"afdg new --{language.name} my-shop")
+    assert re.search(r"3 passed|pass 3\n", shell(f"cd my-shop && {language.test_project}"))
+    shell(f"cd my-shop && afdg proto cart.{language.suffix} --proto fresh && diff -ru proto fresh")
+
+
+def check_three_clients(shell, file):
+    ready = shell.folder / "ready.json"
+    command = ["afdg", "dev", file, "--listen", "127.0.0.1:0", "--ready-file", ready]
+    grid = subprocess.Popen(command, cwd=shell.folder, env=shell.env, stdin=subprocess.DEVNULL)
+
+    def is_ready():
+        assert grid.poll() is None, "the grid has exited"
+        return ready.exists() and ready.read_text().rstrip().endswith("}")
+
+    wait_until("the grid is ready", is_ready, pause_seconds=0.1)
+    addresses = json.loads(ready.read_text())
+    endpoint = addresses["endpoint"]
+    answer = shell(f"""afdg call --endpoint {endpoint} bank.v1.Wallet/ann Add '{{"cents":50}}'""")
+    assert int(json.loads(answer)["cents"]) == 50
+
+    stubs = shell.folder.with_name("stubs")
+    stubs.mkdir()
+    options = ["--proto_path=proto", f"--python_out={stubs}", f"--grpc_python_out={stubs}"]
+    files = ["afdg/options.proto", "bank/v1/bank.proto"]
+    run(sys.executable, "-m", "grpc_tools.protoc", *options, *files, cwd=shell.folder)
+    assert run(sys.executable, "-c", GRPC_CLIENT, endpoint.removeprefix("http://"), cwd=stubs) == "10\n"
+
+    request = ["--header", "Content-Type: application/json", "--data", '{"key":"bob","cents":1}']
+    answer = run(*curl("--fail", *request, f"{addresses['http']}/bank.v1.Wallet/Add"))
+    assert int(json.loads(answer)["cents"]) == 21
+    grid.terminate()
+    assert wait_for_exit(grid, SECONDS_MAX) == 0
+
+
+@pytest.mark.release
+@each_language
+def test_a_new_project_goes_from_tests_to_production(language, afdg, helm, scratch):
+    shell = Shell(scratch / "my-shop")
+    shell.pack(afdg, language)
+    started = time.monotonic()
+    run(afdg, "new", f"--{language.name}", shell.folder, "--packages", scratch / "my packages")
+    shutil.rmtree(scratch / "my packages")
+    shell(language.install_project)
+    shell(language.test_project)
+    print(f"from an empty folder to passing tests: {time.monotonic() - started:.1f} s")
+
+    run("hadolint", shell.folder / "Dockerfile")
+    entry_point = build_image(shell, scratch / "image")
+    values = yaml.safe_load((shell.folder / "values.yaml").read_text())
+    servers = Manifests(render(values=values)).servers()
+    [container] = [container for workload, _, container in servers if role_of(workload) == "region-node"]
+    assert container["image"] == "my-shop:0.1.0"
+    with LocalGrid(afdg) as grid:
+        nodes = [name for name in grid.commands if name.startswith("node")]
+        grid.kill(*nodes)
+        for name in nodes:
+            config = grid.folder / f"{name}.toml"
+            arguments = [config if word.endswith(".toml") else word for word in container["args"]]
+            grid.commands[name] = [*entry_point, *arguments]
+        grid.start(*nodes)
+        wait_until("the call of `helm test` succeeds", lambda: grid.run("call", *values["test"]["call"]))
+
+
+def build_image(project, root):
+    """Runs the Dockerfile's stage `build` below `root`, without Docker. Returns the nodes' command."""
+    dockerfile = (project.folder / "Dockerfile").read_text()
+    programs = root / "usr/local/bin"
+    programs.mkdir(parents=True)
+    (programs / "python").symlink_to(sys.executable)
+    shell = Shell(root / "project")
+    shell.env["PATH"] = f"{root}/venv/bin:{programs}:{shell.env['PATH']}"
+    ignored = (project.folder / ".dockerignore").read_text().replace("**/", "").split()
+    for instruction, text in re.findall(r"^(COPY|RUN) (.*)", dockerfile.split("\nFROM ")[1], re.MULTILINE):
+        if instruction == "RUN":
+            shell(re.sub(r"(?<!\S)/", f"{root}/", text))
+            continue
+        *sources, target = text.split()
+        for source in (project.folder / name for name in sources):
+            if source.is_dir():
+                ignore = shutil.ignore_patterns(*ignored)
+                shutil.copytree(source, shell.folder / target, ignore=ignore, dirs_exist_ok=True)
+            else:
+                shutil.copy(source, shell.folder / target)
+    entry_point = json.loads(re.findall(r"^ENTRYPOINT (.*)", dockerfile, re.MULTILINE)[-1])
+    return [
+        "env",
+        "--ignore-environment",
+        f"--chdir={shell.folder}",
+        f"PATH={shell.env['PATH']}",
+        *entry_point,
+    ]
+
+
+@pytest.mark.release
+def test_the_packages_are_reproducible_and_pass_the_workflows_test(afdg, scratch):
+    shell = Shell(scratch / "work")
+    pack = shlex.join([str(ROOT / "sdk/package"), "--afdg", str(afdg)])
+    shell(f"{pack} --out first && umask 077 && TZ=Asia/Tokyo {pack} --out second && diff -r first second")
+    shell(shlex.join([str(ROOT / ".github/try-packages.sh"), "first"]))
