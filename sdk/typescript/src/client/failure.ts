@@ -16,7 +16,7 @@ const LATER = [
   "DISK_FULL",
   "PAUSED",
 ];
-export const TRANSIENT_REASONS: readonly string[] = [...UNKNOWN, ...ELSEWHERE, ...LATER];
+const TRANSIENT_REASONS = [...UNKNOWN, ...ELSEWHERE, ...LATER];
 
 /** Node's codes for a request that was not sent. Browsers don't tell. */
 const CONNECT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];

@@ -4,7 +4,6 @@ import { checkOptions } from "../agent.js";
 import type { Action, ActionOptions } from "../context.js";
 import { CallError, Refused } from "../errors.js";
 import { compile } from "../schema/compile.js";
-import { describe } from "../schema/conversion.js";
 import { ANY, type Schema, type Type } from "../schema/type.js";
 import { pack } from "./msgpack.js";
 import { countOf, decodeItem, encodeItem, millisecondsOf, textOf, toWire } from "./payloads.js";
@@ -31,9 +30,7 @@ export class Actions {
   add<T>(name: string, action: Action<unknown>, options: ActionOptions & { result?: Schema }): Promise<T> {
     checkOptions("ctx.run", options, OPTIONS);
     if (typeof action !== "function") {
-      throw new TypeError(
-        `an action is a function, not ${describe(action)}; write ctx.run(name, () => work())`,
-      );
+      throw new TypeError("an action is a function that starts the work; write ctx.run(name, () => work())");
     }
     const { attempts = 1, backoffFirstMs = 100, backoffMaxMs = 10_000, timeoutMs = 60_000 } = options;
     const what = `the result of '${name}'`;
@@ -72,7 +69,6 @@ export class Actions {
       );
     } catch (thrown) {
       if (controller.signal.aborted) return;
-      // The error of a client is not the action's own decision, but it has a reason worth passing on.
       const isRefusal = thrown instanceof CallError;
       if (!isRefusal) {
         host.send(["log", number, "warn", `attempt ${attempt} of '${name}' has failed: ${reportOf(thrown)}`]);

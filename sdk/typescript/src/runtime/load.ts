@@ -1,6 +1,8 @@
 // Loads the author's file.
 
+import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import { dirname, join } from "node:path";
 import { pathToFileURL } from "node:url";
 import type { Implementation } from "../agent.js";
 import { isImplementation } from "./catalog.js";
@@ -9,12 +11,17 @@ import { isImplementation } from "./catalog.js";
 export class LoadError extends Error {}
 
 const TYPESCRIPT = /\.[cm]?tsx?$/;
+const PRELOADED = ["zod", "../index.js"];
 const NEEDS_TSX = new Set(["ERR_UNKNOWN_FILE_EXTENSION", "ERR_UNSUPPORTED_TYPESCRIPT_SYNTAX"]);
 
 /** Returns the implementations that a file exports: by default, by name, or in an array. */
 export async function load(file: string): Promise<Implementation[]> {
   const loader = TYPESCRIPT.test(file) ? findTsx(file) : undefined;
-  if (loader) await import(pathToFileURL(loader).href);
+  if (loader) {
+    // Each import after tsx takes a trip to another thread. Loading these first halves the time to start.
+    if (isModule(file)) await Promise.allSettled(PRELOADED.map((name) => import(name)));
+    await import(pathToFileURL(loader).href);
+  }
   let exports: Record<string, unknown>;
   try {
     exports = await import(pathToFileURL(file).href);
@@ -31,6 +38,16 @@ export async function load(file: string): Promise<Implementation[]> {
 function sorted(implementations: Implementation[]): Implementation[] {
   const name = ({ agentType }: Implementation) => agentType.name;
   return implementations.sort((a, b) => Number(name(a) > name(b)) - Number(name(a) < name(b)));
+}
+
+/** Returns whether tsx loads the file as an ES module. Only speed depends on the answer. */
+function isModule(file: string): boolean {
+  if (/\.[cm]ts$/.test(file)) return file.endsWith(".mts");
+  for (let folder = dirname(file); folder !== dirname(folder); folder = dirname(folder)) {
+    const manifest = join(folder, "package.json");
+    if (existsSync(manifest)) return /"type"\s*:\s*"module"/.test(readFileSync(manifest, "utf8"));
+  }
+  return false;
 }
 
 function findTsx(file: string): string | undefined {

@@ -1,5 +1,6 @@
 // The process `afdg test-grid`, for which the test acts as the worker.
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { type ChildProcess, spawn } from "node:child_process";
 import type { Socket } from "node:net";
 import type { Implementation } from "../agent.js";
@@ -8,6 +9,9 @@ import { Catalog } from "../runtime/catalog.js";
 import { Link, type Message } from "../runtime/link.js";
 import { fromWire, type Result } from "../runtime/payloads.js";
 import { Runner } from "../runtime/runner.js";
+
+/** The session whose handler or action is executing. */
+const serving = new AsyncLocalStorage<Session>();
 
 export class Session {
   readonly catalog: Catalog;
@@ -43,6 +47,14 @@ export class Session {
 
   /** Runs a command, and returns its value. */
   async command<T>(...command: Message): Promise<T> {
+    if (serving.getStore() === this && this.onReply) {
+      const thrown = new Error(
+        "a handler or an action has used its own test grid, which runs one command at a time; " +
+          "use grid.start, and give the next command from the test",
+      );
+      this.problems.push(thrown);
+      throw thrown;
+    }
     const done = this.last.then(async () => {
       const result = await this.exchange(["command", ...command]);
       return { result, problems: this.problems.splice(0) };
@@ -80,7 +92,7 @@ export class Session {
       else if (name === "reply") this.reply(value as Result);
       else if (name === "failed") this.stop(new Error(value as string));
       else if (name === "defect") this.problems.push(new Error(value as string));
-      else this.runner.receive([message]);
+      else serving.run(this, () => this.runner.receive([message]));
     }
   }
 
