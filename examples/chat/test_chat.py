@@ -1,6 +1,9 @@
 """Tests the chat agent against a mock model on loopback."""
 
 import json
+import os
+import subprocess
+import sys
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -87,3 +90,8 @@ def test_a_model_that_never_answers_is_stopped(model, grid):
     grid.call(ANN.say("Roll forever."))
     assert len(model.requests) == chat.STEPS_MAX
     assert grid.items(ANN.messages)[-1].role == "error"
+
+
+def test_the_committed_proto_is_current():
+    command = [os.environ.get("AFDG_PROGRAM", "afdg"), "proto", chat.__file__, "--check"]
+    subprocess.run(command, env=os.environ | {"AFDG_PYTHON": sys.executable}, check=True)

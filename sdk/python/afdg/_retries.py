@@ -82,7 +82,9 @@ def failure_of_response(status: int, body: bytes) -> Failure:
         return Failure(error, _delay(details.get("google.rpc.RetryInfo")))
     except (msgspec.DecodeError, LookupError, TypeError, ValueError, AttributeError):
         text = f"HTTP status {status}: {body[:200].decode(errors='replace')!r}"
-    is_open = status >= 500 or status in (408, 499)
+    if status == 505:
+        text = "this is the gRPC port; use the extension's HTTP port, which 'afdg dev' has at 7470"
+    is_open = (status >= 500 and status != 505) or status in (408, 499)
     other = ("OUTCOME_UNKNOWN", Code.UNAVAILABLE) if is_open else ("REQUEST_MALFORMED", Code.INVALID_ARGUMENT)
     reason, code = _OF_STATUS.get(status, other)
     return Failure(GridError(reason, text, code=code))

@@ -153,7 +153,7 @@ class Session:
             deadline += _GRACE_SECONDS
             response = await endpoint.request(path, headers | authorization | limit, body, deadline)
             content = await response.read_all(deadline)
-            if response.status not in (200, 202):
+            if response.status not in (200, 202) or not content.startswith(b"{"):
                 raise failure_of_response(response.status, content)
             return content
 

@@ -123,6 +123,12 @@ def test_a_refusal_is_not_retried_whatever_its_reason(use):
     assert (type(raised), raised.is_outcome_unknown) == (afdg.Refused, False)
 
 
+def test_a_server_that_is_no_http_port_of_a_grid_is_not_retried(use):
+    with serving((505, "gRPC only"), (200, "<html>")) as server:
+        assert "use the extension's HTTP port" in failure(use, server.url, add).message
+        assert "<html>" in failure(use, server.url, lambda client: client.send(ADD)).message
+
+
 def test_a_delay_beyond_the_deadline_ends_the_call_and_an_unknown_outcome_is_kept(use):
     a_minute = bytes([0x0A, 2, 0x08, 60])
     with serving(BREAK, error(429, "resource_exhausted", "OVERLOADED", retry_info=a_minute)) as server:
