@@ -102,3 +102,37 @@ fn is_replaceable(text: &str, language: Language) -> bool {
     let text = text.trim_start_matches('\u{feff}');
     text.trim().is_empty() || text.starts_with(&language.mark())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn generate(file: PathBuf, proto: Option<PathBuf>, out: &Path) -> anyhow::Result<u8> {
+        let out = Some(out.to_owned());
+        let args = GenerateArgs { files: vec![file], python: true, typescript: false, proto, out };
+        run(args, &mut Output::to(Box::new(io::sink())))
+    }
+
+    #[test]
+    fn imports_are_found_and_only_declarations_are_overwritten() {
+        let root = tempfile::tempdir().unwrap();
+        let (folder, out) = (root.path().join("proto"), root.path().join("shop.py"));
+        let files = [
+            ("a/a.proto", "syntax = \"proto3\"; package a; import \"b.proto\"; message A { b.B b = 1; }"),
+            ("b.proto", "syntax = \"proto3\"; package b; message B {}"),
+            ("unrelated.proto", "broken"),
+        ];
+        let files = files.map(|(name, text)| ProtoFile { name: name.into(), text: text.into() });
+        generate::write(&folder, &files).unwrap();
+
+        generate(folder.join("a/a.proto"), None, &out).unwrap();
+        generate("a/a.proto".into(), Some(folder.clone()), &out).unwrap();
+        assert!(fs::read_to_string(&out).unwrap().contains("b: B | None"));
+        let outside = generate(folder.join("b.proto"), Some(folder.join("a")), &out).unwrap_err();
+        assert!(outside.to_string().contains("is not in"), "{outside}");
+
+        fs::write(&out, "print()").unwrap();
+        assert!(generate(folder.join("b.proto"), None, &out).unwrap_err().is::<Usage>());
+        assert_eq!(fs::read_to_string(&out).unwrap(), "print()");
+    }
+}

@@ -4,6 +4,7 @@
 mod api;
 mod bind;
 mod codec;
+pub mod declare;
 mod error;
 pub mod generate;
 pub mod hello;

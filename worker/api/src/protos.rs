@@ -174,7 +174,7 @@ fn read_text(path: &Path) -> io::Result<String> {
 }
 
 fn clean(text: &str) -> String {
-    text.trim_start_matches('\u{feff}').replace("\r\n", "\n")
+    text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> ApiError {

@@ -1,4 +1,4 @@
-//! Tests of the declarations. The tests of the SDKs compile and run such modules.
+//! Tests of the declarations.
 
 use super::*;
 use crate::ProtoFile;
