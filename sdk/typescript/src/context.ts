@@ -24,7 +24,7 @@ import {
   millisecondsOf,
   textOf,
 } from "./runtime/payloads.js";
-import { decodePromised, handleOf, sourceOf } from "./runtime/promises.js";
+import { decodePromised, handleOf, sourceOf, waitAndClose } from "./runtime/promises.js";
 import type { Run } from "./runtime/run.js";
 import { compile } from "./schema/compile.js";
 import { ANY, type Input, type Output, type Schema, type Type } from "./schema/type.js";
@@ -352,8 +352,7 @@ export class Context {
 
   /** Waits for a promise. At the timeout, closes it and throws `PROMISE_TIMED_OUT`. */
   wait<T>(promise: OpenPromise<T>, timeoutMs: number): Promise<T> {
-    const decode = (json: Uint8Array) => decodePromised(promise, json);
-    return this.#run.wait(["wait", handleOf(promise), millisecondsOf("the timeout", timeoutMs)], decode);
+    return waitAndClose(this.#run, promise, millisecondsOf("the timeout", timeoutMs));
   }
 
   /** Waits for a promise. Returns `undefined` at the timeout, and leaves the promise open. */

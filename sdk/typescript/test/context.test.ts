@@ -174,6 +174,19 @@ test("a plain promise can be rejected", async (t) => {
   await assert.rejects(started.result(), { reason: "PROMISE_REJECTED" });
 });
 
+test("a plain wait closes its promise at the timeout", async (t) => {
+  for (const type of [undefined, paid]) {
+    const grid = probeGrid(t, async (ctx) => {
+      await assert.rejects(ctx.wait(await ctx.promise(type), 1000), { reason: "PROMISE_TIMED_OUT" });
+      await ctx.sleep(1000);
+    });
+    await grid.start(probe.run());
+    assert.equal((await grid.openPromises()).length, 1);
+    await grid.advance(1500);
+    assert.deepEqual(await grid.openPromises(), []);
+  }
+});
+
 const Change = z
   .discriminatedUnion("type", [
     z.object({ type: z.literal("deposited"), cents: z.int().default(1) }),
