@@ -15,7 +15,8 @@ fn main() -> Result<(), afdg_agent_build::Error> {
             "proto/checkout/v1/checkout.proto",
             "proto/meter/v1/meter.proto",
             "proto/tally/v1/tally.proto",
+            "conformance/proto/conformance/v1/conformance.proto",
         ],
-        &["proto"],
+        &["proto", "conformance/proto"],
     )
 }

@@ -1,0 +1,22 @@
+//! `afdg-conformance`: the Rust agents of the conformance suite, in a program that also starts the workers of the others.
+//!
+//! See `README.md` in this folder.
+
+mod actions;
+mod agents;
+mod interpreter;
+mod promises;
+
+/// The package `conformance.v1`. Scripts name their receivers as texts, so the generated callers are not used.
+#[allow(dead_code)]
+mod v1 {
+    afdg_agent::include_agent!("conformance.v1");
+}
+
+use afdg_agent::NativeHost;
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    let letter = std::env::var("CONFORMANCE_RUST").unwrap_or_default();
+    afdg_program::run(agents::types(&letter).into_iter().fold(NativeHost::new(), NativeHost::with))
+}
