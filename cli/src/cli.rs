@@ -23,9 +23,13 @@ struct Cli {
 #[derive(Subcommand, Debug)]
 enum Command {
     /// Run a development grid in one process
-    Dev(dev::DevArgs),
+    Dev(Box<dev::DevArgs>),
     /// Create a project for your own agents
     New(new::NewArgs),
+    /// Write or check the .proto files of agents in Python or TypeScript
+    Proto(crate::proto::ProtoArgs),
+    /// Declare the agents of .proto files for Python or TypeScript
+    Generate(crate::generate::GenerateArgs),
     /// Call one or many agents and print the responses
     Call(call::CallArgs),
     /// Send a message without waiting for its result
@@ -98,6 +102,9 @@ enum Command {
     Server(server::ServerArgs),
     /// Show the settings of a server and their sources
     Config(server::ConfigArgs),
+    /// Serve a grid in memory to a test in Python or TypeScript
+    #[command(hide = true)]
+    TestGrid(crate::test_grid::TestGridArgs),
 }
 
 impl Command {
@@ -166,9 +173,11 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
     match command {
         Command::Dev(args) => {
             context::tell_current();
-            dev::run(args).await
+            dev::run(*args).await
         }
         Command::New(args) => new::run(args, output),
+        Command::Proto(args) => crate::proto::run(args, output).await,
+        Command::Generate(args) => crate::generate::run(args, output),
         Command::Server(args) => server::run(args, output).await,
         Command::Config(args) => server::config(args, output),
         Command::Call(args) => call::run(args, output).await,
@@ -204,6 +213,7 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Completion(args) => completion::run(args, Cli::command(), output).await,
         Command::Token(args) => token::run(&args, output),
         Command::Tls(args) => tls::run(args, output),
+        Command::TestGrid(args) => crate::test_grid::run(args).await,
         Command::Bench(args) => bench::run(args, output).await,
     }
 }
@@ -308,6 +318,11 @@ mod tests {
             "afdg agent events a.B/c --from 1h --limit 0",
             "afdg dev --example retail",
             "afdg server region-node --config c.toml --example retail",
+            "afdg dev a.py b.ts --proto api --workers 2 --http-origin http://a --with-examples",
+            "afdg server region-node --worker a.py --config c.toml --worker=b.ts --worker-hang-ms 500",
+            "afdg type check --worker a.py --worker b.ts --proto api a.B",
+            "afdg type check --program node --worker a.py",
+            "afdg bench --worker a.py --worker b.ts --seconds 2 --transport unary",
             "afdg status -o json",
             "afdg cluster settings -o json",
             "afdg cluster set ids_kept_s=172800 router_ids_kept_s=default --reason x --actor me",
@@ -381,6 +396,11 @@ mod tests {
             "afdg server catalog",
             "afdg server catalog --config c.toml --example retail",
             "afdg dev --example nope",
+            "afdg dev --http-origin http://a",
+            "afdg dev a.py --workers 0",
+            "afdg server extension --config c.toml --worker a.py",
+            "afdg type check --program node --with-examples",
+            "afdg bench --worker a.py --topics",
             "afdg subscription pause a.B",
             "afdg subscription seek a.B --reason x",
             "afdg subscription rebuild a.B --yes",

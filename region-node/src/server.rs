@@ -43,6 +43,7 @@ use futures::future::BoxFuture;
 use heartbeats::{OldData, Reporter};
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Router as Services;
 
 /// Timeout for transferring leadership before a stop.
@@ -81,6 +82,8 @@ pub struct RunningRegionNode {
     node_context: NodeContext,
     regions: Regions,
     replica_host: ReplicaHost,
+    /// Closes the connections of other servers.
+    cut: CancellationToken,
     _folder: Arc<dyn FolderLock>,
 }
 
@@ -122,6 +125,12 @@ impl RunningRegionNode {
             self.regions.clear();
             self.replica_host.close().await;
         })
+    }
+
+    /// Like [`Self::stop`], without the grace period for requests in flight. Other servers repeat them, as after a failure.
+    pub fn stop_at_once(self) -> BoxFuture<'static, ()> {
+        self.cut.cancel();
+        self.stop()
     }
 }
 
@@ -241,7 +250,7 @@ async fn start(
     let service = RegionService::new(regions.clone(), here.clone(), snapshots, readers);
     let services =
         services(&config, &here, service, &replica_host).add_service(health.service).add_service(copies);
-    serve(tasks, "serve", services, listener);
+    let cut = serve(tasks, "serve", services, listener);
     if config.fail_points.any() {
         tracing::warn!(fail_points = ?config.fail_points, "this node ends at fail points, for a test");
     }
@@ -253,6 +262,7 @@ async fn start(
         node_context: here,
         regions,
         replica_host,
+        cut,
         _folder: folder.lock(),
     })
 }
@@ -329,12 +339,20 @@ pub(crate) async fn listen(
     Ok((listener, local_address))
 }
 
-pub(crate) fn serve(tasks: &Tasks, name: &'static str, router: Services, listener: Box<dyn Listener>) {
-    let serving = afdg_runtime::serve(router, listener, tasks.draining());
+/// Serves until the drain. Returns a token that closes all connections.
+pub(crate) fn serve(
+    tasks: &Tasks,
+    name: &'static str,
+    router: Services,
+    listener: Box<dyn Listener>,
+) -> CancellationToken {
+    let cut = CancellationToken::new();
+    let serving = afdg_runtime::serve_until_cut(router, listener, tasks.draining(), cut.clone());
     let failing = tasks.clone();
     tasks.spawn_until_done(name, OnEnd::StopServer, async move {
         if let Err(why) = serving.await {
             failing.fail(format!("serving ended: {why}"));
         }
     });
+    cut
 }

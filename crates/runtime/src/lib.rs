@@ -51,7 +51,7 @@ pub use probes::{Measure, close_silent, durations, probe_routes, put_gauge, put_
 pub use refusals::Refusals;
 pub use reloads::{Reload, Reloads};
 pub use sealed::{SealError, seal, unseal};
-pub use serve::{cut_when, serve};
+pub use serve::{cut_when, serve, serve_until_cut};
 pub use serving::{LentThread, ServingThreads};
 pub use sets::{next_of, poll_next_of};
 pub use tasks::{OnEnd, Tasks};

@@ -27,8 +27,17 @@ pub fn serve(
     listener: Box<dyn Listener>,
     draining: CancellationToken,
 ) -> BoxFuture<'static, Result<(), String>> {
+    serve_until_cut(router, listener, draining, CancellationToken::new())
+}
+
+/// Like [`serve`]. The caller can skip the grace period by cancelling `cut`, which closes all connections.
+pub fn serve_until_cut(
+    router: Router,
+    listener: Box<dyn Listener>,
+    draining: CancellationToken,
+    cut: CancellationToken,
+) -> BoxFuture<'static, Result<(), String>> {
     async move {
-        let cut = CancellationToken::new();
         let incoming = Incoming::new(Box::new(CutListener { listener, cut: cut.clone() }));
         let serving = router.serve_with_incoming_shutdown(incoming, draining.clone().cancelled_owned());
         tokio::pin!(serving);

@@ -132,7 +132,14 @@ async fn check_existence(channel: &Channel, declared: &[(String, Declarations)])
 
 /// Returns `true` if all running servers have reported at least this epoch.
 fn have_routes(reports: &[AppliedRoutes], epoch: u64, wanted: Wanted) -> bool {
-    let mut recent = reports.iter().filter(|report| report.reported_ms_ago <= REPORT_AGE_MS_MAX);
+    // A restarted server also has the last report of its earlier run.
+    let is_replaced = |report: &AppliedRoutes| {
+        let mut own =
+            reports.iter().filter(|other| (&other.role, &other.name) == (&report.role, &report.name));
+        own.any(|other| other.reported_ms_ago < report.reported_ms_ago)
+    };
+    let mut recent =
+        reports.iter().filter(|report| report.reported_ms_ago <= REPORT_AGE_MS_MAX && !is_replaced(report));
     recent.clone().filter(|report| report.role == "region-node").count() >= wanted.nodes
         && recent.all(|report| report.epoch >= epoch)
 }
@@ -153,5 +160,8 @@ mod tests {
         assert!(have_routes(&reports, 7, Wanted { nodes: 1 }));
         assert!(!have_routes(&reports, 8, Wanted { nodes: 1 }));
         assert!(!have_routes(&reports, 7, Wanted { nodes: 2 }));
+        let restarted = [report("region-node", 1, 900), report("region-node", 8, 0)];
+        assert!(have_routes(&restarted, 8, Wanted { nodes: 1 }));
+        assert!(!have_routes(&restarted, 8, Wanted { nodes: 2 }));
     }
 }

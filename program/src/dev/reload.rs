@@ -63,10 +63,16 @@ impl Reloader {
             Ok(Reloaded::Api(new)) => self.restart(grid, new).await?.map(|()| ", with a new API"),
             Err(error) => Err(error.to_string()),
         };
-        tell(&match result {
-            Ok(how) => format!("reloaded {changed} in {} ms{how}", started.elapsed().as_millis()),
-            Err(why) => format!("error: can't reload {changed}, so the earlier code keeps running:\n{why}"),
-        });
+        match result {
+            Ok(how) => {
+                tell(&format!("reloaded {changed} in {} ms{how}", started.elapsed().as_millis()));
+                // The types of stored items can change without the API.
+                earlier_data::report(grid.endpoint(), &self.workers).await;
+            }
+            Err(why) => {
+                tell(&format!("error: can't reload {changed}, so the earlier code keeps running:\n{why}"))
+            }
+        }
         Ok(())
     }
 
@@ -87,7 +93,6 @@ impl Reloader {
             return Ok(Err(error.to_string()));
         }
         mem::replace(&mut self.workers, new).stop().await;
-        earlier_data::report(grid.endpoint(), &self.workers).await;
         Ok(Ok(()))
     }
 

@@ -13,7 +13,7 @@ impl DevGrid {
     /// The catalog and the extension keep running. So clients keep their connections, and their calls wait for the nodes.
     pub fn restart_nodes(&mut self, agents: Arc<dyn AgentHost>) -> BoxFuture<'_, Result<(), DevGridError>> {
         Box::pin(async move {
-            join_all(mem::take(&mut self.nodes).into_values().map(RunningRegionNode::stop)).await;
+            join_all(mem::take(&mut self.nodes).into_values().map(RunningRegionNode::stop_at_once)).await;
             self.options.agents = agents;
             for name in self.node_names() {
                 self.start_node(&name).await?;
