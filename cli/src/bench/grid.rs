@@ -33,6 +33,18 @@ impl Size {
     }
 }
 
+/// Selects the agent types of a new grid's region nodes.
+pub struct Hosted {
+    pub arguments: Vec<OsString>,
+    pub environment: Vec<(String, OsString)>,
+}
+
+impl Hosted {
+    pub fn new(arguments: &[&str]) -> Self {
+        Self { arguments: arguments.iter().map(OsString::from).collect(), environment: Vec::new() }
+    }
+}
+
 impl Grid {
     /// `agents` are the arguments that select further agent types.
     pub async fn in_one_process(regions: u16, agents: &[&str]) -> anyhow::Result<Self> {
@@ -42,8 +54,7 @@ impl Grid {
         Ok(Self::OneProcess(ChildGrid::start(&std::env::current_exe()?, &arguments).await?))
     }
 
-    /// `agents` are the arguments that select further agent types.
-    pub async fn of_processes(nodes: u16, regions: Option<u16>, agents: &[&str]) -> anyhow::Result<Self> {
+    pub async fn of_processes(nodes: u16, regions: Option<u16>, agents: Hosted) -> anyhow::Result<Self> {
         let (nodes, regions) = (usize::from(nodes), regions.unwrap_or(Options::default().regions));
         // The client has one connection.
         let options = Options { extensions: 1, nodes, regions, ..Options::default() };
@@ -58,8 +69,9 @@ impl Grid {
             let (name, config) = (format!("node-{number}"), format!("node-{number}.toml"));
             let mut command = vec![afdg.clone().into_os_string()];
             let arguments = ["server", "region-node", UNTIL_STDIN_CLOSES, "--config", config.as_str()];
-            command.extend(arguments.iter().chain(agents).map(OsString::from));
+            command.extend(arguments.iter().map(OsString::from).chain(agents.arguments.iter().cloned()));
             grid.add(&name, command);
+            grid.process(&name)?.set_environment(agents.environment.clone());
             grid.process(&name)?.set_variable(HEALTH_LISTEN, address);
         }
         grid.start_all()?;

@@ -19,6 +19,7 @@ mod streams;
 mod subscriptions;
 mod topics;
 mod unary;
+mod workers;
 mod workload;
 
 use crate::{
@@ -28,12 +29,13 @@ use crate::{
     failure::{tell, usage},
     output::{Output, Table},
 };
+use afdg_program::workers::WorkerFiles;
 use afdg_runtime::process;
 use afdg_types::limits::PIPE_IN_FLIGHT_CALLS_MAX;
 use calibration::{BaselineRun, Calibration, Ratios};
 use clap::{Args, ValueEnum};
 use cpu::{Servers, Used};
-use grid::{Grid, Size};
+use grid::{Grid, Hosted, Size};
 use recorder::{Recorder, Run, Window};
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 use workload::{Targets, WorkloadKind};
@@ -54,6 +56,9 @@ flight are measured, on a new development grid. The exit code is 1 if any call
 failed, or if a result is worse than the baseline. With -o json, prints one JSON
 object per run.
 
+With --worker, compares the updates of each file's counter with those of the
+counter in Rust, in separate processes, with 64 in flight on a pipe.
+
 Examples:
   afdg bench --processes
   afdg bench --processes --nodes 6 --workload update --in-flight 126
@@ -65,7 +70,9 @@ Examples:
   afdg bench --indexes --processes --agents 100000
   afdg bench --http --processes --workload read
   afdg bench --streams --processes
+  afdg bench --worker counter.py --worker counter.ts
   afdg bench --endpoint http://127.0.0.1:7400 --server-pid 4711 -o json")]
+#[command(mut_arg("worker", |flag| flag.conflicts_with_all(workers::CONFLICTS)))]
 pub struct BenchArgs {
     /// Workload to measure [default: all]
     #[arg(long, value_enum)]
@@ -146,6 +153,8 @@ pub struct BenchArgs {
         conflicts_with_all = ["topics", "subscriptions", "indexes", "http"],
     )]
     streams: bool,
+    #[command(flatten)]
+    files: WorkerFiles,
     /// Run the echo server
     #[arg(long, hide = true, exclusive = true)]
     serve_echo: bool,
@@ -201,7 +210,7 @@ struct Plan {
 
 impl BenchArgs {
     fn has_processes(&self) -> bool {
-        self.processes || self.baseline.is_some() || self.http || self.streams
+        self.processes || self.baseline.is_some() || self.http || self.streams || self.files.has_files()
     }
 
     fn size(&self) -> Size {
@@ -269,8 +278,9 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
         None => (args.plans(), args.size()),
     };
+    let counters = workers::Counters::of(&args.files).await?;
     let grid = tokio::select! {
-        grid = start_grid(&args, size) => grid?,
+        grid = start_grid(&args, size, counters.as_ref()) => grid?,
         signal = process::termination() => {
             signal?;
             anyhow::bail!("stopped by a signal; nothing was measured");
@@ -278,6 +288,9 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
     };
     let mut runs = Vec::new();
     let measure = async {
+        if let Some(counters) = &counters {
+            return Box::pin(workers::run(&args, counters, &grid, output)).await.map(|()| Vec::new());
+        }
         if args.topics {
             return Box::pin(topics::run(&args, &grid, output)).await.map(|()| Vec::new());
         }
@@ -322,7 +335,11 @@ pub async fn run(args: BenchArgs, output: &mut Output) -> anyhow::Result<u8> {
     Ok(if invalid > 0 || !worse.is_empty() { process::EXIT_FAILED } else { process::EXIT_OK })
 }
 
-async fn start_grid(args: &BenchArgs, size: Size) -> anyhow::Result<Grid> {
+async fn start_grid(
+    args: &BenchArgs,
+    size: Size,
+    counters: Option<&workers::Counters>,
+) -> anyhow::Result<Grid> {
     if let Some(endpoint) = &args.endpoint {
         return Ok(Grid::Running {
             endpoint: endpoint.clone(),
@@ -334,7 +351,12 @@ async fn start_grid(args: &BenchArgs, size: Size) -> anyhow::Result<Grid> {
     let agents: &[&str] = if args.subscriptions || args.streams { &["--example", "feed"] } else { &[] };
     if let Some(nodes) = size.nodes {
         tell(format_args!("starting a grid of separate processes; nodes: {nodes}, regions: {regions} ..."));
-        return Grid::of_processes(nodes, size.regions, agents).await;
+        return Grid::of_processes(
+            nodes,
+            size.regions,
+            counters.map_or_else(|| Hosted::new(agents), workers::Counters::hosted),
+        )
+        .await;
     }
     tell(format_args!("starting a development grid in one process; regions: {regions} ..."));
     Grid::in_one_process(regions, agents).await
@@ -415,6 +437,16 @@ async fn one_run(
 ) -> anyhow::Result<Run> {
     let targets = Targets::of(plan.workload, agents, args.seed);
     let targets = if args.etcd { targets.in_etcd() } else { targets };
+    run_on(targets, client, plan, args, servers).await
+}
+
+async fn run_on(
+    targets: Targets,
+    client: &Client,
+    plan: &Plan,
+    args: &BenchArgs,
+    servers: Servers,
+) -> anyhow::Result<Run> {
     let window = Window::after(Duration::from_millis(WARM_UP_MS), Duration::from_secs(args.seconds));
     let entries = tokio::spawn(entries::over(window, servers.node_metrics.clone()));
     let cpu = tokio::spawn(cpu::over(window, servers));

@@ -15,6 +15,7 @@ use clap::ValueEnum;
 use futures::{StreamExt, TryStreamExt};
 use http::uri::PathAndQuery;
 use prost::Message;
+use std::sync::Arc;
 
 /// Number of counters that one fan-out adds to.
 const FANOUT: u64 = 10;
@@ -81,11 +82,18 @@ pub struct Targets {
     random: SplitMix,
     /// The calls go to etcd's keys instead of counters.
     is_etcd: bool,
+    /// Replaces the workload's agent type.
+    agent_type: Option<Arc<str>>,
 }
 
 impl Targets {
     pub fn of(workload: WorkloadKind, agents: u64, seed: u64) -> Self {
-        Self { workload, agents, random: SplitMix::new(seed), is_etcd: false }
+        Self { workload, agents, random: SplitMix::new(seed), is_etcd: false, agent_type: None }
+    }
+
+    /// Returns the same targets in a type whose requests have the same encoding.
+    pub fn in_type(self, agent_type: &str) -> Self {
+        Self { agent_type: Some(agent_type.into()), ..self }
     }
 
     /// Returns the same targets as keys of etcd. Only for unary updates and reads.
@@ -102,8 +110,8 @@ impl Targets {
 
     /// Returns the next message for `Grid/Pipe`.
     pub fn next_piped(&mut self) -> pipe_request::Message {
-        let (agent_type, method) = self.workload.method();
         let (key, request) = self.next();
+        let (agent_type, method) = self.method();
         let (agent, method) = (format!("{agent_type}/{key}"), method.to_owned());
         if self.is_send() {
             pipe_request::Message::Send(SendRequest { agent, method, request, ..Default::default() })
@@ -137,8 +145,14 @@ impl Targets {
         if self.is_etcd {
             return Ok(if self.workload == WorkloadKind::Read { etcd::RANGE } else { etcd::PUT }.parse()?);
         }
-        let (agent_type, method) = self.workload.method();
+        let (agent_type, method) = self.method();
         Ok(format!("/{agent_type}/{method}").parse()?)
+    }
+
+    /// Returns the agent type and the method.
+    fn method(&self) -> (&str, &'static str) {
+        let (agent_type, method) = self.workload.method();
+        (self.agent_type.as_deref().unwrap_or(agent_type), method)
     }
 
     /// Returns the key of an agent and the encoded request.
