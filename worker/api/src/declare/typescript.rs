@@ -39,7 +39,7 @@ pub(super) fn module(outline: &Outline<'_>) -> String {
     };
     let uses_zod = !outline.messages.is_empty() || outline.types.iter().any(has_fields);
     let zod = if uses_zod { "import { z } from \"zod\";\n" } else { "" };
-    format!("\n{agent}{zod}\n{}", blocks.join("\n"))
+    format!("// biome-ignore-all format: generated code\n\n{agent}{zod}\n{}", blocks.join("\n"))
 }
 
 impl Printer {
