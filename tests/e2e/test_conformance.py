@@ -50,10 +50,13 @@ def test_each_type_moves_through_all_languages_with_its_data(grid):
         moving.store(grid)
         moving.check(grid)
         moving.copy(grid)
-    for _ in LANGUAGES[1:]:
+        workflows = [moving.Workflow(grid, letter) for letter in "ABC"]
+    for advance in [moving.Workflow.resume, moving.Workflow.finish]:
         grid.rotate()
         with grid:
             moving.check(grid)
+            for workflow in workflows:
+                advance(workflow)
 
 
 @pytest.mark.parametrize(("flag", "file"), DECLARATIONS.items())

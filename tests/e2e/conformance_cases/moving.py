@@ -1,6 +1,6 @@
 """Data that one language stores and the others read, after its type has moved to them."""
 
-from .grid import LANGUAGES, Agent, Case
+from .grid import LANGUAGES, LONG_MS, Agent, Case, script, until
 
 # In protobuf's JSON mapping, as the HTTP port returns them.
 SAMPLES = {
@@ -66,6 +66,36 @@ def copy(grid):
     source, destination = agents(grid, "full")[0], agents(grid, "rounded")[0]
     copying = ["copy_sample", [source.type, source.key], [destination.type, destination.key]]
     assert "huge" in Case(grid, "copy", "typescript").agent().error(copying)["message"]
+
+
+class Workflow:
+    """A handler that waits twice, so that it can continue in each of the other languages."""
+
+    def __init__(self, grid, letter):
+        self.case = Case(grid, "workflow", letter)
+        self.agent, called = (
+            Agent(self.case, f"Releasing{letter}", "any"),
+            Agent(self.case, "HoldingA", letter),
+        )
+        steps = []
+        for name in "12":
+            steps += [["add", 1], ["call", called.target(["add", 1])], self.case.promise(name, typed=True)]
+            steps += [["wait", name, LONG_MS]]
+        self.message_id = self.agent.post("Run", script("any", steps), route="/send").json()["messageId"]
+        self._await_suspension("1")
+
+    def resume(self):
+        assert self.case.settle("1", json=10)
+        self._await_suspension("2")
+
+    def finish(self):
+        assert self.case.settle("2", json=20)
+        assert self.agent.attach(self.message_id) == [1, [1], 1, 10, 2, [2], 1, 20]
+
+    def _await_suspension(self, promise):
+        until(lambda: self.case.lines(promise))
+        # This message gets its turn after the one that has created the promise.
+        self.agent.run()
 
 
 def load(agent):
