@@ -1,7 +1,7 @@
 //! Asks a worker whether its code can read a stored item, or the value of a promise.
 
 use crate::{
-    errors::lossy_text,
+    errors::{lossy_text, shortened},
     items::{first_value, settled_value, storable},
     losses::Interruption,
     round::decode_event,
@@ -46,7 +46,7 @@ impl Checked {
     pub fn into_result(self) -> Result<(), String> {
         match self.result {
             // The decoder may quote the whole value.
-            ItemCheck::Unreadable { error } => Err(crate::handler::shortened(error, REJECTION_BYTES_MAX)),
+            ItemCheck::Unreadable { error } => Err(shortened(error, REJECTION_BYTES_MAX)),
             _ => Ok(()),
         }
     }

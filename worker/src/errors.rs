@@ -103,6 +103,12 @@ pub(crate) fn lossy_text(input: &mut Reader<'_>) -> Result<String, WireError> {
     }
 }
 
+/// Truncates a text that has more than `bytes_max` bytes, and ends it with an ellipsis.
+pub(crate) fn shortened(mut text: String, bytes_max: usize) -> String {
+    afdg_agent::encoded::shorten(&mut text, bytes_max);
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

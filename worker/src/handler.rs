@@ -1,7 +1,7 @@
 //! One run of a handler on a worker: its start, its rounds and its outcome.
 
 use crate::{
-    errors::{Stop, lossy_text, read_error},
+    errors::{Stop, lossy_text, read_error, shortened},
     items::first_value,
     log,
     losses::Interruption,
@@ -269,17 +269,12 @@ fn malformed(method: &BoundMethod, error: String) -> TurnFailure {
 
 /// Logs an exception, and returns the turn's failure.
 fn exception(summary: String, trace: String) -> TurnFailure {
-    log::lines("error", &format!("{summary}\n{trace}"));
+    log::lines("error", &summary);
+    log::lines("error", &trace);
     let (summary, trace) = (shortened(summary, SUMMARY_BYTES_MAX), shortened(trace, TRACE_BYTES_MAX));
     TurnFailure::Panicked(format!("{summary}\n{trace}").trim_end().to_owned())
 }
 
 fn summary(input: &mut Reader<'_>) -> Result<String, Stop> {
     Ok(shortened(lossy_text(input)?, TRACE_BYTES_MAX))
-}
-
-/// Truncates a text that has more than `bytes_max` bytes, and ends it with an ellipsis.
-pub(crate) fn shortened(mut text: String, bytes_max: usize) -> String {
-    afdg_agent::encoded::shorten(&mut text, bytes_max);
-    text
 }

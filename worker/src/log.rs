@@ -1,10 +1,12 @@
 //! Copies what workers log and print to the node's log.
 
-use crate::errors::lossy_text;
+use crate::errors::{lossy_text, shortened};
 use afdg_worker_api::wire::Reader;
 use std::collections::VecDeque;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
+/// Longer texts are truncated.
+const TEXT_BYTES_MAX: usize = 64 << 10;
 /// The last one of this many lines of a text has all further ones.
 const TEXT_LINES_MAX: usize = 50;
 /// Longer lines of a worker's output are split.
@@ -21,7 +23,8 @@ pub(crate) fn message(message: &[u8]) {
 /// Logs a text line by line, because the log escapes line breaks, which would make a stack trace hard to read. Within a turn,
 /// each line gets the names of its agent and its message.
 pub(crate) fn lines(level: &str, text: &str) {
-    for line in text.trim_end().splitn(TEXT_LINES_MAX, '\n').map(printable) {
+    let text = shortened(text.to_owned(), TEXT_BYTES_MAX);
+    for line in text.trim_end().splitn(TEXT_LINES_MAX, '\n').filter(|line| !line.is_empty()).map(printable) {
         match level {
             "debug" => tracing::debug!(target: "handler", "{line}"),
             "warn" => tracing::warn!(target: "handler", "{line}"),

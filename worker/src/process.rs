@@ -30,6 +30,7 @@ const HIDDEN_VARIABLES: [&str; 4] =
 /// Sets have the same order in all workers, output is not delayed, and numerical libraries don't take all cores.
 const DEFAULT_VARIABLES: [(&str, &str); 3] =
     [("PYTHONHASHSEED", "0"), ("PYTHONUNBUFFERED", "1"), ("OMP_NUM_THREADS", "1")];
+const SHELL: &str = "/bin/sh";
 /// Kills its process group when its input closes, which happens however the node ends. A worker can't do that itself while a
 /// handler loops, and `PR_SET_PDEATHSIG` would neither reach its children nor survive the end of a thread.
 const WATCHDOG: &str = "trap '' HUP INT TERM; read -r line; kill -s KILL 0";
@@ -70,7 +71,7 @@ pub(crate) async fn start(file: &Path) -> Result<Started, WorkerError> {
         Some(_) if lines.contains("No module named 'afdg") => format!(
             "{program} lacks the package afdg; install it there, or name another interpreter in AFDG_PYTHON"
         ),
-        Some(exit) => format!("{program} has ended ({exit})\n{lines}").trim_end().to_owned(),
+        Some(exit) => format!("its worker has ended ({exit})\n{lines}").trim_end().to_owned(),
         None => why,
     }))
 }
@@ -91,7 +92,7 @@ fn command(file: &Path) -> Result<Command, String> {
                 folder.ancestors().map(|folder| folder.join("node_modules/afdg/dist/worker.js"));
             let script = scripts.find(|script| script.exists());
             let script = script.ok_or("its project lacks the package afdg; install it there with npm")?;
-            let mut command = Command::new(program_in("AFDG_NODE").unwrap_or_else(|| "node".into()));
+            let mut command = with_socket_moved(program_in("AFDG_NODE").unwrap_or_else(|| "node".into()));
             command.arg("--enable-source-maps").arg(script);
             command
         }
@@ -103,6 +104,17 @@ fn command(file: &Path) -> Result<Command, String> {
     }
     command.envs(DEFAULT_VARIABLES.into_iter().filter(|(name, _)| variable(name).is_none()));
     Ok(command)
+}
+
+/// Returns a command that gets the socket as descriptor 3. Node can't move it itself, and its children would read frames
+/// from an inherited standard input.
+fn with_socket_moved(program: PathBuf) -> Command {
+    if !Path::new(SHELL).exists() {
+        return Command::new(program);
+    }
+    let mut command = Command::new(SHELL);
+    command.args(["-c", r#"exec "$@" 3<&0 </dev/null"#, "afdg"]).arg(program).env("AFDG_SOCKET_FD", "3");
+    command
 }
 
 fn variable(name: &str) -> Option<OsString> {
@@ -138,7 +150,7 @@ pub(crate) struct Process {
 
 impl Process {
     fn spawn(mut command: Command) -> io::Result<(Self, UnixStream)> {
-        let watchdog = Command::new("/bin/sh")
+        let watchdog = Command::new(SHELL)
             .args(["-c", WATCHDOG, "afdg-watchdog"])
             .env_clear()
             .stdin(Stdio::piped())

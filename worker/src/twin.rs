@@ -2,8 +2,7 @@
 //! on something besides its context.
 
 use crate::{
-    errors::Stop,
-    handler::shortened,
+    errors::{Stop, shortened},
     worker::{Answer, Run},
 };
 use afdg_agent::{Context, host::TurnFailure, inspect::item_to_json};

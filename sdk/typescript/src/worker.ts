@@ -1,4 +1,4 @@
-// The worker process: `node worker.js FILE`, with the node's socket as its standard input.
+// The worker process: `node worker.js FILE`, with the node's socket as its standard input or in AFDG_SOCKET_FD.
 
 import { Socket } from "node:net";
 import { resolve } from "node:path";
@@ -13,7 +13,9 @@ import { framesOf, reportOf } from "./runtime/trace.js";
 const STACK_FRAMES_MAX = 30;
 
 async function main(file: string): Promise<void> {
-  const socket = new Socket({ fd: 0, readable: true, writable: true });
+  const fd = Number(process.env.AFDG_SOCKET_FD ?? 0);
+  delete process.env.AFDG_SOCKET_FD;
+  const socket = new Socket({ fd, readable: true, writable: true });
   const link = new Link((frame) => socket.write(frame));
   let runner: Runner | undefined;
   socket.on("data", (chunk: Buffer) => runner?.receive(link.receive(chunk)));

@@ -12,6 +12,7 @@ use afdg_agent::{
     host::TurnFailure,
     item,
 };
+use afdg_types::steps::timed_out;
 use afdg_worker_api::{
     Api,
     hello::EventsShape,
@@ -87,9 +88,8 @@ impl Rounds<'_> {
                 out.list(2).unsigned(self.promises.len() as u64 - 1).text(&id)
             }
             "wait" => {
-                let ((number, _), timeout) =
-                    (self.promise(&mut input)?, Duration::from_millis(input.number()?));
-                out.bytes(&context.wait_json(number, timeout).await?)
+                let (promise, timeout) = (self.promise(&mut input)?, Duration::from_millis(input.number()?));
+                out.bytes(&wait(context, promise, timeout).await?)
             }
             "wait_first" => {
                 let sources = (0..input.list()?).map(|_| self.source(&mut input));
@@ -151,6 +151,22 @@ impl Rounds<'_> {
             Ok(_) => Ok(Source::Named(input.text()?.to_owned())),
             Err(_) => Ok(self.promise(input)?.1.clone()),
         }
+    }
+}
+
+/// Waits for a promise, which ends at the timeout.
+async fn wait(
+    context: &mut Context,
+    (number, source): (u16, &Source),
+    timeout: Duration,
+) -> Result<Bytes, AgentError> {
+    if matches!(source, Source::Own { label: None, .. }) {
+        return context.wait_json(number, timeout).await;
+    }
+    // A plain wait would record the promise without its label, so that values were no longer checked.
+    match context.wait_encoded(std::slice::from_ref(source), timeout).await? {
+        Some((_, value)) => Ok(value),
+        None => context.close_encoded(number, source).await?.ok_or_else(timed_out),
     }
 }
 
