@@ -16,17 +16,7 @@ export { agent } from "./agent.js";
 export type { CallOptions, ClientOptions, RequestOptions } from "./client/client.js";
 export { Client } from "./client/client.js";
 export type { Follower } from "./client/follower.js";
-export type {
-  Action,
-  ActionOptions,
-  Context,
-  Log,
-  OpenPromise,
-  PastEvent,
-  PublishOptions,
-  RecordInfo,
-  Schedule,
-} from "./context.js";
+export type { Context } from "./context.js";
 export type {
   Declaration,
   EventSourced,
@@ -39,6 +29,16 @@ export type {
 export { eventSourced, list, namedPromise, promise, value } from "./declarations.js";
 export type { Code, Outcome, RefusalOptions } from "./errors.js";
 export { CallError, CODES, GridError, Refused } from "./errors.js";
+export type {
+  Action,
+  ActionOptions,
+  Log,
+  OpenPromise,
+  PastEvent,
+  PublishOptions,
+  RecordInfo,
+  Schedule,
+} from "./operations.js";
 export { TopicRecord } from "./record.js";
 export type { Schema } from "./schema/type.js";
 export { Updates } from "./updates.js";

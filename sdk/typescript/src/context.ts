@@ -10,6 +10,16 @@ import {
   type PromiseType,
   type Value,
 } from "./declarations.js";
+import type {
+  Action,
+  ActionOptions,
+  Log,
+  OpenPromise,
+  PastEvent,
+  PublishOptions,
+  RecordInfo,
+  Schedule,
+} from "./operations.js";
 import { isDeclared } from "./runtime/catalog.js";
 import { History } from "./runtime/history.js";
 import {
@@ -24,72 +34,11 @@ import {
   millisecondsOf,
   textOf,
 } from "./runtime/payloads.js";
-import { decodePromised, handleOf, sourceOf, waitAndClose } from "./runtime/promises.js";
+import { decodePromised, handleOf, sourceOf } from "./runtime/promises.js";
 import type { Run } from "./runtime/run.js";
 import { compile } from "./schema/compile.js";
 import { ANY, type Input, type Output, type Schema, type Type } from "./schema/type.js";
 import { Updates } from "./updates.js";
-
-/** The code of an action. It can run twice, so pass the key to the service that it calls. */
-export type Action<T> = (
-  idempotencyKey: string,
-  details: {
-    /** From 1. */
-    attempt: number;
-    /** Aborts at the attempt's time limit, and when the turn ends. */
-    signal: AbortSignal;
-  },
-) => T | PromiseLike<T>;
-
-export interface ActionOptions {
-  /** The default is 1. A final refusal ends the attempts. */
-  attempts?: number;
-  /** The pause after the first failure, by default 100 ms. It doubles up to `backoffMaxMs`, by default 10 s. */
-  backoffFirstMs?: number;
-  backoffMaxMs?: number;
-  /** The limit of each attempt, by default 60 s. */
-  timeoutMs?: number;
-  /** With `false`, the action runs whenever the handler does. For computations and read-only methods. */
-  record?: boolean;
-}
-
-/** A period, or a cron expression with an IANA time zone. */
-export type Schedule = ({ everyMs: number } | { cron: string; zone: string }) & {
-  /** What happens to due times that were missed. The default is `once`. */
-  missed?: "once" | "all" | "skip";
-  start?: Date | number;
-  until?: Date | number;
-};
-
-export interface PublishOptions {
-  /** The record's key, instead of the agent's. Its hash selects the partition, as in Kafka's Java client. */
-  key?: string | Uint8Array;
-}
-
-/** The position and the time of a record. */
-export interface RecordInfo {
-  topic: string;
-  partition: number;
-  offset: number;
-  timeMs: number;
-}
-
-export interface PastEvent<Event> {
-  /** The time of the turn that has emitted the event. */
-  timeMs: number;
-  event: Event;
-}
-
-declare const VALUE: unique symbol;
-
-/** A result that an outside system provides later. */
-export interface OpenPromise<T = unknown> {
-  /** The id for `POST /promises/ID` and `afdg complete`. It is not a secret. */
-  readonly id: string;
-  readonly [VALUE]: T;
-}
-
-export type Log = Record<"debug" | "info" | "warn" | "error", (...parts: unknown[]) => void>;
 
 type Awaitable = OpenPromise | NamedPromise;
 type Promised<P> = P extends NamedPromise<infer S> ? Output<S> : P extends OpenPromise<infer T> ? T : never;
@@ -352,7 +301,8 @@ export class Context {
 
   /** Waits for a promise. At the timeout, closes it and throws `PROMISE_TIMED_OUT`. */
   wait<T>(promise: OpenPromise<T>, timeoutMs: number): Promise<T> {
-    return waitAndClose(this.#run, promise, millisecondsOf("the timeout", timeoutMs));
+    const decode = (json: Uint8Array) => decodePromised(promise, json);
+    return this.#run.wait(["wait", handleOf(promise), millisecondsOf("the timeout", timeoutMs)], decode);
   }
 
   /** Waits for a promise. Returns `undefined` at the timeout, and leaves the promise open. */

@@ -1,8 +1,7 @@
-// The worker process: `node worker.js FILE`, with the node's socket as its standard input or in AFDG_SOCKET_FD.
+// The worker process: `node worker.js FILE`, which inherits a socket from the node.
 
 import { Socket } from "node:net";
 import { resolve } from "node:path";
-import { Readable } from "node:stream";
 import { Catalog } from "./runtime/catalog.js";
 import { Link } from "./runtime/link.js";
 import { LoadError, load } from "./runtime/load.js";
@@ -20,8 +19,6 @@ async function main(file: string): Promise<void> {
   let runner: Runner | undefined;
   socket.on("data", (chunk: Buffer) => runner?.receive(link.receive(chunk)));
   for (const event of ["end", "error"]) socket.on(event, () => process.exit(0));
-  // A library that opened the standard input would take the node's frames.
-  Object.defineProperty(process, "stdin", { value: Readable.from([]) });
   // A terminal sends Ctrl-C to all processes, but the node drains first.
   process.on("SIGINT", () => {});
   process.on("rejectionHandled", (promise) => runner?.removeUnhandled(promise));

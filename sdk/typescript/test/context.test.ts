@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import test from "node:test";
 import {
   agent,
@@ -133,6 +134,8 @@ test("actions are retried, aborted and typed", async (t) => {
     const values = [ctx.run("void", () => {}), ctx.run("null", () => null, { record: false })];
     assert.deepEqual(await Promise.all(values), [undefined, null]);
     assert.deepEqual(await ctx.run("typed", () => new Date(5), { result: z.date() }), new Date(5));
+    const trace = new AsyncLocalStorage<string>();
+    assert.equal(await trace.run("span", () => ctx.run("traced", () => trace.getStore())), "span");
     const hang = (_: string, { signal }: { signal: AbortSignal }) =>
       new Promise(() => signal.addEventListener("abort", () => (aborted = signal.reason.name)));
     await assert.rejects(ctx.run("slow", hang, { timeoutMs: 20 }), { reason: "ACTION_TIMED_OUT" });

@@ -72,6 +72,14 @@ test("the test gets the handler's own exception, or else the grid's error", asyn
   });
 });
 
+test("a huge or unprintable exception is still reported", async (t) => {
+  const { execute } = scripted(t, { rethrow: false });
+  const unprintable = Object.assign(new Error(), { message: Symbol() });
+  const fail = (thrown: unknown) => execute(() => Promise.reject(thrown));
+  await assert.rejects(fail(new Error(" ü".repeat(1e6))), { message: /Error: ü ü ü/ });
+  await assert.rejects(fail(unprintable), { message: /a value that can't be printed/ });
+});
+
 test("an unreadable item can be read as an older type, and otherwise fails the turn", async (t) => {
   const { execute } = scripted(t);
   const asText = value("balance", z.string());

@@ -26,6 +26,7 @@ test("the command passes on arguments, signals and the exit code", async (t) => 
   const program = '#!/bin/sh\ntrap "exit 7" TERM\necho "$2"\nwhile sleep 0.05; do :; done\n';
   const cwd = project(t, { [`${PLATFORM}/bin/afdg`]: program });
   const child = spawn(process.execPath, [BIN, "dev", "a b"], { cwd, env });
+  t.after(() => child.kill());
   assert.equal(String(await once(child.stdout, "data")), "a b\n");
   child.kill("SIGTERM");
   assert.deepEqual(await once(child, "exit"), [7, null]);

@@ -40,12 +40,11 @@ export class Worker {
   private readonly received: Message[] = [];
 
   constructor(t: Scope, folder: string, file: string) {
-    const command = [process.execPath, "--enable-source-maps", "node_modules/afdg/dist/worker.js", file];
-    // Node makes only the pipes after the third one readable and writable.
-    this.process = spawn("sh", ["-c", 'exec "$@" 0<&3', "sh", ...command], {
+    const flags = ["--enable-source-maps", "node_modules/afdg/dist/worker.js", file];
+    this.process = spawn(process.execPath, flags, {
       cwd: folder,
       stdio: ["ignore", "inherit", "inherit", "pipe"],
-      env: { PATH: process.env.PATH },
+      env: { AFDG_SOCKET_FD: "3" },
     });
     t.after(() => this.process.kill("SIGKILL"));
     this.socket = this.process.stdio[3] as Socket;

@@ -1,8 +1,9 @@
 // Runs the attempts of one run's actions. The node decides about retries and time limits.
 
+import { AsyncResource } from "node:async_hooks";
 import { checkOptions } from "../agent.js";
-import type { Action, ActionOptions } from "../context.js";
 import { CallError, Refused } from "../errors.js";
+import type { Action, ActionOptions } from "../operations.js";
 import { compile } from "../schema/compile.js";
 import { ANY, type Schema, type Type } from "../schema/type.js";
 import { pack } from "./msgpack.js";
@@ -51,7 +52,8 @@ export class Actions {
       ],
       decode,
     );
-    this.added.push({ name, action, type });
+    // Tracing and logging libraries find their context in an `AsyncLocalStorage`.
+    this.added.push({ name, action: AsyncResource.bind(action), type });
     return value;
   }
 

@@ -1,38 +1,19 @@
 // The two kinds of promises: those of a message have JSON as their value, and named ones have an item.
 
-import type { OpenPromise } from "../context.js";
 import { keyOf, type NamedPromise } from "../declarations.js";
 import { Refused } from "../errors.js";
+import type { OpenPromise } from "../operations.js";
 import { describe, problemOf } from "../schema/conversion.js";
 import { fromJson } from "../schema/json.js";
 import { read } from "../schema/read.js";
 import type { Type } from "../schema/type.js";
 import { unpack } from "./msgpack.js";
-import type { Run } from "./run.js";
 
 /** What `ctx.promise` really returns. */
 interface Opened extends OpenPromise {
   readonly handle: number;
   readonly label: string | undefined;
   readonly type: Type;
-}
-
-/** Returns a promise's value. At the timeout, closes the promise and throws. */
-export async function waitAndClose<T>(run: Run, promise: OpenPromise<T>, timeoutMs: number): Promise<T> {
-  const handle = handleOf(promise);
-  let json: Uint8Array | null | undefined;
-  if ((promise as OpenPromise as Opened).label === undefined) {
-    json = await run.wait(["wait", handle, timeoutMs], (value) => value);
-  } else {
-    // The operation `wait` would end the grid's check of the completions.
-    json = await run.wait(
-      ["wait_first", [handle], timeoutMs],
-      (first: [number, Uint8Array] | null) => first?.[1],
-    );
-    json ??= await run.ask(["close", handle]);
-  }
-  if (json) return decodePromised(promise, json) as T;
-  throw new Refused("PROMISE_TIMED_OUT", "the promise was not completed in time", { code: "ABORTED" });
 }
 
 export function handleOf(promise: OpenPromise): number {

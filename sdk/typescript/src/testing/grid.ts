@@ -9,9 +9,9 @@ import {
   methodOfCall,
   type StreamCall,
 } from "../agent.js";
-import type { PastEvent } from "../context.js";
 import { type EventSourced, keyOf, type List, type Value } from "../declarations.js";
 import type { CallError } from "../errors.js";
+import type { PastEvent } from "../operations.js";
 import { isImplementation } from "../runtime/catalog.js";
 import { decodeEvents, type StoredEvent } from "../runtime/history.js";
 import {
