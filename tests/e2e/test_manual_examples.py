@@ -134,6 +134,22 @@ def test_the_readme(terminal):
     follow(terminal, "README.md")
 
 
+@pytest.mark.parametrize(("language", "file"), [("python", "account.py"), ("ts", "account.ts")])
+def test_the_readmes_agent_in_other_languages(terminal, python_sdk, node_sdk, language, file):
+    [code] = manual.blocks("README.md", language)
+    project = terminal.folder / "project"
+    project.mkdir()
+    (project / file).write_text(code)
+    (project / "node_modules").symlink_to(node_sdk)
+    (project / ".venv").symlink_to(python_sdk.parents[1])
+    terminal.start_grid(str(project / file))
+    terminal.run('export PATH="$PWD/target/debug:$PATH"')
+    calls = [command for command in manual.commands("README.md") if command.text.startswith("afdg call")]
+    assert len(calls) == 2
+    for call in calls:
+        check_claim(terminal, call.text, CLAIMS[call.comment])
+
+
 def test_the_tour(terminal):
     follow(terminal, TOUR)
     delayed = Claim(cents(950).output, is_eventual=True)
