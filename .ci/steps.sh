@@ -53,7 +53,7 @@ list_users_of_typescript_sdk() {
 
 # Prints the code blocks of a page without their comments.
 print_code() {
-  awk '/^```$/ { code = 0 } code { print } /^```(sh|rust|proto)$/ { code = 1 }' "$1" | sed -E 's,[[:space:]]*(#|//) .*,,'
+  awk '/^```$/ { code = 0 } code { print } /^```(sh|rust|proto|python|ts)$/ { code = 1 }' "$1" | sed -E 's,[[:space:]]*(#|//) .*,,'
 }
 
 step change docs 10 "links; the same code in both READMEs"

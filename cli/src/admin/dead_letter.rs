@@ -394,7 +394,7 @@ pub async fn show(
                 let side = if letter.undelivered { "(delivery)" } else { "(turns)" };
                 fields.field("attempts", format!("{} {side}", letter.attempts));
             }
-            fields.field("reason", &letter.reason).field("error", &letter.error);
+            fields.field("reason", &letter.reason).error_field("error", &letter.reason, &letter.error);
             if let Some(record) = &undecodable {
                 failed_record::add_fields(record, &mut fields);
                 output.table(&fields)?;

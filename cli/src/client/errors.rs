@@ -199,7 +199,7 @@ impl fmt::Display for CallFailure {
         let mut fields = crate::output::Table::fields();
         fields.field("  code", &self.code);
         fields.field("  reason", &self.reason);
-        fields.field("  message", &self.message);
+        fields.error_field("  message", &self.reason, &self.message);
         for (key, value) in &self.metadata {
             fields.field("  metadata", format!("{key} = {value}"));
         }

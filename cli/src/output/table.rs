@@ -11,6 +11,7 @@ use super::{
     Terminal, Tone,
     text::{plain, prose, wrap},
 };
+use afdg_types::Reason;
 use std::fmt;
 use unicode_width::UnicodeWidthStr;
 
@@ -75,6 +76,15 @@ impl Table {
     /// Appends a row with the name and the value of a field.
     pub fn field(&mut self, name: &str, value: impl fmt::Display) -> &mut Self {
         self.row([name.to_owned(), value.to_string()])
+    }
+
+    /// Appends the field with an error's text. Each line of a handler's stack trace gets its own row.
+    pub fn error_field(&mut self, name: &str, reason: &str, text: &str) -> &mut Self {
+        let rows_max = if reason == Reason::HandlerPanicked.as_str() { usize::MAX } else { 1 };
+        for (index, line) in text.splitn(rows_max, '\n').enumerate() {
+            self.field(if index == 0 { name } else { "" }, line);
+        }
+        self
     }
 
     /// Colours the cell of the last row in the named column.
@@ -208,6 +218,13 @@ mod tests {
         let mut table = Table::fields();
         table.field("name", "a\u{1b}[2Jb\nc").field("id", 7);
         assert_eq!(table.to_string(), "name  a\\u{1b}[2Jb\\nc\nid    7\n");
+    }
+
+    #[test]
+    fn only_a_stack_trace_takes_several_rows() {
+        let shown = |reason| Table::fields().error_field("error", reason, "oh\na.py:3").to_string();
+        assert_eq!(shown("HANDLER_PANICKED").trim_end(), "error  oh\n       a.py:3");
+        assert_eq!(shown("SHORT").trim_end(), "error  oh\\na.py:3");
     }
 
     fn at_width(table: &Table, width: usize) -> String {

@@ -24,6 +24,8 @@ CHANNEL_OPTIONS = [
 # The reasons after which docs/clients/errors.md recommends a retry. An error without details has none.
 TRANSIENT = {"", "OVERLOADED", "NO_LEADER", "NOT_READY", "DEADLINE_EXCEEDED"}
 TRANSIENT |= {"OUTCOME_UNKNOWN", "DEADLINE_OUTCOME_UNKNOWN"}
+# The grid's default deadline.
+CALL_SECONDS_MAX = 30
 POLL_SECONDS = 0.05
 
 
@@ -39,8 +41,8 @@ class CallError(Exception):
 class Client:
     """Knows the API that the project has at the client's creation."""
 
-    def __init__(self, address: str, project: Project) -> None:
-        self._pool = project.descriptors()
+    def __init__(self, address: str, project: Project, call_seconds_max: float = CALL_SECONDS_MAX) -> None:
+        self._pool, self._seconds = project.descriptors(), call_seconds_max
         self._channel = grpc.insecure_channel(address, CHANNEL_OPTIONS)
 
     def call(self, agent: str, method: str, metadata: dict[str, str] | None = None, **fields: Any) -> Any:
@@ -50,7 +52,7 @@ class Client:
         request = GetMessageClass(described.input_type)(key=key, **fields)
         stub = self._channel.unary_unary(f"/{agent_type}/{method}")
         try:
-            encoded = stub(request.SerializeToString(), SECONDS_MAX, list((metadata or {}).items()))
+            encoded = stub(request.SerializeToString(), self._seconds, list((metadata or {}).items()))
         except grpc.RpcError as error:
             raise CallError(f"{agent} {method}", error) from None
         return GetMessageClass(described.output_type).FromString(encoded)
@@ -79,8 +81,10 @@ class Client:
 class Load:
     """Each lane is a thread that repeats `step(lane, number)`. The numbers count from 1."""
 
-    def __init__(self, lanes: int, step: Callable[[int, int], None], pause_seconds: float = 0.02) -> None:
+    def __init__(self, lanes: int, step: Callable[[int, int], None], pause_seconds: float) -> None:
         self.counts = [0] * lanes
+        # The duration of each lane's slowest step, in seconds.
+        self.longest = [0.0] * lanes
         self._step, self._pause_seconds = step, pause_seconds
         self._threads: list[concurrent.futures.Future[None]] = []
 
@@ -112,7 +116,9 @@ class Load:
 
     def _run(self, lane: int, stop: threading.Event) -> None:
         while not stop.wait(self._pause_seconds):
+            began = time.monotonic()
             self._step(lane, self.counts[lane] + 1)
+            self.longest[lane] = max(self.longest[lane], time.monotonic() - began)
             self.counts[lane] += 1
 
 

@@ -26,7 +26,7 @@ def check(afdg: Path, full: bool) -> str:
             done = client.call(f"{MEMBER}/{lane}", "Visit", points=POINTS)
             assert (done.points, done.entries) == (POINTS * number, number), f"visit {number}: {done}"
 
-        load = Load(LANES, visit)
+        load = Load(LANES, visit, pause_seconds=0 if full else 0.1)
         with load.running():
             check_incompatible_field(grid)
             check_unreadable_data(grid)
@@ -39,7 +39,8 @@ def check(afdg: Path, full: bool) -> str:
                 roll(grid, release, load)
         check_second_version(grid, second, load.counts[0])
         grid.check_nothing_is_left()
-    return f"{sum(load.counts):,} calls during {len(releases) * len(NODES)} restarts"
+    restarts = len(releases) * len(NODES)
+    return f"{sum(load.counts):,} calls during {restarts} restarts, the slowest {max(load.longest):.1f} s"
 
 
 def next_release(grid: WorkerGrid, name: str) -> Project:

@@ -43,10 +43,11 @@ def check(afdg: Path, full: bool) -> str:
             assert grid.metric(grid.leader(), EXITS) == 0, "a pitfall has ended a worker"
             in_parallel(misbehave, rogues)
         grid.check_nothing_is_left()
+        supervision.check_no_process_is_left(grid)
         supervision.check_environment(grid)
         supervision.check_killed_node(grid, rogues)
         supervision.check_failed_starts(grid)
-    return f"{sum(bystanders.counts):,} other calls, no failure"
+    return f"{sum(bystanders.counts):,} other calls, no failure, the slowest {max(bystanders.longest):.1f} s"
 
 
 def check_libraries(grid: WorkerGrid, typescript: Rogue) -> None:

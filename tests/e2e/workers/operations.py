@@ -33,7 +33,7 @@ def check(afdg: Path, full: bool) -> str:
 
         grid.wait_for_newest_format()
         import_agents(grid, agents)
-        load = Load(LANES, buy)
+        load = Load(LANES, buy, pause_seconds=0.02)
         with load.running():
             split_and_move(grid, load)
         replies = [client.call(f"{name}/ann", "Buy", KEYED, cents=5) for name in TYPES]
@@ -77,8 +77,9 @@ def split_and_move(grid: WorkerGrid, load: Load) -> None:
     grid.commands[SPARE_NODE] = grid.spare_command
     grid.start(SPARE_NODE)
     grid.wait_until_ready(SPARE_NODE)
-    # All replicas of this node then move to the new one.
-    grid.answer("node", "drain", grid.leader(), "--wait", REASON)
+    # The catalog refuses to drain a node while another is suspect.
+    drained = grid.leader()
+    grid.wait("the node is drained", lambda: grid.run("node", "drain", drained, "--wait", REASON))
     grid.answer("region", "list", until=lambda all_: SPARE_NODE in [it["leader_name"] for it in all_])
     load.wait_for_progress()
 
@@ -87,10 +88,10 @@ def check_access(grid: WorkerGrid) -> None:
     """Each token equals its name."""
     accept_tokens(grid, "admin", "ann")
     with mock.patch.dict(os.environ, AFDG_TOKEN="admin"):
-        grid.answer("rule", "add", "token:admin", "admin", REASON)
+        grid.wait("the token is known", lambda: grid.run("rule", "add", "token:admin", "admin", REASON))
         for name in TYPES:
             grid.output("rule", "add", "token:*", "call", f"{name}/{{subject}}", REASON)
-    grid.answer("call", f"{TYPES[-1]}/ann", "GetCaller", "--token=ann")
+    grid.wait("ann may call", lambda: grid.run("call", f"{TYPES[-1]}/ann", "GetCaller", "--token=ann"))
     grid.wait("the rules apply", lambda: not grid.run("call", f"{TYPES[0]}/ann", "GetCaller"))
     ann = {"authorization": "Bearer ann"}
     for name in TYPES:

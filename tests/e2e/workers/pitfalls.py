@@ -2,18 +2,17 @@
 
 from workers.rogues import PANICKED, Rogue, expect
 
-ACTION_FAILED, UNWRITABLE = "ACTION_FAILED", "ITEM_UNWRITABLE"
+ACTION_FAILED = "ACTION_FAILED"
 # The act, its place, its argument, and its result.
 SUCCESSES = [
     ("flood", "handler", "", "printed"),
     ("read-input", "action", "", "0 bytes"),
     ("interrupt-child", "action", "", "SIGINT"),
     ("return-mib", "handler", 3, "x" * (3 << 20)),
-    ("tenant", "handler", "", "nobody"),
 ]
 # The act, its place, its argument, and the reason and a text of its error.
 FAILURES = [
-    ("recurse", "handler", "", PANICKED, ""),
+    ("recurse", "handler", "", PANICKED, "recurse"),
     ("throw-cycle", "handler", "", PANICKED, "first"),
     ("throw-unprintable", "handler", "", PANICKED, ""),
     ("throw-unprintable", "action", "", ACTION_FAILED, ""),
@@ -22,21 +21,24 @@ FAILURES = [
     ("throw-surrogate", "handler", "", PANICKED, "of ü"),
     ("throw-surrogate", "action", "", ACTION_FAILED, "of ü"),
     ("refuse-surrogate", "handler", "", "HALF", "of ü"),
-    ("return-mib", "handler", 5, "MESSAGE_TOO_LARGE", ""),
+    ("return-mib", "handler", 5, "TURN_TOO_LARGE", "the response"),
 ]
 OWN_SUCCESSES = {
     "python": [("use-pool", "thread", "fork", "POOLED")],
-    "typescript": [("throw-later", "handler", "", "returned")],
+    "typescript": [("return-surrogate", "handler", "", "half \ufffd of ü")],
 }
 OWN_FAILURES = {
     "python": [
-        ("throw-builtin", place, name, PANICKED if place == "handler" else ACTION_FAILED, name)
-        for name in ["SystemExit", "KeyboardInterrupt", "StopIteration", "CancelledError"]
-        for place in ["handler", "action", "thread"]
+        ("return-surrogate", "handler", "", PANICKED, "surrogates"),
+        *(
+            ("throw-builtin", place, name, PANICKED if place == "handler" else ACTION_FAILED, name)
+            for name in ["SystemExit", "StopIteration", "CancelledError"]
+            for place in ["handler", "action", "thread"]
+        ),
     ],
     "typescript": [
         ("throw-nothing", "handler", "", PANICKED, "undefined"),
-        ("reject-unhandled", "handler", "", PANICKED, ""),
+        ("reject-unhandled", "handler", "", PANICKED, "nobody waits"),
     ],
 }
 # Twice these numbers are too large for the language's integers.
@@ -48,3 +50,25 @@ def check(rogue: Rogue) -> None:
         assert (found := rogue.do(act, place, argument)) == result, f"{act}: {found[:200]}"
     for act, place, argument, reason, text in FAILURES + OWN_FAILURES[rogue.language]:
         expect(rogue.fail(act, place, argument), reason, text)
+    check_context_variables(rogue)
+    check_large_integers(rogue)
+    expect(rogue.client.failure(rogue.agent(), "WaitOutside"), PANICKED, "ctx.run")
+    expect(rogue.client.failure(rogue.agent(), "TimeOut"), "ACTION_TIMED_OUT")
+
+
+def check_context_variables(rogue: Rogue) -> None:
+    """An action sees those of its handler, and the next turn does not."""
+    for place in ["action", "thread"] if rogue.language == "python" else ["action"]:
+        agent = rogue.agent()
+        found = rogue.client.call(agent, "Do", act="tenant", place=place).value
+        assert found == agent.partition("/")[2], f"the {place} of {agent} has the tenant {found}"
+    assert rogue.do("tenant") == "nobody"
+
+
+def check_large_integers(rogue: Rogue) -> None:
+    """A number is exact, or else an error."""
+    half = HALF_OF_TOO_LARGE[rogue.language]
+    assert rogue.client.call(rogue.agent(), "Double", number=half - 1).value == 2 * half - 2
+    expect(rogue.client.failure(rogue.agent(), "Double", number=half), PANICKED, "'value'")
+    if rogue.language == "typescript":
+        expect(rogue.client.failure(rogue.agent(), "Double", number=2**53 + 1), "REQUEST_MALFORMED", "bigint")

@@ -1,20 +1,24 @@
 """Calls the agents of rogue.py and rogue.ts."""
 
+import contextlib
 import itertools
 
 import psutil
 
-from workers.client import CallError
+from workers.client import CallError, Client
 from workers.grid import WorkerGrid
 
 PANICKED = "HANDLER_PANICKED"
+# A looping action gets five attempts, each of which lasts for `--worker-hang-ms`.
+CALL_SECONDS_MAX = 240
 
 
 class Rogue:
-    """Each call goes to a new agent, so that a stuck turn blocks no later call."""
+    """Each call goes to a new agent, so that a stuck turn blocks no later call. Its key is a number."""
 
     def __init__(self, grid: WorkerGrid, language: str) -> None:
-        self.grid, self.language, self.client = grid, language, grid.client
+        self.grid, self.language = grid, language
+        self.client = Client(grid.listen["extension"], grid.project, CALL_SECONDS_MAX)
         self._numbers = itertools.count()
 
     def agent(self) -> str:
@@ -26,12 +30,12 @@ class Rogue:
     def fail(self, act: str, place: str = "handler", argument: object = "") -> CallError:
         return self.client.failure(self.agent(), "Do", act=act, place=place, argument=str(argument))
 
-    def process(self, act: str = "pid", argument: object = "") -> psutil.Process:
-        """Returns the process whose id an act returns. It must descend from a node of the grid."""
-        pid = int(self.do(act, argument=argument))
-        nodes = [name for name in self.grid.running if name.startswith("node")]
-        [found] = [one for node in nodes for one in self.grid.descendants(node) if one.pid == pid]
-        return found
+    def processes(self, act: str, place: str = "handler", argument: object = "") -> list[psutil.Process]:
+        """Returns the process whose id an act returns, unless it has ended already."""
+        pid = int(self.do(act, place, argument))
+        with contextlib.suppress(psutil.NoSuchProcess):
+            return [psutil.Process(pid)]
+        return []
 
 
 def expect(error: CallError, reason: str, *texts: str) -> None:

@@ -1,67 +1,86 @@
 """The steps of `isolation` in which processes end."""
 
 import concurrent.futures
-from pathlib import Path
 
+import psutil
 from local_grid import SECONDS_MAX
+from processes import is_alive
+from shifts.grid import REASON
 
 from workers.grid import NODES, PEER_TOKEN, WorkerGrid
 from workers.rogues import PANICKED, Rogue, expect
 
-# The act, its place, its argument, and a text of its error.
+EXITED, HUNG, TOO_LARGE = "exit status: 7", "--worker-hang-ms", "--worker-memory-mib"
+# A worker that takes memory in several rounds answers meanwhile, so even a slow one does not count as hung.
+ROUNDS = 64
+HOG_MIB = 4_096
+# The act, its place, its argument, and a text of its error. Only Python has threads.
 SMALL_LOSSES = [
-    ("fork-and-exit", "action", "", "exit status: 7"),
-    ("loop", "handler", "", "--worker-hang-ms"),
-    ("take-mib", "action", 4_096, "--worker-memory-mib"),
+    ("fork-and-exit", "handler", "", EXITED),
+    ("exit-process", "thread", "", EXITED),
+    ("loop", "handler", "", HUNG),
+    ("take-mib", "rounds", HOG_MIB // ROUNDS, TOO_LARGE),
 ]
 FULL_LOSSES = [
-    ("exit-process", "handler", "", "exit status: 7"),
+    *SMALL_LOSSES,
+    ("exit-process", "handler", "", EXITED),
+    ("exit-process", "action", "", EXITED),
     ("crash", "handler", "", "SIGSEGV"),
-    ("loop", "action", "", "--worker-hang-ms"),
-    ("take-mib", "handler", 4_096, "--worker-memory-mib"),
-]
-THREAD_LOSSES = [
-    ("exit-process", "thread", "", "exit status: 7"),
-    ("take-mib", "thread", 4_096, "--worker-memory-mib"),
+    ("loop", "action", "", HUNG),
+    *(("take-mib", place, HOG_MIB, TOO_LARGE) for place in ["handler", "action", "thread"]),
 ]
 EXIT_FATAL = 3
 
 
 def check_lost_workers(rogue: Rogue, full: bool) -> None:
-    """Each act takes three workers with it. A worker's children end with it."""
-    processes = [rogue.process(), rogue.process("start-child")]
-    losses = SMALL_LOSSES + FULL_LOSSES if full else SMALL_LOSSES
-    for act, place, argument, text in losses + (THREAD_LOSSES if full and rogue.language == "python" else []):
-        expect(rogue.fail(act, place, argument), PANICKED, text)
-    rogue.grid.wait_for_exits("the first worker and its child", processes)
+    """Each act ends several workers."""
+    for act, place, argument, text in FULL_LOSSES if full else SMALL_LOSSES:
+        if place in ["handler", "rounds"]:
+            expect(rogue.fail(act, place, argument), PANICKED, text)
+        elif place == "action" or rogue.language == "python":
+            # As after a panic in Rust, the action may have had an effect, so an operator decides.
+            expect(rogue.fail(act, place, argument), "TURN_STUCK", "panicked", text)
+            [turn] = rogue.grid.lines("stuck-turn", "list", f"--type={rogue.language}.v1.Rogue")
+            rogue.grid.output("stuck-turn", "abandon", turn["name"], REASON)
 
 
 def check_leak(rogue: Rogue, limit_mib: int) -> None:
     """A worker between its limit and twice its limit is replaced, and its turns succeed."""
-    worker = rogue.process("take-mib", limit_mib)
-    rogue.grid.wait_for_exits("the leaking worker", [worker])
-    assert rogue.process() != worker
+    rogue.grid.wait_for_exits(
+        "the leaking worker", rogue.processes("take-mib", "rounds", limit_mib // ROUNDS)
+    )
+
+
+def check_no_process_is_left(grid: WorkerGrid) -> None:
+    """The children of lost workers have ended too, and the node has reaped its own."""
+    servers, leader = {server.pid for server in grid.running.values()}, grid.leader()
+    # `processes.no_survivors` makes this process the parent of all orphans.
+    grid.wait_for_exits("the orphans", [one for one in psutil.Process().children() if one.pid not in servers])
+    node = psutil.Process(grid.running[leader].pid)
+    grid.wait("the node has no zombies", lambda: all(map(is_alive, node.children())))
 
 
 def check_environment(grid: WorkerGrid) -> None:
-    for node in NODES:
-        assert PEER_TOKEN in Path(f"/proc/{grid.running[node].pid}/environ").read_text()
-    for worker in grid.workers(grid.leader()):
-        assert PEER_TOKEN not in str(worker.environ()), f"{worker.cmdline()} has the peer token"
+    # The leader may still be replacing workers.
+    leader = grid.leader()
+    node = next(node for node in NODES if node != leader)
+    assert psutil.Process(grid.running[node].pid).environ()["AFDG_PEER_TOKEN"] == PEER_TOKEN
+    assert len(workers := grid.workers(node)) >= len(grid.project.files), workers
+    for worker in workers:
+        assert PEER_TOKEN not in worker.environ().values(), f"{worker.cmdline()} has the peer token"
 
 
 def check_killed_node(grid: WorkerGrid, rogues: list[Rogue]) -> None:
     """A looping handler keeps its worker from noticing that the socket has closed."""
     leader, markers = grid.leader(), [grid.folder / f"{rogue.language}-loops" for rogue in rogues]
-    children = [rogue.process("start-child") for rogue in rogues]
-    processes = grid.descendants(leader)
-    assert set(children) < set(processes)
+    processes = [child for rogue in rogues for child in rogue.processes("start-child")]
     with concurrent.futures.ThreadPoolExecutor(len(rogues)) as pool:
         calls = [
             pool.submit(rogue.do, "loop-once", argument=marker)
             for rogue, marker in zip(rogues, markers, strict=True)
         ]
         grid.wait("the handlers loop", lambda: all(marker.exists() for marker in markers))
+        processes += grid.descendants(leader)
         grid.kill(leader)
         grid.wait_for_exits("the workers and their children", processes)
         assert [call.result() for call in calls] == ["repeated"] * len(rogues)

@@ -31,7 +31,7 @@ def check(afdg: Path, full: bool) -> str:
     quotes, faults = Quotes(), collections.Counter[str]()
     with quotes.serve() as url, WorkerGrid(afdg, PROGRAMS) as grid:
         bank = Bank(grid, quotes, url)
-        load = Load(12 if full else 4, bank.transfer)
+        load = Load(12 if full else 4, bank.transfer, pause_seconds=0.02)
         with load.running():
             end = time.monotonic() + (CHAOS_SECONDS if full else 0)
             while not faults or time.monotonic() < end:

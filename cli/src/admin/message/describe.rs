@@ -120,7 +120,10 @@ fn fields(found: &DescribeMessageResponse, message: &MessageSummary, now_ms: u64
     let mut fields = Table::fields();
     for (name, value) in rows {
         let Some(value) = value else { continue };
-        fields.field(name, value);
+        match name {
+            "error" => fields.error_field(name, &message.reason, &value),
+            _ => fields.field(name, value),
+        };
         if name == "state" {
             fields.tint_field(summary::tone(message.state()));
         }

@@ -16,6 +16,7 @@ from typing import NoReturn
 import afdg
 
 MIB = 1 << 20
+ROUNDS = 64
 SURROGATE = "half \ud83d of ü"
 TENANT = contextvars.ContextVar("tenant", default="nobody")
 ACTS: dict[str, Callable[[str], str]] = {}
@@ -37,7 +38,7 @@ class Counter(afdg.Agent):
 class Rogue(afdg.Agent):
     @afdg.method
     async def do(self, act: str, place: str, argument: str) -> str:
-        """Runs a function of `ACTS` in the handler, in an action, or in an action's thread."""
+        """Runs a function of `ACTS` in the handler, in each of its rounds, in an action or in a thread."""
 
         def in_thread() -> str:
             return ACTS[act](argument)
@@ -45,7 +46,10 @@ class Rogue(afdg.Agent):
         async def in_action() -> str:
             return in_thread()
 
-        if place == "handler":
+        for _ in range(ROUNDS - 1 if place == "rounds" else 0):
+            in_thread()
+            await self.ctx.entities()
+        if place in ["handler", "rounds"]:
             return in_thread()
         TENANT.set(self.ctx.key)
         return await self.ctx.run("act", in_thread if place == "thread" else in_action)
@@ -60,17 +64,12 @@ class Rogue(afdg.Agent):
 
     @afdg.method
     async def time_out(self) -> None:
-        await self.ctx.run("sleep", lambda: time.sleep(3_600), timeout=0.05)
+        await self.ctx.run("sleep", lambda: time.sleep(1), timeout=0.05)
 
 
 def act(function: Callable[[str], str]) -> Callable[[str], str]:
     ACTS[function.__name__.replace("_", "-")] = function
     return function
-
-
-@act
-def pid(_: str) -> str:
-    return str(os.getpid())
 
 
 @act
@@ -128,7 +127,7 @@ def check_stock(text: str) -> NoReturn:
 
 @act
 def throw_builtin(name: str) -> NoReturn:
-    kinds = [SystemExit, KeyboardInterrupt, StopIteration, asyncio.CancelledError]
+    kinds = [SystemExit, StopIteration, asyncio.CancelledError]
     raise next(kind for kind in kinds if kind.__name__ == name)
 
 

@@ -9,6 +9,7 @@ import { agent, Refused, value } from "afdg";
 import { z } from "zod";
 
 const MIB = 1 << 20;
+const ROUNDS = 64;
 const SURROGATE = "half \ud83d of ü";
 const tenant = new AsyncLocalStorage<string>();
 const kept: unknown[] = [];
@@ -20,7 +21,7 @@ const Counter = agent("typescript.v1.Counter", { add: { response: Integer } });
 
 const Rogue = agent("typescript.v1.Rogue", {
   do: {
-    doc: "Runs a function of `ACTS` in the handler or in an action.",
+    doc: "Runs a function of `ACTS` in the handler, in each of its rounds, or in an action.",
     request: z.object({ act: z.string(), place: z.string(), argument: z.string() }),
     response: z.object({ value: z.string() }),
   },
@@ -42,7 +43,11 @@ export const rogue = Rogue.implement(
   {
     async do(ctx, { act, place, argument }) {
       const perform = async () => (ACTS[act] ?? checkStock)(argument);
-      if (place === "handler") return { value: await perform() };
+      for (let round = 1; place === "rounds" && round < ROUNDS; round++) {
+        await perform();
+        await ctx.entities();
+      }
+      if (place !== "action") return { value: await perform() };
       return { value: await tenant.run(ctx.key, () => ctx.run("act", perform)) };
     },
     async double(_, { number }) {
@@ -59,7 +64,6 @@ export const rogue = Rogue.implement(
 );
 
 const ACTS: Record<string, (argument: string) => string | Promise<string>> = {
-  pid: () => String(process.pid),
   "exit-process": () => process.exit(7),
   crash: () => String(process.kill(process.pid, "SIGSEGV")),
   loop,
@@ -67,7 +71,7 @@ const ACTS: Record<string, (argument: string) => string | Promise<string>> = {
     for (let taken = 0; taken < Number(count); taken++) kept.push(Buffer.alloc(MIB, "x"));
     return String(process.pid);
   },
-  "start-child": () => String(spawn("sleep", ["3600"], { stdio: "inherit" }).pid),
+  "start-child": () => String(spawn("sleep", ["3600"]).pid),
   "loop-once"(marker) {
     if (existsSync(marker)) return "repeated";
     writeFileSync(marker, "");
@@ -89,10 +93,6 @@ const ACTS: Record<string, (argument: string) => string | Promise<string>> = {
   },
   "throw-mib": (count) => checkStock(`long ${"ü".repeat((Number(count) * MIB) / 2)}`),
   "throw-surrogate": () => checkStock(SURROGATE),
-  "throw-later"() {
-    setTimeout(() => checkStock("in a timer"));
-    return "returned";
-  },
   "reject-unhandled"() {
     void Promise.reject(new Error("nobody waits"));
     return new Promise(() => {});
