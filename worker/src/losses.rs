@@ -75,7 +75,8 @@ impl Losses {
             Cause::Memory(_) => "; use less, or raise --worker-memory-mib",
             Cause::Exit(_) | Cause::Retired => "; the node's log has its last output",
         };
-        if self.is_alone && (self.count > SHARED_LOSSES_MAX || matches!(cause, Cause::Hang(_))) {
+        // One loss of a spare worker proves nothing: whatever has frozen a shared worker may have frozen the spare too.
+        if self.is_alone && self.count > SHARED_LOSSES_MAX {
             return Err(TurnFailure::Panicked(format!("a worker that ran only this turn {cause}{advice}")));
         }
         self.is_alone |= self.count >= SHARED_LOSSES_MAX;
@@ -105,7 +106,7 @@ mod tests {
         };
         assert_eq!(course("xxx"), ".AF");
         assert_eq!(course("uuurrrx"), ".......");
-        assert_eq!(course("sh"), "AF");
+        assert_eq!(course("shh"), "AAF");
         assert_eq!(course("sxux"), "AAAF");
         assert_eq!(course("hhh"), ".AF");
     }
