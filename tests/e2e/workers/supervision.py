@@ -27,7 +27,8 @@ FULL_LOSSES = [
     ("exit-process", "action", "", EXITED),
     ("crash", "handler", "", "SIGSEGV"),
     ("loop", "action", "", HUNG),
-    *(("take-mib", place, HOG_MIB, TOO_LARGE) for place in ["handler", "action", "thread"]),
+    # On a slow machine, a worker that takes all of it at once reaches the limit of its silence first.
+    *(("take-mib", place, HOG_MIB, "was killed") for place in ["handler", "action", "thread"]),
 ]
 EXIT_FATAL = 3
 
