@@ -166,11 +166,13 @@ def test_a_new_project_goes_from_tests_to_production(language, afdg, helm, scrat
     servers = Manifests(render(values=values)).servers()
     [container] = [container for workload, _, container in servers if role_of(workload) == "region-node"]
     assert container["image"] == "my-shop:0.1.0"
-    with LocalGrid(afdg) as grid:
+    # The nodes run in another folder than the grid's certificates.
+    with LocalGrid(afdg, tls=False) as grid:
         nodes = [name for name in grid.commands if name.startswith("node")]
         grid.kill(*nodes)
         for name in nodes:
             config = grid.folder / f"{name}.toml"
+            config.write_text(config.read_text().replace('data = "', f'data = "{grid.folder}/'))
             arguments = [config if word.endswith(".toml") else word for word in container["args"]]
             grid.commands[name] = [*entry_point, *arguments]
         grid.start(*nodes)
