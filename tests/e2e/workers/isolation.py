@@ -16,7 +16,7 @@ from workers.rogues import PANICKED, Rogue, expect
 FILES = ["rogue.py", "rogue.ts", "libraries.py"]
 MEMORY_MIB = 1_024
 # A looping handler is found only after the first setting, so only the full form has the defaults.
-SMALL_HANG_MS, SMALL_MEMORY_MIB = 2_000, 256
+SMALL_HANG_MS, SMALL_MEMORY_MIB = 3_000, 256
 EXITS = 'afdg_worker_ends_total{cause="exit"'
 SAMPLE = {"weight": 3.0, "reading": 10.0}
 

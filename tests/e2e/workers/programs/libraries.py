@@ -5,6 +5,9 @@ import httpx
 import numpy
 import pydantic
 
+# Creating a client loads modules and certificates, which would block the other actions.
+CLIENT = httpx.AsyncClient(trust_env=False, timeout=None)
+
 
 class Sample(pydantic.BaseModel):
     weight: float = pydantic.Field(gt=0)
@@ -25,8 +28,7 @@ class Sensor(afdg.Agent):
         """Stores the samples and one from the URL. Returns the weighted mean of all stored samples."""
 
         async def download() -> Sample:
-            async with httpx.AsyncClient(trust_env=False) as client:
-                return Sample.model_validate((await client.get(url)).json())
+            return Sample.model_validate((await CLIENT.get(url)).json())
 
         for sample in [*samples, await self.ctx.run("download", download)]:
             self.samples.push(sample)
