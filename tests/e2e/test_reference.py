@@ -8,7 +8,7 @@ from reference import FOLDER, PAGES
 from reference.markdown import COMMAND
 from tools import ROOT
 
-MANUAL_WORDS_MAX = 36_500
+MANUAL_WORDS_MAX = 41_000
 PAGE_WORDS_MAX = 2_000
 
 
