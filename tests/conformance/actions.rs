@@ -16,7 +16,7 @@ pub struct Plan {
     name: String,
     /// Gets one line with the idempotency key for each attempt.
     file: PathBuf,
-    /// What each attempt does.
+    /// The scripted outcome of each attempt.
     outcomes: Vec<String>,
     attempts: u32,
     timeout_ms: u64,

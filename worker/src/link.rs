@@ -27,7 +27,7 @@ const READ_BYTES: usize = 64 << 10;
 /// Room for the length, and for the head of a list with a 32-bit count.
 const FRAME_HEAD: [u8; 9] = [0, 0, 0, 0, 0xdd, 0, 0, 0, 0];
 
-/// What a run learns from its worker. The bytes are the message's elements after the run's number.
+/// An event of a run's worker. The bytes are the message's elements after the run's number.
 #[derive(Debug)]
 pub(crate) enum Event {
     Round(Bytes),

@@ -29,7 +29,7 @@ const UNUSABLE_MAX: usize = 4;
 const FAILED_STARTS_MAX: u32 = 5;
 const START_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
-/// What all pools of a node share.
+/// The options, counters and failure signal of all pools of a node.
 pub(crate) struct Shared {
     pub options: WorkerOptions,
     pub counters: Arc<Counters>,

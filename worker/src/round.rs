@@ -24,7 +24,7 @@ use afdg_worker_api::{
 /// The encoded value of a question, or its error.
 type Answered = Result<Writer, CallError>;
 
-/// What a run's operations refer to.
+/// The state of a run between its rounds.
 pub(crate) struct Rounds<'a> {
     api: &'a Api,
     shape: &'a TypeShape,

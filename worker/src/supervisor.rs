@@ -20,7 +20,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A spare worker ends after this time without runs.
 const SPARE_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a supervisor needs of its pool.
+/// The supervisor of one worker, with its pool's options and counters.
 pub(crate) struct Supervisor<'a> {
     pub worker: &'a Worker,
     pub options: &'a WorkerOptions,

@@ -100,7 +100,7 @@ impl Packages {
         let entries = fs::read_dir(folder).map_err(|error| format!("can't list {shown}: {error}"))?;
         let mut names: Vec<_> =
             entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect();
-        // Of two wheels for a platform, the first is for the older system.
+        // If a platform has two wheels, the one for the older system sorts first.
         names.sort();
         let (mut files, mut lines) = (Vec::new(), Vec::new());
         for platform in &PLATFORMS {

@@ -52,7 +52,7 @@ pub async fn serve(
     serve_watched(End::listen()?, config, process, agents, HostWatch::default()).await
 }
 
-/// What a node observes of a host that can fail by itself, such as one with child processes.
+/// The failure signal and the metrics of an agent host, such as one with child processes.
 pub struct HostWatch {
     /// Resolves with the reason if the host can't continue. The node then drains, and ends as a failed server.
     pub failed: BoxFuture<'static, String>,

@@ -1,4 +1,4 @@
-//! What the conversions know about a message and all messages within it.
+//! The field names and types with which a message and its nested messages are converted.
 
 use super::scalar::Scalar;
 use crate::hello::Absent;

@@ -158,7 +158,7 @@ impl Planner {
 fn scalar(kind: &Kind, proto: &ProtoKind) -> Option<Scalar> {
     match (kind, Scalar::of(proto)?) {
         (Kind::Enum(names), Scalar::Enum(mut values)) => {
-            // Of several names for one number, the code gets one that it knows.
+            // Payloads get the first alias of an enum value, so the names that the code declares come first.
             values.sort_by_key(|(name, _)| !names.contains(name));
             Some(Scalar::Enum(values))
         }

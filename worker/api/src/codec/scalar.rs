@@ -14,7 +14,7 @@ pub(super) enum Scalar {
     Double,
     String,
     Bytes,
-    /// The names and numbers of the values. Of several names for one number, payloads get the first.
+    /// The names and numbers of the values. If a number has aliases, payloads get the first name.
     Enum(Vec<(String, i32)>),
 }
 

@@ -1,4 +1,4 @@
-//! What a module of declarations contains, in the terms that both languages share.
+//! The messages and agent types to declare, independent of the target language.
 
 use crate::{ApiError, Protos, text::doc_at};
 use afdg_agent_build::reading::{AgentType, option};

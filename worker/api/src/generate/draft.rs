@@ -22,7 +22,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-/// What the hellos need in generated files.
+/// The definitions that the workers' types require in generated files.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) services: BTreeMap<String, Service>,

@@ -1,4 +1,4 @@
-//! How field numbers survive changes of the code.
+//! Tests that fields keep their numbers when the code changes.
 
 use super::*;
 
