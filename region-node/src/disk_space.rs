@@ -27,13 +27,13 @@ pub fn refusal(space: &DiskSpace) -> GridError {
     let text = if space.is_short() {
         format!(
             "the disk of the node that leads this region is nearly full: {} MiB are free, and the last {} MiB are kept \
-             for reads, deletions and the grid itself. Make room, or delete data; the message has had no effect",
+             for reads, deletions and the grid itself. Make room, or delete data; this attempt has had no effect",
             mib(space.free_bytes()),
             mib(space.reserved_bytes()),
         )
     } else {
         "the disks of most nodes that hold this region are nearly full; 'afdg node list' shows them. Make room, or \
-         delete data; the message has had no effect"
+         delete data; this attempt has had no effect"
             .to_owned()
     };
     GridError::new(Reason::DiskFull, text).retry_after_ms(RETRY_AFTER_MS)

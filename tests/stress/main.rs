@@ -15,6 +15,7 @@ use std::process::ExitCode;
 enum Tool {
     Chaos(chaos::Arguments),
     Power(power::Arguments),
+    Storage(power::storage::Arguments),
     Overload(overload::Arguments),
     Soak(soak::Arguments),
 }
@@ -28,12 +29,10 @@ async fn main() -> ExitCode {
     if chaos::node::is_region_node() {
         return chaos::node::run().await;
     }
-    if let Some(code) = power::compaction::run_child() {
-        return code;
-    }
     match Tool::parse() {
         Tool::Chaos(arguments) => chaos::main(arguments).await,
         Tool::Power(arguments) => power::main(arguments).await,
+        Tool::Storage(arguments) => power::storage::main(arguments).await,
         Tool::Overload(arguments) => overload::main(arguments).await,
         Tool::Soak(arguments) => soak::main(arguments).await,
     }

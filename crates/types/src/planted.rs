@@ -32,6 +32,14 @@ macro_rules! bugs {
 bugs! {
     /// A log write is acknowledged before it is on disk.
     AcknowledgeBeforeFsync = "acknowledge-before-fsync";
+    /// sled reuses the old place of a page before the new one is durable.
+    SledWriteNotSynced = "sled-write-not-synced";
+    /// sled recovers from a log whose end is not durable.
+    SledTailNotSettled = "sled-tail-not-settled";
+    /// sled opens damaged files for writing.
+    DamagedStoreOpened = "damaged-store-opened";
+    /// After an interrupted checkpoint, any blocks count as intact.
+    AnySumAdopted = "any-sum-adopted";
     /// Every scan reads the same deleted rows again.
     DeletedRowsWalkedAgain = "deleted-rows-walked-again";
     /// An entry is applied without checking its term and sequence number.
@@ -148,6 +156,8 @@ bugs! {
     IndexNotUpdated = "index-not-updated";
     /// The agents that a shift brings are not indexed.
     IndexNotShifted = "index-not-shifted";
+    /// When a client leaves, the calls of its turn are cancelled.
+    CallsCancelledWithCaller = "calls-cancelled-with-caller";
     /// A turn that completes a named promise wakes none of the handlers that wait for it.
     NamedPromiseNotWoken = "named-promise-not-woken";
     /// The completion of a promise does not wake a handler that waits for the first of several.

@@ -17,16 +17,21 @@ use std::{
 
 /// Number of seeds within which every planted bug has to be found.
 const SEEDS_MAX: u64 = 200;
-/// One line for each bug: its name, and a seed that finds it.
+/// One line for each bug: its name, and a seed that finds it. A bug beyond the simulation names its check instead.
 const KNOWN_SEEDS: &str = include_str!("../known-seeds.txt");
 
-fn known_seed(bug: Bug) -> Option<u64> {
+fn found_by(bug: Bug) -> Option<&'static str> {
     let mut lines = KNOWN_SEEDS.lines().filter_map(|line| line.split_once(' '));
-    lines.find(|(name, _)| *name == bug.name())?.1.parse().ok()
+    Some(lines.find(|(name, _)| *name == bug.name())?.1)
+}
+
+fn known_seed(bug: Bug) -> Option<u64> {
+    found_by(bug)?.parse().ok()
 }
 
 pub fn find(arguments: &Arguments) -> ExitCode {
     let mut bugs = Bug::ALL.to_vec();
+    bugs.retain(|bug| known_seed(*bug).is_some());
     if let Some(some) = arguments.some {
         bugs.shuffle(&mut rand::rng());
         bugs.truncate(some);
@@ -65,8 +70,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_bug_has_one_known_seed() {
-        let without: Vec<_> = Bug::ALL.iter().filter(|bug| known_seed(**bug).is_none()).collect();
+    fn each_bug_has_one_known_seed_or_check() {
+        let without: Vec<_> = Bug::ALL.iter().filter(|bug| found_by(**bug).is_none()).collect();
         assert!(without.is_empty(), "{without:?}");
         assert_eq!(KNOWN_SEEDS.lines().count(), Bug::ALL.len());
     }

@@ -5,11 +5,14 @@
 //! others. A name in a folder is durable once the folder has been synced. Until then, the folder's changes
 //! survive up to some point in their order, as with a journaling file system.
 
-use anyhow::{Context, bail, ensure};
-use rand::{Rng, rngs::StdRng};
-use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path};
+mod images;
 
-const SECTOR_BYTES: usize = 512;
+pub use images::{Loss, Losses};
+
+use anyhow::{Context, bail, ensure};
+use bytes::Bytes;
+use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path, sync::Arc};
+
 /// Largest write in the middle of a file: one of sled's segments.
 const WRITE_BYTES_MAX: usize = 512 * 1024;
 
@@ -37,14 +40,14 @@ enum Node {
 #[derive(Clone, Debug, Default)]
 struct File {
     /// The content that syncs have made durable.
-    durable: Vec<u8>,
+    durable: Arc<Vec<u8>>,
     /// Changes that are not durable yet, each with the number of its record.
     unsynced: Vec<(u64, Change)>,
 }
 
 #[derive(Clone, Debug)]
 enum Change {
-    Write { at: usize, bytes: Vec<u8> },
+    Write { at: usize, bytes: Bytes },
     Cut { length: usize },
 }
 
@@ -74,23 +77,7 @@ pub struct Disk {
     pub forgets_syncs: bool,
 }
 
-/// The effects of a power failure.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Losses {
-    pub writes_lost: usize,
-    pub writes_torn: usize,
-    pub names_lost: usize,
-}
-
 const ROOT: Id = 0;
-
-impl Losses {
-    pub fn add(&mut self, more: Losses) {
-        self.writes_lost += more.writes_lost;
-        self.writes_torn += more.writes_torn;
-        self.names_lost += more.names_lost;
-    }
-}
 
 impl Change {
     fn apply(&self, content: &mut Vec<u8>) {
@@ -130,7 +117,7 @@ impl Disk {
             let node = if is_folder {
                 Node::Folder(Folder::default())
             } else {
-                Node::File(File { durable: fs::read(entry.path())?, unsynced: Vec::new() })
+                Node::File(File { durable: fs::read(entry.path())?.into(), unsynced: Vec::new() })
             };
             let id = self.add(entry.metadata()?.ino(), node);
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -180,7 +167,10 @@ impl Disk {
                 let id = self.add(inode, Node::Folder(Folder::default()));
                 self.set_name(text()?, Some(id))?;
             }
-            WRITTEN => self.change(inode, Change::Write { at: number.try_into()?, bytes: body.to_vec() })?,
+            WRITTEN => self.change(
+                inode,
+                Change::Write { at: number.try_into()?, bytes: Bytes::copy_from_slice(body) },
+            )?,
             CUT => self.change(inode, Change::Cut { length: number.try_into()? })?,
             SYNC_BEGINS => drop(self.syncs.insert(number, self.records)),
             SYNCED => {
@@ -247,7 +237,7 @@ impl Disk {
             Node::File(file) => {
                 let covered = file.unsynced.partition_point(|(number, _)| *number < began);
                 for (_, change) in file.unsynced.drain(..covered) {
-                    change.apply(&mut file.durable);
+                    change.apply(Arc::make_mut(&mut file.durable));
                 }
             }
             Node::Folder(folder) => {
@@ -260,33 +250,15 @@ impl Disk {
         Ok(())
     }
 
-    /// Writes a random content of the disk after a power failure to `folder`, which must be empty.
-    pub fn after_power_loss(&self, folder: &Path, random: &mut StdRng) -> anyhow::Result<Losses> {
-        let mut losses = Losses::default();
-        self.write_lossy(ROOT, folder, random, &mut losses)?;
-        Ok(losses)
-    }
-
-    fn write_lossy(
-        &self,
-        id: Id,
-        path: &Path,
-        random: &mut StdRng,
-        losses: &mut Losses,
-    ) -> anyhow::Result<()> {
-        match &self.nodes[id] {
-            Node::File(file) => {
-                fs::write(path, file.after_power_loss(random, losses))?;
-            }
-            Node::Folder(folder) => {
-                fs::create_dir_all(path)?;
-                let mut names = folder.durable.clone();
-                let kept = random.random_range(0..=folder.unsynced.len());
-                folder.unsynced[..kept].iter().for_each(|(_, change)| set_names(&mut names, change));
-                losses.names_lost += folder.unsynced.len() - kept;
-                for (name, id) in names {
-                    self.write_lossy(id, &path.join(name), random, losses)?;
-                }
+    /// Continues with another process, after a kill. `folder` is a copy of the files, with all changes.
+    pub fn continue_in(&mut self, folder: &Path) -> anyhow::Result<()> {
+        self.syncs.clear();
+        self.by_inode.clear();
+        let mut left = vec![(ROOT, folder.to_owned())];
+        while let Some((id, path)) = left.pop() {
+            self.by_inode.insert(fs::metadata(&path)?.ino(), id);
+            if let Node::Folder(folder) = &self.nodes[id] {
+                left.extend(folder.now.iter().map(|(name, id)| (*id, path.join(name))));
             }
         }
         Ok(())
@@ -301,7 +273,7 @@ impl Disk {
     fn check_node(&self, id: Id, path: &Path) -> anyhow::Result<()> {
         match &self.nodes[id] {
             Node::File(file) => {
-                let mut content = file.durable.clone();
+                let mut content = file.durable.to_vec();
                 file.unsynced.iter().for_each(|(_, change)| change.apply(&mut content));
                 let real = fs::read(path).with_context(|| path.display().to_string())?;
                 // A process may have been killed before it recorded its last write. The real file may also
@@ -341,17 +313,20 @@ impl Disk {
     }
 }
 
-/// Returns the end of each complete record in a recording.
-pub fn record_ends(log: &[u8]) -> Vec<usize> {
-    let (mut ends, mut at) = (Vec::new(), 0);
-    while let Some((length, _)) = log[at..].split_first_chunk::<4>() {
-        at += 4 + u32::from_ne_bytes(*length) as usize;
-        if at > log.len() {
-            break;
-        }
-        ends.push(at);
-    }
-    ends
+/// The place of a complete record in a recording.
+pub struct Recorded {
+    pub start: usize,
+    pub end: usize,
+    pub ends_sync: bool,
+}
+
+pub fn records(log: &[u8]) -> impl Iterator<Item = Recorded> {
+    let record_at = |start: usize| {
+        let (length, rest) = log[start..].split_first_chunk::<4>()?;
+        let record = rest.get(..u32::from_ne_bytes(*length) as usize)?;
+        Some(Recorded { start, end: start + 4 + record.len(), ends_sync: record.first() == Some(&SYNCED) })
+    };
+    std::iter::successors(record_at(0), move |previous| record_at(previous.end))
 }
 
 fn set_names(names: &mut BTreeMap<String, Id>, changes: &[(String, Option<Id>)]) {
@@ -363,36 +338,9 @@ fn set_names(names: &mut BTreeMap<String, Id>, changes: &[(String, Option<Id>)])
     }
 }
 
-impl File {
-    fn after_power_loss(&self, random: &mut StdRng, losses: &mut Losses) -> Vec<u8> {
-        let mut content = self.durable.clone();
-        // Some files keep all their writes, some keep none, and most keep a part.
-        let kept_percent = [0, 100, 50, 90][random.random_range(0..4)];
-        for (_, change) in &self.unsynced {
-            if random.random_range(0..100) < kept_percent {
-                change.apply(&mut content);
-            } else if let Change::Write { at, bytes } = change
-                && random.random_ratio(1, 2)
-            {
-                losses.writes_torn += 1;
-                for (number, sector) in bytes.chunks(SECTOR_BYTES).enumerate() {
-                    let at = at + number * SECTOR_BYTES;
-                    // A lost sector has its old content, or zeros if the file has grown.
-                    let bytes = if random.random_ratio(1, 2) { sector } else { &[] };
-                    Change::Write { at, bytes: bytes.to_vec() }.apply(&mut content);
-                }
-            } else {
-                losses.writes_lost += 1;
-            }
-        }
-        content
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::SeedableRng;
 
     fn record(kind: u8, inode: u64, number: u64, body: &[u8]) -> Vec<u8> {
         let length = (17 + body.len()) as u32;
@@ -407,7 +355,7 @@ mod tests {
         (0..200)
             .map(|seed| {
                 let folder = after.path().join(seed.to_string());
-                disk.after_power_loss(&folder, &mut StdRng::seed_from_u64(seed)).unwrap();
+                disk.write_image(&folder, Loss::Random(seed)).unwrap();
                 let names = fs::read_dir(&folder).unwrap();
                 let mut names: Vec<_> =
                     names.map(|name| name.unwrap().file_name().into_string().unwrap()).collect();

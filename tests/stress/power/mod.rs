@@ -2,7 +2,8 @@
 //!
 //! A preloaded library (`recorder.c`) records the servers' changes to their files. The power fails for all
 //! servers at once, after a random record. The servers restart with a disk content that is possible at that
-//! moment ([`disk`]). Everything that was acknowledged before must still exist. Meanwhile, regions are split and merged.
+//! moment ([`disk`]). Everything that was acknowledged before must still exist, and no server may need a peer's rows.
+//! Meanwhile, regions are split and merged.
 //!
 //! ```text
 //! cargo run --release -p afdg-tests -- power --rounds 50 --seed 1
@@ -12,10 +13,11 @@
 //!
 //! Exit codes: 0 without a violation, 1 with one, and 2 if the grid could not be prepared.
 
+mod ballast;
 mod clients;
-pub mod compaction;
 mod disk;
 mod records;
+pub mod storage;
 
 use afdg_runtime::process::EXIT_SERVER_FAILED;
 use afdg_tests::{
@@ -26,15 +28,17 @@ use afdg_tests::{
     shifter::{Shifter, Shifts},
 };
 use anyhow::{Context, ensure};
+use ballast::Ballast;
 use clap::Args;
 use clients::Clients;
-use disk::{Disk, Losses};
+use disk::{Disk, Loss, Losses};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use rustix::io::Errno;
 use std::{
     ffi::OsString,
     fs,
     io::Write,
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     process::ExitCode,
     time::Duration,
@@ -48,6 +52,9 @@ const CLIENTS: usize = 6;
 const CALLS_MS: std::ops::Range<u64> = 500..4_000;
 /// Bytes of changed rows that trigger a checkpoint. Small, so that checkpoints are frequent.
 const REGION_DIRTY_BYTES: u64 = 32 << 10;
+/// Time limit for all nodes to write a checkpoint at the same time, with default settings.
+const CHECKPOINT_LIMIT: Duration = Duration::from_secs(600);
+const CHECKPOINT_POLL: Duration = Duration::from_millis(2);
 /// Time limit for a server to exit after its disk has failed.
 const END_LIMIT: Duration = Duration::from_secs(60);
 /// A failing disk fails after fewer changes and syncs than this. Catalog servers write little.
@@ -71,9 +78,10 @@ pub struct Arguments {
     /// Number of region nodes. With three, each region has three replicas, otherwise one.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=3))]
     nodes: u8,
-    /// Fails the power during compactions of one store, instead of in a grid.
-    #[arg(long, conflicts_with_all = ["nodes", "afdg"])]
-    compaction: bool,
+    /// Uses default settings and 128 MB of data. The power fails while all nodes write a checkpoint. No disks fail, and
+    /// no regions are split or merged.
+    #[arg(long)]
+    checkpoints: bool,
     /// Ignores all syncs. The run must then find lost data, which shows that the test works.
     #[arg(long)]
     forget_syncs: bool,
@@ -84,12 +92,6 @@ pub struct Arguments {
 
 pub async fn main(arguments: Arguments) -> ExitCode {
     let say = |line: &str| drop(writeln!(std::io::stdout(), "{line}"));
-    if arguments.compaction {
-        let checked = compaction::check(arguments.rounds as usize, arguments.seed, arguments.forget_syncs);
-        let code = if checked.is_ok() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_VIOLATION) };
-        say(&checked.unwrap_or_else(|error| format!("VIOLATION with seed {}: {error:#}", arguments.seed)));
-        return code;
-    }
     let mut run = match Run::prepare(&arguments).await {
         Ok(run) => run,
         Err(error) => {
@@ -98,7 +100,9 @@ pub async fn main(arguments: Arguments) -> ExitCode {
         }
     };
     for round in 1..=arguments.rounds {
-        match run.round(round).await {
+        let ended =
+            if arguments.checkpoints { run.round_in_checkpoint().await } else { run.round(round).await };
+        match ended {
             Ok(summary) => say(&format!("round {round}: {summary}")),
             Err(error) => {
                 say(&format!("VIOLATION in round {round} of seed {}: {error:#}", arguments.seed));
@@ -110,12 +114,12 @@ pub async fn main(arguments: Arguments) -> ExitCode {
         say(&format!("VIOLATION after the last round of seed {}: {error:#}", arguments.seed));
         return ExitCode::from(EXIT_VIOLATION);
     }
-    let Totals { acknowledged, losses, failed, replaced, shifts, during_shifts, .. } = run.totals;
+    let Totals { acknowledged, losses, failed, shifts, during_shifts, .. } = run.totals;
     say(&format!(
         "{} power failures, {failed} of them after a disk failure and {during_shifts} during a shift: \
          {shifts} shifts completed, {acknowledged} additions acknowledged, {} \
-         writes lost, {} torn, {} names lost; damaged rows replaced with a peer's {replaced} times; no \
-         acknowledged addition was lost, and none took effect twice",
+         writes lost, {} torn, {} names lost; no rows were damaged, no acknowledged addition was lost, \
+         and none took effect twice",
         arguments.rounds, losses.writes_lost, losses.writes_torn, losses.names_lost
     ));
     run.grid.end();
@@ -125,6 +129,8 @@ pub async fn main(arguments: Arguments) -> ExitCode {
 struct Run {
     grid: Processes,
     clients: Clients,
+    /// Only for power failures in checkpoints.
+    ballast: Option<Ballast>,
     /// The file to which all servers record their changes.
     log: PathBuf,
     /// The environment that makes a server record its changes.
@@ -140,8 +146,6 @@ struct Totals {
     losses: Losses,
     /// Number of disks that were made to fail.
     failed: u32,
-    /// How often a server replaced damaged rows with those of a peer.
-    replaced: u32,
     /// Number of shifts that were completed before a power failure.
     shifts: usize,
     /// Number of power failures during a shift.
@@ -170,7 +174,7 @@ impl Run {
             nodes: arguments.nodes.into(),
             extensions: 1,
             regions: 3,
-            region_dirty_bytes: Some(REGION_DIRTY_BYTES),
+            region_dirty_bytes: (!arguments.checkpoints).then_some(REGION_DIRTY_BYTES),
         };
         let mut grid = Processes::prepare(binary, options).await?;
         let root = grid.folder().canonicalize()?;
@@ -187,14 +191,18 @@ impl Run {
         let clients = Clients::new(CLIENTS, &grid.endpoints(), &log)?;
         let random = StdRng::seed_from_u64(arguments.seed);
         let forget_syncs = arguments.forget_syncs;
-        Ok(Run { grid, clients, log, environment, random, forget_syncs, totals: Totals::default() })
+        let ballast = arguments.checkpoints.then(|| Ballast::new(grid.binary(), &grid.endpoints()[0], &log));
+        Ok(Run { grid, clients, ballast, log, environment, random, forget_syncs, totals: Totals::default() })
     }
 
     /// Starts the grid with the disks that the last power failure left, and checks its data.
     async fn recover(&mut self) -> anyhow::Result<()> {
         self.grid.start_all()?;
         self.grid.wait_until_ready().await?;
-        self.count_damaged()?;
+        self.check_undamaged()?;
+        if let Some(ballast) = &self.ballast {
+            ballast.check().await?;
+        }
         self.clients.check().await
     }
 
@@ -205,7 +213,7 @@ impl Run {
         self.clients.check().await?;
         let Totals { shifts, last_refusal, .. } = &self.totals;
         ensure!(
-            rounds < SHIFT_WITHIN_ROUNDS || *shifts > 0,
+            rounds < SHIFT_WITHIN_ROUNDS || *shifts > 0 || self.ballast.is_some(),
             "no shift was completed; the last refusal: {last_refusal:?}"
         );
         Ok(())
@@ -214,9 +222,7 @@ impl Run {
     /// Starts the grid with the disks that the last power failure left, and makes the power fail again. In
     /// every third round, the disk of one server fails first. Returns a summary.
     async fn round(&mut self, round: u32) -> anyhow::Result<String> {
-        let folder = self.grid.folder().to_owned();
-        fs::write(&self.log, b"")?;
-        let before = Disk::of(&folder, is_data)?;
+        let before = self.begin_recording()?;
         let failing = if round.is_multiple_of(3) { Some(self.schedule_disk_failure()?) } else { None };
         let shifter = self.start_shifter()?;
 
@@ -246,19 +252,52 @@ impl Run {
         self.clients.stop().await?;
 
         let recorded = fs::read(&self.log)?;
-        let mut complete = before.clone();
-        complete.replay(&recorded)?;
+        let ends: Vec<usize> = disk::records(&recorded).map(|record| record.end).collect();
+        let upto = self.choose_end(&ends, recorded_before_calls);
+        let shifted = self.totals.count_shifts(shifts, upto as u64);
+        Ok(format!("{disk_failure}{}; {shifted}", self.lose_power(before, &recorded, upto)?))
+    }
+
+    /// Like [`Run::round`], but imports data until all nodes write a checkpoint, within which the power fails.
+    async fn round_in_checkpoint(&mut self) -> anyhow::Result<String> {
+        let before = self.begin_recording()?;
+        self.recover().await?;
+        self.clients.start();
+        let checkpoint = tokio::time::timeout(CHECKPOINT_LIMIT, observe_checkpoint(&self.grid, &self.log));
+        let during = tokio::select! {
+            failed = self.ballast.as_mut().context("there is no ballast")?.import_forever() => match failed? {},
+            during = checkpoint => during.context("the nodes have written no checkpoint at the same time")??,
+        };
+        let running = self.grid.names_that_run();
+        self.grid.kill_together(&running)?;
+        self.clients.stop().await?;
+
+        let recorded = fs::read(&self.log)?;
+        let byte = self.random.random_range(during);
+        let upto = disk::records(&recorded).map(|record| record.end).find(|end| *end >= byte);
+        self.lose_power(before, &recorded, upto.context("the recording ends before the checkpoint")?)
+    }
+
+    /// Returns the disk with which the recording begins.
+    fn begin_recording(&self) -> anyhow::Result<Disk> {
+        fs::write(&self.log, b"")?;
+        Disk::of(self.grid.folder(), is_data)
+    }
+
+    /// Replaces the servers' files with what a power failure at byte `upto` of the recording leaves. Returns a summary.
+    fn lose_power(&mut self, mut disk: Disk, recorded: &[u8], upto: usize) -> anyhow::Result<String> {
+        let folder = self.grid.folder().to_owned();
+        let mut complete = disk.clone();
+        complete.replay(recorded)?;
         complete.check_complete(&folder).context("the recording is wrong")?;
-        let upto = self.choose_end(&disk::record_ends(&recorded), recorded_before_calls);
-        let mut disk = before;
         disk.forgets_syncs = self.forget_syncs;
         disk.replay(&recorded[..upto])?;
         self.clients.forget_after(upto as u64);
+        self.ballast.iter_mut().for_each(|ballast| ballast.forget_after(upto as u64));
         let acknowledged = self.clients.acknowledged();
-        let shifted = self.totals.count_shifts(shifts, upto as u64);
 
         let after = folder.join("after");
-        let losses = disk.after_power_loss(&after, &mut self.random)?;
+        let losses = disk.write_image(&after, Loss::Random(self.random.random()))?;
         for name in self.grid.names() {
             let (old, new) = (folder.join(&name), after.join(&name));
             if old.exists() {
@@ -272,8 +311,8 @@ impl Run {
         self.totals.acknowledged = acknowledged;
         self.totals.losses.add(losses);
         Ok(format!(
-            "{disk_failure}power failure at byte {upto} of {} recorded: {} writes lost, {} torn, {} names \
-             lost; {acknowledged} additions acknowledged before it; {shifted}",
+            "power failure at byte {upto} of {} recorded: {} writes lost, {} torn, {} names \
+             lost; {acknowledged} additions acknowledged before it",
             recorded.len(),
             losses.writes_lost,
             losses.writes_torn,
@@ -288,22 +327,16 @@ impl Run {
         Shifter::start(&self.grid.endpoints(), self.random.random(), recorded)
     }
 
-    /// Counts the servers that replaced damaged rows with those of a peer. Removes the damaged files.
-    fn count_damaged(&mut self) -> anyhow::Result<()> {
+    /// Returns an error if a server has found damage. A repair from a peer would hide it from the clients.
+    fn check_undamaged(&self) -> anyhow::Result<()> {
         for name in self.grid.names().iter().filter(|name| is_data(name)) {
-            // A repair from a peer would hide this from the clients.
             ensure!(
                 !self.grid.log(name).contains("a segment is too short"),
                 "{name} has lost synced records"
             );
-            let folder = self.grid.folder().join(name);
-            for entry in fs::read_dir(&folder)? {
-                let file = entry?.file_name();
-                if file.to_string_lossy().contains("damaged") {
-                    self.grid.tell(format_args!("{name} replaced damaged rows: {}", self.why(name)));
-                    fs::remove_dir_all(folder.join(file))?;
-                    self.totals.replaced += 1;
-                }
+            for entry in fs::read_dir(self.grid.folder().join(name))? {
+                let is_damaged = entry?.file_name().to_string_lossy().contains("damaged");
+                ensure!(!is_damaged, "{name} has damaged rows: {}", self.why(name));
             }
         }
         Ok(())
@@ -337,6 +370,26 @@ impl Run {
         environment.push(("POWER_FAIL_ERRNO".to_owned(), errno.raw_os_error().to_string().into()));
         self.grid.set_environment(&name, environment)?;
         Ok((name, format!("{error} after {after} changes and syncs")))
+    }
+}
+
+/// Waits until all nodes write a checkpoint, and then until one has ended it. Returns the bytes of the recording in between.
+async fn observe_checkpoint(grid: &Processes, log: &Path) -> anyhow::Result<RangeInclusive<usize>> {
+    let has_batch = |node: &String| {
+        let mut files =
+            fs::read_dir(grid.folder().join(node).join("rows/redo")).into_iter().flatten().flatten();
+        files.any(|file| file.file_name().to_string_lossy().starts_with("group-"))
+    };
+    let (nodes, mut during) = (grid.names_of("node"), None);
+    loop {
+        let now = usize::try_from(fs::metadata(log)?.len())?;
+        match (nodes.iter().all(has_batch), during) {
+            (true, None) => during = Some((usize::try_from(fs::metadata(log)?.len())?, now)),
+            (true, Some((first, _))) => during = Some((first, now)),
+            (false, Some((first, last))) if first < last => return Ok(first..=last),
+            (false, _) => during = None,
+        }
+        tokio::time::sleep(CHECKPOINT_POLL).await;
     }
 }
 

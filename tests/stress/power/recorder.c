@@ -2,8 +2,8 @@
  * their records to the same file, POWER_LOG, in the order of the changes.
  *
  * A change is recorded after it is made and before the call returns to the server. A sync has a record at its
- * start and one at its end, because it covers only writes that were complete at its start. sync_file_range is
- * not recorded, because it guarantees nothing about power failures.
+ * start and one at its end, because it covers only writes that were complete at its start. The system's
+ * sync_file_range is not recorded, because it guarantees nothing about power failures.
  *
  * With POWER_FAIL_AFTER=n and POWER_FAIL_ERRNO=e, all changes and syncs after the first n fail with e.
  *
@@ -185,6 +185,19 @@ ssize_t write(int file, const void *bytes, size_t length) {
     if (!is_watched(file)) return syscall(SYS_write, file, bytes, length);
     struct iovec part = {(void *)bytes, length};
     return writev(file, &part, 1);
+}
+
+/* Copies within the kernel can't be recorded. Without them, callers read and write. */
+ssize_t copy_file_range(int from, off64_t *from_at, int to, off64_t *to_at, size_t length, unsigned flags) {
+    if (!is_watched(to)) return syscall(SYS_copy_file_range, from, from_at, to, to_at, length, flags);
+    errno = ENOSYS;
+    return -1;
+}
+
+ssize_t sendfile64(int to, int from, off64_t *at, size_t length) {
+    if (!is_watched(to)) return syscall(SYS_sendfile, to, from, at, length);
+    errno = ENOSYS;
+    return -1;
 }
 
 int ftruncate64(int file, off64_t length) {

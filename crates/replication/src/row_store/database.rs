@@ -6,7 +6,10 @@
 //! earlier truncation. If all threads of the pool wait for the same lock, sled hangs forever. So if many bytes have not
 //! reached the disk, the next write waits for them.
 
-use super::{SledOptions, StoreError, compaction, sled_files::SledFiles};
+use super::{
+    SledOptions, StoreError, compaction,
+    sled_files::{self, SledFiles},
+};
 use std::{
     ops::Deref,
     sync::{
@@ -54,9 +57,10 @@ pub(super) struct TreeReader {
 
 impl Database {
     pub fn open(options: &SledOptions) -> Result<Self, StoreError> {
+        let (number, _) = sled_files::current(&options.folder)?;
         Ok(Self {
             options: options.clone(),
-            current: RwLock::new(Arc::new(SledFiles::open_current(&options.folder, options.cache_bytes)?)),
+            current: RwLock::new(Arc::new(SledFiles::open(&options.folder, number, options.cache_bytes)?)),
             copy: RwLock::default(),
             writes: AtomicU64::new(0),
             unwritten_bytes: AtomicUsize::new(0),
@@ -91,7 +95,10 @@ impl Database {
         // If a copy replaces these files after this line, it contains the writes and is durable.
         let files = self.files();
         if *durable != Some(writes) || files.has_failed() {
-            files.sync()?;
+            files
+                .watermark(files.sync()?)
+                .write(&self.options.folder)
+                .inspect_err(|_| files.note_failure())?;
             *durable = Some(writes);
         }
         Ok(())

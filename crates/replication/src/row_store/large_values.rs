@@ -91,8 +91,9 @@ impl LargeValues {
         Ok(())
     }
 
-    /// Removes all values except `values`. Returns `true` if all of `values` are complete.
-    pub fn retain(&self, values: &[LargeValue]) -> Result<bool, sled::Error> {
+    /// Returns the keys of the pieces that belong to none of `values`. `None` if one of `values` is incomplete.
+    pub fn find_unused(&self, values: &[LargeValue]) -> Result<Option<Vec<sled::IVec>>, sled::Error> {
+        let mut unused = Vec::new();
         let mut found: BTreeMap<u64, (u32, u32)> =
             values.iter().map(|value| (value.number, (0, 0))).collect();
         for piece in self.tree.read()?.scan_prefix([LARGE]) {
@@ -102,10 +103,11 @@ impl LargeValues {
                     *length = length.saturating_add(piece.len() as u32);
                     *checksum = crc32c::crc32c_append(*checksum, &piece);
                 }
-                None => self.tree.remove(key)?,
+                None => unused.push(key),
             }
         }
-        Ok(values.iter().all(|value| found.get(&value.number) == Some(&(value.length, value.checksum))))
+        let is_whole = |value: &LargeValue| found.get(&value.number) == Some(&(value.length, value.checksum));
+        Ok(values.iter().all(is_whole).then_some(unused))
     }
 }
 

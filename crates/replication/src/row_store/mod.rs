@@ -25,10 +25,13 @@ mod large_values;
 mod long_snapshot;
 mod memory;
 mod merge;
+mod opening;
 mod redo;
 mod rows;
 mod sled_files;
+mod sled_log;
 mod sled_store;
+mod sled_syncs;
 mod sled_tree;
 mod snapshot;
 mod sum;
@@ -37,6 +40,9 @@ mod table;
 mod tests;
 #[cfg(test)]
 mod tests_model;
+#[cfg(test)]
+mod tests_opening;
+mod watermark;
 mod writer;
 
 pub use checkpoint::{Checkpoint, Replacement};

@@ -20,6 +20,9 @@ use std::{
 
 /// Name of the folder within the store's folder.
 pub(super) const FOLDER: &str = "redo";
+/// An empty file in that folder. It says that the batches' writes have their [sums](super::sled_tree) in the tree. Versions
+/// that don't write these sums delete the file when they start.
+const CHECKED: &str = "CHECKED";
 /// Approximate size of the pieces in which changes are written to the file.
 const WRITE_BYTES: usize = 1 << 20;
 
@@ -42,15 +45,25 @@ impl Redo {
         Self { file: store.join(FOLDER).join(tree) }
     }
 
-    /// Removes the files of all batches and creates an empty folder for them. The batches must have been
-    /// applied.
+    /// Removes the files of all batches, and creates a new folder for them. The batches must have been applied.
     pub fn clear(store: &Path) -> Result<(), StoreError> {
         let folder = store.join(FOLDER);
         match fs::remove_dir_all(&folder) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => fs::create_dir_all(&folder),
+            _ => fs::create_dir_all(&folder).and_then(|()| fs::write(folder.join(CHECKED), b"")),
         }
         .map_err(io_error("make the folder", &folder))
+    }
+
+    /// Returns `true` if the store has the file of a batch that is not [checked](Self::is_checked).
+    pub fn has_unchecked_batch(store: &Path) -> bool {
+        let folder = store.join(FOLDER);
+        !folder.join(CHECKED).exists() && fs::read_dir(folder).is_ok_and(|mut files| files.next().is_some())
+    }
+
+    /// Returns `false` if the batch was applied without sums, so that a part of it can't be told from damage.
+    pub fn is_checked(&self) -> bool {
+        self.file.with_file_name(CHECKED).exists()
     }
 
     /// Writes the batch to its file and makes it durable.

@@ -4,23 +4,33 @@
 //! folder `copy-N` there. The store uses the copy with the greatest number that contains the empty file `COMPLETE`.
 //! All other databases are leftovers.
 //!
-//! After a flush by sled 0.34, data can still be lost with the power on Linux: neither the file's length nor
-//! the disk's cache is synced. So [`SledFiles::sync`] syncs every file and folder.
+//! The main file is [durable after each write](super::sled_syncs). [`SledFiles::sync`] also syncs the other files, and the
+//! folders.
 
-use super::{StoreError, redo, sled_store::io_error};
+use super::{
+    StoreError, redo,
+    sled_log::{self, BLOBS, MAIN_FILE, SNAPSHOT_PREFIX, SledLog},
+    sled_store::io_error,
+    sled_syncs::Syncs,
+    watermark::{self, Watermark},
+};
+use rustix::fs::FlockOperation;
 use std::{
     ffi::OsStr,
     fs, io,
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 const COPY_PREFIX: &str = "copy-";
 const COMPLETE: &str = "COMPLETE";
-/// sled's main file.
-const MAIN_FILE: &str = "db";
+/// The start of sled's error for a database that is in use.
+const LOCKED: &str = "could not acquire lock";
 
 /// sled's threads release a store and its lock a moment after the store was dropped. So opening is retried
 /// for about a second, for a server that restarts within one process.
@@ -32,29 +42,20 @@ pub(super) struct SledFiles {
     /// The number of the copy. 0 for the first database.
     pub number: u64,
     folder: PathBuf,
-    main_file: fs::File,
+    /// After `db`, because sled writes when it is dropped.
+    syncs: Arc<Syncs>,
+    /// Number of segments without a header, after sled has started.
+    unused_segments: u64,
     /// Set after sled has returned an error.
     failed: AtomicBool,
 }
 
 impl SledFiles {
-    /// Opens the database that the store in `store` uses.
-    pub fn open_current(store: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
-        let copies = copies(store)?;
-        let complete = copies.iter().filter(|number| folder_of(store, **number).join(COMPLETE).exists());
-        let number = complete.max().copied().unwrap_or(0);
-        if !copies.is_empty() && !folder_of(store, number).join(MAIN_FILE).exists() {
-            let reason = "no copy of the database is complete".to_owned();
-            return Err(StoreError::Unreadable { folder: store.to_owned(), reason });
-        }
-        Self::open(store, number, cache_bytes)
-    }
-
     /// Opens the database with a number. Creates it if there is none.
     pub fn open(store: &Path, number: u64, cache_bytes: u64) -> Result<Self, StoreError> {
         let folder = folder_of(store, number);
         fs::create_dir_all(&folder).map_err(io_error("make the folder", &folder))?;
-        delete_unfinished_snapshots(&folder).map_err(io_error("clean", &folder))?;
+        let (syncs, end) = prepare(&folder).map_err(io_error("open", &folder))?;
         let config = sled::Config::new().path(&folder).cache_capacity(cache_bytes).flush_every_ms(None);
         let unreadable = |reason: String| StoreError::Unreadable { folder: store.to_owned(), reason };
         // For some kinds of damage, sled panics.
@@ -75,8 +76,19 @@ impl SledFiles {
             Ok(Err(error)) => return Err(unreadable(error.to_string())),
             Err(_) => return Err(unreadable("sled panicked".into())),
         };
-        let main_file = fs::File::open(folder.join(MAIN_FILE)).map_err(io_error("open", &folder))?;
-        Ok(Self { db, number, folder, main_file, failed: AtomicBool::new(false) })
+        let mut files =
+            Self { db, number, folder, syncs, unused_segments: 0, failed: AtomicBool::new(false) };
+        // Before any write, because sled has erased segments and blobs whose positions it will use again.
+        let opened = files.sync()?;
+        if opened < end.saturating_sub(sled_log::SEGMENT_BYTES) {
+            return Err(unreadable(format!(
+                "sled has read its log up to position {opened} instead of {end}"
+            )));
+        }
+        let unused = fs::File::open(files.folder.join(MAIN_FILE))
+            .and_then(|file| sled_log::count_unused_segments(&file));
+        files.unused_segments = unused.map_err(io_error("read", &files.folder))?;
+        Ok(files)
     }
 
     pub fn note_failure(&self) {
@@ -97,22 +109,28 @@ impl SledFiles {
 
     /// Returns the length of the main file. The other files are small.
     pub fn bytes(&self) -> u64 {
-        self.main_file.metadata().map_or(0, |metadata| metadata.len())
+        self.syncs.bytes()
     }
 
-    /// Makes all writes durable.
-    pub fn sync(&self) -> Result<(), StoreError> {
-        self.flush()?;
-        sync_all(&self.folder).inspect_err(|_| self.note_failure())
+    /// Makes all writes durable. Returns the position in sled's log up to which they are.
+    pub fn sync(&self) -> Result<u64, StoreError> {
+        let position = self.flush()?;
+        sync_all(&self.folder).inspect_err(|_| self.note_failure())?;
+        self.syncs.note_durable(position);
+        Ok(position)
     }
 
-    /// Makes the writes to the main file durable.
-    pub fn sync_main_file(&self) -> Result<(), StoreError> {
-        self.flush()?;
-        self.main_file.sync_all().map_err(io_error("sync", &self.folder)).inspect_err(|_| self.note_failure())
+    /// Returns the watermark for a position that is durable.
+    pub fn watermark(&self, position: u64) -> Watermark {
+        Watermark {
+            copy: self.number,
+            position,
+            file_bytes: self.bytes(),
+            unused_segments: self.unused_segments,
+        }
     }
 
-    /// Writes sled's buffers to the file, without an fsync. Returns the position in sled's log, in bytes.
+    /// Writes sled's buffers to the main file. Returns the position in sled's log, in bytes.
     pub fn flush(&self) -> Result<u64, StoreError> {
         // After a failed fsync, the next one succeeds although the data may never have reached the disk.
         if self.has_failed() {
@@ -120,7 +138,7 @@ impl SledFiles {
             return Err(StoreError::Store { action: "flush", source });
         }
         self.db.flush().map_err(self.failing("flush"))?;
-        Ok(u64::try_from(self.db.context.pagecache.log.stable_offset()).unwrap_or(0))
+        Ok(u64::try_from(self.db.context.pagecache.log.stable_offset() + 1).unwrap_or(0))
     }
 
     /// Makes this copy the database that the store opens. Its content must be durable.
@@ -162,6 +180,50 @@ impl Drop for SledFiles {
     }
 }
 
+/// Returns the number and the folder of the database that the store in `store` uses.
+pub(super) fn current(store: &Path) -> Result<(u64, PathBuf), StoreError> {
+    let copies = copies(store)?;
+    let complete = copies.iter().filter(|number| folder_of(store, **number).join(COMPLETE).exists());
+    let number = complete.max().copied().unwrap_or(0);
+    let folder = folder_of(store, number);
+    if !copies.is_empty() && !folder.join(MAIN_FILE).exists() {
+        let reason = "no copy of the database is complete".to_owned();
+        return Err(StoreError::Unreadable { folder: store.to_owned(), reason });
+    }
+    Ok((number, folder))
+}
+
+/// Takes the lock that sled takes on its main file. Closing the file releases it.
+pub(super) fn lock(main_file: fs::File) -> io::Result<fs::File> {
+    for _ in 0..LOCK_TRIES_MAX {
+        match rustix::fs::flock(&main_file, FlockOperation::NonBlockingLockExclusive) {
+            Err(rustix::io::Errno::WOULDBLOCK) => std::thread::sleep(LOCK_WAIT),
+            locked => return Ok(locked.map(|()| main_file)?),
+        }
+    }
+    Err(io::Error::other(format!("{LOCKED}: the database is in use")))
+}
+
+/// Prepares the files in `folder` for sled's recovery. Returns their syncs, and the end of sled's log.
+fn prepare(folder: &Path) -> io::Result<(Arc<Syncs>, u64)> {
+    let open = || fs::File::options().read(true).append(true).create(true).open(folder.join(MAIN_FILE));
+    let locked = lock(open()?)?;
+    delete_unfinished_snapshots(folder)?;
+    let syncs = Syncs::begin(folder, open()?)?;
+    // A killed process may have left blobs and a snapshot that are not durable.
+    syncs.sync()?;
+    fs::File::open(folder)?.sync_all()?;
+    let log = SledLog::read(folder, &locked)?;
+    log.settle()?;
+    Ok((syncs, log.end))
+}
+
+/// Deletes a store with all its databases.
+pub(super) fn delete_store(store: &Path) -> Result<(), StoreError> {
+    copies(store)?.into_iter().chain([0]).try_for_each(|number| delete(store, number))?;
+    fs::remove_dir_all(store).map_err(io_error("delete", store))
+}
+
 /// Deletes the database with a number, if it exists.
 pub(super) fn delete(store: &Path, number: u64) -> Result<(), StoreError> {
     let folder = folder_of(store, number);
@@ -176,8 +238,8 @@ pub(super) fn delete(store: &Path, number: u64) -> Result<(), StoreError> {
         for entry in fs::read_dir(&folder)? {
             let entry = entry?;
             match entry.file_name().to_str() {
-                Some("blobs") => fs::remove_dir_all(entry.path())?,
-                Some(name) if [MAIN_FILE, "conf"].contains(&name) || name.starts_with("snap.") => {
+                Some(BLOBS) => fs::remove_dir_all(entry.path())?,
+                Some(name) if [MAIN_FILE, "conf"].contains(&name) || name.starts_with(SNAPSHOT_PREFIX) => {
                     fs::remove_file(entry.path())?;
                 }
                 _ => {}
@@ -219,7 +281,7 @@ fn copies(store: &Path) -> Result<Vec<u64>, StoreError> {
 
 /// Returns `true` if the store is locked. sled has no separate error for this case.
 fn is_locked(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::Other && error.to_string().contains("could not acquire lock")
+    error.kind() == io::ErrorKind::Other && error.to_string().contains(LOCKED)
 }
 
 fn tells_of_damage(error: &io::Error) -> bool {
@@ -239,11 +301,13 @@ pub(super) fn sync(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Syncs every file and folder of the database in `folder`, then `folder` itself. [`redo::Redo`] syncs its own files.
+/// Syncs every file and folder of the database in `folder`, then `folder` itself. Batches and the watermark have their
+/// own syncs.
 fn sync_all(folder: &Path) -> Result<(), StoreError> {
     for entry in fs::read_dir(folder).map_err(io_error("list", folder))? {
         let entry = entry.map_err(io_error("list", folder))?;
-        if entry.file_name() == redo::FOLDER || copy_number(&entry.file_name()).is_some() {
+        let name = entry.file_name();
+        if name == redo::FOLDER || name == watermark::FILE || copy_number(&name).is_some() {
             continue;
         }
         let path = entry.path();

@@ -9,11 +9,11 @@ use super::{
     database::{DEFAULT_TREE, Database},
     redo::Redo,
     sled_files::{is_damage, sync},
-    sled_tree::SledTree,
+    sled_tree::{SledTree, Unrecovered},
 };
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     sync::{
@@ -59,13 +59,9 @@ struct Trees {
 const POINTER: &[u8] = b"group";
 
 impl SledStore {
-    /// Opens the store and completes the checkpoints that a crash has interrupted. Blocks.
-    ///
-    /// Returns [`StoreError::Unreadable`] if the content is damaged. Other errors (locked by another process,
-    /// no space, no permission) say nothing about the content.
-    pub fn open(options: &SledOptions) -> Result<SledStore, StoreError> {
+    /// Lets sled open the store's files, checks all trees, and then completes their interrupted checkpoints.
+    pub(super) fn open_in_place(options: &SledOptions) -> Result<SledStore, StoreError> {
         let folder = &options.folder;
-        fs::create_dir_all(folder).map_err(io_error("make the folder", folder))?;
         let unreadable = |reason: String| StoreError::Unreadable { folder: folder.clone(), reason };
         let database = Arc::new(Database::open(options)?);
         let shared = Arc::new(Shared { database, trees: Mutex::default() });
@@ -78,34 +74,13 @@ impl SledStore {
             error => error,
         })?;
         shared.make_durable()?;
+        // For the name of a new watermark.
+        sync(folder)?;
         shared.database.files().delete_others(folder)?;
         if let Some(parent) = folder.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             sync(parent)?;
         }
         Ok(SledStore { shared })
-    }
-
-    /// Like [`SledStore::open`], but replaces a damaged store with an empty one.
-    ///
-    /// The damaged store is renamed to `<name>.damaged-<n>` and never deleted. Returns its new path.
-    pub fn open_or_reset(options: &SledOptions) -> Result<(SledStore, Option<PathBuf>), StoreError> {
-        let reason = match Self::open(options) {
-            Err(StoreError::Unreadable { reason, .. }) => reason,
-            opened => return opened.map(|store| (store, None)),
-        };
-        let folder = &options.folder;
-        let mut name = folder.file_name().unwrap_or_default().to_owned();
-        name.push(".damaged-");
-        let aside = (0..u64::MAX).map(|n| {
-            let mut name = name.clone();
-            name.push(n.to_string());
-            folder.with_file_name(name)
-        });
-        let aside =
-            aside.into_iter().find(|aside| !aside.exists()).unwrap_or_else(|| folder.with_file_name(&name));
-        tracing::warn!(folder = %folder.display(), aside = %aside.display(), reason, "set damaged checkpoints aside");
-        fs::rename(folder, &aside).map_err(io_error("set aside", folder))?;
-        Ok((Self::open(options)?, Some(aside)))
     }
 }
 
@@ -194,7 +169,10 @@ impl Shared {
         }
         let mut trees = self.trees();
         trees.last_generation = pointers.iter().map(|(_, generation)| *generation).max().unwrap_or(0);
-        trees.current = self.open_all(&pointers)?;
+        // No tree is changed unless all are intact.
+        for (group, tree) in self.check_all(&pointers)? {
+            trees.current.insert(group, Arc::new(tree.recover()?));
+        }
         let known: Vec<String> = trees.current.values().map(|tree| tree.name()).collect();
         for name in self.database.files().db.tree_names() {
             if name.starts_with(b"group-") && !known.iter().any(|known| known.as_bytes() == &name[..]) {
@@ -204,18 +182,17 @@ impl Shared {
         Redo::clear(&self.database.options.folder)
     }
 
-    /// Opens trees on all processors, because opening one reads all of it.
-    fn open_all(
+    /// Checks trees on all processors, because a check reads the whole tree.
+    fn check_all(
         self: &Arc<Self>,
         pointers: &[(u64, u64)],
-    ) -> Result<BTreeMap<u64, Arc<SledTree>>, StoreError> {
+    ) -> Result<BTreeMap<u64, Unrecovered>, StoreError> {
         let threads = std::thread::available_parallelism().map_or(1, usize::from).min(pointers.len());
         let next = AtomicUsize::new(0);
         let open_some = || {
             let pointers = std::iter::from_fn(|| pointers.get(next.fetch_add(1, Ordering::Relaxed)));
-            let open = |&(group, generation): &(u64, u64)| {
-                Ok((group, Arc::new(SledTree::open(self, group, generation)?)))
-            };
+            let open =
+                |&(group, generation): &(u64, u64)| Ok((group, SledTree::check(self, group, generation)?));
             pointers.map(open).collect::<Result<Vec<_>, StoreError>>()
         };
         std::thread::scope(|scope| {

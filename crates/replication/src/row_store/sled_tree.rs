@@ -3,6 +3,7 @@
 //! | key | value |
 //! | --- | --- |
 //! | `0` + `state` | the sum of all blocks ([`super::sum`]), and the mark |
+//! | `0` + `progress` | during a batch: the sums that the blocks may have ([`writes`]) |
 //! | `2` + a block's bound | the block ([`super::blocks`]) |
 //! | `3`... | a piece of a value that is too large for a block ([`super::large_values`]) |
 //!
@@ -15,11 +16,16 @@
 //! 3. Write the new state as one value and make it durable. This completes the batch.
 //! 4. Remove the file.
 //!
-//! After a crash between steps 1 and 3, the batch is applied again.
+//! After a crash between steps 1 and 3, the batch is applied again ([`recovery`]).
+
+mod recovery;
+mod writes;
+
+pub(super) use recovery::Unrecovered;
 
 use super::{
     Change, CheckpointTree, CopiedRange, StoreError, TreeReplacement,
-    blocks::{self, Block, BlockRows, RowChange, Value},
+    blocks::{self, BlockRows, RowChange, Value},
     database::{DatabaseTree, TreeReader},
     large_values::{LargeValue, LargeValues},
     redo::{Batch, Redo},
@@ -35,6 +41,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
 };
+use writes::{BlockWrites, PROGRESS};
 
 const STATE: &[u8] = b"\0state";
 /// First byte of a block's key. The block's bound follows.
@@ -88,27 +95,6 @@ struct SledReplacement {
     store: Arc<Shared>,
 }
 
-/// The result of reading all blocks.
-#[derive(Default)]
-struct Counted {
-    sum: BlockSum,
-    /// Size of the blocks and their keys.
-    bytes: u64,
-    /// References to large values in the blocks' rows.
-    large_values: Vec<LargeValue>,
-    /// Bounds of the blocks that also contain rows of the next block.
-    too_long: Vec<Vec<u8>>,
-}
-
-/// Returns the writes that replace the block at `bound` with `blocks`, in the required order. The old block
-/// is replaced last, so that concurrent readers find every row at least once.
-fn writes<'a>(bound: &[u8], blocks: &'a [Block]) -> impl Iterator<Item = (Vec<u8>, Option<&'a [u8]>)> {
-    let keeps_bound = blocks.first().is_some_and(|(first, _)| first == bound);
-    let gone = (!keeps_bound).then(|| (block_key(bound), None));
-    let kept = blocks.iter().rev();
-    kept.map(|(bound, block)| (block_key(bound), Some(block.as_slice()))).chain(gone)
-}
-
 fn block_key(bound: &[u8]) -> Vec<u8> {
     let mut stored = Vec::with_capacity(bound.len() + 1);
     stored.push(BLOCK);
@@ -139,8 +125,13 @@ fn failing(
 }
 
 impl SledTree {
-    /// Opens the tree and recovers it: see [`SledTree::recover`].
+    /// Checks the tree and recovers it.
     pub fn open(store: &Arc<Shared>, group: u64, generation: u64) -> Result<SledTree, StoreError> {
+        Self::check(store, group, generation)?.recover()
+    }
+
+    /// Reads the whole tree, and returns an error if it is damaged.
+    pub fn check(store: &Arc<Shared>, group: u64, generation: u64) -> Result<Unrecovered, StoreError> {
         let failed = || failing(Arc::downgrade(store), "open the rows", group);
         let tree = store.database.tree(&name(group, generation));
         let tree = SledTree {
@@ -154,9 +145,7 @@ impl SledTree {
             sum: Mutex::default(),
             is_changing: AtomicBool::new(false),
         };
-        tree.recover()?;
-        tree.read_last_keys()?;
-        Ok(tree)
+        Unrecovered::new(tree)
     }
 
     pub fn name(&self) -> String {
@@ -182,64 +171,6 @@ impl SledTree {
 
     fn sum(&self) -> MutexGuard<'_, BlockSum> {
         self.sum.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Completes an interrupted batch and removes its leftovers. Returns an error if the tree is damaged.
-    fn recover(&self) -> Result<(), StoreError> {
-        let mut counted = self.count()?;
-        *self.sum() = counted.sum;
-        match self.redo.read()? {
-            Some(batch) if batch.before == self.stored_state()? => {
-                self.put_changes(&batch.changes)?;
-                self.end_batch(&batch.mark)?;
-                counted = self.count()?;
-            }
-            _ => counted.sum.check(self.group, self.state()?.map(|(sum, _)| sum).unwrap_or_default())?,
-        }
-        self.shorten(&counted.too_long)?;
-        if !self.large_values.retain(&counted.large_values).map_err(self.writing())? {
-            return Err(lost_value());
-        }
-        let large_bytes: u64 = counted.large_values.iter().map(|value| value.stored_bytes()).sum();
-        self.tree.set_bytes(counted.bytes + large_bytes);
-        Ok(())
-    }
-
-    fn count(&self) -> Result<Counted, StoreError> {
-        let mut counted = Counted::default();
-        let mut end: Option<Vec<u8>> = None;
-        for block in self.reader()?.range([BLOCK].as_slice()..BLOCKS_END).rev() {
-            let (bound, block) = block.map_err(self.reading())?;
-            counted.bytes += (bound.len() + block.len()) as u64;
-            let bound = &bound[1..];
-            counted.sum.add(bound, &block);
-            // A damaged block ends the iteration. The sum reveals the damage.
-            for (key, value) in BlockRows::new(bytes(&block)).map_while(Result::ok) {
-                if end.as_ref().is_some_and(|end| key.as_ref() >= end.as_slice()) {
-                    counted.too_long.push(bound.to_vec());
-                    break;
-                }
-                if let Value::Large(value) = value {
-                    counted.large_values.push(value);
-                }
-            }
-            end = Some(bound.to_vec());
-        }
-        Ok(counted)
-    }
-
-    /// Removes rows that belong to the next block from the blocks at `bounds`. Runs as a batch without
-    /// changes, because the sum changes too.
-    fn shorten(&self, bounds: &[Vec<u8>]) -> Result<(), StoreError> {
-        let Some((_, mark)) = self.state()?.filter(|_| !bounds.is_empty()) else { return Ok(()) };
-        self.redo.write(&Batch { changes: Vec::new(), before: self.stored_state()?, mark: mark.clone() })?;
-        for bound in bounds {
-            let (_, block) = self.block_of(bound)?;
-            let end = self.bound_after(bound)?;
-            let shorter = blocks::rewrite(bound, end.as_deref(), block.clone(), [].iter())?;
-            self.write(bound, &block, &shorter.blocks)?;
-        }
-        self.end_batch(&mark)
     }
 
     /// Returns the value of a row that was just read. `None` if the row has been deleted since.
@@ -298,7 +229,7 @@ impl SledTree {
     /// Stores the current sum and `mark`. This completes all writes before it as one batch.
     fn put_state(&self, mark: &[u8]) -> Result<(), StoreError> {
         let state = [&self.sum().encode(), mark].concat();
-        self.tree.insert(STATE, state).map_err(self.writing())
+        self.tree.insert(STATE, state).and_then(|()| self.tree.remove(PROGRESS)).map_err(self.writing())
     }
 
     /// Returns the bound and the content of the block that `key` belongs to. Both are empty if there is none.
@@ -329,6 +260,7 @@ impl SledTree {
     fn change(&self, changes: &[RowChange]) -> Result<Vec<LargeValue>, StoreError> {
         let mut replaced = Vec::new();
         let mut left = changes;
+        let mut writes = BlockWrites::new(self);
         while let Some((key, _)) = left.first() {
             let (bound, block) = self.block_of(key)?;
             let end = self.bound_after(&bound)?;
@@ -342,28 +274,12 @@ impl SledTree {
                 .filter(|(_, value)| value.is_some())
                 .for_each(|(key, _)| self.last_keys.raise(key));
             let rewritten = blocks::rewrite(&bound, end.as_deref(), block.clone(), changed.iter())?;
-            self.write(&bound, &block, &rewritten.blocks)?;
+            writes.replace(&bound, &block, rewritten.blocks)?;
             replaced.extend(rewritten.replaced);
             left = rest;
         }
+        writes.finish()?;
         Ok(replaced)
-    }
-
-    /// Replaces the block `old` at `bound` with `blocks`. `old` is empty if there was no block.
-    fn write(&self, bound: &[u8], old: &[u8], blocks: &[Block]) -> Result<(), StoreError> {
-        for (key, block) in writes(bound, blocks) {
-            let changed = match block {
-                Some(block) => self.tree.insert(key, block),
-                None => self.tree.remove(key),
-            };
-            changed.map_err(self.writing())?;
-        }
-        let mut sum = self.sum();
-        if !old.is_empty() {
-            sum.take_away(bound, old);
-        }
-        blocks.iter().for_each(|(bound, block)| sum.add(bound, block));
-        Ok(())
     }
 
     fn read_last_keys(&self) -> Result<(), StoreError> {

@@ -45,7 +45,7 @@ impl Copying {
     fn copy_chunk(&mut self, copy: &SledFiles) -> Result<bool, StoreError> {
         let _writers = self.database.exclude_writers();
         if copy.has_failed() {
-            return copy.sync().map(|()| true);
+            return copy.sync().map(|_| true);
         }
         let files = self.database.files();
         let (reading, writing) = (files.failing("read a tree"), copy.failing("write a copy"));

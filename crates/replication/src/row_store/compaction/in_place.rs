@@ -11,12 +11,11 @@
 //! not rewrite a leaf twice, because that would leave gaps in the new segments.
 
 use super::{Compaction, Cursor, SCRATCH_TREE};
-use crate::row_store::{StoreError, database::Database};
+use crate::row_store::{StoreError, database::Database, sled_log::SEGMENT_BYTES};
 use std::sync::Arc;
 
 /// Upper bound of the size of a leaf.
 pub(in crate::row_store) const PAGE_BYTES_MAX: usize = 128 << 10;
-const SEGMENT_BYTES: usize = 512 << 10;
 const CHANGES_PER_REWRITE: usize = 10;
 /// Distance between the keys whose leaves a pass rewrites. More than the number of keys in a leaf.
 const STRIDE: usize = 18;
@@ -25,9 +24,6 @@ const FIRST_KEYS: [usize; 5] = [0, 11, 4, 15, 8];
 /// Number of pages that sled may move between two flushes.
 const MOVES_PER_FLUSH: usize = 4;
 const FLUSHES_PER_STEP: usize = 16;
-/// sled reuses a segment two segments after its last page has moved. By then, the pages must be durable in their new place.
-/// So this number and the bytes of one flush add up to less than two segments.
-const UNSYNCED_BYTES_MAX: u64 = 384 << 10;
 /// A step that writes fewer bytes has found nothing to move.
 const QUIET_BYTES_MAX: u64 = 32 << 10;
 /// Number of segments of garbage after a pass. sled frees a segment only after it has written several others.
@@ -55,7 +51,7 @@ impl InPlace {
     }
 
     fn settling(&self) -> Phase {
-        let steps_left = 2 * PADDING_SEGMENTS as u64 + self.target_bytes / (4 * SEGMENT_BYTES as u64);
+        let steps_left = 2 * PADDING_SEGMENTS as u64 + self.target_bytes / (4 * SEGMENT_BYTES);
         Phase::Settling { steps_left, paddings_left: PADDING_SEGMENTS }
     }
 }
@@ -65,7 +61,7 @@ impl Compaction for InPlace {
         let files = self.database.files();
         let failing = files.failing("move pages");
         let start = files.flush()?;
-        let (mut written, mut synced) = (0, 0);
+        let mut written = 0;
         for _ in 0..FLUSHES_PER_STEP {
             if let Phase::Rewriting(cursor) = &mut self.phase {
                 let _writers = self.database.exclude_writers();
@@ -75,17 +71,12 @@ impl Compaction for InPlace {
             }
             (1..MOVES_PER_FLUSH).try_for_each(|_| clean_one_page(&files.db)).map_err(&failing)?;
             written = files.flush()? - start;
-            if written - synced >= UNSYNCED_BYTES_MAX {
-                files.sync_main_file()?;
-                synced = written;
-            }
         }
-        files.sync_main_file()?;
         let Phase::Settling { steps_left, paddings_left } = &mut self.phase else { return Ok(true) };
         if written < QUIET_BYTES_MAX {
             *paddings_left -= 1;
             write_padding(&files.db).map_err(&failing)?;
-            files.sync_main_file()?;
+            files.flush()?;
         }
         *steps_left -= 1;
         if *steps_left > 0 && *paddings_left > 0 {
@@ -133,7 +124,7 @@ fn write_padding(db: &sled::Db) -> Result<(), sled::Error> {
     const VALUES: u8 = 8;
     let tree = db.open_tree(SCRATCH_TREE)?;
     for byte in 0..VALUES {
-        tree.insert(KEY, vec![byte; SEGMENT_BYTES / usize::from(VALUES)])?;
+        tree.insert(KEY, vec![byte; SEGMENT_BYTES as usize / usize::from(VALUES)])?;
     }
     tree.remove(KEY).map(|_| ())
 }

@@ -55,7 +55,7 @@ fn a_large_batch_is_completed_or_left_out_after_a_crash_at_any_step() {
         assert!(tree.scan(b"", None, usize::MAX).unwrap().into_iter().eq(rows));
         let stored = store.shared.database.files().db.open_tree("group-1-1").unwrap();
         assert_eq!(pieces(&stored), 3 * large_rows, "no large value is left that no row has");
-        assert_eq!(std::fs::read_dir(options.folder.join("redo")).unwrap().count(), 0);
+        assert!(!options.folder.join("redo").join("group-1-1").exists());
     }
 }
 
@@ -89,7 +89,7 @@ fn a_batch_that_could_not_be_written_changes_nothing_and_the_next_one_goes_on() 
     let tree = store.tree(1).unwrap();
     tree.apply((0..100).map(change).collect(), "old".into()).unwrap();
     let rows = tree.scan(b"", None, usize::MAX).unwrap();
-    std::fs::remove_dir(options.folder.join("redo")).unwrap();
+    std::fs::remove_dir_all(options.folder.join("redo")).unwrap();
     let error = tree.apply(vec![("key".into(), Some("value".into()))], "new".into()).unwrap_err();
     assert!(matches!(&error, StoreError::Io { action: "write", .. }), "{error}");
     assert_eq!(tree.mark().unwrap(), Some("old".into()));

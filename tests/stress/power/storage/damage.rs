@@ -1,0 +1,95 @@
+//! Damage that no power failure causes on a disk that keeps its promises.
+
+use super::{
+    Crash, Run, Storage,
+    lab::files,
+    rows::{Rows, Tree},
+};
+use afdg_replication::row_store::StoreError;
+use anyhow::{Context, ensure};
+use rand::{
+    Rng,
+    rngs::StdRng,
+    seq::{IndexedRandom, IteratorRandom},
+};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+const SLED_SEGMENT_BYTES: usize = 512 << 10;
+/// The first byte of the keys of a tree's blocks.
+const BLOCK: u8 = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Damage {
+    FileCut,
+    SegmentZeroed,
+    BitFlipped,
+    /// sled's checksums are right, so only the sum of the blocks reveals it, after sled has opened the files.
+    BlockLost,
+}
+
+/// Damages the rows after a crash. They must open with everything that was acknowledged, or be refused and not changed.
+pub async fn check(run: &mut Run, crash: Crash<'_, Tree>) -> anyhow::Result<()> {
+    run.losses.add(run.lab.install(crash.disk, crash.loss)?);
+    let folder = run.lab.data();
+    let kinds = [Damage::FileCut, Damage::SegmentZeroed, Damage::BitFlipped, Damage::BlockLost];
+    let damage = kinds.choose(&mut run.random).copied().context("there is no damage")?;
+    for main_file in files(&folder)?.iter().filter(|path| path.ends_with("db")) {
+        damage.inflict(main_file, &mut run.random)?;
+    }
+    let before = checksums(&folder)?;
+    match Rows::open(&folder).await {
+        Ok(rows) => {
+            crash.history.check(rows.read().await?).with_context(|| format!("{damage:?} went unnoticed"))
+        }
+        Err(error) if matches!(error.downcast_ref(), Some(StoreError::Unreadable { .. })) => {
+            let is_unchanged = damage == Damage::BlockLost || checksums(&folder)? == before;
+            ensure!(is_unchanged, "after {damage:?}, the files were changed before this refusal: {error}");
+            Ok(())
+        }
+        Err(error) => Err(error.context(format!("{damage:?} was not reported as damage"))),
+    }
+}
+
+impl Damage {
+    fn inflict(self, main_file: &Path, random: &mut StdRng) -> anyhow::Result<()> {
+        let mut content = fs::read(main_file)?;
+        let Some(at) = (0..content.len()).choose(random) else { return Ok(()) };
+        match self {
+            Self::FileCut => content.truncate(at),
+            Self::SegmentZeroed => {
+                content
+                    .chunks_mut(SLED_SEGMENT_BYTES)
+                    .nth(at / SLED_SEGMENT_BYTES)
+                    .unwrap_or_default()
+                    .fill(0);
+            }
+            Self::BitFlipped => content[at] ^= 1 << random.random_range(0..8),
+            Self::BlockLost => {
+                return remove_block(main_file.parent().context("a file has no folder")?, random);
+            }
+        }
+        Ok(fs::write(main_file, content)?)
+    }
+}
+
+fn remove_block(folder: &Path, random: &mut StdRng) -> anyhow::Result<()> {
+    // Without the store's own preparation, sled can't open all images.
+    let Ok(db) = sled::Config::new().path(folder).flush_every_ms(None).open() else { return Ok(()) };
+    for name in db.tree_names() {
+        let tree = db.open_tree(name)?;
+        if let Some(key) = tree.scan_prefix([BLOCK]).keys().choose(random) {
+            tree.remove(key?)?;
+        }
+    }
+    db.flush()?;
+    Ok(())
+}
+
+fn checksums(folder: &Path) -> anyhow::Result<Vec<(PathBuf, u32)>> {
+    // A copy for a trial may be left over, or new.
+    let stored = files(folder)?.into_iter().filter(|path| path.starts_with(folder.join("rows")));
+    stored.map(|path| Ok((path.clone(), crc32c::crc32c(&fs::read(path)?)))).collect()
+}
