@@ -215,7 +215,7 @@ impl Context {
     ///
     /// When the timeout expires, each call that still waits for its agent's turn ends with the error
     /// `CALL_CANCELLED`. Such a call has had no effect and never will. A call whose handler already runs is
-    /// not interrupted, but the calls for which that handler waits are cancelled in the same way.
+    /// finished, with all the calls that this handler makes.
     ///
     /// This method waits for the final result of every call, so it can return later than `within`. A
     /// turn that runs again gets the same results. In a [`TestGrid`](crate::testing::TestGrid) the

@@ -141,9 +141,13 @@ def check_three_clients(shell, file):
     run(sys.executable, "-m", "grpc_tools.protoc", *options, *files, cwd=shell.folder)
     assert run(sys.executable, "-c", GRPC_CLIENT, endpoint.removeprefix("http://"), cwd=stubs) == "10\n"
 
-    request = ["--header", "Content-Type: application/json", "--data", '{"key":"bob","cents":1}']
-    answer = run(*curl("--fail", *request, f"{addresses['http']}/bank.v1.Wallet/Add"))
-    assert int(json.loads(answer)["cents"]) == 21
+    request = ["--header", "Content-Type: application/json", "--data", '{"key":"bob","cents":0}']
+
+    def has_gift():
+        answer = run(*curl("--fail", *request, f"{addresses['http']}/bank.v1.Wallet/Add"))
+        return int(json.loads(answer).get("cents", 0)) == 20
+
+    wait_until("Bob has the gift", has_gift, pause_seconds=0.1)
     grid.terminate()
     assert wait_for_exit(grid, SECONDS_MAX) == 0
 

@@ -155,7 +155,7 @@ impl CallFailure {
             (Retry::Never, _) if self.by_agent => "no: the agent refused the request".to_owned(),
             (Retry::Never, _) => "no: the same request would fail again".to_owned(),
             (Retry::Same | Retry::Elsewhere, _) => {
-                format!("yes{after}: the request had no effect and may succeed later")
+                format!("yes{after}: this attempt had no effect, and a later one may succeed")
             }
             (Retry::Unknown, Some(with)) => {
                 format!(

@@ -11,7 +11,8 @@ use crate::{
 };
 use afdg_region_client::{Answer, ForwardError, ForwardResult};
 use afdg_types::{
-    CallError, Control, FailedAttempts, GridError, Purpose, Reason, RequestDigest, Retry, Slot,
+    CallError, Control, FailedAttempts, GridError, MessageIdKind, Purpose, Reason, RequestDigest, Retry,
+    Slot,
     planted::{Bug, planted},
 };
 use bytes::Bytes;
@@ -308,7 +309,13 @@ impl<'a> Journey<'a> {
         let (reason, what) = if self.maybe_delivered && !planted(Bug::UnknownToldAsNothing) {
             (Reason::DeadlineOutcomeUnknown, "may yet take effect; repeating it with the same id tells")
         } else {
-            (Reason::DeadlineExceeded, "has had no effect")
+            let what = match self.message.id.kind() {
+                MessageIdKind::Keyed => {
+                    "has had no effect in this attempt; an earlier one with its key may have had one"
+                }
+                MessageIdKind::Router | MessageIdKind::Derived => "has had no effect",
+            };
+            (Reason::DeadlineExceeded, what)
         };
         let text = format!("the deadline passed; the message to {} {what}", self.message.agent);
         let error = match self.failed.most_telling().map(without_redirect) {

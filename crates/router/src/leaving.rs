@@ -1,13 +1,13 @@
-//! Reports clients that disconnect before they are answered. The message's region then cancels the calls for
-//! which only that client was waiting.
+//! Reports clients that disconnect before they are answered. The message's region then drops the message, unless
+//! its turn has begun or another client waits for it.
 
 use crate::{OutgoingMessage, Router};
 use afdg_types::{AgentRef, Cancel, Control, MessageId, Purpose};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// Maximum number of disconnects that are reported at the same time. Others are not reported, so their calls
-/// are cancelled only when the client's deadline passes.
+/// Maximum number of disconnects that are reported at the same time. Others are not reported, so their messages
+/// are dropped only when the client's deadline passes.
 pub(crate) const LEAVING_MAX: usize = 256;
 /// Time limit for reaching the region.
 const TELL_TIME_MAX: Duration = Duration::from_secs(2);

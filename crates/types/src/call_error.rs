@@ -100,8 +100,8 @@ pub const FINAL_REFUSAL: &str = "final_refusal";
 /// region admits of the agent type.
 pub const PER_SECOND: &str = "per_second";
 
-/// Metadata key of an [`AgentError`], with the value `true`: the turn had already changed other agents when
-/// it failed. Those changes remain.
+/// Metadata key of an error, with the value `true`: the turn may have changed other agents before it refused or
+/// failed. Those changes remain.
 pub const CHANGED_OTHERS: &str = "changed_others";
 
 /// An error of the grid itself: the message was not processed, or its outcome is unknown.
@@ -212,11 +212,11 @@ reasons! {
     RequestMalformed = "REQUEST_MALFORMED", InvalidArgument, Never;
     /// A request or a response is larger than the limit.
     MessageTooLarge = "MESSAGE_TOO_LARGE", ResourceExhausted, Never;
-    /// The handler panicked; the turn changed nothing.
+    /// The handler panicked; the turn's changes are discarded.
     HandlerPanicked = "HANDLER_PANICKED", Internal, Never;
-    /// The handler exceeded its time limit; the turn changed nothing.
+    /// The handler exceeded its time limit; the turn's changes are discarded.
     HandlerTimedOut = "HANDLER_TIMED_OUT", Aborted, Never;
-    /// The turn exceeded the limit on written data or on calls; it changed nothing.
+    /// The turn exceeded the limit on written data or on calls; its changes are discarded.
     TurnTooLarge = "TURN_TOO_LARGE", ResourceExhausted, Never;
     /// A limit on the load is reached; this attempt was not admitted. An earlier attempt with the same idempotency
     /// key may still take effect. The error contains a retry delay.
@@ -263,7 +263,7 @@ reasons! {
     ClocksApart = "CLOCKS_APART", Unavailable, Same;
     /// The receiver does not know the sender's previous message, which has to be sent first.
     OutOfOrder = "OUT_OF_ORDER", Aborted, Never;
-    /// The caller no longer waits for the call. The call got no turn and never will.
+    /// The calling handler's timeout has passed, or an operator has ended its turn. The call got no turn and never will.
     CallCancelled = "CALL_CANCELLED", Cancelled, Never;
     /// The inner turn of a re-entrant call would change data that the waiting outer turn has read; it changed
     /// nothing.
@@ -278,13 +278,13 @@ reasons! {
     AgentStuck = "AGENT_STUCK", FailedPrecondition, Never;
     /// An operator has ended the message's stuck turn; the effects of its calls and actions remain.
     TurnAbandoned = "TURN_ABANDONED", Aborted, Never;
-    /// An administrator has cancelled the message; it changed nothing.
+    /// An administrator has cancelled the message; its changes are discarded.
     MessageCancelled = "MESSAGE_CANCELLED", Cancelled, Never;
     /// The send had no successful turn within the time that its type allows.
     SendExpired = "SEND_EXPIRED", DeadlineExceeded, Never;
-    /// The handler can't decode an item of its agent's data as the expected type; the turn changed nothing.
+    /// The handler can't decode an item of its agent's data as the expected type; the turn's changes are discarded.
     ItemUnreadable = "ITEM_UNREADABLE", DataLoss, Never;
-    /// The handler can't encode an item, or has used an invalid entity key; the turn changed nothing.
+    /// The handler can't encode an item, or has used an invalid entity key; the turn's changes are discarded.
     ItemUnwritable = "ITEM_UNWRITABLE", Internal, Never;
     /// The request's token is invalid or has expired.
     NotAuthenticated = "NOT_AUTHENTICATED", Unauthenticated, Never;
@@ -305,7 +305,7 @@ reasons! {
     ProducerFenced = "PRODUCER_FENCED", FailedPrecondition, Never;
     /// The batch was published before, too long ago for its offset to be known.
     SequenceRepeated = "SEQUENCE_REPEATED", AlreadyExists, Never;
-    /// The handler has crashed a region node with this request, and does not run for it again; the turn changed nothing.
+    /// The handler has crashed a region node with this request, and does not run for it again; the turn's changes are discarded.
     HandlerCrashed = "HANDLER_CRASHED", Internal, Never;
     /// The agent, its type or the method is paused; the call got no turn.
     Paused = "PAUSED", Unavailable, Same;

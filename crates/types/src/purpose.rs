@@ -44,8 +44,7 @@ pub enum Control {
 
 /// The caller that no longer waits for a call.
 ///
-/// Once no caller waits, the calls that the message's turn waits for are cancelled too. The turn itself
-/// continues.
+/// Only a call that has no turn yet is cancelled. A turn that has begun is finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cancel {
     /// The turn that made the call.

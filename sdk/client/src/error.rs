@@ -1,7 +1,7 @@
 //! The error of a request, and what it says about the request's effect.
 
 use crate::internal::{Failure, is_transient};
-use afdg_types::{CallError, Code, Reason};
+use afdg_types::{CHANGED_OTHERS, CallError, Code, GridError, Reason};
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 /// The known effect of a failed request, over all of its attempts.
@@ -9,7 +9,8 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 #[non_exhaustive]
 pub enum Outcome {
     /// The agent's handler has returned an error. This is the message's result: repeating the message with the same
-    /// idempotency key returns it again. The turn has not changed the agent's data.
+    /// idempotency key returns it again. The turn has not changed the agent's data. If it may have changed other
+    /// agents, the error has the metadata `changed_others`.
     Refused,
     /// No attempt has taken effect. This says nothing about other requests with the same idempotency key.
     NoEffect,
@@ -87,7 +88,7 @@ impl Error {
         let outcome = match &failure.error {
             // The grid records a refusal under the key, so the refusal settles earlier attempts too.
             CallError::Agent(_) if idempotency_key.is_some() => Outcome::Refused,
-            CallError::Grid(error) if may_follow_an_effect(error.reason) => Outcome::Unknown,
+            CallError::Grid(error) if may_follow_an_effect(error) => Outcome::Unknown,
             _ if failure.is_unknown => Outcome::Unknown,
             _ => Outcome::NoEffect,
         };
@@ -101,8 +102,9 @@ impl Error {
 }
 
 /// Returns `true` for the final errors that don't prove that a message has changed nothing.
-fn may_follow_an_effect(reason: Reason) -> bool {
-    matches!(reason, Reason::IdExpired | Reason::Internal | Reason::TurnAbandoned)
+fn may_follow_an_effect(error: &GridError) -> bool {
+    matches!(error.reason, Reason::IdExpired | Reason::Internal | Reason::TurnAbandoned)
+        || error.metadata.contains_key(CHANGED_OTHERS)
 }
 
 impl fmt::Display for Error {

@@ -1,5 +1,5 @@
-//! Cancellation: calls whose result nobody waits for are cancelled, starting at the end of their call chain.
-//! Earlier effects remain, and the calls by which callers compensate for them succeed.
+//! Clients that leave, and handlers' timeouts. Only a call without a turn is cancelled: a turn that has begun is finished,
+//! with all its calls.
 
 use crate::turns::whereabouts::{Home, home_of, until_settled};
 use afdg_agent::{AgentError, AgentRef, Context, NativeHost, async_trait};
@@ -20,22 +20,14 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 use tempfile::TempDir;
-use tokio::{
-    sync::watch,
-    task::JoinHandle,
-    time::{Duration, Instant},
-};
-use tonic::{Code, Request, Status};
+use tokio::{sync::watch, task::JoinHandle, time::Duration};
+use tonic::{Request, Status};
 use tonic_types::StatusExt;
 
 const TYPE: &str = "counter.v1.Fanout";
-/// Deadline of calls that only a cancellation ends in time.
+/// Deadline of calls that wait for a door.
 const LONG: Duration = Duration::from_secs(300);
-/// Time limit for a cancellation, which takes at most a second on an idle machine.
-const CUT_WITHIN: Duration = Duration::from_secs(10);
-/// Instructs a handler to compensate for its effects if its call is cancelled.
-const COMPENSATE: i64 = 1;
-/// Instructs a handler to call all given agents concurrently, with a limit of half a second.
+/// Instructs a handler to call all given agents concurrently, with a time limit. An agent `x>y` is `x`, which calls `y`.
 const ALL_WITHIN: i64 = 2;
 
 /// State that the handlers on all nodes share with their test.
@@ -81,7 +73,10 @@ impl FanoutAgent for Chained {
             return Ok(AddManyResponse { sum: 1 });
         }
         if delta == ALL_WITHIN {
-            let calls = counters.iter().map(|next| FanoutCalls::add_many(next, AddManyRequest::default()));
+            let calls = counters.iter().map(|chain| {
+                let chain: Vec<_> = chain.split('>').collect();
+                FanoutCalls::add_many(chain[0], self::request(&chain, 0))
+            });
             let answers = ctx.call_all_within(Duration::from_secs(3), calls.collect()).await;
             let told =
                 answers.iter().map(|answer| answer.as_ref().map_or_else(|error| error.reason(), |_| "done"));
@@ -96,14 +91,6 @@ impl FanoutAgent for Chained {
             Ok(answer) => {
                 board.note(format!("{key} hears an answer"));
                 Ok(answer)
-            }
-            Err(error) if delta == COMPENSATE => {
-                board.note(format!("{key} makes good"));
-                // The compensation also has to wait for a turn.
-                ctx.call(FanoutCalls::add_many("undo", AddManyRequest::default())).await?;
-                ctx.call(add(format!("undone-{key}"))).await?;
-                board.note(format!("{key} has made good"));
-                Err(error.into())
             }
             Err(error) => {
                 board.note(format!("{key} hears {}", error.reason()));
@@ -153,8 +140,7 @@ impl Stage {
         })
     }
 
-    /// Waits until `count` agents wait for the next agent in their chain, and not for a counter. A
-    /// cancellation ends the calls that are in progress when the caller disconnects.
+    /// Waits until `count` agents wait for the next agent in their chain, and not for a counter.
     async fn blocked(&self, count: usize) -> Result<()> {
         until(&format!("{count} agents wait"), async || {
             let request = ListBlockedAgentsRequest::default();
@@ -230,66 +216,61 @@ fn reason_of(status: &Status) -> String {
     status.get_details_error_info().map(|info| info.reason).unwrap_or_default()
 }
 
-const CUT: [&str; 3] = ["c hears CALL_CANCELLED", "b hears CALL_CANCELLED", "a hears CALL_CANCELLED"];
+/// Makes a call whose own timeout passes while `busy` has its turn. This takes longer than the grid needs to notice that
+/// a client has left.
+async fn outwait(stage: &Stage, busy: &str) -> Result<()> {
+    assert_eq!(stage.call(&["timer", busy], ALL_WITHIN, None).await??, 0);
+    Ok(())
+}
+
+const FINISHED: [&str; 4] =
+    ["timer hears CALL_CANCELLED", "c hears an answer", "b hears an answer", "a hears an answer"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deadline_cuts_the_chain_from_its_end_and_what_was_done_stays() -> Result<()> {
+async fn a_chain_is_finished_after_its_deadline_and_its_key_returns_the_result() -> Result<()> {
     const CHAIN: [&str; 4] = ["a", "b", "c", "d"];
     let stage = Stage::with_busy(&["d"]).await?;
-    // Only the grid has this deadline. The transport has none.
-    let timeout = Duration::from_secs(4);
     let mut grid = GridClient::new(stage.client.channel());
-    let began = Instant::now();
-    let late = grid.call(grid_call(&CHAIN, "late", timeout)).await.unwrap_err();
+    // Only the grid has this deadline. The transport has none.
+    let late = grid.call(grid_call(&CHAIN, "late", Duration::from_secs(4))).await.unwrap_err();
     assert_eq!(reason_of(&late), "DEADLINE_OUTCOME_UNKNOWN", "{late:?}");
-    stage.heard(CUT[2]).await?;
-    let took = began.elapsed().saturating_sub(timeout);
-    println!("a chain of four was cut {} ms after its deadline", took.as_millis());
-    assert!(took < CUT_WITHIN, "it took {took:?}");
-    assert_eq!(stage.log(), CUT);
+    outwait(&stage, "d").await?;
+    stage.board.open("d");
+    stage.heard("a hears an answer").await?;
+    grid.call(grid_call(&CHAIN, "late", LONG)).await?;
+    assert_eq!(stage.log(), FINISHED);
     for done in ["done-a", "done-b", "done-c"] {
         assert_eq!(stage.count(done).await?, 1, "{done}");
     }
-    // The result is final: a repeat receives the same error, and has no effect.
-    let repeated = grid.call(grid_call(&CHAIN, "late", LONG)).await.unwrap_err();
-    assert_eq!(
-        (repeated.code(), &*reason_of(&repeated)),
-        (Code::Cancelled, "CALL_CANCELLED"),
-        "{repeated:?}"
-    );
-    stage.ran_once("d").await?;
-    assert_eq!(stage.count("done-a").await?, 1);
     stage.grid.stop().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_goes_away_cuts_what_only_it_waited_for() -> Result<()> {
+async fn a_client_that_leaves_loses_only_a_message_without_a_turn() -> Result<()> {
     let stage = Stage::with_busy(&["d"]).await?;
     let caller = stage.call(&["a", "b", "c", "d"], 0, None);
     stage.blocked(3).await?;
-    // A call that waits for its turn behind the first one is also cancelled, and never runs.
     let behind = stage.call(&["a"], 0, None);
+    outwait(&stage, "d").await?;
     caller.abort();
     behind.abort();
-    let began = Instant::now();
-    stage.heard(CUT[2]).await?;
-    println!("a chain of four was cut {} ms after its client went", began.elapsed().as_millis());
-    assert!(began.elapsed() < CUT_WITHIN, "it took {:?}", began.elapsed());
-    assert_eq!(stage.log(), CUT);
-    stage.ran_once("d").await?;
+    outwait(&stage, "d").await?;
+    stage.board.open("d");
+    assert_eq!(stage.call(&["a"], 0, None).await??, 1);
+    assert_eq!(stage.log()[1..], FINISHED);
+    assert_eq!(stage.begun("a"), 1, "the message behind the chain has not run");
     stage.grid.stop().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_under_the_same_key_keeps_the_call() -> Result<()> {
+async fn a_waiting_message_stays_while_another_client_waits_under_its_key() -> Result<()> {
     let stage = Stage::with_busy(&["d"]).await?;
-    let first = stage.call(&["a", "b", "c", "d"], 0, Some("shared"));
-    stage.blocked(3).await?;
-    let neighbour = neighbour_of("a", &stage).await?;
+    let first = stage.call(&["d"], 0, Some("shared"));
+    let neighbour = neighbour_of("d", &stage).await?;
     // Both requests go to the same region. Once the second one is answered, the first one has arrived there.
-    let requests = [grid_call(&["a", "b", "c", "d"], "shared", LONG), grid_call(&[&neighbour], "", LONG)];
+    let requests = [grid_call(&["d"], "shared", LONG), grid_call(&[&neighbour], "", LONG)];
     let requests = (1..)
         .zip(requests)
         .map(|(id, call)| PipeRequest { id, message: Some(pipe_request::Message::Call(call)) });
@@ -299,50 +280,14 @@ async fn who_waits_under_the_same_key_keeps_the_call() -> Result<()> {
     );
     let mut answers = GridClient::new(stage.client.channel()).pipe(requests).await?.into_inner();
     assert_eq!(answers.message().await?.context("the neighbour answers")?.id, 2);
-
-    let alone = stage.call(&["x", "d"], 0, None);
-    stage.blocked(4).await?;
     first.abort();
-    assert!(first.await.is_err_and(|error| error.is_cancelled()));
-    alone.abort();
-    stage.heard("x hears CALL_CANCELLED").await?;
-    // Cancel another call: the same checks would have cancelled the shared call by then.
-    let again = stage.call(&["x", "d"], 0, None);
-    stage.blocked(4).await?;
-    again.abort();
-    until("the next one is cut", async || Ok(stage.log().len() >= 2)).await?;
-    assert_eq!(stage.log(), ["x hears CALL_CANCELLED"; 2]);
+    outwait(&stage, "d").await?;
 
     stage.board.open("d");
     let answer = answers.message().await?.context("the second caller is answered")?;
     assert_eq!(answer.id, 1);
     let result = answer.result.and_then(|result| result.result);
     assert!(matches!(result, Some(call_result::Result::Response(_))), "{result:?}");
-    stage.grid.stop().await;
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn what_a_handler_does_about_a_cut_is_not_cut() -> Result<()> {
-    let stage = Stage::with_busy(&["d", "undo"]).await?;
-    let caller = stage.call(&["a", "d"], COMPENSATE, None);
-    stage.blocked(1).await?;
-    caller.abort();
-    stage.heard("a makes good").await?;
-    stage.blocked(1).await?;
-    // In the meantime, the checks continue and cancel other calls.
-    for key in ["x", "y", "z"] {
-        let other = stage.call(&[key, "d"], 0, None);
-        stage.blocked(2).await?;
-        other.abort();
-        stage.heard(&format!("{key} hears CALL_CANCELLED")).await?;
-        // Otherwise, the next iteration could count this call, and abort its own one before it arrives.
-        stage.blocked(1).await?;
-    }
-    stage.board.open("undo");
-    stage.heard("a has made good").await?;
-    assert_eq!((stage.count("done-a").await?, stage.count("undone-a").await?), (1, 1));
-    stage.ran_once("d").await?;
     stage.grid.stop().await;
     Ok(())
 }
@@ -363,7 +308,33 @@ async fn a_time_for_calls_side_by_side_returns_what_is_done_and_cuts_the_rest() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chain_is_cut_past_a_leader_that_changed() -> Result<()> {
+async fn a_handlers_timeout_does_not_cancel_the_calls_of_the_agent_that_it_has_called() -> Result<()> {
+    let stage = Stage::with_busy(&["d"]).await?;
+    let call = stage.call(&["a", "b>d"], ALL_WITHIN, None);
+    stage.blocked(2).await?;
+    outwait(&stage, "d").await?;
+    outwait(&stage, "d").await?;
+    stage.board.open("d");
+    assert_eq!(call.await??, 1);
+    assert_eq!(stage.log()[2..], ["b hears an answer", "a hears done"]);
+    stage.grid.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_that_a_handler_passes_on_tells_of_the_handlers_other_effects() -> Result<()> {
+    let stage = Stage::with_busy(&[]).await?;
+    let refused = stage.call(&["a", "b", "a"], 0, None).await?.unwrap_err();
+    let details = refused.get_details_error_info().context("there are no details")?;
+    assert_eq!((&*details.reason, &*details.metadata["changed_others"]), ("CALL_CYCLE", "true"));
+    assert_eq!(refused.message().matches("has had other effects before").count(), 1, "{refused:?}");
+    assert!(!refused.message().contains("no effect"), "{refused:?}");
+    stage.grid.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_without_a_client_is_finished_past_a_leader_that_changed() -> Result<()> {
     let mut stage = Stage::with_busy(&["d"]).await?;
     let busy = stage.home("d").await?;
     let lost = stage.led_elsewhere("b", &[&busy]).await?;
@@ -375,17 +346,17 @@ async fn a_chain_is_cut_past_a_leader_that_changed() -> Result<()> {
     }
     let caller = stage.call(&[&first, &lost, &third, "d"], 0, None);
     stage.blocked(3).await?;
+    caller.abort();
     stage.grid.stop_node(&of_lost.preferred).await?;
     // The next leader repeats the turn in the middle of the chain, which then waits for the same call.
     stage.blocked(3).await?;
-    caller.abort();
-    let heard = |key: &str| format!("{key} hears CALL_CANCELLED");
+    stage.board.open("d");
+    let heard = |key: &str| format!("{key} hears an answer");
     stage.heard(&heard(&first)).await?;
     assert_eq!(stage.log(), [heard(&third), heard(&lost), heard(&first)]);
     for key in [&first, &lost, &third] {
         assert_eq!(stage.count(&format!("done-{key}")).await?, 1, "{key}");
     }
-    stage.ran_once("d").await?;
     stage.grid.stop().await;
     Ok(())
 }

@@ -274,6 +274,9 @@ async fn no_attempt_of_a_send_repeats_what_an_earlier_one_has_called() -> Result
     let id = send(&client, "relay.v1.Relay/a", "Keep", &request).await?;
     let letter = given_up(&client, "HANDLER_PANICKED").await?;
     assert_eq!((letter.attempts, defects.seen("a")), (5, 5));
+    let failure = kept(&client, "a", id.clone()).await.unwrap_err().downcast::<Status>()?;
+    assert!(failure.message().ends_with("the effects of its calls and actions remain"), "{failure:?}");
+    assert!(failure.get_details_error_info().is_some_and(|info| info.metadata["changed_others"] == "true"));
     assert_eq!(calls(&letter), [("relay.v1.Relay/b", "Keep", "answered")]);
 
     // Effects aren't repeated after a refusal, either.

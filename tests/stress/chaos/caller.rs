@@ -26,8 +26,6 @@ pub enum Outcome<A> {
     Answered(A),
     /// The grid reports that the call had no effect.
     NoEffect,
-    /// The call has no effect, finally: its turn was cancelled because an earlier attempt was abandoned.
-    Cancelled,
     Unknown,
 }
 
@@ -116,6 +114,36 @@ impl Caller {
         self.repeat(first, path, request, Some(key)).await
     }
 
+    /// Like [`Self::with_key`], but the first attempt is abandoned after `patience`. With `has_deadline` the grid knows that
+    /// time, and otherwise the client disconnects.
+    pub async fn impatiently<Q, A>(
+        &self,
+        first: usize,
+        path: &str,
+        request: Q,
+        key: &str,
+        (patience, has_deadline): (Duration, bool),
+    ) -> Called<A>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        let called = self.now();
+        if let Ok(mut abandoned) = with_key(request.clone(), key) {
+            abandoned.set_timeout(if has_deadline { patience } else { ATTEMPT_LIMIT });
+            let attempt = self.extensions[first % self.extensions.len()].request::<Q, A>(path, abandoned);
+            // The repeated call has the same result.
+            let _ = tokio::time::timeout(patience, attempt).await;
+        }
+        // An earlier repeat would keep the message from being abandoned.
+        tokio::time::sleep(PAUSE).await;
+        let outcome = match self.with_key(first, path, request, key).await.outcome {
+            Outcome::NoEffect => Outcome::Unknown,
+            outcome => outcome,
+        };
+        Called { called, ended: self.now(), outcome }
+    }
+
     async fn repeat<Q, A>(&self, first: usize, path: &str, request: Q, key: Option<&str>) -> Called<A>
     where
         Q: Message + Clone + 'static,
@@ -128,7 +156,6 @@ impl Caller {
                 Outcome::Answered(answer) => {
                     return self.called(called, attempt as u64 + 1, Outcome::Answered(answer));
                 }
-                Outcome::Cancelled => return self.called(called, attempt as u64 + 1, Outcome::Cancelled),
                 Outcome::NoEffect => {}
                 Outcome::Unknown => may_have_happened = true,
             }
@@ -148,7 +175,7 @@ impl Caller {
         counts.repeats += attempts.saturating_sub(1);
         match outcome {
             Outcome::Answered(_) => counts.answered += 1,
-            Outcome::NoEffect | Outcome::Cancelled => counts.no_effect += 1,
+            Outcome::NoEffect => counts.no_effect += 1,
             Outcome::Unknown => counts.unknown += 1,
         }
         drop(counts);
@@ -173,9 +200,6 @@ impl Caller {
         };
         let error = match error {
             CallError::Grid(error) => error,
-            CallError::Agent(refusal) if refusal.reason == Reason::CallCancelled.as_str() => {
-                return Outcome::Cancelled;
-            }
             // No workload makes calls that an agent may refuse.
             CallError::Agent(refusal) => {
                 self.tell_wrong(format!("{path} was refused by the agent: {refusal:?}"));

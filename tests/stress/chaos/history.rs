@@ -67,7 +67,7 @@ impl<M: Model> Book<M> {
                 None
             }
             // The call had no effect, or was a read without an answer.
-            Outcome::Unknown | Outcome::NoEffect | Outcome::Cancelled => return,
+            Outcome::Unknown | Outcome::NoEffect => return,
         };
         let operation = Operation { client, op, called: called.called, answered };
         lock(&self.agents).entry(agent.to_owned()).or_default().push(operation);

@@ -61,26 +61,13 @@ impl Bank {
         self.calls.call(TRANSFER, request, key).await
     }
 
-    /// Repeats a transfer until it is answered. Returns the idempotency key of the answered attempt. If an
-    /// abandoned attempt was cancelled, no money moves with its key, so the next attempt uses another one.
-    async fn transfer_once(&self, number: u64) -> Result<(String, TransferResponse)> {
-        let mut key = format!("transfer-{number}");
-        loop {
-            match self.calls.call_or_refusal(TRANSFER, transfer(number), &key).await? {
-                Ok(response) => return Ok((key, response)),
-                Err(refusal) if refusal.reason == "CALL_CANCELLED" => key.push_str("-again"),
-                Err(refusal) => anyhow::bail!("{key} was refused: {refusal:?}"),
-            }
-        }
-    }
-
     /// Makes transfers, one after the other, until `stop` is `true`.
     async fn work(self: Arc<Self>, worker: u64, stop: watch::Receiver<bool>) -> Result<Vec<Done>> {
         let mut done = Vec::new();
         while !*stop.borrow() {
             let number = worker + WORKERS * done.len() as u64;
-            let (key, response) = self.transfer_once(number).await?;
-            let request = transfer(number);
+            let (key, request) = (format!("transfer-{number}"), transfer(number));
+            let response = self.transfer(&key, request.clone()).await?;
             done.push(Done { key, request, response });
             self.answered.send_modify(|answered| *answered += 1);
         }

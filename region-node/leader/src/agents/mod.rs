@@ -528,14 +528,6 @@ impl Agents {
         later.chain(earlier.into_iter().flatten()).filter_map(|agent| Some((agent, self.view(agent)?)))
     }
 
-    pub fn for_each_calling(&mut self, mut visit: impl FnMut(&mut RunningTurn)) {
-        for agent in &self.calling {
-            if let Some(turn) = self.agents.get_mut(agent).and_then(|agent| agent.running.as_mut()) {
-                visit(turn);
-            }
-        }
-    }
-
     pub fn view(&self, agent: &AgentRef) -> Option<AgentView<'_>> {
         self.agents.get(agent).map(|state| AgentView::new(state))
     }

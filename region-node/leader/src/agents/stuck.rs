@@ -42,7 +42,7 @@ impl StuckTurn {
         );
         let refusal = format!(
             "{agent} is stuck and takes no calls: its turn of {method} {has_done} and can't be finished \
-             for now: {error}. {what_to_do}. This call has had no effect"
+             for now: {error}. {what_to_do}. This call has not changed {agent}"
         );
         let error = |code, text| {
             let error = GridError::new(code, text).with("agent", agent);

@@ -10,10 +10,7 @@ use afdg_region_machine::{
     table::{inbox::PastRun, recorded_turns::RecordedTurn, replies::TurnReply},
 };
 use afdg_types::{AgentRef, MessageId, timeline::Timeline};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 #[derive(Debug)]
 pub(crate) struct RunningTurn {
@@ -33,9 +30,6 @@ pub(crate) struct RunningTurn {
     pub is_reentrant: bool,
     /// The calls for which the turn waits, by ordinal.
     pub calls: BTreeMap<u32, WaitingCall>,
-    /// Calls that are cancelled because nobody waits for the turn any more: those for which the turn waited when this was
-    /// first noticed. Later calls are not cancelled.
-    pub cancelled: BTreeSet<MessageId>,
     /// The events of all turns of the message. Set when the turn has ended, unless there is nothing to tell.
     pub timeline: Option<Box<Timeline>>,
 }
@@ -55,14 +49,6 @@ impl RunningTurn {
     /// Returns the time since which the turn waits for a call.
     pub fn waiting_since(&self) -> Option<Duration> {
         self.calls.values().map(|call| call.since).min()
-    }
-
-    /// Returns the calls to cancel because nobody waits for the turn.
-    pub fn cancel_calls(&mut self) -> Vec<WaitingCall> {
-        if self.cancelled.is_empty() {
-            self.cancelled = self.calls.values().map(|call| call.id).collect();
-        }
-        self.calls.values().filter(|call| self.cancelled.contains(&call.id)).cloned().collect()
     }
 
     /// Returns the operation that records the turn.

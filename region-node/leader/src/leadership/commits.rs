@@ -74,7 +74,7 @@ impl<R> Leadership<R> {
         turn: Option<&RunningTurn>,
     ) {
         if matches!(fail.next, Next::GiveUp { .. }) {
-            fail.failure = self.final_failure(fail.message_id, fail.failure);
+            fail.failure = self.final_failure(fail.message_id, fail.failure, fail.run.as_deref());
         }
         // A named promise must not end the backoff. The next attempt reads it anyway.
         self.suspensions.stop_waiting(fail.message_id);

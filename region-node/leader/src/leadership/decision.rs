@@ -14,6 +14,8 @@ use afdg_types::{AgentRef, CHANGED_OTHERS, GridError, MessageKind, Reason, limit
 const EFFECT_BYTES_MAX: usize = limits::TURN_EFFECT_BYTES_MAX + limits::MESSAGE_BYTES_MAX;
 const _: () = assert!(EFFECT_BYTES_MAX + limits::ENTRY_BYTES_TARGET + 64 * 1024 < limits::FRAME_BYTES_MAX);
 
+const OTHERS_REMAIN: &str = ". The message has had other effects before, which remain; with a new idempotency key, it would have them again";
+
 /// The next step for the message of an ended turn.
 pub(super) enum Decision {
     /// The turn could not read its agent's rows, so this node must stop.
@@ -96,7 +98,11 @@ fn decide_by_reply(
         TurnReply::Failed { reason, message } if !is_cancelled && gets_stuck(turn, reason, calls) => {
             return Decision::Stuck { reason, error: message };
         }
-        TurnReply::Refused(error) if may_have_changed_others(turn, calls) => {
+        TurnReply::Refused(mut error) if may_have_changed_others(turn, calls) => {
+            // The handler has passed on the grid's error for one call, whose text knows nothing of the others.
+            if Reason::from_text(&error.reason).is_some() && !error.message.ends_with(OTHERS_REMAIN) {
+                error.message += OTHERS_REMAIN;
+            }
             TurnReply::Refused(error.with(CHANGED_OTHERS, true))
         }
         reply => reply,
@@ -119,7 +125,7 @@ fn gets_stuck(turn: &RunningTurn, failure: Reason, calls: Option<&CallSummary>) 
 
 /// Returns `true` if the message may have had effects that a refusal does not undo.
 fn may_have_changed_others(turn: &RunningTurn, calls: Option<&CallSummary>) -> bool {
-    turn.message.suspended.is_some() || turn.is_recorded && calls.is_some_and(|calls| calls.may_have_effect)
+    turn.message.suspended.is_some() || calls.is_some_and(|calls| calls.may_have_effect)
 }
 
 /// Returns `true` if the message gets another attempt, or becomes a dead letter, after a turn with this reply.

@@ -188,7 +188,7 @@ impl<R> Leadership<R> {
             let running = self.agents.running_of(&agent, id);
             // A cancelled send becomes a dead letter.
             if let Some(turn) = running.filter(|turn| turn.message.send.is_none() || may_give_up) {
-                let (turn, calls) = (turn.number, turn.cancel_calls());
+                let (turn, calls) = (turn.number, turn.calls.values().cloned().collect());
                 self.callers.set_operator(id, ticket);
                 self.effects.push(Effect::StopTurn { turn, error });
                 return self.cancel_calls(calls);
@@ -233,7 +233,10 @@ impl<R> Leadership<R> {
     }
 }
 
+/// The text of [`cancelled`].
+pub(super) const CANCELLED: &str = "the message was cancelled and has had no effect";
+
 /// Returns the error of a message that is cancelled before it has taken effect.
 pub(super) fn cancelled() -> GridError {
-    GridError::new(Reason::MessageCancelled, "the message was cancelled and has had no effect")
+    GridError::new(Reason::MessageCancelled, CANCELLED)
 }

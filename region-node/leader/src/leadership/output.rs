@@ -84,7 +84,7 @@ impl RunFailure {
             Self::Turn(failure) => Ok(GridError::from(&failure)),
             Self::TimedOut { limit_ms } => {
                 let text = format!(
-                    "the handler ran for more than {limit_ms} ms without waiting for a call; the turn changed nothing"
+                    "the handler ran for more than {limit_ms} ms without waiting for a call; its changes are discarded"
                 );
                 Ok(GridError::new(Reason::HandlerTimedOut, text))
             }

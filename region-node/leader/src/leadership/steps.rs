@@ -1,7 +1,7 @@
 //! Actions, promises and waits are recorded, and messages are suspended. See
 //! docs/internals/adr/0026-actions-and-promises.md.
 
-use super::Leadership;
+use super::{Leadership, operators::CANCELLED};
 use crate::{
     agents::RunningTurn,
     entries::Then,
@@ -11,9 +11,13 @@ use crate::{
 };
 use afdg_agent::host::Suspension;
 use afdg_region_machine::{
-    Op, Suspended,
+    MadeCall, Op, Suspended,
     op::{CommitTurn, RecordStep, SuspendTurn},
-    table::{replies::TurnReply, steps::StepState},
+    table::{
+        inbox::PastRun,
+        replies::{EFFECTS_REMAIN, TurnReply},
+        steps::StepState,
+    },
 };
 use afdg_types::{AgentError, Code, MessageId, Reason, steps::Resumed};
 
@@ -78,18 +82,31 @@ impl<R> Leadership<R> {
         self.entries.push(Op::SuspendTurn(Box::new(op)), then);
     }
 
-    /// Returns the last result of a failed message. Callers must not conclude from it that a suspended message had no effect.
-    pub(super) fn final_failure(&self, id: MessageId, failure: TurnReply) -> TurnReply {
-        match failure {
-            TurnReply::Failed { reason, message } if self.suspensions.contains(id) => {
-                let why =
-                    if reason == Reason::MessageCancelled { "the message was cancelled" } else { &message };
-                let message = format!(
-                    "the handler has not finished, and its changes before its last wait remain: {why}"
-                );
-                TurnReply::Failed { reason: Reason::TurnAbandoned, message }
-            }
-            failure => failure,
+    /// Returns the last result of a failed message. Callers must not conclude from it that the message had no effect, if it
+    /// was suspended or if its attempts have made the calls of `run`.
+    pub(super) fn final_failure(
+        &self,
+        id: MessageId,
+        failure: TurnReply,
+        run: Option<&PastRun>,
+    ) -> TurnReply {
+        let TurnReply::Failed { reason, message } = failure else { return failure };
+        let why = || message.replace(CANCELLED, "the message was cancelled");
+        if self.suspensions.contains(id) {
+            let message = format!(
+                "the handler has not finished, and its changes before its last wait remain: {}",
+                why()
+            );
+            return TurnReply::Failed { reason: Reason::TurnAbandoned, message };
+        }
+        let only_reads = |call: &MadeCall| {
+            self.admission.program().is_read_only(call.callee.agent_type(), &call.method) == Ok(true)
+        };
+        let has_effects =
+            run.is_some_and(|run| run.calls.is_partial || run.calls.may_have_effect(only_reads));
+        match has_effects && !message.contains(EFFECTS_REMAIN) {
+            true => TurnReply::Failed { reason, message: format!("{}; {EFFECTS_REMAIN}", why()) },
+            false => TurnReply::Failed { reason, message },
         }
     }
 }

@@ -28,7 +28,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, GridError, MessageId, MessageKind, Origin, Reason, TraceContext, TypeLimit, TypeLimits, limits,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Pause before a send is retried that this node's program can't run.
 const WITHOUT_CODE_MS: u64 = 1_000;
@@ -201,7 +201,6 @@ impl<R> Leadership<R> {
             lacks_version,
             is_reentrant: !is_inner && self.admission.program().is_reentrant(agent_type),
             calls: BTreeMap::new(),
-            cancelled: BTreeSet::new(),
             timeline: None,
         };
         match is_inner {
@@ -368,13 +367,14 @@ impl<R> Leadership<R> {
     /// Ends a message without a turn. The reply is recorded, so a repeated message gets the same one.
     pub(super) fn commit_refusal(&mut self, agent: &AgentRef, message: &Message, error: GridError) {
         self.agents.add_uncommitted(agent);
+        let run = message.send.as_ref().and_then(|send| send.run.as_deref());
         let commit = CommitTurn {
             agent: agent.clone(),
             message_id: message.id,
             digest: message.digest,
             expires_at_s: self.admission.kept_until_s(self.now, message.id),
             changes: Vec::new(),
-            reply: self.final_failure(message.id, TurnReply::of(Err(error.into()))),
+            reply: self.final_failure(message.id, TurnReply::of(Err(error.into())), run),
             recorded: false,
             accepted: message.send.is_some(),
             sends: Vec::new(),

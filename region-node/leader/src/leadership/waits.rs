@@ -14,15 +14,16 @@
 //!
 //! # Cancelled calls
 //!
-//! When all callers of a client's message are gone, its turn is not aborted, because it may have called other agents. Instead,
-//! the calls for which it waits are cancelled. The cancellation follows them from region to region to a call that has no turn
-//! yet, which is refused with `CALL_CANCELLED`. That is recorded like any reply, so a turn that runs again gets the same one.
-//! Each handler on the way back decides what to do. A cancellation that is lost or overtakes its call is repeated by the next
-//! check. After a change of leaders, a turn's calls are cancelled only if a client has repeated its message and left again.
+//! When all callers of a client's message are gone, the message is dropped if it has no turn yet. A turn that has begun is
+//! finished, with all its calls: a failed call would make its handler discard a change whose other half has taken effect.
+//!
+//! Only a handler's own timeout and an operator cancel a turn's call. If the call has no turn yet, it is refused with
+//! `CALL_CANCELLED`. That is recorded like any reply, so a turn that runs again gets the same one. The cancellation never
+//! passes on to the calls of the called agent, whose handler has not asked for it.
 
 use super::Leadership;
 use crate::{
-    agents::{AgentView, RunningTurn},
+    agents::AgentView,
     callers::{accept, refuse},
     effect::Effect,
     input::{Signal, WaitingCall},
@@ -37,7 +38,7 @@ use std::time::Duration;
 pub const CYCLE_BROKEN: &str = "the agents are deadlocked, and this call was refused to resolve it";
 /// A call is suspected of being part of a cycle after this time.
 const SUSPECT_AFTER: Duration = Duration::from_millis(200);
-/// Maximum number of probes, and of cancellations, per check and per unit of the region. The next check continues with the others.
+/// Maximum number of probes per check and per unit of the region. The next check continues with the others.
 const SIGNALS_MAX: usize = 256;
 
 /// Where the next checks continue.
@@ -45,7 +46,6 @@ const SIGNALS_MAX: usize = 256;
 pub(super) struct Waits {
     /// The agent whose calls were probed last.
     probed: Option<AgentRef>,
-    cancelled: usize,
 }
 
 impl<R> Leadership<R> {
@@ -54,7 +54,6 @@ impl<R> Leadership<R> {
             self.start_inner(&agent);
         }
         self.search_cycles();
-        self.cancel_abandoned();
     }
 
     /// A control message has arrived.
@@ -145,8 +144,8 @@ impl<R> Leadership<R> {
             ProbeStage::Break => {
                 let cycle = describe_cycle(&waits);
                 let text = format!(
-                    "{CYCLE_BROKEN}: {cycle}. It has had no effect; once this turn has ended, another one may make it again. \
-                     Call in one order only, or send instead of calling"
+                    "{CYCLE_BROKEN}: {cycle}. It has not changed {agent}; once this turn has ended, another one may make it \
+                     again. Call in one order only, or send instead of calling"
                 );
                 if self.refuse_waiting(&agent, call, GridError::new(Reason::CallCycle, text)) {
                     tracing::info!(%agent, id = %call, cycle, "a call is refused to break a cycle of waiting agents");
@@ -187,32 +186,6 @@ impl<R> Leadership<R> {
 
     // --- cancelled calls ---
 
-    /// Cancels the calls of turns for which nobody waits any more.
-    fn cancel_abandoned(&mut self) {
-        let (callers, now) = (&self.callers, self.now.elapsed());
-        let is_abandoned = |turn: &RunningTurn| {
-            let message = &turn.message;
-            turn.is_recorded
-                && message.send.is_none()
-                && message.chain.is_empty()
-                && callers.is_abandoned(message.id, now)
-        };
-        let mut calls: Vec<WaitingCall> = Vec::new();
-        self.agents.for_each_calling(|turn| {
-            if is_abandoned(turn) {
-                calls.extend(turn.cancel_calls());
-            }
-        });
-        let signals_max = self.admission.scale().of(SIGNALS_MAX);
-        if calls.len() > signals_max {
-            self.waits.cancelled = self.waits.cancelled.wrapping_add(signals_max);
-            let start = self.waits.cancelled % calls.len();
-            calls.rotate_left(start);
-            calls.truncate(signals_max);
-        }
-        self.cancel_calls(calls);
-    }
-
     pub(super) fn cancel_calls(&mut self, calls: Vec<WaitingCall>) {
         for WaitingCall { id, callee, .. } in calls {
             self.signal(callee, id, Signal::Cancel(Cancel::Turn));
@@ -222,11 +195,9 @@ impl<R> Leadership<R> {
     fn cancel(&mut self, agent: &AgentRef, id: MessageId, cancel: Cancel) {
         match cancel {
             Cancel::Turn if id.kind() == MessageIdKind::Derived => {
-                let text = "nobody waits for this call any more: the deadline for it has passed, or whoever made the first \
-                            call of the chain is gone. It has had no effect";
-                if !self.refuse_waiting(agent, id, GridError::new(Reason::CallCancelled, text)) {
-                    self.cancel_calls_of(agent, id);
-                }
+                let text =
+                    format!("the call to {agent} was cancelled before its turn, so {agent} is unchanged");
+                self.refuse_waiting(agent, id, GridError::new(Reason::CallCancelled, text));
             }
             // A client's message can only be cancelled by its callers.
             Cancel::Turn => {}
@@ -245,20 +216,15 @@ impl<R> Leadership<R> {
     /// Nobody waits for a client's message any more.
     fn cancel_message(&mut self, agent: &AgentRef, id: MessageId) {
         let Some(message) = self.agents.remove_waiting_call(agent, id) else {
-            return self.cancel_calls_of(agent, id);
+            let turn = self.agents.running_of(agent, id).filter(|_| planted(Bug::CallsCancelledWithCaller));
+            let calls = turn.map(|turn| turn.calls.values().cloned().collect());
+            return self.cancel_calls(calls.unwrap_or_default());
         };
         // The message has had no turn, and a repeated one may get one. So nothing is recorded.
         let error =
             GridError::new(Reason::DeadlineExceeded, "the caller disconnected before the message got a turn");
         self.reject(agent, &message, error);
         self.start_next(agent);
-    }
-
-    /// Cancels the calls for which the turn of this message waits.
-    fn cancel_calls_of(&mut self, agent: &AgentRef, id: MessageId) {
-        let turn = self.agents.running_of(agent, id).filter(|turn| turn.message.send.is_none());
-        let calls = turn.map(RunningTurn::cancel_calls).unwrap_or_default();
-        self.cancel_calls(calls);
     }
 
     /// Refuses a call that has no turn yet. The refusal is recorded. Returns `false` if there is no such call.

@@ -90,7 +90,7 @@ fn once_its_caller_is_gone_a_waiting_call_is_removed_and_a_running_turn_is_not()
 }
 
 #[test]
-fn the_calls_of_a_turn_for_which_nobody_waits_are_cancelled() {
+fn the_calls_of_a_turn_go_on_when_nobody_waits_for_it() {
     check(
         "
         call a 1 c1
@@ -101,9 +101,11 @@ fn the_calls_of_a_turn_for_which_nobody_waits_are_cancelled() {
         > recorded
         ask a 1 b
         cancel a 1 c1
-        > cancel b 1.0
         check
-        > cancel b 1.0
+        answer a 1 0
+        end a 1 x=1
+        > propose turn a 1 ok
+        commit
         ",
     );
 }

@@ -14,13 +14,16 @@
 use super::{EXPIRIES, LASTING_REPLIES, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, decode_value, encode_value};
 use crate::op::ForgetIds;
 use afdg_types::{
-    AgentError, AgentRef, CallError, GridError, MessageId, MessageIdKind, Reason, RequestDigest, Rows,
-    RowsError, RowsMut, Slot,
+    AgentError, AgentRef, CHANGED_OTHERS, CallError, GridError, MessageId, MessageIdKind, Reason,
+    RequestDigest, Rows, RowsError, RowsMut, Slot,
     planted::{Bug, planted},
 };
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
+
+/// Part of the text of a failure that has followed a change of other agents. Stored failures have no other details.
+pub const EFFECTS_REMAIN: &str = "the effects of its calls and actions remain";
 
 /// The final result of a turn, which is recorded so that a repeated message gets the same reply.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -48,6 +51,9 @@ impl TurnReply {
         match self {
             Self::Response(response) => Ok(response),
             Self::Refused(error) => Err(error.into()),
+            Self::Failed { reason, message } if message.contains(EFFECTS_REMAIN) => {
+                Err(GridError::new(reason, message).with(CHANGED_OTHERS, true).into())
+            }
             Self::Failed { reason, message } => Err(GridError::new(reason, message).into()),
         }
     }

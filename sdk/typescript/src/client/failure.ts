@@ -94,7 +94,8 @@ export class Failure {
   }
 
   get mayHaveEffect(): boolean {
-    return this.hasReason(UNKNOWN) || this.hasReason(MAY_FOLLOW_AN_EFFECT);
+    const hasChangedOthers = "changed_others" in this.error.metadata;
+    return hasChangedOthers || this.hasReason(UNKNOWN) || this.hasReason(MAY_FOLLOW_AN_EFFECT);
   }
 
   /** Whether the cause is one server or the connection to it. */

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import afdg
 
 # These errors of a call have no effect on the payee.
-UNPAID = {"CALL_CYCLE", "CALL_CANCELLED"}
+UNPAID = {"CALL_CYCLE"}
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 

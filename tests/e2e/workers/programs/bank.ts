@@ -4,7 +4,7 @@ import { agent, type Context, GridError, value } from "afdg";
 import { z } from "zod";
 
 // These errors of a call have no effect on the payee.
-const UNPAID = ["CALL_CYCLE", "CALL_CANCELLED"];
+const UNPAID = ["CALL_CYCLE"];
 
 const Amount = z.object({ cents: z.int() });
 const Total = z.object({ count: z.int(), cents: z.int() }).meta({ title: "Total" });

@@ -60,6 +60,10 @@ const KEYLESS_PERCENT: u64 = 10;
 /// so that the grid has to finish them without the client.
 const GIVE_UP_PERCENT: u64 = 5;
 const GIVE_UP_TRANSFER_PERCENT: u64 = 40;
+/// Percentage of attempts of transfers whose client is impatient, and the longest time for which it waits. Half of these
+/// attempts have that deadline, and the others disconnect.
+const IMPATIENT_PERCENT: u64 = 40;
+const PATIENCE_MS_MAX: u64 = 60;
 /// Percentage of messages that are letters: sent by the client, or by a box that the client calls.
 const LETTERS_PERCENT: u64 = 10;
 /// Percentage of messages that make an alarm set a schedule.
@@ -131,7 +135,7 @@ enum Reply {
     Answer(Answer),
     /// Both balances after a transfer.
     Transferred(i64, i64),
-    /// The transfer had no effect: the grid refused it to break a call cycle, or cancelled its inner call.
+    /// The transfer had no effect: the grid refused it to break a call cycle.
     InRing,
 }
 
@@ -481,7 +485,10 @@ impl Client {
 
     async fn send(&mut self, question: &Question) -> Sent {
         let (method, request) = encode(question);
-        let timeout_ms = 500 + self.random(4_000);
+        let is_impatient = question.to.is_some() && self.random(100) < IMPATIENT_PERCENT;
+        let patience_ms = is_impatient.then(|| 1 + self.random(PATIENCE_MS_MAX));
+        let deadline_ms = patience_ms.filter(|_| self.random(2) == 0);
+        let timeout_ms = deadline_ms.unwrap_or_else(|| 500 + self.random(4_000));
         // Another replica must know all changes too that were acknowledged before the call.
         let is_read = matches!(question.op, Op::Get | Op::GetSummary | Op::GetBalance);
         let max_staleness_ms = (is_read && self.random(3) == 0).then_some(0);
@@ -498,7 +505,14 @@ impl Client {
         let extension = (self.number + other) % self.grids.len();
         let request = limited(call, timeout_ms);
         self.board.events.note("client", format_args!("{} asks {question:?}", self.number));
-        let result = self.grids[extension].call(request).await;
+        let call = self.grids[extension].call(request);
+        let result = match patience_ms.filter(|_| deadline_ms.is_none()) {
+            None => call.await,
+            Some(patience_ms) => match tokio::time::timeout(Duration::from_millis(patience_ms), call).await {
+                Ok(result) => result,
+                Err(_) => return Sent::Unknown,
+            },
+        };
         let sent = match result {
             Ok(response) => Sent::Reply(decode(question, &response.into_inner().response)),
             Err(status) => match to_call_error(&status) {
@@ -507,12 +521,6 @@ impl Client {
                 }
                 CallError::Agent(error) if error.reason == "CALL_CYCLE" && question.to.is_some() => {
                     self.board.events.count("rings broken");
-                    Sent::Reply(Reply::InRing)
-                }
-                // An earlier attempt was abandoned, which cancelled its call to the other account. No money
-                // moved.
-                CallError::Agent(error) if error.reason == "CALL_CANCELLED" && question.to.is_some() => {
-                    self.board.events.count("calls cancelled");
                     Sent::Reply(Reply::InRing)
                 }
                 CallError::Agent(error) => {

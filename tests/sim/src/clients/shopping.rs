@@ -93,13 +93,8 @@ impl Client {
             match grid.call(limited(call.clone(), TIMEOUT_MS)).await.map_err(|status| to_call_error(&status))
             {
                 Ok(_) => return Ok(true),
-                // The deadline of an attempt has passed during the handler's call, or its node has not learned of the upgrade.
-                Err(error)
-                    if error.reason() == "CALL_CANCELLED"
-                        || error.to_string().contains("cluster upgrade") =>
-                {
-                    return Ok(false);
-                }
+                // The handler's node has not learned of the upgrade.
+                Err(error) if error.to_string().contains("cluster upgrade") => return Ok(false),
                 Err(CallError::Grid(error))
                     if !matches!(
                         error.reason,

@@ -18,12 +18,16 @@ use rand::Rng;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 const LIMITS: Limits = Limits { name: "bank", agents: 1, operations_max: 400, unknown_max: 8 };
 const ACCOUNTS: u32 = 6;
 /// More than all transfers of a bank can move, so that none is refused.
 const DEPOSIT_CENTS: i64 = 1_000_000;
+/// Percentage of transfers whose first attempt is abandoned, and after which time.
+const IMPATIENT_PERCENT: u32 = 30;
+const PATIENCE_MICROS: std::ops::Range<u64> = 500..50_000;
 const DEPOSIT: &str = "/bank.v1.Account/Deposit";
 const TRANSFER: &str = "/bank.v1.Account/Transfer";
 const GET: &str = "/bank.v1.Account/GetBalance";
@@ -114,14 +118,19 @@ pub async fn call(all: &Workloads, client: &mut Client) {
     }
     let moved = client.random.random_range(1..10);
     let request = TransferRequest { from: from.clone(), to: to.clone(), cents: moved };
-    let called: Called<TransferResponse> =
-        all.caller.with_key(extension, TRANSFER, request.clone(), &key).await;
+    let called: Called<TransferResponse> = if client.chance(IMPATIENT_PERCENT) {
+        let patience =
+            (Duration::from_micros(client.random.random_range(PATIENCE_MICROS)), client.chance(50));
+        all.caller.impatiently(extension, TRANSFER, request.clone(), &key, patience).await
+    } else {
+        all.caller.with_key(extension, TRANSFER, request.clone(), &key).await
+    };
     all.bank.book.note(&from, client.number, CounterOp::Add(-moved), &called, |answer| answer.from_cents);
     all.bank.book.note(&to, client.number, CounterOp::Add(moved), &called, |answer| answer.to_cents);
     let answer = match called.outcome {
         Outcome::Answered(answer) => Some(answer),
         Outcome::Unknown => None,
-        Outcome::NoEffect | Outcome::Cancelled => return,
+        Outcome::NoEffect => return,
     };
     lock(&all.bank.transfers).push(Transfer { key, request, answer });
 }
@@ -167,7 +176,7 @@ async fn again(all: &Workloads, transfer: Transfer, extension: usize) {
         (Outcome::Answered(again), Some(first)) if again != first => {
             all.caller.tell_wrong(format!("{key} was answered {first:?} and, repeated, {again:?}"));
         }
-        (Outcome::Answered(_), _) | (Outcome::Cancelled, None) => {}
+        (Outcome::Answered(_), _) => {}
         (outcome, _) => all.caller.tell_wrong(format!("{key} is not answered at the end: {outcome:?}")),
     }
 }
