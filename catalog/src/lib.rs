@@ -37,6 +37,7 @@ mod rebuild;
 mod reconcile;
 mod refusal;
 mod relay;
+mod repairs;
 mod server;
 mod services;
 mod shared_machine;

@@ -5,17 +5,21 @@
 
 use crate::{
     busy::Busy,
-    soft::{Seen, View},
+    soft::{Report, Seen, View},
 };
 use afdg_catalog_machine::{
     CatalogState, Command, Conditions, EndMove, EndRecovery, NodeState, PlannedMove, RegionReport, StartMove,
 };
 use afdg_types::{
-    NodeId,
+    NodeId, RegionId,
     planted::{Bug, planted},
 };
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
+
+/// A replica does not follow closely if it has been silent for longer, or lacks more entries.
+const FOLLOWER_SILENT_MS_MAX: u64 = 1_000;
+const FOLLOWER_LAG_ENTRIES_MAX: u64 = 10_000;
 
 /// Returns a command that ends the recovery of a region: the surviving replica leads alone.
 pub(crate) fn next_recovery_end(state: &CatalogState, view: &View, at_ms: u64) -> Option<Command> {
@@ -85,7 +89,9 @@ pub(crate) fn conditions(
         view.leader_of(*region).filter(|(_, _, at)| is_recent(*at)).map(|(_, report, _)| (*region, report))
     });
     let leaders: Vec<_> = leaders.collect();
-    let reports = leaders.iter().filter(|(_, report)| report.ownership.is_some()).map(|(region, report)| {
+    let serves = |report: &Report| report.ownership.is_some() && report.waiting_epoch.is_none();
+    let lagging = leaders.iter().filter(|(region, report)| !all_follow(state, *region, report));
+    let reports = leaders.iter().filter(|(_, report)| serves(report)).map(|(region, report)| {
         let busy = view.busy.get(region);
         let load = RegionReport {
             stored_bytes: report.stored_bytes,
@@ -111,7 +117,19 @@ pub(crate) fn conditions(
         old_replicas: old_replicas.collect(),
         short: recent().filter(|(_, seen)| seen.disk.is_short).map(|(id, _)| *id).collect(),
         reports: reports.collect(),
+        lagging: lagging.map(|(region, _)| *region).collect(),
         is_restoring: recent().any(|(_, seen)| restores(seen)),
         now_ms: at_ms,
     }
+}
+
+/// Returns `true` unless the region's leader reports a listed replica that does not follow closely.
+fn all_follow(state: &CatalogState, region: RegionId, leader: &Report) -> bool {
+    let is_listed =
+        |node: u64| state.regions.get(&region).is_some_and(|held| held.replicas.contains(&NodeId(node)));
+    leader.followers.iter().filter(|follower| is_listed(follower.node)).all(|follower| {
+        follower.problem.is_empty()
+            && follower.lag_entries <= FOLLOWER_LAG_ENTRIES_MAX
+            && follower.silent_ms.is_some_and(|silent_ms| silent_ms <= FOLLOWER_SILENT_MS_MAX)
+    })
 }

@@ -2,11 +2,11 @@
 //!
 //! The plans are made by `afdg_catalog_machine`. This module adds what the regions report about their slots.
 
-use crate::{moves::conditions, soft::View};
+use crate::{moves::conditions, repairs::next_repair, soft::View};
 use afdg_catalog_machine::{AssignSlots, CatalogState, Command, EndShift, FindRegions, NodeState};
 use afdg_types::{
     NodeId, RegionId,
-    shift::{Decision, SHIFT_FORMAT_VERSION},
+    shift::{Decision, SHIFT_FORMAT_VERSION, Transfer},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,6 +36,7 @@ pub(crate) fn next_shift_step(
     let is_informed =
         now.saturating_duration_since(view.since) > lease || have_all_nodes_reported(state, view);
     next_shift_end(state, view, at_ms)
+        .or_else(|| next_repair(state, view, now, lease, at_ms))
         .or_else(|| is_informed.then(|| state.next_reshaping(&conditions(state, view, now, lease, at_ms)))?)
 }
 
@@ -85,11 +86,17 @@ fn next_verification(
     }
     let leaders = state.regions.keys().filter_map(|id| {
         let (_, report, at) = view.leader_of(*id)?;
-        Some((*id, report.ownership.filter(|_| now.saturating_duration_since(at) <= lease)?))
+        let mut ownership = report.ownership.as_deref().cloned();
+        // A leader that waits adopts nothing, and does not list its slots.
+        if report.waiting_epoch.is_some() {
+            let transfer = &mut ownership.get_or_insert_default().transfer;
+            transfer.take_if(|transfer| matches!(transfer, Transfer::Receiving { .. }));
+        }
+        Some((*id, ownership.filter(|_| now.saturating_duration_since(at) <= lease)?))
     });
     let leaders: Vec<_> = leaders.collect();
     let assign =
-        state.verify_slots(&leaders.iter().map(|(id, ownership)| (*id, &**ownership)).collect(), at_ms)?;
+        state.verify_slots(&leaders.iter().map(|(id, ownership)| (*id, ownership)).collect(), at_ms)?;
     let last_shift = assign.last_shift.max(last_reported_shift(view));
     Some(Command::AssignSlots(AssignSlots { last_shift, ..assign }))
 }

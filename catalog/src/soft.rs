@@ -8,7 +8,7 @@
 use crate::{busy::Busy, services::reloads::ReloadReports};
 use afdg_catalog_machine::limits::REPLICAS_MAX;
 use afdg_proto::{pb::internal, shifts::ownership_from_wire};
-use afdg_types::{NodeId, RegionId, Term, shift::Ownership};
+use afdg_types::{Epoch, NodeId, RegionId, Term, shift::Ownership};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -37,6 +37,17 @@ pub(crate) struct Report {
     pub(crate) ownership: Option<Arc<Ownership>>,
     pub(crate) stored_bytes: u64,
     pub(crate) busy_percent: u32,
+    /// Term and index of the last entry in the log. `None` if the replica does not run, or its program is earlier.
+    pub(crate) log_end: Option<(u64, u64)>,
+    /// The replica leads, but serves nothing, because its slots contradict the state of this epoch.
+    pub(crate) waiting_epoch: Option<Epoch>,
+}
+
+impl Report {
+    /// Returns a value that is greatest for the newest of a region's replicas.
+    pub(crate) fn recency(&self) -> impl Ord + use<> {
+        (self.log_end, self.applied_index)
+    }
 }
 
 impl From<&internal::ReplicaReport> for Report {
@@ -53,6 +64,8 @@ impl From<&internal::ReplicaReport> for Report {
             ownership: ownership_from_wire(&wire.ownership).ok().flatten().map(Arc::new),
             stored_bytes: wire.stored_bytes,
             busy_percent: wire.busy_percent,
+            log_end: wire.is_started.then_some((wire.log_term, wire.log_index)),
+            waiting_epoch: (wire.waiting_epoch > 0).then_some(Epoch(wire.waiting_epoch)),
         }
     }
 }
@@ -66,6 +79,8 @@ pub(crate) struct Seen {
     pub(crate) disk: internal::DiskReport,
     pub(crate) clock_ahead_ms: i64,
     pub(crate) replicas: BTreeMap<RegionId, Report>,
+    /// Replicas that have moved away, and those of removed regions. After a loss, they may be the last copies.
+    pub(crate) unlisted: BTreeMap<RegionId, Report>,
     /// Regions of which the node has data that it has to delete. `None` until the node has reported its replicas.
     pub(crate) old_replicas: Option<BTreeSet<RegionId>>,
     /// Reported regions that only a lost catalog knew, each with the number of its last shift.
@@ -217,6 +232,7 @@ impl Soft {
             clock_ahead_ms: 0,
             disk,
             replicas,
+            unlisted: BTreeMap::new(),
             old_replicas: None,
             unknown_regions: BTreeMap::new(),
         };

@@ -9,7 +9,7 @@ use afdg_proto::{
         TypeMethod,
     },
     rules::rules_to_wire,
-    shifts::shift_to_wire,
+    shifts::{shift_to_wire, slots_to_wire},
     topics::topics_to_wire,
     versions::versions_to_wire,
 };
@@ -112,7 +112,7 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
     let regions = state.regions.iter().map(|(id, region)| {
         // An outdated hint may name a node that has no replica of the region any more.
         let hint = hints.get(id).filter(|hint| state.has_replica(*id, hint.leader));
-        let planned = state.moves.get(id);
+        let (planned, provenance) = (state.moves.get(id), state.provenance_of(*id));
         RouteRegion {
             id: id.0,
             slots: region
@@ -127,6 +127,9 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
             joining: planned.map_or(0, |planned| planned.to.0),
             leaving: planned.and_then(|planned| planned.from).map_or(0, |from| from.0),
             recovering: state.recoveries.contains_key(id),
+            adopted_shift: provenance.adopted,
+            returned_slots: slots_to_wire(&provenance.returned),
+            emptied_slots: slots_to_wire(&provenance.emptied),
         }
     });
     let catalog = state.servers.iter();

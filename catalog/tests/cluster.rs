@@ -222,12 +222,7 @@ fn report(node: NodeId, routes: &Routes) -> NodeReport {
         leads: region.replicas[0] == node,
         applied_index: 5,
         agents_active: 1,
-        followers: Vec::new(),
-        voters: Vec::new(),
-        is_restoring: false,
-        ownership: None,
-        stored_bytes: 0,
-        busy_percent: 0,
+        ..ReplicaReport::default()
     });
     let disk = Default::default();
     let replicas = replicas.collect();

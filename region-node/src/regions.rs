@@ -5,6 +5,7 @@ use crate::{
     handover,
     region::{self, NodeContext, RegionHandle},
     replica::NoObserver,
+    shift,
     snapshots::Snapshots,
     watches::Watches,
 };
@@ -244,7 +245,8 @@ pub async fn reconcile(
 /// region to this node again.
 ///
 /// The catalog knows the members only from reports, which may be outdated. So one of the region's other replicas has to
-/// confirm that this one was removed. Until then, this replica gives away the lead if it has it.
+/// confirm that this one was removed. Until then, this replica gives away the lead if it has it. For a merged region, the
+/// regions that have got its slots confirm that they hold them.
 async fn delete_removed(
     regions: &Regions,
     replica_host: &ReplicaHost,
@@ -277,8 +279,12 @@ async fn delete_removed(
     });
     // A backup may still read its snapshot of a merged region.
     let is_merged = |region: &RegionId| !routes.regions.contains_key(region) && !snapshots.has_any(*region);
-    let merged = orders.removed.iter().copied().filter(is_merged);
-    for region in futures::future::join_all(confirmed).await.into_iter().flatten().chain(merged) {
+    let merged = orders.removed.iter().copied().filter(is_merged).map(async |region| {
+        shift::is_superfluous(node_context, regions, routes, region).await.then_some(region)
+    });
+    let (moved, merged) =
+        tokio::join!(futures::future::join_all(confirmed), futures::future::join_all(merged));
+    for region in moved.into_iter().chain(merged).flatten() {
         if let Some(cancel) = lock(&regions.fetching).get(&region) {
             cancel.cancel();
         }

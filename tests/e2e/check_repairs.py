@@ -6,7 +6,9 @@ from repairs import busy_producer, lost_catalog, lost_region, missed_shifts, rec
 PARTS = {
     "recovery": recovery.check,
     "busy-producer": busy_producer.check,
-    "missed-shifts": missed_shifts.check,
+    "missed-shifts": missed_shifts.check_survivor,
+    "old-copies": missed_shifts.check_old_copies,
+    "lost-slots": missed_shifts.check_lost_slots,
     "lost-region": lost_region.check,
     "lost-catalog": lost_catalog.check,
 }

@@ -24,7 +24,9 @@ ALL = [*SERVERS, "catalog-2", "catalog-3", "extension-2"]
 UPGRADE = ["cluster", "upgrade", "--reason=test"]
 # The first rule must keep the caller an administrator.
 FIRST_RULE = ["rule", "add", "cert:admin", "admin", "--reason=test"]
-# Needs the newest format version, 12.
+# Needs the newest format version, 13.
+ACCEPT_LOSS = ["region", "recover", "--accept-loss", "--dry-run"]
+# Needs format version 12.
 SUBJECT_RULE = ["rule", "add", "token:*", "call", "bank.v1.Account/{subject}", "--reason=test"]
 # Needs format version 11.
 INDEX = ["index", "create", "bank.v1.Account", "balance"]
@@ -136,9 +138,10 @@ def change_versions(grid, earlier, current, same_format):
         return
     wait_until("an upgrade is offered", lambda: "afdg cluster upgrade" in grid.execute("status").stdout)
     grid.output("backup", "create", grid.folder / "backups")
-    refused = grid.execute(*SUBJECT_RULE)
+    refused = grid.execute(*ACCEPT_LOSS)
     assert refused.returncode != 0 and "cluster upgrade" in " ".join(refused.stderr.split()), refused
     print(grid.output(*UPGRADE), end="")
+    wait_until("the repair is known", lambda: "no loss" in " ".join(grid.execute(*ACCEPT_LOSS).stderr.split()))
     grid.output(*PAUSE)
     grid.output(*CREATE_TOPIC)
     grid.output(*COMPACT)

@@ -25,3 +25,11 @@ def test_a_lost_catalog_is_rebuilt_and_admits_only_its_administrator(check, afdg
 @pytest.mark.release
 def test_each_slot_has_one_region_after_a_recovery_from_replicas_that_missed_shifts(check, afdg):
     check("check_repairs.py", "--afdg", afdg, "missed-shifts")
+
+
+def test_copies_from_before_a_merge_and_a_split_keep_all_agents(check, afdg):
+    check("check_repairs.py", "--afdg", afdg, "old-copies")
+
+
+def test_slots_without_a_copy_begin_empty_only_on_request(check, afdg):
+    check("check_repairs.py", "--afdg", afdg, "lost-slots")

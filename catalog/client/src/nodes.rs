@@ -89,7 +89,7 @@ pub struct DiskReport {
 }
 
 /// A node's report on one of its replicas.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaReport {
     pub region: RegionId,
     pub term: Term,
@@ -110,6 +110,10 @@ pub struct ReplicaReport {
     pub stored_bytes: u64,
     /// Share of the last second in which the region's owner was working.
     pub busy_percent: u32,
+    /// Term and index of the last entry in the log. `None` if the replica does not run.
+    pub log_end: Option<(Term, u64)>,
+    /// The replica leads, but serves nothing, because its slots contradict the routes of this epoch.
+    pub waiting_epoch: Option<Epoch>,
 }
 
 /// A leader's report on one of its followers.
@@ -191,6 +195,10 @@ impl CatalogClient {
                 ownership: ownership_to_wire(replica.ownership.as_ref()).unwrap_or_default(),
                 stored_bytes: replica.stored_bytes,
                 busy_percent: replica.busy_percent,
+                is_started: replica.log_end.is_some(),
+                log_term: replica.log_end.map_or(0, |(term, _)| term.0),
+                log_index: replica.log_end.map_or(0, |(_, index)| index),
+                waiting_epoch: replica.waiting_epoch.map_or(0, |epoch| epoch.0),
             });
             let request = internal::HeartbeatRequest {
                 node_id: report.node.0,

@@ -8,13 +8,17 @@ use afdg_proto::{
         internal,
     },
     rules::rules_from_wire,
-    shifts::shift_from_wire,
+    shifts::{shift_from_wire, slots_from_wire},
     topics::topics_from_wire,
     versions::versions_from_wire,
 };
 use afdg_types::{
     ClusterId, ClusterSettings, Epoch, NodeId, ProgramVersions, RegionId, SLOTS, Slot, SlotRange, Term,
-    access::AccessRules, definitions::Definitions, holds::Holds, shift::Shift, topics::Topics,
+    access::AccessRules,
+    definitions::Definitions,
+    holds::Holds,
+    shift::{Listing, Provenance, Shift},
+    topics::Topics,
 };
 use std::{
     collections::{BTreeMap, HashMap},
@@ -79,6 +83,7 @@ pub struct RouteRegion {
     pub leaving: Option<NodeId>,
     /// The only replica has to continue without the former ones, which are lost.
     pub recovering: bool,
+    pub provenance: Provenance,
 }
 
 impl RouteRegion {
@@ -118,9 +123,15 @@ impl Routes {
         self.shifts.iter().find(|shift| shift.involves(region))
     }
 
-    /// Returns the number of the last shift whose result, if it concerns `region`, the region's slots include.
-    pub fn settled_shift(&self, region: RegionId) -> u64 {
-        self.shift_of(region).map_or(self.last_shift, |shift| shift.number.saturating_sub(1))
+    pub fn listing(&self, region: RegionId) -> Option<Listing> {
+        let route = self.regions.get(&region)?;
+        Some(Listing {
+            region,
+            slots: route.slots.as_slice().into(),
+            shift: self.shift_of(region).cloned(),
+            last_shift: self.last_shift,
+            provenance: route.provenance.clone(),
+        })
     }
 
     /// Returns the last known leader of `region`.
@@ -309,6 +320,11 @@ fn decode_region(
         joining: known(wire.joining),
         leaving: known(wire.leaving),
         recovering: wire.recovering,
+        provenance: Provenance {
+            adopted: wire.adopted_shift,
+            returned: slots_from_wire(&wire.returned_slots),
+            emptied: slots_from_wire(&wire.emptied_slots),
+        },
     };
     if let Some(unknown) = region.all_replicas().find(|node| !nodes.contains_key(node)) {
         return malformed(format!("lies on the unknown node {unknown}"));

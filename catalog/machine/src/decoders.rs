@@ -4,8 +4,8 @@
 use crate::{
     AddRegions, AgentType, AssignSlots, BackedUp, CatalogMachine, ChangeDefinitions, ChangeTopics, Command,
     DissolveRegions, EndShift, FindRegions, FormCluster, KeepRegions, MergeRegion, OptionsChange, Outcome,
-    PlacePerNode, RaiseFormat, RegionReady, RegisterNode, RemoveRegion, RequestedBy, RestoreDefinitions,
-    SplitRegion, StartShift, TopicChange,
+    PlacePerNode, RaiseFormat, RegionReady, RegisterNode, RemoveRegion, RepairSlots, RequestedBy,
+    RestoreDefinitions, Revival, SplitRegion, StartShift, TopicChange,
 };
 use afdg_types::{
     ClusterId, IndexId, NodeId, RegionId, Slot, SubscriptionId, TopicId,
@@ -168,6 +168,15 @@ pub fn shift_commands() -> Vec<Vec<u8>> {
         }),
         Command::EndShift(EndShift { number: 1, is_adopted: true, at_ms }),
         Command::FindRegions(FindRegions { regions: [(RegionId(9), [NodeId(1)].into())].into(), at_ms }),
+        Command::RepairSlots(RepairSlots {
+            epoch: state.epoch,
+            slots: state.regions.iter().map(|(id, region)| (*id, region.slot_set())).collect(),
+            provenance: [(region, Default::default())].into(),
+            revived: [(RegionId(9), Revival::Alone(NodeId(1)))].into(),
+            open: vec![1],
+            requested_by: None,
+            at_ms,
+        }),
         Command::AssignSlots(AssignSlots { epoch: state.epoch, slots, open: vec![1], last_shift: 1, at_ms }),
     ];
     commands.iter().flat_map(Command::encode).map(|bytes| bytes.to_vec()).collect()

@@ -5,7 +5,7 @@ use crate::{
     definitions::find_broken,
     limits::{AUDIT_RECORDS_MAX, NODES_MAX, REGIONS_MAX, SERVERS_MAX, TYPES_BYTES_MAX, TYPES_MAX},
 };
-use afdg_types::SLOTS;
+use afdg_types::{RegionId, SLOTS};
 use std::collections::BTreeSet;
 
 /// A violated invariant, which is a bug in this crate. The message contains the values.
@@ -42,6 +42,7 @@ impl CatalogState {
             && self.moves == before.moves
             && self.recoveries == before.recoveries
             && self.shifts == before.shifts
+            && self.provenance == before.provenance
             && self.reshaping.last_shift == before.reshaping.last_shift;
         let same_settings = self.settings == before.settings
             && self.rules == before.rules
@@ -59,7 +60,9 @@ impl CatalogState {
         hold!(ids.0 <= ids.1, "last node id {ids:?}");
         let ids = (before.last_region(), self.last_region());
         hold!(ids.0 <= ids.1, "last region id {ids:?}");
-        let reused = self.regions.keys().find(|id| before.was_removed(**id));
+        // A repair brings a removed region back with its slots.
+        let is_new = |id: &&RegionId| self.regions.get(*id).is_some_and(|region| region.slots.is_empty());
+        let reused = self.regions.keys().filter(is_new).find(|id| before.was_removed(**id));
         hold!(reused.is_none(), "the id of region {reused:?} is reused");
         let numbers = (before.reshaping.last_shift, self.reshaping.last_shift);
         hold!(numbers.0 <= numbers.1, "last shift {numbers:?}");
@@ -175,7 +178,8 @@ impl CatalogState {
         }
         let Reshaping { intents, refusals, .. } = &self.reshaping;
         let partners = intents.values().filter_map(|intent| intent.goal.partner());
-        let mut named = intents.keys().chain(refusals.keys()).copied().chain(partners);
+        let mut named =
+            intents.keys().chain(refusals.keys()).chain(self.provenance.keys()).copied().chain(partners);
         let unknown = named.find(|id| !self.regions.contains_key(id));
         hold!(unknown.is_none(), "{:?} names the unknown region {unknown:?}", self.reshaping);
         Ok(())

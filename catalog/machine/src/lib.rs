@@ -32,15 +32,16 @@ pub use command::{
     FindRegions, ForgetNode, FormCluster, KeepRegions, ManyAction, MergeRegion, NoteCrash, NoteProgress,
     OptionsChange, PauseChange, PlacePerNode, PlaceRegions, PreferLeaders, PutServer, RaiseFormat, Rebuild,
     RecordAction, RecoverRegion, RegionReady, RegisterNode, RemoveRegion, RemoveServer, RemoveType,
-    RequestedBy, RestoreDefinitions, RuleChange, SetClusterSettings, SetNodeState, SetNodeVersions,
-    SetTypeLimits, SplitRegion, StartMove, StartShift, TopicChange, TopicChanged, UpgradeCluster,
+    RepairSlots, RequestedBy, RestoreDefinitions, Revival, RuleChange, SetClusterSettings, SetNodeState,
+    SetNodeVersions, SetTypeLimits, SplitRegion, StartMove, StartShift, TopicChange, TopicChanged,
+    UpgradeCluster,
 };
 pub use invariants::InvariantBroken;
 pub use machine::CatalogMachine;
 pub use outcome::{Outcome, Refusal, Reply};
 pub use placement::place;
 pub use planning::{Conditions, PlannedMove, RegionReport};
-pub use reshaping::{Goal, Intent, Obstacle, PlannedShift, Refusals, Reshaping};
+pub use reshaping::{Copies, Goal, Intent, Obstacle, PlannedShift, Refusals, Reshaping};
 pub use state::{
     AgentType, AuditRecord, CATALOG_ACTOR, CatalogState, Cluster, MUST_REGISTER, Method, Move, MoveCause,
     Node, NodeState, Progress, Region, RegionPhase,

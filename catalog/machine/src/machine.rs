@@ -60,7 +60,7 @@ impl CatalogMachine {
 
 impl CatalogState {
     /// Returns the state after `command`. Works on a copy, so that a refused command changes nothing.
-    fn after(&self, index: u64, command: Command) -> Result<(CatalogState, Reply), Refusal> {
+    pub fn after(&self, index: u64, command: Command) -> Result<(CatalogState, Reply), Refusal> {
         let mut next = self.clone();
         let reply = match command {
             Command::FormCluster(command) => command.apply(&mut next),
@@ -101,6 +101,7 @@ impl CatalogState {
             Command::EndShift(command) => command.apply(&mut next),
             Command::FindRegions(command) => command.apply(&mut next, index),
             Command::AssignSlots(command) => command.apply(&mut next, index),
+            Command::RepairSlots(command) => command.apply(&mut next, index),
             Command::ChangeDefinitions(command) => command.apply(&mut next, index),
             Command::RestoreDefinitions(command) => command.apply(&mut next, index),
         }?;
@@ -111,6 +112,7 @@ impl CatalogState {
             || next.moves != self.moves
             || next.recoveries != self.recoveries
             || next.shifts != self.shifts
+            || next.provenance != self.provenance
             || next.reshaping.last_shift != self.reshaping.last_shift;
         let new_format = self.format_version() != next.format_version();
         if new_types

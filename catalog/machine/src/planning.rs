@@ -31,6 +31,8 @@ pub struct Conditions {
     pub short: BTreeSet<NodeId>,
     /// The regions whose leaders have reported their slots.
     pub reports: BTreeMap<RegionId, RegionReport>,
+    /// Regions with a replica that does not follow its leader closely.
+    pub lagging: BTreeSet<RegionId>,
     /// A backup is being restored into some region.
     pub is_restoring: bool,
     pub now_ms: u64,

@@ -7,12 +7,15 @@
 //! - `steps` derives the next command from the state.
 //! - `sizing` decides how many regions the cluster should have, and `layout` which slots each of them gets.
 //! - `verification` corrects a state that is older than the regions' own records.
+//! - `repair` corrects one that is newer, because regions have lost data.
 
 pub(crate) mod layout;
+mod repair;
 mod sizing;
 mod steps;
 mod verification;
 
+pub use repair::Copies;
 pub use steps::Obstacle;
 
 use crate::{CatalogState, Refusal, Region, limits::REGIONS_MAX};
@@ -179,7 +182,7 @@ impl CatalogState {
         self.regions.keys().next_back().map_or(0, |id| id.0).max(self.reshaping.last_region)
     }
 
-    /// Returns `true` if the catalog has removed this region, so that nodes may delete its replicas.
+    /// Returns `true` if the catalog has removed this region.
     pub fn was_removed(&self, region: RegionId) -> bool {
         !self.regions.contains_key(&region)
             && (1..=self.last_region()).contains(&region.0)

@@ -10,6 +10,7 @@
 //! | `recoveries` | the regions that are being recovered; absent until the first recovery |
 //! | `shifts` | the shifts in progress; absent until the first shift |
 //! | `reshaping` | unfinished splits and merges, and their counters; absent until the first one |
+//! | `provenance` | how the regions have got their slots; absent until the first shift in format version 13 |
 //! | `drains` | the drained nodes; absent until the first drain |
 //! | `type/` and the type's name | one agent type |
 //! | `limits/` and the type's name | the type's name, and the limits that were set for it |
@@ -42,6 +43,7 @@ const MOVES: &[u8] = b"moves";
 const RECOVERIES: &[u8] = b"recoveries";
 const SHIFTS: &[u8] = b"shifts";
 const RESHAPING: &[u8] = b"reshaping";
+const PROVENANCE: &[u8] = b"provenance";
 const DRAINS: &[u8] = b"drains";
 const TYPE: &[u8] = b"type/";
 const LIMITS: &[u8] = b"limits/";
@@ -81,6 +83,9 @@ pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsM
     }
     if old.reshaping != new.reshaping {
         rows.put(Bytes::from_static(RESHAPING), encode(&new.reshaping)?);
+    }
+    if old.provenance != new.provenance {
+        rows.put(Bytes::from_static(PROVENANCE), encode(&new.provenance)?);
     }
     if old.drains != new.drains {
         rows.put(Bytes::from_static(DRAINS), encode(&new.drains)?);
@@ -172,6 +177,9 @@ pub(crate) fn load(rows: &dyn Rows) -> Result<CatalogState, RowsError> {
     }
     if let Some(row) = rows.get(RESHAPING)? {
         state.reshaping = decode(RESHAPING, &row)?;
+    }
+    if let Some(row) = rows.get(PROVENANCE)? {
+        state.provenance = decode(PROVENANCE, &row)?;
     }
     if let Some(row) = rows.get(DRAINS)? {
         state.drains = decode(DRAINS, &row)?;

@@ -3,7 +3,11 @@
 use crate::{Refusal, Reply, Reshaping, TopicChanged, limits::AUDIT_RECORDS_MAX};
 use afdg_types::{
     ClusterId, ClusterSetting, Epoch, NodeId, ProgramVersions, RegionId, Slot, SlotRange, TypeLimit,
-    access::AccessRules, definitions::Definitions, holds::Holds, shift::Shift, topics::Topics,
+    access::AccessRules,
+    definitions::Definitions,
+    holds::Holds,
+    shift::{Provenance, Shift},
+    topics::Topics,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -47,6 +51,9 @@ pub struct CatalogState {
     pub shifts: Vec<Shift>,
     #[serde(skip)]
     pub reshaping: Reshaping,
+    /// Empty before format version 13. A region without an entry has the default.
+    #[serde(skip)]
+    pub provenance: BTreeMap<RegionId, Provenance>,
     /// Nodes that must not hold replicas, with the time when their drain began.
     #[serde(skip)]
     pub drains: BTreeMap<NodeId, u64>,

@@ -64,6 +64,7 @@ impl Catalog {
                 clock_ahead_ms: 0,
                 disk,
                 replicas,
+                unlisted: Default::default(),
                 old_replicas: Some(BTreeSet::new()),
                 unknown_regions: Default::default(),
             },

@@ -2,21 +2,16 @@
 //! leaders carry them out.
 
 use super::Core;
-use crate::{
-    moves::conditions,
-    node_names::label,
-    soft::{Seen, View},
-    time::SERVER_SILENT,
-};
+use crate::{moves::conditions, node_names::label, time::SERVER_SILENT};
 use afdg_catalog_machine::{
-    CatalogState, Command, Conditions, DrainNode, ForgetNode, MoveCause, NodeState, RecoverRegion, Refusal,
-    RemoveServer, RequestedBy, StartMove, limits::REASON_BYTES_MAX,
+    CatalogState, Command, Conditions, DrainNode, ForgetNode, MoveCause, Refusal, RemoveServer, RequestedBy,
+    StartMove, limits::REASON_BYTES_MAX,
 };
 use afdg_proto::pb::admin::{
-    DrainNodesRequest, DrainNodesResponse, ForgetNodeRequest, ForgetNodeResponse, KnownReplica,
-    MoveReplicaRequest, PlannedMove, RecoverRegionRequest, RecoverRegionResponse, RemoveCatalogServerRequest,
+    DrainNodesRequest, DrainNodesResponse, ForgetNodeRequest, ForgetNodeResponse, MoveReplicaRequest,
+    PlannedMove, RemoveCatalogServerRequest,
 };
-use afdg_types::{GridError, NodeId, Reason, RegionId, limits::RECOVERY_FORMAT_VERSION, topics::PartitionId};
+use afdg_types::{GridError, NodeId, Reason, RegionId};
 use tokio::time::Instant;
 
 impl Core {
@@ -81,64 +76,6 @@ impl Core {
             self.propose(&Command::ForgetNode(ForgetNode { node, requested_by, at_ms })).await?;
         }
         Ok(ForgetNodeResponse { nodes: forgotten.into_iter().map(|node| node.0).collect() })
-    }
-
-    pub(super) async fn recover_region(
-        &self,
-        request: RecoverRegionRequest,
-    ) -> Result<RecoverRegionResponse, GridError> {
-        let RecoverRegionRequest { region, from_node, dry_run, actor, reason } = request;
-        self.confirm_lead().await?;
-        let (region, from) = (RegionId(region), NodeId(from_node));
-        let (state, now) = (self.state(), Instant::now());
-        let view = self.soft.view().unwrap_or_else(|| View::new(now));
-        let known =
-            state.regions.get(&region).ok_or_else(|| self.refused(&Refusal::UnknownRegion { region }))?;
-        let is_recent = |at: Instant| now.saturating_duration_since(at) <= self.lease;
-        // A new leader of the catalog has not heard all nodes.
-        if is_recent(view.since) {
-            let text = format!(
-                "the catalog does not know yet whether region {region} has a leader: try again in a moment"
-            );
-            return Err(GridError::new(Reason::NotReady, text));
-        }
-        let leads = |seen: &Seen| seen.replicas.get(&region).is_some_and(|report| report.leads);
-        if let Some((leader, _)) = view.nodes.iter().find(|(_, seen)| is_recent(seen.at) && leads(seen)) {
-            return Err(self.refused(&Refusal::HasLeader { region, leader: *leader }));
-        }
-        let survivor = view.nodes.get(&from).filter(|seen| is_recent(seen.at));
-        if survivor.is_none_or(|seen| !seen.replicas.contains_key(&region)) {
-            return Err(self.refused(&Refusal::NoSurvivor { region, node: from }));
-        }
-        let replicas = known.replicas.iter().map(|node| {
-            let seen = view.nodes.get(node);
-            let report = seen.and_then(|seen| seen.replicas.get(&region));
-            let ago = seen.map(|seen| now.saturating_duration_since(seen.at).as_millis());
-            KnownReplica {
-                node: node.0,
-                is_live: state.nodes.get(node).is_some_and(|node| node.state == NodeState::Live),
-                applied_index: report.map_or(0, |report| report.applied_index),
-                reported_ms_ago: ago.map(|ago| u64::try_from(ago).unwrap_or(u64::MAX)),
-            }
-        });
-        // The region may have adopted the slots of its shift already.
-        let shifted = state.shift_of(region).map(|shift| shift.slots.clone()).unwrap_or_default();
-        let slots = known.slot_set().union(&shifted);
-        let is_here = |partition: PartitionId| slots.contains(partition.slot);
-        let topics = state.topics.by_name.values().filter(|topic| topic.all_partitions().any(is_here));
-        let response = RecoverRegionResponse {
-            replicas: replicas.collect(),
-            topics: topics.map(|topic| topic.name.clone()).collect(),
-            skips_offsets: state.format_version() >= RECOVERY_FORMAT_VERSION,
-        };
-        if !dry_run {
-            let at_ms = self.world.clock.now_ms();
-            let command = RecoverRegion { region, from, actor, reason, at_ms };
-            self.propose(&Command::RecoverRegion(command)).await?;
-            // No replica is added before the recovery has ended, so this is in time.
-            self.soft.distrust_replicas();
-        }
-        Ok(response)
     }
 
     /// Removes a catalog server, and waits until the other servers continue without it.

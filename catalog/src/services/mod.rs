@@ -10,6 +10,7 @@ mod members;
 mod nodes;
 mod problems;
 mod record;
+mod recovery;
 mod regions;
 pub(crate) mod reloads;
 mod topics;

@@ -107,7 +107,6 @@ impl NodesService {
         if state.has_to_register(node) {
             return Ok(HeartbeatResponse { register_again: true, ..HeartbeatResponse::default() });
         }
-        // Only regions with a replica on this node, so that the replicated state bounds the soft state.
         let holds = |region: &RegionId| state.has_replica(*region, id);
         let reported = request.replicas.iter().map(|report| RegionId(report.region));
         let removed = reported.clone().filter(|region| state.regions.contains_key(region) && !holds(region));
@@ -123,12 +122,9 @@ impl NodesService {
                 Report::from(report).ownership.map_or(0, |ownership| ownership.last_shift),
             )
         });
-        let replicas: BTreeMap<RegionId, Report> = request
-            .replicas
-            .iter()
-            .map(|report| (RegionId(report.region), Report::from(report)))
-            .filter(|(region, _)| holds(region))
-            .collect();
+        let reports = request.replicas.iter().map(|report| (RegionId(report.region), Report::from(report)));
+        let (replicas, unlisted): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            reports.partition(|(region, _)| holds(region));
         let leads = replicas.iter().filter(|(_, report)| report.leads && report.term > Term(0));
         self.core
             .hints
@@ -145,6 +141,7 @@ impl NodesService {
                 clock_ahead_ms,
                 disk,
                 replicas,
+                unlisted: unlisted.into_iter().take(REGIONS_MAX.into()).collect(),
                 old_replicas: Some(old_replicas),
                 unknown_regions: unknown_regions.collect(),
             },

@@ -2,7 +2,7 @@
 //! the regions' leaders carry them out.
 
 use super::{Core, cluster::ClusterView};
-use crate::node_names::name_nodes;
+use crate::{node_names::name_nodes, repairs::Survey};
 use afdg_catalog_machine::{
     CatalogState, Command, Conditions, Goal, MergeRegion, Obstacle, PlannedShift, Reply, RequestedBy,
     SplitRegion,
@@ -116,7 +116,8 @@ impl ClusterView {
             let nodes = name_nodes(&self.state, &nodes.join(", "));
             format!("the rebuilt catalog does not know region {region}; its data on {nodes} is kept, but not used")
         });
-        stuck.chain(failing).chain(unverified).chain(unknown).collect()
+        let waiting = Survey::new(&self.state, &self.soft, self.now, self.lease).problems();
+        waiting.into_iter().chain(stuck).chain(failing).chain(unverified).chain(unknown).collect()
     }
 
     fn progress(&self, shift: &Shift) -> (Phase, u64) {

@@ -24,8 +24,8 @@ const AGENTS: &str = "Agents: calls and sends that the chosen replicas lack are 
 const OTHER_REGIONS: &str = "Other regions: they don't repeat the sends and calls that these regions have lost, and \
     they keep the effects of lost turns. If such a turn runs again with other requests, it ends as a dead letter or a \
     stuck turn with ID_REUSED.";
-const SHIFTS: &str = "Splits and merges: a replica that lacks the entries of a recent shift can lack whole agents of the \
-    shifted slots.";
+const SHIFTS: &str = "Splits and merges: if a chosen replica lacks one, its slots return to the newest copy that any \
+    node has. If there is none, the region serves nothing, and 'afdg status' names the slots.";
 const OFFSETS_SKIPPED: &str = "New records get much higher offsets than the lost ones. So consumers and groups skip \
     none of them, and producers continue.";
 const OFFSETS_REUSED: &str = "WARNING: new records get the offsets of lost ones, so consumers and groups can skip \
@@ -36,14 +36,18 @@ const GROUPS: &str = "Groups: those that these regions store can lose their last
 #[derive(Args, Debug)]
 pub struct RecoverArgs {
     /// Ids of the regions
-    #[arg(value_name = "REGION", required_unless_present = "all")]
+    #[arg(value_name = "REGION", required_unless_present_any = ["all", "accept_loss"])]
     regions: Vec<u64>,
     /// Recover all regions that have no majority of live replicas
     #[arg(long, conflicts_with = "regions")]
     all: bool,
-    /// Name of the node with the surviving replicas [default: for each region, the live one that has applied most]
+    /// Name of the node with the surviving replicas [default: for each region, the newest live one]
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
+    /// With regions: use --from even if another live replica is newer. Alone: let regions that wait for lost slots
+    /// continue without their data
+    #[arg(long)]
+    accept_loss: bool,
     /// Don't ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -63,6 +67,11 @@ pub async fn run(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
+    let (accept_loss, region, from_node) = (args.accept_loss, 0, 0);
+    let probe = RecoverRegionRequest { region, from_node, dry_run: true, actor, reason, accept_loss };
+    if args.regions.is_empty() && !args.all {
+        return accept_lost_slots(&client, RecoverRegionRequest { dry_run, ..probe }, args.yes, output).await;
+    }
     let (nodes, regions) = (node::fetch(&client).await?, region::fetch(&client).await?);
     let from = args.from.as_deref().map(|name| find(&nodes, name)).transpose()?.map(|node| node.id);
     let (mut selected, mut without_replica) = (BTreeSet::from_iter(args.regions), Vec::new());
@@ -70,7 +79,14 @@ pub async fn run(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
         match live_replicas(region, &nodes).len() {
             // The region has no data to lose.
             0 if region.slots.is_empty() && region.shift.is_none() => {}
-            0 => without_replica.push(region.id),
+            0 if !has_unlisted_replica(
+                &client,
+                RecoverRegionRequest { region: region.id, ..probe.clone() },
+            )
+            .await =>
+            {
+                without_replica.push(region.id);
+            }
             live if 2 * live <= region.replicas.len() => selected.extend([region.id]),
             _ => {}
         }
@@ -79,14 +95,20 @@ pub async fn run(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
     let mut plans = Vec::new();
     for id in selected {
         let live = live_replicas(region::with_id(&regions, id)?, &nodes);
-        let Some(from_node) = from.or(live.first().copied()) else { bail!(no_replica(&[id])) };
-        let (actor, reason) = (actor.clone(), reason.clone());
-        let request = RecoverRegionRequest { region: id, from_node, dry_run: true, actor, reason };
+        let request = RecoverRegionRequest { region: id, ..probe.clone() };
+        let from_node = from.or(live.first().copied());
+        ensure!(
+            from_node.is_some() || has_unlisted_replica(&client, request.clone()).await,
+            no_replica(&[id])
+        );
+        let request = RecoverRegionRequest { from_node: from_node.unwrap_or(0), ..request };
         plans.push(Plan::check(&client, request, from.is_none()).await?);
     }
     if plans.is_empty() {
         ensure!(without_replica.is_empty(), no_replica(&without_replica));
-        bail!("every region has a majority of live replicas, so there is nothing to recover");
+        bail!(
+            "every region has a majority of live replicas, so there is nothing to recover; see 'afdg status'"
+        );
     }
     print_loss(&plans, &nodes, output)?;
     if !dry_run && !args.yes && !is_confirmed(&plans)? {
@@ -106,8 +128,44 @@ pub async fn run(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Lets the catalog repair the slots of all regions with the copies that are left.
+async fn accept_lost_slots(
+    client: &Client,
+    request: RecoverRegionRequest,
+    is_sure: bool,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let tried =
+        client.cluster().recover_region(RecoverRegionRequest { dry_run: true, ..request.clone() }).await;
+    let planned = response_of(
+        tried.map_err(|status| CallFailure::of_read(&status)),
+        client,
+        format_args!("repair the slots"),
+    )?;
+    planned.changes.iter().try_for_each(|change| output.prose(change))?;
+    if request.dry_run {
+        return Ok(());
+    }
+    if !is_sure && !super::is_confirmed("'lost'", "lost")? {
+        return usage("not confirmed; nothing was changed");
+    }
+    let done =
+        client.cluster().recover_region(request).await.map_err(|status| CallFailure::of_change(&status));
+    let done = response_of(done, client, format_args!("repair the slots"))?;
+    if done.changes != planned.changes {
+        output.prose("The cluster has changed meanwhile. This was done:")?;
+        done.changes.iter().try_for_each(|change| output.prose(change))?;
+    }
+    Ok(output.prose("The regions continue.")?)
+}
+
+/// Returns `true` if a node has kept a replica of the region that has moved away, or was being added.
+async fn has_unlisted_replica(client: &Client, probe: RecoverRegionRequest) -> bool {
+    client.cluster().recover_region(probe).await.is_ok()
+}
+
 impl Plan {
-    /// Asks the catalog for a dry run. With `may_choose`, selects the live replica that has applied most.
+    /// Asks the catalog for a dry run. With `may_choose`, selects the newest live replica.
     async fn check(
         client: &Client,
         mut request: RecoverRegionRequest,
@@ -116,8 +174,10 @@ impl Plan {
         let tried = client.cluster().recover_region(request.clone()).await;
         let tried = tried.map_err(|status| CallFailure::of_read(&status));
         let known = response_of(tried, client, format_args!("recover region {}", request.region))?;
-        let live = known.replicas.iter().filter(|replica| may_choose && replica.is_live);
-        if let Some(best) = live.max_by_key(|replica| replica.applied_index) {
+        let live =
+            known.replicas.iter().filter(|replica| may_choose && (replica.is_live || replica.is_newest));
+        // An earlier catalog marks no replica as the newest.
+        if let Some(best) = live.max_by_key(|replica| (replica.is_newest, replica.applied_index)) {
             request.from_node = best.node;
         }
         Ok(Self { request, known })
@@ -149,7 +209,7 @@ fn no_replica(regions: &[u64]) -> String {
 fn print_loss(plans: &[Plan], nodes: &[Node], output: &mut Output) -> anyhow::Result<()> {
     let mut table = Table::new(&["#REGION", "REPLICA ON", "STATE", "#LAST APPLIED ENTRY", "#REPORTED"]);
     for Plan { request, known } in plans {
-        for &KnownReplica { node, is_live, applied_index, reported_ms_ago } in &known.replicas {
+        for &KnownReplica { node, is_live, applied_index, reported_ms_ago, .. } in &known.replicas {
             let state = match is_live {
                 _ if node == request.from_node => "chosen",
                 true => "live",

@@ -145,6 +145,9 @@ impl AnyReplica {
         let elections = replica.clone();
         host.tasks().spawn("allow-elections", afdg_runtime::OnEnd::PanicStopsServer, async move {
             tokio::time::sleep_until(votes_from).await;
+            if known && elections.host.expects_old_copies() && !planted(Bug::OlderCopyElected) {
+                elections.stopped.run_until_cancelled(elections.await_newest()).await;
+            }
             while !elections.is_complete.load(Ordering::Relaxed) && !elections.has_followed() {
                 if elections.stopped.is_cancelled() {
                     return;
@@ -320,6 +323,20 @@ impl AnyReplica {
             term: id.committed_leader_id().term,
             index: id.index(),
         })
+    }
+
+    /// Returns the position of the last entry in the log. Of several replicas, the one with the greatest term and index
+    /// has all committed entries that the others have.
+    pub fn log_end(&self) -> Position {
+        let last = self.log.last_id();
+        last.map_or_else(Position::default, |id| Position {
+            term: id.committed_leader_id().term,
+            index: id.index(),
+        })
+    }
+
+    pub(crate) fn log(&self) -> &LogStore {
+        &self.log
     }
 
     pub(crate) fn metrics(

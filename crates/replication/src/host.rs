@@ -52,7 +52,10 @@ use std::{
     collections::BTreeSet,
     fmt::Display,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering::Relaxed},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -97,6 +100,7 @@ struct Shared {
     checkpoints: CheckpointScheduler,
     compaction: Arc<CompactionStatus>,
     heartbeats: HeartbeatTimer,
+    expects_old_copies: AtomicBool,
 }
 
 impl ReplicaHost {
@@ -120,7 +124,7 @@ impl ReplicaHost {
             let addresses =
                 Addresses::open(Arc::clone(&world.disk), &config.folder, config.configured_addresses.clone());
             let addresses = addresses.await.map_err(|error| folder_error(&config.folder, error))?;
-            let wal = Wal::open(Arc::clone(&world.disk), wal_folder, wal_options(config.checkpoints));
+            let wal = Wal::open(Arc::clone(&world.disk), wal_folder, wal_options(&config));
             let (wal, recovered) = reporting_delay("the log", wal).await?;
             let storage = RowStorage::open(&world.threads, rows_folder, config.substitutes.store.clone());
             let storage = reporting_delay("the rows", storage).await?;
@@ -135,6 +139,7 @@ impl ReplicaHost {
                 checkpoints: CheckpointScheduler::new(config.checkpoints, config.disk_space.clone()),
                 compaction: Arc::default(),
                 heartbeats: HeartbeatTimer::default(),
+                expects_old_copies: AtomicBool::new(false),
                 config,
             };
             let host = Self { shared: Arc::new(shared) };
@@ -218,6 +223,15 @@ impl ReplicaHost {
 
     pub fn disk_space(&self) -> &DiskSpace {
         &self.shared.config.disk_space
+    }
+
+    /// Lets replicas that start from now on stand for election only if no voter has a newer log.
+    pub fn expect_old_copies(&self) {
+        self.shared.expects_old_copies.store(true, Relaxed);
+    }
+
+    pub(crate) fn expects_old_copies(&self) -> bool {
+        self.shared.expects_old_copies.load(Relaxed)
     }
 
     /// Limits the rate at which this server sends copies of its rows to others.

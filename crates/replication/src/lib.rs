@@ -37,6 +37,7 @@ mod log_store;
 mod machine;
 mod measurements;
 mod membership;
+mod old_copies;
 mod peer_handler;
 mod peers;
 mod problems;

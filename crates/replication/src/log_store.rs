@@ -174,6 +174,12 @@ impl LogStore {
         self.read().last_index()
     }
 
+    /// Returns the id of the last entry, which may be purged.
+    pub fn last_id(&self) -> Option<LogId> {
+        let log = self.read();
+        log.entries.back().map(|entry| entry.log_id).or(log.purged)
+    }
+
     /// Records that the leader of `term`, which is this server, has requested a purge up to the entry `upto`.
     pub fn purge_requested(&self, term: u64, upto: u64) {
         let mut log = self.write();

@@ -85,6 +85,7 @@ impl GroupHandler for Handler {
             let metrics = metrics.borrow_watched();
             metrics.membership_config.membership().voter_ids().eq([metrics.id])
         };
+        let last_id = (kind == PeerKind::LogEnd).then(|| self.log.last_id()).flatten();
         let disk_level = self.host.disk_space().level();
         async move {
             let text = |error: &dyn std::fmt::Display| error.to_string();
@@ -124,6 +125,7 @@ impl GroupHandler for Handler {
                     Ok(codec::encode_read_index(index))
                 }
                 PeerKind::Members => Ok(rows.mark().unwrap_or_default()),
+                PeerKind::LogEnd => Ok(codec::encode_log_id(last_id.as_ref())),
                 PeerKind::PreVote => {
                     let request = codec::decode_vote_request(&body).map_err(|error| text(&error))?;
                     let response = raft.pre_vote(request).await.map_err(|error| text(&error))?;

@@ -16,11 +16,18 @@ pub struct Substitutes {
     pub witness: Arc<dyn Witness>,
     /// The newest format version that the server announces and applies. A lower one imitates an earlier program.
     pub format_version: u32,
+    /// Size of the log's segments, in place of the one that follows from its maximum size.
+    pub log_segment_bytes: Option<u64>,
 }
 
 impl Default for Substitutes {
     fn default() -> Self {
-        Self { store: None, witness: Arc::new(Nobody), format_version: FORMAT_VERSION }
+        Self {
+            store: None,
+            witness: Arc::new(Nobody),
+            format_version: FORMAT_VERSION,
+            log_segment_bytes: None,
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use std::{
     fmt, fs,
     io::{self, Read, Seek},
+    ops::Range,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -152,8 +153,8 @@ impl Disk for RealDisk {
             let file = fs::OpenOptions::new().create(true).write(true).truncate(false).open(&path)?;
             file.sync_all()?;
             sync_parent(&path)?;
-            let end = file.metadata()?.len();
-            Ok(FilledFile { file, end, filled: end })
+            let end = FilledEnd::new(file.metadata()?.len(), FilledFile::FILL_BYTES);
+            Ok(FilledFile { file, end })
         })
         .await?;
         Ok(Box::new(RealAppendFile { file: Some(file) }))
@@ -260,47 +261,62 @@ impl AppendFile for RealAppendFile {
     }
 }
 
-/// A file that is filled with zeros beyond its end.
+/// The end of a file that is filled with zeros beyond its appended data.
 ///
 /// A write beyond the last written block changes the file system's metadata, also if the block was allocated before. Then an
 /// fsync writes the metadata as well, and takes two to three times as long on ext4.
-struct FilledFile {
-    file: fs::File,
+#[derive(Debug)]
+pub struct FilledEnd {
     /// End of the appended data.
     end: u64,
     /// End of the zeros. Not above `end` if there are none, as after a large append.
     filled: u64,
+    fill_bytes: u64,
+}
+
+impl FilledEnd {
+    /// Size from which an append takes longer to write twice than to sync with metadata.
+    const LARGE_BYTES: u64 = 64 << 10;
+
+    /// Continues a file of this length. The zeros will end at multiples of `fill_bytes`.
+    pub fn new(length: u64, fill_bytes: u64) -> Self {
+        Self { end: length, filled: length, fill_bytes }
+    }
+
+    /// Returns the position for an append of `bytes`, and the range that has to be filled with zeros before the sync.
+    pub fn advance(&mut self, bytes: u64) -> (u64, Range<u64>) {
+        let position = self.end;
+        self.end += bytes;
+        if self.end <= self.filled || bytes >= Self::LARGE_BYTES {
+            return (position, self.end..self.end);
+        }
+        self.filled = (self.end + 1).next_multiple_of(self.fill_bytes);
+        (position, self.end..self.filled)
+    }
+}
+
+struct FilledFile {
+    file: fs::File,
+    end: FilledEnd,
 }
 
 impl FilledFile {
     const FILL_BYTES: u64 = 1 << 20;
-    /// Size from which an append takes longer to write twice than to sync with metadata.
-    const LARGE_BYTES: u64 = 64 << 10;
 
     fn append(&mut self, chunks: &[Bytes]) -> io::Result<()> {
-        let end = match chunks {
+        match chunks {
             [one] => self.write(one)?,
             many => self.write(&many.concat())?,
-        };
-        self.fill(end);
-        self.file.sync_data()?;
-        self.end = end;
-        Ok(())
-    }
-
-    fn write(&self, bytes: &[u8]) -> io::Result<u64> {
-        self.file.write_all_at(bytes, self.end)?;
-        Ok(self.end + bytes.len() as u64)
-    }
-
-    /// Writes zeros behind `end`, for the next appends. If that fails, the file grows with each append.
-    fn fill(&mut self, end: u64) {
-        if end <= self.filled || end - self.end >= Self::LARGE_BYTES {
-            return;
         }
-        let upto = (end + 1).next_multiple_of(Self::FILL_BYTES);
-        let zeros = vec![0; (upto - end) as usize];
-        self.filled = if self.file.write_all_at(&zeros, end).is_ok() { upto } else { end };
+        self.file.sync_data()
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let (position, zeros) = self.end.advance(bytes.len() as u64);
+        self.file.write_all_at(bytes, position)?;
+        // If this fails, the file grows with each append.
+        let _ = self.file.write_all_at(&vec![0; (zeros.end - zeros.start) as usize], zeros.start);
+        Ok(())
     }
 }
 

@@ -35,7 +35,7 @@ mod tracer;
 pub use blocking::{Blocking, TokioBlocking, blocking};
 pub use clock::{Clock, SystemClock};
 pub use cluster_clock::{Apart, CLOCK_OFF_MS_MAX, ClusterClock};
-pub use disk::{AppendFile, Disk, DiskUse, FolderLock, RealDisk};
+pub use disk::{AppendFile, Disk, DiskUse, FilledEnd, FolderLock, RealDisk};
 pub use entropy::{Entropy, SystemEntropy};
 pub use episodes::{Episode, Episodes};
 pub use from_files::{FromFiles, Loaded, RELOAD_EVERY};

@@ -161,7 +161,7 @@ pub const SERIES_INTERVALS: usize = 90;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 12;
+pub const FORMAT_VERSION: u32 = 13;
 /// The format version that waits for several promises, labelled promises, stored timelines and rules with a subject need.
 pub const WORKFLOWS_FORMAT_VERSION: u32 = 12;
 /// The format version that actions and promises need.

@@ -156,6 +156,16 @@ bugs! {
     IndexNotUpdated = "index-not-updated";
     /// The agents that a shift brings are not indexed.
     IndexNotShifted = "index-not-shifted";
+    /// After an unfinished segment was removed, the log continues behind the zeros of the previous one.
+    AppendsBehindZeros = "appends-behind-zeros";
+    /// A region deletes the rows of slots as soon as the catalog lists them elsewhere.
+    SlotsReleasedUnconfirmed = "slots-released-unconfirmed";
+    /// A region serves all slots that the catalog lists, even if it has never received them.
+    MissingSlotsServed = "missing-slots-served";
+    /// A node deletes its replica of a merged region as soon as the catalog has removed the region.
+    MergedReplicaDeleted = "merged-replica-deleted";
+    /// Among old copies of a region, a majority elects a leader without the newest one.
+    OlderCopyElected = "older-copy-elected";
     /// When a client leaves, the calls of its turn are cancelled.
     CallsCancelledWithCaller = "calls-cancelled-with-caller";
     /// A turn that completes a named promise wakes none of the handlers that wait for it.

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 /// The format version that shifts need.
 pub const SHIFT_FORMAT_VERSION: u32 = 9;
+/// The format version in which the catalog records each region's [`Provenance`], and repairs slots.
+pub const PROVENANCE_FORMAT_VERSION: u32 = 13;
 /// The metadata of a [`Reason::StaleRoute`] that names the region to which the slot is being shifted.
 pub const SHIFTED_TO: &str = "shifted_to";
 /// Time after which a message for a slot that is changing its region is worth repeating.
@@ -24,6 +26,36 @@ pub struct Shift {
 impl Shift {
     pub fn involves(&self, region: RegionId) -> bool {
         self.from == region || self.to == region
+    }
+}
+
+/// How a region has got its slots, as the catalog records it. See docs/internals/adr/0056-last-copies.md.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Provenance {
+    /// Number of the last shift that the region has adopted. 0 if there is none, or if it is not known.
+    pub adopted: u64,
+    /// Slots that a repair has given back to the region, because their newer rows are lost.
+    pub returned: SlotSet,
+    /// Slots that the region may serve without any rows, because an operator has accepted their loss.
+    pub emptied: SlotSet,
+}
+
+/// What the catalog says about the slots of one region.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listing {
+    pub region: RegionId,
+    pub slots: SlotSet,
+    /// The shift in which the region takes part.
+    pub shift: Option<Shift>,
+    /// Number of the last shift that the cluster has started.
+    pub last_shift: u64,
+    pub provenance: Provenance,
+}
+
+impl Listing {
+    /// Returns the number of the last shift whose result, if it concerns the region, its slots include.
+    pub fn settled(&self) -> u64 {
+        self.shift.as_ref().map_or(self.last_shift, |shift| shift.number.saturating_sub(1))
     }
 }
 
@@ -98,6 +130,18 @@ impl Ownership {
             self.held.iter().filter_map(|(number, now)| Some(now.intersection(earlier.held.get(number)?)));
         let kept = same.fold(SlotSet::default(), |all, some| all.union(&some));
         slots.is_subset(&kept.intersection(&self.slots()).intersection(&earlier.slots()))
+    }
+
+    /// Returns `true` if these rows are from before the region's last adoption. They may hold slots that have left and
+    /// returned since.
+    pub fn has_missed(&self, provenance: &Provenance) -> bool {
+        let adopted = provenance.adopted;
+        adopted > 0 && (self.last_shift, self.held.contains_key(&adopted)) < (adopted, true)
+    }
+
+    /// Returns `true` if other regions may delete their rows of `slots`, which the catalog lists for this one.
+    pub fn replaces(&self, slots: &SlotSet, provenance: &Provenance) -> bool {
+        slots.is_subset(&self.held_slots()) && !self.has_missed(provenance)
     }
 
     /// Returns this region's decision on a shift of which it is the target. `None` if it has not decided yet, or has

@@ -37,6 +37,7 @@ mod calls_made;
 mod command;
 #[doc(hidden)]
 pub mod decoders;
+mod duty;
 mod indexed_rows;
 mod machine;
 pub mod op;
@@ -46,6 +47,7 @@ mod validate;
 
 pub use calls_made::{CallEnd, CallsMade, Earlier, MadeCall};
 pub use command::Command;
+pub use duty::Duty;
 pub use machine::{Outcome, RegionMachine};
 pub use op::{Op, OpOutcome};
 pub use suspended::Suspended;

@@ -10,13 +10,13 @@ use crate::{
 use afdg_catalog_client::Routes;
 use afdg_region_leader::Backlog;
 use afdg_region_machine::{
-    Command, Op, OpOutcome, Outcome,
+    Command, Duty, Op, OpOutcome, Outcome,
     op::{ShiftStep, StepEffect},
     table::{fence::Fence, owned_rows::OwnedRows, ownership, restore},
 };
 use afdg_replication::WriteError;
 use afdg_types::{
-    RegionId, RowsError,
+    Epoch, RegionId, RowsError,
     planted::{Bug, planted},
 };
 use std::sync::Arc;
@@ -26,6 +26,8 @@ pub enum Begun {
     Ready(Box<Backlog>, Arc<Tenure>),
     /// A backup is being restored, so no turn may run.
     Restoring,
+    /// The region's slots contradict the routes of this epoch, so nothing was appended.
+    Waiting(Epoch),
 }
 
 /// Why a leadership can't begin.
@@ -60,8 +62,12 @@ pub async fn begin(
     let (op, answer) = request.map(|request| (request.op, request.answer)).unzip();
     let is_adopting = matches!(op, Some(Op::Shift(ShiftStep::Adopt { .. })));
     let earlier = published.borrow().clone().filter(|_| is_adopting && planted(Bug::AdoptWithoutBacklog));
-    // After a recovery, the rows may list slots that have left the region.
-    let op = op.or_else(|| shift::follow(&here.routes.borrow(), region).map(Op::Shift));
+    let follow = match compare_slots(here, replica).await? {
+        Comparison::Agrees(follow) => follow.map(Op::Shift),
+        Comparison::Contradicts(epoch) => return Ok(Begun::Waiting(epoch)),
+    };
+    // The routes may have changed since that step was asked for.
+    let op = op.filter(|op| !matches!(op, Op::Shift(ShiftStep::Follow { .. }))).or(follow);
     let recover = finish_recovery(here, region, replica, op.as_ref()).await?;
     let first =
         Command { term, sequence: Fence::first_of(leadership), ops: op.into_iter().chain(recover).collect() };
@@ -94,15 +100,49 @@ pub async fn begin(
     Ok(begun)
 }
 
-/// Returns the operation that has to follow `first` if the region has just been recovered, or gets back slots whose rows
-/// it has lost.
+enum Comparison {
+    /// The region may serve, after this step if there is one.
+    Agrees(Option<ShiftStep>),
+    Contradicts(Epoch),
+}
+
+/// Compares the region's slots with the routes. After a loss of data, its rows may lack slots, or list some that have left.
+async fn compare_slots(here: &NodeContext, replica: &RegionReplica) -> Result<Comparison, BeginError> {
+    let routes = Arc::clone(&here.routes.borrow());
+    let duty = || {
+        let own = ownership::get(replica.rows().as_ref())?;
+        Ok::<_, RowsError>(shift::next_duty(&routes, RegionId(replica.group()), own.as_ref()))
+    };
+    if !matches!(duty()?, Some(Duty::Follow(_) | Duty::Release { .. } | Duty::Wait)) {
+        return Ok(Comparison::Agrees(None));
+    }
+    // The rows must not be older than the routes.
+    replica.linearize().await.map_err(BeginError::Write)?;
+    Ok(match duty()? {
+        Some(Duty::Follow(step)) => Comparison::Agrees(Some(step)),
+        Some(Duty::Release { step, slots, is_late: true }) => {
+            match shift::are_held_elsewhere(here, &routes, &slots).await {
+                true => Comparison::Agrees(Some(step)),
+                false => Comparison::Contradicts(routes.epoch),
+            }
+        }
+        Some(Duty::Wait) => Comparison::Contradicts(routes.epoch),
+        Some(Duty::Release { .. } | Duty::Send(_) | Duty::Settle(_) | Duty::Watch(_)) | None => {
+            Comparison::Agrees(None)
+        }
+    })
+}
+
+/// Returns the operation that has to follow `first` if the region has just been recovered, or gets back slots whose newest
+/// rows are lost.
 async fn finish_recovery(
     here: &NodeContext,
     region: RegionId,
     replica: &RegionReplica,
     first: Option<&Op>,
 ) -> Result<Option<Op>, BeginError> {
-    let is_needed = || Ok::<_, RowsError>(recovery::is_pending(replica)? || regains_slots(replica, first)?);
+    let is_needed =
+        || Ok::<_, RowsError>(recovery::is_pending(replica)? || regains_slots(here, replica, first)?);
     if !is_needed()? {
         return Ok(None);
     }
@@ -111,17 +151,18 @@ async fn finish_recovery(
     Ok(is_needed()?.then(|| recovery::operation(here, region)).flatten().map(Op::Recover))
 }
 
-fn regains_slots(replica: &RegionReplica, first: Option<&Op>) -> Result<bool, RowsError> {
+fn regains_slots(here: &NodeContext, replica: &RegionReplica, first: Option<&Op>) -> Result<bool, RowsError> {
     let Some(Op::Shift(step @ ShiftStep::Follow { .. })) = first else { return Ok(false) };
-    let Some(now) = ownership::get(replica.rows().as_ref())? else { return Ok(false) };
-    Ok(
-        matches!(step.effect_on(Some(&now)), StepEffect::Changes(next) if !next.held_slots().is_subset(&now.held_slots())),
-    )
+    let Some(listing) = here.routes.borrow().listing(RegionId(replica.group())) else { return Ok(false) };
+    let now = ownership::get(replica.rows().as_ref())?;
+    let StepEffect::Changes(next) = step.effect_on(now.as_ref()) else { return Ok(false) };
+    let gained = next.slots().difference(&now.unwrap_or_default().slots());
+    Ok(!gained.is_disjoint(&listing.provenance.returned.union(&listing.provenance.emptied)))
 }
 
 async fn wait_for_routes(here: &NodeContext, region: RegionId) {
     // The region may have been merged into others, or recovered from another replica, while this one was down. Then this
-    // replica will be deleted, and must not continue what it did before.
+    // replica must not continue what it did before.
     let is_replica = |routes: &Routes| {
         let route = routes.regions.get(&region);
         route.is_some_and(|route| route.all_replicas().any(|replica| replica == here.node))

@@ -121,4 +121,6 @@ pub struct RegionStatus {
     pub agents_active: u64,
     /// Share of the last second in which the owner was working.
     pub busy_percent: u32,
+    /// The leader serves nothing, because the region's slots contradict the routes of this epoch.
+    pub waiting_epoch: Option<afdg_types::Epoch>,
 }

@@ -22,7 +22,7 @@ use afdg_region_machine::{
     op::{Restore, SavePositions, ShiftStep, StepEffect},
     table::positions::Position,
 };
-use afdg_types::{AgentRef, GridError, MessageId, Reason, SubscriptionId, topics::PartitionId};
+use afdg_types::{AgentRef, GridError, MessageId, Reason, SlotSet, SubscriptionId, topics::PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot, watch},
@@ -122,6 +122,11 @@ impl RegionHandle {
             }
             _ => self.command(OperatorCommand::Shift(step)).await,
         }
+    }
+
+    /// Begins a new leadership, which first compares the region's slots with the routes.
+    pub async fn begin_again(&self) {
+        self.begin_with(Op::Shift(ShiftStep::Follow { slots: SlotSet::default(), settled: 0 })).await;
     }
 
     async fn begin_with(&self, op: Op) -> Option<bool> {

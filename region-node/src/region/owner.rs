@@ -54,6 +54,8 @@ struct Owner {
     is_draining: bool,
     is_restoring: IsRestoring,
     ownership: PublishedOwnership,
+    /// See [`RegionStatus::waiting_epoch`].
+    waiting_epoch: Option<afdg_types::Epoch>,
     busy: BusyTime,
     /// One item for each [`HoldGuard`](super::HoldGuard).
     holds: Vec<Hold>,
@@ -131,6 +133,7 @@ pub fn start(
         is_draining: false,
         is_restoring: published.is_restoring,
         ownership: published.ownership,
+        waiting_epoch: None,
         busy: BusyTime::default(),
         holds: Vec::new(),
         retention: None,
@@ -535,8 +538,13 @@ impl Owner {
             Role::Leading(leading) => (true, leading.leader.active_agents()),
             Role::Following | Role::Starting(_) | Role::Restoring { .. } => (false, 0),
         };
-        let status =
-            RegionStatus { lead, ready, agents_active: agents as u64, busy_percent: self.busy.percent() };
+        let status = RegionStatus {
+            lead,
+            ready,
+            agents_active: agents as u64,
+            busy_percent: self.busy.percent(),
+            waiting_epoch: self.waiting_epoch,
+        };
         // Nobody waits for changes, and notifying costs time.
         self.status.send_if_modified(|known| {
             *known = status;

@@ -42,6 +42,7 @@ impl Reporter {
     /// reached, the node starts without this check, and the next successful heartbeat performs it.
     pub async fn check_data(&self, enrollment: &Enrollment) -> Result<(), OldData> {
         if self.accept_older_data {
+            self.replica_host.expect_old_copies();
             tracing::warn!(
                 "'accept_older_data' is set: an old copy of this node's data would not be noticed. Remove the setting"
             );
@@ -144,7 +145,7 @@ fn replica_reports(regions: &Regions, replica_host: &ReplicaHost) -> Vec<Replica
     let mut reports = Vec::with_capacity(started.len());
     for (region, handle) in started {
         not_started.remove(&region);
-        let status = handle.status();
+        let (status, log_end) = (handle.status(), handle.replica.log_end());
         reports.push(ReplicaReport {
             region,
             term: Term(status.lead.term),
@@ -157,21 +158,12 @@ fn replica_reports(regions: &Regions, replica_host: &ReplicaHost) -> Vec<Replica
             ownership: handle.ownership().borrow().as_deref().cloned(),
             stored_bytes: handle.replica.rows().stored_bytes(),
             busy_percent: status.busy_percent,
+            log_end: Some((Term(log_end.term), log_end.index)),
+            waiting_epoch: status.waiting_epoch,
         });
     }
-    reports.extend(not_started.into_iter().map(|region| ReplicaReport {
-        region,
-        term: Term(0),
-        leads: false,
-        applied_index: 0,
-        agents_active: 0,
-        followers: Vec::new(),
-        voters: Vec::new(),
-        is_restoring: false,
-        ownership: None,
-        stored_bytes: 0,
-        busy_percent: 0,
-    }));
+    reports
+        .extend(not_started.into_iter().map(|region| ReplicaReport { region, ..ReplicaReport::default() }));
     reports
 }
 

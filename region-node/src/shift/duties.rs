@@ -1,18 +1,15 @@
 //! Finds out what the leaders on this node have to do for shifts, and runs these duties.
 
-use super::{follow, pieces::Pacer, source};
+use super::{are_held_elsewhere, next_duty, pieces::Pacer, source};
 use crate::{
     region::{NodeContext, RegionHandle},
     regions::Regions,
     snapshots::Snapshots,
 };
 use afdg_catalog_client::Routes;
-use afdg_region_machine::op::{ShiftStep, StepEffect};
+use afdg_region_machine::{Duty, op::ShiftStep};
 use afdg_runtime::OnEnd;
-use afdg_types::{
-    RegionId,
-    shift::{Ownership, Shift},
-};
+use afdg_types::RegionId;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
@@ -32,17 +29,6 @@ enum Kind {
     Purge,
 }
 
-#[derive(Debug, PartialEq)]
-enum Duty {
-    Commit(ShiftStep),
-    Send(Shift),
-    /// Learns the target's decision on a shift whose slots are sealed.
-    Settle(Shift),
-    /// Refuses the shift with this number if its source falls silent.
-    Watch(u64),
-    Purge,
-}
-
 /// Runs the duties of this node's leaders. Returns when the source of the routes is closed.
 pub async fn attend(regions: Regions, here: NodeContext, snapshots: Snapshots) {
     let (mut routes, pacer) = (here.routes.clone(), Pacer::default());
@@ -55,39 +41,29 @@ pub async fn attend(regions: Regions, here: NodeContext, snapshots: Snapshots) {
             let ownership = handle.ownership().borrow().clone();
             // A purge would make a backup keep the deleted rows in memory.
             let may_purge = now.regions.contains_key(&region) && !snapshots.has_any(region);
-            let purge =
-                ownership.as_ref().filter(|own| may_purge && !own.leftover.is_empty()).map(|_| Duty::Purge);
-            for (kind, duty) in
-                [(Kind::Shift, next_duty(&now, region, ownership.as_deref())), (Kind::Purge, purge)]
-            {
-                let Some(duty) = duty.filter(|_| !running.contains_key(&(region, kind))) else { continue };
+            let purges = ownership.as_ref().is_some_and(|own| may_purge && !own.leftover.is_empty());
+            let duty = next_duty(&now, region, ownership.as_deref());
+            for (kind, is_due) in [(Kind::Shift, duty.is_some()), (Kind::Purge, purges)] {
+                if !is_due || running.contains_key(&(region, kind)) {
+                    continue;
+                }
+                let (duty, now) = (duty.clone().filter(|_| kind == Kind::Shift), Arc::clone(&now));
                 let token = Arc::new(());
                 running.insert((region, kind), Arc::downgrade(&token));
                 let (here, handle, pacer, snapshots) =
                     (here.clone(), handle.clone(), pacer.clone(), snapshots.clone());
                 here.tasks.clone().spawn("shift", OnEnd::PanicStopsServer, async move {
                     let _token = token;
-                    while_leading(&handle, run(&here, &handle, duty, &pacer, &snapshots)).await;
+                    match duty {
+                        Some(duty) => while_leading(&handle, run(&here, &handle, &now, duty, &pacer)).await,
+                        None => while_leading(&handle, purge(&handle, &snapshots)).await,
+                    }
                 });
             }
         }
         if let Ok(Err(_)) = timeout(LOOK_EVERY, routes.changed()).await {
             return;
         }
-    }
-}
-
-fn next_duty(routes: &Routes, region: RegionId, ownership: Option<&Ownership>) -> Option<Duty> {
-    let step = follow(routes, region)?;
-    if matches!(step.effect_on(ownership), StepEffect::Changes(_)) {
-        return Some(Duty::Commit(step));
-    }
-    let (shift, own) = (routes.shift_of(region)?, ownership?);
-    let is_current = own.last_shift == shift.number && own.transfer.is_some();
-    match (shift.from == region, own.last_shift < shift.number) {
-        (true, true) => Some(Duty::Send(shift.clone())),
-        (true, false) => is_current.then(|| Duty::Settle(shift.clone())),
-        (false, is_new) => (is_new || is_current).then_some(Duty::Watch(shift.number)),
     }
 }
 
@@ -102,13 +78,18 @@ async fn while_leading(handle: &RegionHandle, work: impl Future<Output = ()>) {
     }
 }
 
-async fn run(here: &NodeContext, handle: &RegionHandle, duty: Duty, pacer: &Pacer, snapshots: &Snapshots) {
+async fn run(here: &NodeContext, handle: &RegionHandle, routes: &Routes, duty: Duty, pacer: &Pacer) {
     match duty {
-        Duty::Commit(step) => drop(handle.shift(step).await),
+        Duty::Follow(step) => drop(handle.shift(step).await),
+        Duty::Release { step, slots, is_late: false } => {
+            if are_held_elsewhere(here, routes, &slots).await {
+                handle.shift(step).await;
+            }
+        }
+        Duty::Release { is_late: true, .. } | Duty::Wait => handle.begin_again().await,
         Duty::Send(shift) => until_ended(here, shift.number, source::run(here, handle, &shift, pacer)).await,
         Duty::Settle(shift) => until_ended(here, shift.number, source::settle(here, handle, &shift)).await,
         Duty::Watch(number) => until_ended(here, number, watch_source(handle, number)).await,
-        Duty::Purge => purge(handle, snapshots).await,
     }
 }
 

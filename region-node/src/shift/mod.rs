@@ -5,7 +5,8 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `duties` | what a leader has to do next |
+//! | `duties` | runs what a leader has to do next |
+//! | `release` | the confirmation before the rows of slots are deleted |
 //! | `source` | the course of a shift in the source's leader |
 //! | `pieces` | reads the rows of the slots, and sends them |
 //! | `piece` | the size of a piece |
@@ -16,19 +17,24 @@ mod changes;
 mod duties;
 mod piece;
 mod pieces;
+mod release;
 mod source;
 mod target;
 
 pub use changes::Changes;
 pub use duties::attend;
+pub use release::{are_held_elsewhere, is_superfluous};
 pub use target::receive;
 
 use afdg_catalog_client::Routes;
-use afdg_region_machine::op::ShiftStep;
-use afdg_types::{RegionId, shift::SHIFT_FORMAT_VERSION};
+use afdg_region_machine::Duty;
+use afdg_types::{
+    RegionId,
+    shift::{Ownership, SHIFT_FORMAT_VERSION},
+};
 
-/// Returns the step by which a region takes over its slots from the routes, if the cluster's format version has it.
-pub fn follow(routes: &Routes, region: RegionId) -> Option<ShiftStep> {
-    let route = routes.regions.get(&region).filter(|_| routes.format_version >= SHIFT_FORMAT_VERSION)?;
-    Some(ShiftStep::Follow { slots: route.slots.as_slice().into(), settled: routes.settled_shift(region) })
+/// Returns the next duty of a region's leader, if the cluster's format version has shifts.
+pub fn next_duty(routes: &Routes, region: RegionId, ownership: Option<&Ownership>) -> Option<Duty> {
+    let listing = routes.listing(region).filter(|_| routes.format_version >= SHIFT_FORMAT_VERSION)?;
+    Duty::next(&listing, ownership)
 }

@@ -1,12 +1,14 @@
 """Regions continue from replicas that have missed finished shifts, as their source or target."""
 
+import shutil
 from pathlib import Path
 
-from local_grid import SERVERS, wait_until
+from local_grid import wait_until
 
 from repairs.grid import COUNTER, COUNTERS, REASON, RepairGrid
 
 SOURCE, TARGET = 1, 2
+NODES = ["node-1", "node-2", "node-3"]
 
 
 def homes(grid: RepairGrid) -> dict[str, int]:
@@ -29,41 +31,87 @@ def check_counters(grid: RepairGrid, expected: dict[str, int]) -> None:
     assert sorted(listed) == sorted(counter for counter, count in expected.items() if count), listed
 
 
-def check(afdg: Path) -> None:
-    grid = RepairGrid(afdg, servers=[*SERVERS, "node-4"])
-    spare = grid.commands.pop("node-4")
-    with grid:
-        grid.wait_for_newest_format()
-        # The new region needs three live nodes. All other replicas stay where they are.
-        grid.output("cluster", "set", "moves_max=0", REASON)
-        grid.commands["node-4"] = spare
-        grid.start("node-4")
+def prepare(grid: RepairGrid) -> None:
+    grid.wait_for_newest_format()
+    grid.output("cluster", "set", "regions_per_node=0", REASON)
+
+
+def take_copies(grid: RepairGrid, *nodes: str) -> None:
+    grid.kill(*nodes)
+    for node in nodes:
+        shutil.copytree(grid.folder / node, grid.folder / f"copy-of-{node}")
+    grid.start(*nodes)
+    grid.until("agent", "list")
+
+
+def start_from_copies(grid: RepairGrid, *nodes: str) -> None:
+    grid.lose(*nodes)
+    for node in nodes:
+        (grid.folder / f"copy-of-{node}").rename(grid.folder / node)
+        config = grid.folder / f"{node}.toml"
+        config.write_text(f"accept_older_data = true\n{config.read_text()}")
+    grid.start(*nodes)
+
+
+def check_survivor(afdg: Path) -> None:
+    """The only survivor has missed two shifts. So the slots return to the region that had them before."""
+    with RepairGrid(afdg) as grid:
+        prepare(grid)
         with grid.requiring_node_1():
             grid.add_to_counters()
-        wait_until("all nodes are live", lambda: grid.status().get("nodes_live") == 4)
         before, regions = homes(grid), region_ids(grid)
+        take_copies(grid, "node-1")
 
         # By way of a new region, half of the source's slots reach the target.
-        grid.kill("node-1")
-        wait_until("node-1 is missed", lambda: grid.status().get("nodes_live") == 3)
         grid.until("region", "split", str(SOURCE), "--wait", REASON)
         [new] = region_ids(grid) - regions
         merge(grid, new, TARGET)
-        after = homes(grid)
-        shifted = [counter for counter in COUNTERS if after[counter] != before[counter]]
-        assert shifted and all(after[counter] == TARGET for counter in shifted), (before, after)
+        assert homes(grid) != before
 
         grid.lose("node-2", "node-3")
-        grid.start("node-1")
+        start_from_copies(grid, "node-1")
         grid.until("region", "recover", "--all", "--yes", REASON)
         grid.until("agent", "list")
+        check_counters(grid, dict.fromkeys(COUNTERS, 1))
+        assert homes(grid) == before
 
-        # The target's survivor has never received the rows, and those of the source are outdated.
-        expected = {counter: int(counter not in shifted) for counter in COUNTERS}
-        check_counters(grid, expected)
-        assert homes(grid) == after
-        grid.output("call", shifted[0], "Add", '{"delta":5}')
-        expected[shifted[0]] = 5
-        # The outdated rows must not reappear when the slots return.
+
+def check_old_copies(afdg: Path) -> None:
+    """All nodes start from copies that are older than a merge and a split. No command is needed."""
+    with RepairGrid(afdg) as grid:
+        prepare(grid)
+        grid.add_to_counters()
+        take_copies(grid, *NODES)
+        merge(grid, SOURCE, TARGET)
+        grid.until("region", "split", str(TARGET), "--wait", REASON)
+
+        start_from_copies(grid, *NODES)
+        wait_until("all agents are listed", lambda: len(grid.execute("agent", "list").stdout.split()) == len(COUNTERS))
+        grid.until("status")
+        check_counters(grid, dict.fromkeys(COUNTERS, 1))
+        grid.add_to_counters()
         merge(grid, TARGET, SOURCE)
-        check_counters(grid, expected)
+        check_counters(grid, dict.fromkeys(COUNTERS, 2))
+
+
+def check_lost_slots(afdg: Path) -> None:
+    """The only replica of a merge's target falls back after the source is deleted."""
+    with RepairGrid(afdg, replicas=1) as grid:
+        prepare(grid)
+        grid.add_to_counters()
+        before = homes(grid)
+        places = [grid.json("agent", "describe", counter) for counter in COUNTERS]
+        nodes = {place["region"]: place["leader_name"] for place in places}
+        take_copies(grid, nodes[TARGET])
+        merge(grid, SOURCE, TARGET)
+        wait_until("the source is deleted", lambda: "not needed any more" in grid.log(nodes[SOURCE]))
+
+        start_from_copies(grid, nodes[TARGET])
+        wait_until("the loss is named", lambda: "no node has the data" in " ".join(grid.execute("status").stdout.split()))
+        lost = [counter for counter in COUNTERS if before[counter] == SOURCE]
+        assert not grid.run("call", lost[0], "Get", "--timeout=2s")
+        assert "begin empty" in " ".join(grid.output("region", "recover", "--accept-loss", "--dry-run").split())
+        grid.fails("region", "recover", "--accept-loss", REASON, saying="not confirmed")
+        grid.output("region", "recover", "--accept-loss", "--yes", REASON)
+        grid.until("status")
+        check_counters(grid, {counter: int(counter not in lost) for counter in COUNTERS})

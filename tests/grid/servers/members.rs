@@ -65,7 +65,14 @@ impl Admin {
 
 fn recover(region: u64, from_node: u64, dry_run: bool) -> RecoverRegionRequest {
     let because = || "a test".to_owned();
-    RecoverRegionRequest { region, from_node, dry_run, actor: because(), reason: because() }
+    RecoverRegionRequest {
+        region,
+        from_node,
+        dry_run,
+        accept_loss: false,
+        actor: because(),
+        reason: because(),
+    }
 }
 
 async fn until_complete(grid: &DevGrid) -> Result<()> {

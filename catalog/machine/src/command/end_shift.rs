@@ -1,6 +1,7 @@
 //! Ends a shift as its target has decided it. Nothing else ends a shift, because the target may serve the slots already.
 
 use crate::{CatalogState, Refusal, Reply};
+use afdg_types::shift::PROVENANCE_FORMAT_VERSION;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +29,14 @@ impl EndShift {
             } else {
                 let refusals = state.reshaping.refusals.entry(*id).or_default();
                 (refusals.count, refusals.last_ms) = (refusals.count.saturating_add(1), at_ms);
+            }
+        }
+        if state.format_version() >= PROVENANCE_FORMAT_VERSION {
+            let source = state.provenance.entry(shift.from).or_default();
+            source.returned = source.returned.difference(&shift.slots);
+            if is_adopted {
+                source.emptied = source.emptied.difference(&shift.slots);
+                state.provenance.entry(shift.to).or_default().adopted = number;
             }
         }
         if is_adopted && !state.is_merging(shift.to) {

@@ -31,6 +31,7 @@ mod register_node;
 mod remove_region;
 mod remove_server;
 mod remove_type;
+mod repair_slots;
 mod restore_definitions;
 mod set_cluster_settings;
 mod set_node_state;
@@ -72,6 +73,7 @@ pub use register_node::RegisterNode;
 pub use remove_region::RemoveRegion;
 pub use remove_server::RemoveServer;
 pub use remove_type::RemoveType;
+pub use repair_slots::{RepairSlots, Revival};
 pub use restore_definitions::{BackedUp, RestoreDefinitions};
 pub use set_cluster_settings::SetClusterSettings;
 pub use set_node_state::SetNodeState;
@@ -87,7 +89,7 @@ use afdg_types::{
     definitions::DEFINITIONS_FORMAT_VERSION,
     encoding::{self, DecodeError, EncodeError},
     holds::HOLDS_FORMAT_VERSION,
-    shift::SHIFT_FORMAT_VERSION,
+    shift::{PROVENANCE_FORMAT_VERSION, SHIFT_FORMAT_VERSION},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -141,6 +143,7 @@ pub enum Command {
     AssignSlots(AssignSlots),
     ChangeDefinitions(ChangeDefinitions),
     RestoreDefinitions(RestoreDefinitions),
+    RepairSlots(RepairSlots),
 }
 
 impl Command {
@@ -179,6 +182,7 @@ impl Command {
             | Command::EndShift(_)
             | Command::FindRegions(_)
             | Command::AssignSlots(_) => SHIFT_FORMAT_VERSION,
+            Command::RepairSlots(_) => PROVENANCE_FORMAT_VERSION,
             Command::ChangeTopics(command) => command.format_version(),
             Command::ChangeDefinitions(_) | Command::RestoreDefinitions(_) => DEFINITIONS_FORMAT_VERSION,
             Command::ChangePause(_) | Command::NoteCrash(_) => HOLDS_FORMAT_VERSION,

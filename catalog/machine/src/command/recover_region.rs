@@ -4,7 +4,7 @@
 
 use super::record_action::check_who_and_why;
 use crate::{AuditRecord, CatalogState, Refusal, Reply};
-use afdg_types::{NodeId, RegionId};
+use afdg_types::{NodeId, RegionId, shift::PROVENANCE_FORMAT_VERSION};
 use serde::{Deserialize, Serialize};
 
 /// The proposer has checked that the region has no leader.
@@ -22,8 +22,11 @@ impl RecoverRegion {
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         let Self { region, from, actor, reason, at_ms } = self;
         check_who_and_why(&actor, &reason)?;
+        // The survivor may be a replica that has moved away, or one that was being added.
+        let may_be_unlisted =
+            state.format_version() >= PROVENANCE_FORMAT_VERSION && state.nodes.contains_key(&from);
         let held = state.regions.get_mut(&region).ok_or(Refusal::UnknownRegion { region })?;
-        if !held.replicas.contains(&from) {
+        if !held.replicas.contains(&from) && !may_be_unlisted {
             return Err(Refusal::NotAReplica { node: from, region });
         }
         held.replicas = vec![from];

@@ -1,4 +1,5 @@
-//! Removes a region that has no slots and takes part in no shift. Its nodes then delete their replicas.
+//! Removes a region that has no slots and takes part in no shift. Its nodes delete their replicas
+//! once other regions have confirmed that they hold the slots.
 
 use crate::{CatalogState, Refusal, Reply};
 use afdg_types::RegionId;
@@ -24,6 +25,7 @@ impl RemoveRegion {
         state.regions.remove(&region);
         state.moves.remove(&region);
         state.recoveries.remove(&region);
+        state.provenance.remove(&region);
         state.reshaping.refusals.remove(&region);
         state.reshaping.intents.retain(|id, intent| *id != region && intent.goal.partner() != Some(region));
         if let Some(reason) = given_up {

@@ -38,6 +38,8 @@ pub enum Obstacle {
     Refused(RegionId),
     #[error("node {0} is short of disk space")]
     DiskShort(NodeId),
+    #[error("region {0} lacks a replica, or has one that does not follow")]
+    Incomplete(RegionId),
 }
 
 impl CatalogState {
@@ -110,7 +112,31 @@ impl CatalogState {
             }
         };
         let short = || conditions.short.iter().find(|node| self.has_replica(to, **node));
-        of_region(to).or_else(|| of_region(from)).or_else(|| short().map(|node| Obstacle::DiskShort(*node)))
+        // Afterwards, a region without a list of its slots is taken for one that has lost it.
+        let is_first = self.reshaping.last_shift == 0;
+        let unlisted = || self.regions.keys().find(|id| is_first && !self.has_reported(**id, conditions));
+        of_region(to)
+            .or_else(|| of_region(from))
+            .or_else(|| short().map(|node| Obstacle::DiskShort(*node)))
+            .or_else(|| (!self.is_complete(to, conditions)).then_some(Obstacle::Incomplete(to)))
+            .or_else(|| unlisted().map(|id| Obstacle::NoLeader(*id)))
+    }
+
+    /// Returns `true` if the region has all replicas for which there are nodes, and all of them follow. Otherwise, a shift
+    /// to it would leave its rows on fewer disks than before.
+    fn is_complete(&self, id: RegionId, conditions: &Conditions) -> bool {
+        let most = self.regions.values().map(|region| region.replicas.len()).max().unwrap_or(0);
+        let usable = self.nodes.iter().filter(|(id, node)| self.takes_replicas(**id, node)).count();
+        let wanted = usize::from(self.replicas_wanted()).min(most.max(usable));
+        let is_live = |node: &NodeId| self.nodes.get(node).is_some_and(|node| node.state == NodeState::Live);
+        !conditions.lagging.contains(&id)
+            && (self.regions.get(&id))
+                .is_some_and(|region| region.replicas.len() >= wanted && region.replicas.iter().all(is_live))
+    }
+
+    fn has_reported(&self, id: RegionId, conditions: &Conditions) -> bool {
+        self.regions.get(&id).is_none_or(|region| region.slots.is_empty())
+            || conditions.reports.contains_key(&id)
     }
 
     /// Returns why the catalog's own splits and merges wait, if they all do.
@@ -125,13 +151,14 @@ impl CatalogState {
         let progresses = self.obstacle_to_all(conditions).is_none()
             && self.have_all_reported(conditions)
             && conditions.short.is_empty()
+            && self.staying().all(|(id, _)| self.is_complete(id, conditions))
             && self.reshaping.refusals.values().all(|refusals| refusals.count <= REFUSALS_TOLERATED);
         self.reshaping.intents.keys().copied().filter(|id| progresses && self.is_merging(*id)).collect()
     }
 
     /// Returns `true` if all regions with slots have a leader that has reported.
     pub(super) fn have_all_reported(&self, conditions: &Conditions) -> bool {
-        self.regions.iter().all(|(id, region)| region.slots.is_empty() || conditions.reports.contains_key(id))
+        self.regions.keys().all(|id| self.has_reported(*id, conditions))
     }
 
     /// Returns the slots that the region will have if its shift succeeds.

@@ -74,11 +74,11 @@ impl Default for CheckpointPolicy {
 }
 
 /// Derives the size of segments from the maximum size of the log, because only whole segments can be deleted.
-pub(super) fn wal_options(policy: CheckpointPolicy) -> WalOptions {
+pub(super) fn wal_options(config: &HostConfig) -> WalOptions {
     const SEGMENT_BYTES_MIN: u64 = 4 << 20;
     let options = WalOptions::default();
-    let segment_bytes = (policy.wal_bytes / 4).clamp(SEGMENT_BYTES_MIN, options.segment_bytes);
-    WalOptions { segment_bytes, ..options }
+    let segment_bytes = (config.checkpoints.wal_bytes / 4).clamp(SEGMENT_BYTES_MIN, options.segment_bytes);
+    WalOptions { segment_bytes: config.substitutes.log_segment_bytes.unwrap_or(segment_bytes), ..options }
 }
 
 pub(super) fn raft_config(timing: Timing) -> Result<Config, String> {

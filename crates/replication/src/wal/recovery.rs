@@ -15,6 +15,7 @@ use super::{
     writer::Active,
 };
 use afdg_runtime::Disk;
+use afdg_types::planted::{Bug, planted};
 use bytes::Bytes;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -67,6 +68,7 @@ pub(super) async fn recover(disk: &dyn Disk, folder: &Path) -> Result<Recovered,
             End::Torn { keep: None, found } => {
                 tracing::warn!(file = %file.display(), offset = 0, found, "removed an unfinished segment");
                 disk.remove(&file).await.map_err(failed("remove", &file))?;
+                zeros_from = zeros_from.filter(|_| !planted(Bug::AppendsBehindZeros));
             }
         }
     }

@@ -172,7 +172,7 @@ fn follow(now: &Ownership, slots: &SlotSet, settled: u64) -> Option<Ownership> {
     }
     let held = now.held_slots();
     let leftover = end_transfer(now).leftover.union(&held.difference(slots));
-    // Only a recovery makes a region lack its slots. Their incomplete rows are purged before the slots are served.
+    // Only a loss that an operator has accepted makes a region lack its slots. Their incomplete rows are purged before the slots are served.
     let gained = slots.difference(&held).difference(&leftover);
     if now.transfer.is_none() && gained.is_empty() && leftover == now.leftover {
         return Some(now.clone());

@@ -17,6 +17,8 @@ use std::{sync::Arc, time::Duration};
 
 /// Pause before a leadership begins again that could not begin.
 const BEGIN_AGAIN: Duration = Duration::from_millis(20);
+/// Pause before a region whose slots contradict the routes compares them again.
+const COMPARE_AGAIN: Duration = Duration::from_millis(200);
 
 impl Owner {
     /// Returns the term in which this replica leads.
@@ -54,8 +56,10 @@ impl Owner {
                 // The replica was deleted while it waited for its routes.
                 () = events.closed() => return,
             };
-            if result.is_err() {
-                tokio::time::sleep(BEGIN_AGAIN).await;
+            match result {
+                Err(_) => tokio::time::sleep(BEGIN_AGAIN).await,
+                Ok(Begun::Waiting(_)) => tokio::time::sleep(COMPARE_AGAIN).await,
+                Ok(Begun::Ready(..) | Begun::Restoring) => {}
             }
             let _ = events.send(Event::Begun { leadership, result });
         });
@@ -67,7 +71,22 @@ impl Owner {
             return;
         }
         let (term, early) = (starting.term, std::mem::take(&mut starting.early));
+        let was_waiting = self.waiting_epoch.take().is_some();
         let (backlog, tenure) = match result {
+            Ok(Begun::Waiting(epoch)) => {
+                let region = self.region;
+                let text = format!(
+                    "region {region} serves nothing, because its data lacks a split or merge; see 'afdg status'"
+                );
+                if !was_waiting {
+                    tracing::warn!("{text}");
+                }
+                early
+                    .into_iter()
+                    .for_each(|input| refuse(input, GridError::new(Reason::NotReady, &text), None));
+                self.waiting_epoch = Some(epoch);
+                return self.begin(term, Vec::new(), None);
+            }
             Ok(Begun::Ready(backlog, tenure)) => (*backlog, tenure),
             Ok(Begun::Restoring) => {
                 self.role = Role::Restoring { term };
@@ -149,6 +168,7 @@ impl Owner {
     /// Ends the leadership. Its uncommitted state is lost.
     pub(super) fn stop_leading(&mut self, why: &str) {
         let leader = self.leader_elsewhere();
+        self.waiting_epoch = None;
         match std::mem::replace(&mut self.role, Role::Following) {
             Role::Following | Role::Restoring { .. } => {}
             Role::Starting(starting) => {

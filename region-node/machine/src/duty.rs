@@ -1,0 +1,72 @@
+//! What the leader of a region has to do next about its slots. See docs/internals/adr/0042-shifts.md.
+//!
+//! Each duty follows from the catalog's listing and the region's own rows, so a new leader needs nothing else.
+
+use crate::op::{ShiftStep, StepEffect};
+use afdg_types::{
+    SlotSet,
+    planted::{Bug, planted},
+    shift::{Listing, Ownership, Shift},
+};
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Duty {
+    /// Commits this step, which loses no rows and invents none.
+    Follow(ShiftStep),
+    /// Commits `step` once the regions for which `slots` are listed have confirmed that they hold them.
+    Release {
+        step: ShiftStep,
+        slots: SlotSet,
+        /// The region has missed the shift of some slots, so it must serve nothing until the step.
+        is_late: bool,
+    },
+    /// Serves nothing until the catalog has repaired the slots. The region lacks rows that it has once received.
+    Wait,
+    Send(Shift),
+    /// Learns the target's decision on a shift whose slots are sealed.
+    Settle(Shift),
+    /// Refuses the shift with this number if its source falls silent.
+    Watch(u64),
+}
+
+impl Duty {
+    /// `ownership` must include everything that was committed when the catalog had this listing.
+    pub fn next(listing: &Listing, ownership: Option<&Ownership>) -> Option<Self> {
+        if let Some(duty) = Self::about_list(listing, ownership) {
+            return Some(duty);
+        }
+        let (shift, own) = (listing.shift.as_ref()?, ownership?);
+        let is_current = own.last_shift == shift.number && own.transfer.is_some();
+        match (shift.from == listing.region, own.last_shift < shift.number) {
+            (true, true) => Some(Self::Send(shift.clone())),
+            (true, false) => is_current.then(|| Self::Settle(shift.clone())),
+            (false, is_new) => (is_new || is_current).then_some(Self::Watch(shift.number)),
+        }
+    }
+
+    fn about_list(listing: &Listing, ownership: Option<&Ownership>) -> Option<Self> {
+        let step = ShiftStep::Follow { slots: listing.slots.clone(), settled: listing.settled() };
+        let effect = step.effect_on(ownership);
+        let unlisted = Ownership::default();
+        let own = match ownership {
+            _ if effect == StepEffect::Refused => return None,
+            Some(own) => own,
+            // No shift starts before all regions with slots have listed them.
+            None if listing.last_shift == 0 => return Some(Self::Follow(step)),
+            None => &unlisted,
+        };
+        let held = own.held_slots();
+        let is_whole = listing.slots.is_subset(&held.union(&listing.provenance.emptied));
+        if (!is_whole || own.has_missed(&listing.provenance)) && !planted(Bug::MissingSlotsServed) {
+            return Some(Self::Wait);
+        }
+        let slots = held.difference(&listing.slots);
+        match effect {
+            StepEffect::Refused | StepEffect::Repeated => None,
+            _ if slots.is_empty() || planted(Bug::SlotsReleasedUnconfirmed) => Some(Self::Follow(step)),
+            StepEffect::Changes(_) => {
+                Some(Self::Release { step, is_late: !slots.is_disjoint(&own.slots()), slots })
+            }
+        }
+    }
+}
