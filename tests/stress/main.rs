@@ -3,7 +3,9 @@
 mod chaos;
 mod console_node;
 mod overload;
+mod planted;
 mod power;
+mod shifts;
 mod soak;
 
 use clap::Parser;
@@ -16,6 +18,7 @@ enum Tool {
     Chaos(chaos::Arguments),
     Power(power::Arguments),
     Storage(power::storage::Arguments),
+    Shifts(shifts::Arguments),
     Overload(overload::Arguments),
     Soak(soak::Arguments),
 }
@@ -33,6 +36,7 @@ async fn main() -> ExitCode {
         Tool::Chaos(arguments) => chaos::main(arguments).await,
         Tool::Power(arguments) => power::main(arguments).await,
         Tool::Storage(arguments) => power::storage::main(arguments).await,
+        Tool::Shifts(arguments) => shifts::main(&arguments),
         Tool::Overload(arguments) => overload::main(arguments).await,
         Tool::Soak(arguments) => soak::main(arguments).await,
     }

@@ -2,17 +2,19 @@
 
 use crate::{
     clients::Board,
+    disaster::RepairSettings,
     events::Events,
     host::{Ended, Host, Main, Process, Program},
     net::Network,
     referee::Referee,
     versions::{PROGRAMS, Versions},
 };
-use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer};
+use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer, RebuildConfig};
 use afdg_extension::{ExtensionConfig, ExtensionServer};
 use afdg_proto::peer_auth::PeerToken;
 use afdg_region_node::{RegionNodeConfig, RegionNodeServer};
 use afdg_replication::{CheckpointPolicy, Timing};
+use afdg_types::access::ANONYMOUS;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -25,9 +27,11 @@ use tokio::time::Instant;
 pub const CATALOGS: usize = 3;
 pub const NODES: usize = 4;
 /// Number of nodes with which the regions are placed. The others join later.
-const FIRST_NODES: u32 = 3;
+pub const FIRST_NODES: usize = 3;
 pub const EXTENSIONS: usize = 2;
 const PORT: u16 = 7000;
+/// Number of segments at which a node frees the oldest one.
+const LOG_SEGMENTS: u64 = 32;
 /// Short, so that replicas are replaced during a simulation.
 const DEAD_AFTER_MS: u64 = 3_000;
 
@@ -72,6 +76,7 @@ pub struct Shape {
     pub has_calm_start: bool,
     /// Changed rows of a group in memory, in bytes, that trigger a checkpoint.
     pub checkpoint_bytes: usize,
+    pub log_segment_bytes: u64,
     pub change: Change,
     /// Backups are taken, and the last one is restored into another cluster.
     pub has_backups: bool,
@@ -122,18 +127,22 @@ pub fn hosts(
         hosts.push(Host::new(&name, network, events, origin, own_seed, referee, (port, program)));
     };
     for id in 1..=CATALOGS as u64 {
-        add(format!("catalog-{id}"), catalog(id, directory.clone(), shape));
+        add(format!("catalog-{id}"), catalog(id, directory.clone(), shape, board.settings.clone()));
     }
     let versions = Versions::new(events.clone(), board.ledger.clone(), board.agency.clone(), board.workload);
     for number in 0..NODES {
         let name = format!("node-{}", number + 1);
-        add(name.clone(), region_node(name, CATALOGS + number, directory.clone(), shape, versions.clone()));
+        let (directory, settings) = (directory.clone(), board.settings.clone());
+        add(name.clone(), region_node(name, CATALOGS + number, directory, shape, versions.clone(), settings));
     }
     for number in 0..EXTENSIONS {
         let name = format!("extension-{}", number + 1);
         add(name.clone(), extension(name, CATALOGS + NODES + number, directory.clone()));
     }
-    hosts.iter_mut().for_each(|host| host.earlier_format_version = board.workload.earlier_format_version());
+    for host in &mut hosts {
+        host.earlier_format_version = board.workload.earlier_format_version();
+        host.log_segment_bytes = Some(shape.log_segment_bytes);
+    }
     if shape.change == Change::Format {
         hosts.iter_mut().for_each(|host| host.earlier_percent = 15);
         hosts[CATALOGS].is_rolled_back = true;
@@ -150,7 +159,7 @@ fn token() -> PeerToken {
     PeerToken::new("simulated").expect("the token is well formed")
 }
 
-fn catalog(id: u64, directory: Directory, shape: Shape) -> Program {
+fn catalog(id: u64, directory: Directory, shape: Shape, settings: RepairSettings) -> Program {
     Box::new(move |Process { world, substitutes, phase, stop }| -> Main {
         let servers = directory.catalogs();
         let config = CatalogConfig {
@@ -160,8 +169,13 @@ fn catalog(id: u64, directory: Directory, shape: Shape) -> Program {
             servers,
             advertise: None,
             peer_token: token(),
-            bootstrap: Bootstrap { regions: shape.regions, replicas: 3, nodes: FIRST_NODES },
-            rebuild: None,
+            bootstrap: Bootstrap { regions: shape.regions, replicas: 3, nodes: FIRST_NODES as u32 },
+            rebuild: settings.lost_nodes().map(|lost_nodes| RebuildConfig {
+                nodes: (CATALOGS..CATALOGS + FIRST_NODES).map(|number| directory.address(number)).collect(),
+                lost_nodes,
+                admin: ANONYMOUS.to_owned(),
+                keep_rules: true,
+            }),
             lease_ms: CatalogConfig::LEASE_MS_DEFAULT,
             dead_after_ms: DEAD_AFTER_MS,
             timing: Timing::default(),
@@ -190,6 +204,7 @@ fn region_node(
     directory: Directory,
     shape: Shape,
     versions: Versions,
+    settings: RepairSettings,
 ) -> Program {
     Box::new(move |Process { world, substitutes, phase, stop }| -> Main {
         let config = RegionNodeConfig {
@@ -203,11 +218,12 @@ fn region_node(
             peer_token: token(),
             cache_bytes: 1 << 20,
             disk_reserve_bytes: None,
-            accept_older_data: false,
+            accept_older_data: settings.accepts_older_data(),
             accept_incompatible_types: false,
             timing: Timing::default(),
             checkpoints: CheckpointPolicy {
                 group_dirty_bytes: shape.checkpoint_bytes,
+                wal_bytes: LOG_SEGMENTS * shape.log_segment_bytes,
                 look_every_ms: 200,
                 ..CheckpointPolicy::default()
             },

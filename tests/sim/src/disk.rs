@@ -1,16 +1,20 @@
 //! A simulated disk that guarantees nothing beyond the contract of [`Disk`].
 //!
-//! A change is durable once its call has returned. If the host dies during the call, the change may be
-//! complete or missing. An interrupted append may also be partial: the file then has a torn end, possibly
-//! followed by zeros or garbage.
+//! A change is durable once its call has returned. If the host dies during the call, the change may be complete or
+//! missing. Appends fill the file with zeros, as those of real files do. An interrupted one is not durable.
 //!
-//! [`Disk::write_at`] is the exception. Until the file is synced, each such write may be lost, torn or garbled, independently of
-//! the others. Until the folder is synced, a file that it has created may vanish.
+//! Neither is [`Disk::write_at`], until the file is synced. Such writes survive the end of a process. In a power failure,
+//! each of them and each sector of an append may be lost, torn or garbled, independently of the others. Until its folder is
+//! synced, a file that `write_at` has created may vanish.
+
+mod process;
+
+pub use process::SimThreads;
 
 use crate::events::Events;
-use afdg_runtime::{AppendFile, Blocking, Disk, FolderLock};
-use async_trait::async_trait;
+use afdg_runtime::Disk;
 use bytes::Bytes;
+use process::ProcessDisk;
 use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,8 +25,13 @@ use std::{
     time::Duration,
 };
 
+/// Name in the statistics.
+pub const DIED_IN_NEW_FILE: &str = "deaths at a new segment of the log";
+
 /// Maximum duration of a call while no fault slows the disk down.
 const LATENCY: Duration = Duration::from_micros(800);
+const CAPACITY_BYTES: u64 = 4 << 30;
+const SECTOR_BYTES: usize = 512;
 
 /// The disk of one host. Survives the host's processes. Cheap to clone.
 #[derive(Clone)]
@@ -54,8 +63,18 @@ struct Shared {
     failing: Option<(u32, io::ErrorKind)>,
     /// Number of changes until the host dies in the middle of one. 0 means that it has to die now.
     fuse: Option<u64>,
+    /// The host dies in the first append to its next new file.
+    dies_in_new_file: bool,
+    /// Space that other programs take.
+    foreign_bytes: u64,
     /// Wakes the scheduler of the host's process when `fuse` reaches 0.
     blown_waker: Option<Waker>,
+}
+
+#[derive(Default)]
+pub struct DiskCopy {
+    files: BTreeMap<PathBuf, Vec<u8>>,
+    folders: BTreeSet<PathBuf>,
 }
 
 struct Unsynced {
@@ -71,7 +90,8 @@ enum Change {
     WriteAt(PathBuf, usize, Bytes),
     /// Covers the writes up to this number.
     Sync(PathBuf, u64),
-    Append(PathBuf, Bytes),
+    /// Writes at this position, with the zeros that follow the data, and syncs.
+    Append(PathBuf, usize, Bytes),
     Write(PathBuf, Bytes),
     Create(PathBuf),
     Truncate(PathBuf, u64),
@@ -110,6 +130,8 @@ impl SimDisk {
             latency: LATENCY,
             failing: None,
             fuse: None,
+            dies_in_new_file: false,
+            foreign_bytes: 0,
             blown_waker: None,
         };
         Self { shared: Arc::new(Mutex::new(shared)) }
@@ -125,16 +147,18 @@ impl SimDisk {
         Arc::new(ProcessDisk { disk: self.clone(), life })
     }
 
-    /// Handles the death of the host: interrupted changes take effect at random.
-    pub fn host_died(&self) {
+    /// Handles the end of a process: interrupted changes take effect at random.
+    pub fn host_died(&self, loses_power: bool) {
         let mut shared = self.lock();
         shared.life += 1;
         shared.locked.clear();
         shared.fuse = None;
         for (_, change) in std::mem::take(&mut shared.under_way) {
-            shared.tear(change);
+            shared.interrupt(change);
         }
-        shared.lose_unsynced();
+        if loses_power {
+            shared.lose_unsynced();
+        }
     }
 
     /// Returns the content of a folder's files by name.
@@ -145,9 +169,26 @@ impl SimDisk {
 
     /// Deletes all files. The host must be dead.
     pub fn lose(&self) {
+        self.restore(DiskCopy::default());
+    }
+
+    pub fn copy(&self) -> DiskCopy {
+        let shared = self.lock();
+        DiskCopy { files: shared.files.clone(), folders: shared.folders.clone() }
+    }
+
+    /// Replaces all files. The host must be dead.
+    pub fn restore(&self, copy: DiskCopy) {
         let mut shared = self.lock();
-        shared.files.clear();
-        shared.folders.clear();
+        (shared.files, shared.folders) = (copy.files, copy.folders);
+        shared.unsynced.clear();
+        shared.unnamed.clear();
+    }
+
+    /// Lets other programs take all space but `free_bytes`.
+    pub fn fill(&self, free_bytes: u64) {
+        let mut shared = self.lock();
+        shared.foreign_bytes += shared.free_bytes().saturating_sub(free_bytes);
     }
 
     /// Sets the maximum duration of a call.
@@ -160,11 +201,17 @@ impl SimDisk {
         self.lock().failing = Some((calls, kind));
     }
 
-    /// Restores the normal latency, and ends the failures that [`fail`](Self::fail) has caused.
+    /// Restores the normal latency, and ends the effects of [`fail`](Self::fail) and [`fill`](Self::fill).
     pub fn heal(&self) {
         let mut shared = self.lock();
         shared.latency = LATENCY;
         shared.failing = None;
+        shared.foreign_bytes = 0;
+    }
+
+    /// Kills the host while it begins its next segment of the log.
+    pub fn set_fuse_in_new_file(&self) {
+        self.lock().dies_in_new_file = true;
     }
 
     /// Kills the host in the middle of the `calls`th change from now.
@@ -191,6 +238,27 @@ impl SimDisk {
 }
 
 impl Shared {
+    fn free_bytes(&self) -> u64 {
+        let used: usize = self.files.values().map(Vec::len).sum();
+        CAPACITY_BYTES.saturating_sub(self.foreign_bytes + used as u64)
+    }
+
+    fn has_room_for(&self, change: &Change) -> bool {
+        let growth = match change {
+            Change::WriteAt(path, position, bytes) | Change::Append(path, position, bytes) => {
+                (position + bytes.len()).saturating_sub(self.files.get(path).map_or(0, Vec::len))
+            }
+            Change::Write(_, bytes) => bytes.len(),
+            Change::Sync(..) | Change::Create(_) | Change::Truncate(..) | Change::Remove(_) => 0,
+        };
+        growth == 0 || growth as u64 <= self.free_bytes()
+    }
+
+    /// Makes the writes to a file durable, up to this number.
+    fn sync_file(&mut self, path: &Path, upto: u64) {
+        self.unsynced.retain(|write| write.path != path || write.number > upto);
+    }
+
     /// Undoes or garbles a random part of the writes that are not durable.
     fn lose_unsynced(&mut self) {
         for Unsynced { path, range, before, .. } in std::mem::take(&mut self.unsynced).into_iter().rev() {
@@ -231,28 +299,21 @@ impl Shared {
         self.unsynced.push(Unsynced { number: self.writes, path, range, before });
     }
 
-    /// Applies the part of a change that survives the death of the host.
-    fn tear(&mut self, change: Change) {
+    /// Applies the part of a change that was made before its process ended.
+    fn interrupt(&mut self, change: Change) {
         match change {
-            Change::Append(path, bytes) => {
-                let kept = match self.random.random_range(0..4) {
+            Change::Append(path, position, bytes) => {
+                let written = match self.random.random_range(0..4) {
                     0 => 0,
-                    1 => bytes.len(),
-                    _ => self.random.random_range(0..=bytes.len()),
+                    1 => self.random.random_range(0..=bytes.len()),
+                    _ => bytes.len(),
                 };
-                let mut tail = bytes[..kept].to_vec();
-                if kept < bytes.len() && self.random.random_ratio(1, 2) {
-                    // Preallocated space, or blocks with old content.
-                    let mut beyond = vec![0; self.random.random_range(0..64)];
-                    if self.random.random_ratio(1, 3) {
-                        self.random.fill_bytes(&mut beyond);
-                    }
-                    tail.extend(beyond);
-                }
-                let host = self.host.clone();
-                self.events.note(&host, format_args!("torn append: {kept} of {} bytes", bytes.len()));
-                if let Some(file) = self.files.get_mut(&path) {
-                    file.extend(tail);
+                self.events.note(&self.host, format_args!("appends {written} of {} bytes", bytes.len()));
+                let mut done = 0;
+                while done < written {
+                    let end = written.min((position + done + 1).next_multiple_of(SECTOR_BYTES) - position);
+                    self.write_at(path.clone(), position + done, &bytes[done..end]);
+                    done = end;
                 }
             }
             other => {
@@ -265,25 +326,31 @@ impl Shared {
 
     fn apply(&mut self, change: Change) {
         match change {
-            Change::Append(path, bytes) => self.files.entry(path).or_default().extend_from_slice(&bytes),
+            Change::Append(path, position, bytes) => {
+                self.write_at(path.clone(), position, &bytes);
+                self.sync_file(&path, u64::MAX);
+            }
             Change::Write(path, bytes) => {
+                self.sync_file(&path, u64::MAX);
                 self.files.insert(path, bytes.to_vec());
             }
             Change::WriteAt(path, position, bytes) => self.write_at(path, position, &bytes),
             Change::Sync(path, upto) => {
-                self.unsynced.retain(|write| write.path != path || write.number > upto);
+                self.sync_file(&path, upto);
                 self.unnamed.retain(|file, number| file.parent() != Some(&path) || *number > upto);
             }
             Change::Create(path) => {
+                self.sync_file(&path, u64::MAX);
                 self.files.entry(path).or_default();
             }
             Change::Truncate(path, bytes) => {
+                self.sync_file(&path, u64::MAX);
                 if let Some(file) = self.files.get_mut(&path) {
                     file.resize(bytes as usize, 0);
                 }
             }
             Change::Remove(path) => {
-                self.unsynced.retain(|write| write.path != path);
+                self.sync_file(&path, u64::MAX);
                 self.unnamed.remove(&path);
                 self.files.remove(&path);
             }
@@ -294,218 +361,4 @@ impl Shared {
 /// Returns a range of a file, as far as it exists.
 fn part_of(file: &[u8], position: usize, length: usize) -> &[u8] {
     &file[file.len().min(position)..file.len().min(position + length)]
-}
-
-struct ProcessDisk {
-    disk: SimDisk,
-    life: u64,
-}
-
-/// A change whose call has not returned yet. Dropping it applies the change if the host is alive: cancelling
-/// a call doesn't stop the work that another thread would do for it.
-struct UnderWay {
-    disk: SimDisk,
-    number: u64,
-    life: u64,
-}
-
-impl Drop for UnderWay {
-    fn drop(&mut self) {
-        let mut shared = self.disk.lock();
-        if shared.life == self.life
-            && shared.fuse != Some(0)
-            && let Some(change) = shared.under_way.remove(&self.number)
-        {
-            shared.apply(change);
-        }
-    }
-}
-
-impl ProcessDisk {
-    async fn pause(&self) {
-        let pause = {
-            let mut shared = self.disk.lock();
-            let longest = shared.latency.as_nanos() as u64;
-            let shortest = longest / 8;
-            shared.random.random_range(shortest..=longest.max(shortest))
-        };
-        tokio::time::sleep(Duration::from_nanos(pause)).await;
-    }
-
-    async fn change(&self, change: Change) -> io::Result<()> {
-        let name = change.name();
-        let (under_way, error) = {
-            let mut shared = self.disk.lock();
-            shared.last_call += 1;
-            let number = shared.last_call;
-            let blown = match &mut shared.fuse {
-                Some(calls) if *calls > 0 => {
-                    *calls -= 1;
-                    *calls == 0
-                }
-                _ => false,
-            };
-            if blown && let Some(waker) = shared.blown_waker.take() {
-                waker.wake();
-            }
-            let failing = match &mut shared.failing {
-                Some((0, _)) | None => None,
-                Some((calls, kind)) => {
-                    *calls -= 1;
-                    Some(*kind)
-                }
-            };
-            if failing.is_none() {
-                shared.under_way.insert(number, change.clone());
-            }
-            (UnderWay { disk: self.disk.clone(), number, life: self.life }, failing)
-        };
-        self.pause().await;
-        if self.disk.is_blown() {
-            // The host is dead from here on, so the call never returns. The simulation removes the process
-            // after this step.
-            std::future::pending::<()>().await;
-        }
-        if let Some(kind) = error {
-            let mut shared = self.disk.lock();
-            let host = shared.host.clone();
-            shared.events.note(&host, format_args!("disk: {name} fails with {kind:?}"));
-            shared.events.count("disk errors");
-            // A failed append may have written some of its bytes.
-            if matches!(change, Change::Append(..)) {
-                shared.tear(change);
-            }
-            return Err(kind.into());
-        }
-        drop(under_way);
-        Ok(())
-    }
-}
-
-#[async_trait]
-impl Disk for ProcessDisk {
-    async fn create_folder(&self, folder: &Path) -> io::Result<()> {
-        self.pause().await;
-        let parts = folder.ancestors().map(Path::to_owned);
-        self.disk.lock().folders.extend(parts);
-        Ok(())
-    }
-
-    async fn lock_folder(&self, folder: &Path) -> io::Result<Arc<dyn FolderLock>> {
-        self.pause().await;
-        if !self.disk.lock().locked.insert(folder.to_owned()) {
-            return Err(io::ErrorKind::WouldBlock.into());
-        }
-        Ok(Arc::new(SimLock { disk: self.disk.clone(), folder: folder.to_owned(), life: self.life }))
-    }
-
-    async fn list(&self, folder: &Path) -> io::Result<Vec<String>> {
-        self.pause().await;
-        let shared = self.disk.lock();
-        if !shared.folders.contains(folder) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        let all = shared.files.keys().chain(&shared.folders);
-        let inside = all.filter(|path| path.parent() == Some(folder)).filter_map(|path| path.file_name());
-        let names: BTreeSet<String> = inside.map(|name| name.to_string_lossy().into_owned()).collect();
-        Ok(names.into_iter().collect())
-    }
-
-    async fn read(&self, file: &Path) -> io::Result<Bytes> {
-        self.pause().await;
-        let shared = self.disk.lock();
-        let found = shared.files.get(file).map(|content| Bytes::copy_from_slice(content));
-        found.ok_or_else(|| io::ErrorKind::NotFound.into())
-    }
-
-    async fn write(&self, file: &Path, content: Bytes) -> io::Result<()> {
-        self.change(Change::Write(file.to_owned(), content)).await
-    }
-
-    async fn open_append(&self, file: &Path) -> io::Result<Box<dyn AppendFile>> {
-        self.change(Change::Create(file.to_owned())).await?;
-        let disk = ProcessDisk { disk: self.disk.clone(), life: self.life };
-        Ok(Box::new(SimFile { disk, path: file.to_owned() }))
-    }
-
-    async fn length(&self, file: &Path) -> io::Result<u64> {
-        self.pause().await;
-        Ok(self.disk.lock().files.get(file).ok_or(io::ErrorKind::NotFound)?.len() as u64)
-    }
-
-    async fn read_at(&self, file: &Path, position: u64, length: usize) -> io::Result<Bytes> {
-        self.pause().await;
-        let shared = self.disk.lock();
-        let file = shared.files.get(file).ok_or(io::ErrorKind::NotFound)?;
-        Ok(Bytes::copy_from_slice(part_of(file, position as usize, length)))
-    }
-
-    async fn write_at(&self, file: &Path, position: u64, chunks: Vec<Bytes>) -> io::Result<()> {
-        self.change(Change::WriteAt(file.to_owned(), position as usize, chunks.concat().into())).await
-    }
-
-    async fn sync(&self, path: &Path) -> io::Result<()> {
-        let upto = self.disk.lock().writes;
-        self.change(Change::Sync(path.to_owned(), upto)).await
-    }
-
-    async fn truncate(&self, file: &Path, bytes: u64) -> io::Result<()> {
-        self.change(Change::Truncate(file.to_owned(), bytes)).await
-    }
-
-    async fn remove(&self, file: &Path) -> io::Result<()> {
-        if !self.disk.lock().files.contains_key(file) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        self.change(Change::Remove(file.to_owned())).await
-    }
-}
-
-struct SimFile {
-    disk: ProcessDisk,
-    path: PathBuf,
-}
-
-#[async_trait]
-impl AppendFile for SimFile {
-    async fn append(&mut self, chunks: Vec<Bytes>) -> io::Result<()> {
-        self.disk.change(Change::Append(self.path.clone(), chunks.concat().into())).await
-    }
-}
-
-struct SimLock {
-    disk: SimDisk,
-    folder: PathBuf,
-    life: u64,
-}
-
-impl std::fmt::Debug for SimLock {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "lock of {}", self.folder.display())
-    }
-}
-
-impl FolderLock for SimLock {}
-
-impl Drop for SimLock {
-    fn drop(&mut self) {
-        let mut shared = self.disk.lock();
-        if shared.life == self.life {
-            shared.locked.remove(&self.folder);
-        }
-    }
-}
-
-/// Runs blocking work immediately on the calling thread, between two simulated delays.
-pub struct SimThreads(pub SimDisk);
-
-#[async_trait]
-impl Blocking for SimThreads {
-    async fn run(&self, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        let disk = ProcessDisk { disk: self.0.clone(), life: self.0.lock().life };
-        disk.pause().await;
-        work();
-        disk.pause().await;
-        Ok(())
-    }
 }

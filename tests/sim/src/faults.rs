@@ -23,8 +23,10 @@ enum Fault {
     KillOne,
     Drain,
     KillInWrite,
+    KillAtNewSegment,
     KillSome,
     KillAll,
+    PowerFailure,
     Freeze,
     Isolate,
     CutFromPeers,
@@ -34,6 +36,7 @@ enum Fault {
     Reset,
     DiskErrors,
     SlowDisk,
+    FillDisk,
     LoseRows,
     LoseDisk,
     ClockJump,
@@ -47,8 +50,10 @@ const FAULTS: &[(Fault, u32, &str)] = &[
     (Fault::KillOne, 6, "kills of one"),
     (Fault::Drain, 3, "drains"),
     (Fault::KillInWrite, 5, "kills in the middle of a write"),
+    (Fault::KillAtNewSegment, 4, "kills aimed at a new segment"),
     (Fault::KillSome, 2, "kills of several"),
     (Fault::KillAll, 1, "kills of all"),
+    (Fault::PowerFailure, 3, "power failures with slow disks"),
     (Fault::Freeze, 4, "frozen processes"),
     (Fault::Isolate, 4, "isolations"),
     (Fault::CutFromPeers, 4, "nodes cut from their peers only"),
@@ -58,6 +63,7 @@ const FAULTS: &[(Fault, u32, &str)] = &[
     (Fault::Reset, 2, "resets"),
     (Fault::DiskErrors, 2, "disks that fail"),
     (Fault::SlowDisk, 2, "slow disks"),
+    (Fault::FillDisk, 1, "full disks"),
     (Fault::LoseRows, 2, "rows lost"),
     (Fault::LoseDisk, 2, "disks lost"),
     (Fault::ClockJump, 3, CLOCK_JUMPS),
@@ -87,8 +93,13 @@ pub struct Faults {
     next_at: u64,
     /// Time at which all links are healed.
     heal_at: Option<u64>,
+    /// Time at which all region nodes lose power.
+    power_fails_at: Option<u64>,
     /// Only one host may lose its rows or its disk. Its peers must have kept theirs.
     has_lost_data: bool,
+    /// A host that dies again soon after its restart, and whether it has died yet. The second start reads what the first
+    /// one has left.
+    dies_twice: Option<(usize, bool)>,
 }
 
 /// The hosts that a fault may hit.
@@ -103,7 +114,16 @@ struct Victims {
 impl Faults {
     pub fn new(seed: u64, referee: Referee) -> Self {
         let (random, shift_random) = (StdRng::seed_from_u64(seed), StdRng::seed_from_u64(!seed));
-        Self { random, shift_random, referee, next_at: 0, heal_at: None, has_lost_data: false }
+        Self {
+            random,
+            shift_random,
+            referee,
+            next_at: 0,
+            heal_at: None,
+            power_fails_at: None,
+            has_lost_data: false,
+            dies_twice: None,
+        }
     }
 
     /// Returns a random duration from a range in milliseconds.
@@ -122,6 +142,14 @@ impl Faults {
             });
         }
         self.lose_rows_if_peer_lags(now_ns, hosts, network, events);
+        self.prepare_second_death(now_ns, hosts);
+        if self.power_fails_at.take_if(|at| *at <= now_ns).is_some() {
+            for host in hosts[CATALOGS..CATALOGS + NODES].iter_mut().filter(|host| host.is_up()) {
+                host.kill(now_ns, true);
+                host.disk.heal();
+                host.start_at = Some(now_ns + self.ms(20..300));
+            }
+        }
         if let Some((step, leaders)) = self.referee.take_shift_step() {
             std::mem::swap(&mut self.random, &mut self.shift_random);
             self.disturb_shift(step, leaders, now_ns, hosts, network, events);
@@ -140,6 +168,17 @@ impl Faults {
         events.count(name);
         let victims = self.choose_victims(hosts);
         self.inject(fault, victims, now_ns, hosts, network, events);
+    }
+
+    fn prepare_second_death(&mut self, now_ns: u64, hosts: &mut [Host]) {
+        let Some((one, has_died)) = &mut self.dies_twice else { return };
+        let host = &mut hosts[*one];
+        if !host.is_up() && !std::mem::replace(has_died, true) {
+            host.start_at = Some(now_ns + 20 * MS);
+        } else if *has_died && host.phase() == Some(Phase::Running) {
+            host.disk.set_fuse(self.random.random_range(2..30));
+            self.dies_twice = None;
+        }
     }
 
     /// Sometimes injects a fault into a shift that has just made a step. Random faults rarely hit these few milliseconds.
@@ -199,6 +238,11 @@ impl Faults {
                 events.note(&hosts[one].name, format_args!("will die in write {calls} from now"));
                 hosts[one].disk.set_fuse(calls);
             }
+            Fault::KillAtNewSegment => {
+                events.note(&hosts[leader].name, format_args!("will die at its next segment, and once more"));
+                hosts[leader].disk.set_fuse_in_new_file();
+                self.dies_twice = Some((leader, false));
+            }
             Fault::KillSome => {
                 for host in hosts.iter_mut().take(SERVERS) {
                     if self.random.random_ratio(2, 5) {
@@ -210,6 +254,14 @@ impl Faults {
                 for host in hosts.iter_mut().take(SERVERS) {
                     self.kill(host, now_ns);
                 }
+            }
+            Fault::PowerFailure => {
+                // On slow disks, many writes are under way at any moment.
+                events.note("nodes", format_args!("get slow disks, and will lose power"));
+                for host in &hosts[CATALOGS..CATALOGS + NODES] {
+                    host.disk.set_latency(Duration::from_nanos(self.ms(20..100)));
+                }
+                self.power_fails_at = Some(now_ns + self.ms(50..300));
             }
             Fault::Freeze => {
                 let until = now_ns + self.ms(50..3_000);
@@ -282,6 +334,11 @@ impl Faults {
                 let latency = Duration::from_nanos(self.ms(5..150));
                 events.note(&hosts[one].name, format_args!("the disk takes {latency:?}"));
                 hosts[one].disk.set_latency(latency);
+            }
+            Fault::FillDisk => {
+                let free_bytes = 1 << self.random.random_range(12..30);
+                events.note(&hosts[one].name, format_args!("the disk has {free_bytes} free bytes"));
+                hosts[one].disk.fill(free_bytes);
             }
             Fault::LoseRows => {
                 if one < CATALOGS + NODES && !self.has_lost_data {
@@ -388,7 +445,7 @@ impl Faults {
 
     fn kill(&mut self, host: &mut Host, now_ns: u64) {
         if host.is_up() {
-            host.kill(now_ns, self.random.random_ratio(1, 3));
+            host.kill(now_ns, self.random.random_ratio(1, 2));
             host.start_at = Some(now_ns + self.ms(20..3_000));
         }
     }

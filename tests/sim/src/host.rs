@@ -109,6 +109,7 @@ pub struct Host {
     pub is_rolled_back: bool,
     /// Percentage of the other processes that have it.
     pub earlier_percent: u64,
+    pub log_segment_bytes: Option<u64>,
 }
 
 struct Running {
@@ -153,6 +154,7 @@ impl Host {
             earlier_format_version: FORMAT_VERSION - 1,
             is_rolled_back: false,
             earlier_percent: 0,
+            log_segment_bytes: None,
         }
     }
 
@@ -210,6 +212,7 @@ impl Host {
             store: Some(Arc::new(self.store.clone())),
             witness: Arc::clone(&self.witness) as _,
             format_version: if is_earlier { self.earlier_format_version } else { FORMAT_VERSION },
+            log_segment_bytes: self.log_segment_bytes,
         };
         let phase = Arc::new(Mutex::new(Phase::Starting));
         let stop = Arc::new(Notify::new());
@@ -253,13 +256,13 @@ impl Host {
         });
     }
 
-    /// Kills the process. `silently` means that the whole machine fails, so that peers aren't notified.
+    /// Kills the process. `silently` means that the machine loses power, so that peers aren't notified.
     pub fn kill(&mut self, now_ns: u64, silently: bool) {
         let Some(process) = self.process.take() else { return };
         self.frozen_until = None;
         // Before the runtime is dropped, so that destructors of its tasks don't affect network or disk.
         self.network.host_died(self.id, now_ns, silently);
-        self.disk.host_died();
+        self.disk.host_died(silently);
         self.witness.process_ended();
         drop(process);
         self.store.host_died();

@@ -11,6 +11,7 @@ mod clock;
 mod cluster;
 mod deliveries;
 mod determinism;
+mod disaster;
 mod disk;
 mod events;
 mod faults;
@@ -23,6 +24,7 @@ mod referee;
 mod runner;
 mod simulation;
 mod store;
+mod survivors;
 mod travel;
 mod versions;
 mod witness;
@@ -38,8 +40,8 @@ pub struct Arguments {
     /// How many seeds to simulate
     #[arg(long, default_value_t = 200)]
     seeds: u64,
-    /// The first of them. Seeds from 1000000000 on simulate subscriptions and indexes instead of the other clients, and
-    /// those from 2000000000 on simulate waits and streams
+    /// The first of them. Instead of the general clients, seeds from 1000000000 on simulate subscriptions and indexes, from
+    /// 2000000000 on waits and streams, from 3000000000 on repairs, and from 4000000000 on a compacted subscription
     #[arg(long, default_value_t = 1)]
     first: u64,
     /// Skip the seeds whose regions never split or merge. They don't count for --seeds

@@ -17,6 +17,7 @@ use crate::{
         slot_owners::{SlotOwners, Step},
         state_machine_safety::StateMachineSafety,
     },
+    survivors::{Holdings, Survivors},
 };
 use afdg_catalog_machine::CatalogState;
 use afdg_replication::{Position, RowStore};
@@ -47,6 +48,9 @@ struct Shared {
     owners: SlotOwners,
     /// The last step of any shift, until the faults take it.
     shift_step: Option<(Step, Shift)>,
+    /// Follows the counters until a disaster. `None` in other seeds.
+    survivors: Option<Survivors>,
+    is_retired: bool,
 }
 
 /// A copy of one host's log.
@@ -78,13 +82,41 @@ impl Group {
 impl Referee {
     pub fn new(events: Events) -> Self {
         let (logs, groups, leaders, lost_rows) = Default::default();
-        let shared =
-            Shared { events, logs, groups, leaders, lost_rows, owners: SlotOwners::new(), shift_step: None };
+        let shared = Shared {
+            events,
+            logs,
+            groups,
+            leaders,
+            lost_rows,
+            owners: SlotOwners::new(),
+            shift_step: None,
+            survivors: None,
+            is_retired: false,
+        };
         Self { shared: Arc::new(Mutex::new(shared)) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins to record what each replica holds of the counters. Must precede the first entry.
+    pub fn expect_disaster(&self) {
+        self.lock().survivors = Some(Survivors::default());
+    }
+
+    /// Returns what the replicas of a host have applied.
+    pub fn holdings(&self, host: &str) -> Holdings {
+        self.lock().survivors.as_ref().map(|survivors| survivors.holdings(host)).unwrap_or_default()
+    }
+
+    /// Ends all checks, because groups are about to lose committed entries.
+    pub fn retire(&self) {
+        self.lock().is_retired = true;
+    }
+
+    pub fn is_retired(&self) -> bool {
+        self.lock().is_retired
     }
 
     pub fn process_ended(&self, host: &str) {
@@ -109,6 +141,7 @@ impl Referee {
         shared.events.note(host, format_args!("deletes group {group}"));
         shared.events.count("replicas deleted");
         shared.logs.remove(&(host.to_owned(), group));
+        shared.survivors.iter_mut().for_each(|survivors| survivors.deleted(host, group));
     }
 
     /// Returns two hosts, the first of which is known to have purged entries that the second one has not received yet.
@@ -271,6 +304,9 @@ impl Referee {
         known.applied.applied(host, group, at, digest, &shared.events);
         let is_new = known.machine.is_new(at);
         known.machine.applied(host, group, at, command, outcome, rows, &shared.events);
+        if let Some(survivors) = &mut shared.survivors {
+            survivors.reached(host, group, at.index, is_new.then_some(&known.machine));
+        }
         if is_new && let Some(catalog) = known.machine.catalog() {
             shared.owners.catalog_applied(catalog, &shared.events);
         } else if is_new
@@ -290,6 +326,7 @@ impl Referee {
             shared.events.count("snapshots installed");
         }
         known.machine.restored(host, group, at, rows, &shared.events);
+        shared.survivors.iter_mut().for_each(|survivors| survivors.reached(host, group, at.index, None));
         if let Err(error) = Files::read(host, group, disk).check_complete(rows) {
             shared
                 .events

@@ -6,10 +6,13 @@ use crate::{
     clients::{
         following::RESUMED,
         indexes::DROPPED,
+        mirrors::{SKIPPED, SOUGHT},
+        repairs::{LOSS_ACCEPTED, RECOVERED},
         subscriptions::{DEAD, PAUSED},
         waits::{SHAPES_REFUSED, TRIPS_CANCELLED, TRIPS_PAID},
     },
     cluster::Shifts,
+    disk::DIED_IN_NEW_FILE,
     events::Events,
     invariants::slot_owners::{ADOPTED, REFUSED},
     simulation::Simulation,
@@ -33,7 +36,9 @@ const SEEDS_WITH_SHIFTS_MIN: usize = 10;
 const SEEDS_WITH_COMPACTION_MIN: usize = 20;
 /// The same for the rarer events in seeds with subscriptions.
 const SEEDS_WITH_SUBSCRIPTIONS_MIN: usize = 10;
-/// The same for seeds with waits, most of which have all events.
+/// The same for repairs, few of which have to accept a loss.
+const SEEDS_WITH_REPAIRS_MIN: usize = 100;
+/// The same for seeds with waits or mirrors, most of which have all events.
 const SEEDS_WITH_WAITS_MIN: usize = 5;
 /// Seeds between two lines of progress.
 const PROGRESS_EVERY: usize = 20;
@@ -156,11 +161,13 @@ struct Total {
 impl Total {
     /// Returns an event that has not occurred, although the batch has enough seeds of its workload.
     fn find_untested(&self) -> Option<&'static str> {
-        let expected: [(Workload, usize, &[&'static str]); 4] = [
+        let expected: [(Workload, usize, &[&'static str]); 6] = [
             (Workload::General, SEEDS_WITH_SHIFTS_MIN, &[ADOPTED, REFUSED]),
-            (Workload::General, SEEDS_WITH_COMPACTION_MIN, &[COMPACTED]),
+            (Workload::General, SEEDS_WITH_COMPACTION_MIN, &[COMPACTED, DIED_IN_NEW_FILE]),
             (Workload::Subscriptions, SEEDS_WITH_SUBSCRIPTIONS_MIN, &[ADOPTED, PAUSED, DEAD, DROPPED]),
             (Workload::Waits, SEEDS_WITH_WAITS_MIN, &[TRIPS_PAID, TRIPS_CANCELLED, SHAPES_REFUSED, RESUMED]),
+            (Workload::Repairs, SEEDS_WITH_REPAIRS_MIN, &[ADOPTED, RECOVERED, LOSS_ACCEPTED]),
+            (Workload::Mirrors, SEEDS_WITH_WAITS_MIN, &[PAUSED, SOUGHT, SKIPPED]),
         ];
         let seeds = |workload| self.seeds.iter().filter(|seed| Workload::of_seed(**seed) == workload).count();
         let due = expected.into_iter().filter(|(workload, seeds_min, _)| seeds(*workload) >= *seeds_min);

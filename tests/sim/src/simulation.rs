@@ -2,7 +2,8 @@
 
 use crate::{
     clients::{self, Board, Stage},
-    cluster::{self, Change, Port, Shape, Shifts},
+    cluster::{self, CATALOGS, Change, FIRST_NODES, NODES, Port, Shape, Shifts},
+    disaster::Disaster,
     events::Events,
     faults::Faults,
     host::{Ended, Host, Main, Phase, Process},
@@ -52,7 +53,12 @@ impl Simulation {
         let referee = Referee::new(events.clone());
         let (regions, shifts) = (random.random_range(1..=3), Shifts::of_seed(seed));
         // The catalog plans no shifts while the nodes have different programs.
-        let keeps_programs = board.has_backup() || shifts == Shifts::Planned;
+        let has_disaster = board.workload == Workload::Repairs;
+        if has_disaster {
+            referee.expect_disaster();
+        }
+        let shifts = if has_disaster { Shifts::Requested } else { shifts };
+        let keeps_programs = board.has_backup() || shifts == Shifts::Planned || has_disaster;
         let shape = Shape {
             regions: if shifts == Shifts::Planned { 0 } else { regions },
             shifts,
@@ -60,7 +66,8 @@ impl Simulation {
             checkpoint_bytes: *[2_000, 8_000, 40_000].get(random.random_range(0..3)).unwrap_or(&8_000),
             change: [Change::Nothing, Change::Versions, Change::Format]
                 [random.random_range(0..if keeps_programs { 1 } else { 3 })],
-            has_backups: random.random_ratio(1, 3),
+            has_backups: random.random_ratio(1, 3) && !has_disaster && board.workload != Workload::Mirrors,
+            log_segment_bytes: 2_048 << random.random_range(0..6),
         };
         events.note("seed", format_args!("{seed}: {shape:?}"));
         let mut hosts = cluster::hosts(&network, &events, &referee, origin, random.random(), shape, &board);
@@ -76,6 +83,9 @@ impl Simulation {
             return self.violation("the grid does not become ready");
         }
         self.board.set_stage(Stage::Load);
+        if self.board.workload == Workload::Repairs {
+            return self.repair();
+        }
         if self.shape.has_calm_start {
             self.until(CALM, |_| false);
         }
@@ -94,6 +104,28 @@ impl Simulation {
         self.check_leftovers();
         if self.board.has_backup() && !self.events.has_violation() {
             self.restore();
+        }
+        self.events.add("simulated seconds", self.now_ns / SECOND);
+        self.events.count("seeds");
+    }
+
+    /// Lets a disaster end the load. The operator repairs it, while servers are killed.
+    fn repair(&mut self) {
+        let mut disaster = Disaster::new(self.seed, self.now_ns, &self.events);
+        while !disaster.is_due(self.now_ns, &mut self.hosts, &self.referee) && !self.events.has_violation() {
+            self.step();
+        }
+        let aftermath = disaster.strike(self.now_ns, &mut self.hosts, &self.referee, &self.board.settings);
+        self.board.begin_repair(aftermath);
+        while let Some((pause_ns, victim)) = disaster.next_kill() {
+            if !self.until(pause_ns, Self::stage_is_done) && self.hosts[victim].is_up() {
+                self.events.count("kills during a repair");
+                self.hosts[victim].kill(self.now_ns, true);
+                self.hosts[victim].start_at = Some(self.now_ns + SECOND / 2);
+            }
+        }
+        if !self.until(SETTLE_LIMIT, Self::stage_is_done) {
+            return self.violation("the repair does not end");
         }
         self.events.add("simulated seconds", self.now_ns / SECOND);
         self.events.count("seeds");
@@ -176,7 +208,11 @@ impl Simulation {
 
     fn start(&mut self) {
         let now = self.instant();
-        for host in &mut self.hosts {
+        // With a spare node, a disaster could leave no replica at all of a region.
+        let has_spare = self.board.workload != Workload::Repairs;
+        let spare = CATALOGS + FIRST_NODES..CATALOGS + NODES;
+        for (_, host) in (0..).zip(&mut self.hosts).filter(|(number, _)| has_spare || !spare.contains(number))
+        {
             host.start(now);
         }
     }

@@ -32,6 +32,9 @@ struct Shared {
     unsynced: Vec<(u64, Step)>,
 }
 
+#[derive(Default)]
+pub struct StoreCopy(BTreeMap<u64, Content>);
+
 #[derive(Clone, Default)]
 struct Content {
     rows: BTreeMap<Bytes, Bytes>,
@@ -106,8 +109,16 @@ impl SimStore {
 
     /// Deletes all rows, as if an operator had moved the folder away.
     pub fn lose(&self) {
+        self.restore(StoreCopy::default());
+    }
+
+    pub fn copy(&self) -> StoreCopy {
+        StoreCopy(self.lock().durable.clone())
+    }
+
+    pub fn restore(&self, StoreCopy(trees): StoreCopy) {
         let mut shared = self.lock();
-        (shared.now, shared.durable) = Default::default();
+        (shared.now, shared.durable) = (trees.clone(), trees);
         shared.unsynced.clear();
     }
 

@@ -50,7 +50,8 @@ impl Versions {
                 .with(afdg_tests::mail::mail_box())
                 .with(afdg_tests::ticker::ticker())
                 .with(afdg_tests::alarm::alarm()),
-            Workload::Subscriptions => {
+            Workload::Repairs => NativeHost::new().with(afdg_example_counter::counter()),
+            Workload::Subscriptions | Workload::Mirrors => {
                 versions(afdg_tests::meter::meter).fold(NativeHost::new(), NativeHost::with)
             }
             Workload::Waits => {

@@ -17,31 +17,37 @@ impl HostWitness {
     pub fn process_ended(&self) {
         self.referee.process_ended(&self.host);
     }
+
+    fn tell(&self, event: impl FnOnce(&Referee)) {
+        if !self.referee.is_retired() {
+            event(&self.referee);
+        }
+    }
 }
 
 impl Witness for HostWitness {
     fn opened(&self, group: u64, purged: Position, entries: &[(Position, Bytes)]) {
-        self.referee.opened(&self.host, group, purged, entries);
+        self.tell(|referee| referee.opened(&self.host, group, purged, entries));
     }
 
     fn lacks_rows(&self, group: u64) {
-        self.referee.lacks_rows(&self.host, group);
+        self.tell(|referee| referee.lacks_rows(&self.host, group));
     }
 
     fn lacks_segment(&self, group: u64, id: SegmentId) {
-        self.referee.lacks_segment(&self.host, group, id);
+        self.tell(|referee| referee.lacks_segment(&self.host, group, id));
     }
 
     fn appended(&self, group: u64, at: Position, entry: &Bytes) {
-        self.referee.appended(&self.host, group, at, entry);
+        self.tell(|referee| referee.appended(&self.host, group, at, entry));
     }
 
     fn truncated(&self, group: u64, from: u64) {
-        self.referee.truncated(&self.host, group, from);
+        self.tell(|referee| referee.truncated(&self.host, group, from));
     }
 
     fn led(&self, group: u64, term: u64) {
-        self.referee.led(&self.host, group, term);
+        self.tell(|referee| referee.led(&self.host, group, term));
     }
 
     fn applied(
@@ -52,14 +58,14 @@ impl Witness for HostWitness {
         outcome: Option<&dyn fmt::Debug>,
         rows: &RowStore,
     ) {
-        self.referee.applied(&self.host, group, at, command, outcome, rows);
+        self.tell(|referee| referee.applied(&self.host, group, at, command, outcome, rows));
     }
 
     fn restored(&self, group: u64, at: Position, rows: &RowStore) {
-        self.referee.restored(&self.host, group, at, rows, &self.disk);
+        self.tell(|referee| referee.restored(&self.host, group, at, rows, &self.disk));
     }
 
     fn deleted(&self, group: u64) {
-        self.referee.deleted(&self.host, group);
+        self.tell(|referee| referee.deleted(&self.host, group));
     }
 }

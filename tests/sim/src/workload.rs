@@ -4,6 +4,7 @@ use afdg_types::{
     definitions::DEFINITIONS_FORMAT_VERSION,
     limits::WORKFLOWS_FORMAT_VERSION,
     planted::{Bug, planted},
+    shift::PROVENANCE_FORMAT_VERSION,
     topic_options::OPTIONS_FORMAT_VERSION,
     topics::TOPICS_FORMAT_VERSION,
 };
@@ -11,6 +12,8 @@ use afdg_types::{
 /// Far above the seeds that long runs of the general workload choose.
 const SUBSCRIPTION_SEEDS_START: u64 = 1_000_000_000;
 const WAIT_SEEDS_START: u64 = 2_000_000_000;
+const REPAIR_SEEDS_START: u64 = 3_000_000_000;
+const MIRROR_SEEDS_START: u64 = 4_000_000_000;
 
 /// A separate class of seeds keeps runs short, and leaves the known seeds of the other classes valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +24,10 @@ pub enum Workload {
     Subscriptions,
     /// Waits, retried actions, named sends, final refusals and streams.
     Waits,
+    /// Counters during splits and merges, a [disaster](crate::disaster), and its repair.
+    Repairs,
+    /// A subscription to a compacted topic, with pauses and seeks.
+    Mirrors,
 }
 
 impl Workload {
@@ -28,7 +35,9 @@ impl Workload {
         match seed {
             0..SUBSCRIPTION_SEEDS_START => Self::General,
             SUBSCRIPTION_SEEDS_START..WAIT_SEEDS_START => Self::Subscriptions,
-            WAIT_SEEDS_START.. => Self::Waits,
+            WAIT_SEEDS_START..REPAIR_SEEDS_START => Self::Waits,
+            REPAIR_SEEDS_START..MIRROR_SEEDS_START => Self::Repairs,
+            MIRROR_SEEDS_START.. => Self::Mirrors,
         }
     }
 
@@ -37,6 +46,8 @@ impl Workload {
             Self::General => 0,
             Self::Subscriptions => SUBSCRIPTION_SEEDS_START,
             Self::Waits => WAIT_SEEDS_START,
+            Self::Repairs => REPAIR_SEEDS_START,
+            Self::Mirrors => MIRROR_SEEDS_START,
         }
     }
 
@@ -46,8 +57,9 @@ impl Workload {
             // A region can only skip an entry that its program does not know, and all these seeds write topics to regions.
             Self::General if planted(Bug::NewerEntrySkipped) => TOPICS_FORMAT_VERSION,
             Self::General => OPTIONS_FORMAT_VERSION,
-            Self::Subscriptions => DEFINITIONS_FORMAT_VERSION,
+            Self::Subscriptions | Self::Mirrors => DEFINITIONS_FORMAT_VERSION,
             Self::Waits => WORKFLOWS_FORMAT_VERSION,
+            Self::Repairs => PROVENANCE_FORMAT_VERSION,
         };
         needed - 1
     }

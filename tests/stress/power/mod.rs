@@ -44,7 +44,7 @@ use std::{
     time::Duration,
 };
 
-const EXIT_VIOLATION: u8 = 1;
+pub const EXIT_VIOLATION: u8 = 1;
 /// The grid could not be prepared.
 const EXIT_NO_RESULT: u8 = 2;
 const CLIENTS: usize = 6;

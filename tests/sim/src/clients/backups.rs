@@ -76,6 +76,7 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
         }
         Workload::Subscriptions => client.await_meters().await,
         Workload::Waits => client.await_desks().await,
+        Workload::Repairs | Workload::Mirrors => return,
     }
     board.set_stage(Stage::Load);
 
@@ -102,6 +103,7 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
         Workload::General => audit_general(client).await,
         Workload::Subscriptions => client.audit_subscriptions().await,
         Workload::Waits => client.audit_restored_trips().await,
+        Workload::Repairs | Workload::Mirrors => {}
     }
     board.events.count("restores");
     board.lock().done = board.parties();

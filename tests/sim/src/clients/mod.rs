@@ -9,8 +9,10 @@ mod census;
 mod compacted;
 pub mod following;
 pub mod indexes;
+pub mod mirrors;
 mod operator;
 mod posting;
+pub mod repairs;
 mod shopping;
 pub mod subscriptions;
 mod topics;
@@ -19,6 +21,7 @@ pub mod waits;
 use crate::{
     alarms,
     cluster::Shifts,
+    disaster::{Aftermath, RepairSettings},
     events::Events,
     invariants::answers::{Answer, History, Op},
     letters,
@@ -84,6 +87,7 @@ pub struct Board {
     /// The outside service of the trips.
     pub agency: Agency,
     pub workload: Workload,
+    pub settings: RepairSettings,
 }
 
 #[derive(Default)]
@@ -103,6 +107,8 @@ struct Shared {
     backup: Option<backups::Backup>,
     /// The clients call a restored grid, which may also contain messages that were acknowledged during the backup.
     is_restored: bool,
+    /// What a disaster has left.
+    aftermath: Option<Aftermath>,
 }
 
 /// The task that all clients currently have.
@@ -142,7 +148,14 @@ enum Reply {
 impl Board {
     pub fn new(events: Events, workload: Workload) -> Self {
         let agency = Agency::new(events.clone());
-        Self { shared: Arc::default(), events, ledger: Ledger::default(), agency, workload }
+        Self {
+            shared: Arc::default(),
+            events,
+            ledger: Ledger::default(),
+            agency,
+            workload,
+            settings: RepairSettings::default(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -169,7 +182,8 @@ impl Board {
             // The clients, the operator, the shoppers together, the clients of topics together, and the census.
             Workload::General => CLIENTS + 4,
             // The operator, and all clients together.
-            Workload::Subscriptions | Workload::Waits => 2,
+            Workload::Subscriptions | Workload::Waits | Workload::Mirrors => 2,
+            Workload::Repairs => 1,
         }
     }
 
@@ -228,7 +242,10 @@ impl Board {
 pub async fn run(world: World, endpoints: Vec<String>, board: Board, shifts: Shifts) {
     let operator = |extension: usize| Operator::new(&world, &endpoints[extension], board.clone());
     let client = Client::new(CLIENTS, &world, &endpoints, board.clone());
-    let mut parties = vec![tokio::spawn(operator(0).run(shifts))];
+    let mut parties = Vec::new();
+    if board.workload != Workload::Repairs {
+        parties.push(tokio::spawn(operator(0).run(shifts)));
+    }
     match board.workload {
         Workload::General => {
             parties.extend([
@@ -241,6 +258,8 @@ pub async fn run(world: World, endpoints: Vec<String>, board: Board, shifts: Shi
         }
         Workload::Subscriptions => parties.push(tokio::spawn(client.use_subscriptions(operator(1)))),
         Workload::Waits => parties.push(tokio::spawn(client.use_waits(operator(1)))),
+        Workload::Repairs => parties.push(tokio::spawn(client.outlive_disaster(operator(0)))),
+        Workload::Mirrors => parties.push(tokio::spawn(client.use_mirrors(operator(1)))),
     }
     for client in parties {
         if let Err(error) = client.await {

@@ -4,9 +4,10 @@ use super::{Board, Stage};
 use crate::cluster::Shifts;
 use afdg_proto::pb::admin::{
     Cleanup, CreateTopicRequest, DeleteTopicRequest, DrainNodesRequest, ForgetNodeRequest, GetStatusRequest,
-    ListNodesRequest, ListRegionsRequest, MergeRegionsRequest, MoveReplicaRequest, Node, Region,
-    SetSettingsRequest, SplitRegionRequest, TopicLimits, TopicOptions, UpdateTopicRequest,
-    UpgradeClusterRequest, cluster_client::ClusterClient, topics_client::TopicsClient,
+    ListNodesRequest, ListRegionsRequest, MergeRegionsRequest, MoveReplicaRequest, Node,
+    RecoverRegionRequest, RecoverRegionResponse, Region, SetSettingsRequest, SplitRegionRequest, TopicLimits,
+    TopicOptions, UpdateTopicRequest, UpgradeClusterRequest, cluster_client::ClusterClient,
+    topics_client::TopicsClient,
 };
 use afdg_runtime::{World, channel_to};
 use afdg_types::Role;
@@ -64,7 +65,7 @@ impl Operator {
         }
     }
 
-    async fn keep_reshaping(mut self, shifts: Shifts) {
+    pub async fn keep_reshaping(mut self, shifts: Shifts) {
         if shifts == Shifts::Planned {
             self.drain_any().await;
         }
@@ -138,14 +139,7 @@ impl Operator {
 
     /// Creates a topic with one partition, which is compacted almost immediately. Returns `true` if it exists.
     pub async fn create_compacted(&mut self, name: &str) -> bool {
-        let options = TopicOptions {
-            cleanup: Cleanup::Compact.into(),
-            compact_after_ms: Some(self.random(200) as u64),
-            compact_within_ms: Some(200 + self.random(800) as u64),
-            tombstone_retain_ms: Some(self.random(3_000) as u64),
-            ..Default::default()
-        };
-        let (name, options) = (name.to_owned(), Some(options));
+        let (name, options) = (name.to_owned(), Some(self.compaction()));
         let request = CreateTopicRequest {
             name,
             partitions: 1,
@@ -156,6 +150,38 @@ impl Operator {
         };
         let created = self.topics.create_topic(limited(request)).await;
         created.err().is_none_or(|status| status.code() == Code::AlreadyExists)
+    }
+
+    /// Returns `true` if the topic is compacted from now on.
+    pub async fn compact(&mut self, name: &str) -> bool {
+        let (name, options) = (name.to_owned(), Some(self.compaction()));
+        let request =
+            UpdateTopicRequest { name, options, actor: actor(), reason: actor(), ..Default::default() };
+        self.topics.update_topic(limited(request)).await.is_ok()
+    }
+
+    fn compaction(&self) -> TopicOptions {
+        TopicOptions {
+            cleanup: Cleanup::Compact.into(),
+            compact_after_ms: Some(self.random(200) as u64),
+            compact_within_ms: Some(200 + self.random(800) as u64),
+            tombstone_retain_ms: Some(self.random(3_000) as u64),
+            ..Default::default()
+        }
+    }
+
+    /// Recovers a region from its newest replica. Without a region, accepts the loss of slots.
+    pub async fn recover(&mut self, region: Option<u64>, dry_run: bool) -> Option<RecoverRegionResponse> {
+        let (accept_loss, region, actor, reason) = (region.is_none(), region.unwrap_or(0), actor(), actor());
+        let request = RecoverRegionRequest { region, from_node: 0, dry_run, actor, reason, accept_loss };
+        let answer = self.cluster.recover_region(limited(request)).await.map(tonic::Response::into_inner);
+        self.board.events.note("operator", format_args!("recovers region {region}: {answer:?}"));
+        answer.ok()
+    }
+
+    /// Returns the problems that `afdg status` shows.
+    pub async fn problems(&mut self) -> Option<Vec<String>> {
+        Some(self.cluster.get_status(limited(GetStatusRequest {})).await.ok()?.into_inner().troubles)
     }
 
     /// Returns `true` if the topic has this number of partitions now.
@@ -177,7 +203,7 @@ impl Operator {
         Some(self.cluster.list_nodes(limited(ListNodesRequest {})).await.ok()?.into_inner().nodes)
     }
 
-    async fn regions(&mut self) -> Option<Vec<Region>> {
+    pub async fn regions(&mut self) -> Option<Vec<Region>> {
         Some(self.cluster.list_regions(limited(ListRegionsRequest {})).await.ok()?.into_inner().regions)
     }
 
@@ -242,7 +268,7 @@ impl Operator {
     }
 
     /// Returns `true` if each region has all replicas, on live nodes that follow their leader, and none is being moved.
-    async fn check_settled(&mut self) -> bool {
+    pub async fn check_settled(&mut self) -> bool {
         let (Some(nodes), Some(regions)) = (self.nodes().await, self.regions().await) else { return false };
         let is_live = |id: &u64| nodes.iter().any(|node| node.id == *id && node.state == "live");
         let is_whole = |region: &Region| {

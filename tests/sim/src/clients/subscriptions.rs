@@ -100,7 +100,7 @@ impl Client {
         }
     }
 
-    async fn keep_pausing(&self) {
+    pub(super) async fn keep_pausing(&self) {
         while self.pause_times(4 + self.random(16)).await {
             if self.set_paused(true).await {
                 self.board.events.count(PAUSED);
@@ -151,7 +151,7 @@ impl Client {
         self.grids[self.any_extension()].clone().call(limited(call, TIMEOUT_MS)).await.is_ok()
     }
 
-    async fn set_paused(&self, pause: bool) -> bool {
+    pub(super) async fn set_paused(&self, pause: bool) -> bool {
         let (r#type, topic) = (TYPE.to_owned(), TOPIC.to_owned());
         let request = PauseSubscriptionsRequest { r#type, topic, pause, actor: actor(), reason: actor() };
         let mut subscriptions = SubscriptionsClient::new(self.any_channel());
@@ -184,7 +184,7 @@ impl Client {
         Ok(Deliveries { noted, announced, dead, stored: self.read_readings().await? })
     }
 
-    async fn read_meter(&self, meter: &str) -> Notes {
+    pub(super) async fn read_meter(&self, meter: &str) -> Notes {
         self.clone().read_all(format!("{TYPE}/{meter}")).await
     }
 
@@ -207,7 +207,7 @@ impl Client {
         }
     }
 
-    async fn read_readings(&self) -> Result<BTreeMap<Position, Record>> {
+    pub(super) async fn read_readings(&self) -> Result<BTreeMap<Position, Record>> {
         let (mut stored, mut partition, mut offset) = (BTreeMap::new(), 0, 0);
         while partition < PARTITIONS {
             let request = ReadRequest { from: Some(From::Offset(offset)), ..read_request(TOPIC, partition) };

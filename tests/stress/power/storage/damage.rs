@@ -93,3 +93,13 @@ fn checksums(folder: &Path) -> anyhow::Result<Vec<(PathBuf, u32)>> {
     let stored = files(folder)?.into_iter().filter(|path| path.starts_with(folder.join("rows")));
     stored.map(|path| Ok((path.clone(), crc32c::crc32c(&fs::read(path)?)))).collect()
 }
+
+/// sled panics at some damage, which the store reports as an error.
+pub(super) fn hide_panics_of_sled() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.location().is_some_and(|location| location.file().contains("/sled-")) {
+            print(panic);
+        }
+    }));
+}

@@ -16,10 +16,10 @@ mod rows;
 mod segments;
 
 use super::{
-    EXIT_NO_RESULT, EXIT_VIOLATION,
+    EXIT_NO_RESULT,
     disk::{self, Disk, Loss, Losses},
 };
-use afdg_types::planted::{self, Bug};
+use crate::planted::BugOption;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use history::{History, Value};
@@ -48,9 +48,8 @@ pub struct Arguments {
     /// Seed of all random choices. The timing of threads still differs between runs.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Plants this bug, and exits with 0 only if it is found. Needs a development build.
-    #[arg(long, value_parser = parse_bug)]
-    bug: Option<Bug>,
+    #[command(flatten)]
+    bug: BugOption,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -108,7 +107,7 @@ pub async fn main(arguments: Arguments) -> ExitCode {
         let code = Lab::run_again().inspect_err(|error| say(format!("error: {error:#}"))).ok();
         return code.and_then(|status| u8::try_from(status.code()?).ok()).unwrap_or(EXIT_NO_RESULT).into();
     };
-    arguments.bug.into_iter().for_each(planted::plant);
+    arguments.bug.plant();
     let mut run = Run { lab, random: StdRng::seed_from_u64(arguments.seed), losses: Losses::default() };
     let checked = match arguments.part {
         Part::Rows => run.explore::<rows::Rows>(&arguments, Run::crash_twice::<rows::Rows>).await,
@@ -116,23 +115,12 @@ pub async fn main(arguments: Arguments) -> ExitCode {
         Part::Segments => {
             run.explore::<segments::Segments>(&arguments, Run::crash_twice::<segments::Segments>).await
         }
-        Part::Damage => run.explore::<rows::Rows>(&arguments, damage::check).await,
+        Part::Damage => {
+            damage::hide_panics_of_sled();
+            run.explore::<rows::Rows>(&arguments, damage::check).await
+        }
     };
-    let is_expected = checked.is_ok() == arguments.bug.is_none();
-    say(match (checked, arguments.bug) {
-        (Ok(summary), None) => summary,
-        (Ok(summary), Some(bug)) => format!("{} was NOT FOUND: {summary}", bug.name()),
-        (Err(error), None) => format!("VIOLATION with seed {}: {error:#}", arguments.seed),
-        (Err(error), Some(bug)) => format!("{} was found: {error:#}", bug.name()),
-    });
-    if is_expected { ExitCode::SUCCESS } else { EXIT_VIOLATION.into() }
-}
-
-fn parse_bug(name: &str) -> Result<Bug, &'static str> {
-    if !planted::BUILT_IN {
-        return Err("this build has no planted bugs");
-    }
-    Bug::ALL.iter().find(|bug| bug.name() == name).copied().ok_or("there is no such bug")
+    arguments.bug.report(checked.with_context(|| format!("seed {}", arguments.seed)))
 }
 
 impl Run {

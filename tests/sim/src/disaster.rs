@@ -1,0 +1,183 @@
+//! The loss of more disks than replication allows for, during or after splits and merges.
+
+use crate::{
+    cluster::{CATALOGS, EXTENSIONS, FIRST_NODES, NODES},
+    disk::DiskCopy,
+    events::Events,
+    host::Host,
+    referee::Referee,
+    store::StoreCopy,
+    survivors::{Counts, Holdings},
+};
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+const MS: u64 = 1_000_000;
+
+/// The settings that the operator gives the servers after a disaster. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct RepairSettings(Arc<Mutex<Settings>>);
+
+#[derive(Default)]
+struct Settings {
+    accepts_older_data: bool,
+    lost_nodes: Option<Vec<String>>,
+}
+
+impl RepairSettings {
+    fn lock(&self) -> MutexGuard<'_, Settings> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn accepts_older_data(&self) -> bool {
+        self.lock().accepts_older_data
+    }
+
+    /// Returns the nodes without which the catalog is rebuilt, or `None` if it has kept its data.
+    pub fn lost_nodes(&self) -> Option<Vec<String>> {
+        self.lock().lost_nodes.clone()
+    }
+}
+
+/// What is left of the region nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Left {
+    All,
+    /// Of each node, a copy from its own time.
+    OldCopies,
+    /// One node, which has been down for some time.
+    Survivor,
+    /// An old copy of one node.
+    CopyOfOne,
+}
+
+/// What the operator finds after a disaster.
+#[derive(Clone, Debug)]
+pub struct Aftermath {
+    /// The highest value of each counter in the newest remaining replicas of all regions.
+    pub counts: Counts,
+    pub has_lost_majority: bool,
+    /// The lost nodes start again with empty disks.
+    pub has_all_nodes: bool,
+}
+
+struct Remains {
+    disk: DiskCopy,
+    store: StoreCopy,
+    holdings: Holdings,
+}
+
+/// The way of a node's copy. The node is drained for it, so that its disk has all that it has applied.
+enum Copying {
+    Never,
+    At(u64),
+    Draining,
+    Done(Remains),
+}
+
+pub struct Disaster {
+    random: StdRng,
+    events: Events,
+    left: Left,
+    loses_catalog: bool,
+    copies: [Copying; FIRST_NODES],
+    at_ns: u64,
+    kills: u32,
+}
+
+impl Disaster {
+    pub fn new(seed: u64, now_ns: u64, events: &Events) -> Self {
+        let mut random = StdRng::seed_from_u64(!seed);
+        let kinds = [Left::All, Left::OldCopies, Left::OldCopies, Left::Survivor, Left::CopyOfOne];
+        let left = *kinds.choose(&mut random).unwrap_or(&Left::All);
+        let loses_catalog = left == Left::All || random.random_ratio(1, 4);
+        let (span_ms, survivor) = (random.random_range(1_000..7_000), random.random_range(0..FIRST_NODES));
+        let at_ns = now_ns + span_ms * MS;
+        let copies = std::array::from_fn(|node| match left {
+            Left::All => Copying::At(at_ns),
+            Left::Survivor | Left::CopyOfOne if node != survivor => Copying::Never,
+            _ => Copying::At(now_ns + random.random_range(0..span_ms) * MS),
+        });
+        events.note("disaster", format_args!("will leave {left:?}; loses the catalog: {loses_catalog}"));
+        let kills = random.random_range(0..3);
+        Self { random, events: events.clone(), left, loses_catalog, copies, at_ns, kills }
+    }
+
+    /// Takes the copies whose time has come. Returns `true` once the disaster can strike.
+    pub fn is_due(&mut self, now_ns: u64, hosts: &mut [Host], referee: &Referee) -> bool {
+        for (copying, host) in self.copies.iter_mut().zip(&mut hosts[CATALOGS..]) {
+            match copying {
+                Copying::At(at_ns) if *at_ns <= now_ns && host.is_up() => {
+                    host.ask_to_stop();
+                    *copying = Copying::Draining;
+                }
+                Copying::Draining if !host.is_up() => {
+                    let holdings = referee.holdings(&host.name);
+                    self.events.note(&host.name, format_args!("is copied with {holdings:?}"));
+                    *copying =
+                        Copying::Done(Remains { disk: host.disk.copy(), store: host.store.copy(), holdings });
+                    host.start_at = matches!(self.left, Left::OldCopies | Left::CopyOfOne).then_some(now_ns);
+                }
+                _ => {}
+            }
+        }
+        now_ns >= self.at_ns
+            && self.copies.iter().all(|copying| matches!(copying, Copying::Never | Copying::Done(_)))
+    }
+
+    /// Kills all servers, and restarts them with what is left.
+    pub fn strike(
+        &mut self,
+        now_ns: u64,
+        hosts: &mut [Host],
+        referee: &Referee,
+        settings: &RepairSettings,
+    ) -> Aftermath {
+        referee.retire();
+        for (number, host) in hosts.iter_mut().enumerate().take(CATALOGS + NODES + EXTENSIONS) {
+            host.kill(now_ns, true);
+            let is_spare = (CATALOGS + FIRST_NODES..CATALOGS + NODES).contains(&number);
+            host.start_at = (!is_spare).then(|| now_ns + self.random.random_range(20..2_000) * MS);
+            if number < CATALOGS && self.loses_catalog {
+                host.disk.lose();
+                host.store.lose();
+            }
+        }
+        let (replaces_lost, mut lost_nodes, mut newest) = (self.random.random(), Vec::new(), Holdings::new());
+        for (copying, host) in self.copies.iter_mut().zip(&mut hosts[CATALOGS..]) {
+            let Copying::Done(Remains { disk, store, holdings }) = std::mem::replace(copying, Copying::Never)
+            else {
+                host.disk.lose();
+                host.store.lose();
+                host.start_at = host.start_at.filter(|_| replaces_lost);
+                lost_nodes.push(host.name.clone());
+                continue;
+            };
+            host.disk.restore(disk);
+            host.store.restore(store);
+            for (group, holding) in holdings {
+                let known = newest.entry(group).or_default();
+                *known = holding.max(std::mem::take(known));
+            }
+        }
+        let mut counts = Counts::new();
+        for (number, value) in newest.into_values().flat_map(|(_, counts)| counts) {
+            counts.insert(number, value.max(counts.get(&number).copied().unwrap_or(0)));
+        }
+        let has_lost_majority = !lost_nodes.is_empty();
+        let aftermath =
+            Aftermath { counts, has_lost_majority, has_all_nodes: replaces_lost || !has_lost_majority };
+        self.events.note("disaster", format_args!("strikes: {aftermath:?}"));
+        *settings.lock() = Settings {
+            accepts_older_data: matches!(self.left, Left::OldCopies | Left::CopyOfOne),
+            lost_nodes: self.loses_catalog.then_some(lost_nodes),
+        };
+        aftermath
+    }
+
+    /// Returns the time until the next kill during the repair, and its victim.
+    pub fn next_kill(&mut self) -> Option<(u64, usize)> {
+        self.kills = self.kills.checked_sub(1)?;
+        Some((self.random.random_range(500..5_000) * MS, self.random.random_range(0..CATALOGS + FIRST_NODES)))
+    }
+}

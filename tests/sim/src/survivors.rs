@@ -1,0 +1,64 @@
+//! What each replica has applied to the counters of a seed with a [disaster](crate::disaster).
+
+use crate::invariants::second_machine::SecondMachine;
+use afdg_agent::{item, row::Row};
+use afdg_region_machine::table::entities;
+use afdg_types::{AgentRef, Slot};
+use std::collections::BTreeMap;
+
+/// Enough that each shift moves some.
+pub const COUNTERS: u64 = 32;
+
+/// Values by the number of their counter. Counters only grow.
+pub type Counts = BTreeMap<u64, i64>;
+/// By group: the last entry that a host has applied, and the counters in the group's slots after it.
+pub type Holdings = BTreeMap<u64, (u64, Counts)>;
+
+pub fn counter(number: u64) -> AgentRef {
+    AgentRef::new("counter.v1.Counter", &format!("c{number}")).expect("the name is valid")
+}
+
+#[derive(Default)]
+pub struct Survivors {
+    /// By group and index.
+    counts: BTreeMap<(u64, u64), Counts>,
+    /// The last applied index, by host and group.
+    reached: BTreeMap<(String, u64), u64>,
+}
+
+impl Survivors {
+    /// Notes that a replica has applied an entry. The first one to do so passes the `machine` with the result.
+    pub fn reached(&mut self, host: &str, group: u64, index: u64, machine: Option<&SecondMachine>) {
+        // After a restart, a replica applies entries of its log again.
+        let reached = self.reached.entry((host.to_owned(), group)).or_default();
+        *reached = index.max(*reached);
+        if let Some(machine) = machine {
+            self.counts.insert((group, index), read_counts(machine).unwrap_or_default());
+        }
+    }
+
+    pub fn deleted(&mut self, host: &str, group: u64) {
+        self.reached.remove(&(host.to_owned(), group));
+    }
+
+    pub fn holdings(&self, host: &str) -> Holdings {
+        let own = self.reached.iter().filter(|((owner, _), _)| owner == host);
+        own.filter_map(|(&(_, group), &index)| {
+            Some((group, (index, self.counts.get(&(group, index))?.clone())))
+        })
+        .collect()
+    }
+}
+
+fn read_counts(machine: &SecondMachine) -> Option<Counts> {
+    let held = machine.ownership()?.held_slots();
+    let read = |number: u64| {
+        let agent = Some(counter(number)).filter(|agent| held.contains(Slot::of(agent)))?;
+        let prefix = entities::prefix(&agent);
+        let (_, row) =
+            machine.rows().scan(&prefix, None, 1).ok()?.pop().filter(|(key, _)| key.starts_with(&prefix))?;
+        let row = Row::decode(&row).expect("the row is valid");
+        Some((number, item::decode(&row.items()[0]).expect("the value is a number")))
+    };
+    Some((0..COUNTERS).filter_map(read).collect())
+}

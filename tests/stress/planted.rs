@@ -1,0 +1,39 @@
+//! The option with which a check proves that it finds a planted bug.
+
+use crate::power::EXIT_VIOLATION;
+use afdg_types::planted::{self, Bug};
+use clap::Args;
+use std::{io::Write, process::ExitCode};
+
+#[derive(Debug, Args)]
+pub struct BugOption {
+    /// Plants this bug, and exits with 0 only if it is found. Needs a development build.
+    #[arg(long, value_parser = parse_bug)]
+    bug: Option<Bug>,
+}
+
+impl BugOption {
+    pub fn plant(&self) {
+        self.bug.into_iter().for_each(planted::plant);
+    }
+
+    /// Prints the summary of a check, or its violation.
+    pub fn report(&self, checked: anyhow::Result<String>) -> ExitCode {
+        let is_expected = checked.is_ok() == self.bug.is_none();
+        let line = match (checked, self.bug) {
+            (Ok(summary), None) => summary,
+            (Ok(summary), Some(bug)) => format!("{} was NOT FOUND: {summary}", bug.name()),
+            (Err(error), None) => format!("VIOLATION: {error:#}"),
+            (Err(error), Some(bug)) => format!("{} was found: {error:#}", bug.name()),
+        };
+        let _ = writeln!(std::io::stdout(), "{line}");
+        if is_expected { ExitCode::SUCCESS } else { EXIT_VIOLATION.into() }
+    }
+}
+
+fn parse_bug(name: &str) -> Result<Bug, &'static str> {
+    if !planted::BUILT_IN {
+        return Err("this build has no planted bugs");
+    }
+    Bug::ALL.iter().find(|bug| bug.name() == name).copied().ok_or("there is no such bug")
+}
