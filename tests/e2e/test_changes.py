@@ -29,6 +29,7 @@ def test_an_upgrade_from_the_previous_format_fails_no_call(check, afdg):
     [
         ("596bf1a", "check_replacement.py"),
         ("7b29d74", "check_upgrade.py"),
+        ("141487df", "check_upgrade.py"),
         # Not a release, but the last commit with format version 10.
         ("9ed9041c", "check_upgrade.py"),
     ],

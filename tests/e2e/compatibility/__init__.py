@@ -4,6 +4,8 @@
 - Run each new command with `-o json` in json_fields.py. Fields of `afdg bench --topics`, and fields and
   metrics that appear only during moves or faults, are not checked.
 - Keep the stored data of the agents `bank`, `counter`, `relay`, `alarm` and `checkout` readable.
+- test_sources.py compiles the Rust projects on every change. test_project.py builds them with their own
+  manifests and lock files, which takes minutes for each, so only the release tier does that.
 - test_migration.py checks the data of `596bf1a`, which first_data.py has written.
 - Write a new kind of stored data in contents.py, and check it in test_data.py.
 

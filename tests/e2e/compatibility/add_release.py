@@ -9,7 +9,9 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from compatibility import data_folders, interface
+from connect_cases.commands import run
+
+from compatibility import data_folders, exports, interface
 from compatibility.programs import Programs, output
 from compatibility.release import CHECKOUT, RELEASES, ROOT, Release, read_files
 
@@ -43,6 +45,9 @@ def main() -> None:
         release, programs = Release(fixtures), Programs(afdg, node, folder)
         release.protos.write(read_files(checkout / "proto", PUBLIC_PROTOS))
         release.project.write(new_project(afdg, checkout, folder, arguments.name))
+        for language in ["python", "typescript"]:
+            release.project_in(language).write(new_project_in(language, afdg, checkout, folder / language))
+        release.exports.write_text("".join(f"{line}\n" for line in sorted(exports.collect(checkout))))
         lines = interface.without_grid(afdg, checkout, folder) | interface.of_grid(programs)
         release.interface.write_text("".join(f"{line}\n" for line in sorted(lines)))
         programs.set_clock(minutes=0)
@@ -56,6 +61,14 @@ def new_project(afdg: Path, checkout: Path, folder: Path, release: str) -> dict[
     project = folder / f"shop-{re.sub('[^a-z0-9]', '', release.lower())}"
     output(afdg, "new", project, "--path", checkout)
     return {name: text.replace(bytes(checkout), CHECKOUT) for name, text in read_files(project).items()}
+
+
+def new_project_in(language: str, afdg: Path, checkout: Path, folder: Path) -> dict[str, bytes]:
+    """Returns the files of a project without its copies of the packages."""
+    packages, project = folder / "packages", folder / "shop"
+    run(checkout / "sdk/package", "--afdg", afdg, "--out", packages, "--only", language, "--compression=1")
+    output(afdg, "new", f"--{language}", project, "--packages", packages)
+    return {name: text for name, text in read_files(project).items() if not name.startswith("vendor/")}
 
 
 if __name__ == "__main__":

@@ -17,3 +17,8 @@ def release(request):
 @pytest.fixture(params=[name for name in NAMES if name != FIRST])
 def later_release(request):
     return Release(RELEASES / request.param)
+
+
+@pytest.fixture(params=[name for name in NAMES if Release(RELEASES / name).exports.exists()])
+def release_with_packages(request):
+    return Release(RELEASES / request.param)

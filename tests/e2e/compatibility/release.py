@@ -43,6 +43,11 @@ class Release:
         self.protos = Archive(folder / "proto.tar.xz")
         self.project = Archive(folder / "project.tar.xz")
         self.data = Archive(folder / "data.tar.xz")
+        # Only releases with packages for Python and TypeScript have this file, and projects in them.
+        self.exports = folder / "exports.txt"
+
+    def project_in(self, language: str) -> Archive:
+        return Archive(self.exports.with_name(f"project-{language}.tar.xz"))
 
     def interface_lines(self) -> set[str]:
         return set(self.interface.read_text().splitlines())

@@ -1,0 +1,92 @@
+"""What the Rust projects of all releases must do, however they are built."""
+
+import json
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+from local_grid import SECONDS_MAX, wait_until
+
+from compatibility import command_line, interface
+from compatibility.grid import Grid
+from compatibility.programs import Programs, execute, output
+from compatibility.release import CHECKOUT, FIRST, RELEASES, ROOT, Release, read_files
+
+# What region_node.rs needs beside the project's dependencies. That file is the example of the release
+# 596bf1a, which had no `afdg new`, and must stay as it is.
+NODE_DEPENDENCIES = f"""
+[dependencies.afdg-region-node]
+path = "{ROOT}/region-node"
+
+[dependencies.afdg-example-counter]
+path = "{ROOT}/examples/counter"
+
+[dependencies.tokio]
+version = "1"
+features = ["macros", "rt-multi-thread"]
+"""
+
+# The later path of an imported message names the same type as the package's own module.
+BOTH_PATHS = """
+pub fn same(answer: left::v1::packages::left::common::Answer) -> left::common::Answer {
+    answer
+}
+"""
+
+
+def unpack(release: Release, project: Path) -> None:
+    release.project.unpack(project)
+    for name, text in read_files(project).items():
+        (project / name).write_bytes(text.replace(CHECKOUT, bytes(ROOT)))
+
+
+def unpack_first(project: Path) -> None:
+    unpack(Release(RELEASES / FIRST), project)
+    with (project / "imported/src/lib.rs").open("a") as source:
+        source.write(BOTH_PATHS)
+
+
+def add_region_node(package: Path, source: str) -> None:
+    with (package / "Cargo.toml").open("a") as manifest:
+        manifest.write(NODE_DEPENDENCIES)
+    (package / source).parent.mkdir(exist_ok=True)
+    shutil.copyfile(Path(__file__).with_name("region_node.rs"), package / source)
+
+
+def check_all_tests_passed(project: Path, printed: str) -> None:
+    sources = read_files(project, ["**/*.rs"]).values()
+    tests = sum(len(re.findall(rb"#\[(tokio::)?test]", text)) for text in sources)
+    assert tests and sum(map(int, re.findall(r"ok\. (\d+) passed", printed))) == tests
+
+
+def check_region_node(afdg: Path, node: Path, folder: Path) -> None:
+    with Grid(Programs(afdg, node, folder)) as grid:
+        added = grid.tell("call", "counter.v1.Fanout/one", "AddMany", counters=["a", "b"], delta=2)
+        assert added == {"sum": "4"}
+
+
+def check_options(program: Path, release: Release) -> None:
+    """An author's program has the options of `afdg dev`, and `--dev` and `--config`."""
+    released = {line for line in release.interface_lines() if line.startswith("option afdg dev ")}
+    # Only `afdg` itself contains the example agents.
+    released = {line for line in released if not re.search(r" --(example|with-examples)\b", line)}
+    current = set(command_line.of_arguments("afdg dev", output(program, "--help")))
+    assert released and not interface.missing(released, current)
+    as_node = execute(program, "--config", "no-such-file.toml")
+    assert as_node.returncode == 2 and "no-such-file.toml" in as_node.stderr, as_node
+
+
+def check_development_grid(afdg: Path, program: Path, folder: Path) -> None:
+    ready = folder / "ready.json"
+    options = ["--dev", "--listen=127.0.0.1:0", "--ready-file", ready, "--until-stdin-closes"]
+    with subprocess.Popen([program, *options], stdin=subprocess.PIPE) as grid:
+        wait_until("the grid is ready", lambda: ready.exists() or grid.poll() is not None)
+        endpoint = f"--endpoint={json.loads(ready.read_text())['endpoint']}"
+        cart = f"{program.name.replace('-', '_')}.v1.Cart/alice"
+        assert "pen" in output(
+            afdg, "call", cart, "Add", '{"product":"pen","units":2}', "--timeout=60s", endpoint
+        )
+        assert "compatible" in output(afdg, "type", "check", "--program", program, endpoint)
+        grid.stdin.close()
+        assert grid.wait(SECONDS_MAX) == 0

@@ -1,0 +1,56 @@
+"""Python and TypeScript that was written against a release works with this checkout's packages."""
+
+import json
+import os
+import re
+import subprocess
+
+import pytest
+from connect_cases.commands import run
+from local_grid import SECONDS_MAX, wait_until
+
+from compatibility import exports
+from compatibility.programs import output
+from compatibility.release import ROOT, read_files
+
+
+@pytest.fixture
+def env(afdg, python_sdk):
+    own = {name: value for name, value in os.environ.items() if not name.startswith(("AFDG_", "PYTEST_"))}
+    return own | {"AFDG_PROGRAM": str(afdg), "AFDG_PYTHON": str(python_sdk), "PYTHONDONTWRITEBYTECODE": "1"}
+
+
+def test_the_exported_names_are_kept(release_with_packages):
+    released = set(release_with_packages.exports.read_text().splitlines())
+    assert {line.split()[0] for line in released} == {"python", "typescript"}
+    assert sorted(released - exports.collect(ROOT)) == []
+
+
+def test_the_python_project_works(afdg, release_with_packages, python_sdk, env, tmp_path):
+    release_with_packages.project_in("python").unpack(tmp_path)
+    assert re.search(r"\b3 passed", run(python_sdk, "-m", "pytest", cwd=tmp_path, env=env))
+    check_program(afdg, tmp_path / "cart.py", env)
+
+
+def test_the_typescript_project_works(afdg, release_with_packages, node_sdk, env, tmp_path):
+    release_with_packages.project_in("typescript").unpack(tmp_path)
+    (tmp_path / "node_modules").symlink_to(node_sdk)
+    run("npm", "run", "check", cwd=tmp_path, env=env)
+    assert "pass 3\n" in run("npm", "test", cwd=tmp_path, env=env)
+    check_program(afdg, tmp_path / "cart.ts", env)
+
+
+def check_program(afdg, file, env):
+    """The agent runs in a grid, and keeps the API that its clients were generated from."""
+    project, ready = file.parent, file.with_name("ready.json")
+    released = read_files(project, ["proto/shop*/**/*.proto"])
+    command = [afdg, "dev", file.name, "--listen=127.0.0.1:0", "--ready-file", ready, "--until-stdin-closes"]
+    with subprocess.Popen(command, cwd=project, env=env, stdin=subprocess.PIPE) as grid:
+        wait_until("the grid is ready", lambda: ready.exists() or grid.poll() is not None)
+        options = [f"--endpoint={json.loads(ready.read_text())['endpoint']}", "--timeout=60s"]
+        assert "pen" in output(
+            afdg, "call", "shop.v1.Cart/alice", "Add", '{"product":"pen","units":2}', *options
+        )
+        grid.stdin.close()
+        assert grid.wait(SECONDS_MAX) == 0
+    assert released and read_files(project, released) == released
