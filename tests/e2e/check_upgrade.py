@@ -141,7 +141,9 @@ def change_versions(grid, earlier, current, same_format):
     refused = grid.execute(*ACCEPT_LOSS)
     assert refused.returncode != 0 and "cluster upgrade" in " ".join(refused.stderr.split()), refused
     print(grid.output(*UPGRADE), end="")
-    wait_until("the repair is known", lambda: "no loss" in " ".join(grid.execute(*ACCEPT_LOSS).stderr.split()))
+    wait_until(
+        "the repair is known", lambda: "no loss" in " ".join(grid.execute(*ACCEPT_LOSS).stderr.split())
+    )
     grid.output(*PAUSE)
     grid.output(*CREATE_TOPIC)
     grid.output(*COMPACT)

@@ -52,10 +52,10 @@ const TOOLS: [&str; 4] = ["afdg-sim", "afdg-region-sim", "afdg-test-features", "
 const TOP: [&str; 3] = ["afdg-cli", "afdg-tests", "afdg-example-node"];
 
 /// External crates that only some crates may use: the log and the store are internal to `afdg-replication`,
-/// and untyped errors are for programs and tests.
+/// except that tests damage stores. Untyped errors are for programs and tests.
 const OWNED: [(&str, &[&str]); 4] = [
     ("openraft", &["afdg-replication"]),
-    ("sled", &["afdg-replication", "afdg-migrate"]),
+    ("sled", &["afdg-replication", "afdg-migrate", "afdg-tests"]),
     ("anyhow", &["afdg-cli", "afdg-tests"]),
     ("clap", &["afdg-program", "afdg-cli", "afdg-tests"]),
 ];

@@ -1,6 +1,9 @@
 //! Fail points in real processes. A region node aborts before or after each durable step of calls, sends,
 //! outboxes, schedules, dead letters, actions and promises. Another node takes over, and the agents' data must show that every
-//! message has taken effect once.
+//! message has taken effect once, in order.
+//!
+//! `before-STEP` is before the step is proposed. `after-STEP` is after it is applied, and before anything is sent. Not covered
+//! are crashes within a step, two crashes in a row, the expiry of ids, and a reply that is sent before its commit.
 //!
 //! The region nodes run this program too, because they host agents of the tests and sometimes need a wrong
 //! clock. Therefore the test has its own `main`. Its arguments select cases by parts of their names:

@@ -10,8 +10,8 @@ These {count} bugs are planted on purpose, to show that the [checks](../internal
 Only development builds of this workspace contain them, and only the checks can switch them on.
 
 The simulator's option `--bugs` plants one bug at a time, simulates the seed that is known to find it, and \
-prints the check that has failed. If a change of the code makes that seed miss the bug, it tries other seeds. \
-Bugs that the simulation can't reach name the check that finds them.
+prints the check that has failed. If a change of the code makes that seed miss the bug, it tries other \
+seeds. Bugs without a seed name the check that finds them.
 """
 
 

@@ -86,7 +86,10 @@ def check_old_copies(afdg: Path) -> None:
         grid.until("region", "split", str(TARGET), "--wait", REASON)
 
         start_from_copies(grid, *NODES)
-        wait_until("all agents are listed", lambda: len(grid.execute("agent", "list").stdout.split()) == len(COUNTERS))
+        wait_until(
+            "all agents are listed",
+            lambda: len(grid.execute("agent", "list").stdout.split()) == len(COUNTERS),
+        )
         grid.until("status")
         check_counters(grid, dict.fromkeys(COUNTERS, 1))
         grid.add_to_counters()
@@ -107,10 +110,15 @@ def check_lost_slots(afdg: Path) -> None:
         wait_until("the source is deleted", lambda: "not needed any more" in grid.log(nodes[SOURCE]))
 
         start_from_copies(grid, nodes[TARGET])
-        wait_until("the loss is named", lambda: "no node has the data" in " ".join(grid.execute("status").stdout.split()))
+        wait_until(
+            "the loss is named",
+            lambda: "no node has the data" in " ".join(grid.execute("status").stdout.split()),
+        )
         lost = [counter for counter in COUNTERS if before[counter] == SOURCE]
         assert not grid.run("call", lost[0], "Get", "--timeout=2s")
-        assert "begin empty" in " ".join(grid.output("region", "recover", "--accept-loss", "--dry-run").split())
+        assert "begin empty" in " ".join(
+            grid.output("region", "recover", "--accept-loss", "--dry-run").split()
+        )
         grid.fails("region", "recover", "--accept-loss", REASON, saying="not confirmed")
         grid.output("region", "recover", "--accept-loss", "--yes", REASON)
         grid.until("status")

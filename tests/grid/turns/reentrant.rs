@@ -397,7 +397,7 @@ async fn what_is_left_behind_has_its_turn_after_the_outer_one() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancel_cuts_what_has_not_entered() -> Result<()> {
+async fn a_client_that_leaves_cuts_no_call_that_waits_to_enter() -> Result<()> {
     let visits = Visits::begin().await?;
     let entered = at_closed("b", [call(at_open("a", [door("cut"), add("w", 1)]))]);
     let waits = at_closed("c", [door("wait"), call(at_open("a", [add("y", 1)]))]);
@@ -405,14 +405,16 @@ async fn a_cancel_cuts_what_has_not_entered() -> Result<()> {
     let client = visits.client.clone();
     let outer = tokio::spawn(async move { act(&client, "/visit.v1.Open/Do", steps, DEADLINE).await });
     visits.until_reached("cut", 1).await?;
+    visits.until_reached("wait", 1).await?;
     visits.doors.open("wait");
     outer.abort();
     assert!(outer.await.is_err_and(|error| error.is_cancelled()), "the outer turn has ended");
-    // `c` receives the cancellation and is free. The call that has already entered is not cancelled.
-    act(&visits.client, "/visit.v1.Closed/Do", script("c", []), DEADLINE).await?;
+    // `c` stays busy, because its call to `a` still waits.
+    let beside = act(&visits.client, "/visit.v1.Closed/Do", script("c", []), Duration::from_secs(1)).await;
+    assert!(beside.is_err(), "{beside:?}");
     visits.doors.open("cut");
     let seen = visits.act("a", [read("w"), read("y"), read("ended")]).await?;
-    assert_eq!(seen, ["a: w=1", "a: y=0", "a: ended=1"]);
+    assert_eq!(seen, ["a: w=1", "a: y=1", "a: ended=1"]);
     visits.grid.stop().await;
     Ok(())
 }

@@ -17,7 +17,7 @@ use std::{
 
 /// Number of seeds within which every planted bug has to be found.
 const SEEDS_MAX: u64 = 200;
-/// One line for each bug: its name, and a seed that finds it. A bug beyond the simulation names its check instead.
+/// One line for each bug: its name, and a seed that finds it. Other bugs name the check that finds them.
 const KNOWN_SEEDS: &str = include_str!("../known-seeds.txt");
 
 fn found_by(bug: Bug) -> Option<&'static str> {

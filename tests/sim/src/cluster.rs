@@ -8,6 +8,7 @@ use crate::{
     net::Network,
     referee::Referee,
     versions::{PROGRAMS, Versions},
+    workload::Workload,
 };
 use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer, RebuildConfig};
 use afdg_extension::{ExtensionConfig, ExtensionServer};
@@ -142,6 +143,9 @@ pub fn hosts(
     for host in &mut hosts {
         host.earlier_format_version = board.workload.earlier_format_version();
         host.log_segment_bytes = Some(shape.log_segment_bytes);
+        if board.workload == Workload::Mirrors {
+            (host.log_segment_bytes, host.segment_sizes) = (Some(2_048), 5);
+        }
     }
     if shape.change == Change::Format {
         hosts.iter_mut().for_each(|host| host.earlier_percent = 15);

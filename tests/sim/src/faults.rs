@@ -8,7 +8,10 @@ use crate::{
     net::{Network, Weather},
     referee::Referee,
 };
-use afdg_types::limits::FORMAT_VERSION;
+use afdg_types::{
+    limits::FORMAT_VERSION,
+    planted::{Bug, planted},
+};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::{io, ops::Range, time::Duration};
 
@@ -71,6 +74,16 @@ const FAULTS: &[(Fault, u32, &str)] = &[
     (Fault::MoveNodes, 2, "region nodes that listen elsewhere"),
     (Fault::RollBack, 2, "rollbacks that the catalog does not see"),
 ];
+
+/// Returns the factor for a fault's weight. Some planted bugs show only after one kind of fault, which then prevails.
+fn emphasis(fault: Fault) -> u32 {
+    match fault {
+        Fault::CutFromPeers if planted(Bug::ReadWithoutLease) => 30,
+        Fault::PowerFailure if planted(Bug::ReadUncommitted) => 30,
+        Fault::RollBack if planted(Bug::NewerEntrySkipped) => 10,
+        _ => 1,
+    }
+}
 
 /// The faults that hit the leaders of a shift's regions right after one of its steps. With each: whether it hits the source.
 const SHIFT_FAULTS: &[(Fault, bool)] = &[
@@ -163,7 +176,7 @@ impl Faults {
         if first {
             return;
         }
-        let chosen = FAULTS.choose_weighted(&mut self.random, |(_, weight, _)| *weight);
+        let chosen = FAULTS.choose_weighted(&mut self.random, |(fault, weight, _)| weight * emphasis(*fault));
         let Ok((fault, _, name)) = chosen.copied() else { return };
         events.count(name);
         let victims = self.choose_victims(hosts);

@@ -110,6 +110,8 @@ pub struct Host {
     /// Percentage of the other processes that have it.
     pub earlier_percent: u64,
     pub log_segment_bytes: Option<u64>,
+    /// Number of sizes through which the segments double, one for each start. The log then continues in a full one.
+    pub segment_sizes: u64,
 }
 
 struct Running {
@@ -155,6 +157,7 @@ impl Host {
             is_rolled_back: false,
             earlier_percent: 0,
             log_segment_bytes: None,
+            segment_sizes: 1,
         }
     }
 
@@ -212,7 +215,9 @@ impl Host {
             store: Some(Arc::new(self.store.clone())),
             witness: Arc::clone(&self.witness) as _,
             format_version: if is_earlier { self.earlier_format_version } else { FORMAT_VERSION },
-            log_segment_bytes: self.log_segment_bytes,
+            log_segment_bytes: self
+                .log_segment_bytes
+                .map(|bytes| bytes << (self.starts % self.segment_sizes)),
         };
         let phase = Arc::new(Mutex::new(Phase::Starting));
         let stop = Arc::new(Notify::new());

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! If this program runs as root, or users may create namespaces, the whole run takes place in separate
-//! namespaces ([`enclosure`]). Otherwise, faults that need namespaces are left out and reported.
+//! namespaces ([`enclosure`]). Otherwise, faults that need namespaces are left out and reported. So are those that need
+//! a missing `ip`, `iptables` or `cc`.
 //!
 //! Exit codes: 0 without a violation, 1 with one, and 2 if the run has no result.
 

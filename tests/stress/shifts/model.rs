@@ -368,10 +368,10 @@ impl State {
         let sender =
             self.senders.iter_mut().flatten().find(|sender| sender.shift(rules).number == after.last_shift);
         match (&*Rc::clone(&rules.steps[step]), sender) {
-            (ShiftStep::Expect { attempt, .. }, Some(sender)) => {
-                if *attempt == u64::from(sender.attempt) && sender.phase == Phase::Started {
-                    sender.phase = Phase::Expected;
-                }
+            (ShiftStep::Expect { attempt, .. }, Some(sender))
+                if *attempt == u64::from(sender.attempt) && sender.phase == Phase::Started =>
+            {
+                sender.phase = Phase::Expected;
             }
             (ShiftStep::Seal { .. }, Some(sender)) => sender.phase = Phase::Sealed(rows),
             (ShiftStep::Fill { .. }, Some(sender)) => {

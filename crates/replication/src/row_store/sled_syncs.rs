@@ -98,8 +98,11 @@ mod linux {
         sync::{Arc, Mutex, PoisonError, Weak},
     };
 
-    /// The open databases, each with the device and inode of its main file.
-    static DATABASES: Mutex<Vec<((u64, u64), Weak<Syncs>)>> = Mutex::new(Vec::new());
+    /// The device and inode of a file.
+    type FileId = (u64, u64);
+
+    /// The open databases, each with its main file.
+    static DATABASES: Mutex<Vec<(FileId, Weak<Syncs>)>> = Mutex::new(Vec::new());
 
     thread_local! {
         static IS_CALLED: Cell<bool> = const { Cell::new(false) };
@@ -158,7 +161,7 @@ mod linux {
         }
     }
 
-    fn identify(file: impl std::os::fd::AsFd) -> io::Result<(u64, u64)> {
+    fn identify(file: impl std::os::fd::AsFd) -> io::Result<FileId> {
         let status = rustix::fs::fstat(file)?;
         Ok((status.st_dev, status.st_ino))
     }

@@ -89,6 +89,12 @@ fn a_damaged_store_is_refused_and_set_aside_without_a_change() {
         damage(&mut content);
         fs::write(folder.main_file(), content).unwrap();
         let before = folder.files();
+        // One segment may have no live page.
+        if let Ok(store) = SledStore::open(&folder.options) {
+            assert!(what.contains("a segment"), "{what}: not refused");
+            assert_holds(&store, "first");
+            continue;
+        }
         let reason = folder.refusal();
         assert!(folder.files() == before, "{what}: the files have changed: {reason}");
         let (_, aside) = SledStore::open_or_reset(&folder.options).unwrap();

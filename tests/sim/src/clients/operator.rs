@@ -10,7 +10,10 @@ use afdg_proto::pb::admin::{
     topics_client::TopicsClient,
 };
 use afdg_runtime::{World, channel_to};
-use afdg_types::Role;
+use afdg_types::{
+    Role,
+    planted::{Bug, planted},
+};
 use std::time::Duration;
 use tonic::{Code, Request, transport::Channel};
 
@@ -59,7 +62,9 @@ impl Operator {
 
     async fn keep_acting(mut self) {
         while self.board.stage() == Stage::Load {
-            tokio::time::sleep(Duration::from_millis(self.random(1_500) as u64)).await;
+            // This bug shows only if a region's moves follow each other closely.
+            let pause_ms_max = if planted(Bug::ReplicaCountedEarly) { 60 } else { 1_500 };
+            tokio::time::sleep(Duration::from_millis(self.random(pause_ms_max) as u64)).await;
             self.act().await;
             self.upgrade().await;
         }

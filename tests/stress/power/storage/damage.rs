@@ -78,11 +78,14 @@ impl Damage {
 fn remove_block(folder: &Path, random: &mut StdRng) -> anyhow::Result<()> {
     // Without the store's own preparation, sled can't open all images.
     let Ok(db) = sled::Config::new().path(folder).flush_every_ms(None).open() else { return Ok(()) };
+    // Only in one tree, because the damage of any other would cause the refusal.
+    let mut blocks = Vec::new();
     for name in db.tree_names() {
         let tree = db.open_tree(name)?;
-        if let Some(key) = tree.scan_prefix([BLOCK]).keys().choose(random) {
-            tree.remove(key?)?;
-        }
+        blocks.extend(tree.scan_prefix([BLOCK]).keys().choose(random).map(|key| (tree.clone(), key)));
+    }
+    if let Some((tree, key)) = blocks.into_iter().choose(random) {
+        tree.remove(key?)?;
     }
     db.flush()?;
     Ok(())
