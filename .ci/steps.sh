@@ -110,12 +110,6 @@ step_demo() {
   cargo run --locked -- demo
 }
 
-background_step change old-projects 1200 "the projects of each release, unchanged"
-step_old_projects() {
-  build_debug
-  AFDG_PROGRAM=$debug/afdg tests/e2e/run -m project -k compatibility
-}
-
 step change test 1380 "the README's test command; none is skipped"
 step_test() {
   cargo test --workspace --locked --no-fail-fast | tee "$cache/test.log"
@@ -123,11 +117,21 @@ step_test() {
   build_debug
 }
 
-background_step change simulation 1200 "40 seeds, determinism, all planted bugs"
+step change old-projects 150 "the Rust sources of each release, unchanged"
+step_old_projects() {
+  build_debug
+  AFDG_PROGRAM=$debug/afdg tests/e2e/run -m project tests/e2e/compatibility/test_sources.py
+}
+
+background_step change simulation 1200 "50 seeds, determinism, all planted bugs"
 step_simulation() {
+  build_debug
   cargo build --locked --config .ci/simulator.toml -p afdg-test-features -p afdg-sim -p afdg-region-sim --bins
   "$debug/afdg-region-sim" --events 1000000 --seed "$RANDOM"
-  "$debug/afdg-region-sim" --events 1000000 --bug reply-before-commit
+  local bug
+  for bug in reply-before-commit $(awk '$2 == "afdg-region-sim" { print $1 }' tests/sim/known-seeds.txt); do
+    "$debug/afdg-region-sim" --events 1000000 --bug "$bug"
+  done
   "$debug/afdg-sim" --seeds 2 --twice
   "$debug/afdg-sim" --seeds 24 --first 3
   # These seeds simulate subscriptions and indexes.
@@ -136,7 +140,14 @@ step_simulation() {
   # These seeds simulate waits and streams.
   "$debug/afdg-sim" --seeds 1 --first 2000000003 --twice
   "$debug/afdg-sim" --seeds 7 --first 2000000004
+  # These seeds simulate repairs, and a subscription to a compacted topic.
+  "$debug/afdg-sim" --seeds 1 --first 3000000000 --twice
+  "$debug/afdg-sim" --seeds 7 --first 3000000001
+  "$debug/afdg-sim" --seeds 2 --first 4000000000
   "$debug/afdg-sim" --bugs
+  "$debug/afdg-stress" shifts
+  "$debug/afdg-stress" shifts --fallbacks 1
+  "$debug/afdg-stress" shifts --fallbacks 1 --bug missing-slots-served
 }
 
 step change e2e 420 "stock clients, chart, data of each release"
@@ -145,11 +156,16 @@ step_e2e() {
   AFDG_PROGRAM=$debug/afdg tests/e2e/run
 }
 
-step change power 110 "power failures and failing disks"
+step change power 240 "power failures and failing disks"
 step_power() {
   build_debug
   timeout 900 "$debug/afdg-stress" power --rounds 9 --seed "$RANDOM" --afdg "$debug/afdg"
-  timeout 300 "$debug/afdg-stress" power --compaction --rounds 12 --seed "$RANDOM"
+  storage() { timeout 600 "$debug/afdg-stress" storage --rows-mib 6 "$@"; }
+  local part
+  for part in rows log segments damage; do storage "$part" --images 20 --seed "$RANDOM"; done
+  storage rows --images 300 --bug sled-write-not-synced
+  storage damage --images 300 --bug damaged-store-opened
+  storage damage --images 300 --bug any-sum-adopted
 }
 
 # Faults for which the machine lacks permissions or tools are skipped and reported.
@@ -212,12 +228,18 @@ step_release_e2e() {
   AFDG_PROGRAM=$release/afdg tests/e2e/run -m 'release or project' -k 'not compatibility'
 }
 
+step release manifests 1800 "each release's project with its own manifest"
+step_manifests() {
+  build_debug
+  AFDG_PROGRAM=$debug/afdg tests/e2e/run -m project tests/e2e/compatibility/test_project.py
+}
+
 step release install 1800 "installation from packages and from git"
 step_install() {
   tests/e2e/run -m install
 }
 
-step long seeds 1800 "1,000 new seeds; all planted bugs"
+step long seeds 1800 "1,250 new seeds; all planted bugs"
 step_seeds() {
   cargo build --locked --profile sim -p afdg-sim -p afdg-region-sim
   "$CARGO_TARGET_DIR/sim/afdg-region-sim" --events 100000000 --seed "$RANDOM"
@@ -226,7 +248,20 @@ step_seeds() {
   "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 10 --first $((1000000200 + 1000 * RANDOM)) --twice
   "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 190 --first $((2000000000 + 1000 * RANDOM))
   "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 10 --first $((2000000200 + 1000 * RANDOM)) --twice
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 200 --first $((3000000000 + 1000 * RANDOM))
+  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 50 --first $((4000000000 + 1000 * RANDOM))
   "$CARGO_TARGET_DIR/sim/afdg-sim" --bugs
+}
+
+step long long-power 3600 "5,000 crash images; failures in checkpoints"
+step_long_power() {
+  build_release
+  "$release/afdg-stress" storage rows --images 5000 --rows-mib 6 --seed "$RANDOM"
+  "$release/afdg-stress" storage rows --images 300 --seed "$RANDOM"
+  "$release/afdg-stress" storage log --images 1000 --seed "$RANDOM"
+  "$release/afdg-stress" storage segments --images 1000 --seed "$RANDOM"
+  "$release/afdg-stress" power --checkpoints --rounds 50 --seed "$RANDOM" --afdg "$release/afdg"
+  "$release/afdg-stress" shifts --fallbacks 2
 }
 
 step long long-chaos 2700 "30 minutes of faults; default settings"

@@ -449,7 +449,7 @@ mod tests {
         splitting.shifts.push(internal::RouteShift { number: 6, from: 1, to: 3, slots });
         let routes = Routes::from_table(splitting).unwrap();
         assert_eq!(routes.region_of(Slot(0)).unwrap().id, RegionId(1));
-        assert_eq!([1, 2, 3].map(|id| routes.settled_shift(RegionId(id))), [5, 7, 5]);
+        assert_eq!([1, 2, 3].map(|id| routes.listing(RegionId(id)).unwrap().settled()), [5, 7, 5]);
     }
 
     #[test]
