@@ -352,6 +352,7 @@ impl Faults {
                 let free_bytes = 1 << self.random.random_range(12..30);
                 events.note(&hosts[one].name, format_args!("the disk has {free_bytes} free bytes"));
                 hosts[one].disk.fill(free_bytes);
+                self.referee.disk_filled(&hosts[one].name);
             }
             Fault::LoseRows => {
                 if one < CATALOGS + NODES && !self.has_lost_data {

@@ -21,7 +21,11 @@ use crate::{
 };
 use afdg_catalog_machine::CatalogState;
 use afdg_replication::{Position, RowStore};
-use afdg_types::{RegionId, Rows, segments::SegmentId, shift::Shift};
+use afdg_types::{
+    RegionId, Rows,
+    segments::{self, SegmentId},
+    shift::Shift,
+};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use std::{
@@ -45,6 +49,7 @@ struct Shared {
     leaders: BTreeMap<u64, String>,
     /// Hosts whose rows were deleted by a fault.
     lost_rows: BTreeSet<String>,
+    filled_disks: BTreeSet<String>,
     owners: SlotOwners,
     /// The last step of any shift, until the faults take it.
     shift_step: Option<(Step, Shift)>,
@@ -81,13 +86,14 @@ impl Group {
 
 impl Referee {
     pub fn new(events: Events) -> Self {
-        let (logs, groups, leaders, lost_rows) = Default::default();
+        let (logs, groups, leaders, lost_rows, filled_disks) = Default::default();
         let shared = Shared {
             events,
             logs,
             groups,
             leaders,
             lost_rows,
+            filled_disks,
             owners: SlotOwners::new(),
             shift_step: None,
             survivors: None,
@@ -170,10 +176,17 @@ impl Referee {
         }
     }
 
+    pub fn disk_filled(&self, host: &str) {
+        self.lock().filled_disks.insert(host.to_owned());
+    }
+
     pub fn lacks_segment(&self, host: &str, group: u64, id: SegmentId) {
-        self.lock()
-            .events
-            .violation("segments", format_args!("{host} has lost bytes of {id:?} in group {group}"));
+        let shared = self.lock();
+        if !shared.may_lack(host, group, id) {
+            shared
+                .events
+                .violation("segments", format_args!("{host} has lost bytes of {id:?} in group {group}"));
+        }
     }
 
     /// Checks that a host has exactly the segments of its replicas. Holds only in an idle grid.
@@ -189,7 +202,7 @@ impl Referee {
             };
             let files = Files::read(host, group, disk);
             files
-                .check_complete(rows)
+                .check_complete(rows, |_| false)
                 .and_then(|()| files.check_nothing_else(rows))
                 .with_context(|| format!("{host}, group {group}"))?;
         }
@@ -327,7 +340,9 @@ impl Referee {
         }
         known.machine.restored(host, group, at, rows, &shared.events);
         shared.survivors.iter_mut().for_each(|survivors| survivors.reached(host, group, at.index, None));
-        if let Err(error) = Files::read(host, group, disk).check_complete(rows) {
+        if let Err(error) =
+            Files::read(host, group, disk).check_complete(rows, |id| shared.may_lack(host, group, id))
+        {
             shared
                 .events
                 .violation("segments", format_args!("{host} restores group {group} to {at:?}: {error}"));
@@ -341,6 +356,13 @@ impl Referee {
 }
 
 impl Shared {
+    /// A replica with a full disk takes no entries, so it deletes the segments whose deletion its group has committed.
+    fn may_lack(&self, host: &str, group: u64, id: SegmentId) -> bool {
+        let is_deleted =
+            |known: &Group| segments::get(known.machine.rows(), id).is_ok_and(|row| row.is_none());
+        self.filled_disks.contains(host) && self.groups.get(&group).is_some_and(is_deleted)
+    }
+
     fn catalog(&self) -> Option<&CatalogState> {
         self.groups.get(&0)?.machine.catalog()
     }

@@ -4,7 +4,7 @@ use crate::disk::SimDisk;
 use afdg_replication::{segment_file, segments_folder};
 use afdg_types::{
     Rows,
-    segments::{self, Extent},
+    segments::{self, Extent, SegmentId},
 };
 use anyhow::{Result, ensure};
 use std::{collections::BTreeMap, path::Path};
@@ -17,9 +17,11 @@ impl Files {
         Self(disk.files_in(&segments_folder(&Path::new("/").join(host), group)))
     }
 
-    /// Checks that each segment's file begins with the bytes that its row describes.
-    pub fn check_complete(&self, rows: &dyn Rows) -> Result<()> {
-        for (id, extent) in segments::list(rows, None, usize::MAX)? {
+    /// Checks that each segment's file begins with the bytes that its row describes, unless the host `may_lack` it.
+    pub fn check_complete(&self, rows: &dyn Rows, may_lack: impl Fn(SegmentId) -> bool) -> Result<()> {
+        for (id, extent) in
+            segments::list(rows, None, usize::MAX)?.into_iter().filter(|(id, _)| !may_lack(*id))
+        {
             let name = segment_file(id);
             let file = self.0.get(&name).map_or(&[][..], Vec::as_slice);
             let found = Extent::default().extended(file.get(..extent.bytes as usize).unwrap_or(file));
