@@ -34,8 +34,6 @@ bugs! {
     AcknowledgeBeforeFsync = "acknowledge-before-fsync";
     /// sled reuses the old place of a page before the new one is durable.
     SledWriteNotSynced = "sled-write-not-synced";
-    /// sled recovers from a log whose end is not durable.
-    SledTailNotSettled = "sled-tail-not-settled";
     /// sled opens damaged files for writing.
     DamagedStoreOpened = "damaged-store-opened";
     /// After an interrupted checkpoint, any blocks count as intact.

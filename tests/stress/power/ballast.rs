@@ -53,6 +53,10 @@ impl Ballast {
 
     /// Checks that each agent is whole, and at least as new as its last acknowledged import.
     pub async fn check(&self) -> anyhow::Result<()> {
+        // An export without agents fails.
+        if self.imports() == 0 {
+            return Ok(());
+        }
         let mut notes = BTreeMap::new();
         for line in self.run(&["export", "--type", AGENT_TYPE], "").await?.lines() {
             let line: Value = serde_json::from_str(line)?;

@@ -9,7 +9,7 @@
 
 use super::{
     StoreError, redo,
-    sled_log::{self, BLOBS, MAIN_FILE, SNAPSHOT_PREFIX, SledLog},
+    sled_log::{self, BLOBS, MAIN_FILE, SETTINGS_FILE, SNAPSHOT_PREFIX, SledLog},
     sled_store::io_error,
     sled_syncs::Syncs,
     watermark::{self, Watermark},
@@ -209,6 +209,7 @@ fn prepare(folder: &Path) -> io::Result<(Arc<Syncs>, u64)> {
     let open = || fs::File::options().read(true).append(true).create(true).open(folder.join(MAIN_FILE));
     let locked = lock(open()?)?;
     delete_unfinished_snapshots(folder)?;
+    delete_unfinished_settings(folder)?;
     let syncs = Syncs::begin(folder, open()?)?;
     // A killed process may have left blobs and a snapshot that are not durable.
     syncs.sync()?;
@@ -239,7 +240,9 @@ pub(super) fn delete(store: &Path, number: u64) -> Result<(), StoreError> {
             let entry = entry?;
             match entry.file_name().to_str() {
                 Some(BLOBS) => fs::remove_dir_all(entry.path())?,
-                Some(name) if [MAIN_FILE, "conf"].contains(&name) || name.starts_with(SNAPSHOT_PREFIX) => {
+                Some(name)
+                    if [MAIN_FILE, SETTINGS_FILE].contains(&name) || name.starts_with(SNAPSHOT_PREFIX) =>
+                {
                     fs::remove_file(entry.path())?;
                 }
                 _ => {}
@@ -251,6 +254,20 @@ pub(super) fn delete(store: &Path, number: u64) -> Result<(), StoreError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         deleted => deleted.map_err(io_error("delete", &folder)),
     }
+}
+
+/// sled writes its settings without a sync, and takes an incomplete file for damage. It writes a missing one again, and
+/// the settings never change.
+fn delete_unfinished_settings(folder: &Path) -> io::Result<()> {
+    let path = folder.join(SETTINGS_FILE);
+    let content = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        read => read?,
+    };
+    let is_whole = content
+        .split_last_chunk()
+        .is_some_and(|(settings, checksum)| crc32fast::hash(settings) == u32::from_le_bytes(*checksum));
+    if is_whole { Ok(()) } else { fs::remove_file(path) }
 }
 
 /// Deletes the index that sled was writing when its last start was interrupted. sled would read it, and report damage.

@@ -8,7 +8,6 @@
 //! everything after that, and all segments without live pages. If the start of the tail is missing, this is the whole
 //! database.
 
-use afdg_types::planted::{Bug, planted};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -19,6 +18,7 @@ use std::{
 
 pub(super) const MAIN_FILE: &str = "db";
 pub(super) const BLOBS: &str = "blobs";
+pub(super) const SETTINGS_FILE: &str = "conf";
 /// Prefix of the files in which sled stores its table of pages when it starts. A position follows, in hexadecimal.
 pub(super) const SNAPSHOT_PREFIX: &str = "snap.";
 pub(super) const SEGMENT_BYTES: u64 = 512 << 10;
@@ -104,9 +104,6 @@ impl<'a> SledLog<'a> {
     pub fn settle(&self) -> io::Result<()> {
         let last = segment_of(self.end.saturating_sub(1));
         let Some(&offset) = self.segments.get(&last) else { return Ok(()) };
-        if planted(Bug::SledTailNotSettled) {
-            return Ok(());
-        }
         let file = File::options().write(true).open(self.folder.join(MAIN_FILE))?;
         let valid = self.end - last;
         if message(&self.content(offset)?, valid as usize, last).is_some() {

@@ -103,6 +103,16 @@ fn a_damaged_store_is_refused_and_set_aside_without_a_change() {
 }
 
 #[test]
+fn settings_that_a_power_failure_has_cut_are_written_again() {
+    let folder = Folder::new();
+    let path = folder.main_file().with_file_name(sled_log::SETTINGS_FILE);
+    let whole = fs::read(&path).unwrap();
+    fs::write(&path, &whole[..whole.len() - 4]).unwrap();
+    assert_holds(&SledStore::open(&folder.options).unwrap(), "first");
+    assert_eq!(fs::read(&path).unwrap(), whole);
+}
+
+#[test]
 fn a_store_without_its_main_file_is_not_taken_for_a_new_one() {
     let folder = Folder::new();
     fs::remove_file(folder.main_file()).unwrap();
