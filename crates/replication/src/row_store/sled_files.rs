@@ -257,7 +257,7 @@ pub(super) fn delete(store: &Path, number: u64) -> Result<(), StoreError> {
 }
 
 /// sled writes its settings without a sync, and takes an incomplete file for damage. It writes a missing one again, and
-/// the settings never change.
+/// the settings never change. Once there is a watermark, the file was durable, so a wrong one is damage.
 fn delete_unfinished_settings(folder: &Path) -> io::Result<()> {
     let path = folder.join(SETTINGS_FILE);
     let content = match fs::read(&path) {
@@ -267,7 +267,7 @@ fn delete_unfinished_settings(folder: &Path) -> io::Result<()> {
     let is_whole = content
         .split_last_chunk()
         .is_some_and(|(settings, checksum)| crc32fast::hash(settings) == u32::from_le_bytes(*checksum));
-    if is_whole { Ok(()) } else { fs::remove_file(path) }
+    if is_whole || folder.join(super::watermark::FILE).exists() { Ok(()) } else { fs::remove_file(path) }
 }
 
 /// Deletes the index that sled was writing when its last start was interrupted. sled would read it, and report damage.

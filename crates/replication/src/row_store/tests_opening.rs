@@ -108,6 +108,7 @@ fn settings_that_a_power_failure_has_cut_are_written_again() {
     let path = folder.main_file().with_file_name(sled_log::SETTINGS_FILE);
     let whole = fs::read(&path).unwrap();
     fs::write(&path, &whole[..whole.len() - 4]).unwrap();
+    fs::remove_file(path.with_file_name(watermark::FILE)).unwrap();
     assert_holds(&SledStore::open(&folder.options).unwrap(), "first");
     assert_eq!(fs::read(&path).unwrap(), whole);
 }
