@@ -29,7 +29,8 @@ impl Shift {
     }
 }
 
-/// How a region has got its slots, as the catalog records it. See docs/internals/adr/0056-last-copies.md.
+/// The catalog's record of a region's last adopted shift, and of its repaired slots.
+/// See docs/internals/adr/0056-last-copies.md.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provenance {
     /// Number of the last shift that the region has adopted. 0 if there is none, or if it is not known.
@@ -40,7 +41,7 @@ pub struct Provenance {
     pub emptied: SlotSet,
 }
 
-/// What the catalog says about the slots of one region.
+/// The catalog's entry for one region: its slots, its current shift and its provenance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
     pub region: RegionId,

@@ -1,4 +1,4 @@
-//! What the leader of a region has to do next about its slots. See docs/internals/adr/0042-shifts.md.
+//! Decides the next step of a region's leader in a shift or a repair. See docs/internals/adr/0042-shifts.md.
 //!
 //! Each duty follows from the catalog's listing and the region's own rows, so a new leader needs nothing else.
 

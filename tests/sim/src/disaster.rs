@@ -39,7 +39,7 @@ impl RepairSettings {
     }
 }
 
-/// What is left of the region nodes.
+/// Which disks of the region nodes survive the disaster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Left {
     All,
@@ -51,7 +51,7 @@ enum Left {
     CopyOfOne,
 }
 
-/// What the operator finds after a disaster.
+/// The data that must survive a disaster, and the state of the nodes after it.
 #[derive(Clone, Debug)]
 pub struct Aftermath {
     /// The highest value of each counter in the newest remaining replicas of all regions.
@@ -67,7 +67,7 @@ struct Remains {
     holdings: Holdings,
 }
 
-/// The way of a node's copy. The node is drained for it, so that its disk has all that it has applied.
+/// The progress of a node's copy. The node is drained for it, so that its disk has all that it has applied.
 enum Copying {
     Never,
     At(u64),
@@ -103,8 +103,8 @@ impl Disaster {
         Self { random, events: events.clone(), left, loses_catalog, copies, at_ns, kills }
     }
 
-    /// Takes the copies whose time has come. Returns `true` once the disaster can strike.
-    pub fn is_due(&mut self, now_ns: u64, hosts: &mut [Host], referee: &Referee) -> bool {
+    /// Drains and copies the nodes whose time has come.
+    pub fn take_copies(&mut self, now_ns: u64, hosts: &mut [Host], referee: &Referee) {
         for (copying, host) in self.copies.iter_mut().zip(&mut hosts[CATALOGS..]) {
             match copying {
                 Copying::At(at_ns) if *at_ns <= now_ns && host.is_up() => {
@@ -121,6 +121,10 @@ impl Disaster {
                 _ => {}
             }
         }
+    }
+
+    /// Returns `true` if the disaster's time has come, and all copies are taken.
+    pub fn is_due(&self, now_ns: u64) -> bool {
         now_ns >= self.at_ns
             && self.copies.iter().all(|copying| matches!(copying, Copying::Never | Copying::Done(_)))
     }

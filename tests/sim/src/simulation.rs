@@ -112,7 +112,11 @@ impl Simulation {
     /// Lets a disaster end the load. The operator repairs it, while servers are killed.
     fn repair(&mut self) {
         let mut disaster = Disaster::new(self.seed, self.now_ns, &self.events);
-        while !disaster.is_due(self.now_ns, &mut self.hosts, &self.referee) && !self.events.has_violation() {
+        loop {
+            disaster.take_copies(self.now_ns, &mut self.hosts, &self.referee);
+            if disaster.is_due(self.now_ns) || self.events.has_violation() {
+                break;
+            }
             self.step();
         }
         let aftermath = disaster.strike(self.now_ns, &mut self.hosts, &self.referee, &self.board.settings);

@@ -1,4 +1,4 @@
-//! What each replica has applied to the counters of a seed with a [disaster](crate::disaster).
+//! Records the values of the counters that each replica has applied, in a seed with a [disaster](crate::disaster).
 
 use crate::invariants::second_machine::SecondMachine;
 use afdg_agent::{item, row::Row};

@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-/// What the running nodes have of all slots.
+/// The slots that each region holds, as the running nodes report them.
 #[derive(Clone, Debug, Default)]
 pub struct Copies {
     /// The regions that have a leader, each with what the leader reports.

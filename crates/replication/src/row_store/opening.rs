@@ -20,7 +20,7 @@ use std::{
 /// Space that remains free beside a copy of the store, for the writes of its recovery.
 const SPARE_BYTES: u64 = 16 << 20;
 
-/// What the files of a store reveal without sled.
+/// The result of examining a store's files before sled opens them.
 enum Condition {
     Intact,
     /// A crash or damage may have caused this finding.

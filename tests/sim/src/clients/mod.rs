@@ -110,7 +110,7 @@ struct Shared {
     backup: Option<backups::Backup>,
     /// The clients call a restored grid, which may also contain messages that were acknowledged during the backup.
     is_restored: bool,
-    /// What a disaster has left.
+    /// Set when the disaster of a seed with repairs has struck.
     aftermath: Option<Aftermath>,
 }
 

@@ -19,7 +19,7 @@ pub(in crate::row_store) struct Unrecovered {
     findings: Findings,
 }
 
-/// What a crash has left in an intact tree.
+/// The results of a tree's check: its sum, and the unfinished work that a recovery has to complete.
 struct Findings {
     counted: Counted,
     interrupted: Option<Batch>,
