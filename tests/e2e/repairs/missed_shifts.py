@@ -1,5 +1,6 @@
 """Regions continue from replicas that have missed finished shifts, as their source or target."""
 
+import re
 import shutil
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from repairs.grid import COUNTER, COUNTERS, REASON, RepairGrid
 
 SOURCE, TARGET = 1, 2
 NODES = ["node-1", "node-2", "node-3"]
+ACCEPT_OLDER = "accept_older_data = true\n"
 
 
 def homes(grid: RepairGrid) -> dict[str, int]:
@@ -49,7 +51,7 @@ def start_from_copies(grid: RepairGrid, *nodes: str) -> None:
     for node in nodes:
         (grid.folder / f"copy-of-{node}").rename(grid.folder / node)
         config = grid.folder / f"{node}.toml"
-        config.write_text(f"accept_older_data = true\n{config.read_text()}")
+        config.write_text(ACCEPT_OLDER + config.read_text().removeprefix(ACCEPT_OLDER))
     grid.start(*nodes)
 
 
@@ -77,24 +79,25 @@ def check_survivor(afdg: Path) -> None:
 
 
 def check_old_copies(afdg: Path) -> None:
-    """All nodes start from copies that are older than a merge and a split. No command is needed."""
+    """All nodes start from copies that are older than a merge and a split. No command is needed.
+
+    During the first repair, nodes delete empty replicas. The second one must not wait for news of these.
+    """
     with RepairGrid(afdg) as grid:
         prepare(grid)
-        grid.add_to_counters()
-        take_copies(grid, *NODES)
-        merge(grid, SOURCE, TARGET)
-        grid.until("region", "split", str(TARGET), "--wait", REASON)
+        for count, (source, target) in enumerate([(SOURCE, TARGET), (TARGET, SOURCE)], 1):
+            grid.add_to_counters()
+            take_copies(grid, *NODES)
+            merge(grid, source, target)
+            grid.until("region", "split", str(target), "--wait", REASON)
 
-        start_from_copies(grid, *NODES)
-        wait_until(
-            "all agents are listed",
-            lambda: len(grid.execute("agent", "list").stdout.split()) == len(COUNTERS),
-        )
-        grid.until("status")
-        check_counters(grid, dict.fromkeys(COUNTERS, 1))
-        grid.add_to_counters()
-        merge(grid, TARGET, SOURCE)
-        check_counters(grid, dict.fromkeys(COUNTERS, 2))
+            start_from_copies(grid, *NODES)
+            wait_until(
+                "all agents are listed",
+                lambda: len(grid.execute("agent", "list").stdout.split()) == len(COUNTERS),
+            )
+            grid.until("status")
+            check_counters(grid, dict.fromkeys(COUNTERS, count))
 
 
 def check_lost_slots(afdg: Path) -> None:
@@ -102,7 +105,8 @@ def check_lost_slots(afdg: Path) -> None:
     with RepairGrid(afdg, replicas=1) as grid:
         prepare(grid)
         grid.add_to_counters()
-        before = homes(grid)
+        before, backups = homes(grid), str(grid.folder / "backups")
+        grid.output("backup", "create", backups)
         places = [grid.json("agent", "describe", counter) for counter in COUNTERS]
         nodes = {place["region"]: place["leader_name"] for place in places}
         take_copies(grid, nodes[TARGET])
@@ -116,10 +120,15 @@ def check_lost_slots(afdg: Path) -> None:
         )
         lost = [counter for counter in COUNTERS if before[counter] == SOURCE]
         assert not grid.run("call", lost[0], "Get", "--timeout=2s")
-        assert "begin empty" in " ".join(
-            grid.output("region", "recover", "--accept-loss", "--dry-run").split()
-        )
+        plan = grid.output("region", "recover", "--accept-loss", "--dry-run")
+        [slots] = re.findall(r"\((\S+)\)\s+begin\s+empty", plan)
         grid.fails("region", "recover", "--accept-loss", REASON, saying="not confirmed")
         grid.output("region", "recover", "--accept-loss", "--yes", REASON)
         grid.until("status")
         check_counters(grid, {counter: int(counter not in lost) for counter in COUNTERS})
+
+        saved = grid.folder / "lost.jsonl"
+        export = ["agent", "export", "--type", COUNTER, "--location", backups, f"--only-slots={slots}"]
+        saved.write_text(grid.output(*export))
+        grid.output("agent", "import", str(saved), REASON)
+        check_counters(grid, dict.fromkeys(COUNTERS, 1))

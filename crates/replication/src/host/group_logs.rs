@@ -92,10 +92,12 @@ impl GroupLogs {
 
     /// Returns `true` if the write-ahead log contains only the promise of the group. Reads no rows: if some are left, they
     /// are replaced before a replica starts.
+    ///
+    /// The promise of a replica that has never had an entry is a plain vote.
     pub fn keeps_promise_only(&self, group: u64) -> bool {
         let recovered = lock(&self.recovered);
         let kept = recovered.get(&group).filter(|recovered| recovered.entries.is_empty());
-        kept.is_some_and(|recovered| matches!(promised_by(recovered), Ok(Some(_))))
+        kept.is_some_and(|kept| promised_by(kept).is_ok_and(|last| last.is_some() || kept.purged.is_none()))
     }
 
     /// Returns the last entry that this server had when it left the group. See [`crate::leave`].

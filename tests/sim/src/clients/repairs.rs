@@ -125,11 +125,9 @@ impl Client {
             }
             let problems = operator.problems().await.unwrap_or_default();
             self.board.events.note("operator", format_args!("reads {problems:?}"));
-            advised = if problems.iter().any(|problem| problem.contains("--accept-loss")) {
-                advised + 1
-            } else {
-                0
-            };
+            // If no disk is lost, each node has to tell about its copies.
+            let advice = if aftermath.has_lost_majority { "--accept-loss" } else { "no node has the data" };
+            advised = if problems.iter().any(|problem| problem.contains(advice)) { advised + 1 } else { 0 };
             // First as a dry run, because the answer to the second request may get lost.
             for dry_run in [true, false].into_iter().filter(|_| advised >= ADVICE_MIN) {
                 let Some(answer) = operator.recover(None, dry_run).await else { break };
