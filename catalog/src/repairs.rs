@@ -127,8 +127,10 @@ impl<'a> Survey<'a> {
         let ended = self.state.shifts.iter().filter(|shift| !repair.open.contains(&shift.number));
         let ended = ended
             .map(|shift| format!("The shift from region {} to region {} is given up.", shift.from, shift.to));
-        let emptied = (!lost.is_empty())
-            .then(|| format!("{} begin empty. All their agents and records are lost.", name_slots(&lost)));
+        // The operator needs all these ranges to take their agents from a backup.
+        let emptied = (!lost.is_empty()).then(|| {
+            format!("{} slots ({lost}) begin empty. All their agents and records are lost.", lost.len())
+        });
         given_up.into_iter().chain(returned).chain(ended).chain(emptied).collect()
     }
 
