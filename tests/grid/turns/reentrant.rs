@@ -407,11 +407,14 @@ async fn a_client_that_leaves_cuts_no_call_that_waits_to_enter() -> Result<()> {
     visits.until_reached("cut", 1).await?;
     visits.until_reached("wait", 1).await?;
     visits.doors.open("wait");
+    visits.until_agent("a", |a| a.waiting == 1).await?;
     outer.abort();
     assert!(outer.await.is_err_and(|error| error.is_cancelled()), "the outer turn has ended");
-    // `c` stays busy, because its call to `a` still waits.
-    let beside = act(&visits.client, "/visit.v1.Closed/Do", script("c", []), Duration::from_secs(1)).await;
-    assert!(beside.is_err(), "{beside:?}");
+    // A later client comes and leaves, so the region has noticed that the first one has left.
+    let later = visits.acting("a", []);
+    visits.until_agent("a", |a| a.waiting == 2).await?;
+    later.abort();
+    visits.until_agent("a", |a| a.waiting == 1).await?;
     visits.doors.open("cut");
     let seen = visits.act("a", [read("w"), read("y"), read("ended")]).await?;
     assert_eq!(seen, ["a: w=1", "a: y=1", "a: ended=1"]);

@@ -72,34 +72,36 @@ fn assert_holds(store: &SledStore, text: &'static str) {
     assert!(rows.len() == ROWS && rows.iter().all(|(_, value)| *value == text.repeat(200)));
 }
 
+/// Damages the main file of a new store. Returns `true` if the store is then refused and set aside unchanged, and `false`
+/// if it opens with all rows.
+fn check_damage(damage: impl FnOnce(&mut Vec<u8>)) -> bool {
+    let folder = Folder::new();
+    let mut content = fs::read(folder.main_file()).unwrap();
+    damage(&mut content);
+    fs::write(folder.main_file(), content).unwrap();
+    let before = folder.files();
+    if let Ok(store) = SledStore::open(&folder.options) {
+        assert_holds(&store, "first");
+        return false;
+    }
+    let reason = folder.refusal();
+    assert!(folder.files() == before, "the files have changed: {reason}");
+    let (_, aside) = SledStore::open_or_reset(&folder.options).unwrap();
+    assert!(files(&aside.unwrap()) == before, "the files that were set aside have changed: {reason}");
+    true
+}
+
 #[test]
 fn a_damaged_store_is_refused_and_set_aside_without_a_change() {
     const SEGMENT: usize = SEGMENT_BYTES as usize;
-    type Damage = fn(&mut Vec<u8>);
-    let damages: [(&str, Damage); 5] = [
-        ("emptied", Vec::clear),
-        ("cut to one segment", |file| file.truncate(SEGMENT)),
-        ("cut by a segment", |file| file.truncate(file.len() - SEGMENT)),
-        ("a segment of zeros", |file| file[SEGMENT..2 * SEGMENT].fill(0)),
-        ("flipped bits", |file| file.iter_mut().skip(1_000).step_by(SEGMENT).for_each(|byte| *byte ^= 1)),
-    ];
-    for (what, damage) in damages {
-        let folder = Folder::new();
-        let mut content = fs::read(folder.main_file()).unwrap();
-        damage(&mut content);
-        fs::write(folder.main_file(), content).unwrap();
-        let before = folder.files();
-        // One segment may have no live page.
-        if let Ok(store) = SledStore::open(&folder.options) {
-            assert!(what.contains("a segment"), "{what}: not refused");
-            assert_holds(&store, "first");
-            continue;
-        }
-        let reason = folder.refusal();
-        assert!(folder.files() == before, "{what}: the files have changed: {reason}");
-        let (_, aside) = SledStore::open_or_reset(&folder.options).unwrap();
-        assert!(files(&aside.unwrap()) == before, "{what}: the files that were set aside have changed");
-    }
+    assert!(check_damage(Vec::clear));
+    assert!(check_damage(|file| file.truncate(SEGMENT)));
+    assert!(check_damage(|file| file.iter_mut().skip(1_000).step_by(SEGMENT).for_each(|byte| *byte ^= 1)));
+    // Some segments have no live page, so their loss is harmless.
+    assert!((1..5).any(|segments| check_damage(|file| file.truncate(file.len() - segments * SEGMENT))));
+    assert!(
+        (1..5).any(|segment| check_damage(|file| file.chunks_mut(SEGMENT).nth(segment).unwrap().fill(0)))
+    );
 }
 
 #[test]
