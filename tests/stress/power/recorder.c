@@ -11,10 +11,12 @@
  * are in native byte order.
  */
 #define _GNU_SOURCE
+#include <dirent.h>
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <pthread.h>
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdint.h>
@@ -39,6 +41,9 @@ static _Atomic char watched[FILES_MAX];
 static atomic_ulong sync_number;
 static atomic_long left = -1;
 static int fail_errno;
+/* Held from a change of a name until its record. Otherwise, a thread that lists a folder could sync a new file
+ * before the recording knows the file. */
+static pthread_mutex_t names = PTHREAD_MUTEX_INITIALIZER;
 
 __attribute__((constructor)) static void attach(void) {
     const char *path = getenv("POWER_LOG");
@@ -117,9 +122,18 @@ static int fails(void) {
     return 1;
 }
 
+static void unlock_names(const int *is_locked) {
+    if (*is_locked) pthread_mutex_unlock(&names);
+}
+
+/* Holds `names` until the end of the function, if the condition is true. */
+#define LOCK_NAMES_IF(condition) \
+    __attribute__((cleanup(unlock_names), unused)) int is_locked = (condition) && pthread_mutex_lock(&names) == 0
+
 static int open_at(int folder, const char *path, int flags, mode_t mode) {
     char buffer[PATH_MAX];
     const char *name = below_root(folder, path, buffer);
+    LOCK_NAMES_IF(name);
     struct stat before;
     int is_new = name && (flags & O_CREAT) && fstatat(folder, path, &before, 0) != 0;
     int writes = (flags & O_ACCMODE) != O_RDONLY;
@@ -151,6 +165,12 @@ int openat64(int folder, const char *path, int flags, ...) { MODE(flags) return 
 int close(int file) {
     if (file >= 0 && file < FILES_MAX) watched[file] = 0;
     return (int)syscall(SYS_close, file);
+}
+
+/* The C library closes such a descriptor without calling `close`. */
+DIR *fdopendir(int folder) {
+    if (is_watched(folder)) watched[folder] = 0;
+    return ((DIR * (*)(int)) dlsym(RTLD_NEXT, "fdopendir"))(folder);
 }
 
 static void wrote(int file, uint64_t at, const struct iovec *parts, int count, ssize_t bytes) {
@@ -225,6 +245,7 @@ int fdatasync(int file) { return sync_with(SYS_fdatasync, file); }
 static int renamed(int from_folder, const char *from, int to_folder, const char *to, unsigned flags) {
     char from_buffer[PATH_MAX], to_buffer[PATH_MAX];
     const char *old = below_root(from_folder, from, from_buffer), *new = below_root(to_folder, to, to_buffer);
+    LOCK_NAMES_IF(old && new);
     if (old && new && fails()) return -1;
     int result = (int)syscall(SYS_renameat2, from_folder, from, to_folder, to, flags);
     if (result == 0 && old && new) {
@@ -244,6 +265,7 @@ int renameat2(int from_folder, const char *from, int to_folder, const char *to, 
 int unlinkat(int folder, const char *path, int flags) {
     char buffer[PATH_MAX];
     const char *name = below_root(folder, path, buffer);
+    LOCK_NAMES_IF(name);
     if (name && fails()) return -1;
     int result = (int)syscall(SYS_unlinkat, folder, path, flags);
     if (result == 0 && name) record_text(REMOVED, 0, name, strlen(name));
@@ -256,6 +278,7 @@ int rmdir(const char *path) { return unlinkat(AT_FDCWD, path, AT_REMOVEDIR); }
 int mkdirat(int folder, const char *path, mode_t mode) {
     char buffer[PATH_MAX];
     const char *name = below_root(folder, path, buffer);
+    LOCK_NAMES_IF(name);
     if (name && fails()) return -1;
     int result = (int)syscall(SYS_mkdirat, folder, path, mode);
     struct stat found;
