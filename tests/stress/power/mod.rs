@@ -53,7 +53,9 @@ const CALLS_MS: std::ops::Range<u64> = 500..4_000;
 /// Bytes of changed rows that trigger a checkpoint. Small, so that checkpoints are frequent.
 const REGION_DIRTY_BYTES: u64 = 32 << 10;
 /// Time limit for all nodes to write a checkpoint at the same time, with default settings.
-const CHECKPOINT_LIMIT: Duration = Duration::from_secs(600);
+const CHECKPOINT_LIMIT: Duration = Duration::from_secs(120);
+/// While this file exists beside the recording, checkpoints wait at their start.
+const GATE: &str = "gate";
 const CHECKPOINT_POLL: Duration = Duration::from_millis(2);
 /// Time limit for a server to exit after its disk has failed.
 const END_LIMIT: Duration = Duration::from_secs(60);
@@ -183,6 +185,7 @@ impl Run {
         let environment: Vec<(String, OsString)> = vec![
             ("LD_PRELOAD".to_owned(), library.into()),
             ("POWER_LOG".to_owned(), log.clone().into()),
+            ("POWER_GATE".to_owned(), log.with_file_name(GATE).into()),
             ("POWER_ROOT".to_owned(), root.into()),
         ];
         for name in grid.names().iter().filter(|name| is_data(name)) {
@@ -380,15 +383,22 @@ async fn observe_checkpoint(grid: &Processes, log: &Path) -> anyhow::Result<Rang
             fs::read_dir(grid.folder().join(node).join("rows/redo")).into_iter().flatten().flatten();
         files.any(|file| file.file_name().to_string_lossy().starts_with("group-"))
     };
-    let (nodes, mut during) = (grid.names_of("node"), None);
+    let (nodes, gate) = (grid.names_of("node"), log.with_file_name(GATE));
+    let recorded = || anyhow::Ok(usize::try_from(fs::metadata(log)?.len())?);
+    // The checkpoints of the nodes can miss each other for minutes, so the earlier ones wait for the last.
+    fs::write(&gate, b"")?;
+    while !nodes.iter().all(has_batch) {
+        tokio::time::sleep(CHECKPOINT_POLL).await;
+    }
+    let first = recorded()?;
+    fs::remove_file(gate)?;
+    let mut last = first;
     loop {
-        let now = usize::try_from(fs::metadata(log)?.len())?;
-        match (nodes.iter().all(has_batch), during) {
-            (true, None) => during = Some((usize::try_from(fs::metadata(log)?.len())?, now)),
-            (true, Some((first, _))) => during = Some((first, now)),
-            (false, Some((first, last))) if first < last => return Ok(first..=last),
-            (false, _) => during = None,
+        let now = recorded()?;
+        if !nodes.iter().all(has_batch) {
+            return Ok(first..=last);
         }
+        last = now;
         tokio::time::sleep(CHECKPOINT_POLL).await;
     }
 }

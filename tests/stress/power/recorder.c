@@ -6,6 +6,7 @@
  * sync_file_range is not recorded, because it guarantees nothing about power failures.
  *
  * With POWER_FAIL_AFTER=n and POWER_FAIL_ERRNO=e, all changes and syncs after the first n fail with e.
+ * While the file POWER_GATE exists, checkpoints wait at their start, in the sync of their redo file.
  *
  * Format of a record: length of the rest (u32), kind (u8), inode (u64), number (u64), text or bytes. Integers
  * are in native byte order.
@@ -32,11 +33,12 @@ enum { CREATED = 1, FOLDER, WRITTEN, CUT, SYNC_BEGINS, SYNCED, RENAMED, REMOVED 
 
 #define FILES_MAX 65536
 
-static const char *root;
+static const char *root, *gate;
 static size_t root_length;
 static int record_file = -1;
 static char start_folder[PATH_MAX];
-/* By file descriptor: 1 if the open file is below the root. */
+enum { OTHER_FILE = 1, REDO_FILE };
+/* By file descriptor: the kind of an open file below the root, otherwise 0. */
 static _Atomic char watched[FILES_MAX];
 static atomic_ulong sync_number;
 static atomic_long left = -1;
@@ -48,6 +50,7 @@ static pthread_mutex_t names = PTHREAD_MUTEX_INITIALIZER;
 __attribute__((constructor)) static void attach(void) {
     const char *path = getenv("POWER_LOG");
     root = getenv("POWER_ROOT");
+    gate = getenv("POWER_GATE");
     if (!path || !root) return;
     root_length = strlen(root);
     if (!getcwd(start_folder, sizeof start_folder)) _exit(119);
@@ -141,7 +144,7 @@ static int open_at(int folder, const char *path, int flags, mode_t mode) {
     int file = (int)syscall(SYS_openat, folder, path, flags, mode);
     if (file < 0 || file >= FILES_MAX || !name) return file;
     int saved = errno;
-    watched[file] = 1;
+    watched[file] = strstr(name, "/redo/group-") ? REDO_FILE : OTHER_FILE;
     if (is_new) record_text(CREATED, inode_of(file), name, strlen(name));
     else if (writes && (flags & O_TRUNC)) record(CUT, inode_of(file), 0, NULL, 0, 0);
     errno = saved;
@@ -232,6 +235,7 @@ int ftruncate(int file, off_t length) { return ftruncate64(file, length); }
 static int sync_with(long call, int file) {
     if (!is_watched(file)) return (int)syscall(call, file);
     if (fails()) return -1;
+    while (gate && watched[file] == REDO_FILE && access(gate, F_OK) == 0) usleep(2000);
     uint64_t inode = inode_of(file), number = atomic_fetch_add(&sync_number, 1);
     record(SYNC_BEGINS, inode, number, NULL, 0, 0);
     int result = (int)syscall(call, file);
