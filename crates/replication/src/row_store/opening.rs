@@ -99,7 +99,8 @@ fn examine(store: &Path) -> Result<Condition, StoreError> {
         opened => Some(opened.and_then(sled_files::lock).map_err(io_error("open", &folder))?),
     };
     // A copy replaces the database before the watermark names it.
-    let watermark = Watermark::read(store)?.filter(|watermark| watermark.copy >= copy);
+    let mut watermark = Watermark::read(store)?;
+    let is_unmarked_copy = watermark.take_if(|watermark| watermark.copy < copy).is_some();
     let Some(file) = file.filter(|_| watermark.is_none_or(|watermark| watermark.copy == copy)) else {
         let missing = |_| Condition::Older("the file of its database is missing".into());
         return Ok(watermark.map_or(Condition::Intact, missing));
@@ -121,6 +122,7 @@ fn examine(store: &Path) -> Result<Condition, StoreError> {
             None if watermark.is_some_and(has_shrunk) => {
                 Condition::Doubtful("its file has lost segments".into())
             }
+            None if is_unmarked_copy => Condition::Doubtful("its new copy has no watermark yet".into()),
             None if Redo::has_unchecked_batch(store) => {
                 Condition::Doubtful("an earlier version has not completed a checkpoint".into())
             }

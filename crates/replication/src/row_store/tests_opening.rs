@@ -35,7 +35,7 @@ impl Folder {
 
     /// Returns the path of the main file, once sled has released it.
     fn main_file(&self) -> PathBuf {
-        let path = self.options.folder.join(MAIN_FILE);
+        let path = sled_files::current(&self.options.folder).unwrap().1.join(MAIN_FILE);
         sled_files::lock(fs::File::open(&path).unwrap()).unwrap();
         path
     }
@@ -72,10 +72,13 @@ fn assert_holds(store: &SledStore, text: &'static str) {
     assert!(rows.len() == ROWS && rows.iter().all(|(_, value)| *value == text.repeat(200)));
 }
 
-/// Damages the main file of a new store. Returns `true` if the store is then refused and set aside unchanged, and `false`
-/// if it opens with all rows.
 fn check_damage(damage: impl FnOnce(&mut Vec<u8>)) -> bool {
-    let folder = Folder::new();
+    check_damage_to(&Folder::new(), damage)
+}
+
+/// Damages the main file of a store. Returns `true` if the store is then refused and set aside unchanged, and `false` if
+/// it opens with all rows.
+fn check_damage_to(folder: &Folder, damage: impl FnOnce(&mut Vec<u8>)) -> bool {
     let mut content = fs::read(folder.main_file()).unwrap();
     damage(&mut content);
     fs::write(folder.main_file(), content).unwrap();
@@ -102,6 +105,21 @@ fn a_damaged_store_is_refused_and_set_aside_without_a_change() {
     assert!(
         (1..5).any(|segment| check_damage(|file| file.chunks_mut(SEGMENT).nth(segment).unwrap().fill(0)))
     );
+}
+
+#[test]
+fn a_damaged_copy_that_the_watermark_does_not_name_yet_stays_unchanged() {
+    let is_refused = |segment| {
+        let folder = Folder::new();
+        let store = SledStore::open(&folder.options).unwrap();
+        let earlier = Watermark::read(&folder.options.folder).unwrap().unwrap();
+        let mut compaction = store.begin_compaction(CompactionMethod::Copy).unwrap().unwrap();
+        while compaction.step().unwrap() {}
+        drop((compaction, store));
+        earlier.write(&folder.options.folder).unwrap();
+        check_damage_to(&folder, |file| file.chunks_mut(SEGMENT_BYTES as usize).nth(segment).unwrap().fill(0))
+    };
+    assert!((1..5).any(is_refused));
 }
 
 #[test]
