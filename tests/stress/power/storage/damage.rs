@@ -35,9 +35,14 @@ pub async fn check(run: &mut Run, crash: Crash<'_, Tree>) -> anyhow::Result<()> 
     run.losses.add(run.lab.install(crash.disk, crash.loss)?);
     let folder = run.lab.data();
     let kinds = [Damage::FileCut, Damage::SegmentZeroed, Damage::BitFlipped, Damage::BlockLost];
-    let damage = kinds.choose(&mut run.random).copied().context("there is no damage")?;
+    // Few crash points are within a checkpoint, where a lost block is hardest to notice.
+    let interrupted = interrupted_tree(&folder)?;
+    let damage = match interrupted.is_some() && run.random.random() {
+        true => Damage::BlockLost,
+        false => kinds.choose(&mut run.random).copied().context("there is no damage")?,
+    };
     for main_file in files(&folder)?.iter().filter(|path| path.ends_with("db")) {
-        damage.inflict(main_file, &mut run.random)?;
+        damage.inflict(main_file, interrupted.as_deref(), &mut run.random)?;
     }
     let before = checksums(&folder)?;
     match Rows::open(&folder).await {
@@ -54,7 +59,7 @@ pub async fn check(run: &mut Run, crash: Crash<'_, Tree>) -> anyhow::Result<()> 
 }
 
 impl Damage {
-    fn inflict(self, main_file: &Path, random: &mut StdRng) -> anyhow::Result<()> {
+    fn inflict(self, main_file: &Path, tree: Option<&str>, random: &mut StdRng) -> anyhow::Result<()> {
         let mut content = fs::read(main_file)?;
         let Some(at) = (0..content.len()).choose(random) else { return Ok(()) };
         match self {
@@ -68,19 +73,29 @@ impl Damage {
             }
             Self::BitFlipped => content[at] ^= 1 << random.random_range(0..8),
             Self::BlockLost => {
-                return remove_block(main_file.parent().context("a file has no folder")?, random);
+                return remove_block(main_file.parent().context("a file has no folder")?, tree, random);
             }
         }
         Ok(fs::write(main_file, content)?)
     }
 }
 
-fn remove_block(folder: &Path, random: &mut StdRng) -> anyhow::Result<()> {
+/// Returns the name of a tree that has a redo file.
+fn interrupted_tree(folder: &Path) -> anyhow::Result<Option<String>> {
+    let mut names =
+        files(folder)?.into_iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()));
+    Ok(names.find(|name| name.starts_with("group-")))
+}
+
+/// Removes a block of the `wanted` tree, or of any one.
+fn remove_block(folder: &Path, wanted: Option<&str>, random: &mut StdRng) -> anyhow::Result<()> {
     // Without the store's own preparation, sled can't open all images.
     let Ok(db) = sled::Config::new().path(folder).flush_every_ms(None).open() else { return Ok(()) };
     // Only in one tree, because the damage of any other would cause the refusal.
     let mut blocks = Vec::new();
-    for name in db.tree_names() {
+    for name in
+        db.tree_names().into_iter().filter(|name| wanted.is_none_or(|wanted| &name[..] == wanted.as_bytes()))
+    {
         let tree = db.open_tree(name)?;
         blocks.extend(tree.scan_prefix([BLOCK]).keys().choose(random).map(|key| (tree.clone(), key)));
     }
