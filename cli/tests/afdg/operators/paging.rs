@@ -12,7 +12,7 @@ use afdg_tests::{
 use anyhow::{Context, Result, ensure};
 use futures::{FutureExt, future::join_all};
 use serde_json::{Map, Value, json};
-use std::{collections::BTreeSet, path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
 const MANY: &str = "checkout.v1.Releasing/many";
 const SHOP: &str = "checkout.v1.Releasing/shop";
@@ -134,7 +134,10 @@ async fn promises(afdg: &Afdg, client: &Client) -> Result<()> {
     let buy = |order: usize| {
         let request =
             BuyRequest { checkout: "shop".to_owned(), order: order.to_string(), timeout_ms: 600_000 };
-        client.call::<_, ()>("/checkout.v1.Releasing/Buy", request)
+        // A deadline drops the purchases that still wait for their turn.
+        let mut request = tonic::Request::new(request);
+        request.set_timeout(Duration::from_secs(300));
+        client.request::<_, ()>("/checkout.v1.Releasing/Buy", request)
     };
     let listed = eventually(async || {
         let (found, _) = json_and_notes(afdg, &format!("agent describe {SHOP}")).await?;
@@ -146,7 +149,7 @@ async fn promises(afdg: &Afdg, client: &Client) -> Result<()> {
         );
         Ok(found)
     });
-    // The calls wait for their promises. A purchase continues if its call times out.
+    // The calls wait for their promises.
     let calls = join_all((0..PURCHASES).map(buy)).then(|_| std::future::pending());
     let all = tokio::select! {
         listed = listed => listed?,
