@@ -89,6 +89,7 @@ def check_old_copies(afdg: Path) -> None:
             grid.add_to_counters()
             take_copies(grid, *NODES)
             merge(grid, source, target)
+            check_counters(grid, dict.fromkeys(COUNTERS, count))
             grid.until("region", "split", str(target), "--wait", REASON)
 
             start_from_copies(grid, *NODES)
