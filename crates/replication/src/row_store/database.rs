@@ -8,6 +8,7 @@
 
 use super::{
     SledOptions, StoreError, compaction,
+    inventory::TreeVersions,
     sled_files::{self, SledFiles},
 };
 use std::{
@@ -36,6 +37,8 @@ pub(super) struct Database {
     flushing: Mutex<()>,
     /// Number of writes that are durable. `None` until the first sync. Locked by the running sync.
     durable: Mutex<Option<u64>>,
+    /// The trees that the next watermark names.
+    versions: Mutex<TreeVersions>,
     /// See [`super::CheckpointStore::set_tight`].
     is_tight: AtomicBool,
 }
@@ -66,6 +69,7 @@ impl Database {
             unwritten_bytes: AtomicUsize::new(0),
             flushing: Mutex::default(),
             durable: Mutex::default(),
+            versions: Mutex::default(),
             is_tight: AtomicBool::new(false),
         })
     }
@@ -84,6 +88,13 @@ impl Database {
         self.write(UNWRITTEN_BYTES_MAX, |db| db.drop_tree(name)).map(|_| ())
     }
 
+    /// Changes the trees that the next watermark names. All their writes must have ended.
+    pub fn change_versions<T>(&self, change: impl FnOnce(&mut TreeVersions) -> T) -> T {
+        let result = change(&mut self.versions.lock().unwrap_or_else(PoisonError::into_inner));
+        self.writes.fetch_add(1, Ordering::Release);
+        result
+    }
+
     pub fn set_tight(&self, is_tight: bool) {
         self.is_tight.store(is_tight, Ordering::Relaxed);
     }
@@ -92,12 +103,13 @@ impl Database {
     pub fn make_durable(&self) -> Result<(), StoreError> {
         let mut durable = self.durable.lock().unwrap_or_else(PoisonError::into_inner);
         let writes = self.writes.load(Ordering::Acquire);
+        let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner).clone();
         // If a copy replaces these files after this line, it contains the writes and is durable.
         let files = self.files();
         if *durable != Some(writes) || files.has_failed() {
             files
-                .watermark(files.sync()?)
-                .write(&self.options.folder)
+                .watermark(files.sync()?, versions)
+                .and_then(|watermark| watermark.write(&self.options.folder))
                 .inspect_err(|_| files.note_failure())?;
             *durable = Some(writes);
         }

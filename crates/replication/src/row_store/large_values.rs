@@ -9,7 +9,7 @@
 use super::{blocks::STORED_BYTES_MAX, database::DatabaseTree};
 use bytes::{Buf, BufMut, Bytes};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicU64, Ordering},
 };
 
@@ -94,19 +94,19 @@ impl LargeValues {
     /// Returns the keys of the pieces that belong to none of `values`. `None` if one of `values` is incomplete.
     pub fn find_unused(&self, values: &[LargeValue]) -> Result<Option<Vec<sled::IVec>>, sled::Error> {
         let mut unused = Vec::new();
-        let mut found: BTreeMap<u64, (u32, u32)> =
-            values.iter().map(|value| (value.number, (0, 0))).collect();
-        for piece in self.tree.read()?.scan_prefix([LARGE]) {
-            let (key, piece) = piece?;
-            match number_of(&key).and_then(|number| found.get_mut(&number)) {
-                Some((length, checksum)) => {
-                    *length = length.saturating_add(piece.len() as u32);
-                    *checksum = crc32c::crc32c_append(*checksum, &piece);
-                }
+        let by_number: BTreeMap<_, _> = values.iter().map(|value| (value.number, *value)).collect();
+        let mut whole = BTreeSet::new();
+        // Backwards, sled looks up the end of each page's range. There, a damaged index points to pages that were merged.
+        for key in self.tree.read()?.scan_prefix([LARGE]).keys().rev() {
+            let key = key?;
+            match number_of(&key).and_then(|number| by_number.get(&number)) {
+                Some(value) if whole.insert(value.number) && self.get(*value)?.is_none() => return Ok(None),
+                Some(_) => {}
                 None => unused.push(key),
             }
         }
-        let is_whole = |value: &LargeValue| found.get(&value.number) == Some(&(value.length, value.checksum));
+        let is_whole =
+            |value: &LargeValue| whole.contains(&value.number) && by_number[&value.number] == *value;
         Ok(values.iter().all(is_whole).then_some(unused))
     }
 }

@@ -21,6 +21,7 @@ mod copy;
 mod database;
 pub(crate) mod decoders;
 mod gaps;
+mod inventory;
 mod large_values;
 mod long_snapshot;
 mod memory;

@@ -5,9 +5,10 @@
 
 use super::{
     SledOptions, SledStore, StoreError,
+    inventory::TreeVersions,
     redo::Redo,
     sled_files,
-    sled_log::{MAIN_FILE, SledLog},
+    sled_log::{self, MAIN_FILE, SledLog},
     sled_store::io_error,
     watermark::{self, Watermark},
 };
@@ -21,7 +22,8 @@ use std::{
 const SPARE_BYTES: u64 = 16 << 20;
 
 /// The result of examining a store's files before sled opens them.
-enum Condition {
+#[derive(Debug, PartialEq)]
+pub(super) enum Condition {
     Intact,
     /// A crash or damage may have caused this finding.
     Doubtful(String),
@@ -43,6 +45,8 @@ impl SledStore {
         let folder = &options.folder;
         fs::create_dir_all(folder).map_err(io_error("make the folder", folder))?;
         let condition = examine(folder)?;
+        let watermark = Watermark::read(folder)?.filter(|_| !Redo::is_of_earlier_version(folder));
+        let known = watermark.map(|watermark| watermark.inventory.trees).unwrap_or_default();
         Trial::delete(folder)?;
         match condition {
             _ if planted(Bug::DamagedStoreOpened) => {}
@@ -50,7 +54,7 @@ impl SledStore {
             Condition::Older(reason) => {
                 return Err(StoreError::Unreadable { folder: folder.clone(), reason });
             }
-            Condition::Doubtful(finding) => match Trial::pass(options) {
+            Condition::Doubtful(finding) => match Trial::pass(options, &known) {
                 Ok(_) => {
                     tracing::info!(folder = %folder.display(), finding, "a copy of the rows has passed the check")
                 }
@@ -64,7 +68,7 @@ impl SledStore {
                 }
             },
         }
-        Self::open_in_place(options)
+        Self::open_in_place(options, &known)
     }
 
     /// Like [`SledStore::open`], but replaces a damaged store. The new store is a copy if the damaged one holds a complete
@@ -77,8 +81,7 @@ impl SledStore {
             opened => return opened.map(|store| (store, None)),
         };
         let folder = &options.folder;
-        let is_older = matches!(examine(folder), Ok(Condition::Older(_)));
-        let earlier = is_older.then(|| Trial::pass(options).ok()).flatten();
+        let earlier = Trial::pass(options, &TreeVersions::new()).ok();
         let mut names = (0..u64::MAX).map(|number| beside(folder, &format!("damaged-{number}")));
         let aside = names.find(|aside| !aside.exists()).unwrap_or_else(|| beside(folder, "damaged"));
         tracing::warn!(folder = %folder.display(), aside = %aside.display(), reason, "set damaged checkpoints aside");
@@ -91,7 +94,7 @@ impl SledStore {
 }
 
 /// Reads the files of a store, and changes none of them.
-fn examine(store: &Path) -> Result<Condition, StoreError> {
+pub(super) fn examine(store: &Path) -> Result<Condition, StoreError> {
     let (copy, folder) = sled_files::current(store)?;
     let path = folder.join(MAIN_FILE);
     let file = match fs::File::open(&path) {
@@ -99,32 +102,37 @@ fn examine(store: &Path) -> Result<Condition, StoreError> {
         opened => Some(opened.and_then(sled_files::lock).map_err(io_error("open", &folder))?),
     };
     // A copy replaces the database before the watermark names it.
-    let mut watermark = Watermark::read(store)?;
-    let is_unmarked_copy = watermark.take_if(|watermark| watermark.copy < copy).is_some();
-    let Some(file) = file.filter(|_| watermark.is_none_or(|watermark| watermark.copy == copy)) else {
+    let watermark = Watermark::read(store)?.filter(|watermark| watermark.copy >= copy);
+    let Some(file) = file.filter(|_| watermark.as_ref().is_none_or(|watermark| watermark.copy == copy))
+    else {
         let missing = |_| Condition::Older("the file of its database is missing".into());
         return Ok(watermark.map_or(Condition::Intact, missing));
     };
     let judge = || {
         let log = SledLog::read(&folder, &file)?;
-        let durable = log.stable.max(watermark.map_or(0, |watermark| watermark.position));
+        let durable = log.stable.max(watermark.as_ref().map_or(0, |watermark| watermark.position));
         if log.end < durable {
             let end = log.end;
             return Ok(Condition::Older(format!(
                 "its log ends at position {end}, but was durable up to {durable}"
             )));
         }
-        let bytes = file.metadata()?.len();
-        let has_shrunk =
-            |known: Watermark| bytes < known.file_bytes || log.unused_segments() > known.unused_segments;
+        let Some(watermark) = watermark else {
+            return Ok(Condition::Doubtful("its database has no watermark yet".into()));
+        };
+        if sled_log::has_invalid_settings(&folder)? {
+            return Ok(Condition::Older("its file of settings is invalid".into()));
+        }
         Ok(match log.find_flaw()? {
-            Some(offset) => Condition::Doubtful(format!("its file is invalid at byte {offset}")),
-            None if watermark.is_some_and(has_shrunk) => {
-                Condition::Doubtful("its file has lost segments".into())
+            Some(flaw) => Condition::Doubtful(flaw.to_string()),
+            None if log.may_lack_segments(&watermark)? => {
+                Condition::Doubtful("its file may have lost segments".into())
             }
-            None if is_unmarked_copy => Condition::Doubtful("its new copy has no watermark yet".into()),
-            None if Redo::has_unchecked_batch(store) => {
-                Condition::Doubtful("an earlier version has not completed a checkpoint".into())
+            None if sled_log::newest_snapshot(&folder)? < watermark.inventory.snapshot => {
+                Condition::Doubtful("its table of pages is missing".into())
+            }
+            None if Redo::is_of_earlier_version(store) => {
+                Condition::Doubtful("an earlier version may have written to it".into())
             }
             None => Condition::Intact,
         })
@@ -134,7 +142,7 @@ fn examine(store: &Path) -> Result<Condition, StoreError> {
 
 impl Trial {
     /// Copies a store, and opens and closes the copy. Returns the copy if its trees are complete.
-    fn pass(store: &SledOptions) -> Result<Self, StoreError> {
+    fn pass(store: &SledOptions, known: &TreeVersions) -> Result<Self, StoreError> {
         let options = SledOptions { folder: Self::folder(&store.folder), ..store.clone() };
         let trial = Self { options };
         let copy = || {
@@ -145,7 +153,7 @@ impl Trial {
             copy_folder(&store.folder, &trial.options.folder)
         };
         copy().map_err(io_error("copy", &store.folder))?;
-        SledStore::open_in_place(&trial.options)?;
+        SledStore::open_in_place(&trial.options, known)?;
         Ok(trial)
     }
 

@@ -55,10 +55,9 @@ impl Redo {
         .map_err(io_error("make the folder", &folder))
     }
 
-    /// Returns `true` if the store has the file of a batch that is not [checked](Self::is_checked).
-    pub fn has_unchecked_batch(store: &Path) -> bool {
-        let folder = store.join(FOLDER);
-        !folder.join(CHECKED).exists() && fs::read_dir(folder).is_ok_and(|mut files| files.next().is_some())
+    /// Returns `true` if a version without watermarks may have been the last to open the store.
+    pub fn is_of_earlier_version(store: &Path) -> bool {
+        !store.join(FOLDER).join(CHECKED).exists()
     }
 
     /// Returns `false` if the batch was applied without sums, so that a part of it can't be told from damage.

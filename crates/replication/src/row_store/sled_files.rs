@@ -8,8 +8,10 @@
 //! folders.
 
 use super::{
-    StoreError, redo,
-    sled_log::{self, BLOBS, MAIN_FILE, SETTINGS_FILE, SNAPSHOT_PREFIX, SledLog},
+    StoreError,
+    inventory::{Inventory, TreeVersions},
+    redo,
+    sled_log::{self, BLOBS, MAIN_FILE, SETTINGS_FILE, SNAPSHOT_PREFIX, SledLog, UnusedSegments},
     sled_store::io_error,
     sled_syncs::Syncs,
     watermark::{self, Watermark},
@@ -21,7 +23,7 @@ use std::{
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -44,8 +46,7 @@ pub(super) struct SledFiles {
     folder: PathBuf,
     /// After `db`, because sled writes when it is dropped.
     syncs: Arc<Syncs>,
-    /// Number of segments without a header, after sled has started.
-    unused_segments: u64,
+    unused_segments: Mutex<UnusedSegments>,
     /// Set after sled has returned an error.
     failed: AtomicBool,
 }
@@ -76,8 +77,8 @@ impl SledFiles {
             Ok(Err(error)) => return Err(unreadable(error.to_string())),
             Err(_) => return Err(unreadable("sled panicked".into())),
         };
-        let mut files =
-            Self { db, number, folder, syncs, unused_segments: 0, failed: AtomicBool::new(false) };
+        let unused_segments = Mutex::new(UnusedSegments::find(&folder).map_err(io_error("read", &folder))?);
+        let files = Self { db, number, folder, syncs, unused_segments, failed: AtomicBool::new(false) };
         // Before any write, because sled has erased segments and blobs whose positions it will use again.
         let opened = files.sync()?;
         if opened < end.saturating_sub(sled_log::SEGMENT_BYTES) {
@@ -85,9 +86,6 @@ impl SledFiles {
                 "sled has read its log up to position {opened} instead of {end}"
             )));
         }
-        let unused = fs::File::open(files.folder.join(MAIN_FILE))
-            .and_then(|file| sled_log::count_unused_segments(&file));
-        files.unused_segments = unused.map_err(io_error("read", &files.folder))?;
         Ok(files)
     }
 
@@ -120,14 +118,13 @@ impl SledFiles {
         Ok(position)
     }
 
-    /// Returns the watermark for a position that is durable.
-    pub fn watermark(&self, position: u64) -> Watermark {
-        Watermark {
-            copy: self.number,
-            position,
-            file_bytes: self.bytes(),
-            unused_segments: self.unused_segments,
-        }
+    /// Returns the watermark for a position and trees that are durable.
+    pub fn watermark(&self, position: u64, trees: TreeVersions) -> Result<Watermark, StoreError> {
+        let unused = self.unused_segments.lock().unwrap_or_else(PoisonError::into_inner).count();
+        let unused_segments = unused.map_err(io_error("read", &self.folder))?;
+        let snapshot = sled_log::newest_snapshot(&self.folder).map_err(io_error("list", &self.folder))?;
+        let inventory = Inventory { snapshot, trees };
+        Ok(Watermark { copy: self.number, position, file_bytes: self.bytes(), unused_segments, inventory })
     }
 
     /// Writes sled's buffers to the main file. Returns the position in sled's log, in bytes.
@@ -257,17 +254,9 @@ pub(super) fn delete(store: &Path, number: u64) -> Result<(), StoreError> {
 }
 
 /// sled writes its settings without a sync, and takes an incomplete file for damage. It writes a missing one again, and
-/// the settings never change. Once there is a watermark, the file was durable, so a wrong one is damage.
+/// the settings never change.
 fn delete_unfinished_settings(folder: &Path) -> io::Result<()> {
-    let path = folder.join(SETTINGS_FILE);
-    let content = match fs::read(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        read => read?,
-    };
-    let is_whole = content
-        .split_last_chunk()
-        .is_some_and(|(settings, checksum)| crc32fast::hash(settings) == u32::from_le_bytes(*checksum));
-    if is_whole || folder.join(super::watermark::FILE).exists() { Ok(()) } else { fs::remove_file(path) }
+    if sled_log::has_invalid_settings(folder)? { fs::remove_file(folder.join(SETTINGS_FILE)) } else { Ok(()) }
 }
 
 /// Deletes the index that sled was writing when its last start was interrupted. sled would read it, and report damage.
@@ -302,8 +291,9 @@ fn is_locked(error: &io::Error) -> bool {
 }
 
 fn tells_of_damage(error: &io::Error) -> bool {
-    use io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
-    matches!(error.kind(), InvalidData | InvalidInput | UnexpectedEof)
+    use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};
+    // sled reports `NotFound` for a missing blob.
+    matches!(error.kind(), InvalidData | InvalidInput | NotFound | UnexpectedEof)
 }
 
 pub(super) fn is_damage(error: &sled::Error) -> bool {

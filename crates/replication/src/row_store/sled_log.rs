@@ -8,6 +8,7 @@
 //! everything after that, and all segments without live pages. If the start of the tail is missing, this is the whole
 //! database.
 
+use super::watermark::Watermark;
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -47,6 +48,19 @@ pub(super) struct SledLog<'a> {
     pub end: u64,
 }
 
+/// A finding that is damage if sled still needs the data. Only sled knows that.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum Flaw {
+    /// A torn write to a free segment causes this too.
+    #[error("its file is invalid at byte {offset}")]
+    InvalidBytes { offset: u64 },
+    #[error("its table of pages is invalid")]
+    InvalidSnapshot,
+    /// sled deletes the blob of a page that it has replaced.
+    #[error("the file of a large page is missing or invalid")]
+    MissingBlob,
+}
+
 struct Message<'a> {
     kind: u8,
     body: &'a [u8],
@@ -59,8 +73,8 @@ impl<'a> SledLog<'a> {
         let stable = newest_snapshot(folder)?;
         let (segments, unused) = Default::default();
         let mut log = Self { folder: folder.to_owned(), file, segments, unused, stable, end: 0 };
-        for (offset, header) in headers(file)? {
-            let Some((position, stable)) = header else {
+        for offset in offsets(file)? {
+            let Some((position, stable)) = read_header(file, offset)? else {
                 log.unused.push(offset);
                 continue;
             };
@@ -74,26 +88,43 @@ impl<'a> SledLog<'a> {
         Ok(log)
     }
 
-    pub fn unused_segments(&self) -> u64 {
-        self.unused.len() as u64
+    /// Returns `false` only if no segment was erased or cut off since the watermark.
+    pub fn may_lack_segments(&self, known: &Watermark) -> io::Result<bool> {
+        let first = known.position.next_multiple_of(SEGMENT_BYTES);
+        let mut newer = (first..self.end).step_by(SEGMENT_BYTES as usize);
+        // Each newer segment may have taken the place of an unused one.
+        let unused = known.unused_segments.saturating_sub(self.segments.range(first..).count() as u64);
+        Ok(self.file.metadata()?.len() < known.file_bytes
+            || self.unused.len() as u64 > unused
+            || newer.any(|position| !self.segments.contains_key(&position)))
     }
 
-    /// Reads the whole file, and returns the offset of invalid bytes before the end of the log. They are damage, or a torn
-    /// write to a free segment. Only sled knows which segments are free.
-    pub fn find_flaw(&self) -> io::Result<Option<u64>> {
+    /// Reads all files, and returns the gravest flaw before the end of the log.
+    pub fn find_flaw(&self) -> io::Result<Option<Flaw>> {
         for &offset in &self.unused {
             let content = self.content(offset)?;
             if content != vec![0; content.len()] {
-                return Ok(Some(offset));
+                return Ok(Some(Flaw::InvalidBytes { offset }));
             }
         }
-        for (&position, offset) in self.segments.range(..segment_of(self.end)) {
-            let valid = self.valid_end(position, u64::MAX)? - position;
-            if valid < SEGMENT_BYTES {
-                return Ok(Some(offset + valid));
+        let mut lacks_blob = false;
+        for (&position, offset) in self.segments.range(..self.end) {
+            let end = self.end.min(position + SEGMENT_BYTES);
+            if self.valid_end(position, 0)? < end {
+                let valid = self.valid_end(position, u64::MAX)?;
+                if valid < end {
+                    return Ok(Some(Flaw::InvalidBytes { offset: offset + valid - position }));
+                }
+                lacks_blob = true;
             }
         }
-        Ok(None)
+        let name = format!("{SNAPSHOT_PREFIX}{:016X}", newest_snapshot(&self.folder)?);
+        let snapshot = read_if_present(&self.folder.join(name))?;
+        // The checksum does not cover the length before it.
+        if snapshot.is_some_and(|content| !ends_with_checksum(&content, size_of::<u64>())) {
+            return Ok(Some(Flaw::InvalidSnapshot));
+        }
+        Ok(lacks_blob.then_some(Flaw::MissingBlob))
     }
 
     /// Makes the tail durable, and shortens it to its last segment. Afterwards, sled's own recovery is safe against a
@@ -143,10 +174,8 @@ impl<'a> SledLog<'a> {
 
     /// Returns `true` if a blob is complete. It starts with the checksum of its other bytes.
     fn has_blob(&self, name: &[u8]) -> io::Result<bool> {
-        let blob = match fs::read(self.folder.join(BLOBS).join(little_endian(name).to_string())) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            read => read?,
-        };
+        let path = self.folder.join(BLOBS).join(little_endian(name).to_string());
+        let blob = read_if_present(&path)?.unwrap_or_default();
         Ok(blob.len() > 4 && little_endian(&blob[..4]) == u64::from(crc32fast::hash(&blob[4..])))
     }
 
@@ -158,23 +187,64 @@ impl<'a> SledLog<'a> {
     }
 }
 
-/// Returns the number of segments without a valid header. sled creates them only when it starts.
-pub(super) fn count_unused_segments(file: &File) -> io::Result<u64> {
-    Ok(headers(file)?.iter().filter(|(_, header)| header.is_none()).count() as u64)
+/// The segments without a valid header in a database that is open. sled creates them only when it starts.
+pub(super) struct UnusedSegments {
+    file: File,
+    /// Before the first count, the offsets of all segments.
+    offsets: Vec<u64>,
 }
 
-/// A segment's offset in the file, with its position and the stable position if its header is valid.
-type Header = (u64, Option<(u64, u64)>);
+impl UnusedSegments {
+    pub fn find(folder: &Path) -> io::Result<Self> {
+        let file = File::open(folder.join(MAIN_FILE))?;
+        Ok(Self { offsets: offsets(&file)?.collect(), file })
+    }
 
-fn headers(file: &File) -> io::Result<Vec<Header>> {
-    let read = |offset| {
-        let mut header = [0; HEADER_BYTES];
-        match file.read_exact_at(&mut header, offset) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok((offset, None)),
-            read => read.map(|()| (offset, decode_header(&header))),
+    /// Returns how many of them sled has neither used again nor cut off.
+    pub fn count(&mut self) -> io::Result<u64> {
+        let bytes = self.file.metadata()?.len();
+        let mut unused = Vec::new();
+        for &offset in self.offsets.iter().filter(|offset| **offset < bytes) {
+            if read_header(&self.file, offset)?.is_none() {
+                unused.push(offset);
+            }
         }
-    };
-    (0..file.metadata()?.len()).step_by(SEGMENT_BYTES as usize).map(read).collect()
+        self.offsets = unused;
+        Ok(self.offsets.len() as u64)
+    }
+}
+
+/// Returns `true` if the file of settings exists, and its checksum is wrong.
+pub(super) fn has_invalid_settings(folder: &Path) -> io::Result<bool> {
+    Ok(read_if_present(&folder.join(SETTINGS_FILE))?.is_some_and(|content| !ends_with_checksum(&content, 0)))
+}
+
+/// Returns `true` if the last four bytes are the checksum of the others, except for `uncovered` bytes before it.
+fn ends_with_checksum(content: &[u8], uncovered: usize) -> bool {
+    let Some((rest, checksum)) = content.split_last_chunk() else { return false };
+    rest.len() > uncovered
+        && crc32fast::hash(&rest[..rest.len() - uncovered]) == u32::from_le_bytes(*checksum)
+}
+
+fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Returns the offset of each segment in the file.
+fn offsets(file: &File) -> io::Result<impl Iterator<Item = u64> + use<>> {
+    Ok((0..file.metadata()?.len()).step_by(SEGMENT_BYTES as usize))
+}
+
+/// Returns a segment's position and the stable position, if its header is valid.
+fn read_header(file: &File, offset: u64) -> io::Result<Option<(u64, u64)>> {
+    let mut header = [0; HEADER_BYTES];
+    match file.read_exact_at(&mut header, offset) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        read => read.map(|()| decode_header(&header)),
+    }
 }
 
 fn decode_header(header: &[u8; HEADER_BYTES]) -> Option<(u64, u64)> {
@@ -239,7 +309,7 @@ fn segment_of(position: u64) -> u64 {
 }
 
 /// Returns the position of the newest complete snapshot. 0 if there is none.
-fn newest_snapshot(folder: &Path) -> io::Result<u64> {
+pub(super) fn newest_snapshot(folder: &Path) -> io::Result<u64> {
     let mut newest = 0;
     for entry in fs::read_dir(folder)? {
         let name = entry?.file_name();

@@ -7,6 +7,7 @@
 use super::{
     CheckpointStore, CheckpointTree, Compaction, CompactionMethod, StoreError, StoreUsage, compaction,
     database::{DEFAULT_TREE, Database},
+    inventory::{TreeVersion, TreeVersions},
     redo::Redo,
     sled_files::{is_damage, sync},
     sled_tree::{SledTree, Unrecovered},
@@ -60,12 +61,16 @@ const POINTER: &[u8] = b"group";
 
 impl SledStore {
     /// Lets sled open the store's files, checks all trees, and then completes their interrupted checkpoints.
-    pub(super) fn open_in_place(options: &SledOptions) -> Result<SledStore, StoreError> {
+    /// No tree may be older than in `known`.
+    pub(super) fn open_in_place(
+        options: &SledOptions,
+        known: &TreeVersions,
+    ) -> Result<SledStore, StoreError> {
         let folder = &options.folder;
         let unreadable = |reason: String| StoreError::Unreadable { folder: folder.clone(), reason };
         let database = Arc::new(Database::open(options)?);
         let shared = Arc::new(Shared { database, trees: Mutex::default() });
-        let opened = std::panic::catch_unwind(AssertUnwindSafe(|| shared.open_trees()));
+        let opened = std::panic::catch_unwind(AssertUnwindSafe(|| shared.open_trees(known)));
         opened.unwrap_or_else(|_| Err(unreadable("sled panicked".into()))).map_err(|error| match error {
             StoreError::Malformed { found } => unreadable(format!("it holds {found}")),
             StoreError::Tree { source, .. } | StoreError::Store { source, .. } if is_damage(&source) => {
@@ -92,7 +97,7 @@ impl CheckpointStore for SledStore {
         }
         trees.last_generation += 1;
         let tree = Arc::new(SledTree::open(&self.shared, group, trees.last_generation)?);
-        self.shared.point(group, Some(trees.last_generation))?;
+        self.shared.point(group, Some(tree.version()?))?;
         trees.current.insert(group, tree.clone());
         Ok(tree)
     }
@@ -155,7 +160,7 @@ impl Shared {
         self.database.files().note_failure();
     }
 
-    fn open_trees(self: &Arc<Self>) -> Result<(), StoreError> {
+    fn open_trees(self: &Arc<Self>, known: &TreeVersions) -> Result<(), StoreError> {
         let read = self.failing("read the list");
         let mut pointers = Vec::new();
         let list = self.database.tree(DEFAULT_TREE).read().map_err(&read)?;
@@ -170,12 +175,14 @@ impl Shared {
         let mut trees = self.trees();
         trees.last_generation = pointers.iter().map(|(_, generation)| *generation).max().unwrap_or(0);
         // No tree is changed unless all are intact.
-        for (group, tree) in self.check_all(&pointers)? {
+        let checked = self.check_all(&pointers)?;
+        self.adopt_versions(&checked, known)?;
+        for (group, tree) in checked {
             trees.current.insert(group, Arc::new(tree.recover()?));
         }
-        let known: Vec<String> = trees.current.values().map(|tree| tree.name()).collect();
+        let used: Vec<String> = trees.current.values().map(|tree| tree.name()).collect();
         for name in self.database.files().db.tree_names() {
-            if name.starts_with(b"group-") && !known.iter().any(|known| known.as_bytes() == &name[..]) {
+            if name.starts_with(b"group-") && !used.iter().any(|used| used.as_bytes() == &name[..]) {
                 self.database.drop_tree(&name).map_err(&read)?;
             }
         }
@@ -206,15 +213,50 @@ impl Shared {
         })
     }
 
-    /// Stores which generation is the group's current tree. `None` removes the group.
-    fn point(&self, group: u64, generation: Option<u64>) -> Result<(), StoreError> {
+    /// Writes the trees' versions to the watermark, unless a `known` one is lost.
+    fn adopt_versions(
+        &self,
+        trees: &BTreeMap<u64, Unrecovered>,
+        known: &TreeVersions,
+    ) -> Result<(), StoreError> {
+        for (group, version) in known {
+            if !trees.get(group).map_or(Ok(false), |tree| tree.is_at_least(*version))? {
+                let reason = format!("the last checkpoint of group {group} is missing");
+                return Err(StoreError::Unreadable { folder: self.database.options.folder.clone(), reason });
+            }
+        }
+        for (group, tree) in trees {
+            let version = tree.version()?;
+            self.database.change_versions(|versions| versions.insert(*group, version));
+        }
+        // Before the recovery removes the files of batches.
+        self.make_durable()
+    }
+
+    /// Notes a tree's new version, unless the tree was replaced or dropped.
+    pub fn note_checkpoint(&self, group: u64, version: TreeVersion) {
+        self.database.change_versions(|versions| {
+            if let Some(known) =
+                versions.get_mut(&group).filter(|known| known.generation == version.generation)
+            {
+                *known = version;
+            }
+        });
+    }
+
+    /// Stores which tree is the group's current one. `None` removes the group.
+    fn point(&self, group: u64, tree: Option<TreeVersion>) -> Result<(), StoreError> {
         let key = [POINTER, &group.to_be_bytes()].concat();
         let list = self.database.tree(DEFAULT_TREE);
-        let changed = match generation {
-            Some(generation) => list.insert(key, generation.to_be_bytes()),
-            None => list.remove(key),
+        let Some(tree) = tree else {
+            if self.database.change_versions(|versions| versions.remove(&group)).is_some() {
+                self.make_durable()?;
+            }
+            return list.remove(key).map_err(self.failing("change the list"));
         };
-        changed.map_err(self.failing("change the list"))
+        list.insert(key, tree.generation.to_be_bytes()).map_err(self.failing("change the list"))?;
+        self.database.change_versions(|versions| versions.insert(group, tree));
+        Ok(())
     }
 
     pub fn make_durable(&self) -> Result<(), StoreError> {
@@ -234,7 +276,7 @@ impl Shared {
     pub fn replace(&self, group: u64, tree: Arc<SledTree>) -> Result<(), StoreError> {
         self.make_durable()?;
         let mut trees = self.trees();
-        self.point(group, Some(tree.generation))?;
+        self.point(group, Some(tree.version()?))?;
         if let Some(old) = trees.current.insert(group, tree) {
             trees.retired.push(old);
         }

@@ -27,6 +27,7 @@ use super::{
     Change, CheckpointTree, CopiedRange, StoreError, TreeReplacement,
     blocks::{self, BlockRows, RowChange, Value},
     database::{DatabaseTree, TreeReader},
+    inventory::TreeVersion,
     large_values::{LargeValue, LargeValues},
     redo::{Batch, Redo},
     sled_store::Shared,
@@ -213,6 +214,10 @@ impl SledTree {
         Ok(state.map_or_else(Bytes::new, |state| bytes(&state)))
     }
 
+    pub fn version(&self) -> Result<TreeVersion, StoreError> {
+        Ok(TreeVersion::new(self.generation, &self.stored_state()?))
+    }
+
     /// Returns the sum of the blocks as of the last batch, and the mark.
     fn state(&self) -> Result<Option<(BlockSum, Bytes)>, StoreError> {
         let mut sum = self.stored_state()?;
@@ -355,6 +360,7 @@ impl SledTree {
         // durable.
         self.store()?.make_durable()?;
         self.put_state(mark)?;
+        self.store()?.note_checkpoint(self.group, self.version()?);
         self.store()?.make_durable()?;
         self.redo.remove()
     }

@@ -22,15 +22,29 @@ struct Folder {
 impl Folder {
     /// Creates a store of several segments. Its rows and its mark are `first`.
     fn new() -> Self {
-        let temporary = tempfile::tempdir().unwrap();
-        let folder = Self { options: SledOptions::new(temporary.path().join("rows")), _temporary: temporary };
+        let folder = Self::empty();
         folder.write("first");
         folder
     }
 
+    fn empty() -> Self {
+        let temporary = tempfile::tempdir().unwrap();
+        Self { options: SledOptions::new(temporary.path().join("rows")), _temporary: temporary }
+    }
+
+    fn copy(&self) -> Self {
+        let copy = Self::empty();
+        fs::create_dir_all(copy.options.folder.join(sled_log::BLOBS)).unwrap();
+        for (name, content) in self.files() {
+            let path = copy.options.folder.join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+        copy
+    }
+
     fn write(&self, text: &'static str) {
-        let rows = (0..ROWS).map(|number| (format!("{number:05}").into(), Some(text.repeat(200).into())));
-        SledStore::open(&self.options).unwrap().tree(1).unwrap().apply(rows.collect(), text.into()).unwrap();
+        write(&SledStore::open(&self.options).unwrap(), text);
     }
 
     /// Returns the path of the main file, once sled has released it.
@@ -50,6 +64,17 @@ impl Folder {
             opened => panic!("not refused as damaged: {:?}", opened.err()),
         }
     }
+}
+
+fn write(store: &SledStore, text: &'static str) {
+    let rows = (0..ROWS).map(|number| (format!("{number:05}").into(), Some(text.repeat(200).into())));
+    store.tree(1).unwrap().apply(rows.collect(), text.into()).unwrap();
+}
+
+/// Writes keys that are so long that sled stores their pages as blobs.
+fn write_blobs(store: &SledStore, text: &'static str) {
+    let rows = (0..60_u8).map(|number| (vec![number; 12_000].into(), Some(text.into())));
+    store.tree(2).unwrap().apply(rows.collect(), text.into()).unwrap();
 }
 
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -122,6 +147,102 @@ fn a_damaged_copy_that_the_watermark_does_not_name_yet_stays_unchanged() {
     assert!((1..5).any(is_refused));
 }
 
+/// Zeroes each segment of a store in turn. Returns the number of refusals.
+fn check_each_lost_segment(folder: &Folder) -> usize {
+    let segments = fs::metadata(folder.main_file()).unwrap().len().div_ceil(SEGMENT_BYTES) as usize;
+    let zero =
+        |file: &mut Vec<u8>, segment| file.chunks_mut(SEGMENT_BYTES as usize).nth(segment).unwrap().fill(0);
+    (0..segments).filter(|segment| check_damage_to(&folder.copy(), |file| zero(file, *segment))).count()
+}
+
+/// Makes sled use segments again that it has erased at its start. Returns the watermark of that start.
+fn reuse_segments(folder: &Folder) -> Watermark {
+    for _ in 0..20 {
+        let store = SledStore::open(&folder.options).unwrap();
+        let at_start = Watermark::read(&folder.options.folder).unwrap().unwrap();
+        write(&store, "other");
+        write(&store, "first");
+        store.make_durable().unwrap();
+        if at_start.unused_segments > 0 {
+            return at_start;
+        }
+    }
+    panic!("sled has erased no segment");
+}
+
+#[test]
+fn a_lost_segment_is_not_taken_for_one_that_was_unused_at_the_start() {
+    let folder = Folder::new();
+    reuse_segments(&folder);
+    assert!(check_each_lost_segment(&folder) > 0);
+}
+
+#[test]
+fn a_lost_segment_is_noticed_after_a_crash_before_the_next_watermark() {
+    let folder = Folder::new();
+    let earlier = reuse_segments(&folder);
+    let inventory = Watermark::read(&folder.options.folder).unwrap().unwrap().inventory;
+    Watermark { inventory, ..earlier }.write(&folder.options.folder).unwrap();
+    assert!(check_each_lost_segment(&folder) > 0);
+}
+
+#[test]
+fn a_damaged_store_of_a_version_without_watermarks_stays_unchanged() {
+    let folder = Folder::new();
+    fs::remove_file(folder.options.folder.join(watermark::FILE)).unwrap();
+    assert!(check_each_lost_segment(&folder) > 0);
+}
+
+#[test]
+fn a_store_that_was_closed_needs_no_copy() {
+    let folder = Folder::new();
+    reuse_segments(&folder);
+    for _ in 0..2 {
+        assert_eq!(opening::examine(&folder.options.folder).unwrap(), opening::Condition::Intact);
+        SledStore::open(&folder.options).unwrap();
+    }
+}
+
+#[test]
+fn damaged_settings_are_refused_before_any_change() {
+    for is_compacted in [false, true] {
+        let folder = Folder::new();
+        if is_compacted {
+            let store = SledStore::open(&folder.options).unwrap();
+            let mut compaction = store.begin_compaction(CompactionMethod::Copy).unwrap().unwrap();
+            while compaction.step().unwrap() {}
+        }
+        folder.write("first");
+        fs::write(folder.main_file().with_file_name(sled_log::SETTINGS_FILE), [0xff; 62]).unwrap();
+        let before = folder.files();
+        let reason = folder.refusal();
+        assert!(folder.files() == before, "the files have changed: {reason}");
+        assert_holds(&SledStore::open_or_reset(&folder.options).unwrap().0, "first");
+    }
+}
+
+#[test]
+fn a_store_with_a_damaged_blob_or_snapshot_stays_unchanged() {
+    let original = Folder::new();
+    write_blobs(&SledStore::open(&original.options).unwrap(), "first");
+    original.write("first");
+    original.main_file();
+    for prefix in [sled_log::BLOBS, sled_log::SNAPSHOT_PREFIX] {
+        for is_missing in [false, true] {
+            let folder = original.copy();
+            for (name, mut content) in folder.files() {
+                let path = folder.options.folder.join(&name);
+                if name.to_str().unwrap().starts_with(prefix) {
+                    content[10] ^= 1;
+                    if is_missing { fs::remove_file(path) } else { fs::write(path, content) }.unwrap();
+                }
+            }
+            // sled can build its snapshot again.
+            assert!(check_damage_to(&folder, |_| ()) || (is_missing && prefix != sled_log::BLOBS));
+        }
+    }
+}
+
 #[test]
 fn settings_that_a_power_failure_has_cut_are_written_again() {
     let folder = Folder::new();
@@ -162,6 +283,46 @@ fn a_store_that_is_older_than_its_watermark_is_set_aside_and_its_copy_is_used() 
     assert!(files(&aside.unwrap()) == old);
 }
 
+/// Each tree's sum is right if a lost segment held the only changes of a small tree, or of the list of trees.
+#[test]
+fn a_lost_checkpoint_or_tree_is_noticed_although_all_sums_are_right() {
+    let checkpoint = |store: &SledStore, mark: &'static str| {
+        store.tree(2).unwrap().apply(vec![("key".into(), Some(mark.into()))], mark.into()).unwrap();
+    };
+    for loses_tree in [false, true] {
+        let folder = Folder::new();
+        let store = SledStore::open(&folder.options).unwrap();
+        checkpoint(&store, "old");
+        let files = store.shared.database.files();
+        let tree = files.db.open_tree("group-2-2").unwrap();
+        let old: Vec<_> = tree.iter().map(Result::unwrap).collect();
+        checkpoint(&store, "new");
+        if loses_tree {
+            files.db.pop_max().unwrap().unwrap();
+        } else {
+            old.into_iter().for_each(|(key, value)| drop(tree.insert(key, value).unwrap()));
+        }
+        files.sync().unwrap();
+        drop((tree, files, store));
+        assert_eq!(folder.refusal(), "the last checkpoint of group 2 is missing");
+
+        let (store, aside) = SledStore::open_or_reset(&folder.options).unwrap();
+        assert!(aside.is_some());
+        assert_holds(&store, "first");
+        assert_eq!(store.tree(2).unwrap().mark().unwrap(), (!loses_tree).then(|| "old".into()));
+    }
+}
+
+#[test]
+fn checkpoints_that_an_earlier_version_has_made_since_the_watermark_are_accepted() {
+    let folder = Folder::new();
+    let outdated = Watermark::read(&folder.options.folder).unwrap().unwrap();
+    folder.write("other");
+    outdated.write(&folder.options.folder).unwrap();
+    fs::remove_file(folder.options.folder.join("redo/CHECKED")).unwrap();
+    assert_holds(&SledStore::open(&folder.options).unwrap(), "other");
+}
+
 /// Leaves a batch that changes only the first block, and makes the last block an old one.
 fn interrupt_batch_beside_old_block(folder: &Folder) {
     let open = || SledStore::open(&folder.options).unwrap();
@@ -200,15 +361,15 @@ fn the_log_ends_where_sled_says_and_has_no_flaw() {
     let folder = Folder::new();
     for text in ["second", "third"] {
         folder.write(text);
-        // Keys of this length make sled write blobs.
         let store = SledStore::open(&folder.options).unwrap();
-        let rows = (0..60_u8).map(|number| (vec![number; 12_000].into(), Some(text.into())));
-        store.tree(2).unwrap().apply(rows.collect(), text.into()).unwrap();
+        write_blobs(&store, text);
         let end = store.shared.database.files().sync().unwrap();
 
         let file = fs::File::open(folder.options.folder.join(MAIN_FILE)).unwrap();
         let log = SledLog::read(&folder.options.folder, &file).unwrap();
-        assert_eq!((log.end, log.find_flaw().unwrap()), (end, None));
+        assert_eq!(log.end, end);
+        // sled may have deleted the blobs of replaced pages.
+        assert_eq!(log.find_flaw().unwrap().filter(|flaw| *flaw != sled_log::Flaw::MissingBlob), None);
         assert!(Watermark::read(&folder.options.folder).unwrap().unwrap().position <= end);
         assert_ne!(fs::read_dir(folder.options.folder.join("blobs")).unwrap().count(), 0);
     }

@@ -668,14 +668,16 @@ async fn the_only_replica_does_not_start_without_its_rows() {
     let Group { folder, addresses, mut up } = group;
     up.pop().unwrap().stop().await;
 
-    let conf = folder.path().join("rows/conf");
-    let mut content = fs::read(&conf).unwrap();
+    let file = folder.path().join("rows/db");
+    // sled writes until it releases its lock.
+    rustix::fs::flock(fs::File::open(&file).unwrap(), rustix::fs::FlockOperation::LockExclusive).unwrap();
+    let mut content = fs::read(&file).unwrap();
     content.iter_mut().for_each(|byte| *byte ^= 0x55);
-    fs::write(&conf, content).unwrap();
+    fs::write(&file, &content).unwrap();
     let Err(error) = Server::start(folder.path(), 1, &addresses).await else { panic!("it has started") };
     let why = error.to_string();
     assert!(why.contains("no peer to get them from; the damaged rows were moved to"), "{why}");
-    assert!(folder.path().join("rows.damaged-0/conf").exists());
+    assert!(fs::read(folder.path().join("rows.damaged-0/db")).unwrap() == content);
 }
 
 /// More than the size of the log's last append, whose damage looks like the end of the log.

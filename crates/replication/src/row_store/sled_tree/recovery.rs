@@ -7,6 +7,7 @@ use super::{
 use crate::row_store::{
     StoreError,
     blocks::{self, BlockRows, Value},
+    inventory::TreeVersion,
     large_values::LargeValue,
     redo::Batch,
     sum::BlockSum,
@@ -42,6 +43,16 @@ struct Counted {
 impl Unrecovered {
     pub(super) fn new(tree: SledTree) -> Result<Self, StoreError> {
         Ok(Self { findings: tree.verify()?, tree })
+    }
+
+    pub fn version(&self) -> Result<TreeVersion, StoreError> {
+        self.tree.version()
+    }
+
+    pub fn is_at_least(&self, known: TreeVersion) -> Result<bool, StoreError> {
+        let before =
+            self.tree.redo.read()?.map(|batch| TreeVersion::new(self.tree.generation, &batch.before));
+        Ok(self.version()?.is_at_least(known, before))
     }
 
     /// Completes an interrupted batch and removes its leftovers.

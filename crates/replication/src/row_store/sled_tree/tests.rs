@@ -297,7 +297,10 @@ fn half_split(store: &SledStore, chance: &mut StdRng) {
     let state = tree.get(STATE).unwrap().unwrap();
     let mut sum = BlockSum::decode(&state[..BlockSum::BYTES]).unwrap();
     sum.add(bound, &second);
-    tree.insert(STATE, [&sum.encode(), &state[BlockSum::BYTES..]].concat()).unwrap();
+    let state = [&sum.encode(), &state[BlockSum::BYTES..]].concat();
+    tree.insert(STATE, &state[..]).unwrap();
+    store.shared.note_checkpoint(1, TreeVersion::new(1, &state));
+    store.make_durable().unwrap();
 }
 
 /// sled opens such trees without an error.
