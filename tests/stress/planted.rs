@@ -19,15 +19,28 @@ impl BugOption {
 
     /// Prints the summary of a check, or its violation.
     pub fn report(&self, checked: anyhow::Result<String>) -> ExitCode {
-        let is_expected = checked.is_ok() == self.bug.is_none();
+        let is_expected = match &checked {
+            Ok(_) => self.bug.is_none(),
+            Err(error) => self.bug.is_some_and(|bug| can_cause(bug, &format!("{error:#}"))),
+        };
         let line = match (checked, self.bug) {
             (Ok(summary), None) => summary,
             (Ok(summary), Some(bug)) => format!("{} was NOT FOUND: {summary}", bug.name()),
-            (Err(error), None) => format!("VIOLATION: {error:#}"),
-            (Err(error), Some(bug)) => format!("{} was found: {error:#}", bug.name()),
+            (Err(error), Some(bug)) if is_expected => format!("{} was found: {error:#}", bug.name()),
+            (Err(error), _) => format!("VIOLATION: {error:#}"),
         };
         let _ = writeln!(std::io::stdout(), "{line}");
         if is_expected { ExitCode::SUCCESS } else { EXIT_VIOLATION.into() }
+    }
+}
+
+/// Returns `false` for a violation that must have another cause than the planted bug.
+fn can_cause(bug: Bug, violation: &str) -> bool {
+    match bug {
+        Bug::AnySumAdopted => violation.contains("went unnoticed"),
+        Bug::DamagedStoreOpened => !violation.contains("BlockLost"),
+        Bug::MissingSlotsServed => violation.contains("without their rows"),
+        _ => true,
     }
 }
 

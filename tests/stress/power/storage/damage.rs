@@ -13,8 +13,10 @@ use rand::{
     seq::{IndexedRandom, IteratorRandom},
 };
 use std::{
-    fs,
+    backtrace::Backtrace,
+    fs, panic,
     path::{Path, PathBuf},
+    sync::mpsc,
 };
 
 const SLED_SEGMENT_BYTES: usize = 512 << 10;
@@ -73,7 +75,10 @@ impl Damage {
             }
             Self::BitFlipped => content[at] ^= 1 << random.random_range(0..8),
             Self::BlockLost => {
-                return remove_block(main_file.parent().context("a file has no folder")?, tree, random);
+                let folder = main_file.parent().context("a file has no folder")?;
+                // Without the store's own preparation, sled damages some images, and then panics.
+                let remove = panic::AssertUnwindSafe(|| remove_block(folder, tree, random));
+                return panic::catch_unwind(remove).unwrap_or(Ok(()));
             }
         }
         Ok(fs::write(main_file, content)?)
@@ -112,12 +117,28 @@ fn checksums(folder: &Path) -> anyhow::Result<Vec<(PathBuf, u32)>> {
     stored.map(|path| Ok((path.clone(), crc32c::crc32c(&fs::read(path)?)))).collect()
 }
 
-/// sled panics at some damage, which the store reports as an error.
-pub(super) fn hide_panics_of_sled() {
-    let print = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        if !panic.location().is_some_and(|location| location.file().contains("/sled-")) {
-            print(panic);
+/// sled panics at some damage, which the store reports as an error. So its panic is printed only if it ends the check.
+pub(super) struct HiddenPanics(mpsc::Receiver<(String, Backtrace)>);
+
+impl HiddenPanics {
+    pub fn of_sled() -> Self {
+        let (hidden, panics) = mpsc::channel();
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            if panic.location().is_some_and(|location| location.file().contains("/sled-")) {
+                let _ = hidden.send((panic.to_string(), Backtrace::force_capture()));
+            } else {
+                print(panic);
+            }
+        }));
+        Self(panics)
+    }
+}
+
+impl Drop for HiddenPanics {
+    fn drop(&mut self) {
+        if let Some((panic, stack)) = self.0.try_iter().last().filter(|_| std::thread::panicking()) {
+            eprintln!("sled has {panic:.300}\n{stack}");
         }
-    }));
+    }
 }

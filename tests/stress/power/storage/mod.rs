@@ -16,7 +16,7 @@ mod rows;
 mod segments;
 
 use super::{
-    EXIT_NO_RESULT,
+    EXIT_NO_RESULT, EXIT_VIOLATION,
     disk::{self, Disk, Loss, Losses},
 };
 use crate::planted::BugOption;
@@ -104,8 +104,13 @@ struct Run {
 pub async fn main(arguments: Arguments) -> ExitCode {
     let say = |line: String| drop(writeln!(std::io::stdout(), "{line}"));
     let Some(lab) = Lab::of_this_process() else {
-        let code = Lab::run_again().inspect_err(|error| say(format!("error: {error:#}"))).ok();
-        return code.and_then(|status| u8::try_from(status.code()?).ok()).unwrap_or(EXIT_NO_RESULT).into();
+        match Lab::run_again() {
+            Ok(status) if status.success() => return ExitCode::SUCCESS,
+            Ok(status) if status.code() == Some(EXIT_VIOLATION.into()) => return EXIT_VIOLATION.into(),
+            Ok(status) => say(format!("error: the check of seed {} has ended with {status}", arguments.seed)),
+            Err(error) => say(format!("error: {error:#}")),
+        }
+        return EXIT_NO_RESULT.into();
     };
     arguments.bug.plant();
     let mut run = Run { lab, random: StdRng::seed_from_u64(arguments.seed), losses: Losses::default() };
@@ -116,7 +121,7 @@ pub async fn main(arguments: Arguments) -> ExitCode {
             run.explore::<segments::Segments>(&arguments, Run::crash_twice::<segments::Segments>).await
         }
         Part::Damage => {
-            damage::hide_panics_of_sled();
+            let _hidden = damage::HiddenPanics::of_sled();
             run.explore::<rows::Rows>(&arguments, damage::check).await
         }
     };
@@ -135,10 +140,13 @@ impl Run {
         while checked < arguments.images {
             self.lab.install(&empty, Loss::Nothing)?;
             let (mut disk, history) = (self.lab.disk()?, History::new(&self.lab.recording()));
-            let storage = S::open(&self.lab.data()).await?;
-            let amount = Amount::All { rows_bytes: usize::from(arguments.rows_mib) << 20 };
-            storage.work(amount, &history, &mut self.random).await?;
-            storage.close().await;
+            // After a restart, sled has a snapshot, and erased segments that it uses again.
+            let all = Amount::All { rows_bytes: usize::from(arguments.rows_mib) << 20 };
+            for amount in [all, Amount::Little] {
+                let storage = S::open(&self.lab.data()).await?;
+                storage.work(amount, &history, &mut self.random).await?;
+                storage.close().await;
+            }
             let recorded = self.lab.read_recording()?;
             let crashes = self.list_crashes(disk.clone(), &recorded)?;
             possible += crashes.len();
