@@ -8,9 +8,8 @@ mod table;
 pub use table::Watches;
 
 use crate::{
-    region::{NodeContext, RegionHandle, ReplyTo},
-    regions::Regions,
-    restore,
+    region::{NodeContext, RegionHandle, ReplyTo, regions::Regions},
+    transfer::restore,
 };
 use afdg_runtime::OnEnd;
 use afdg_types::{AgentRef, GridError, NodeId, Reason, RegionId, Slot, shift::Ownership};

@@ -1,14 +1,20 @@
 //! Runs turns: the author's code over the agent's view, to its output or its failure.
 
 pub mod calls;
+pub mod crashes;
+pub mod handler_log;
+pub mod hosted;
+pub mod promise_check;
 pub mod reentry;
+pub mod system_types;
+pub mod tenure;
 pub mod threads;
 pub mod turn_handle;
 pub mod view;
 
 pub use afdg_region_leader::RunFailure;
 
-use crate::{crashes::Watch, handler_log};
+use crate::executor::crashes::Watch;
 use afdg_agent::{
     host::{AgentHost, Turn, TurnFailure, TurnOutput, delete_agent},
     import::import_as_declared,

@@ -4,7 +4,7 @@ use super::{
     calls::{Caller, Calls},
     view::{AgentRows, View},
 };
-use crate::{cache::RowCache, fail_points::FailPoints};
+use crate::{fail_points::FailPoints, store::cache::RowCache};
 use afdg_catalog_client::Routes;
 use afdg_proto::peer_auth::PeerToken;
 use afdg_region_client::RegionClients;

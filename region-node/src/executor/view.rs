@@ -2,7 +2,7 @@
 //! the way to other agents.
 
 use super::reentry::Reentry;
-use crate::{cache::RowCache, executor::calls::Calls};
+use crate::{executor::calls::Calls, store::cache::RowCache};
 use afdg_agent::{
     host::{FirstWait, Step, TimedAction, TurnFailure, TurnView, WaitState},
     read_set::ReadSet,

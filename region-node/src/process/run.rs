@@ -1,7 +1,7 @@
 //! The life of the process: settings, start, run until a signal or a failure, drain.
 
 use super::{command_line::config_file, resolve};
-use crate::{RegionNodeConfig, RegionNodeServer, metrics::HostMetrics, type_check};
+use crate::{RegionNodeConfig, RegionNodeServer, server::metrics::HostMetrics, type_check};
 use afdg_agent::host::AgentHost;
 use afdg_process::{End, ProcessError, ProcessSettings, Settings, SettingsError, TraceExport, read_file};
 use afdg_runtime::{World, process};

@@ -1,11 +1,13 @@
 //! The start of a leadership: waits until everything before it is applied, and reads what earlier leaders have left.
 
-use super::NodeContext;
+use super::{NodeContext, handover};
 use crate::{
-    handover, owned, recovery,
-    replica::{PublishedOwnership, RegionReplica},
-    shift,
-    tenure::Tenure,
+    executor::tenure::Tenure,
+    store::{
+        owned, recovery,
+        replica::{PublishedOwnership, RegionReplica},
+    },
+    transfer::shift,
 };
 use afdg_catalog_client::Routes;
 use afdg_region_leader::Backlog;

@@ -10,14 +10,14 @@ use super::{
 use crate::{
     executor::{
         calls::cancel_call,
+        promise_check,
+        tenure::Tenure,
         turn_handle::{TurnEvent, TurnHandle, TurnProgress},
         view::AgentRows,
     },
-    fail_points::Moment,
-    partitions, promise_check,
-    replica::RegionReplica,
-    steps,
-    tenure::Tenure,
+    fail_points::{Moment, steps},
+    store::replica::RegionReplica,
+    topics::partitions,
 };
 use afdg_region_leader::{
     CheckPromise, Compaction, Effect, Input, Known, OperatorCommand, ReadRows, Role, RowsRead, Signal,

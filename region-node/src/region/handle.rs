@@ -8,8 +8,8 @@ use super::{
     offer,
 };
 use crate::{
-    replica::{IsRestoring, Published, PublishedOwnership, RegionReplica},
-    shift::Changes,
+    store::replica::{IsRestoring, Published, PublishedOwnership, RegionReplica},
+    transfer::shift::Changes,
 };
 use afdg_catalog_client::Routes;
 use afdg_proto::pb::internal::{AcceptRecordsRequest, Outcome};

@@ -1,6 +1,11 @@
 //! What a region needs from its node.
 
-use crate::{crashes::Gate, fail_points::FailPoints, hops::Hops, hosted::Hosted, storage::Storage};
+use crate::{
+    executor::{crashes::Gate, hosted::Hosted},
+    fail_points::FailPoints,
+    hops::Hops,
+    store::storage::Storage,
+};
 use afdg_catalog_client::Routes;
 use afdg_region_leader::{NodeLoad, Now};
 use afdg_router::Router;

@@ -15,10 +15,12 @@ use super::{
     starting::{Starting, refuse},
 };
 use crate::{
-    disk_space,
     executor::turn_handle::TurnEvent,
-    replica::{IsRestoring, Published, PublishedOwnership, RegionReplica},
-    restore,
+    store::{
+        disk_space,
+        replica::{IsRestoring, Published, PublishedOwnership, RegionReplica},
+    },
+    transfer::restore,
 };
 use afdg_region_leader::{Arrival, Cluster, Condition, Effect, Input, Leadership, Now};
 use afdg_region_machine::Outcome;

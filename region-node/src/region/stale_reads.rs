@@ -7,10 +7,11 @@
 
 use super::{NodeContext, ReplyTo, event::Event, turns::RunningRead};
 use crate::{
-    executor::view::AgentRows,
-    owned,
-    replica::{PublishedOwnership, RegionReplica},
-    tenure::Tenure,
+    executor::{tenure::Tenure, view::AgentRows},
+    store::{
+        owned,
+        replica::{PublishedOwnership, RegionReplica},
+    },
 };
 use afdg_region_leader::{
     Arrival, Cluster, Input, Now, Overlay, Program, RunningHandlers, StartRead, turn_of_read,
@@ -151,7 +152,7 @@ impl StaleReads {
     fn tenure_of(&self, slot: Slot) -> Result<Tenure, GridError> {
         let rows = self.replica.rows();
         let tenure = Tenure::begin(rows, self.ownership.clone(), || {
-            let stored = ownership::get(rows.as_ref()).map_err(crate::inspect::storage)?;
+            let stored = ownership::get(rows.as_ref()).map_err(crate::store::unreadable)?;
             stored.map_or_else(|| owned::by_routes(&self.here, self.region), Ok)
         })?;
         let is_routed =

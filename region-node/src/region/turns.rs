@@ -2,17 +2,17 @@
 
 use super::{NodeContext, ReplyTo};
 use crate::{
-    crashes::Gate,
-    disk_space::needs_space,
     executor::{
         self,
         calls::{Caller, Calls},
+        crashes::Gate,
         reentry::Reentry,
+        tenure::Tenure,
         threads::HandlerThreads,
         turn_handle::{TurnHandle, TurnProgress},
         view::{AgentRows, View},
     },
-    tenure::Tenure,
+    store::disk_space::needs_space,
 };
 use afdg_agent::host::{AgentHost, Turn, TurnSchedule};
 use afdg_region_leader::{

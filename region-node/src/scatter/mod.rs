@@ -15,7 +15,7 @@
 //! an error. The client then continues at the next leader, behind the last agent up to which all agents are
 //! done. Some agents may receive the message again that way, under the same message id.
 //!
-//! With conditions, the walk is a [search](crate::search), which uses an index if there is one. It checks up to some hundred
+//! With conditions, the walk is a [search](crate::queries::search), which uses an index if there is one. It checks up to some hundred
 //! agents ahead of their turns.
 //!
 //! The client names the slots. They are visited in order, and each page states how far they are covered. At a slot that
@@ -27,8 +27,8 @@ mod walk;
 pub(crate) use walk::{Found, Selection};
 
 use crate::{
-    owned::Owned,
     region::{NodeContext, RegionHandle},
+    store::owned::Owned,
 };
 use afdg_proto::{
     pb::internal::{ScatterResponse, ScatterStart},

@@ -2,10 +2,9 @@
 
 use super::walk::{Found, Selection};
 use crate::{
-    inspect::storage,
-    owned::Owned,
+    queries::search,
     region::{NodeContext, Outgoing, RegionHandle, ReplyTo, not_leader},
-    search,
+    store::{owned::Owned, unreadable},
 };
 use afdg_conditions::Condition;
 use afdg_proto::{
@@ -68,7 +67,7 @@ impl Receivers {
     /// Runs one step of the walk from the row key `row` on.
     fn find(&self, rows: &dyn Rows, row: Vec<u8>) -> Result<Found, GridError> {
         if self.conditions.is_empty() {
-            return self.selection.find(rows, row, FOUND_AGENTS_MAX, READ_ROWS_MAX).map_err(storage);
+            return self.selection.find(rows, row, FOUND_AGENTS_MAX, READ_ROWS_MAX).map_err(unreadable);
         }
         search::matching(rows, &self.selection, &self.conditions, row, FOUND_AGENTS_MAX)
     }
@@ -344,7 +343,7 @@ impl Pages {
             owned.confirm().and(found)
         };
         let found = afdg_runtime::blocking(&self.node_context.world.threads, find).await;
-        let Found { agents, next_row } = found.map_err(storage)??;
+        let Found { agents, next_row } = found.map_err(unreadable)??;
         self.found = agents.into();
         let selection = &self.receivers.selection;
         let next_row = selection.after_step(next_row, range.last);

@@ -1,7 +1,7 @@
 //! The files that tie a data folder to one node of one cluster.
 
-use super::RegionNodeError;
-use crate::{RegionNodeConfig, node_file::NodeFile};
+use super::{RegionNodeError, node_file::NodeFile};
+use crate::RegionNodeConfig;
 use afdg_catalog_client::Registered;
 use afdg_replication::{Identity, IdentityError, format_0};
 use afdg_runtime::{Disk, FolderLock, World};

@@ -1,7 +1,7 @@
 //! The node's registration with the catalog.
 
 use super::{RegionNodeError, data_folder::DataFolder};
-use crate::{RegionNodeConfig, hosted, type_check};
+use crate::{RegionNodeConfig, executor::hosted, type_check};
 use afdg_agent::host::AgentHost;
 use afdg_catalog_client::{CatalogClient, Registered, Registration};
 use afdg_runtime::{Tasks, World};

@@ -2,9 +2,8 @@
 
 use super::enrollment::Enrollment;
 use crate::{
-    disk_space,
-    regions::{CatalogHeard, Orders, Regions},
-    replica::RegionReplica,
+    region::regions::{CatalogHeard, Orders, Regions},
+    store::{disk_space, replica::RegionReplica},
 };
 use afdg_catalog_client::{FollowerReport, Heartbeat, NodeReport, ReplicaReport};
 use afdg_replication::{Follower, ReplicaHost};

@@ -1,7 +1,7 @@
 //! Checks the topics, subscriptions and indexes that a program declares.
 
 use super::Report;
-use crate::{declared::DeclaredType, hosted};
+use crate::{executor::hosted, server::declared::DeclaredType};
 use afdg_agent::host::TypeDescription;
 use afdg_catalog_client::Routes;
 use afdg_conditions::Path;
@@ -129,7 +129,7 @@ fn check_index_limits(agent_type: &str, declared: &[Index], existing: &[admin::I
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::declared::testing::description;
+    use crate::server::declared::testing::description;
 
     #[test]
     fn declarations_that_the_grid_will_not_fulfil_are_warnings() {

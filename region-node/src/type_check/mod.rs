@@ -15,7 +15,7 @@ pub(crate) use sample::sample;
 pub use startup::Incompatible;
 pub(crate) use startup::at_startup;
 
-use crate::hosted;
+use crate::executor::hosted;
 use afdg_agent::host::{AgentHost, ItemCheck};
 use afdg_proto::pb::admin::{AgentType, SampledItem};
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Reads a sample of stored items from a region's rows.
 
-use crate::inspect::storage;
+use crate::store::unreadable;
 use afdg_agent::row::{Row, RowKey, entity_end, page_key};
 use afdg_proto::pb::{
     admin::SampledItem,
@@ -24,8 +24,10 @@ pub(crate) fn sample(
     let (mut items, mut agents, mut from) = (Vec::new(), 0, first_in(Slot(0)));
     let mut room = MESSAGE_BYTES_MAX.min(request.bytes_target as usize);
     while agents < request.agents_max && room > 0 {
-        let Some((key, _)) = rows.scan(&from, Some(entities::END), 1).map_err(storage)?.pop() else { break };
-        let (agent, _) = entities::parse(&key).ok_or_else(|| storage("a key is of no agent"))?;
+        let Some((key, _)) = rows.scan(&from, Some(entities::END), 1).map_err(unreadable)?.pop() else {
+            break;
+        };
+        let (agent, _) = entities::parse(&key).ok_or_else(|| unreadable("a key is of no agent"))?;
         if agent.agent_type() == request.r#type {
             sample_agent(rows, &agent, &mut items, &mut room)?;
             agents += 1;
@@ -48,13 +50,16 @@ fn sample_agent(
     let prefix = Bytes::from(entities::prefix(agent));
     let (mut from, end) = (prefix.clone(), prefix_end(&prefix));
     for _ in 0..ENTITIES_MAX {
-        let Some((key, value)) = rows.scan(&from, end.as_deref(), 1).map_err(storage)?.pop() else { break };
+        let Some((key, value)) = rows.scan(&from, end.as_deref(), 1).map_err(unreadable)?.pop() else {
+            break;
+        };
         let (RowKey::Head { entity } | RowKey::Page { entity, .. }) =
-            RowKey::parse(&key[prefix.len()..]).map_err(storage)?;
+            RowKey::parse(&key[prefix.len()..]).map_err(unreadable)?;
         from = entities::key(agent, &entity_end(entity));
-        let Row::Head(head) = Row::decode(&value).map_err(storage)? else { continue };
-        let page = rows.get(&entities::key(agent, &page_key(entity, head.generation, 0))).map_err(storage)?;
-        let page = page.map(|page| Row::decode(&page)).transpose().map_err(storage)?;
+        let Row::Head(head) = Row::decode(&value).map_err(unreadable)? else { continue };
+        let page =
+            rows.get(&entities::key(agent, &page_key(entity, head.generation, 0))).map_err(unreadable)?;
+        let page = page.map(|page| Row::decode(&page)).transpose().map_err(unreadable)?;
         let mut known = page.iter().flat_map(Row::items).chain(&head.tail);
         for item in [known.next(), known.last()].into_iter().flatten() {
             let item = SampledItem {

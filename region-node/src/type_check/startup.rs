@@ -4,7 +4,7 @@
 //! the check never blocks a restart or a rollback. Without the catalog or the other nodes, the node starts unchecked.
 
 use super::{Existing, Report, check_async, declarations};
-use crate::{RegionNodeConfig, declared::InvalidDeclaration, hosted};
+use crate::{RegionNodeConfig, executor::hosted, server::declared::InvalidDeclaration};
 use afdg_agent::host::AgentHost;
 use afdg_catalog_client::CatalogClient;
 use afdg_proto::pb::admin::AgentType;

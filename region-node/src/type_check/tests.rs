@@ -183,7 +183,7 @@ fn doubtful_changes_are_warnings() {
 
 #[test]
 fn new_types_are_checked_unless_the_input_selects_types_or_is_of_an_earlier_cli() {
-    let new = crate::declared::testing::description("");
+    let new = crate::server::declared::testing::description("");
     let host = NativeHost::new().with(afdg_agent::AgentType::new(new, NoHandlers));
     let reported = |input: Vec<u8>| {
         let mut printed = Vec::new();

@@ -13,7 +13,7 @@ GROUPS = "crates/groups/src/limits.rs"
 KAFKA = "extension/src/kafka/limits.rs"
 OPEN_FILES = "crates/runtime/src/open_files/mod.rs"
 READS = "extension/src/topics/read.rs"
-SNAPSHOTS = "region-node/src/snapshots/mod.rs"
+SNAPSHOTS = "region-node/src/transfer/snapshots/mod.rs"
 STREAMS = "extension/src/streams/mod.rs"
 SUBSCRIPTIONS = "crates/types/src/subscriptions.rs"
 TOPICS = "crates/types/src/topics.rs"
@@ -201,7 +201,7 @@ SECTIONS = [
             SUBSCRIPTION_SENDS_MAX="+Partitions with further records for the region wait.",
         )
         + of(
-            "region-node/src/subscriptions/active.rs",
+            "region-node/src/topics/subscriptions/active.rs",
             DELIVERIES_MAX="Deliveries in progress on one node. Each holds about 1 MiB.",
             SUBSCRIPTION_DELIVERIES_MAX="Deliveries of one subscription in progress on one node.",
         ),

@@ -22,8 +22,8 @@ REGISTRATION = re.compile(
 )
 # The labels of the gauges in a file's table.
 TABLE_LABELS = {
-    "region-node/src/metrics.rs": "region",
-    "region-node/src/partitions/metrics.rs": "topic partition",
+    "region-node/src/server/metrics.rs": "region",
+    "region-node/src/topics/partitions/metrics.rs": "topic partition",
 }
 # The kind and the labels of each metric that is passed to `register`, since only its type has them.
 REGISTERED = {
@@ -93,13 +93,13 @@ SECTIONS = [
     (
         "Partitions",
         "The leader of a partition's region reports these, once the partition has had a record.",
-        "region-node/src/partitions/",
+        "region-node/src/topics/partitions/",
     ),
     (
         "Subscriptions",
         "Each region node reports these for the partitions whose regions it leads, so sum them over all "
         "nodes.",
-        "region-node/src/subscriptions/",
+        "region-node/src/topics/subscriptions/",
     ),
     ("Workers", "Only region nodes with agents in Python or TypeScript report these.", "program/"),
     ("Kafka clients", "Each appears on an extension once it has counted something.", "extension/src/kafka/"),

@@ -42,7 +42,7 @@ def expired(customer: Customer, key: str) -> None:
 
 Story = Callable[[Customer, str], None]
 
-# The steps of region-node/src/fail_points.rs. The later stories list only those in which they differ.
+# The steps of region-node/src/fail_points/mod.rs. The later stories list only those in which they differ.
 BOOKING_STEPS: dict[Story, str] = {
     paid: "accept record-turn call action record-step suspend complete recorded-turn deliver settle-sends",
     cancelled: "complete turn record-step recorded-turn",

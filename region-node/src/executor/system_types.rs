@@ -1,0 +1,120 @@
+//! The [agent types that every node hosts](is_system_type) besides those of its program.
+
+use crate::{server::declared::Declared, topics::subscriptions::run_record_turn};
+use afdg_agent::{
+    AgentType, Context, NativeHost, async_trait,
+    host::{
+        AgentHost, ItemCheck, MethodDescription, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription,
+    },
+    native::{Handlers, Reply},
+};
+use afdg_records::Batch;
+use afdg_types::{
+    segments::DELETE_RECORDS_METHOD,
+    subscriptions::RECORD_METHOD,
+    topics::{APPEND_METHOD, PARTITION_TYPE, is_system_type},
+};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use std::sync::Arc;
+
+/// Runs the turns of a program's types, including those of [`RECORD_METHOD`], and of the system types.
+pub struct WithSystemTypes {
+    program: Arc<dyn AgentHost>,
+    declared: Arc<Declared>,
+    system: NativeHost,
+}
+
+impl WithSystemTypes {
+    pub fn new(program: Arc<dyn AgentHost>, declared: Arc<Declared>) -> Self {
+        let system = NativeHost::new().with(partition_type()).with(afdg_groups::group_type());
+        Self { program, declared, system }
+    }
+}
+
+#[async_trait]
+impl AgentHost for WithSystemTypes {
+    fn types(&self) -> Vec<TypeDescription> {
+        [self.program.types(), self.system.types()].concat()
+    }
+
+    // Not an `async fn`, which would allocate a second future for each turn.
+    fn run<'host: 'turn, 'turn>(
+        &'host self,
+        turn: Turn,
+        view: Arc<dyn TurnView>,
+    ) -> BoxFuture<'turn, Result<TurnOutput, TurnFailure>> {
+        if is_system_type(turn.agent.agent_type()) {
+            self.system.run(turn, view)
+        } else if turn.method == RECORD_METHOD {
+            Box::pin(async move { run_record_turn(&self.declared, turn.agent.agent_type(), turn.request) })
+        } else {
+            self.program.run(turn, view)
+        }
+    }
+
+    fn check_item(&self, agent_type: &str, entity: &str, item: &[u8]) -> ItemCheck {
+        self.program.check_item(agent_type, entity, item)
+    }
+
+    fn adapt_item(&self, agent_type: &str, entity: &str, item: &[u8]) -> Option<Vec<u8>> {
+        self.program.adapt_item(agent_type, entity, item)
+    }
+
+    async fn check_item_async(&self, agent_type: &str, entity: &str, item: &[u8]) -> ItemCheck {
+        self.program.check_item_async(agent_type, entity, item).await
+    }
+
+    async fn adapt_item_async(&self, agent_type: &str, entity: &str, item: &[u8]) -> Option<Vec<u8>> {
+        self.program.adapt_item_async(agent_type, entity, item).await
+    }
+
+    async fn check_promise(
+        &self,
+        agent_type: &str,
+        version: Option<u32>,
+        label: &str,
+        value: &[u8],
+    ) -> Result<(), String> {
+        self.program.check_promise(agent_type, version, label, value).await
+    }
+}
+
+fn partition_type() -> AgentType {
+    let method = |name: &str| MethodDescription {
+        name: name.to_owned(),
+        read_only: false,
+        key_field: None,
+        request: String::new(),
+        response: String::new(),
+    };
+    let description = TypeDescription {
+        name: PARTITION_TYPE.to_owned(),
+        descriptors: Bytes::new(),
+        methods: vec![method(APPEND_METHOD), method(DELETE_RECORDS_METHOD)],
+        send_retry: Default::default(),
+        reentrancy: Default::default(),
+        version: 1,
+        is_eager: false,
+    };
+    AgentType::new(description, CheckBatch)
+}
+
+/// Only checks that a batch has arrived intact. The leader adds the request to the turn's effects.
+struct CheckBatch;
+
+#[async_trait]
+impl Handlers for CheckBatch {
+    async fn handle(&self, _: &mut Context, method: &str, request: Bytes) -> Result<Reply, TurnFailure> {
+        if method == DELETE_RECORDS_METHOD {
+            return Ok(Ok(Bytes::new()));
+        }
+        match Batch::new(request).and_then(|batch| batch.verify_checksum()) {
+            Ok(()) => Ok(Ok(Bytes::new())),
+            Err(error) => Err(TurnFailure::RequestMalformed {
+                message: "record batch".to_owned(),
+                error: error.to_string(),
+            }),
+        }
+    }
+}

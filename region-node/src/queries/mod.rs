@@ -1,0 +1,11 @@
+//! Requests that read a region's agents, messages and schedules without a turn.
+
+pub mod agent_data;
+pub mod dead_letters;
+pub mod history;
+pub mod inspect;
+pub mod messages;
+pub mod questions;
+pub mod schedules;
+pub mod search;
+pub mod unfinished;

@@ -1,0 +1,186 @@
+//! The topics, subscriptions and indexes that this node's program declares, and the task that creates them.
+
+mod task;
+#[cfg(test)]
+pub mod testing;
+
+pub use task::declare;
+
+use crate::executor::hosted;
+use afdg_agent::host::TypeDescription;
+use afdg_conditions::Path;
+use afdg_declarations::{DeclarationError, Declarations, DeclaredTopic, Subscriber};
+use afdg_types::{
+    GridError,
+    definitions::{Definitions, check_definitions_version},
+    indexes::Index,
+    topic_options::check_options_version,
+    topics::{Topic, Topics, check_format_version},
+};
+use std::{collections::BTreeMap, fmt};
+
+/// An agent type declares a topic, a subscription or an index in a wrong way.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidDeclaration {
+    #[error(transparent)]
+    Options(#[from] DeclarationError),
+    #[error("{agent_type} declares an invalid index: {why}")]
+    Index { agent_type: String, why: String },
+}
+
+/// The valid declarations of one agent type.
+pub struct DeclaredType {
+    pub topics: Vec<DeclaredTopic>,
+    pub subscribers: Vec<Subscriber>,
+    pub indexes: Vec<Index>,
+}
+
+/// The declarations of the newest version of each type, by its name.
+pub struct Declared(BTreeMap<String, DeclaredType>);
+
+/// Something that is declared and does not exist.
+enum Missing<'a> {
+    Topic(&'a DeclaredTopic),
+    /// `topic` is `None` as long as the topic does not exist.
+    Subscription {
+        agent_type: &'a str,
+        subscriber: &'a Subscriber,
+        topic: Option<&'a Topic>,
+    },
+    Index(&'a Index),
+}
+
+impl DeclaredType {
+    pub fn of(description: &TypeDescription) -> Result<Self, InvalidDeclaration> {
+        let agent_type = description.name.as_str();
+        let Declarations { topics, indexes, subscribers } =
+            Declarations::of(agent_type, &description.descriptors)?;
+        let invalid = |error: GridError| InvalidDeclaration::Index {
+            agent_type: agent_type.to_owned(),
+            why: error.message,
+        };
+        let indexes = indexes.iter().map(|text| Path::parse(text).map(|path| path.into_index(agent_type)));
+        Ok(Self { topics, subscribers, indexes: indexes.collect::<Result<_, _>>().map_err(invalid)? })
+    }
+}
+
+impl Declared {
+    pub fn of(types: &[TypeDescription]) -> Result<Self, InvalidDeclaration> {
+        let mut declared = BTreeMap::new();
+        for (name, description) in hosted::newest(types) {
+            declared.insert(name.to_owned(), DeclaredType::of(description)?);
+        }
+        Ok(Self(declared))
+    }
+
+    pub fn subscriber(&self, agent_type: &str, topic: &str) -> Option<&Subscriber> {
+        self.0.get(agent_type)?.subscribers.iter().find(|subscriber| subscriber.topic() == topic)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0
+            .values()
+            .all(|one| one.topics.is_empty() && one.subscribers.is_empty() && one.indexes.is_empty())
+    }
+
+    /// Returns what the cluster lacks. If several types declare a topic, the first one by name decides its settings. The
+    /// subscriptions to a missing topic are left out if the program declares that topic.
+    fn missing<'a>(&'a self, topics: &'a Topics, definitions: &Definitions) -> Vec<Missing<'a>> {
+        let mut new_topics = BTreeMap::new();
+        for topic in self.0.values().flat_map(|declared| &declared.topics) {
+            if !topics.by_name.contains_key(&topic.name) {
+                new_topics.entry(topic.name.as_str()).or_insert(topic);
+            }
+        }
+        let mut missing: Vec<_> = new_topics.values().copied().map(Missing::Topic).collect();
+        for (agent_type, declared) in &self.0 {
+            for subscriber in &declared.subscribers {
+                let topic = topics.by_name.get(subscriber.topic());
+                let exists =
+                    topic.is_some_and(|topic| definitions.subscription(agent_type, topic.id).is_some());
+                if !exists && !new_topics.contains_key(subscriber.topic()) {
+                    missing.push(Missing::Subscription { agent_type, subscriber, topic });
+                }
+            }
+            let is_missing = |index: &&Index| definitions.indexes.values().all(|known| known != *index);
+            missing.extend(declared.indexes.iter().filter(is_missing).map(Missing::Index));
+        }
+        missing
+    }
+}
+
+impl Missing<'_> {
+    /// Fails if a cluster with this format version can't create it.
+    fn check_version(&self, version: u32) -> Result<(), GridError> {
+        match self {
+            Self::Topic(topic) if topic.compact => check_options_version("compaction", version),
+            Self::Topic(_) => check_format_version(version),
+            Self::Subscription { .. } | Self::Index(_) => {
+                check_definitions_version("subscriptions and indexes", version)
+            }
+        }
+    }
+}
+
+impl fmt::Display for Missing<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(topic) => write!(f, "topic {}", topic.name),
+            Self::Subscription { agent_type, subscriber, .. } => {
+                write!(f, "subscription of {agent_type} to {}", subscriber.topic())
+            }
+            Self::Index(index) => write!(f, "index {} of {}", Path::of(index), index.agent_type),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{testing::*, *};
+    use afdg_types::{
+        IndexId, SubscriptionId, TopicId,
+        subscriptions::{Subscription, SubscriptionMode},
+        topics::TopicLimits,
+    };
+
+    fn missing(declared: &Declared, topics: &Topics, definitions: &Definitions) -> Vec<String> {
+        declared.missing(topics, definitions).iter().map(Missing::to_string).collect()
+    }
+
+    #[test]
+    fn a_subscription_follows_its_declared_topic_and_nothing_is_created_twice() {
+        let declared = projection("topics: { name: 'paid' } indexes: 'sum.cents'");
+        let (mut topics, mut definitions) = (Topics::default(), Definitions::default());
+        assert_eq!(missing(&declared, &topics, &definitions), ["topic paid", "index sum.cents of t.Sum"]);
+        assert_eq!(missing(&projection(""), &topics, &definitions), ["subscription of t.Sum to paid"]);
+
+        topics
+            .by_name
+            .insert("paid".into(), Topic::new(TopicId(3), "paid".into(), 1, TopicLimits::default()));
+        definitions.indexes.insert(IndexId(1), Path::parse("sum.cents").unwrap().into_index("t.Sum"));
+        assert_eq!(missing(&declared, &topics, &definitions), ["subscription of t.Sum to paid"]);
+
+        let (agent_type, start, mode) = ("t.Sum".into(), BTreeMap::new(), SubscriptionMode::Paused);
+        let subscription = Subscription { agent_type, topic: TopicId(3), generation: 2, start, mode };
+        definitions.subscriptions.insert(SubscriptionId(2), subscription);
+        assert!(missing(&declared, &topics, &definitions).is_empty());
+    }
+
+    #[test]
+    fn topics_need_an_earlier_format_than_indexes() {
+        let declared =
+            projection("topics: [{ name: 'paid' }, { name: 'sums' compact: true }] indexes: 'sum'");
+        let topics = Topics::default();
+        let missing = declared.missing(&topics, &Definitions::default());
+        let possible = |version| missing.iter().filter(|one| one.check_version(version).is_ok()).count();
+        assert_eq!([6, 7, 10, 11].map(possible), [0, 1, 2, 3]);
+    }
+
+    #[test]
+    fn invalid_declarations_name_their_type() {
+        for options in ["indexes: 'sum..cents'", "topics: { name: 'a b' }"] {
+            let error = Declared::of(&[description(options)]).err().unwrap().to_string();
+            assert!(error.starts_with("t.Sum declares"), "{error}");
+        }
+    }
+}

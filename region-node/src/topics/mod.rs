@@ -1,0 +1,4 @@
+//! The partitions of topics, and the delivery of their records to agents.
+
+pub mod partitions;
+pub mod subscriptions;
