@@ -1,10 +1,10 @@
 //! Output about running turns, the calls that they wait for, and waiting messages.
 
-use super::{gaps::tell_more, grouped, ids, utc};
+use super::gaps::tell_more;
 use crate::{
     arguments::Format,
     failure::tell,
-    output::{Output, Table},
+    output::{Output, Table, grouped, ids, utc},
 };
 use afdg_proto::pb::admin::{
     BlockedAgent, FailingSend, InspectAgentResponse, ListBlockedAgentsResponse, OpenPromise, QueuedMessage,

@@ -5,15 +5,15 @@ use super::{
     deletion::Selection,
     events, export,
     gaps::{Gaps, tell_more},
-    grouped, history, inspect, logs,
+    history, inspect, logs,
     pause::{self, AgentScope, PauseArgs, ResumeArgs},
-    response_of, response_of_read, search,
+    search,
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs, duration},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of, response_of_read},
     failure::{Usage, tell},
-    output::Output,
+    output::{Output, grouped},
 };
 use afdg_proto::pb::admin::{
     CancelMessagesRequest, DeleteAgentsRequest, ListAgentsRequest, ListAgentsResponse,

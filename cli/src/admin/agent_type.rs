@@ -3,14 +3,14 @@
 use super::{
     node_names::numbered,
     pause::{self, PauseArgs, ResumeArgs, TypeScope},
-    response_of, response_of_read, schedule,
+    schedule,
     settings::{changed, print_settings, setting_json, settings_table, sorted_changes},
     type_check,
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
     call::{fetch_types, method_summaries, reentrancy},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of, response_of_read},
     failure::usage,
     output::{Output, Table},
 };

@@ -1,11 +1,10 @@
 //! `afdg audit`: the audit log of changes by operators.
 
-use super::{response_of_read, utc};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
-    client::Client,
+    client::{Client, response_of_read},
     failure::tell,
-    output::{Output, Table},
+    output::{Output, Table, utc},
 };
 use afdg_proto::pb::admin::{AuditRecord, ListAuditRequest};
 use afdg_runtime::process;

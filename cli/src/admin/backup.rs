@@ -1,12 +1,11 @@
 //! `afdg backup`: creates, lists, verifies and prunes backups.
 
-use super::{bytes, grouped, ids, utc};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::Client,
     environment,
     failure::{tell, usage},
-    output::{Output, Table},
+    output::{Output, Table, bytes, grouped, ids, utc},
 };
 use afdg_backup::{Error, Key, Manifest, Repository, Retention};
 use afdg_runtime::process;

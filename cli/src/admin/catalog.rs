@@ -2,11 +2,11 @@
 
 use super::{
     members::{Progress, WaitArgs, wait},
-    response_of, status,
+    topology,
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of},
     output::{Output, Table, Tone},
 };
 use afdg_proto::pb::admin::{CatalogServer, RemoveCatalogServerRequest};
@@ -58,7 +58,7 @@ struct RemoveArgs {
 pub async fn run(args: CatalogArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         CatalogCommand::List { endpoint, output: OutputArgs { output: format } } => {
-            let servers = status::fetch(&Client::connect(&endpoint).await?).await?.catalog;
+            let servers = topology::status(&Client::connect(&endpoint).await?).await?.catalog;
             match format {
                 Format::Json => output.json(&servers.iter().map(as_json).collect::<Vec<_>>())?,
                 Format::Table => output.table(&table(&servers))?,
@@ -72,7 +72,7 @@ pub async fn run(args: CatalogArgs, output: &mut Output) -> anyhow::Result<u8> {
 async fn remove(args: RemoveArgs, output: &mut Output) -> anyhow::Result<()> {
     let (actor, reason) = args.actor.checked()?;
     let client = Client::connect(&args.endpoint).await?;
-    let known = status::fetch(&client).await?.catalog;
+    let known = topology::status(&client).await?.catalog;
     let removed: Vec<u64> = match (args.server, args.above) {
         (Some(server), _) => vec![server],
         (None, above) => known.iter().map(|server| server.id).filter(|id| Some(*id) > above).collect(),
@@ -92,7 +92,7 @@ async fn remove(args: RemoveArgs, output: &mut Output) -> anyhow::Result<()> {
         return Ok(());
     }
     let look = || async {
-        let members = status::fetch(&client).await?.catalog;
+        let members = topology::status(&client).await?.catalog;
         let left = members.iter().filter(|server| removed.contains(&server.id)).count();
         Ok(if left == 0 {
             Progress::Done

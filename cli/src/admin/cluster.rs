@@ -1,13 +1,12 @@
 //! `afdg cluster`: cluster settings and the format version.
 
 use super::{
-    response_of, response_of_read,
     settings::{Change, changed, print_settings, sorted_changes},
-    shifts, status,
+    shifts, topology,
 };
 use crate::{
     arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of, response_of_read},
     output::Output,
 };
 use afdg_proto::pb::admin::{ListSettingsRequest, SetSettingsRequest, UpgradeClusterRequest};
@@ -111,7 +110,7 @@ async fn upgrade(args: UpgradeArgs, output: &mut Output) -> anyhow::Result<u8> {
             output.line(format_args!("{verb} the format version from {before} to {after}."))?;
             // The advice is optional, so a failure to read the status does not fail the command.
             if let Some(surplus) =
-                status::fetch(&client).await.ok().as_ref().and_then(shifts::surplus_of_regions)
+                topology::status(&client).await.ok().as_ref().and_then(shifts::surplus_of_regions)
             {
                 output.prose(format_args!("{surplus}. {}", shifts::MERGE_ADVICE))?;
             }

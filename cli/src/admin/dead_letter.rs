@@ -1,14 +1,12 @@
 //! `afdg dead-letter`: dead letters. [`super::stuck_turn`] uses the same requests and tables.
 
-use super::{
-    bulk_command, check_names, failed_record, gaps::Gaps, grouped, response_of, response_of_read, utc,
-};
+use super::{bulk_command, check_names, failed_record, gaps::Gaps};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     call::{Types, fetch_types},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of, response_of_read},
     failure::{Usage, tell, usage},
-    output::{Output, Table},
+    output::{Output, Table, grouped, utc},
 };
 use afdg_proto::pb::admin::{
     DeadLetter, DeadLetterFilter, ListDeadLettersRequest, ListDeadLettersResponse, SettleDeadLettersRequest,

@@ -1,7 +1,7 @@
 //! Selects the agents of a deletion, request by request.
 
-use super::{response_of_read, schedule};
-use crate::client::Client;
+use super::schedule;
+use crate::client::{Client, response_of_read};
 use afdg_proto::pb::admin::{ListAgentsRequest, ScheduleFilter};
 use afdg_types::limits::LIST_AGENTS_MAX;
 use std::collections::BTreeSet;

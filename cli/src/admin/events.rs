@@ -1,12 +1,12 @@
 //! `afdg agent events`: the events of an event-sourced agent.
 
-use super::{gaps::tell_more, response_of_read, utc};
+use super::gaps::tell_more;
 use crate::{
     arguments::{self, EndpointArgs, Format, OutputArgs, Start},
     call::{fetch_types, message_to_json},
-    client::Client,
+    client::{Client, response_of_read},
     failure::Usage,
-    output::{Output, plain},
+    output::{Output, plain, utc},
 };
 use afdg_agent::events::{EVENTS_ENTITY, StoredEvent};
 use afdg_proto::pb::v1::{

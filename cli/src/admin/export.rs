@@ -2,14 +2,14 @@
 
 use super::{
     backup::{KeyArgs, load},
-    bulk_command, grouped, ids,
+    bulk_command,
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     call::{Types, fetch_types},
     client::Client,
     failure::{tell, tell_prose, usage},
-    output::{Output, PlainWriter, plain},
+    output::{Output, PlainWriter, grouped, ids, plain},
 };
 use afdg_backup::{
     Actor, Error, Repository,

@@ -1,9 +1,9 @@
 //! Results that are incomplete or missing, because of a limit, or because servers are silent or too old.
 
-use super::{grouped, ids, response_of, response_of_read};
 use crate::{
-    client::{CallFailure, Client, Purpose},
+    client::{CallFailure, Client, Purpose, response_of, response_of_read},
     failure::tell,
+    output::{grouped, ids},
 };
 use afdg_proto::pb::admin::GetActivityResponse;
 use afdg_runtime::process;

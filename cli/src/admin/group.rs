@@ -1,11 +1,11 @@
 //! `afdg group`: consumer groups.
 
-use super::{gaps::Gaps, grouped, response_of, response_of_read};
+use super::gaps::Gaps;
 use crate::{
     arguments::{self, ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs, Start},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of, response_of_read},
     failure::tell,
-    output::{Output, Table},
+    output::{Output, Table, grouped},
 };
 use afdg_proto::pb::admin::{
     DeleteGroupRequest, DescribeGroupRequest, DescribeGroupResponse, Group, GroupPosition, ListGroupsRequest,

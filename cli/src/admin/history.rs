@@ -3,14 +3,13 @@
 use super::{
     activity::span,
     gaps::{Gaps, response_of_new, tell_more},
-    utc,
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     call::fetch_types,
     client::Client,
     failure::{Usage, tell},
-    output::{Output, Table, Tone},
+    output::{Output, Table, Tone, utc},
 };
 use afdg_proto::pb::admin::{GetActivityRequest, GetActivityResponse, HandledMessage, ListHistoryRequest};
 use afdg_runtime::process;
@@ -179,7 +178,7 @@ async fn fetch_errors(
 /// Returns the crashes of quarantined requests, oldest first. The catalog keeps them, because a crash ends the leadership
 /// that would remember it. Returns none if the catalog does not respond.
 async fn crashes(client: &Client, agent_type: &str) -> Vec<HandledMessage> {
-    let status = tokio::time::timeout(CRASHES_TIME_MAX, super::status::fetch(client)).await;
+    let status = tokio::time::timeout(CRASHES_TIME_MAX, super::topology::status(client)).await;
     let quarantines = status.into_iter().flatten().flat_map(|status| status.quarantines);
     let is_wanted = |agent: &str| agent_type.is_empty() || agent.split('/').next() == Some(agent_type);
     quarantines.filter(|found| is_wanted(&found.agent)).map(super::pause::as_error).collect()

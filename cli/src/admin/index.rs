@@ -1,7 +1,7 @@
 //! `afdg index`: indexes of agents by a value of their data.
 
 use super::{
-    check_names, counted,
+    check_names,
     gaps::{Gaps, response_of_new_service},
     waiting::{NoWaitArgs, Waiting},
 };
@@ -9,7 +9,7 @@ use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
     client::{Client, Purpose},
     failure::tell_prose,
-    output::{Output, Table, Tone},
+    output::{Output, Table, Tone, counted},
 };
 use afdg_proto::pb::admin::{
     CreateIndexRequest, DropIndexRequest, Index, ListIndexesRequest, SearchAgentsRequest,

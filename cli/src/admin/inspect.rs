@@ -1,14 +1,11 @@
 //! `afdg agent describe` and `afdg agent inspect`: one agent's activity and entities.
 
-use super::{
-    activity, check_names, counted, gaps::is_unknown_type, grouped, message::shell_word, node_names,
-    response_of_read, utc,
-};
+use super::{activity, check_names, gaps::is_unknown_type, message::shell_word, node_names};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
-    client::Client,
+    client::{Client, response_of_read},
     failure::{Usage, tell_prose},
-    output::{Output, Table},
+    output::{Output, Table, counted, grouped, utc},
 };
 use afdg_proto::pb::admin::{InspectAgentRequest, InspectAgentResponse};
 use afdg_types::{AgentRef, limits::INSPECT_ITEMS_MAX};

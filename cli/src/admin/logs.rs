@@ -4,13 +4,12 @@ use super::{
     check_names,
     gaps::{is_unknown_type, response_of_new_service},
     message::{agent_field, id_field},
-    utc,
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{Client, Purpose},
     failure::tell,
-    output::{Output, Table, Tone},
+    output::{Output, Table, Tone, utc},
 };
 use afdg_proto::pb::admin::{ListLogLinesRequest, LogLine};
 use afdg_runtime::process;

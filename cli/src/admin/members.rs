@@ -4,13 +4,12 @@
 //! does not stop the change.
 
 use super::{
-    node,
     node_names::{find, label, numbered},
-    region, response_of, status, zones,
+    topology, zones,
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, duration},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of},
     failure::{tell_prose, usage},
     output::{Output, Table},
 };
@@ -154,7 +153,7 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
-    let known = node::fetch(&client).await?;
+    let known = topology::nodes(&client).await?;
     let drained: Vec<&Node> = match &args.above {
         Some(name) => above(&known, name)?,
         None => args.nodes.iter().map(|name| find(&known, name)).collect::<anyhow::Result<_>>()?,
@@ -163,7 +162,7 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
         return Ok(output.prose(format_args!("there are no nodes above {name}"))?);
     }
     let nodes: Vec<u64> = drained.iter().map(|node| node.id).collect();
-    let warning = zones::of_drain(&known, &region::fetch(&client).await?, &nodes);
+    let warning = zones::of_drain(&known, &topology::regions(&client).await?, &nodes);
     let request = DrainNodesRequest { nodes: nodes.clone(), undrain: false, dry_run, actor, reason };
     let done = client.cluster().drain_nodes(request).await;
     let done = done.map_err(|status| CallFailure::of_change(&status));
@@ -171,7 +170,7 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
     warn(warning);
     if dry_run {
         print_moves(&planned, &known, output)?;
-        if status::fetch(&client).await?.regions_per_node > 0 {
+        if topology::status(&client).await?.regions_per_node > 0 {
             output.prose("The catalog may also merge regions, since fewer nodes need fewer of them.")?;
         }
         return Ok(());
@@ -186,7 +185,7 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
     }
     let look = || async {
         let mut left = Vec::new();
-        for node in node::fetch(&client).await?.iter().filter(|node| nodes.contains(&node.id)) {
+        for node in topology::nodes(&client).await?.iter().filter(|node| nodes.contains(&node.id)) {
             if !node.is_drained && node.replicas > 0 {
                 let why = format!("the drain of {} was ended; see 'afdg audit list'", node.name);
                 return Ok(Progress::Failed(why));
@@ -221,7 +220,7 @@ pub async fn undrain(args: UndrainArgs, output: &mut Output) -> anyhow::Result<(
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
-    let known = node::fetch(&client).await?;
+    let known = topology::nodes(&client).await?;
     let nodes: Vec<&Node> =
         args.nodes.iter().map(|name| find(&known, name)).collect::<anyhow::Result<_>>()?;
     let ids = nodes.iter().map(|node| node.id).collect();
@@ -237,7 +236,7 @@ pub async fn forget(args: ForgetArgs, output: &mut Output) -> anyhow::Result<()>
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
-    let known = node::fetch(&client).await?;
+    let known = topology::nodes(&client).await?;
     let node = find(&known, &args.node)?;
     let request = ForgetNodeRequest { node: node.id, dry_run, actor, reason };
     let done = client.cluster().forget_node(request).await;
@@ -254,10 +253,10 @@ pub async fn move_replica(args: MoveArgs, output: &mut Output) -> anyhow::Result
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
-    let known = node::fetch(&client).await?;
+    let known = topology::nodes(&client).await?;
     let (from, to) = (find(&known, &args.from)?, find(&known, &args.to)?);
     let what = format!("the replica of region {} from {} to {}", args.region, from.name, to.name);
-    let regions = region::fetch(&client).await?;
+    let regions = topology::regions(&client).await?;
     let moved = regions.iter().find(|region| region.id == args.region);
     let warning = moved.and_then(|region| zones::of_move(&known, region, from.id, to.id));
     let request = MoveReplicaRequest {
@@ -280,7 +279,7 @@ pub async fn move_replica(args: MoveArgs, output: &mut Output) -> anyhow::Result
         return Ok(output.prose(format_args!("see 'afdg region describe {}' for the progress", args.region))?);
     }
     let look = || async {
-        let regions = region::fetch(&client).await?;
+        let regions = topology::regions(&client).await?;
         let Some(region) = regions.iter().find(|region| region.id == args.region) else {
             return Ok(Progress::Failed(format!("region {} was merged into another", args.region)));
         };
@@ -288,7 +287,7 @@ pub async fn move_replica(args: MoveArgs, output: &mut Output) -> anyhow::Result
             return Ok(Progress::Done);
         }
         match region.r#move.as_ref().filter(|planned| planned.to_node == to.id) {
-            Some(_) => Ok(Progress::GoesOn(region::progress(region, &known))),
+            Some(_) => Ok(Progress::GoesOn(topology::describe_move(region, &known))),
             None => Ok(Progress::Failed("the move was given up; see 'afdg audit list'".to_owned())),
         }
     };

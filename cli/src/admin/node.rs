@@ -1,17 +1,16 @@
 //! `afdg node`: region nodes.
 
 use super::{
-    bytes,
     members::{self, DrainArgs, ForgetArgs, UndrainArgs},
-    node_names::{find, label, numbered},
-    response_of_read,
+    node_names::{find, label},
+    topology,
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::Client,
-    output::{Output, Table, Tone},
+    output::{Output, Table, Tone, bytes},
 };
-use afdg_proto::pb::admin::{ListNodesRequest, Node};
+use afdg_proto::pb::admin::Node;
 use afdg_runtime::process;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -61,14 +60,14 @@ if the node starts again after it was drained completely and was dead.")]
 pub async fn run(args: NodeArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         NodeCommand::List { endpoint, output: OutputArgs { output: format } } => {
-            let nodes = fetch(&Client::connect(&endpoint).await?).await?;
+            let nodes = topology::nodes(&Client::connect(&endpoint).await?).await?;
             match format {
                 Format::Json => output.json(&nodes.iter().map(as_json).collect::<Vec<_>>())?,
                 Format::Table => output.table(&table(&nodes))?,
             }
         }
         NodeCommand::Describe { node, endpoint, output: OutputArgs { output: format } } => {
-            let nodes = fetch(&Client::connect(&endpoint).await?).await?;
+            let nodes = topology::nodes(&Client::connect(&endpoint).await?).await?;
             let found = find(&nodes, &node)?;
             match format {
                 Format::Json => output.json(&as_json(found))?,
@@ -80,14 +79,6 @@ pub async fn run(args: NodeArgs, output: &mut Output) -> anyhow::Result<u8> {
         NodeCommand::Forget(args) => members::forget(args, output).await?,
     }
     Ok(process::EXIT_OK)
-}
-
-/// Returns all region nodes, ordered by name.
-pub async fn fetch(client: &Client) -> anyhow::Result<Vec<Node>> {
-    let listed = client.cluster().list_nodes(ListNodesRequest {}).await;
-    let mut nodes = response_of_read(listed, client, "list region nodes")?.nodes;
-    nodes.sort_by_cached_key(|node| (numbered(&node.name), node.id));
-    Ok(nodes)
 }
 
 fn seen(node: &Node) -> String {

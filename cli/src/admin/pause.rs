@@ -1,11 +1,11 @@
 //! `afdg type pause|resume` and `afdg agent pause|resume`, and the output about pauses and quarantined requests.
 
-use super::{check_names, response_of, utc};
+use super::check_names;
 use crate::{
     arguments::{ActorArgs, EndpointArgs},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of},
     failure::Usage,
-    output::{Output, Table},
+    output::{Output, Table, utc},
 };
 use afdg_proto::{
     holds::{scope_from_wire, scope_to_wire},

@@ -1,15 +1,14 @@
 //! `afdg region recover`: continues regions from one surviving replica each.
 
 use super::{
-    grouped, ids, node,
     node_names::{find, label},
-    region, response_of,
+    topology,
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of},
     failure::usage,
-    output::{Output, Table},
+    output::{Output, Table, grouped, ids},
 };
 use afdg_proto::pb::admin::{KnownReplica, Node, RecoverRegionRequest, RecoverRegionResponse, Region};
 use anyhow::{bail, ensure};
@@ -72,7 +71,7 @@ pub async fn run(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
     if args.regions.is_empty() && !args.all {
         return accept_lost_slots(&client, RecoverRegionRequest { dry_run, ..probe }, args.yes, output).await;
     }
-    let (nodes, regions) = (node::fetch(&client).await?, region::fetch(&client).await?);
+    let (nodes, regions) = (topology::nodes(&client).await?, topology::regions(&client).await?);
     let from = args.from.as_deref().map(|name| find(&nodes, name)).transpose()?.map(|node| node.id);
     let (mut selected, mut without_replica) = (BTreeSet::from_iter(args.regions), Vec::new());
     for region in regions.iter().filter(|_| args.all) {
@@ -94,7 +93,7 @@ pub async fn run(args: RecoverArgs, output: &mut Output) -> anyhow::Result<()> {
     // All regions are checked before the first one is changed.
     let mut plans = Vec::new();
     for id in selected {
-        let live = live_replicas(region::with_id(&regions, id)?, &nodes);
+        let live = live_replicas(topology::find_region(&regions, id)?, &nodes);
         let request = RecoverRegionRequest { region: id, ..probe.clone() };
         let from_node = from.or(live.first().copied());
         ensure!(

@@ -1,23 +1,18 @@
 //! `afdg region`: regions, the Raft groups that store agents.
 
 use super::{
-    bytes, entries, grouped, ids,
     members::{self, MoveArgs},
-    node,
     node_names::{find, label, name},
     recover::{self, RecoverArgs},
     reshape::{self, MergeArgs, SplitArgs},
-    response_of, response_of_read, shifts,
+    shifts, topology,
 };
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client},
-    failure::usage,
-    output::{Output, Table, Tone},
+    client::{CallFailure, Client, response_of},
+    output::{Output, Table, Tone, bytes, entries, grouped},
 };
-use afdg_proto::pb::admin::{
-    Follower, ListRegionsRequest, ListRegionsResponse, Node, Region, TransferLeaderRequest,
-};
+use afdg_proto::pb::admin::{Follower, ListRegionsResponse, Node, Region, TransferLeaderRequest};
 use afdg_runtime::process;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -107,7 +102,8 @@ pub async fn run(args: RegionArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         RegionCommand::List { endpoint, output: OutputArgs { output: format } } => {
             let client = Client::connect(&endpoint).await?;
-            let (listed, nodes) = tokio::try_join!(fetch_with_changes(&client), node::fetch(&client))?;
+            let (listed, nodes) =
+                tokio::try_join!(topology::regions_with_changes(&client), topology::nodes(&client))?;
             let regions = &listed.regions;
             match format {
                 Format::Json => {
@@ -121,8 +117,8 @@ pub async fn run(args: RegionArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
         RegionCommand::Describe { region, endpoint, output: OutputArgs { output: format } } => {
             let client = Client::connect(&endpoint).await?;
-            let (regions, nodes) = tokio::try_join!(fetch(&client), node::fetch(&client))?;
-            let found = with_id(&regions, region)?;
+            let (regions, nodes) = tokio::try_join!(topology::regions(&client), topology::nodes(&client))?;
+            let found = topology::find_region(&regions, region)?;
             match format {
                 Format::Json => output.json(&as_json(found, &nodes))?,
                 Format::Table => output.table(&fields(found, &nodes))?,
@@ -137,33 +133,11 @@ pub async fn run(args: RegionArgs, output: &mut Output) -> anyhow::Result<u8> {
     Ok(process::EXIT_OK)
 }
 
-/// Returns all regions, ordered by id.
-pub async fn fetch(client: &Client) -> anyhow::Result<Vec<Region>> {
-    Ok(fetch_with_changes(client).await?.regions)
-}
-
-/// Returns all regions, ordered by id, and the splits and merges that are not complete.
-pub async fn fetch_with_changes(client: &Client) -> anyhow::Result<ListRegionsResponse> {
-    let listed = client.cluster().list_regions(ListRegionsRequest {}).await;
-    let mut listed = response_of_read(listed, client, "list regions")?;
-    listed.regions.sort_by_key(|region| region.id);
-    Ok(listed)
-}
-
-/// Returns the region with this id.
-pub fn with_id(regions: &[Region], id: u64) -> anyhow::Result<&Region> {
-    if let Some(found) = regions.iter().find(|known| known.id == id) {
-        return Ok(found);
-    }
-    let known: Vec<_> = regions.iter().map(|known| known.id).collect();
-    usage(format!("there is no region {id}; there are: {}", ids(&known)))
-}
-
 async fn transfer(args: TransferArgs, output: &mut Output) -> anyhow::Result<()> {
     let (actor, reason) = args.actor.checked()?;
     let client = Client::connect(&args.endpoint).await?;
-    with_id(&fetch(&client).await?, args.region)?;
-    let nodes = node::fetch(&client).await?;
+    topology::find_region(&topology::regions(&client).await?, args.region)?;
+    let nodes = topology::nodes(&client).await?;
     let to = find(&nodes, &args.node)?;
     let request = TransferLeaderRequest { region: args.region, to_node: to.id, actor, reason };
     let done = client.cluster().transfer_leader(request).await;
@@ -236,25 +210,6 @@ fn lag(region: &Region) -> String {
     region.followers.iter().map(|follower| follower.lag_entries).max().map_or("-".to_owned(), grouped)
 }
 
-/// Describes the move of the region's replica.
-pub fn progress(region: &Region, nodes: &[Node]) -> String {
-    let Some(planned) = region.r#move.as_ref() else { return "no move is in progress".to_owned() };
-    let from = if planned.from_node == 0 {
-        String::new()
-    } else {
-        format!(" from {}", label(nodes, planned.from_node))
-    };
-    let since = planned.started_ms_ago / 1_000;
-    let copied = match region.followers.iter().find(|follower| follower.node == planned.to_node) {
-        Some(follower) if !follower.is_copying && follower.silent_ms.is_some() => {
-            format!("{} behind", entries(follower.lag_entries))
-        }
-        _ => "copying data".to_owned(),
-    };
-    let to = label(nodes, planned.to_node);
-    format!("a replica moves{from} to {to} for {since} s, because {}: {copied}", planned.reason)
-}
-
 fn followers(region: &Region, nodes: &[Node]) -> Vec<String> {
     let followers = region.followers.iter().map(|follower| {
         let node = label(nodes, follower.node);
@@ -310,7 +265,7 @@ fn fields(region: &Region, nodes: &[Node]) -> Table {
     fields.field("term", region.term).field("applied index", region.applied_index);
     fields.field("active agents", grouped(region.agents_active));
     if region.r#move.is_some() {
-        fields.field("move", progress(region, nodes));
+        fields.field("move", topology::describe_move(region, nodes));
     }
     if let Some(shift) = &region.shift {
         fields.field("shift", shifts::describe(shift));

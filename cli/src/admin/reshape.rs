@@ -2,12 +2,12 @@
 //!
 //! The catalog carries out these changes shift by shift. Interrupting a command does not stop its change.
 
-use super::{grouped, members::WaitArgs, region, response_of, shifts, status};
+use super::{members::WaitArgs, shifts, topology};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of},
     failure::{tell_prose, usage},
-    output::{Output, Table},
+    output::{Output, Table, grouped},
 };
 use afdg_proto::pb::admin::{ListRegionsResponse, MergeRegionsRequest, Shift, SplitRegionRequest};
 use afdg_types::shift::SHIFT_FORMAT_VERSION;
@@ -94,7 +94,7 @@ pub async fn merge(args: MergeArgs, output: &mut Output) -> anyhow::Result<()> {
 /// Checks that the regions exist and can be changed, and returns the setting `regions_per_node`. Servers of an earlier
 /// version could not explain their refusal.
 async fn check(client: &Client, ids: impl IntoIterator<Item = u64>) -> anyhow::Result<u32> {
-    let (status, regions) = tokio::try_join!(status::fetch(client), region::fetch(client))?;
+    let (status, regions) = tokio::try_join!(topology::status(client), topology::regions(client))?;
     ensure!(
         status.format_version >= SHIFT_FORMAT_VERSION,
         "splits and merges need format version {SHIFT_FORMAT_VERSION}, and the cluster has {}: update all servers, \
@@ -102,7 +102,7 @@ async fn check(client: &Client, ids: impl IntoIterator<Item = u64>) -> anyhow::R
         status.format_version
     );
     for id in ids {
-        region::with_id(&regions, id)?;
+        topology::find_region(&regions, id)?;
     }
     Ok(status.regions_per_node)
 }
@@ -175,7 +175,7 @@ impl Change {
     ) -> anyhow::Result<()> {
         let (give_up, mut last) = (Instant::now() + within, String::new());
         loop {
-            let now = match region::fetch_with_changes(client).await {
+            let now = match topology::regions_with_changes(client).await {
                 Ok(listed) => match self.progress(&listed)? {
                     Some(progress) => progress,
                     None => return Ok(()),

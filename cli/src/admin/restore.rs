@@ -1,13 +1,10 @@
 //! `afdg restore`: restores a backup into a new cluster.
 
-use super::{
-    backup::{LocationArgs, load, warn_if_partial},
-    grouped,
-};
+use super::backup::{LocationArgs, load, warn_if_partial};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     client::Client,
-    output::Output,
+    output::{Output, grouped},
 };
 use afdg_backup::{Actor, RestoreOptions, Restored};
 use afdg_runtime::process;

@@ -1,9 +1,8 @@
 //! `afdg rule`: access rules.
 
-use super::{response_of, response_of_read};
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of, response_of_read},
     failure::usage,
     output::{Output, Table},
 };

@@ -3,13 +3,12 @@
 use super::{
     check_names,
     gaps::{Gaps, tell_more},
-    grouped, response_of_read, utc,
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
-    client::{CallFailure, Client},
+    client::{CallFailure, Client, response_of_read},
     failure::{Usage, tell, usage},
-    output::{Output, Table},
+    output::{Output, Table, grouped, utc},
 };
 use afdg_proto::pb::admin::{
     Calendar, CancelSchedulesRequest, ListSchedulesRequest, ListSchedulesResponse, Schedule, ScheduleFilter,
@@ -276,7 +275,7 @@ async fn cancel(args: CancelArgs, output: &mut Output) -> anyhow::Result<u8> {
         let request = CancelSchedulesRequest { schedules, actor, reason, filter, command };
         let done = client.schedules().cancel_schedules(request).await;
         let done = done.map_err(|status| CallFailure::of_change(&status));
-        cancelled += u64::from(super::response_of(done, &client, "cancel schedules")?.cancelled);
+        cancelled += u64::from(crate::client::response_of(done, &client, "cancel schedules")?.cancelled);
     }
     match args.output.output {
         Format::Json => output.json(&json!({"cancelled": cancelled}))?,

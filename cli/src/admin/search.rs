@@ -1,15 +1,14 @@
 //! `afdg agent list --where` and `--largest`.
 
 use super::{
-    bytes, check_names,
+    check_names,
     gaps::{Gaps, response_of_new, tell_more},
-    grouped,
 };
 use crate::{
     arguments::Format,
     client::Client,
     failure::{tell, usage},
-    output::{Output, Table},
+    output::{Output, Table, bytes, grouped},
 };
 use afdg_conditions::{Condition, ValueRange, parse_all};
 use afdg_proto::pb::admin::{FoundAgent, SearchAgentsRequest, SearchAgentsResponse};

@@ -1,10 +1,9 @@
 //! Limits of agent types and cluster settings: parsing of `name=value`, and output as a table or JSON.
 
-use super::grouped;
 use crate::{
     arguments::Format,
     failure::usage,
-    output::{Output, Table, Tone},
+    output::{Output, Table, Tone, grouped},
 };
 use afdg_proto::pb::admin::Setting;
 use afdg_types::{LimitOutOfRange, UnknownLimit};

@@ -1,6 +1,6 @@
 //! Descriptions of slots, shifts, splits and merges, for the commands that show them.
 
-use super::{bytes, grouped};
+use crate::output::{bytes, grouped};
 use afdg_proto::pb::admin::{GetStatusResponse, RegionChange, Shift, SlotRange};
 use afdg_types::shift::SHIFT_FORMAT_VERSION;
 use serde_json::{Value, json};

@@ -1,15 +1,13 @@
 //! `afdg status`: the grid's health.
 
-use super::{bytes, catalog, dead_letter::Kind, grouped, pause, response_of_read, shifts, subscription};
+use super::{catalog, dead_letter::Kind, pause, shifts, subscription, topology};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::Client,
-    output::{Output, Table, Tone},
+    output::{Output, Table, Tone, bytes, grouped},
 };
 use afdg_proto::{
-    pb::admin::{
-        AppliedRoutes, GetStatusRequest, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest,
-    },
+    pb::admin::{AppliedRoutes, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest},
     status::to_call_error,
 };
 use afdg_runtime::process;
@@ -33,7 +31,7 @@ pub struct StatusArgs {
 
 pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     let client = Client::connect(&args.endpoint).await?;
-    let status = fetch(&client).await?;
+    let status = topology::status(&client).await?;
     let mut wrong = troubles(&status);
     let (dead_letters, stuck_turns, stopped) = tokio::join!(
         count(&client, Kind::DeadLetter),
@@ -56,11 +54,6 @@ pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
         Format::Table => print(&status, &wrong, waiting, output)?,
     }
     Ok(if wrong.is_empty() { process::EXIT_OK } else { process::EXIT_FAILED })
-}
-
-pub async fn fetch(client: &Client) -> anyhow::Result<GetStatusResponse> {
-    let status = client.cluster().get_status(GetStatusRequest {}).await;
-    response_of_read(status, client, "read the grid's status")
 }
 
 /// Numbers of dead letters and stuck turns, which wait for an operator. `None` if unknown.

@@ -1,12 +1,11 @@
 //! `afdg type check`: compares a new program with the grid.
 
-use super::{grouped, response_of_read};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     call::fetch_types,
-    client::Client,
+    client::{Client, response_of_read},
     failure::usage,
-    output::{Output, plain},
+    output::{Output, grouped, plain},
     server::agents::ExampleArgs,
 };
 use afdg_agent::host::AgentHost;

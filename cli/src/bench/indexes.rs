@@ -7,11 +7,10 @@ use super::{
     workload::{self, COUNTER},
 };
 use crate::{
-    admin::grouped,
     arguments::Format,
     client::Client,
     failure::tell,
-    output::{Output, Table},
+    output::{Output, Table, grouped},
 };
 use afdg_example_counter::v1::AddRequest;
 use afdg_proto::pb::{

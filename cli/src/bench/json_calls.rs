@@ -13,11 +13,10 @@ use super::{
     workload::{self, COUNTER, Targets, WorkloadKind},
 };
 use crate::{
-    admin::grouped,
     arguments::{Format, IdentityArgs},
     client::transport_for,
     failure::tell,
-    output::{Output, Table},
+    output::{Output, Table, grouped},
 };
 use anyhow::ensure;
 use http::{Request, StatusCode, header::CONTENT_TYPE};

@@ -380,7 +380,7 @@ async fn run_all(
             break;
         }
         if plan.workload != WorkloadKind::Append && !filled {
-            tell(format_args!("creating {} agents ...", crate::admin::grouped(args.agents)));
+            tell(format_args!("creating {} agents ...", crate::output::grouped(args.agents)));
             if args.etcd {
                 etcd::fill(&client, args.agents).await?;
             } else {
@@ -514,9 +514,9 @@ fn table(runs: &[Run]) -> Table {
             run.workload.to_owned(),
             run.transport.to_owned(),
             run.in_flight.to_string(),
-            crate::admin::grouped(run.rate_per_s.round() as u64),
-            crate::admin::grouped(run.p50_us),
-            crate::admin::grouped(run.p99_us),
+            crate::output::grouped(run.rate_per_s.round() as u64),
+            crate::output::grouped(run.p50_us),
+            crate::output::grouped(run.p99_us),
             number(run.client_cpu_us_per_op),
             number(run.server_cpu_us_per_op),
             number(run.updates_per_entry),

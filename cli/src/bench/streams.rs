@@ -7,11 +7,10 @@ use super::{
     subscriptions::SUBSCRIBER, workload,
 };
 use crate::{
-    admin::grouped,
     arguments::Format,
     client::{CallFailure, Client, Pipe},
     failure::tell,
-    output::{Output, Table},
+    output::{Output, Table, grouped},
 };
 use afdg_example_counter::feed::v1::Addition;
 use afdg_proto::pb::v1::CallRequest;

@@ -10,11 +10,10 @@ use super::{
     workload::{self, COUNTER, FILL_IN_FLIGHT},
 };
 use crate::{
-    admin::grouped,
     arguments::Format,
     client::{CallFailure, Client, Pipe},
     failure::tell,
-    output::{Output, Table},
+    output::{Output, Table, grouped},
     random::SplitMix,
 };
 use afdg_example_counter::feed::v1::{Addition, Count};

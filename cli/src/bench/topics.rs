@@ -9,10 +9,9 @@ use super::{
     workload::WorkloadKind,
 };
 use crate::{
-    admin::grouped,
     arguments::Format,
     client::Client,
-    output::{Output, Table},
+    output::{Output, Table, grouped},
 };
 use afdg_example_bank::DEPOSITS_TOPIC;
 use afdg_proto::pb::{

@@ -11,10 +11,9 @@ use super::{
     workload::{self, COUNTER, Targets, WorkloadKind},
 };
 use crate::{
-    admin::grouped,
     arguments::Format,
     failure::{tell, usage},
-    output::{Output, Table},
+    output::{Output, Table, grouped},
     server::agents,
 };
 use afdg_agent::host::TypeDescription;

@@ -2,11 +2,10 @@
 
 use super::{ANSWER_GRACE_MS, look_up, transcode::Method};
 use crate::{
-    admin::grouped,
     arguments::{EndpointArgs, Format},
     client::{CallFailure, Client, status_of},
     failure::{Usage, tell, usage},
-    output::{Output, plain},
+    output::{Output, grouped, plain},
 };
 use afdg_proto::pb::v1::{
     ScatterRequest, ScatterResponse, ScatterResult, ScatterWhereRequest, scatter_result,

@@ -24,8 +24,11 @@ use afdg_proto::pb::{
 };
 use afdg_types::limits::FRAME_BYTES_MAX;
 use anyhow::Context;
-use std::io::IsTerminal;
-use tonic::transport::{Channel, Endpoint};
+use std::{fmt, io::IsTerminal};
+use tonic::{
+    Response, Status,
+    transport::{Channel, Endpoint},
+};
 
 /// A connection to one extension.
 #[derive(Clone)]
@@ -123,4 +126,23 @@ fn invalid(error: InvalidSetting) -> anyhow::Error {
         InvalidSetting::Value(what) => Usage(what).into(),
         InvalidSetting::Certificates(cause) => cause.into(),
     }
+}
+
+/// Returns the response to a request that only reads, or an error for the user. The error says that `action`
+/// failed, as in [`response_of`].
+pub fn response_of_read<T>(
+    result: Result<Response<T>, Status>,
+    client: &Client,
+    action: impl fmt::Display,
+) -> anyhow::Result<T> {
+    response_of(result.map_err(|status| CallFailure::of_read(&status)), client, action)
+}
+
+/// Returns the response to a request, or an error for the user: "can't {action} at http://...".
+pub fn response_of<T>(
+    result: Result<Response<T>, CallFailure>,
+    client: &Client,
+    action: impl fmt::Display,
+) -> anyhow::Result<T> {
+    result.map(Response::into_inner).with_context(|| format!("can't {action} at {}", client.endpoint()))
 }

@@ -2,7 +2,7 @@
 
 use super::position::Position;
 use crate::{
-    admin::{group, index, node, region},
+    admin::{group, index, topology},
     arguments::{EndpointArgs, IdentityArgs},
     call::fetch_types,
     client::Client,
@@ -37,10 +37,9 @@ async fn collect(position: &Position<'_>, names: &mut Vec<String>) -> anyhow::Re
         "CONTEXT" => names.extend(Contexts::load()?.by_name.into_keys()),
         "NAME=VALUE" => names.extend(ClusterSetting::ALL.map(|setting| format!("{}=", setting.name()))),
         "LIMIT=VALUE" => names.extend(TypeLimit::ALL.map(|limit| format!("{}=", limit.name()))),
-        "NODE" => names.extend(node::fetch(&client().await?).await?.into_iter().map(|node| node.name)),
-        "REGION" => {
-            names.extend(region::fetch(&client().await?).await?.iter().map(|region| region.id.to_string()))
-        }
+        "NODE" => names.extend(topology::nodes(&client().await?).await?.into_iter().map(|node| node.name)),
+        "REGION" => names
+            .extend(topology::regions(&client().await?).await?.iter().map(|region| region.id.to_string())),
         "TYPE" => names.extend(types().await?.all().iter().map(|known| known.name.clone())),
         "TOPIC" => names.extend(topic::fetch(&client().await?).await?.into_iter().map(|topic| topic.name)),
         "GROUP" => names.extend(

@@ -24,7 +24,7 @@ pub struct Failover {
 
 impl fmt::Display for Failover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let grouped = crate::admin::grouped;
+        let grouped = crate::output::grouped;
         write!(
             f,
             "{}, leader of {} regions, at message {}; ",

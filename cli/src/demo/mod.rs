@@ -109,8 +109,8 @@ pub async fn run(args: DemoArgs, output: &mut Output) -> anyhow::Result<u8> {
     let key_prefix = key_prefix(args.key_prefix.as_deref())?;
     tell(format_args!(
         "{} purchases of {} customers: {input}",
-        crate::admin::grouped(u64::from(purchases.rows)),
-        crate::admin::grouped(purchases.customers.len() as u64)
+        crate::output::grouped(u64::from(purchases.rows)),
+        crate::output::grouped(purchases.customers.len() as u64)
     ));
     let work = Work { purchases: &purchases, in_flight: args.in_flight, top: args.top };
     let report = match &args.endpoint {
@@ -247,7 +247,7 @@ fn progress_bar(length: u64, what: &str) -> ProgressBar {
         Ok(style) => {
             bar.with_style(style.with_key("rate", |state: &ProgressState, out: &mut dyn fmt::Write| {
                 // The callback can't return an error, and writing to a string does not fail.
-                let _ = write!(out, "{}", crate::admin::grouped(state.per_sec() as u64));
+                let _ = write!(out, "{}", crate::output::grouped(state.per_sec() as u64));
             }))
         }
         Err(_) => bar,

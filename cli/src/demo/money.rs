@@ -74,7 +74,7 @@ impl fmt::Display for Cents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.0 < 0 { "-" } else { "" };
         let all = self.0.unsigned_abs();
-        write!(f, "{sign}{}.{:02}", crate::admin::grouped(all / 100), all % 100)
+        write!(f, "{sign}{}.{:02}", crate::output::grouped(all / 100), all % 100)
     }
 }
 

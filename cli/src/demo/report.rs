@@ -7,10 +7,7 @@ use super::{
     money::Cents,
     purchases::{CUSTOMER, Purchases, shown},
 };
-use crate::{
-    admin::grouped,
-    output::{Output, Table},
-};
+use crate::output::{Output, Table, grouped};
 use serde::Serialize;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Checks the certificates of this client, of its authority and of the extension.
 
 use super::report::{Check, Report};
-use crate::admin::utc;
+use crate::output::utc;
 use afdg_client::internal::{read_certificates, read_key};
 use afdg_tls::{CA, CERTIFICATE, Certificate, KEY};
 use anyhow::Context;

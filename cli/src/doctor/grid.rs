@@ -2,9 +2,10 @@
 
 use super::report::{Check, Report};
 use crate::{
-    admin::{bytes, entries, grouped, node, node_names::label, region, shifts, status, zones},
+    admin::{node_names::label, shifts, status, topology, zones},
     client::{CallFailure, Client},
     context::Target,
+    output::{bytes, entries, grouped},
 };
 use afdg_proto::pb::admin::{GetStatusResponse, Node, Region};
 use afdg_runtime::CLOCK_OFF_MS_MAX;
@@ -38,7 +39,7 @@ const MAKE_ROOM: &str = "Enlarge the disk or add nodes. Never delete files in a 
 pub async fn check(target: &Target, timeout: Duration, report: &mut Report) {
     let fetch = async {
         let client = Client::connect_to(&target.endpoint, &target.identity).await?;
-        tokio::try_join!(status::fetch(&client), node::fetch(&client), region::fetch(&client))
+        tokio::try_join!(topology::status(&client), topology::nodes(&client), topology::regions(&client))
     };
     match tokio::time::timeout(timeout, fetch).await {
         Ok(Ok((status, nodes, regions))) => {

@@ -6,10 +6,12 @@
 //! If the reader closes the pipe, as in `afdg agent list | head`, further output is discarded without an
 //! error. Commands with much output check [`Output::is_closed`] and stop.
 
+mod numbers;
 mod table;
 mod terminal;
 mod text;
 
+pub use numbers::{bytes, counted, entries, grouped, ids, utc};
 pub use table::Table;
 pub use terminal::{Terminal, Tone};
 pub use text::{PlainWriter, plain, plain_lines, prose};

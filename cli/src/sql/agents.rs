@@ -9,8 +9,8 @@ use super::{
     spool::Spool,
 };
 use crate::{
-    admin::{bytes, counted},
     client::Purpose,
+    output::{bytes, counted},
 };
 use afdg_agent::{
     events::{EVENTS_ENTITY, StoredEvent},

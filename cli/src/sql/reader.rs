@@ -1,7 +1,7 @@
 //! Reads all partitions of a topic, and remembers where each one continues.
 
 use super::grid::Grid;
-use crate::{admin::counted, arguments::Start, client::Purpose};
+use crate::{arguments::Start, client::Purpose, output::counted};
 use afdg_proto::pb::{
     admin::{DescribeTopicRequest, PartitionState, Topic},
     v1::{

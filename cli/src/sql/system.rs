@@ -9,7 +9,7 @@ use super::{
     spool::Spool,
 };
 use crate::{
-    admin::{group, index, node, region, schedule, subscription},
+    admin::{group, index, schedule, subscription, topology},
     client::Purpose,
     topic,
 };
@@ -46,8 +46,8 @@ pub async fn read(grid: &Grid, name: &str, folder: &Path) -> anyhow::Result<Spoo
             ("Group", encoded(groups))
         }
         "indexes" => ("Index", encoded(index::fetch(client, "").await?)),
-        "nodes" => ("Node", encoded(node::fetch(client).await?)),
-        "regions" => ("Region", encoded(region::fetch(client).await?)),
+        "nodes" => ("Node", encoded(topology::nodes(client).await?)),
+        "regions" => ("Region", encoded(topology::regions(client).await?)),
         "schedules" => {
             ("Schedule", encoded(schedule::fetch(client, ScheduleFilter::default(), usize::MAX).await?))
         }

@@ -10,7 +10,7 @@ use super::{
     shape::Shape,
     spool::{Spool, TOMBSTONE_COLUMN},
 };
-use crate::{admin::counted, topic::options_of};
+use crate::{output::counted, topic::options_of};
 use afdg_proto::pb::{admin::AgentType, v1::Record};
 use data_encoding::BASE64;
 use jiff::Timestamp;

@@ -189,7 +189,7 @@ fn print(folder: &Path, issued: &[Issued], format: OutputArgs, output: &mut Outp
             let mut table = Table::new(&["FOLDER", "VALID UNTIL", "NAMES"]);
             for one in issued {
                 let path = folder.join(&one.folder).display().to_string();
-                let mut day = crate::admin::utc(expires_at_ms(one));
+                let mut day = crate::output::utc(expires_at_ms(one));
                 day.truncate("2026-01-01".len());
                 let (mut path, mut day) = (path, day);
                 // One name per line, because they are long.
@@ -217,6 +217,6 @@ fn expires_at_ms(one: &Issued) -> u64 {
 fn as_json(folder: &Path, one: &Issued) -> serde_json::Value {
     json!({
         "folder": folder.join(&one.folder), "names": names(one), "expires_at_ms": expires_at_ms(one),
-        "expires_at": crate::admin::utc(expires_at_ms(one)),
+        "expires_at": crate::output::utc(expires_at_ms(one)),
     })
 }

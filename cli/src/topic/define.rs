@@ -7,7 +7,7 @@ use super::{
     show,
 };
 use crate::{
-    admin::status,
+    admin::topology,
     arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client, Purpose},
     failure::usage,
@@ -148,7 +148,7 @@ fn changes(args: TopicChangeArgs, ignores_retention: bool) -> (TopicLimits, Opti
 
 /// Checks that the cluster knows options and added partitions. An extension of an earlier version would ignore them.
 async fn check_version(client: &Client) -> anyhow::Result<()> {
-    let version = status::fetch(client).await?.format_version;
+    let version = topology::status(client).await?.format_version;
     ensure!(
         version >= OPTIONS_FORMAT_VERSION,
         "options of topics and added partitions need format version {OPTIONS_FORMAT_VERSION}, and the cluster has \

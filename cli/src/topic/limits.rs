@@ -1,6 +1,6 @@
 //! The limits of a topic, as arguments and as text.
 
-use crate::{admin::bytes, arguments::duration};
+use crate::{arguments::duration, output::bytes};
 use afdg_proto::pb::admin::TopicLimits;
 use clap::Args;
 

@@ -1,7 +1,7 @@
 //! The options of a topic, as arguments, as text and as JSON.
 
 use super::limits::{parse_size, time_text};
-use crate::{admin::bytes, arguments::duration};
+use crate::{arguments::duration, output::bytes};
 use afdg_proto::{pb::admin, topics::changed_options};
 use afdg_types::{
     topic_options::{Cleanup, TopicOptions},

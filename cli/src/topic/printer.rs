@@ -1,12 +1,11 @@
 //! Prints records, one per line.
 
 use crate::{
-    admin::utc,
     arguments::Format,
     call::{fetch_types, message_to_json},
     client::Client,
     failure::usage,
-    output::{Output, plain},
+    output::{Output, plain, utc},
 };
 use afdg_proto::pb::v1::Record;
 use afdg_types::topics::MESSAGE_HEADER;

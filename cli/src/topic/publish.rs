@@ -2,11 +2,10 @@
 
 use super::{options, retry::retry, screening::Screening, show};
 use crate::{
-    admin::counted,
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client, Purpose},
     failure::{Usage, tell, tell_prose, usage},
-    output::Output,
+    output::{Output, counted},
 };
 use afdg_proto::pb::v1::{Producer, PublishRequest, PublishResponse, Record, RecordHeader};
 use afdg_runtime::{Entropy, SystemEntropy};

@@ -2,11 +2,10 @@
 
 use super::{limits, options};
 use crate::{
-    admin::{bytes, grouped, response_of_read},
     arguments::{EndpointArgs, Format, OutputArgs},
-    client::Client,
+    client::{Client, response_of_read},
     failure::usage,
-    output::{Output, Table},
+    output::{Output, Table, bytes, grouped},
 };
 use afdg_proto::pb::admin::{DescribeTopicRequest, ListTopicsRequest, PartitionState, Topic, TopicLimits};
 use clap::Args;

@@ -6,11 +6,11 @@ use super::{
     timeline,
 };
 use crate::{
-    admin::{activity::span, grouped, utc},
+    admin::activity::span,
     arguments::{EndpointArgs, Format, OutputArgs},
     call::{Types, fetch_types},
     client::Client,
-    output::{Output, Table},
+    output::{Output, Table, grouped, utc},
 };
 use afdg_proto::pb::admin::{DescribeMessageResponse, MessageSummary, describe_message_request::Message};
 use afdg_runtime::{Clock, SystemClock, process};

@@ -6,13 +6,13 @@ use super::{
 };
 use crate::{
     admin::{
-        check_names, counted,
+        check_names,
         dead_letter::shortened,
         gaps::{Gaps, is_unknown_type, response_of_new_service, tell_more},
     },
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{Client, Purpose},
-    output::{Output, Table},
+    output::{Output, Table, counted},
 };
 use afdg_proto::pb::admin::{ListMessagesRequest, MessageState, MessageSummary};
 use afdg_runtime::{Clock, SystemClock};

@@ -1,6 +1,6 @@
 //! The state of a message, as text and as JSON.
 
-use crate::{admin::utc, output::Tone};
+use crate::output::{Tone, utc};
 use afdg_proto::pb::admin::{MessageState, MessageSummary};
 use serde_json::{Value, json};
 

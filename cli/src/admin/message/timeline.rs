@@ -2,9 +2,9 @@
 
 use super::summary::{self, known, known_ms};
 use crate::{
-    admin::{activity::span, counted, history::abridged, utc},
+    admin::{activity::span, history::abridged},
     call::Types,
-    output::{Output, Table, Tone},
+    output::{Output, Table, Tone, counted, utc},
 };
 use afdg_proto::pb::admin::{DescribeMessageResponse, TimelineEvent};
 use serde_json::{Value, json};

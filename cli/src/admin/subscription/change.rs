@@ -2,11 +2,11 @@
 
 use super::Target;
 use crate::{
-    admin::{gaps::response_of_new_service, grouped},
+    admin::gaps::response_of_new_service,
     arguments::{self, ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs, Start},
     client::{Client, Purpose},
     failure::tell,
-    output::{Output, Table},
+    output::{Output, Table, grouped},
 };
 use afdg_proto::pb::admin::{
     DeleteSubscriptionRequest, PauseSubscriptionsRequest, SeekSubscriptionRequest, SoughtPartition,

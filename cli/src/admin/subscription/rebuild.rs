@@ -6,18 +6,18 @@
 use super::fetch;
 use crate::{
     admin::{
-        bulk_command, counted,
+        bulk_command,
         dead_letter::{self, Kind},
         deletion::Selection,
         gaps::response_of_new_service,
-        grouped, is_confirmed, response_of,
+        is_confirmed,
         waiting::{NoWaitArgs, Waiting},
     },
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     call::fetch_types,
-    client::{CallFailure, Client, Purpose},
+    client::{CallFailure, Client, Purpose, response_of},
     failure::{tell, tell_prose, usage},
-    output::Output,
+    output::{Output, counted, grouped},
 };
 use afdg_declarations::Declarations;
 use afdg_proto::pb::admin::{

@@ -2,11 +2,11 @@
 
 use super::{Target, fetch};
 use crate::{
-    admin::{check_names, grouped},
+    admin::check_names,
     arguments::{EndpointArgs, Format, OutputArgs},
     client::Client,
     failure::usage,
-    output::{Output, Table, Tone},
+    output::{Output, Table, Tone, grouped},
     topic,
 };
 use afdg_proto::pb::admin::{ListSubscriptionsRequest, SubscribedPartition, Subscription};

@@ -6,7 +6,7 @@ mod view;
 use super::{
     check_names,
     gaps::{Gaps, response_of_new},
-    node,
+    topology,
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs, duration},
@@ -117,7 +117,7 @@ async fn fetch(client: &Client, args: &TopArgs) -> anyhow::Result<Snapshot> {
     request.set_timeout(ACTIVITY_TIMEOUT);
     let mut agents = client.agents();
     let (activity, nodes) =
-        tokio::join!(agents.get_activity(request), timeout(NODES_TIMEOUT, node::fetch(client)));
+        tokio::join!(agents.get_activity(request), timeout(NODES_TIMEOUT, topology::nodes(client)));
     Ok(Snapshot {
         at_ms: SystemClock.now_ms(),
         activity: response_of_new(activity, client, "read the activity")?,

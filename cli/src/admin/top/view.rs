@@ -1,8 +1,8 @@
 //! The tables of `afdg top`.
 
 use crate::{
-    admin::{activity::span, gaps::Gaps, grouped, history, node, node_names::label, utc},
-    output::{Output, Table, Terminal, Tone, prose},
+    admin::{activity::span, gaps::Gaps, history, node, node_names::label},
+    output::{Output, Table, Terminal, Tone, grouped, prose, utc},
 };
 use afdg_proto::pb::admin::{GetActivityResponse, Node};
 use serde_json::{Value, json};

@@ -1,26 +1,16 @@
-//! Watches a topic's definition and offsets, and runs one writer per partition.
+//! Watches a topic's definition and offsets, and waits out failures.
 
-use super::{
-    ExportArgs,
-    lines::Lines,
-    report::Report,
-    usage_if_invalid,
-    writer::{PartitionFailure, Shared, Writer},
-};
+use super::{ExportArgs, lines::Lines, report::Report};
 use crate::{
     client::{CallFailure, Client, Purpose},
     topic::retry::retry,
 };
-use afdg_backup::archive::{Archive, ArchiveError, TopicArchive};
+use afdg_backup::archive::{Archive, ArchiveError};
 use afdg_proto::pb::admin::{DescribeTopicRequest, PartitionState, Topic};
 use afdg_types::Reason;
 use anyhow::Context;
-use futures::{StreamExt, stream::FuturesUnordered};
-use std::{cell::Cell, pin::pin, time::Duration};
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use std::{cell::Cell, time::Duration};
+use tokio::time::{Instant, sleep};
 
 /// Longest pause between two requests for the topic's offsets.
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -34,7 +24,7 @@ pub struct Exporter<'a> {
     pub client: &'a Client,
     pub report: &'a Report<'a>,
     pub lines: Lines,
-    archive: &'a Archive,
+    pub archive: &'a Archive,
     /// The export ends once it has written the records that exist now.
     is_stopping: Cell<bool>,
 }
@@ -47,12 +37,6 @@ pub struct View {
     pub is_last: bool,
 }
 
-#[derive(PartialEq)]
-enum End {
-    Stopped,
-    TopicDeleted,
-}
-
 impl<'a> Exporter<'a> {
     pub async fn new(
         args: &'a ExportArgs,
@@ -62,32 +46,6 @@ impl<'a> Exporter<'a> {
     ) -> anyhow::Result<Self> {
         let lines = Lines::new(client).await?;
         Ok(Self { args, client, report, lines, archive, is_stopping: Cell::new(!args.follow) })
-    }
-
-    pub async fn run(&self) -> anyhow::Result<()> {
-        let (name, mut has_begun) = (&self.args.topic, false);
-        while let Some(view) = self.wait_for_topic().await? {
-            let first_offsets = view.partitions.iter().map(|state| state.first_offset).collect();
-            let archive = match self.archive.topic(name, view.topic.id, first_offsets).await {
-                Ok(archive) => archive,
-                // At the start, wrong settings are more likely than an outage.
-                Err(error) if !has_begun => return Err(usage_if_invalid(error)),
-                Err(error) => {
-                    self.wait_out(error.into()).await?;
-                    continue;
-                }
-            };
-            has_begun = true;
-            self.report.begin(archive.folder());
-            if self.export(&archive, view).await? == End::Stopped {
-                break;
-            }
-            self.report.warn(format_args!(
-                "the topic was deleted; {} lacks any records that were not exported by then",
-                archive.folder()
-            ));
-        }
-        Ok(())
     }
 
     pub fn stop(&self) {
@@ -113,7 +71,7 @@ impl<'a> Exporter<'a> {
     }
 
     /// Returns `None` if the export is stopped before the topic exists.
-    async fn wait_for_topic(&self) -> anyhow::Result<Option<View>> {
+    pub async fn wait_for_topic(&self) -> anyhow::Result<Option<View>> {
         let mut view = self.view().await?;
         if view.is_none() {
             self.report.warn(format_args!("there is no topic '{}'; waiting for it", self.args.topic));
@@ -124,41 +82,7 @@ impl<'a> Exporter<'a> {
         Ok(view)
     }
 
-    async fn export(&self, archive: &TopicArchive<'_>, view: View) -> anyhow::Result<End> {
-        let (id, shared) = (view.topic.id, Shared::new(self, archive, view.topic.id));
-        let views = watch::Sender::new(view);
-        let (mut writers, mut started, mut failures) = (FuturesUnordered::new(), 0, Vec::new());
-        let (mut next_view, mut refresh) = (pin!(self.next_view()), pin!(self.lines.refresh(self.client)));
-        let end = loop {
-            let (count, is_last) = (views.borrow().partitions.len() as u32, views.borrow().is_last);
-            writers.extend((started..count).map(|index| Writer::new(&shared, index).run(views.subscribe())));
-            started = started.max(count);
-            if is_last && writers.is_empty() {
-                break End::Stopped;
-            }
-            tokio::select! {
-                Some(result) = writers.next() => {
-                    let Err(error) = result else { continue };
-                    // The other partitions are written first, so that retention does not delete their records too.
-                    failures.push(error.downcast::<PartitionFailure>()?);
-                    self.stop();
-                }
-                view = &mut next_view, if !is_last => {
-                    let Some(view) = view?.filter(|view| view.topic.id == id) else { break End::TopicDeleted };
-                    views.send_replace(view);
-                    next_view.set(self.next_view());
-                }
-                () = &mut refresh => {}
-            }
-        };
-        match (failures.iter().min_by_key(|failure| failure.partition), failures.len()) {
-            (None, _) => Ok(end),
-            (Some(only), 1) => anyhow::bail!("{only}"),
-            (Some(first), count) => anyhow::bail!("{count} partitions can't be exported; {first}"),
-        }
-    }
-
-    async fn next_view(&self) -> anyhow::Result<Option<View>> {
+    pub async fn next_view(&self) -> anyhow::Result<Option<View>> {
         sleep(self.poll_pause()).await;
         self.view().await
     }

@@ -4,13 +4,15 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `exporter` | watches the topic, and runs one writer per partition |
+//! | `exporter` | watches the topic, and waits out failures |
+//! | `partitions` | runs one writer per partition |
 //! | `writer` | decides when a partition's next object is due, and reads and writes it |
 //! | `lines` | the JSON of a record |
 //! | `report` | output and warnings |
 
 mod exporter;
 mod lines;
+mod partitions;
 mod report;
 mod writer;
 
@@ -74,7 +76,7 @@ pub async fn run(args: ExportArgs, output: &mut Output) -> anyhow::Result<()> {
         pending().await
     };
     tokio::select! {
-        result = Box::pin(exporter.run()) => result?,
+        result = Box::pin(partitions::run(&exporter)) => result?,
         () = stop_at_signal => {}
     }
     Ok(report.summary()?)

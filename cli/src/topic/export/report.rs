@@ -2,10 +2,9 @@
 
 use super::ExportArgs;
 use crate::{
-    admin::{bytes, counted},
     arguments::Format,
     failure::{tell, tell_prose},
-    output::Output,
+    output::{Output, bytes, counted},
 };
 use serde_json::json;
 use std::{cell::RefCell, fmt::Display, io, time::Duration};
