@@ -10,9 +10,9 @@ import tempfile
 import time
 from collections.abc import Callable
 
+import cdnow
 import tools
 from check_upgrade import binary_of, imitate_earlier
-from kafka_checks.report import CDNOW
 from local_grid import argument_parser
 from streams import dead_letters, debezium, large_query, purchases, upgrade
 from streams.grid import RetailGrid
@@ -46,8 +46,8 @@ def main() -> None:
         parser.error(f"there is no part '{unknown}'; choose from {', '.join(PARTS)}")
     afdg, full = arguments.afdg, arguments.full
     names = [name for name in PARTS if name in (arguments.parts or (PARTS if full else SHORT_PARTS))]
-    for name in [name for name in names if name in WITH_CDNOW and full and not CDNOW.exists()]:
-        print(f"streams: {name}: SKIPPED, because {CDNOW} is not there", file=sys.stderr)
+    for name in [name for name in names if name in WITH_CDNOW and full and not cdnow.is_given()]:
+        print(f"streams: {name}: SKIPPED, because {cdnow.MISSING}", file=sys.stderr)
         names.remove(name)
 
     os.environ["PATH"] += f":{tools.duckdb().parent}"

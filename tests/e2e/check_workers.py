@@ -9,9 +9,9 @@ import resource
 import sys
 import time
 
+import cdnow
 import processes
 import sdks
-from kafka_checks.report import CDNOW
 from local_grid import argument_parser
 from workers import deployment, isolation, operations, purchases, reload, transfers
 
@@ -38,8 +38,8 @@ def main() -> None:
     # Some handlers crash their workers.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     for name in arguments.parts or PARTS:
-        if name == "purchases" and arguments.full and not CDNOW.exists():
-            print(f"workers: {name}: SKIPPED, because {CDNOW} is not there", file=sys.stderr)
+        if name == "purchases" and arguments.full and not cdnow.is_given():
+            print(f"workers: {name}: SKIPPED, because {cdnow.MISSING}", file=sys.stderr)
             continue
         began = time.monotonic()
         with processes.no_survivors():

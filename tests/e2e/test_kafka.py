@@ -1,5 +1,6 @@
 """Topics with unmodified Kafka software. Each part gets a grid of its own."""
 
+import cdnow
 import pytest
 import tools
 from check_kafka import FULL_SECONDS_MAX, PARTS, SHORT_PARTS
@@ -37,4 +38,6 @@ def test_short_form(check, afdg, software, part):
 @pytest.mark.long
 @pytest.mark.timeout(FULL_SECONDS_MAX + 300, func_only=True)
 def test_full_form(check, afdg, software, part):
+    if part == "report" and not cdnow.is_given():
+        pytest.skip(cdnow.MISSING)
     check("check_kafka.py", "--afdg", afdg, "--full", part)

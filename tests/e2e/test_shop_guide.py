@@ -8,13 +8,13 @@ from collections import Counter
 from decimal import Decimal
 
 import manual
+import cdnow
 import pytest
 import tools
 from local_grid import wait_until
 
 GUIDE = "docs/topics/shop.md"
 START_GRID = "afdg dev --example retail"
-CDNOW = tools.ROOT.parent / "shared/data/cdnow.csv"
 WAIT_SECONDS_MAX = 90
 # The guide shows this customer, and searches for those who have spent more than this.
 CUSTOMER, SEARCHED_CENTS = "7592", 800_000
@@ -114,9 +114,9 @@ def test_the_commands_give_exact_answers(afdg, scratch, monkeypatch):
             check_output(terminal, command.text, patterns[command.comment])
 
 
-@pytest.mark.skipif(not CDNOW.exists(), reason=f"{CDNOW} is absent")
+@pytest.mark.skipif(not cdnow.is_given(), reason=cdnow.MISSING)
 def test_the_stated_results_are_those_of_the_cdnow_data():
-    assert figures_of(CDNOW) == CDNOW_FIGURES
+    assert figures_of(cdnow.file()) == CDNOW_FIGURES
 
 
 @pytest.mark.parametrize(("language", "files"), [("rust", "src/*.rs"), ("proto", "proto/retail/v1/*.proto")])

@@ -1,9 +1,9 @@
 """Subscriptions, indexes and SQL with the retail example, under faults."""
 
+import cdnow
 import pytest
 import tools
 from check_streams import PARTS, WITH_CDNOW
-from kafka_checks.report import CDNOW
 
 # Includes a release build of the earlier commit.
 LONG_SECONDS_MAX = 3_600
@@ -24,7 +24,7 @@ def test_short_forms(check, afdg, duckdb):
 @pytest.mark.timeout(LONG_SECONDS_MAX, func_only=True)
 @pytest.mark.parametrize("part", PARTS)
 def test_full_form(check, afdg, part):
-    if part in WITH_CDNOW and not CDNOW.exists():
-        pytest.skip(f"{CDNOW} is not there")
+    if part in WITH_CDNOW and not cdnow.is_given():
+        pytest.skip(cdnow.MISSING)
     options = [f"--earlier={EARLIER}"] if part == "upgrade" else []
     check("check_streams.py", "--afdg", afdg, "--full", *options, part)

@@ -1,8 +1,8 @@
 """Agents in Python and TypeScript, under faults and during operations."""
 
+import cdnow
 import pytest
 from check_workers import PARTS
-from kafka_checks.report import CDNOW
 
 LONG_SECONDS_MAX = 1_800
 # With a debug build, these would add too much to the default tests.
@@ -22,6 +22,6 @@ def test_small_form(check, afdg, part):
 @pytest.mark.usefixtures("python_sdk", "node_sdk")
 @pytest.mark.parametrize("part", PARTS)
 def test_full_form(check, afdg, part):
-    if part == "purchases" and not CDNOW.exists():
-        pytest.skip(f"{CDNOW} is not there")
+    if part == "purchases" and not cdnow.is_given():
+        pytest.skip(cdnow.MISSING)
     check("check_workers.py", "--afdg", afdg, "--full", part)

@@ -312,14 +312,13 @@ mod tests {
 
     #[test]
     fn the_figures_of_the_shops_own_file_come_out_exactly() {
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data/cdnow.csv");
-        let Ok(opened) = std::fs::File::open(file) else {
+        let Some(file) = std::env::var_os("AFDG_CDNOW").filter(|file| !file.is_empty()) else {
             // Unlike `eprintln!`, this is not captured by the test harness.
-            let notice = format!("SKIPPED: the figures of CDNOW, because {file} is not there\n");
+            let notice = "SKIPPED: the figures of CDNOW, because AFDG_CDNOW is not set\n";
             std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes()).unwrap();
             return;
         };
-        let all = read("cdnow.csv", opened).unwrap();
+        let all = read("cdnow.csv", std::fs::File::open(file).expect("AFDG_CDNOW names a file")).unwrap();
         assert_eq!((all.rows, all.customers.len(), all.total), (69_659, 23_544, Cents(250_031_563)));
         let purchases = || all.customers.iter().flat_map(|customer| &customer.purchases);
         assert_eq!(purchases().filter(|one| one.amount == Cents(0)).count(), 80);

@@ -7,21 +7,21 @@ import json
 import subprocess
 import sys
 
+import cdnow
 from connect_cases.ports import free_port
 from kafka_checks.agents import call_all
 from kafka_checks.grid import ROOT
 from kafka_checks.wire import Connection
 
-CDNOW = ROOT.parent / "shared/data/cdnow.csv"
 # All orders are placed before the first is paid, which can take longer than their default.
 PAY_WITHIN_MS = 24 * 60 * 60 * 1000
 
 
 def load_purchases(full):
     """Returns the name of the data, and the customer and cents of each purchase."""
-    if not (full and CDNOW.exists()):
+    if not full:
         return "made-up", [(f"c{number % 7}", 199 * (number % 11)) for number in range(100)]
-    with CDNOW.open() as file:
+    with cdnow.file().open() as file:
         return "CDNOW", [
             (row["ID"], int(100 * decimal.Decimal(row["Amount"]))) for row in csv.DictReader(file)
         ]

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from kafka_checks.report import CDNOW
 
+import cdnow
 from streams.grid import CUSTOMER, MONTH, SHIPPING, SPENDING, RetailGrid
 
 MADE_UP = ["--customers=600", "--purchases=1200"]
@@ -53,7 +53,7 @@ class Ledger:
     @classmethod
     def load(cls, afdg: Path, full: bool) -> "Ledger":
         """Returns the purchases of CDNOW if `full` is set, and otherwise made-up ones."""
-        source = ["--file", str(CDNOW)] if full else MADE_UP
+        source = ["--file", str(cdnow.file())] if full else MADE_UP
         ledger = cls(subprocess.check_output([afdg, "demo", "--print", *source], text=True).splitlines())
         if full:
             assert ledger.sums == CDNOW_SUMS, ledger.sums
