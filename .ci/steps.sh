@@ -2,6 +2,7 @@
 # The steps of .ci/run, in the order in which they run. Each step builds and installs what it needs.
 
 cache=${AFDG_CI_CACHE:-/var/tmp/afdg-ci}
+own_target=${CARGO_TARGET_DIR:-$PWD/target}
 export AFDG_CI_CACHE=$cache CARGO_TARGET_DIR=${AFDG_CI_TARGET:-$cache/target}
 export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 PYTHONDONTWRITEBYTECODE=1
 # The servers of the tests must not send traces to the machine's collector.
@@ -63,6 +64,25 @@ step_docs() {
   diff <(print_code README.md) <(print_code README.ja.md)
 }
 
+# The tier `quick` begins with these.
+# shellcheck disable=SC2034
+static_steps=(format scripts docs)
+
+# Uses the checkout's own incremental build, which `cargo run` and `cargo test` have warmed.
+step quick changed-crates 230 "clippy and tests of the changed crates"
+step_changed_crates() {
+  local base=${AFDG_CI_BASE:-HEAD} arguments packages tests
+  arguments=$(python3 .ci/changed_crates.py "$base")
+  if [ -z "$arguments" ]; then
+    echo "no crate differs from $base; AFDG_CI_BASE selects another commit"
+    return
+  fi
+  { read -ra packages && read -ra tests; } <<<"$arguments"
+  export CARGO_TARGET_DIR=$own_target CARGO_INCREMENTAL=1
+  cargo clippy --locked -p afdg-test-features "${packages[@]}" --all-targets -- -D warnings
+  cargo test --locked -p afdg-test-features "${tests[@]}" -- --quiet
+}
+
 step change dependencies 60 "lock files, licences, unused crates, packages"
 step_dependencies() {
   cargo metadata --locked --format-version 1 >/dev/null
@@ -110,6 +130,14 @@ step_demo() {
   cargo run --locked -- demo
 }
 
+interface_tests=(tests/e2e/test_{reference,protos}.py tests/e2e/compatibility/test_{interface,protos}.py)
+
+step change interfaces 90 "generated pages; interfaces of each release"
+step_interfaces() {
+  build_debug
+  AFDG_PROGRAM=$debug/afdg tests/e2e/run "${interface_tests[@]}"
+}
+
 step change test 1380 "the README's test command; none is skipped"
 step_test() {
   cargo test --workspace --locked --no-fail-fast | tee "$cache/test.log"
@@ -153,7 +181,7 @@ step_simulation() {
 step change e2e 420 "stock clients, chart, data of each release"
 step_e2e() {
   build_debug
-  AFDG_PROGRAM=$debug/afdg tests/e2e/run
+  AFDG_PROGRAM=$debug/afdg tests/e2e/run "${interface_tests[@]/#/--ignore=}"
 }
 
 step change power 240 "power failures and failing disks"
