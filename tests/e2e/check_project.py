@@ -18,7 +18,7 @@ from tools import ROOT
 
 NAME, CART = "my-shop", "my_shop.v1.Cart/alice"
 # All of AFDG that the tests of agents need.
-LIBRARIES_OF_TESTS = {"afdg_agent", "afdg_agent_build", "afdg_types"}
+LIBRARIES_OF_TESTS = {"afdg_agent", "afdg_agent_build", "afdg_declarations", "afdg_types"}
 
 
 def run(*command, code=0):
