@@ -11,6 +11,8 @@ from ._errors import CallError, Code, GridError, Refused
 from ._http import NotConnected
 
 _UNKNOWN = frozenset(["OUTCOME_UNKNOWN", "DEADLINE_OUTCOME_UNKNOWN", "TURN_STUCK"])
+# Final errors that don't prove that a message has changed nothing.
+_MAY_FOLLOW_AN_EFFECT = frozenset(["ID_EXPIRED", "INTERNAL", "TURN_ABANDONED"])
 _WITHOUT_EFFECT = frozenset(
     [
         "CLOCKS_APART",
@@ -46,9 +48,10 @@ class Failure(Exception):
     def __init__(self, error: CallError, delay: float = 0) -> None:
         self.error = error
         self.delay = delay
-        self.is_unknown = isinstance(error, GridError) and error.reason in _UNKNOWN
-        self.is_transient = self.is_unknown or (
-            isinstance(error, GridError) and error.reason in _WITHOUT_EFFECT
+        reason = error.reason if isinstance(error, GridError) else None
+        self.is_transient = reason in _UNKNOWN or reason in _WITHOUT_EFFECT
+        self.may_have_effect = (
+            reason in _UNKNOWN or reason in _MAY_FOLLOW_AN_EFFECT or "changed_others" in error.metadata
         )
 
     def pause(self, failures: int) -> float:

@@ -4,7 +4,8 @@ import re
 import ssl
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any, TypeVar
 from urllib.parse import quote
 
@@ -70,8 +71,9 @@ class Session:
         headers = self._message_headers(request, key, metadata)
         if staleness is not None:
             headers["afdg-max-staleness"] = f"{duration_ms(staleness, 'max_staleness')}ms"
-        body = await self._post(path_of(request.method), headers, request_json(request), timeout)
-        return response_of(request.method, body)
+        with _naming_key(headers["afdg-idempotency-key"]):
+            body = await self._post(path_of(request.method), headers, request_json(request), timeout)
+            return response_of(request.method, body)
 
     async def send(
         self, call: object, delay: Duration, key: str | None, timeout: Duration | None, metadata: Metadata
@@ -80,7 +82,9 @@ class Session:
         headers = self._message_headers(request, key, metadata)
         if delay_ms := duration_ms(delay, "the delay"):
             headers["afdg-delay"] = f"{delay_ms}ms"
-        body = await self._post(f"/send{path_of(request.method)}", headers, request_json(request), timeout)
+        path = f"/send{path_of(request.method)}"
+        with _naming_key(headers["afdg-idempotency-key"]):
+            body = await self._post(path, headers, request_json(request), timeout)
         return str(msgspec.json.decode(body)["messageId"])
 
     async def attach(
@@ -92,9 +96,14 @@ class Session:
             raise TypeError("attach needs either idempotency_key or message_id")
         named = {"messageId": message_id} if key is None else {"idempotencyKey": key}
         body = msgspec.json.encode({"key": target.key, **named})
-        return response_of(
-            target.method, await self._post(f"/attach{path_of(target.method)}", {}, body, timeout)
-        )
+        try:
+            with _naming_key(key):
+                response = await self._post(f"/attach{path_of(target.method)}", {}, body, timeout)
+                return response_of(target.method, response)
+        except GridError as error:
+            # A failed wait tells nothing about its message.
+            error.is_outcome_unknown = True
+            raise
 
     async def settle(self, promise_id: str, suffix: str, value: object, timeout: Duration | None) -> None:
         path = f"/promises/{quote(text(promise_id, 'the id'), safe='%:@')}{suffix}"
@@ -134,7 +143,7 @@ class Session:
             await self.sleep(pause)
         # A handler's refusal is the recorded outcome of all attempts.
         if isinstance(failure.error, GridError):
-            failure.error.is_outcome_unknown = any(earlier.is_unknown for earlier in failures)
+            failure.error.is_outcome_unknown = any(earlier.may_have_effect for earlier in failures)
         raise failure.error
 
     def leave(self, failed: Endpoint) -> None:
@@ -157,11 +166,7 @@ class Session:
                 raise failure_of_response(response.status, content)
             return content
 
-        try:
-            return await self.retry(attempt, timeout)
-        except CallError as error:
-            error.idempotency_key = headers.get("afdg-idempotency-key")
-            raise
+        return await self.retry(attempt, timeout)
 
     def _message_headers(self, request: Request, key: str | None, metadata: Metadata) -> dict[str, str]:
         key = str(uuid.uuid4()) if key is None else header_value(key, "an idempotency key")
@@ -192,13 +197,25 @@ def response_of(method: Method, body: bytes) -> Any:
         return method.response.decode(pack(data))
     except (*CODEC_ERRORS, AttributeError) as error:
         message = f"the call has succeeded, but its response does not fit {method.place}: {error}"
-        raise GridError("INTERNAL", message, code=Code.INTERNAL) from None
+        unreadable = GridError("INTERNAL", message, code=Code.INTERNAL)
+        unreadable.is_outcome_unknown = True
+        raise unreadable from None
 
 
 def header_value(value: object, what: str) -> str:
     if not re.fullmatch(r"[!-~]([ -~]*[!-~])?", checked := text(value, what)):
         raise ValueError(f"{what} must be printable ASCII, not empty, and without spaces at its ends")
     return checked
+
+
+@contextmanager
+def _naming_key(key: str | None) -> Iterator[None]:
+    """Adds the idempotency key of a request to its error."""
+    try:
+        yield
+    except CallError as error:
+        error.idempotency_key = key
+        raise
 
 
 def _unary(call: object) -> Request:

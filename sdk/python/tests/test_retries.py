@@ -22,9 +22,9 @@ BREAK = "break"
 HANG = "hang"
 
 
-def error(status, code, reason, *, domain="afdg", retry_info=None):
+def error(status, code, reason, *, domain="afdg", retry_info=None, **metadata):
     details = [
-        {"type": "google.rpc.ErrorInfo", "debug": {"reason": reason, "domain": domain, "metadata": {}}}
+        {"type": "google.rpc.ErrorInfo", "debug": {"reason": reason, "domain": domain, "metadata": metadata}}
     ]
     if retry_info:
         value = base64.b64encode(retry_info).decode().rstrip("=")
@@ -141,6 +141,35 @@ def test_a_silent_server_leaves_the_outcome_unknown(use):
     with serving(HANG) as server:
         raised = failure(use, server.url, add, timeout=0.1)
     assert (raised.reason, raised.is_outcome_unknown) == ("DEADLINE_OUTCOME_UNKNOWN", True)
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        error(409, "aborted", "TURN_ABANDONED"),
+        error(400, "failed_precondition", "ID_EXPIRED"),
+        error(500, "internal", "INTERNAL"),
+        error(500, "internal", "HANDLER_PANICKED", changed_others="true"),
+        (200, '{"value":"no number"}'),
+    ],
+)
+def test_a_final_error_that_may_follow_an_effect_leaves_the_outcome_unknown(use, answer):
+    with serving(answer) as server:
+        raised = failure(use, server.url, add)
+    [request] = server.requests
+    assert (raised.is_outcome_unknown, raised.idempotency_key) == (True, request["afdg-idempotency-key"])
+
+
+def test_a_failed_attach_leaves_the_outcome_of_its_message_unknown(use, closed_port):
+    def attach(client):
+        return client.attach(Tally.at("ann").add, idempotency_key="gift")
+
+    refusal = error(400, "failed_precondition", "SHORT", domain="test.v1.Tally")
+    with serving(error(403, "permission_denied", "ACCESS_DENIED"), refusal) as server:
+        errors = [failure(use, server.url, attach), failure(use, server.url, attach)]
+    errors.append(failure(use, closed_port, attach, timeout=0.1))
+    assert [raised.is_outcome_unknown for raised in errors] == [True, False, True]
+    assert {raised.idempotency_key for raised in errors} == {"gift"}
 
 
 def test_an_unreachable_endpoint_has_no_effect_and_the_next_one_takes_over(use, closed_port):
