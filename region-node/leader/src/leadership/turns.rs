@@ -472,11 +472,12 @@ impl<R> Leadership<R> {
         self.commit_failure(fail, message, None);
     }
 
-    /// Returns the error for a send that is older than its type allows.
+    /// Returns the error for a send that is older than its type allows. A suspended message has no such limit, because its
+    /// handler has had effects, and has to finish.
     fn check_age(&self, agent: &AgentRef, message: &Message) -> Result<(), GridError> {
         let (Some(send), limit) = (&message.send, TypeLimit::SendAgeS) else { return Ok(()) };
         let max_s = self.load.limits_of(agent.agent_type()).get(limit);
-        if max_s == 0 || !self.inbox.may_give_up() {
+        if max_s == 0 || message.suspended.is_some() || !self.inbox.may_give_up() {
             return Ok(());
         }
         let age_ms = self.now.wall_ms().saturating_sub(send.ready_ms);

@@ -1,6 +1,9 @@
 //! Limits on messages, and the order in which they are checked.
 
-use crate::script::check;
+use crate::{
+    script::{check, check_after},
+    wakes::{SUSPEND, WAITING},
+};
 
 #[test]
 fn a_type_has_so_many_messages_in_flight() {
@@ -91,6 +94,22 @@ fn a_send_that_is_too_old_becomes_a_dead_letter() {
         > reply c1 ok
         call a 3 c3
         > start a 3
+        ",
+    );
+}
+
+#[test]
+fn a_handler_that_has_begun_is_finished_however_late_it_resumes() {
+    check_after(
+        &["limit send_age_s_max 10", WAITING, SUSPEND],
+        "
+        pause
+        wait 1000
+        wait 10001
+        resume
+        > start a 1
+        end a 1 passed
+        > propose turn a 1 ok
         ",
     );
 }
