@@ -11,7 +11,10 @@ use afdg_worker_api::{Api, wire::Writer};
 use bytes::Bytes;
 use std::{
     convert::Infallible,
-    sync::{Arc, OnceLock, atomic::Ordering},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
@@ -22,6 +25,8 @@ use tokio::{
 /// Maximum number of runs to which a shared worker owes an answer. Runs that wait for calls, actions or promises don't
 /// count, because call chains would deadlock.
 const RUNNABLE_MAX: usize = 256;
+/// Interval at which a turn's time limit begins again, while its worker still has to answer earlier messages.
+const BACKLOG_CHECK: Duration = Duration::from_millis(50);
 /// After this time, a turn stops waiting for a spare worker that another turn occupies.
 pub(crate) const SPARE_PATIENCE: Duration = Duration::from_millis(500);
 
@@ -33,7 +38,36 @@ pub(crate) struct Worker {
     permits: Arc<Semaphore>,
     /// Since when it gets no new runs.
     draining: OnceLock<Instant>,
+    backlog: Backlog,
     counters: Arc<Counters>,
+}
+
+/// Counts the messages of runs, which a worker answers in their order.
+#[derive(Default)]
+struct Backlog {
+    asked: AtomicU64,
+    answered: AtomicU64,
+}
+
+/// The position of a message in a backlog. It counts as answered when this is dropped.
+struct Ticket<'a>(&'a Backlog, u64);
+
+impl Backlog {
+    fn enter(&self) -> Ticket<'_> {
+        Ticket(self, self.asked.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+impl Ticket<'_> {
+    fn is_behind_others(&self) -> bool {
+        self.0.answered.load(Ordering::Relaxed) < self.1
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.0.answered.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 /// The right to let a worker execute a run's code.
@@ -45,7 +79,15 @@ pub(crate) struct Seat {
 impl Worker {
     pub fn new(link: Arc<Link>, api: Arc<Api>, is_spare: bool, counters: Arc<Counters>) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(if is_spare { 1 } else { RUNNABLE_MAX }));
-        Arc::new(Self { link, api, is_spare, permits, draining: OnceLock::new(), counters })
+        Arc::new(Self {
+            link,
+            api,
+            is_spare,
+            permits,
+            draining: OnceLock::new(),
+            backlog: Backlog::default(),
+            counters,
+        })
     }
 
     /// Returns `true` if new runs may begin here.
@@ -164,9 +206,22 @@ impl Run {
         write: &(dyn Fn(&mut Writer, u64) + Sync),
     ) -> Result<Answer, Interruption> {
         self.sit(view).await?;
+        let ticket = self.worker.backlog.enter();
         self.worker.link.send(|out| write(out, self.number));
         let answer = loop {
-            match self.events.recv().await {
+            let event = match view.filter(|_| ticket.is_behind_others()) {
+                None => self.events.recv().await,
+                Some(view) => match tokio::time::timeout(BACKLOG_CHECK, self.events.recv()).await {
+                    Ok(event) => event,
+                    Err(_) => {
+                        // Restarts the time limit. A longer wait would count as overload, which another type's faulty
+                        // handler could then cause.
+                        drop(Queued::begin(Some(view), &self.worker.counters));
+                        continue;
+                    }
+                },
+            };
+            match event {
                 Some(Event::Round(bytes)) => break Answer { is_end: false, bytes },
                 Some(Event::End(bytes)) => break Answer { is_end: true, bytes },
                 Some(Event::Log(line)) => self.log(&line),
@@ -176,6 +231,7 @@ impl Run {
                 None => return Err(self.loss()),
             }
         };
+        drop(ticket);
         self.stand();
         Ok(answer)
     }

@@ -40,6 +40,7 @@ def check(afdg: Path, full: bool) -> str:
             check_libraries(grid, rogues[-1])
             in_parallel(check_trace, rogues)
             in_parallel(pitfalls.check, rogues)
+            in_parallel(check_backlog, rogues)
             assert grid.metric(grid.leader(), EXITS) == 0, "a pitfall has ended a worker"
             in_parallel(misbehave, rogues)
         grid.check_nothing_is_left()
@@ -65,6 +66,14 @@ def check_libraries(grid: WorkerGrid, typescript: Rogue) -> None:
             assert (summary.count, summary.mean) == (count, 8), summary
         invalid = grid.client.failure(sensor, "Measure", url=url, samples=[{"weight": -1, "reading": 2}])
     expect(invalid, "REQUEST_MALFORMED", "weight")
+
+
+def check_backlog(rogue: Rogue) -> None:
+    """Each handler needs a small part of its time limit, but all of them together need much more."""
+    limit = ["type", "limit", f"{rogue.language}.v1.Rogue"]
+    rogue.grid.output(*limit, "turn_ms_max=1500", REASON)
+    assert set(in_parallel(lambda _: rogue.do("block-ms", argument=50), range(120))) == {"done"}
+    rogue.grid.output(*limit, "turn_ms_max=60000", REASON)
 
 
 def check_trace(rogue: Rogue) -> None:

@@ -89,6 +89,12 @@ def loop(_: str) -> NoReturn:
 
 
 @act
+def block_ms(count: str) -> str:
+    time.sleep(int(count) / 1_000)
+    return "done"
+
+
+@act
 def take_mib(count: str) -> str:
     kept.extend(b"x" * MIB for _ in range(int(count)))
     return str(os.getpid())

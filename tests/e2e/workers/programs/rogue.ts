@@ -67,6 +67,10 @@ const ACTS: Record<string, (argument: string) => string | Promise<string>> = {
   "exit-process": () => process.exit(7),
   crash: () => String(process.kill(process.pid, "SIGSEGV")),
   loop,
+  "block-ms"(count) {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(count));
+    return "done";
+  },
   "take-mib"(count) {
     for (let taken = 0; taken < Number(count); taken++) kept.push(Buffer.alloc(MIB, "x"));
     return String(process.pid);
