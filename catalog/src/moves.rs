@@ -21,11 +21,22 @@ use tokio::time::Instant;
 const FOLLOWER_SILENT_MS_MAX: u64 = 1_000;
 const FOLLOWER_LAG_ENTRIES_MAX: u64 = 10_000;
 
-/// Returns a command that ends the recovery of a region: the surviving replica leads alone.
-pub(crate) fn next_recovery_end(state: &CatalogState, view: &View, at_ms: u64) -> Option<Command> {
+/// Returns a command that ends the recovery of a region: the surviving replica leads alone, and no replica that it has
+/// replaced leads in a later term.
+pub(crate) fn next_recovery_end(
+    state: &CatalogState,
+    view: &View,
+    now: Instant,
+    lease: Duration,
+    at_ms: u64,
+) -> Option<Command> {
     let recovered = state.recoveries.iter().find(|(region, from)| {
-        let leader = view.leader_of(**region);
-        leader.is_some_and(|(node, report, _)| node == **from && report.voters == [node].into())
+        let recent = view.nodes.values().filter(|seen| now.saturating_duration_since(seen.at) <= lease);
+        let replaced = recent.filter_map(|seen| seen.unlisted.get(region).filter(|report| report.leads));
+        let term_min = replaced.map(|report| report.term).max().unwrap_or_default();
+        view.leader_of(**region).is_some_and(|(node, report, _)| {
+            node == **from && report.voters == [node].into() && report.term >= term_min
+        })
     });
     recovered.map(|(region, _)| Command::EndRecovery(EndRecovery { region: *region, at_ms }))
 }

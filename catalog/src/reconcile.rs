@@ -194,7 +194,7 @@ fn next_command(
         return Some(Command::RegionReady(RegionReady { region, at_ms }));
     }
     let leaders = || Some(Command::PreferLeaders(PreferLeaders { leaders: state.next_leaders()?, at_ms }));
-    let next = next_recovery_end(state, view, at_ms)
+    let next = next_recovery_end(state, view, now, patience.lease, at_ms)
         .or_else(|| next_move_end(state, view, now, patience.lease, at_ms))
         .or_else(leaders)
         .or_else(|| next_shift_step(state, view, now, patience.lease, at_ms))

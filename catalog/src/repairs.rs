@@ -43,7 +43,8 @@ pub(crate) fn next_repair(
     }
     let may_repair = state.format_version() >= PROVENANCE_FORMAT_VERSION
         && survey.waiting().next().is_some()
-        && survey.silent().is_empty();
+        && survey.silent().is_empty()
+        && survey.find_kept().is_none();
     let repair = may_repair.then(|| survey.plan(at_ms))??;
     repair.lost_slots(state).is_empty().then_some(Command::RepairSlots(repair))
 }
@@ -93,6 +94,22 @@ impl<'a> Survey<'a> {
         self.leaders.iter().filter(|(_, report)| report.waiting_epoch.is_some()).map(|(region, _)| *region)
     }
 
+    /// Returns the replicas that a waiting region could continue from, although the catalog does not list them any more.
+    pub(crate) fn kept_replicas(&self, region: RegionId) -> impl Iterator<Item = (NodeId, &'a Report)> {
+        let waiting = self.leaders.get(&region).filter(|leader| leader.waiting_epoch.is_some());
+        let wanted = waiting.zip(self.state.listing(region)).and_then(|(leader, listing)| {
+            let own = leader.ownership.as_deref().cloned().unwrap_or_default();
+            // A leader also waits while it has slots of other regions. Its rows are then the newest of its own slots.
+            (!own.replaces(&listing.slots, &listing.provenance)).then_some((own.last_shift, listing))
+        });
+        self.nodes.iter().filter_map(move |(node, seen)| {
+            let ((last_shift, listing), report) = (wanted.as_ref()?, seen.unlisted.get(&region)?);
+            let own = report.ownership.as_ref()?;
+            (own.last_shift >= *last_shift && own.replaces(&listing.slots, &listing.provenance))
+                .then_some((*node, report))
+        })
+    }
+
     /// Names the regions and nodes that may have copies of slots, but don't tell.
     pub(crate) fn silent(&self) -> Vec<String> {
         let regions = self.state.regions.iter();
@@ -101,9 +118,11 @@ impl<'a> Survey<'a> {
         let is_expected = |id: NodeId, node: &Node| {
             node.replaced_by.is_none() && (node.state == NodeState::Live || self.state.has_replicas(id))
         };
+        let is_disputed =
+            |region: RegionId| self.state.was_removed(region) || self.waiting().any(|id| id == region);
         let has_told = |seen: &&Seen| {
-            let mut removed = seen.unlisted.iter().filter(|(region, _)| self.state.was_removed(**region));
-            seen.old_replicas.is_some() && removed.all(|(_, report)| report.log_end.is_some())
+            let mut copies = seen.unlisted.iter().filter(|(region, _)| is_disputed(**region));
+            seen.old_replicas.is_some() && copies.all(|(_, report)| report.log_end.is_some())
         };
         let nodes = self.state.nodes.iter().filter(|(id, node)| is_expected(**id, node));
         let nodes = nodes.filter(|(id, _)| !self.nodes.get(id).is_some_and(has_told));
@@ -118,6 +137,10 @@ impl<'a> Survey<'a> {
         let (silent, lost) = (self.silent(), repair.lost_slots(self.state));
         let given_up = (!silent.is_empty())
             .then(|| format!("Copies that only {} may have are given up.", silent.join(", ")));
+        let kept = self.waiting().filter_map(|region| {
+            let node = self.newest_kept(region)?;
+            Some(format!("The replica of region {region} on {node}, which has all its slots, is given up."))
+        });
         let returned = repair.returned_slots(self.state).into_iter().map(|(region, slots)| {
             format!(
                 "{} return to the older copy in region {region}, and lose their later writes.",
@@ -127,16 +150,16 @@ impl<'a> Survey<'a> {
         let ended = self.state.shifts.iter().filter(|shift| !repair.open.contains(&shift.number));
         let ended = ended
             .map(|shift| format!("The shift from region {} to region {} is given up.", shift.from, shift.to));
-        // The operator needs all these ranges to take their agents from a backup.
-        let emptied = (!lost.is_empty()).then(|| {
-            format!("{} slots ({lost}) begin empty. All their agents and records are lost.", lost.len())
-        });
-        given_up.into_iter().chain(returned).chain(ended).chain(emptied).collect()
+        let emptied = (!lost.is_empty()).then(|| describe_emptied(&lost));
+        given_up.into_iter().chain(kept).chain(returned).chain(ended).chain(emptied).collect()
     }
 
     /// Says why regions wait, and what to do.
     pub(crate) fn problems(&self) -> Vec<String> {
         let advice = || {
+            if let Some(region) = self.find_kept() {
+                return format!("first recover region {region}");
+            }
             let (silent, lost) = (self.silent(), self.plan(0).map(|repair| repair.lost_slots(self.state)));
             match lost.filter(|lost| !lost.is_empty()) {
                 _ if self.state.format_version() < PROVENANCE_FORMAT_VERSION => {
@@ -157,9 +180,24 @@ impl<'a> Survey<'a> {
         let waiting: Vec<RegionId> = self.waiting().collect();
         let advice = if waiting.is_empty() { String::new() } else { advice() };
         let describe = |region| {
+            let advice = self.newest_kept(region).map_or_else(
+                || advice.clone(),
+                |node| format!("{node} has kept a replica with this data. Run 'afdg region recover {region} --from {node}'"),
+            );
             format!("region {region} serves nothing, because its data lacks a split or merge: {advice}")
         };
         waiting.into_iter().map(describe).collect()
+    }
+
+    /// Returns a waiting region that has a [kept replica](Self::kept_replicas).
+    fn find_kept(&self) -> Option<RegionId> {
+        self.waiting().find(|region| self.kept_replicas(*region).next().is_some())
+    }
+
+    /// Returns the name of the node with the newest of the [kept replicas](Self::kept_replicas).
+    fn newest_kept(&self, region: RegionId) -> Option<String> {
+        let (node, _) = self.kept_replicas(region).max_by_key(|(_, report)| report.recency())?;
+        Some(label(self.state, node))
     }
 
     fn removed(&self) -> BTreeSet<RegionId> {
@@ -178,10 +216,15 @@ impl<'a> Survey<'a> {
         regions.into_iter().find_map(|(id, region)| {
             let replicas: BTreeMap<NodeId, &Report> = self.replicas(*id).collect();
             let is_blank = region.replicas.iter().all(|node| replicas.contains_key(node))
-                && replicas.values().all(|report| report.log_end == Some((0, 0)));
+                && replicas.values().all(|report| report.is_blank());
             Some((*id, *region.replicas.first().filter(|_| is_blank)?))
         })
     }
+}
+
+/// Names all ranges, because the operator needs them to take their agents from a backup.
+pub(crate) fn describe_emptied(slots: &SlotSet) -> String {
+    format!("{} slots ({slots}) begin empty. All their agents and records are lost.", slots.len())
 }
 
 /// Returns a text such as `256 slots (0-255)`. Many ranges are only counted.

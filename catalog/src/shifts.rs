@@ -5,8 +5,8 @@
 use crate::{moves::conditions, repairs::next_repair, soft::View};
 use afdg_catalog_machine::{AssignSlots, CatalogState, Command, EndShift, FindRegions, NodeState};
 use afdg_types::{
-    NodeId, RegionId,
-    shift::{Decision, SHIFT_FORMAT_VERSION, Transfer},
+    NodeId, RegionId, SlotSet,
+    shift::{Decision, Ownership, SHIFT_FORMAT_VERSION, Transfer},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -94,11 +94,31 @@ fn next_verification(
         }
         Some((*id, ownership.filter(|_| now.saturating_duration_since(at) <= lease)?))
     });
-    let leaders: Vec<_> = leaders.collect();
+    let leaders: BTreeMap<_, _> = leaders.collect();
+    if has_newer_follower(state, view, &leaders) {
+        return None;
+    }
     let assign =
         state.verify_slots(&leaders.iter().map(|(id, ownership)| (*id, ownership)).collect(), at_ms)?;
     let last_shift = assign.last_shift.max(last_reported_shift(view));
     Some(Command::AssignSlots(AssignSlots { last_shift, ..assign }))
+}
+
+/// Returns `true` if a region without a leader has received slots later than all `leaders` that hold them. These leaders
+/// have then started from old copies.
+fn has_newer_follower(state: &CatalogState, view: &View, leaders: &BTreeMap<RegionId, Ownership>) -> bool {
+    let held_since = |number: u64| -> SlotSet {
+        let held = leaders.values().flat_map(|own| own.held.range(number..));
+        held.flat_map(|(_, slots)| slots.ranges()).copied().collect()
+    };
+    let running = state.nodes.iter().filter(|(_, node)| node.state != NodeState::Dead);
+    // The replicas of a region that was just found are unlisted until the next heartbeats.
+    let reports = running
+        .filter_map(|(id, _)| view.nodes.get(id))
+        .flat_map(|seen| seen.replicas.iter().chain(&seen.unlisted));
+    let followers = reports.filter(|(id, _)| state.regions.contains_key(id) && !leaders.contains_key(id));
+    let mut held = followers.filter_map(|(_, report)| report.ownership.as_ref()).flat_map(|own| &own.held);
+    held.any(|(number, slots)| !slots.is_subset(&held_since(*number)))
 }
 
 fn have_all_nodes_reported(state: &CatalogState, view: &View) -> bool {

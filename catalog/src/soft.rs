@@ -48,6 +48,11 @@ impl Report {
     pub(crate) fn recency(&self) -> impl Ord + use<> {
         (self.log_end, self.applied_index)
     }
+
+    /// Returns `true` if the replica runs, and has never received an entry.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.log_end == Some((0, 0))
+    }
 }
 
 impl From<&internal::ReplicaReport> for Report {

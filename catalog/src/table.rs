@@ -112,6 +112,9 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
     let regions = state.regions.iter().map(|(id, region)| {
         // An outdated hint may name a node that has no replica of the region any more.
         let hint = hints.get(id).filter(|hint| state.has_replica(*id, hint.leader));
+        // A survivor has to exceed the term of that node too.
+        let recovering = state.recoveries.contains_key(id);
+        let latest = if recovering { hints.get(id) } else { hint };
         let (planned, provenance) = (state.moves.get(id), state.provenance_of(*id));
         RouteRegion {
             id: id.0,
@@ -122,11 +125,11 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
                 .collect(),
             replicas: region.replicas.iter().map(|node| node.0).collect(),
             leader: hint.map_or(0, |hint| hint.leader.0),
-            term: hint.map_or(0, |hint| hint.term.0),
+            term: latest.map_or(0, |hint| hint.term.0),
             creating: region.phase == RegionPhase::Creating,
             joining: planned.map_or(0, |planned| planned.to.0),
             leaving: planned.and_then(|planned| planned.from).map_or(0, |from| from.0),
-            recovering: state.recoveries.contains_key(id),
+            recovering,
             adopted_shift: provenance.adopted,
             returned_slots: slots_to_wire(&provenance.returned),
             emptied_slots: slots_to_wire(&provenance.emptied),

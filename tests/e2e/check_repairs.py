@@ -1,7 +1,7 @@
 """Loses disks, and follows the procedures of docs/operate/disasters.md."""
 
 from local_grid import argument_parser
-from repairs import busy_producer, lost_catalog, lost_region, missed_shifts, recovery
+from repairs import busy_producer, lost_catalog, lost_region, missed_shifts, moved_replicas, recovery
 
 PARTS = {
     "recovery": recovery.check,
@@ -9,6 +9,8 @@ PARTS = {
     "missed-shifts": missed_shifts.check_survivor,
     "old-copies": missed_shifts.check_old_copies,
     "lost-slots": missed_shifts.check_lost_slots,
+    "late-source": moved_replicas.check_late_source,
+    "empty-survivor": moved_replicas.check_empty_survivor,
     "lost-region": lost_region.check,
     "lost-catalog": lost_catalog.check,
 }

@@ -33,3 +33,11 @@ def test_copies_from_before_a_merge_and_a_split_keep_all_agents(check, afdg):
 
 def test_slots_without_a_copy_begin_empty_only_on_request(check, afdg):
     check("check_repairs.py", "--afdg", afdg, "lost-slots")
+
+
+def test_a_replica_that_has_moved_away_is_kept_and_used_if_it_is_the_last_copy(check, afdg):
+    check("check_repairs.py", "--afdg", afdg, "late-source")
+
+
+def test_an_empty_replica_continues_only_on_request(check, afdg):
+    check("check_repairs.py", "--afdg", afdg, "empty-survivor")

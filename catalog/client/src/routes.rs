@@ -72,7 +72,8 @@ pub struct RouteRegion {
     pub slots: Vec<SlotRange>,
     /// The first is the preferred leader.
     pub replicas: Vec<NodeId>,
-    /// The last known leader, which is only a hint. `term` is the term in which it was elected.
+    /// The last known leader, which is only a hint. `term` is the term in which it was elected. During a recovery,
+    /// `term` may be that of a replaced leader.
     pub leader: Option<NodeId>,
     pub term: Term,
     /// The replicas have not formed their Raft group yet.

@@ -125,7 +125,9 @@ impl NodesService {
         let reports = request.replicas.iter().map(|report| (RegionId(report.region), Report::from(report)));
         let (replicas, unlisted): (BTreeMap<_, _>, BTreeMap<_, _>) =
             reports.partition(|(region, _)| holds(region));
-        let leads = replicas.iter().filter(|(_, report)| report.leads && report.term > Term(0));
+        let replaced = unlisted.iter().filter(|(region, _)| state.recoveries.contains_key(region));
+        let leads =
+            replicas.iter().chain(replaced).filter(|(_, report)| report.leads && report.term > Term(0));
         self.core
             .hints
             .merge(leads.map(|(region, report)| (*region, Hint { term: report.term, leader: id })));

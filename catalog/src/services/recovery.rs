@@ -1,7 +1,10 @@
 //! Repairs that lose data, at an administrator's request.
 
 use super::{Core, cluster::ClusterView, regions::slots_to_wire};
-use crate::{node_names::label, repairs::Survey};
+use crate::{
+    node_names::label,
+    repairs::{Survey, describe_emptied},
+};
 use afdg_catalog_machine::{
     CatalogState, Command, NodeState, RecoverRegion, Refusal, RepairSlots, RequestedBy,
 };
@@ -46,13 +49,17 @@ impl Core {
     ) -> Result<RecoverRegionResponse, GridError> {
         let RecoverRegionRequest { region, from_node, dry_run, actor, reason, accept_loss } = request;
         let (state, region) = (&*cluster.state, RegionId(region));
-        let mut live = survey.replicas(region);
+        let mut live: Vec<_> = survey.kept_replicas(region).collect();
+        // A kept replica replaces the listed ones, which serve nothing. Their logs can't be compared with its log.
+        if !live.iter().any(|(node, _)| node.0 == from_node) {
+            live = survey.replicas(region).collect();
+        }
+        let survivors = || live.iter().copied();
         if let Some((leader, _)) =
-            live.find(|(node, report)| report.leads && state.has_replica(region, *node))
+            survivors().find(|(node, report)| report.leads && state.has_replica(region, *node))
         {
             return Err(self.refused(&Refusal::HasLeader { region, leader }));
         }
-        let survivors = || survey.replicas(region);
         let is_listed =
             |node: NodeId| state.regions.get(&region).is_some_and(|held| held.replicas.contains(&node));
         let Some((newest, best)) =
@@ -67,11 +74,18 @@ impl Core {
         let Some((_, chosen)) = survivors().find(|(node, _)| *node == from) else {
             return Err(self.refused(&Refusal::NoSurvivor { region, node: from }));
         };
+        // After any shift, a region without its slots waits instead.
+        let emptied = state.listing(region).filter(|listing| chosen.is_blank() && listing.last_shift == 0);
+        let emptied = emptied.map(|listing| listing.slots).unwrap_or_default();
+        let loss = (!emptied.is_empty()).then(|| {
+            format!("{} has no data of region {region}. {}", label(state, from), describe_emptied(&emptied))
+        });
         let response = RecoverRegionResponse {
+            changes: loss.iter().cloned().collect(),
+            lost_slots: slots_to_wire(emptied.ranges()),
             replicas: cluster.known_replicas(region, survivors().map(|(node, _)| node), newest),
             topics: topics_of(state, region),
             skips_offsets: state.format_version() >= RECOVERY_FORMAT_VERSION,
-            ..RecoverRegionResponse::default()
         };
         if dry_run {
             return Ok(response);
@@ -82,6 +96,10 @@ impl Core {
                 "{newest} has entries of region {region} that {from} lacks, and they would be lost: recover from \
                  {newest}, or add --accept-loss"
             );
+            return Err(GridError::new(Reason::InvalidRequest, text));
+        }
+        if let Some(loss) = loss.filter(|_| !accept_loss) {
+            let text = format!("{loss} Start a node that has a replica, or add --accept-loss");
             return Err(GridError::new(Reason::InvalidRequest, text));
         }
         if !is_listed(from) && state.format_version() < PROVENANCE_FORMAT_VERSION {

@@ -43,8 +43,8 @@ pub struct RecoverArgs {
     /// Name of the node with the surviving replicas [default: for each region, the newest live one]
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
-    /// With regions: use --from even if another live replica is newer. Alone: let regions that wait for lost slots
-    /// continue without their data
+    /// With regions: use a replica that is empty, or older than another live one. Alone: let regions that wait for lost
+    /// slots continue without their data
     #[arg(long)]
     accept_loss: bool,
     /// Don't ask for confirmation
@@ -226,7 +226,9 @@ fn print_loss(plans: &[Plan], nodes: &[Node], output: &mut Output) -> anyhow::Re
         grouped(plans.iter().map(Plan::entries_lost).sum())
     );
     let topics = describe_topics(plans);
-    for paragraph in [entries.as_str(), AGENTS, OTHER_REGIONS, SHIFTS, topics.as_str(), GROUPS] {
+    let emptied = plans.iter().flat_map(|plan| &plan.known.changes).map(String::as_str);
+    for paragraph in emptied.chain([entries.as_str(), AGENTS, OTHER_REGIONS, SHIFTS, topics.as_str(), GROUPS])
+    {
         output.line("")?;
         output.prose(paragraph)?;
     }

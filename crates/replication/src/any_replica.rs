@@ -433,11 +433,12 @@ impl AnyReplica {
 
     pub(crate) fn continue_alone(
         &self,
+        known_term: u64,
         machine: Box<dyn AnyMachine>,
     ) -> BoxFuture<'_, Result<Self, StartError>> {
         async move {
             self.shutdown_fully().await;
-            let appended = self.log.append_only_member(self.server_id()).await;
+            let appended = self.log.append_only_member(self.server_id(), known_term).await;
             appended.map_err(|error| StartError::Group { group: self.group, why: error.to_string() })?;
             let state = (self.log.clone(), Arc::clone(&self.rows));
             Self::start_on(&self.host, self.group, machine, state, true).await

@@ -8,7 +8,7 @@
 use crate::{
     AnyReplica, codec,
     host::{ReplicaHost, StartError},
-    log_store::LogStore,
+    log_store::{LogStore, TERMS_SKIPPED},
     raft_types::LogId,
 };
 use afdg_proto::pb::internal::PeerKind;
@@ -17,37 +17,50 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered}
 use openraft::async_runtime::WatchReceiver;
 use std::{collections::BTreeSet, time::Duration};
 
-/// Time for which [`ReplicaHost::was_removed`] waits for peers.
+/// Time for which [`ReplicaHost::removal`] waits for peers.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
+/// A change of a group's members that has removed this server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Removal {
+    /// The group has once continued from a single replica, so it may lack entries that this server has.
+    pub follows_recovery: bool,
+}
+
 impl AnyReplica {
-    /// Returns `true` if one of `peers` has applied a change of the members that removed this server from the group.
+    /// Returns the removal of this server from the group, if one of `peers` has applied it.
     ///
     /// Only then may the replica be deleted. Until the change is committed, the group may need this replica for a majority.
-    pub fn was_removed<'a>(&'a self, peers: &'a BTreeSet<u64>) -> BoxFuture<'a, bool> {
+    pub fn removal<'a>(&'a self, peers: &'a BTreeSet<u64>) -> BoxFuture<'a, Option<Removal>> {
         let last_change = *self.metrics().borrow_watched().membership_config.log_id();
-        self.host().is_excluded(self.group(), peers, last_change).boxed()
+        self.host().find_removal(self.group(), peers, last_change).boxed()
     }
 }
 
 impl ReplicaHost {
-    /// Like [`AnyReplica::was_removed`], for a replica that was not started.
-    pub fn was_removed<'a>(&'a self, group: u64, peers: &'a BTreeSet<u64>) -> BoxFuture<'a, bool> {
-        self.is_excluded(group, peers, self.logs().last_change(group)).boxed()
+    /// Like [`AnyReplica::removal`], for a replica that was not started.
+    pub fn removal<'a>(&'a self, group: u64, peers: &'a BTreeSet<u64>) -> BoxFuture<'a, Option<Removal>> {
+        self.find_removal(group, peers, self.logs().last_change(group)).boxed()
     }
 
-    /// Returns `true` if the members that one of `peers` has applied lack this server, and are not older than `last_change`.
-    async fn is_excluded(&self, group: u64, peers: &BTreeSet<u64>, last_change: Option<LogId>) -> bool {
+    /// Returns a removal if the members that one of `peers` has applied lack this server, and are not older than `last_change`.
+    async fn find_removal(
+        &self,
+        group: u64,
+        peers: &BTreeSet<u64>,
+        last_change: Option<LogId>,
+    ) -> Option<Removal> {
         let ask = async |peer: u64| {
             let mark = self.peers().links.request(peer, group, PeerKind::Members, Bytes::new()).await.ok()?;
             let (_, members) = codec::decode_mark(&mark).ok()?;
             let is_member = members.membership().get_node(&self.server_id()).is_some();
-            Some(!is_member && *members.log_id() >= last_change)
+            let follows_recovery = members.log_id().is_some_and(|id| id.leader_id.term >= TERMS_SKIPPED);
+            (!is_member && *members.log_id() >= last_change).then_some(Removal { follows_recovery })
         };
         let others = peers.iter().filter(|peer| **peer != self.server_id());
         let answers: FuturesUnordered<_> = others.map(|peer| ask(*peer)).collect();
-        let excludes = answers.any(|answer| std::future::ready(answer == Some(true)));
-        tokio::time::timeout(ANSWER_MAX, excludes).await.unwrap_or(false)
+        let mut removals = answers.filter_map(std::future::ready);
+        tokio::time::timeout(ANSWER_MAX, removals.next()).await.ok().flatten()
     }
 
     /// Returns `true` if this server has left the group, and has no data of the group.

@@ -58,6 +58,7 @@ pub use any_replica::{AnyReplica, Lead, WriteError};
 pub use disk_space::{DiskLevel, DiskSpace};
 pub use host::{CheckpointPolicy, HostConfig, ReplicaHost, StartError, Timing};
 pub use identity::{Identity, IdentityError};
+pub use leave::Removal;
 pub use log_store::TERMS_SKIPPED;
 pub use machine::{Machine, Observer, Position};
 pub use membership::{Members, MembersUnchanged};

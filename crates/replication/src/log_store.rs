@@ -224,11 +224,11 @@ impl LogStore {
     /// Appends a membership in which `server`, this server, is the only member. The replica must have stopped.
     ///
     /// The entry has a term of its own, which is later than any term that the others have reached without this server.
-    pub async fn append_only_member(&self, server: u64) -> io::Result<()> {
+    pub async fn append_only_member(&self, server: u64, known_term: u64) -> io::Result<()> {
         let (vote, entry) = {
             let log = self.read();
             let last = log.entries.back().map(|entry| entry.log_id).or(log.purged);
-            let term = log.vote.map_or(0, |vote| vote.leader_id.term) + TERMS_SKIPPED;
+            let term = log.vote.map_or(0, |vote| vote.leader_id.term).max(known_term) + TERMS_SKIPPED;
             let id = LogId::new_term_index(term, last.map_or(0, |last| last.index() + 1));
             let nodes: BTreeMap<u64, EmptyNode> = [(server, EmptyNode {})].into();
             let alone = Membership::new(vec![[server].into()], nodes).map_err(io::Error::other)?;

@@ -65,12 +65,15 @@ impl<M: Machine> Replica<M> {
     /// the entries in this replica's log remain.
     ///
     /// The other members must not return. If a majority of them did, they could elect a leader of their own.
+    ///
+    /// `known_term` is the latest term in which any replica is known to have led. The change of members gets a later one.
     pub async fn continue_alone(
         &self,
+        known_term: u64,
         machine: M,
         observer: Box<dyn Observer<M::Outcome>>,
     ) -> Result<Self, StartError> {
         let machine = Box::new(Observed { machine, observer });
-        Ok(Self { any: self.any.continue_alone(machine).await?, machine: PhantomData })
+        Ok(Self { any: self.any.continue_alone(known_term, machine).await?, machine: PhantomData })
     }
 }

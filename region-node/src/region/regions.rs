@@ -244,8 +244,7 @@ pub async fn reconcile(
 /// region to this node again.
 ///
 /// The catalog knows the members only from reports, which may be outdated. So one of the region's other replicas has to
-/// confirm that this one was removed. Until then, this replica gives away the lead if it has it. For a merged region, the
-/// regions that have got its slots confirm that they hold them.
+/// confirm that this one was removed. For a merged region, the regions that have got its slots confirm that they hold them.
 async fn delete_removed(
     regions: &Regions,
     replica_host: &ReplicaHost,
@@ -259,22 +258,12 @@ async fn delete_removed(
         (!others.contains(&node_context.node.0)).then_some((*region, others))
     });
     let confirmed = removed.map(async |(region, others)| {
-        let was_removed = match regions.get(region) {
-            _ if planted(Bug::ReplicaCountedEarly) => true,
-            Some(handle) if handle.replica.was_removed(&others).await => true,
-            Some(handle) => {
-                let successor =
-                    handle.replica.followers_in_step().into_iter().find(|node| others.contains(node));
-                if let Some(to) = successor
-                    && let Err(error) = handle.replica.transfer_leader(to).await
-                {
-                    tracing::debug!(%region, %error, "the lead could not be handed over");
-                }
-                false
-            }
-            None => replica_host.was_removed(region.0, &others).await,
-        };
-        was_removed.then_some(region)
+        let is_superfluous = planted(Bug::ReplicaCountedEarly)
+            || match regions.get(region) {
+                Some(handle) => is_moved_away(node_context, routes, region, &handle, &others).await,
+                None => replica_host.removal(region.0, &others).await.is_some(),
+            };
+        is_superfluous.then_some(region)
     });
     // A backup may still read its snapshot of a merged region.
     let is_merged = |region: &RegionId| !routes.regions.contains_key(region) && !snapshots.has_any(*region);
@@ -295,18 +284,42 @@ async fn delete_removed(
     }
 }
 
+/// Returns `true` if one of the `others` has taken over from this node's replica. Until then, this replica gives away the
+/// lead if it has it.
+async fn is_moved_away(
+    node_context: &NodeContext,
+    routes: &Routes,
+    region: RegionId,
+    handle: &RegionHandle,
+    others: &BTreeSet<u64>,
+) -> bool {
+    if let Some(removal) = handle.replica.removal(others).await {
+        return !removal.follows_recovery || shift::is_replaced(node_context, routes, region, handle).await;
+    }
+    let successor = handle.replica.followers_in_step().into_iter().find(|node| others.contains(node));
+    if let Some(to) = successor
+        && let Err(error) = handle.replica.transfer_leader(to).await
+    {
+        tracing::debug!(%region, %error, "the lead could not be handed over");
+    }
+    false
+}
+
 /// Lets the only surviving replica of a region continue without the others. If the region has a leader after all, the others
 /// are removed like in any other change of the members, and nothing is lost.
 async fn recover(regions: &Regions, node_context: &NodeContext, route: &RouteRegion) {
     let Some(handle) = regions.get(route.id) else { return };
-    if handle.replica.membership().voters == [node_context.node.0].into() || handle.replica.is_of_use() {
+    let replica = &handle.replica;
+    // The replicas of an earlier recovery accept their removal only from a later term.
+    let is_outranked = replica.current_lead().term.max(replica.log_end().term) < route.term.0;
+    if !is_outranked && (replica.membership().voters == [node_context.node.0].into() || replica.is_of_use()) {
         return;
     }
     tracing::warn!(region = %route.id, "this node's replica continues without the others, which are lost");
     regions.remove(route.id);
     let machine = node_context.storage.machine(route.id).with_watches(regions.watches());
     let published = machine.published();
-    match handle.replica.continue_alone(machine, Box::new(NoObserver)).await {
+    match handle.replica.continue_alone(route.term.0, machine, Box::new(NoObserver)).await {
         Ok(replica) => {
             regions.insert(route.id, region::start(route.id, replica, published, node_context.clone()))
         }

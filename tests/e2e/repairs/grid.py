@@ -26,8 +26,8 @@ class RepairGrid(LocalGrid):
             config.write_text(config.read_text().replace("replicas = 3", f"replicas = {replicas}"))
 
     def lose(self, *names: str) -> None:
-        """Kills servers, and deletes their data."""
-        self.kill(*names)
+        """Kills servers if they run, and deletes their data."""
+        self.kill(*self.running.keys() & names)
         for name in names:
             shutil.rmtree(self.folder / name)
 

@@ -1,7 +1,10 @@
 //! The placement of default clusters, and the catalog's reactions to what regions report about their slots.
 
 use super::*;
-use crate::shifts::unknown_regions;
+use crate::{
+    repairs::{Survey, next_repair},
+    shifts::unknown_regions,
+};
 use afdg_catalog_machine::{MergeRegion, RequestedBy};
 use afdg_types::{Slot, SlotRange, SlotSet, shift::Ownership};
 
@@ -110,4 +113,71 @@ fn a_catalog_that_is_older_than_its_regions_learns_their_slots() {
     catalog.view.nodes.get_mut(&NodeId(1)).unwrap().unknown_regions.insert(RegionId(4), 8);
     assert!(catalog.go(0).is_empty());
     assert_eq!(unknown_regions(&state, &catalog.view), [(RegionId(4), [NodeId(1)].into())].into());
+}
+
+#[test]
+fn an_old_copy_gets_no_slots_of_a_newer_region_that_is_still_electing() {
+    let mut catalog = two_regions();
+    catalog.owns(2, 5, &[(9, 4_096, 8_191)]).leads = false;
+    let seen = catalog.view.nodes.get_mut(&NodeId(2)).unwrap();
+    seen.unknown_regions.insert(RegionId(5), 9);
+    seen.unlisted = seen.replicas.split_off(&RegionId(5));
+    assert_eq!(catalog.go(0), ["find 0", "find 1"]);
+
+    let seen = catalog.view.nodes.get_mut(&NodeId(2)).unwrap();
+    seen.replicas.append(&mut seen.unlisted);
+    assert!(catalog.go(0).is_empty());
+    catalog.owns(2, 5, &[(9, 4_096, 8_191)]);
+    assert_eq!(catalog.go(0), ["assign"]);
+    assert_eq!(catalog.state().region_of(Slot(4_096)), Some(RegionId(5)));
+}
+
+/// Returns a catalog whose region 1 was merged into region 2, which has then fallen back and waits. Node 1 has the old rows
+/// of region 1.
+fn after_a_lost_merge() -> Catalog {
+    let mut catalog = two_regions();
+    let requested_by = RequestedBy { actor: "ann".to_owned(), reason: "why".to_owned() };
+    let merge = MergeRegion { region: RegionId(1), into: None, requested_by, at_ms: 0 };
+    catalog.log.apply(Command::MergeRegion(merge));
+    assert_eq!(catalog.go(0), ["shift 1: 1 -> 2"]);
+    catalog.owns(2, 2, &[(0, 8_192, 16_383), (1, 0, 8_191)]);
+    assert_eq!(catalog.go(0), ["end 1, adopted: true", "remove 1"]);
+    catalog.owns(1, 1, &[(0, 0, 8_191)]).log_end = Some((1, 1));
+    let seen = catalog.view.nodes.get_mut(&NodeId(1)).unwrap();
+    seen.unlisted = std::mem::take(&mut seen.replicas);
+    let epoch = catalog.state().epoch;
+    catalog.owns(2, 2, &[(0, 8_192, 16_383)]).waiting_epoch = Some(epoch);
+    catalog
+}
+
+#[test]
+fn slots_do_not_return_to_an_older_copy_while_a_node_may_have_kept_a_newer_one() {
+    let mut catalog = after_a_lost_merge();
+    let repairs = |catalog: &Catalog| {
+        next_repair(&catalog.state(), &catalog.view, catalog.start, PATIENCE.lease, 1).is_some()
+    };
+    let keep = |catalog: &mut Catalog, report: Report| {
+        catalog.view.nodes.get_mut(&NodeId(1)).unwrap().unlisted.insert(RegionId(2), report);
+    };
+    let problems = |catalog: &Catalog| {
+        Survey::new(&catalog.state(), &catalog.view, catalog.start, PATIENCE.lease).problems()
+    };
+    assert!(repairs(&catalog));
+
+    keep(&mut catalog, Report::default());
+    assert!(!repairs(&catalog), "the replica has not started yet");
+
+    let old = catalog.view.nodes[&NodeId(2)].replicas[&RegionId(2)].clone();
+    let old = Report { log_end: Some((1, 1)), ..old };
+    keep(&mut catalog, old.clone());
+    assert!(repairs(&catalog), "the replica lacks the merge too");
+
+    let whole = Ownership { held: [(1, SlotSet::all())].into(), last_shift: 1, ..Ownership::default() };
+    let ownership = Some(Arc::new(whole));
+    keep(&mut catalog, Report { ownership: ownership.clone(), ..old });
+    assert!(!repairs(&catalog));
+    assert!(problems(&catalog)[0].ends_with("Run 'afdg region recover 2 --from a'"));
+
+    catalog.owns(2, 2, &[]).ownership = ownership;
+    assert!(!problems(&catalog)[0].contains("--from"), "the leader has all its slots itself");
 }

@@ -6,7 +6,7 @@
 
 use super::{SegmentError, SegmentFiles, files::PART_BYTES, segment_file};
 use crate::{
-    DiskLevel, RowStore, codec,
+    DiskLevel, RowStore, TERMS_SKIPPED, codec,
     peers::{Client, Receiving},
     raft_types::LogId,
     row_store::CopiedRange,
@@ -261,9 +261,12 @@ impl Source {
         let own = segments::list(own_rows, None, usize::MAX).map_err(io::Error::other)?;
         let own_applied = applied_in(&own_rows.mark().unwrap_or_default())?;
         let (listed, applied) = self.list().await?;
+        let recoveries = |id: Option<LogId>| id.map_or(0, |id| id.leader_id.term / TERMS_SKIPPED);
+        // The survivor of a recovery has a later term, although it may lack entries of this replica.
+        let is_ahead = applied >= own_applied && recoveries(applied) == recoveries(own_applied);
         let mut ledger = files.ledger();
-        // A peer that is behind may not have created a segment yet.
-        if applied >= own_applied && applied.map(|id| id.index()) >= ledger.rebuilds_upto() {
+        // A peer that is not ahead may never have created a segment.
+        if is_ahead && applied.map(|id| id.index()) >= ledger.rebuilds_upto() {
             // A copy that is about to be installed may need the strays that it has fetched.
             let strays: Vec<_> =
                 ledger.strays().into_iter().filter(|id| ledger.copied(*id).is_none()).collect();

@@ -107,7 +107,7 @@ impl ReplicaHost {
         Ok(())
     }
 
-    async fn remove_segments(&self, group: u64, files: &SegmentFiles) -> io::Result<()> {
+    pub(crate) async fn remove_segments(&self, group: u64, files: &SegmentFiles) -> io::Result<()> {
         if files.ledger().is_copy_abandoned() {
             files.end_copy().await?;
         }

@@ -3,10 +3,13 @@
 mod codec;
 mod codec_frozen;
 mod damage;
+mod group;
+mod leaving;
 mod log_store;
 mod openraft_suite;
 mod order;
 mod random;
+mod running;
 mod segment_copies;
 mod segment_files;
 mod server;

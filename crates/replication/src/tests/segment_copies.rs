@@ -1,6 +1,6 @@
 //! Segments that are copied, repaired and removed by whole servers on real files.
 
-use super::damage::{DOWN, GROUP, Group, Server, config, copy, write_to};
+use super::group::{DOWN, GROUP, Group, Keeping, Nobody, Server, config, copy, write_to};
 use crate::{ReplicaHost, SegmentError, segment_file, segments_folder};
 use afdg_runtime::{DiskUse, Tasks, World};
 use afdg_types::{
@@ -167,6 +167,27 @@ async fn retention_reaches_a_follower_whose_disk_is_full() {
     server.host.disk_space().measured(DiskUse { free_bytes: 900, total_bytes: 1_000 });
     server.caught_up(group.newest()).await.unwrap();
     assert_eq!(server.wrong_segments().await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_with_a_full_disk_keeps_what_the_survivor_of_a_recovery_lacks() {
+    let mut group = Group::start_after(1).await;
+    group.append(0, 100).await;
+    group.up[0].caught_up(group.newest()).await.unwrap();
+    group.up[0].host.storage().checkpointer().checkpoint(group.up[0].replica.rows()).await.unwrap();
+    for server in group.up.drain(..) {
+        server.stop().await;
+    }
+    let survivor = Server::start(&group.folder_of(DOWN), DOWN, &group.addresses).await.unwrap();
+    let alone = survivor.replica.continue_alone(0, Keeping, Box::new(Nobody)).await.unwrap();
+    write_to([&alone].into_iter(), "key=value".into()).await;
+
+    let config = config(&group.folder_of(1), 1, &group.addresses);
+    config.disk_space.measured(DiskUse { free_bytes: 1, total_bytes: 1_000 });
+    let left_out = Server::start_with(config).await.unwrap();
+    left_out.host.remove_segments(GROUP, &left_out.host.segments(GROUP)).await.unwrap();
+    assert!(group.file(1, 0).exists());
+    assert_eq!(left_out.wrong_segments().await, []);
 }
 
 #[tokio::test(flavor = "multi_thread")]

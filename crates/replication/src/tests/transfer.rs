@@ -1,6 +1,6 @@
 //! Votes for the target of a leadership transfer, which ignore the leader's lease.
 
-use super::damage::{Server, config_alone};
+use super::group::{Server, config_alone};
 use crate::{
     HostConfig, Timing,
     raft_types::{AppendRequest, Vote, VoteRequest},

@@ -23,7 +23,7 @@ mod target;
 
 pub use changes::Changes;
 pub use duties::attend;
-pub use release::{are_held_elsewhere, is_superfluous};
+pub use release::{are_held_elsewhere, is_replaced, is_superfluous};
 pub use target::receive;
 
 use afdg_catalog_client::Routes;

@@ -3,12 +3,13 @@
 //! The catalog knows that a shift was completed, but not whether its target has since continued from older data.
 
 use super::target::Target;
-use crate::region::{NodeContext, regions::Regions};
+use crate::region::{NodeContext, RegionHandle, regions::Regions};
 use afdg_catalog_client::{RouteRegion, Routes};
 use afdg_region_machine::op::ShiftStep;
 use afdg_types::{
     RegionId, SlotSet,
     planted::{Bug, planted},
+    shift::SHIFT_FORMAT_VERSION,
 };
 use std::time::Duration;
 
@@ -23,6 +24,21 @@ pub async fn are_held_elsewhere(here: &NodeContext, routes: &Routes, slots: &Slo
         matches!(answer, Ok((_, Some(own))) if own.replaces(&slots, &route.provenance))
     });
     futures::future::join_all(answers).await.into_iter().all(|is_held| is_held)
+}
+
+/// Returns `true` if this node's replica of a recovered region may be deleted. The survivor may have lacked some slots.
+pub async fn is_replaced(
+    here: &NodeContext,
+    routes: &Routes,
+    region: RegionId,
+    handle: &RegionHandle,
+) -> bool {
+    let Some(listing) = routes.listing(region).filter(|_| routes.format_version >= SHIFT_FORMAT_VERSION)
+    else {
+        return true;
+    };
+    let slots = handle.ownership().borrow().as_ref().map_or(listing.slots, |own| own.held_slots());
+    are_held_elsewhere(here, routes, &slots).await
 }
 
 /// Returns `true` if this node's replica of a removed region may be deleted.
