@@ -113,7 +113,7 @@ step_sdk_types() {
   mapfile -t files < <(git ls-files {cli/template-python,examples/{chat,counter},tests/conformance}'/*.py' ':!*/test_*')
   run_python_tool mypy --strict --cache-dir="$cache/mypy" --python-executable="$python" sdk/python/afdg "${files[@]}"
 
-  modules=$(tests/e2e/run --python tests/e2e/sdks.py)
+  modules=$(tests/e2e/run --python -m support.sdks)
   mkdir "$copy"
   ln -s "$modules" "$copy/node_modules"
   { git ls-files sdk/typescript && list_users_of_typescript_sdk; } | xargs cp --parents --target-directory="$copy"
@@ -130,7 +130,7 @@ step_demo() {
   cargo run --locked -- demo
 }
 
-interface_tests=(tests/e2e/test_{reference,protos}.py tests/e2e/compatibility/test_{interface,protos}.py)
+interface_tests=(tests/e2e/reference tests/e2e/compatibility/test_{interface,protos}.py)
 
 step change interfaces 90 "generated pages; interfaces of each release"
 step_interfaces() {

@@ -11,7 +11,7 @@ import dataclasses
 import random
 from collections.abc import Callable
 
-from wire import ACK, PREFACE, SETTINGS, Connection, frame, grpc_headers
+from support.wire import ACK, PREFACE, SETTINGS, Connection, frame, grpc_headers
 
 # The seed is fixed, so that every run sends the same bytes.
 NOISE = random.Random(20)

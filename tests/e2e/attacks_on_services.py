@@ -1,8 +1,9 @@
 """Invalid calls in valid gRPC, by clients, by callers without a valid peer token and by faulty peers."""
 
 from afdg.internal.v1 import catalog_pb2, peer_pb2, region_pb2
+
 from attack import EXTENSION, INVALID, NOISE, STRANGER, TOO_LARGE, UNKNOWN, attack, call
-from wire import Connection, grpc_headers, grpc_message, protobuf
+from support.wire import Connection, grpc_headers, grpc_message, protobuf
 
 # Calls to agents --------------------------------------------------------------------------------------
 

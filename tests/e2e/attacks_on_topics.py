@@ -1,7 +1,7 @@
 """Invalid requests about topics."""
 
 from attack import EXTENSION, INVALID, TOO_LARGE, attack
-from wire import protobuf
+from support.wire import protobuf
 
 CREATE = "/afdg.admin.v1.Topics/CreateTopic"
 PUBLISH, READ, COMMIT = (f"/afdg.v1.Topics/{method}" for method in ("Publish", "Read", "Commit"))

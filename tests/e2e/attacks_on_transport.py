@@ -4,7 +4,7 @@ import contextlib
 import time
 
 from attack import ALL, EXTENSION, HANGS_UP, NOISE, REFUSES, attack, framed, raw, started
-from wire import (
+from support.wire import (
     CONTINUATION,
     DATA,
     END_HEADERS,

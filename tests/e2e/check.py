@@ -10,7 +10,8 @@ import tomllib
 from itertools import filterfalse
 
 import kubernetes_validate
-from chart import RELEASES, Refused, render
+
+from support.chart import RELEASES, Refused, render
 
 # 1.28 is the oldest version that the chart supports.
 KUBERNETES_VERSIONS = ("1.28", "1.37")

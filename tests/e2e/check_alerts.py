@@ -16,8 +16,9 @@ import urllib.parse
 import urllib.request
 
 import yaml
-from chart import CHART
-from local_grid import LocalGrid, argument_parser, wait_until
+
+from support.chart import CHART
+from support.grid import LocalGrid, argument_parser, wait_until
 
 MONITORING = CHART / "monitoring"
 CATALOG = ["catalog-1", "catalog-2", "catalog-3"]

@@ -16,8 +16,9 @@ import time
 import urllib.request
 
 import yaml
-from chart import render
-from local_grid import free_addresses, wait_until
+
+from support.chart import render
+from support.grid import free_addresses, wait_until
 
 VALUES = {
     "tls": {"mode": "off"},

@@ -17,7 +17,8 @@ import threading
 
 from connect_cases.stores import Bucket
 from connect_cases.supervisor import Supervisor
-from local_grid import SERVERS, LocalGrid, argument_parser, field, wait_until
+
+from support.grid import SERVERS, LocalGrid, argument_parser, field, wait_until
 
 BUCKET = "s3://backups/grid"
 SECOND = BUCKET + "2 ü#?%20+"

@@ -10,8 +10,8 @@ import subprocess
 import sys
 import tempfile
 
-from chart import CHART, EVERYTHING, RELEASES, render
 from check import Manifests, role_of
+from support.chart import CHART, EVERYTHING, RELEASES, render
 
 # Values of the fields that a pod's variables refer to.
 FIELDS = {

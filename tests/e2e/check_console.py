@@ -15,10 +15,11 @@ import ssl
 import sys
 import time
 
+from playwright.sync_api import expect, sync_playwright
+
 import console_messages
 from console_page import CONDITIONS, NEVER_MS, Console, shows
-from local_grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
-from playwright.sync_api import expect, sync_playwright
+from support.grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
 
 ALICE = "bank.v1.Account/alice"
 SPENDING = "retail.v1.Spending"

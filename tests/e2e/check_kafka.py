@@ -27,7 +27,7 @@ from kafka_checks import (
     seek,
 )
 from kafka_checks.grid import KafkaGrid
-from local_grid import argument_parser
+from support.grid import argument_parser
 
 PARTS = {
     "protocol": protocol.check,

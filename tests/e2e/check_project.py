@@ -11,10 +11,11 @@ import tomllib
 import urllib.request
 
 import yaml
-from chart import render
+
 from check import Manifests, role_of
-from local_grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
-from tools import ROOT
+from support.chart import render
+from support.grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
+from support.tools import ROOT
 
 NAME, CART = "my-shop", "my_shop.v1.Cart/alice"
 # All of AFDG that the tests of agents need.

@@ -1,7 +1,7 @@
 """Loses disks, and follows the procedures of docs/operate/disasters.md."""
 
-from local_grid import argument_parser
 from repairs import busy_producer, lost_catalog, lost_region, missed_shifts, moved_replicas, recovery
+from support.grid import argument_parser
 
 PARTS = {
     "recovery": recovery.check,

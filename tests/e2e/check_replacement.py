@@ -10,8 +10,9 @@ import subprocess
 import threading
 
 import grpc
+
 from check_upgrade import binary_of, run_client
-from local_grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
+from support.grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
 
 NEWER_SETTINGS = ("drain_delay_ms ", "tokens ")
 ROUNDS_MIN = 100

@@ -5,8 +5,8 @@ No call may fail, all balances must be exact, and all records must arrive once a
 """
 
 from check_upgrade import binary_of
-from local_grid import argument_parser
 from shifts import churn, merging, scaling
+from support.grid import argument_parser
 
 
 def main() -> None:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from local_grid import LocalGrid, argument_parser, wait_until
+from support.grid import LocalGrid, argument_parser, wait_until
 
 NODES = ["node-1", "node-2", "node-3"]
 TYPE = "shop.v1.Customer"

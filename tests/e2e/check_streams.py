@@ -10,12 +10,11 @@ import tempfile
 import time
 from collections.abc import Callable
 
-import cdnow
-import tools
 from check_upgrade import binary_of, imitate_earlier
-from local_grid import argument_parser
 from streams import dead_letters, debezium, large_query, purchases, upgrade
 from streams.grid import RetailGrid
+from support import cdnow, tools
+from support.grid import argument_parser
 
 PARTS = {
     "purchases": purchases,

@@ -6,8 +6,8 @@ check.py must detect each defect, and each rule of check.py must detect at least
 import copy
 import sys
 
-from chart import render
 from check import invalid, pod_spec, rules, violations
+from support.chart import render
 
 
 def find(documents, kind, name):

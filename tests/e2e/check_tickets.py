@@ -10,8 +10,9 @@ import sys
 import time
 from collections.abc import Callable
 
-from local_grid import SECONDS_MAX, argument_parser
 from playwright.sync_api import expect, sync_playwright
+
+from support.grid import SECONDS_MAX, argument_parser
 from tickets import bookings, failures
 from tickets.customer import Customer
 from tickets.grid import TicketsGrid

@@ -6,8 +6,8 @@ Prints the trace of two orders: one is paid, and the other one expires.
 
 import os
 
-from collector import Collector
-from local_grid import LocalGrid, argument_parser, field, wait_until
+from support.collector import Collector
+from support.grid import LocalGrid, argument_parser, field, wait_until
 
 CLIENT_SPAN = bytes.fromhex("cd" * 8)
 PRODUCTS = [b"pen", b"ink", b"pad"]

@@ -17,8 +17,8 @@ import tempfile
 import threading
 import time
 
-from local_grid import SERVERS, LocalGrid, argument_parser, field, wait_until
-from tools import ROOT, install_once
+from support.grid import SERVERS, LocalGrid, argument_parser, field, wait_until
+from support.tools import ROOT, install_once
 
 ALL = [*SERVERS, "catalog-2", "catalog-3", "extension-2"]
 UPGRADE = ["cluster", "upgrade", "--reason=test"]

@@ -6,7 +6,7 @@ The parts run in the order below. Those that need no special grid share one.
 
 import time
 
-from local_grid import argument_parser
+from support.grid import argument_parser
 from web import access, faults, openapi, origins, slow_client, with_curl, with_grpcio, with_node
 from web.grid import WebGrid
 

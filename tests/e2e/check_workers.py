@@ -9,10 +9,8 @@ import resource
 import sys
 import time
 
-import cdnow
-import processes
-import sdks
-from local_grid import argument_parser
+from support import cdnow, processes, sdks
+from support.grid import argument_parser
 from workers import deployment, isolation, operations, purchases, reload, transfers
 
 PARTS = {

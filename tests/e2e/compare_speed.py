@@ -19,7 +19,8 @@ import time
 import urllib.request
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
-from local_grid import SECONDS_MAX, LocalGrid, argument_parser, free_addresses, wait_until
+
+from support.grid import SECONDS_MAX, LocalGrid, argument_parser, free_addresses, wait_until
 
 SERVERS = ["catalog-1", "catalog-2", "catalog-3", "node-1", "node-2", "node-3", "extension"]
 # The workload and the calls in flight of each row.

@@ -8,10 +8,9 @@ import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-import processes
 import pytest
-import sdks
-import tools
+
+from support import processes, sdks, tools
 
 # A program that test_python.py runs.
 collect_ignore = ["test_clients.py"]

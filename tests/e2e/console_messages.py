@@ -3,9 +3,10 @@
 import json
 import re
 
-from console_page import CONDITIONS, NEVER_MS, shows
-from local_grid import wait_until
 from playwright.sync_api import expect
+
+from console_page import CONDITIONS, NEVER_MS, shows
+from support.grid import wait_until
 
 RELEASING = "checkout.v1.Releasing"
 BOOKING = f"{RELEASING}/17"

@@ -2,8 +2,9 @@
 
 import json
 
-from local_grid import SECONDS_MAX
 from playwright.sync_api import expect
+
+from support.grid import SECONDS_MAX
 
 CONDITIONS = "Conditions, such as order.total >= 100"
 NEVER_MS = 2**62

@@ -21,8 +21,8 @@ from grpc_status import rpc_status
 import attacks_on_services  # noqa: F401 - registers attacks
 import attacks_on_topics  # noqa: F401 - registers attacks
 import attacks_on_transport  # noqa: F401 - registers attacks
-import wire
 from attack import ATTACKS
+from support import wire
 
 CHECK_SECONDS = 10
 CALL_SECONDS = 10

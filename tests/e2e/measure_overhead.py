@@ -10,8 +10,8 @@ import json
 import random
 import statistics
 
-from collector import Collector
-from local_grid import LocalGrid, argument_parser
+from support.collector import Collector
+from support.grid import LocalGrid, argument_parser
 
 BENCH = ["bench", "--workload=update", "--transport=unary", "--in-flight=64", "--agents=1000", "--seconds=2"]
 

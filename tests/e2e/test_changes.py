@@ -3,7 +3,8 @@
 import os
 
 import pytest
-import tools
+
+from support import tools
 
 # Includes a release build of the earlier commit.
 FROM_RELEASE_SECONDS_MAX = 3_600

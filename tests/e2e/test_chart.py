@@ -3,8 +3,9 @@
 import tomllib
 
 import pytest
-from chart import EVERYTHING, render
+
 from check import Manifests, pod_spec, pod_template
+from support.chart import EVERYTHING, render
 
 pytestmark = pytest.mark.usefixtures("helm")
 

@@ -7,7 +7,8 @@ import threading
 
 import pytest
 import yaml
-from chart import CHART
+
+from support.chart import CHART
 
 NODE = "afdg-region-node"
 KINDS = {

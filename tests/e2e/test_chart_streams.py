@@ -5,9 +5,10 @@ import re
 import subprocess
 
 import pytest
-from chart import EVERYTHING, render
+
 from check import pod_spec
-from tools import ROOT
+from support.chart import EVERYTHING, render
+from support.tools import ROOT
 
 pytestmark = pytest.mark.usefixtures("helm")
 

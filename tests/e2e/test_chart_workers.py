@@ -1,8 +1,9 @@
 """The chart's values for agents in Python and TypeScript, rendered without a cluster."""
 
 import pytest
-from chart import EVERYTHING, PYTHON_AGENTS, Refused, render
+
 from check import pod_spec
+from support.chart import EVERYTHING, PYTHON_AGENTS, Refused, render
 
 pytestmark = pytest.mark.usefixtures("helm")
 

@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+
 from conformance_cases import data, messages, moving, outside, workers
 from conformance_cases.grid import DECLARATIONS, LANGUAGES, SOURCE, Case, Grid, generate
 

@@ -8,10 +8,11 @@ import subprocess
 
 import psutil
 import pytest
-import tools
 from connect_cases import CONFIGS
-from local_grid import wait_until
-from processes import is_alive
+
+from support import tools
+from support.grid import wait_until
+from support.processes import is_alive
 
 START_SECONDS_MAX = 600
 # The line that follows a suggested command, and how often.

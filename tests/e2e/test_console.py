@@ -1,7 +1,8 @@
 """The web console."""
 
 import pytest
-import tools
+
+from support import tools
 
 
 @pytest.fixture

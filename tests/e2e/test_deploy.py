@@ -2,7 +2,7 @@
 
 import subprocess
 
-from tools import ROOT
+from support.tools import ROOT
 
 
 def test_the_dockerfile_passes_hadolint():

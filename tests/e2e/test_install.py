@@ -11,7 +11,8 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from tools import ROOT
+
+from support.tools import ROOT
 
 pytestmark = [pytest.mark.install, pytest.mark.timeout(3_600, func_only=True)]
 

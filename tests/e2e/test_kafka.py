@@ -1,11 +1,11 @@
 """Topics with unmodified Kafka software. Each part gets a grid of its own."""
 
-import cdnow
 import pytest
-import tools
+
 from check_kafka import FULL_SECONDS_MAX, PARTS, SHORT_PARTS
 from kafka_checks.restored_tables import PROCESSORS
 from kafka_checks.software import node_clients, stream_processor
+from support import cdnow, tools
 
 
 def each_part(parts):

@@ -9,10 +9,10 @@ import subprocess
 import sys
 from dataclasses import dataclass
 
-import manual
 import pytest
-import tools
-from local_grid import wait_until
+
+from support import manual, tools
+from support.grid import wait_until
 
 TOUR = "docs/start/tour.md"
 HTTP = "docs/clients/http.md"

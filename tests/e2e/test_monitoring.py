@@ -1,7 +1,8 @@
 """Traces, the dashboard and the alerts."""
 
 import pytest
-import tools
+
+from support import tools
 
 
 @pytest.fixture

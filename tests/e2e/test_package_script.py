@@ -14,7 +14,8 @@ import zipfile
 
 import pytest
 from connect_cases.commands import run
-from tools import ROOT
+
+from support.tools import ROOT
 
 SCRIPT = ROOT / "sdk/package"
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]

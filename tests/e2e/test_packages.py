@@ -11,15 +11,16 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-import manual
 import pytest
 import yaml
-from chart import render
-from check import Manifests, role_of
 from connect_cases.commands import curl, run
-from local_grid import SECONDS_MAX, LocalGrid, wait_until
-from processes import wait_for_exit
-from tools import ROOT
+
+from check import Manifests, role_of
+from support import manual
+from support.chart import render
+from support.grid import SECONDS_MAX, LocalGrid, wait_until
+from support.processes import wait_for_exit
+from support.tools import ROOT
 
 GRPC_CLIENT = """
 import sys

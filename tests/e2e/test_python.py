@@ -5,9 +5,10 @@ import subprocess
 import sys
 
 import pytest
-from local_grid import wait_until
-from processes import wait_for_exit
-from tools import ROOT
+
+from support.grid import wait_until
+from support.processes import wait_for_exit
+from support.tools import ROOT
 
 PEER_TOKEN = "a-token-for-tests"
 EXAMPLES = ["counter", "bank", "shop"]

@@ -5,8 +5,9 @@ import shutil
 import subprocess
 
 import pytest
-from sdks import TYPESCRIPT_SOURCE
-from tools import ROOT
+
+from support.sdks import TYPESCRIPT_SOURCE
+from support.tools import ROOT
 
 
 @pytest.fixture

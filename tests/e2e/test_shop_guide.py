@@ -7,11 +7,10 @@ import re
 from collections import Counter
 from decimal import Decimal
 
-import manual
-import cdnow
 import pytest
-import tools
-from local_grid import wait_until
+
+from support import cdnow, manual, tools
+from support.grid import wait_until
 
 GUIDE = "docs/topics/shop.md"
 START_GRID = "afdg dev --example retail"

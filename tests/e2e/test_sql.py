@@ -8,8 +8,9 @@ from decimal import Decimal
 
 import psutil
 import pytest
-import tools
-from local_grid import SECONDS_MAX, LocalGrid, wait_until
+
+from support import tools
+from support.grid import SECONDS_MAX, LocalGrid, wait_until
 
 CUSTOMERS, ACCOUNTS = 'agents."shop.v1.Customer"', 'agents."bank.v1.Account"'
 TOTALS = "select customer as key, sum(cents) as cents from topics.orders group by 1 having sum(cents) <> 0"

@@ -1,9 +1,9 @@
 """Subscriptions, indexes and SQL with the retail example, under faults."""
 
-import cdnow
 import pytest
-import tools
+
 from check_streams import PARTS, WITH_CDNOW
+from support import cdnow, tools
 
 # Includes a release build of the earlier commit.
 LONG_SECONDS_MAX = 3_600

@@ -1,7 +1,8 @@
 """The tickets example: its page in a browser, a webhook, and failovers."""
 
 import pytest
-import tools
+
+from support import tools
 
 
 @pytest.fixture

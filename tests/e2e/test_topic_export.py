@@ -3,10 +3,11 @@
 import json
 import subprocess
 
-import tools
 from connect_cases.stores import Bucket
 from connect_cases.supervisor import Supervisor
-from local_grid import LocalGrid
+
+from support import tools
+from support.grid import LocalGrid
 
 PARTITIONS, ROUNDS, RECORDS_PER_ROUND = 3, 6, 60
 

@@ -5,7 +5,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-import tools
+
+from support import tools
 
 # The aim for 10,000 idle streams. Unlike times and rates, memory hardly depends on the machine's other jobs.
 IDLE_MIB_MAX = 256

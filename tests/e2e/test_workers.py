@@ -1,8 +1,9 @@
 """Agents in Python and TypeScript, under faults and during operations."""
 
-import cdnow
 import pytest
+
 from check_workers import PARTS
+from support import cdnow
 
 LONG_SECONDS_MAX = 1_800
 # With a debug build, these would add too much to the default tests.

@@ -5,10 +5,9 @@ All names contain a label, so that the same kinds can be written twice.
 
 import json
 
-from kafka_checks.wire import batch
-
 from compatibility.grid import REASON, TIMEOUT, Grid
 from compatibility.programs import WRITTEN_S
+from kafka_checks.wire import batch
 
 MINUTE_MS = 60_000
 # Delayed sends, schedules and timeouts become due after this time.

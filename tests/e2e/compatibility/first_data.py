@@ -16,11 +16,10 @@ from pathlib import Path
 from typing import Any
 
 from check_upgrade import binary_of
-from local_grid import argument_parser, field, wait_until
-
 from compatibility.first_grid import AGENTS, DEV, DUE_MINUTES, PURCHASES, STORING, FirstGrid
 from compatibility.programs import WRITTEN_S, Programs
 from compatibility.release import FIRST, RELEASES, Release, read_files
+from support.grid import argument_parser, field, wait_until
 
 # No other test listens on this host, so later servers reach nobody at the stored addresses.
 HOST = "127.0.77.1"

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any, Self
 
 import grpc
-from local_grid import LocalGrid, free_addresses, wait_until
 
 from compatibility.grid import TIMEOUT, json_values
+from support.grid import LocalGrid, free_addresses, wait_until
 
 # With three replicas on four nodes, one region can lose its majority while the other keeps it.
 NODES = ["node-1", "node-2", "node-3", "node-4"]

@@ -8,10 +8,9 @@ import urllib.request
 from collections.abc import Callable
 from typing import Any, Self
 
-from kafka_checks.wire import Connection
-from local_grid import SECONDS_MAX, LocalGrid, wait_until
-
 from compatibility.programs import Programs
+from kafka_checks.wire import Connection
+from support.grid import SECONDS_MAX, LocalGrid, wait_until
 
 NODES = ["node-1", "node-2", "node-3"]
 # The servers with a data folder. Each folder has its server's name.

@@ -3,9 +3,8 @@
 import re
 from collections.abc import Iterator
 
-from kafka_checks.wire import batch
-
 from compatibility.grid import Grid
+from kafka_checks.wire import batch
 
 # One metric of each kind that a scrape can lack, because it is measured in the background or with a timeout.
 LATE = [

@@ -6,12 +6,11 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from local_grid import SECONDS_MAX, wait_until
-
 from compatibility import command_line, interface
 from compatibility.grid import Grid
 from compatibility.programs import Programs, execute, output
 from compatibility.release import CHECKOUT, FIRST, RELEASES, ROOT, Release, read_files
+from support.grid import SECONDS_MAX, wait_until
 
 # What region_node.rs needs beside the project's dependencies. That file is the example of the release
 # 596bf1a, which had no `afdg new`, and must stay as it is.

@@ -13,12 +13,12 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from local_grid import wait_until
 
 from compatibility.first_grid import AGENTS, DEV, DUE_MINUTES, NODES, PURCHASES, STORING, FirstGrid
 from compatibility.grid import REASON, TIMEOUT
 from compatibility.programs import Programs, execute, output
 from compatibility.release import FIRST, RELEASES, Release, read_files
+from support.grid import wait_until
 
 
 @pytest.fixture

@@ -7,11 +7,11 @@ import subprocess
 
 import pytest
 from connect_cases.commands import run
-from local_grid import SECONDS_MAX, wait_until
 
 from compatibility import exports
 from compatibility.programs import output
 from compatibility.release import ROOT, read_files
+from support.grid import SECONDS_MAX, wait_until
 
 
 @pytest.fixture

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 
 import httpx
 from connect_cases.ports import free_port
-from tools import ROOT
+
+from support.tools import ROOT
 
 SOURCE = ROOT / "tests/conformance"
 PROTO = "proto/conformance/v1/conformance.proto"

@@ -16,11 +16,11 @@ from confluent_kafka.admin import (
     NewPartitions,
     NewTopic,
 )
-from local_grid import SECONDS_MAX
 
 from kafka_checks.client import CODECS
 from kafka_checks.grid import finish
 from kafka_checks.wire import Connection
+from support.grid import SECONDS_MAX
 
 # Client.java has the same values.
 PARTITIONS, CONFIG = 5, {"retention.ms": "3600000"}

@@ -5,7 +5,8 @@ import concurrent.futures
 import time
 
 import grpc
-from local_grid import SECONDS_MAX, field
+
+from support.grid import SECONDS_MAX, field
 
 CALLERS = 32
 FINAL_CODES = ["ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND"]

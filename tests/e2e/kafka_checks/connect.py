@@ -3,13 +3,14 @@
 import functools
 import time
 
-import tools
 from connect_cases.databases import MariaDb, Postgres
 from connect_cases.files import Files
 from connect_cases.stores import Bucket, Folder
 from connect_cases.supervisor import Supervisor
 from connect_cases.workers import Workers
+
 from kafka_checks.connect_table import Table
+from support import tools
 
 FILE_CONNECTORS = ["file-source", "file-sink"]
 SINK_GROUP = "connect-file-sink"

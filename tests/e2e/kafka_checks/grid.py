@@ -9,10 +9,10 @@ import sys
 import urllib.request
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
-from local_grid import SECONDS_MAX, SERVERS, LocalGrid, wait_until
-from tools import kafka_3, kafka_4
 
 from kafka_checks.software import node_clients
+from support.grid import SECONDS_MAX, SERVERS, LocalGrid, wait_until
+from support.tools import kafka_3, kafka_4
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]

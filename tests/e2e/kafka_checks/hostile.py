@@ -5,6 +5,7 @@ import socket
 import struct
 
 from kafka.record.util import calc_crc32c
+
 from kafka_checks.limits import memory_mib
 from kafka_checks.wire import CLASSES, Connection, batch, values
 

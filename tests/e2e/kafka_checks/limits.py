@@ -10,9 +10,9 @@ import struct
 import time
 
 from confluent_kafka import Consumer, TopicPartition
-from local_grid import SECONDS_MAX
 
 from kafka_checks.grid import REASON, KafkaGrid
+from support.grid import SECONDS_MAX
 
 RECORD = {"value": 100_000 * "x"}
 BACKLOG_RECORDS = 160

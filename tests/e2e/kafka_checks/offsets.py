@@ -4,9 +4,10 @@ import contextlib
 
 from confluent_kafka import Consumer, TopicPartition
 from kafka import errors
+
 from kafka_checks.grid import REASON
 from kafka_checks.wire import Connection, batch
-from local_grid import SECONDS_MAX
+from support.grid import SECONDS_MAX
 
 TOPIC, BEGINNING = "positions", -2
 # The names are long, so that the description of a group needs several responses.

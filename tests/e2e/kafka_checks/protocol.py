@@ -7,9 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import errors
-from local_grid import SECONDS_MAX
+
 from kafka_checks.grid import ROOT
 from kafka_checks.wire import FIRST_TIME_MS, Connection, batch, fetch_fields, produce_fields, produced, values
+from support.grid import SECONDS_MAX
 
 
 def check(grid):

@@ -15,10 +15,10 @@ import threading
 import aiokafka
 import confluent_kafka
 import kafka
-from local_grid import SECONDS_MAX
 
 from kafka_checks.grid import HERE, REASON
 from kafka_checks.software import node_clients
+from support.grid import SECONDS_MAX
 
 BYTES_MAX = 100_000
 # The errors for a full topic, for a missing key and for a large record. Without the first, a record waits.

@@ -7,11 +7,12 @@ import json
 import subprocess
 import sys
 
-import cdnow
 from connect_cases.ports import free_port
+
 from kafka_checks.agents import call_all
 from kafka_checks.grid import ROOT
 from kafka_checks.wire import Connection
+from support import cdnow
 
 # All orders are placed before the first is paid, which can take longer than their default.
 PAY_WITHIN_MS = 24 * 60 * 60 * 1000

@@ -12,10 +12,11 @@ import time
 import kafka
 from confluent_kafka import Producer
 from kafka import errors
+
 from kafka_checks.grid import REASON
 from kafka_checks.protocol import add_partitions, alter, delete, delete_records
 from kafka_checks.wire import Connection, batch
-from local_grid import SECONDS_MAX, LocalGrid, wait_until
+from support.grid import SECONDS_MAX, LocalGrid, wait_until
 
 RULES = [
     "cert:admin admin",

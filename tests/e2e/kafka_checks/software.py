@@ -4,7 +4,7 @@ import hashlib
 import sys
 from pathlib import Path
 
-import tools
+from support import tools
 
 # Both run on Node 20.19.4 and later.
 NODE_VERSIONS = {"kafkajs": "2.2.4", "@platformatic/kafka": "1.35.0"}

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import tools
+from support import tools
 
 from . import daemons, images, requirements
 from .network import Network

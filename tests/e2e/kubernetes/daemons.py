@@ -6,7 +6,7 @@ import resource
 import subprocess
 from pathlib import Path
 
-import tools
+from support import tools
 
 from .images import PAUSE
 from .network import Network

@@ -3,7 +3,7 @@
 import re
 import textwrap
 
-import tools
+from support import tools
 
 CHART_README = "deploy/helm/afdg/README.md"
 

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import tools
 import yaml
+
+from support import tools
 
 from . import images
 from .cluster import WAIT_SECONDS_MAX, Cluster

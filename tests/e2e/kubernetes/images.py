@@ -10,7 +10,7 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-import tools
+from support import tools
 
 PAUSE = "registry.example.com/pause:1"
 KCAT = "registry.example.com/kcat:1"

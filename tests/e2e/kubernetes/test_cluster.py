@@ -8,7 +8,8 @@ from pathlib import Path
 
 import psutil
 import pytest
-from local_grid import wait_until
+
+from support.grid import wait_until
 
 from . import cgroups, mounts
 

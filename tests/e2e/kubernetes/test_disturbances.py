@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-import tools
+
+from support import tools
 
 from . import ports
 from .grid import IMAGE, NAMESPACE, Grid, one_machine

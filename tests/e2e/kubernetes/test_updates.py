@@ -4,8 +4,9 @@ import json
 import shlex
 
 import pytest
-import tools
+
 from compatibility.release import FIRST, RELEASES
+from support import tools
 
 from . import documents
 from .grid import CHART, NAME, Grid

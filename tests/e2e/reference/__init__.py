@@ -1,4 +1,4 @@
-"""Generates the reference pages of the manual, one per module. write_reference.py stores them.
+"""Generates the reference pages of the manual, one per module. `python -m reference` stores them.
 
 A generator raises `SourceError` if it can't parse an item, or if an item has no description.
 """
@@ -6,9 +6,8 @@ A generator raises `SourceError` if it can't parse an item, or if an item has no
 from collections.abc import Callable
 from pathlib import Path
 
-from tools import ROOT
-
 from reference import commands, errors, grpc_api, limits, metrics, planted_bugs, settings
+from support.tools import ROOT
 
 FOLDER = ROOT / "docs/reference"
 # Each generator gets the program `afdg`.

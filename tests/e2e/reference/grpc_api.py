@@ -15,10 +15,10 @@ from google.protobuf.descriptor_pb2 import (
     FileDescriptorSet,
     ServiceDescriptorProto,
 )
-from tools import ROOT
 
 from reference.markdown import anchor, code, escape, link, page, source_link, table
 from reference.sources import constants, require, require_same
+from support.tools import ROOT
 
 PROTOS = ["afdg/v1/*.proto", "afdg/options.proto", "afdg/admin/v1/*.proto"]
 HEADERS = "extension/src/grpc/headers.rs"

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable, Sequence
 
-COMMAND = "tests/e2e/run --python tests/e2e/write_reference.py"
+COMMAND = "tests/e2e/run --python -m reference"
 
 
 def page(title: str, sources: str, *blocks: str) -> str:

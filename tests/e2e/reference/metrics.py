@@ -7,10 +7,9 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from tools import ROOT
-
 from reference.markdown import code, page, sentence, table
 from reference.sources import STRING, SourceError, constants, read, require, require_same, unquote
+from support.tools import ROOT
 
 # The folders with the code of servers.
 FOLDERS = ["catalog", "crates", "extension", "program/src/workers", "region-node"]

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tools import ROOT
+from support.tools import ROOT
 
 LIMITS = "crates/types/src/limits.rs"
 # The lines of a doc comment, if there is one.

@@ -4,9 +4,10 @@ import difflib
 from pathlib import Path
 
 import pytest
+
 from reference import FOLDER, PAGES
 from reference.markdown import COMMAND
-from tools import ROOT
+from support.tools import ROOT
 
 MANUAL_WORDS_MAX = 41_000
 PAGE_WORDS_MAX = 2_000

@@ -2,7 +2,7 @@
 
 import subprocess
 
-from tools import ROOT
+from support.tools import ROOT
 
 
 def test_the_protos_pass_buf_lint(buf):

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Producer
-from local_grid import SECONDS_MAX, wait_until
 
 from repairs.grid import REASON, RepairGrid
+from support.grid import SECONDS_MAX, wait_until
 
 TOPIC = "orders"
 PARTITIONS = 3

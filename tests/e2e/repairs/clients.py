@@ -8,7 +8,8 @@ from typing import Any
 import aiokafka
 import confluent_kafka
 import kafka
-from local_grid import SECONDS_MAX
+
+from support.grid import SECONDS_MAX
 
 POLL_MS = 100
 

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from local_grid import SERVERS, LocalGrid, wait_until
+from support.grid import SERVERS, LocalGrid, wait_until
 
 REASON = "--reason=test"
 COUNTER = "counter.v1.Counter"

@@ -4,9 +4,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from local_grid import SERVERS, toml, wait_until
-
 from repairs.grid import COUNTERS, REASON, RepairGrid
+from support.grid import SERVERS, toml, wait_until
 
 CATALOGS = ["catalog", "catalog-2", "catalog-3"]
 TOPIC = "orders"

@@ -4,9 +4,8 @@ import re
 import shutil
 from pathlib import Path
 
-from local_grid import wait_until
-
 from repairs.grid import COUNTER, COUNTERS, REASON, RepairGrid
+from support.grid import wait_until
 
 SOURCE, TARGET = 1, 2
 NODES = ["node-1", "node-2", "node-3"]

@@ -2,10 +2,9 @@
 
 from pathlib import Path
 
-from local_grid import wait_until
-
 from repairs.grid import COUNTERS, REASON, RepairGrid
 from repairs.missed_shifts import check_counters, prepare, start_from_copies, take_copies
+from support.grid import wait_until
 
 
 def problems(grid: RepairGrid) -> str:

@@ -3,10 +3,10 @@
 from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
-from local_grid import wait_until
 
 from repairs.clients import LIBRARIES, Client
 from repairs.grid import REASON, RepairGrid
+from support.grid import wait_until
 
 TOPIC = "orders"
 

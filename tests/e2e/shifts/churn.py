@@ -7,10 +7,9 @@ import random
 from pathlib import Path
 from typing import Any
 
-from local_grid import SERVERS, wait_until
-
 from shifts.grid import REASON, ShiftGrid, timed
 from shifts.observers import COUNTER, Observers
+from support.grid import SERVERS, wait_until
 
 # Agents that no client uses. Two thirds of them are deleted between shifts.
 IDLE = [f"{COUNTER}/idle-{number}" for number in range(450)]

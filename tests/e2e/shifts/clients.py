@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 
 import confluent_kafka
 import grpc
-from local_grid import SECONDS_MAX, field, wait_until
 
 from shifts.grid import CENTS, CHANGE_SECONDS_MAX, TOPIC, ShiftGrid
+from support.grid import SECONDS_MAX, field, wait_until
 
 GRPC_CLIENTS = 4
 CALL_SECONDS_MAX = 30

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
-from local_grid import LocalGrid
+from support.grid import LocalGrid
 
 REASON = "--reason=test"
 ACCOUNT = "bank.v1.Account"

@@ -5,10 +5,9 @@ import statistics
 from pathlib import Path
 
 from check_upgrade import restart
-from local_grid import SERVERS, wait_until
-
 from shifts.clients import Clients
 from shifts.grid import REASON, ShiftGrid, timed
+from support.grid import SERVERS, wait_until
 
 ALL = [*SERVERS, "catalog-2", "catalog-3"]
 NODES = [server for server in ALL if server.startswith("node")]

@@ -14,10 +14,10 @@ from pathlib import Path
 import confluent_kafka
 import grpc
 import kafka
-from local_grid import SECONDS_MAX, field, wait_until
 
 from shifts.clients import CALL_SECONDS_MAX, SECOND_IS_1, Clients, first_integer
 from shifts.grid import ACCOUNT, TOPIC, ShiftGrid
+from support.grid import SECONDS_MAX, field, wait_until
 
 COUNTER = "counter.v1.Counter"
 # Number of counters that get calls with idempotency keys.

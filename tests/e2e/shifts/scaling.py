@@ -2,10 +2,9 @@
 
 from pathlib import Path
 
-from local_grid import SECONDS_MAX, SERVERS
-
 from shifts.clients import Clients
 from shifts.grid import REASON, ShiftGrid, timed
+from support.grid import SECONDS_MAX, SERVERS
 
 FIRST = ["node-1", "node-2", "node-3"]
 ADDED = ["node-4", "node-5", "node-6"]

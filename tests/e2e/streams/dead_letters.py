@@ -4,7 +4,6 @@ import json
 from typing import Any
 
 from shifts.grid import REASON
-
 from streams.grid import CUSTOMER, SPENDING, RetailGrid
 from streams.ledger import Purchase, assert_equal, totals_of
 

@@ -8,13 +8,13 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
-import tools
 from connect_cases.databases import Postgres
 from connect_cases.supervisor import Supervisor
 from connect_cases.workers import Workers
 
 from streams.grid import STOCK, RetailGrid
 from streams.ledger import assert_equal
+from support import tools
 
 CONNECTOR, TOPIC, ID_HEADER = "postgres-stock", "postgres.public.stock", "__lsn"
 PRODUCTS = [f"product-{number}" for number in range(50)]

@@ -4,7 +4,6 @@ import random
 from typing import Any
 
 from shifts.grid import REASON
-
 from streams.delivery import Delivery, now_ms
 from streams.grid import SPARE_NODE, RetailGrid
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from local_grid import SECONDS_MAX, SERVERS, wait_until
 from shifts.grid import REASON, ShiftGrid
+from support.grid import SECONDS_MAX, SERVERS, wait_until
 
 CUSTOMER, SPENDING, SHIPPING, MONTH, STOCK = (
     f"retail.v1.{name}" for name in ["Customer", "Spending", "Shipping", "Month", "Stock"]

@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 import psutil
-from shifts.grid import ACCOUNT, CENTS, CHANGE_SECONDS_MAX
 
+from shifts.grid import ACCOUNT, CENTS, CHANGE_SECONDS_MAX
 from streams.grid import RetailGrid, json_lines
 
 QUERY = f"""select count(*) as agents, count(distinct key) as keys, max(key::bigint) as last,

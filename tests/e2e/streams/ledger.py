@@ -7,9 +7,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-
-import cdnow
 from streams.grid import CUSTOMER, MONTH, SHIPPING, SPENDING, RetailGrid
+from support import cdnow
 
 MADE_UP = ["--customers=600", "--purchases=1200"]
 # Figures of the file that were computed without AFDG: customers, purchases and cents.

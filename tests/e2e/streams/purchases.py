@@ -2,15 +2,14 @@
 
 from pathlib import Path
 
-from local_grid import SERVERS
 from shifts.grid import REASON, timed
-
 from streams import queries
 from streams.delivery import Delivery, repeat_until_it_overlaps
 from streams.faults import Faults
 from streams.grid import CUSTOMER, SPENDING, RetailGrid
 from streams.ledger import Ledger, Purchase
 from streams.publisher import Publisher
+from support.grid import SERVERS
 
 # Repeats of each fault in the full form.
 FULL_ROUNDS = 3

@@ -4,11 +4,11 @@ import signal
 from typing import Any
 
 import psutil
-from processes import is_alive
-from shifts.grid import REASON
 
+from shifts.grid import REASON
 from streams.grid import CUSTOMER, SPENDING, RetailGrid, json_lines
 from streams.ledger import Ledger, Totals, assert_equal, totals_of
+from support.processes import is_alive
 
 GROUPED = "select customer as key, count(*) as count, sum(cents) as cents from topics.{} group by 1"
 QUERIES = [

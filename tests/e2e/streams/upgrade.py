@@ -3,9 +3,9 @@
 from pathlib import Path
 
 import grpc
+
 from check_upgrade import ALL, INDEX, UPGRADE, roll, traffic
 from shifts.grid import REASON
-
 from streams.grid import CUSTOMER, EXAMPLE, SUBSCRIPTIONS, RetailGrid
 from streams.ledger import Ledger
 from streams.publisher import Publisher

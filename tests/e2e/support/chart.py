@@ -6,7 +6,7 @@ import subprocess
 
 import yaml
 
-CHART = pathlib.Path(__file__).resolve().parents[2] / "deploy/helm/afdg"
+CHART = pathlib.Path(__file__).resolve().parents[3] / "deploy/helm/afdg"
 
 # Every option of the chart, with other values than the defaults.
 EVERYTHING = {

@@ -7,8 +7,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from local_grid import wait_until
-from tools import ROOT
+from support.grid import wait_until
+from support.tools import ROOT
 
 START_GRID = "cargo run -- dev"
 # For each port: the option of `afdg dev`, its default, and its name in the ready file.

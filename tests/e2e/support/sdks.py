@@ -12,7 +12,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from connect_cases.commands import run
-from tools import ROOT, install_once
+
+from support.tools import ROOT, install_once
 
 PYTHON_SOURCE = ROOT / "sdk/python"
 TYPESCRIPT_SOURCE = ROOT / "sdk/typescript"

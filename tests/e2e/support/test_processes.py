@@ -4,7 +4,8 @@ import subprocess
 
 import psutil
 import pytest
-from processes import no_survivors
+
+from support.processes import no_survivors
 
 
 def test_a_failure_kills_daemons_and_spares_earlier_processes():

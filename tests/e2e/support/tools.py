@@ -14,7 +14,7 @@ from connect_cases import software
 from connect_cases.commands import run
 from connect_cases.installer import Installer
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 CACHE = Path(os.environ.get("AFDG_CI_CACHE") or "/var/tmp/afdg-ci") / "e2e"
 INSTALLER = Installer(CACHE)
 lock, install_once = INSTALLER.lock, INSTALLER.once
@@ -90,7 +90,7 @@ def node_connect() -> Path:
 
 
 def schemathesis() -> Path:
-    requirements = Path(__file__).with_name("web") / "schemathesis.txt"
+    requirements = ROOT / "tests/e2e/web/schemathesis.txt"
 
     def fill(folder: Path) -> None:
         run(sys.executable, "-m", "venv", folder)

@@ -5,10 +5,10 @@ import re
 import time
 from typing import Any
 
-from console_page import shows
-from local_grid import SECONDS_MAX, wait_until
 from playwright.sync_api import expect
 
+from console_page import shows
+from support.grid import SECONDS_MAX, wait_until
 from tickets.customer import Customer
 from tickets.grid import BOOKING, TicketsGrid
 

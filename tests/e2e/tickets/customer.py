@@ -4,10 +4,10 @@ import shlex
 import subprocess
 import urllib.parse
 
-from console_page import shows
-from local_grid import SECONDS_MAX, wait_until
 from playwright.sync_api import Locator, Page, expect
 
+from console_page import shows
+from support.grid import SECONDS_MAX, wait_until
 from tickets.grid import TicketsGrid
 from tickets.servers import Provider
 

@@ -11,10 +11,10 @@ import signal
 import threading
 from collections.abc import Callable, Iterator
 
-from console_page import shows
-from local_grid import wait_until
 from playwright.sync_api import expect
 
+from console_page import shows
+from support.grid import wait_until
 from tickets.customer import Customer, call_webhook
 from tickets.grid import BOOKING, OTHER_EXTENSION, SHOW, TicketsGrid
 

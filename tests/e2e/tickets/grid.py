@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from local_grid import SERVERS, LocalGrid, wait_until
+from support.grid import SERVERS, LocalGrid, wait_until
 
 SHOW = "tickets.v1.Show/hamlet"
 BOOKING = "tickets.v1.Booking"

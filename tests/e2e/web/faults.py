@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from local_grid import SECONDS_MAX, SERVERS
+from support.grid import SECONDS_MAX, SERVERS
 
 from .grid import REASON, SHOW, WebGrid
 from .show import Show

@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import Any
 
 import grpc
-import tools
 from connect_cases.commands import Command, curl, run
 from google.rpc import error_details_pb2
-from local_grid import SERVERS, LocalGrid, wait_until
+
+from support import tools
+from support.grid import SERVERS, LocalGrid, wait_until
 
 SHOW, BOOKING, ACCOUNT = "tickets.v1.Show", "tickets.v1.Booking", "bank.v1.Account"
 # The only origin that may use the port.

@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-import tools
+from support import tools
 
 from .grid import BOOKING, WebGrid
 

@@ -3,7 +3,8 @@
 from typing import Any
 
 import grpc
-from local_grid import wait_until
+
+from support.grid import wait_until
 
 from .grid import POLL_SECONDS, WebGrid
 

@@ -6,7 +6,8 @@ import json
 import re
 
 from connect_cases.commands import curl, run
-from local_grid import SECONDS_MAX
+
+from support.grid import SECONDS_MAX
 
 from .grid import REASON, SHOW, WebGrid
 from .show import Show

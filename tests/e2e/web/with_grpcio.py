@@ -7,7 +7,8 @@ import grpc
 from google.protobuf.json_format import MessageToDict
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
-from local_grid import SECONDS_MAX
+
+from support.grid import SECONDS_MAX
 
 from .grid import WebGrid
 from .show import Show

@@ -1,7 +1,8 @@
 """Node calls and follows streams with fetch, EventSource and @connectrpc/connect."""
 
 from connect_cases.commands import run
-from local_grid import SECONDS_MAX
+
+from support.grid import SECONDS_MAX
 
 from .grid import WebGrid
 

@@ -5,9 +5,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from local_grid import SECONDS_MAX
 from streams.grid import SPARE_NODE
-
+from support.grid import SECONDS_MAX
 from workers.client import Client, Load
 from workers.grid import NODES, WorkerGrid
 from workers.project import PROGRAMS, Project

@@ -13,10 +13,10 @@ from typing import Any
 
 import grpc
 import psutil
-from local_grid import SECONDS_MAX, field
-from processes import is_alive
-from streams.grid import EXAMPLE, RetailGrid
 
+from streams.grid import EXAMPLE, RetailGrid
+from support.grid import SECONDS_MAX, field
+from support.processes import is_alive
 from workers.client import CHANNEL_OPTIONS, Client
 from workers.project import Project
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 from shifts.grid import REASON
 from tickets.servers import QuietHandler, serve
-
 from workers import pitfalls, supervision
 from workers.client import Load, in_parallel
 from workers.grid import NODES, WorkerGrid

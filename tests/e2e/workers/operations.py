@@ -9,7 +9,6 @@ from kafka_checks.security import accept_tokens
 from shifts.grid import REASON
 from streams.grid import SPARE_NODE
 from streams.ledger import assert_equal, totals_of
-
 from workers.client import Load
 from workers.grid import WorkerGrid
 from workers.project import LANGUAGES

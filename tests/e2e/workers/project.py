@@ -5,11 +5,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-import sdks
 from connect_cases.commands import run
 from google.protobuf import descriptor_pb2
 from google.protobuf.descriptor_pool import DescriptorPool
-from tools import ROOT
+
+from support import sdks
+from support.tools import ROOT
 
 PROGRAMS = Path(__file__).with_name("programs")
 # The endings of programs, by language. The package of their agent types is `LANGUAGE.v1`.

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 from streams.ledger import Ledger, Purchase, Totals, assert_equal, by_customer, totals_of
-
 from workers.grid import NODES, WorkerGrid
 from workers.project import LANGUAGES
 

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import psutil
-from local_grid import SECONDS_MAX, wait_until
-from processes import is_alive
 
+from support.grid import SECONDS_MAX, wait_until
+from support.processes import is_alive
 from workers.client import POLL_SECONDS, Client, in_parallel
 from workers.project import LANGUAGES, Project
 

@@ -3,10 +3,10 @@
 import concurrent.futures
 
 import psutil
-from local_grid import SECONDS_MAX
-from processes import is_alive
-from shifts.grid import REASON
 
+from shifts.grid import REASON
+from support.grid import SECONDS_MAX
+from support.processes import is_alive
 from workers.grid import NODES, PEER_TOKEN, WorkerGrid
 from workers.rogues import PANICKED, Rogue, expect
 

@@ -10,9 +10,9 @@ from http import HTTPStatus
 from pathlib import Path
 
 import psutil
+
 from streams.ledger import assert_equal
 from tickets.servers import QuietHandler, serve
-
 from workers.client import Load
 from workers.grid import WorkerGrid
 from workers.project import LANGUAGES

@@ -1,0 +1,1 @@
+"""What several topics need: the grid, tools, and wire formats. Imports no topic."""
