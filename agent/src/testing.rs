@@ -44,7 +44,7 @@ use self::{
     promises::Promises,
     schedules::Schedules,
     topics::Topics,
-    view::{Caller, Seen, TestView, lock},
+    view::{Caller, Seen, TestView},
     waits::Waits,
 };
 use crate::{
@@ -62,12 +62,9 @@ use crate::{
 };
 use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, limits::CALL_CHAIN_AGENTS_MAX};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Initial time of a [`TestGrid`]: 2024-01-01T00:00:00Z.
 pub const NOW_MS_DEFAULT: u64 = 1_704_067_200_000;
@@ -385,7 +382,7 @@ impl TestGrid {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Handlers never run while the lock is held, so their panics can't leave the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -402,7 +399,7 @@ impl State {
         let response = output.reply.map_err(CallError::Agent)?;
         let outer = self.seen.get(&agent).cloned();
         if let Some(outer) = &outer
-            && let Some(key) = lock(outer).reads.changed_by(&output.writes)
+            && let Some(key) = outer.lock().reads.changed_by(&output.writes)
         {
             let text = format!(
                 "the message has entered {agent} while a turn of it waits, and would have changed the entity '{}', \
@@ -421,7 +418,7 @@ impl State {
         let rows = self.agents.entry(agent).or_default();
         let bytes = apply(Arc::make_mut(rows), output.writes);
         if let Some(outer) = outer {
-            lock(&outer).rows = Arc::clone(rows);
+            outer.lock().rows = Arc::clone(rows);
         }
         self.last_turn_bytes = bytes;
         for TurnSend { ordinal, agent, method, request, delay_ms } in output.sends {

@@ -18,9 +18,10 @@ use afdg_replication::{Addresses, DiskSpace};
 use afdg_runtime::{ClusterClock, Net, Tasks, channel_to};
 use afdg_types::Role;
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -213,7 +214,6 @@ impl Announcer {
     }
 
     fn obstacles(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
-        // Poisoning can be ignored: each section makes a single change.
-        self.obstacles.lock().unwrap_or_else(PoisonError::into_inner)
+        self.obstacles.lock()
     }
 }

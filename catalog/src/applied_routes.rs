@@ -6,10 +6,10 @@
 
 use afdg_catalog_machine::{CatalogState, limits::NAME_BYTES_MAX};
 use afdg_proto::pb::{admin, internal::ReportRoutesRequest};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -87,8 +87,7 @@ impl AppliedRoutes {
 
     /// Locks the reports. Discards those of earlier terms, and those that have expired.
     fn of_term(&self, term: u64) -> MutexGuard<'_, Reports> {
-        // Poisoning can be ignored: no code panics while it holds the lock.
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.lock();
         if reports.term < term {
             *reports = Reports { term, by_instance: BTreeMap::new() };
         }

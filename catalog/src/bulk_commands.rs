@@ -3,10 +3,8 @@
 //! Only the catalog's leader knows them, so a command gets another record if the leader changes.
 
 use afdg_proto::pb::internal::RecordActionRequest;
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
 
 /// Maximum number of remembered commands. The one that was continued longest ago is evicted.
 const COMMANDS_MAX: usize = 256;
@@ -36,7 +34,7 @@ pub(crate) enum Coverage {
 impl BulkCommands {
     /// Counts a request towards the record of its command.
     pub(crate) fn count(&self, request: &RecordActionRequest) -> Coverage {
-        let (key, mut commands) = (key_of(request), self.lock());
+        let (key, mut commands) = (key_of(request), self.0.lock());
         let found = commands.iter().position(|recorded| recorded.key == key);
         let Some(mut recorded) = found.and_then(|place| commands.remove(place)) else {
             return Coverage::None;
@@ -54,17 +52,12 @@ impl BulkCommands {
 
     /// Remembers that the record `index` covers `left` more things of the request's command, or any number.
     pub(crate) fn remember(&self, request: &RecordActionRequest, index: u64, left: Option<u64>) {
-        let (key, mut commands) = (key_of(request), self.lock());
+        let (key, mut commands) = (key_of(request), self.0.lock());
         commands.retain(|recorded| recorded.key != key);
         if commands.len() == COMMANDS_MAX {
             commands.pop_front();
         }
         commands.push_back(Recorded { key, index, left });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Recorded>> {
-        // Poisoning can be ignored: a lost entry only causes another record.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

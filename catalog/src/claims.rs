@@ -3,11 +3,8 @@
 //! A server that announces a known id at a new address has either moved, or is a second server with that id. Only
 //! in the first case does the earlier address fall silent. So the new one counts after [`HELD_FOR`] of silence.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 /// An address holds an id for this long after an announcement. Servers send one every second.
@@ -38,7 +35,7 @@ impl Claims {
     /// precedence. Fails with the address that holds the id.
     pub(crate) fn admit(&self, server: u64, address: &str, published: Option<&str>) -> Result<(), String> {
         let claim = Claim { address: address.to_owned(), at: Instant::now() };
-        let mut by_server = self.lock();
+        let mut by_server = self.by_server.lock();
         // The published address gets time for its first announcement.
         let holder = by_server.entry(server).or_insert_with(|| Holder {
             claim: Claim { address: published.unwrap_or(address).to_owned(), at: self.started },
@@ -56,17 +53,12 @@ impl Claims {
 
     /// Returns the ids and addresses of servers that have been refused for longer than a move takes.
     pub(crate) fn duplicates(&self) -> Vec<(u64, String)> {
-        let by_server = self.lock();
+        let by_server = self.by_server.lock();
         let duplicates = by_server.iter().filter_map(|(server, holder)| {
             let (rival, since) = holder.rival.as_ref()?;
             (rival.is_recent() && rival.at > *since + HELD_FOR).then(|| (*server, rival.address.clone()))
         });
         duplicates.collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Holder>> {
-        // Poisoning can be ignored: no code panics while it holds the lock.
-        self.by_server.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,10 +6,8 @@
 //! committed by then.
 
 use crate::log::CatalogLog;
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 /// A server is confirmed while its state lacks no change that is older than this. Longer than an election.
@@ -25,7 +23,7 @@ pub(crate) struct Confirmation(Arc<Mutex<Option<Instant>>>);
 impl Confirmation {
     /// Returns `true` if this server's state contains all changes that are older than [`CONFIRMED_FOR`].
     pub(crate) fn is_recent(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < CONFIRMED_FOR)
+        self.0.lock().is_some_and(|at| at.elapsed() < CONFIRMED_FOR)
     }
 
     /// Renews the confirmation again and again. Returns when the replica has stopped.
@@ -37,7 +35,7 @@ impl Confirmation {
                 let began = Instant::now();
                 let is_confirmed = matches!(timeout(ATTEMPT_LIMIT, log.catch_up()).await, Ok(Ok(())));
                 if is_confirmed {
-                    *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(began);
+                    *self.0.lock() = Some(began);
                 }
                 sleep(if is_confirmed { CONFIRM_EVERY } else { TRY_AGAIN }).await;
             };

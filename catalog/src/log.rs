@@ -69,10 +69,8 @@ pub(crate) mod testing {
     use super::*;
     use afdg_catalog_machine::{CatalogState, Command};
     use afdg_replication::{Machine, Position};
-    use std::{
-        collections::BTreeMap,
-        sync::{Arc, Mutex},
-    };
+    use parking_lot::Mutex;
+    use std::{collections::BTreeMap, sync::Arc};
 
     pub(crate) struct MemoryLog {
         inner: Mutex<(SharedMachine, BTreeMap<Bytes, Bytes>, u64)>,
@@ -93,7 +91,7 @@ pub(crate) mod testing {
         }
 
         fn apply_bytes(&self, command: Bytes) -> Outcome {
-            let mut inner = self.inner.lock().unwrap();
+            let mut inner = self.inner.lock();
             let (machine, rows, index) = &mut *inner;
             *index += 1;
             let outcome = machine.apply(Position { term: 1, index: *index }, command, rows).unwrap();
@@ -122,7 +120,7 @@ pub(crate) mod testing {
         }
 
         fn applied_index(&self) -> u64 {
-            self.inner.lock().unwrap().2
+            self.inner.lock().2
         }
 
         fn members(&self) -> BTreeSet<u64> {

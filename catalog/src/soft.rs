@@ -9,9 +9,10 @@ use crate::{busy::Busy, services::reloads::ReloadReports};
 use afdg_catalog_machine::limits::REPLICAS_MAX;
 use afdg_proto::{pb::internal, shifts::ownership_from_wire};
 use afdg_types::{Epoch, NodeId, RegionId, Term, shift::Ownership};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::Notify, time::Instant};
@@ -209,7 +210,7 @@ pub(crate) struct Soft {
 impl Soft {
     /// Starts with an empty state for `term`, unless the current state is of this term or a later one.
     pub(crate) fn begin(&self, term: u64, now: Instant) {
-        let mut lead = self.lock();
+        let mut lead = self.lead.lock();
         if lead.as_ref().is_none_or(|(held, _)| *held < term) {
             *lead = Some((term, View::new(now)));
         }
@@ -217,12 +218,12 @@ impl Soft {
 
     /// Discards the state, because this server does not lead.
     pub(crate) fn end(&self) {
-        *self.lock() = None;
+        *self.lead.lock() = None;
     }
 
     /// Restarts all leases at `now`, because this server has not processed heartbeats for a while.
     pub(crate) fn forgive_silence(&self, now: Instant) {
-        if let Some((_, view)) = &mut *self.lock() {
+        if let Some((_, view)) = &mut *self.lead.lock() {
             view.since = now;
         }
     }
@@ -246,7 +247,7 @@ impl Soft {
 
     /// Ignores which replicas the nodes have reported as old, until their next heartbeats.
     pub(crate) fn distrust_replicas(&self) {
-        if let Some((_, view)) = &mut *self.lock() {
+        if let Some((_, view)) = &mut *self.lead.lock() {
             view.nodes.values_mut().for_each(|seen| seen.old_replicas = None);
         }
     }
@@ -263,7 +264,7 @@ impl Soft {
         let server = announced.server;
         self.reloads.record(&format!("catalog server {server}"), announced.reload_problems.clone());
         self.begin(term, now);
-        if let Some((_, view)) = self.lock().as_mut().filter(|(held, _)| *held == term) {
+        if let Some((_, view)) = self.lead.lock().as_mut().filter(|(held, _)| *held == term) {
             let samples = view.servers.remove(&server).map(|seen| seen.clock_ahead_ms);
             let mut samples = samples.unwrap_or_default();
             samples.push_back(clock_ahead_ms);
@@ -291,7 +292,7 @@ impl Soft {
 
     /// Adjusts the measured clocks after cluster time has moved by `by_ms`.
     pub(crate) fn time_moved(&self, by_ms: i64) {
-        if let Some((_, view)) = &mut *self.lock() {
+        if let Some((_, view)) = &mut *self.lead.lock() {
             let samples = view.servers.values_mut().flat_map(|seen| &mut seen.clock_ahead_ms);
             samples.for_each(|ahead| *ahead -= by_ms);
         }
@@ -300,7 +301,7 @@ impl Soft {
     /// Schedules an immediate reachability check for a server that was reachable before. It has just started,
     /// and may not listen at its announced address.
     pub(crate) fn try_again(&self, data: &str, now: Instant) {
-        if let Some((_, view)) = &mut *self.lock()
+        if let Some((_, view)) = &mut *self.lead.lock()
             && let Some(reached) = view.reached.get_mut(data)
         {
             reached.failing_since.get_or_insert(now);
@@ -309,7 +310,7 @@ impl Soft {
 
     /// Replaces the results of all reachability checks, by data name.
     pub(crate) fn tried(&self, found: BTreeMap<String, Reached>) {
-        if let Some((_, view)) = &mut *self.lock() {
+        if let Some((_, view)) = &mut *self.lead.lock() {
             view.reached = found;
         }
         self.changed.notify_one();
@@ -318,7 +319,7 @@ impl Soft {
     /// Records a heartbeat. It replaces the node's previous one.
     pub(crate) fn heard(&self, term: u64, node: NodeId, seen: Seen) {
         self.begin(term, seen.at);
-        if let Some((_, view)) = self.lock().as_mut().filter(|(held, _)| *held == term) {
+        if let Some((_, view)) = self.lead.lock().as_mut().filter(|(held, _)| *held == term) {
             view.busy.retain(|_, busy| !busy.is_outdated(seen.at));
             for (region, report) in seen.replicas.iter().filter(|(_, report)| report.leads) {
                 view.busy
@@ -334,7 +335,7 @@ impl Soft {
     /// Stores the length of a node's write-ahead log, in records. Returns the greatest length known before. The
     /// first time in a term, this is the length `noted` in the replicated state.
     pub(crate) fn log_reported(&self, term: u64, node: NodeId, records: u64, noted: u64) -> u64 {
-        match self.lock().as_mut().filter(|(held, _)| *held == term) {
+        match self.lead.lock().as_mut().filter(|(held, _)| *held == term) {
             Some((_, view)) => {
                 let known = view.log_records.get(&node).copied().unwrap_or(noted);
                 view.log_records.insert(node, known.max(records));
@@ -346,23 +347,18 @@ impl Soft {
 
     /// Replaces the recorded length of a node's write-ahead log, because its operator accepts older data.
     pub(crate) fn log_replaced(&self, term: u64, node: NodeId, records: u64) {
-        if let Some((_, view)) = self.lock().as_mut().filter(|(held, _)| *held == term) {
+        if let Some((_, view)) = self.lead.lock().as_mut().filter(|(held, _)| *held == term) {
             view.log_records.insert(node, records);
         }
     }
 
     pub(crate) fn view(&self) -> Option<View> {
-        self.lock().as_ref().map(|(_, view)| view.clone())
+        self.lead.lock().as_ref().map(|(_, view)| view.clone())
     }
 
     /// Waits for the next change. Supports only one waiter.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(u64, View)>> {
-        // Poisoning can be ignored: no code panics while it holds the lock, and every change is complete.
-        self.lead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

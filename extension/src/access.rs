@@ -15,10 +15,11 @@ use afdg_types::{
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use moka::sync::Cache;
+use parking_lot::Mutex;
 use std::{
     fmt,
     net::SocketAddr,
-    sync::{Arc, LazyLock, Mutex, PoisonError},
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -249,7 +250,7 @@ impl Access {
                 let interval = Duration::from_secs(1) / per_second_max;
                 let quota = self.quotas.get_with((rule, Arc::clone(&who.name)), Arc::default);
                 let now = self.started.elapsed();
-                let mut quota = quota.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut quota = quota.lock();
                 let taken = quota.try_take(now, interval, QUOTA_SAVED_UP);
                 taken.map_err(|wait| {
                     self.metrics.refused(Reason::Overloaded);

@@ -4,15 +4,12 @@ use crate::{groups::RefusedCommits, kafka::KafkaMetrics, streams::StreamMetrics}
 use afdg_router::Router;
 use afdg_runtime::{Measure, World, durations, put_gauge, put_security};
 use afdg_types::{CallError, Reason};
+use parking_lot::RwLock;
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, histogram::Histogram},
     registry::Registry,
 };
-use std::{
-    collections::HashMap,
-    sync::{Arc, PoisonError, RwLock},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -49,10 +46,10 @@ impl Metrics {
 
     /// Counts a message to an agent of a known type.
     pub(crate) fn called(&self, agent_type: &str, took: Duration, error: Option<&CallError>) {
-        let known = self.by_type.read().unwrap_or_else(PoisonError::into_inner).get(agent_type).cloned();
+        let known = self.by_type.read().get(agent_type).cloned();
         let histogram = known.unwrap_or_else(|| {
             let new = self.durations.get_or_create_owned(&vec![("type", agent_type.to_owned())]);
-            let mut by_type = self.by_type.write().unwrap_or_else(PoisonError::into_inner);
+            let mut by_type = self.by_type.write();
             by_type.insert(agent_type.to_owned(), new.clone());
             new
         });

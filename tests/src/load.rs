@@ -13,10 +13,8 @@ use afdg_example_counter::v1::{AddRequest, Count, GetRequest};
 use afdg_proto::pb::admin::Region;
 use afdg_types::{AgentRef, Slot};
 use anyhow::{Context, ensure};
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     task::{JoinHandle, JoinSet},
@@ -205,7 +203,7 @@ impl Shared {
     }
 
     fn longest_gap(&self) -> MutexGuard<'_, Duration> {
-        self.longest_gap.lock().unwrap_or_else(PoisonError::into_inner)
+        self.longest_gap.lock()
     }
 
     /// Checks that the value of every counter is the number of acknowledged additions.

@@ -1,10 +1,8 @@
 //! An agent type for tests of equal requests with different encodings: its requests contain maps.
 
 use afdg_agent::{AgentError, AgentType, Context, MessageId, async_trait};
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use v1::{
     HangRequest, Hung, ReadRequest, ShelfAgent, ShelfCalls, TransferRequest, Transferred,
     packages::tags::v1::Tags,
@@ -55,7 +53,7 @@ impl ShelfAgent for Shelf {
         }
         let times = times(ctx).await? + 1;
         ctx.entity(TIMES).set_value(&times).await?;
-        let is_first = PANICKED.lock().unwrap_or_else(PoisonError::into_inner).insert(ctx.message_id());
+        let is_first = PANICKED.lock().insert(ctx.message_id());
         assert!(!request.panics_once || !is_first, "the request makes its handler panic");
         Ok(Transferred { times, times_there: there.times })
     }

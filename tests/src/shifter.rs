@@ -2,11 +2,12 @@
 
 use crate::cluster::Cluster;
 use afdg_proto::pb::admin::{ListRegionsResponse, Region};
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::{
     collections::BTreeSet,
     ops::{Range, RangeInclusive},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -55,7 +56,7 @@ impl Shifter {
 
     /// Stops the requests. The catalog completes the changes that it has accepted.
     pub fn stop(self) -> Shifts {
-        lock(&self.seen).clone()
+        self.seen.lock().clone()
     }
 }
 
@@ -90,13 +91,13 @@ async fn run(clusters: Vec<Cluster>, mut random: StdRng, clock: impl Fn() -> u64
     for cluster in clusters.iter().cycle() {
         while let Ok(listed) = cluster.regions_and_changes().await {
             let now = clock();
-            lock(&seen).record(&before.0, &listed.regions, before.1..now);
+            seen.lock().record(&before.0, &listed.regions, before.1..now);
             if listed.changes.len() < CHANGES_MAX && Instant::now() >= next_request {
                 match request(cluster, &listed, &mut random).await {
                     Ok(()) => {
                         next_request = Instant::now() + Duration::from_millis(random.random_range(PAUSE_MS))
                     }
-                    Err(error) => lock(&seen).last_refusal = Some(format!("{error:#}")),
+                    Err(error) => seen.lock().last_refusal = Some(format!("{error:#}")),
                 }
             }
             before = (listed.regions, now);
@@ -122,10 +123,6 @@ async fn request(cluster: &Cluster, listed: &ListRegionsResponse, random: &mut S
         }
         [region, ..] => cluster.request_split(region).await.map(drop),
     }
-}
-
-fn lock(seen: &Mutex<Shifts>) -> MutexGuard<'_, Shifts> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -2,10 +2,8 @@
 //! scripts, and wait at doors that the test opens.
 
 use afdg_agent::{AgentError, AgentType, Call, CallError, Context, async_trait};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::watch;
 use v1::{ClosedAgent, ClosedCalls, Hasty, OpenAgent, OpenCalls, Script, Seen, step::What};
 
@@ -28,7 +26,7 @@ struct Door {
 
 impl Doors {
     fn of(&self, name: &str) -> watch::Sender<Door> {
-        let mut doors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut doors = self.0.lock();
         doors.entry(name.to_owned()).or_default().clone()
     }
 

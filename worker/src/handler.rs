@@ -22,7 +22,8 @@ use afdg_worker_api::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
 
 /// Maximum total size of the values that a run gets in advance.
 const VALUES_BYTES_MAX: usize = 16 << 10;
@@ -120,7 +121,7 @@ impl Handlers for Handler {
         method: &str,
         request: Bytes,
     ) -> Result<Reply, TurnFailure> {
-        let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let runs = self.runs.lock().take();
         let mut runs = runs.ok_or(TurnFailure::Abandoned)?;
         match self.converse(&mut runs, context, method, request).await {
             Ok(reply) => Ok(reply),

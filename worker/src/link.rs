@@ -7,13 +7,11 @@ use afdg_worker_api::{
     wire::{Reader, WireError, Writer},
 };
 use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashMap,
     io,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -264,7 +262,7 @@ impl Link {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Locked only for steps that can't panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

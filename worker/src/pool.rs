@@ -12,11 +12,8 @@ use afdg_agent::host::TurnView;
 use afdg_types::Backoff;
 use afdg_worker_api::Api;
 use futures::{StreamExt, stream::FuturesUnordered};
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
@@ -213,7 +210,7 @@ impl Pool {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Locked only for steps that can't panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

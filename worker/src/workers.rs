@@ -16,9 +16,10 @@ use afdg_agent::{
 };
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use std::{
     collections::VecDeque,
-    sync::{Arc, PoisonError, RwLock, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
 };
 use tokio::sync::watch;
 
@@ -68,12 +69,9 @@ impl Workers {
         if loaded.descriptions() != self.program().descriptions() {
             return Ok(Reloaded::Api(Self::new(Arc::clone(shared), Arc::clone(native), loaded)));
         }
-        let old = std::mem::replace(
-            &mut *program.write().unwrap_or_else(PoisonError::into_inner),
-            Arc::new(loaded),
-        );
+        let old = std::mem::replace(&mut *program.write(), Arc::new(loaded));
         old.retire();
-        blamed.write().unwrap_or_else(PoisonError::into_inner).clear();
+        blamed.write().clear();
         Ok(Reloaded::Code)
     }
 
@@ -99,12 +97,12 @@ impl Workers {
     }
 
     fn program(&self) -> Arc<Program> {
-        Arc::clone(&self.inner.program.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.inner.program.read())
     }
 
     async fn run_on_worker(&self, turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
         let (name, blamed) = (turn.agent.agent_type(), &self.inner.blamed);
-        let is_blamed = blamed.read().unwrap_or_else(PoisonError::into_inner).contains(&turn.message_id);
+        let is_blamed = blamed.read().contains(&turn.message_id);
         let mut losses = if is_blamed { Losses::BLAMED } else { Losses::default() };
         loop {
             let program = self.program();
@@ -126,7 +124,7 @@ impl Workers {
     }
 
     fn blame(&self, message: MessageId) {
-        let mut blamed = self.inner.blamed.write().unwrap_or_else(PoisonError::into_inner);
+        let mut blamed = self.inner.blamed.write();
         blamed.retain(|known| *known != message);
         blamed.truncate(BLAMED_MAX - 1);
         blamed.push_front(message);

@@ -14,10 +14,8 @@ use afdg_types::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 
 /// Returns a view of these rows that refuses calls.
 pub(crate) fn view_of(rows: Arc<AgentRows>) -> Arc<dyn TurnView> {
@@ -35,10 +33,6 @@ pub(super) struct TestView {
 pub(super) struct Seen {
     pub rows: Arc<AgentRows>,
     pub reads: ReadSet,
-}
-
-pub(super) fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A turn in its role as the caller of other agents.
@@ -65,7 +59,7 @@ impl Caller {
 #[async_trait]
 impl TurnView for TestView {
     async fn row(&self, key: &[u8]) -> Result<Option<Arc<Row>>, TurnFailure> {
-        let mut seen = lock(&self.seen);
+        let mut seen = self.seen.lock();
         seen.reads.row(key);
         Rows::get(&*seen.rows, key).map_err(storage)?.map(|row| decode(&row)).transpose()
     }
@@ -75,7 +69,7 @@ impl TurnView for TestView {
         from: &[u8],
         at: &[u8],
     ) -> Result<Option<(Bytes, Arc<Row>)>, TurnFailure> {
-        let mut seen = lock(&self.seen);
+        let mut seen = self.seen.lock();
         let found = seen.rows.last_at_or_before(from, at).map_err(storage)?;
         seen.reads.last_at_or_before(from, at, found.as_ref().map(|(key, _)| &key[..]));
         found.map(|(key, row)| Ok((key, decode(&row)?))).transpose()
@@ -87,7 +81,7 @@ impl TurnView for TestView {
         to: &[u8],
         limit: usize,
     ) -> Result<Vec<(Bytes, Arc<Row>)>, TurnFailure> {
-        let mut seen = lock(&self.seen);
+        let mut seen = self.seen.lock();
         let found = seen.rows.scan(from, Some(to), limit).map_err(storage)?;
         seen.reads.rows_from(from, to, limit, found.len(), found.last().map(|(key, _)| &key[..]));
         found.into_iter().map(|(key, row)| Ok((key, decode(&row)?))).collect()

@@ -8,12 +8,8 @@ use crate::{
 };
 use bytes::Bytes;
 use futures::FutureExt;
-use std::{
-    collections::BTreeSet,
-    future::pending,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, future::pending, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -63,7 +59,7 @@ impl Provider {
     }
 
     async fn charge(&self, attempt: Attempt, case: &str) -> Result<u32, AgentError> {
-        self.0.lock().unwrap().push(attempt.idempotency_key().to_owned());
+        self.0.lock().push(attempt.idempotency_key().to_owned());
         match (case, attempt.number()) {
             ("flaky", 1) | ("down" | "endless", _) => Err(AgentError::refused("DOWN", "down")),
             ("flaky", 2) | ("hangs" | "hangs long" | "dropped", _) => pending().await,
@@ -73,7 +69,7 @@ impl Provider {
     }
 
     fn attempts(&self) -> Vec<String> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
 }
 

@@ -12,10 +12,11 @@ use afdg_types::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -55,7 +56,7 @@ impl TurnView for Echo {
         _: &str,
         request: Bytes,
     ) -> Result<Bytes, afdg_types::CallError> {
-        self.started.lock().unwrap().push((ordinal, agent.key().to_owned()));
+        self.started.lock().push((ordinal, agent.key().to_owned()));
         let now = self.in_flight.fetch_add(1, Ordering::SeqCst) + 1;
         self.most.fetch_max(now, Ordering::SeqCst);
         for _ in 0..1_000_u32.saturating_sub(ordinal) / 100 {
@@ -77,7 +78,7 @@ impl TurnView for Echo {
         request: Bytes,
         until_ms: u64,
     ) -> Result<Bytes, afdg_types::CallError> {
-        self.untils.lock().unwrap().push(until_ms);
+        self.untils.lock().push(until_ms);
         self.call(ordinal, agent, method, request).await
     }
 }
@@ -101,7 +102,7 @@ async fn calls_are_numbered_in_the_order_of_the_handler() {
     assert_eq!(results, keys.iter().cloned().map(Ok).collect::<Vec<_>>());
     context.call(call("last")).await.unwrap();
 
-    let started = view.started.lock().unwrap().clone();
+    let started = view.started.lock().clone();
     let expected = ["first"].into_iter().chain(keys.iter().map(String::as_str)).chain(["last"]);
     let expected: Vec<_> = (0..).zip(expected.map(str::to_owned)).collect();
     assert_eq!(started, expected);
@@ -116,7 +117,7 @@ async fn a_limit_on_calls_side_by_side_holds_and_changes_no_result() {
         let results = context.call_all_limited(limit, keys.iter().map(|key| call(key)).collect()).await;
         assert_eq!(results, keys.iter().cloned().map(Ok).collect::<Vec<_>>());
         assert_eq!(view.most.load(Ordering::SeqCst), most, "{limit}");
-        let ordinals: Vec<u32> = view.started.lock().unwrap().iter().map(|(ordinal, _)| *ordinal).collect();
+        let ordinals: Vec<u32> = view.started.lock().iter().map(|(ordinal, _)| *ordinal).collect();
         assert_eq!(ordinals, (0..600).collect::<Vec<_>>());
     }
 }
@@ -131,8 +132,8 @@ async fn a_time_for_all_calls_is_the_turns_time_and_so_long() {
     assert_eq!(results[1].as_ref().unwrap_err().reason(), "CALL_CYCLE");
     let longest = context.call_all_within(Duration::MAX, vec![call("b")]).await;
     assert_eq!(longest, [Ok("b".to_owned())]);
-    assert_eq!(*view.untils.lock().unwrap(), [until_ms, until_ms, u64::MAX], "the call alone had none");
-    let ordinals: Vec<u32> = view.started.lock().unwrap().iter().map(|(ordinal, _)| *ordinal).collect();
+    assert_eq!(*view.untils.lock(), [until_ms, until_ms, u64::MAX], "the call alone had none");
+    let ordinals: Vec<u32> = view.started.lock().iter().map(|(ordinal, _)| *ordinal).collect();
     assert_eq!(ordinals, [0, 1, 2, 3]);
 }
 
@@ -149,7 +150,7 @@ async fn each_call_has_its_own_result() {
         .collect();
     assert_eq!(told, ["a", "CALL_CYCLE", "KEY_MISSING", "INTERNAL", "b"]);
     // A call that is never sent still uses up its ordinal, so the ids of later calls do not depend on it.
-    assert_eq!(view.started.lock().unwrap().last().unwrap(), &(4, "b".to_owned()));
+    assert_eq!(view.started.lock().last().unwrap(), &(4, "b".to_owned()));
     assert!(context.finish(Ok(Bytes::new())).is_ok(), "an error of a call fails no turn by itself");
 }
 
@@ -172,10 +173,10 @@ async fn a_turn_makes_a_bounded_number_of_calls() {
     assert!(
         refused.len() == 2 && refused.iter().all(|r| r.as_ref().unwrap_err().reason() == "TURN_TOO_LARGE")
     );
-    assert_eq!(view.started.lock().unwrap().len(), TURN_CALLS_MAX as usize - 1);
+    assert_eq!(view.started.lock().len(), TURN_CALLS_MAX as usize - 1);
     // A failed turn calls no other agents, even if the handler ignores the failure.
     assert!(context.call(call("a")).await.is_err());
-    assert_eq!(view.started.lock().unwrap().len(), TURN_CALLS_MAX as usize - 1);
+    assert_eq!(view.started.lock().len(), TURN_CALLS_MAX as usize - 1);
     assert!(matches!(context.finish(Ok(Bytes::new())), Err(TurnFailure::TooLarge(_))));
 }
 

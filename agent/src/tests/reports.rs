@@ -14,10 +14,8 @@ use afdg_types::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -57,16 +55,16 @@ impl TurnView for Recorder {
     }
 
     async fn wait_for_first(&self, _: &FirstWait) -> Result<WaitState, TurnFailure> {
-        self.reports.lock().unwrap().push("wait");
+        self.reports.lock().push("wait");
         Ok(self.wait.clone())
     }
 
     fn set_replaying(&self, is_replaying: bool) {
-        self.reports.lock().unwrap().push(if is_replaying { "replaying" } else { "live" });
+        self.reports.lock().push(if is_replaying { "replaying" } else { "live" });
     }
 
     fn report_hopeless(&self) {
-        self.reports.lock().unwrap().push("hopeless");
+        self.reports.lock().push("hopeless");
     }
 }
 
@@ -151,7 +149,7 @@ async fn run(
     };
     let view = Arc::new(Recorder { wait, reports: Mutex::default() });
     let output = host.run(turn, view.clone()).await;
-    let reports = view.reports.lock().unwrap().clone();
+    let reports = view.reports.lock().clone();
     (output, reports)
 }
 

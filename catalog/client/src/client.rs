@@ -6,12 +6,8 @@ use afdg_proto::{
 };
 use afdg_runtime::{Net, channel_to};
 use afdg_types::{Backoff, CallError, FailedAttempts, GridError, Reason, Retry, Role};
-use std::{
-    collections::BTreeMap,
-    future::Future,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::{Response, Status, service::interceptor::InterceptedService, transport::Channel};
 
@@ -255,8 +251,7 @@ impl CatalogClient {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        // Poisoning can be ignored: no code panics while it holds the lock, which only protects a cache.
-        self.inner.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.known.lock()
     }
 }
 

@@ -19,10 +19,11 @@ use afdg_proto::{
 use afdg_runtime::{Audience, Clock, ClusterClock, Http2Limits, Incoming, Tasks, World};
 use afdg_types::{GridError, NodeId, Reason, Role};
 use futures::Stream;
+use parking_lot::Mutex;
 use std::{
     pin::Pin,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -53,14 +54,14 @@ impl Part {
 
     fn answer<T>(&self, response: T) -> Result<Response<T>, Status> {
         self.requests.fetch_add(1, Ordering::SeqCst);
-        match &*self.refusal.lock().unwrap() {
+        match &*self.refusal.lock() {
             None => Ok(Response::new(response)),
             Some(error) => Err(of_grid_error(error)),
         }
     }
 
     fn refuse(&self, refusal: Option<GridError>) {
-        *self.refusal.lock().unwrap() = refusal;
+        *self.refusal.lock() = refusal;
     }
 }
 

@@ -6,11 +6,8 @@ use afdg_proto::pb::internal::{
     reloads_server::{Reloads, ReloadsServer},
 };
 use afdg_types::Remote;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -53,7 +50,7 @@ impl ReloadReports {
 
     /// Discards expired reports, and returns the others.
     fn current(&self) -> MutexGuard<'_, Reports> {
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.lock();
         reports.retain(|_, (at, _)| at.elapsed() < REPORT_AGE_MAX);
         reports
     }

@@ -9,10 +9,8 @@ use afdg_proto::{
     status::to_call_error,
 };
 use afdg_types::{CallError, GridError, Reason, Retry, limits::PIPE_IN_FLIGHT_CALLS_MAX};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -53,7 +51,7 @@ impl Pipe {
         let stream = self.open().await?;
         let (caller, outcome) = oneshot::channel();
         let id = {
-            let mut pending = lock(&stream.pending);
+            let mut pending = stream.pending.lock();
             if let Some(status) = &pending.broken {
                 return Err(not_sent(status));
             }
@@ -64,7 +62,7 @@ impl Pipe {
         };
         let message = Some(pipe_request::Message::Call(call));
         if stream.requests.send(PipeRequest { id, message }).await.is_err() {
-            lock(&stream.pending).callers.remove(&id);
+            stream.pending.lock().callers.remove(&id);
             return Err(not_sent(&Status::unavailable("the pipe ended")));
         }
         match outcome.await {
@@ -77,7 +75,7 @@ impl Pipe {
     async fn open(&self) -> Result<Stream, CallError> {
         let mut current = self.stream.lock().await;
         if let Some(stream) = &*current
-            && lock(&stream.pending).broken.is_none()
+            && stream.pending.lock().broken.is_none()
         {
             return Ok(stream.clone());
         }
@@ -108,7 +106,7 @@ async fn read(mut responses: Streaming<PipeResponse>, pending: Arc<Mutex<Pending
     let cause = loop {
         match responses.message().await {
             Ok(Some(response)) => {
-                let caller = lock(&pending).callers.remove(&response.id);
+                let caller = pending.lock().callers.remove(&response.id);
                 if let Some(caller) = caller {
                     // Fails if the caller has stopped waiting.
                     let _ = caller.send(outcome_of(response));
@@ -118,7 +116,7 @@ async fn read(mut responses: Streaming<PipeResponse>, pending: Arc<Mutex<Pending
             Err(status) => break status,
         }
     };
-    let mut pending = lock(&pending);
+    let mut pending = pending.lock();
     for (_, caller) in pending.callers.drain() {
         let _ = caller.send(Err(outcome_unknown(&cause)));
     }
@@ -147,8 +145,4 @@ fn outcome_unknown(cause: &Status) -> CallError {
 fn not_sent(cause: &Status) -> CallError {
     let message = format!("the pipe broke before the call was sent: {}", cause.message());
     GridError::new(Reason::Unreachable, message).into()
-}
-
-fn lock(pending: &Mutex<PendingCalls>) -> MutexGuard<'_, PendingCalls> {
-    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }

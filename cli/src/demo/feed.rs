@@ -9,11 +9,9 @@ use super::{
 use afdg_proto::pb::v1::CallRequest;
 use futures::future::join_all;
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
     time::{Duration, Instant},
 };
 use tokio::sync::watch;
@@ -100,7 +98,7 @@ pub async fn feed(
         }
     });
     join_all(workers).await;
-    let tally = tally.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let tally = tally.into_inner();
     let ms = |us: u64| us as f64 / 1_000.0;
     let at = |quantile| tally.latencies_us.as_ref().map_or(0.0, |all| ms(all.value_at_quantile(quantile)));
     Fed {
@@ -135,7 +133,7 @@ async fn record_all(
                 ..CallRequest::default()
             })
             .await;
-        let mut tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tally = tally.lock();
         let response = match outcome {
             Ok(response) => response,
             Err(failure) => {

@@ -5,11 +5,9 @@ use afdg_client::internal::{Failure, Retries};
 use afdg_proto::pb::v1::CallRequest;
 use afdg_types::{CallError, GridError, Reason, Retry};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
@@ -84,6 +82,6 @@ impl Persistent {
     }
 
     fn failing_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.failing_since.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failing_since.lock()
     }
 }

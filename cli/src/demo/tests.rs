@@ -17,11 +17,9 @@ use afdg_runtime::Http2Limits;
 use afdg_types::{GridError, Reason};
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};
+use parking_lot::Mutex;
 use prost::Message;
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::HashMap, sync::Arc};
 use tonic::{Request, Response, Status, Streaming};
 
 /// Numbers of attempts between refused calls, lost responses and broken streams.
@@ -128,7 +126,7 @@ impl Grid for StandIn {
         let answers = requests.into_inner().map(move |request| {
             let PipeRequest { id, message } = request?;
             let Some(pipe_request::Message::Call(call)) = message else { panic!("no call: {message:?}") };
-            let mut shop = shop.lock().unwrap();
+            let mut shop = shop.lock();
             let result = match shop.attempt(&call) {
                 Ok(response) => {
                     let message_id = String::new();

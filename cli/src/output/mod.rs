@@ -93,13 +93,14 @@ impl Output {
 #[cfg(test)]
 pub mod testing {
     use super::*;
-    use std::sync::{Arc, Mutex};
+    use parking_lot::Mutex;
+    use std::sync::Arc;
 
     struct Kept(Arc<Mutex<Vec<u8>>>);
 
     impl io::Write for Kept {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
@@ -110,7 +111,7 @@ pub mod testing {
     pub fn printed(print: impl FnOnce(&mut Output) -> anyhow::Result<()>) -> String {
         let kept = Arc::default();
         print(&mut Output::to(Box::new(Kept(Arc::clone(&kept))))).unwrap();
-        String::from_utf8(std::mem::take(&mut *kept.lock().unwrap())).unwrap()
+        String::from_utf8(std::mem::take(&mut *kept.lock())).unwrap()
     }
 }
 

@@ -9,15 +9,15 @@
 //! the same time. So links also try the addresses that servers have announced themselves, and the configured
 //! ones.
 
-use crate::host::lock;
 use afdg_runtime::{Disk, seal, unseal};
 use afdg_types::planted::{Bug, planted};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fmt::Write,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 use tokio::sync::watch;
 
@@ -102,13 +102,13 @@ impl Addresses {
             changed
         });
         let known = self.shared.known.borrow().clone();
-        if *lock(&self.shared.written) == known.servers {
+        if *self.shared.written.lock() == known.servers {
             return Ok(());
         }
         if let Some((disk, file)) = &self.shared.file {
             disk.write(file, seal(&render(&known))).await?;
         }
-        *lock(&self.shared.written) = known.servers;
+        *self.shared.written.lock() = known.servers;
         Ok(())
     }
 
@@ -116,7 +116,7 @@ impl Addresses {
     ///
     /// The caller must pass known servers only, which bounds the number of addresses.
     pub fn hear(&self, server: u64, address: String) {
-        lock(&self.shared.heard).insert(server, address);
+        self.shared.heard.lock().insert(server, address);
     }
 
     /// Returns the first of the server's [`Self::candidates`].
@@ -127,7 +127,7 @@ impl Addresses {
     /// Returns all addresses at which the server may be found, the most likely one first.
     pub fn candidates(&self, server: u64) -> Vec<String> {
         let known = self.shared.known.borrow().servers.get(&server).cloned();
-        let heard = lock(&self.shared.heard).get(&server).cloned();
+        let heard = self.shared.heard.lock().get(&server).cloned();
         let configured = self.shared.configured.get(&server).cloned();
         let mut candidates: Vec<String> = Vec::new();
         for address in known.into_iter().chain(heard).chain(configured) {

@@ -53,7 +53,7 @@ use std::{
     fmt::Display,
     path::PathBuf,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -411,8 +411,4 @@ async fn reporting_delay<T>(what: &str, opening: impl Future<Output = T>) -> T {
             Err(_) => tracing::warn!(seconds = began.elapsed().as_secs(), "still opening {what}"),
         }
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

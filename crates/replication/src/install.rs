@@ -5,15 +5,8 @@
 //! The leader then asks again, and only the latest changes are left to copy.
 
 use crate::{
-    any_replica::GroupRaft,
-    codec,
-    disk_space::DiskLevel,
-    host::{ReplicaHost, lock},
-    log_store::LogStore,
-    peer_handler::DISK_EXHAUSTED,
-    peers::CopyIn,
-    row_store::RowStore,
-    state_machine::SnapshotRows,
+    any_replica::GroupRaft, codec, disk_space::DiskLevel, host::ReplicaHost, log_store::LogStore,
+    peer_handler::DISK_EXHAUSTED, peers::CopyIn, row_store::RowStore, state_machine::SnapshotRows,
 };
 use afdg_proto::pb::internal::InstallSnapshotRequest;
 use bytes::Bytes;
@@ -38,7 +31,7 @@ pub struct Copying {
     /// The incomplete copy, kept between two requests. Locked while a request copies.
     copy: Arc<Mutex<Option<CopyIn>>>,
     /// The last request's leader, and a token that stops the request.
-    last: std::sync::Mutex<(u64, CancellationToken)>,
+    last: parking_lot::Mutex<(u64, CancellationToken)>,
 }
 
 impl Copying {
@@ -48,7 +41,7 @@ impl Copying {
     async fn begin(&self, leader: u64) -> Option<(OwnedMutexGuard<Option<CopyIn>>, CancellationToken)> {
         let stopped = CancellationToken::new();
         {
-            let mut last = lock(&self.last);
+            let mut last = self.last.lock();
             let free = Arc::clone(&self.copy).try_lock_owned().ok();
             if free.is_none() && last.0 == leader {
                 return None;

@@ -21,12 +21,13 @@ use openraft::{
     storage::{IOFlushed, LogState, RaftLogStorage},
     type_config::TypeConfigExt,
 };
+use parking_lot::RwLock;
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -154,14 +155,12 @@ impl LogStore {
         Ok(Self { group, wal, witness, log: Arc::new(RwLock::new(log)) })
     }
 
-    // A poisoned lock means that a thread panicked while holding it. Every section below keeps the log
-    // consistent at each step, so it remains usable.
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, GroupLog> {
-        self.log.read().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> parking_lot::RwLockReadGuard<'_, GroupLog> {
+        self.log.read()
     }
 
-    fn write(&self) -> std::sync::RwLockWriteGuard<'_, GroupLog> {
-        self.log.write().unwrap_or_else(PoisonError::into_inner)
+    fn write(&self) -> parking_lot::RwLockWriteGuard<'_, GroupLog> {
+        self.log.write()
     }
 
     /// Returns the memory used by the entries.

@@ -1,11 +1,7 @@
 //! The last errors of a group's requests to its peers, for the leader's reports.
 
-use crate::host::lock;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// A copy that makes no progress for this long is reported. A restart of the follower is shorter.
@@ -22,7 +18,7 @@ type ProblemsByPeer = BTreeMap<(u64, u64), Arc<PeerProblems>>;
 
 impl Problems {
     pub(crate) fn of(&self, group: u64, server: u64) -> Arc<PeerProblems> {
-        let mut peers = lock(&self.0);
+        let mut peers = self.0.lock();
         if !peers.contains_key(&(group, server)) {
             // Removes former members, to which openraft sends nothing any more. Ids are never used again, so they would
             // accumulate.
@@ -63,24 +59,24 @@ impl CopyProblem {
 impl PeerProblems {
     /// Records why the last append failed, or that it succeeded.
     pub(crate) fn note_append(&self, why: Option<String>) {
-        *lock(&self.append) = why;
+        *self.append.lock() = why;
     }
 
     /// Records that part of the group's rows was copied.
     pub(crate) fn note_copied_part(&self) {
-        let mut copy = lock(&self.copy);
+        let mut copy = self.copy.lock();
         copy.has_progress = true;
         copy.failing_since = None;
     }
 
     /// Forgets the problems of earlier copies. Called when a copy is complete, and when a new leadership begins.
     pub(crate) fn forget_copies(&self) {
-        *lock(&self.copy) = CopyProblem::default();
+        *self.copy.lock() = CopyProblem::default();
     }
 
     /// Records why `server` could not copy the group's rows.
     pub(crate) fn note_failed_copy(&self, group: u64, server: u64, why: String) {
-        let mut copy = lock(&self.copy);
+        let mut copy = self.copy.lock();
         copy.restarts += u32::from(std::mem::take(&mut copy.has_progress));
         copy.failing_since.get_or_insert_with(Instant::now);
         copy.why = why;
@@ -92,12 +88,12 @@ impl PeerProblems {
 
     /// Returns why the last append failed. Empty if it succeeded.
     pub(crate) fn append(&self) -> String {
-        lock(&self.append).clone().unwrap_or_default()
+        self.append.lock().clone().unwrap_or_default()
     }
 
     /// Returns why the peer can't copy the group's rows, if that fails again and again. Otherwise empty.
     pub(crate) fn copy(&self) -> String {
-        let copy = lock(&self.copy);
+        let copy = self.copy.lock();
         if copy.is_lasting() { copy.why.clone() } else { String::new() }
     }
 }
@@ -111,7 +107,7 @@ mod tests {
         let problems = Problems::default();
         let stays = problems.of(1, 1);
         (2..100).for_each(|server| drop(problems.of(1, server)));
-        assert_eq!(lock(&problems.0).len(), 2);
+        assert_eq!(problems.0.lock().len(), 2);
         assert!(Arc::ptr_eq(&stays, &problems.of(1, 1)));
     }
 

@@ -3,13 +3,10 @@
 //! A replica's own view may be outdated: a leader without a majority still believes that it leads, and a
 //! follower without a leader still names the last one. So only recent messages from other servers count.
 
-use crate::{AnyReplica, host::lock, peers::COPIES_ROWS};
+use crate::{AnyReplica, peers::COPIES_ROWS};
 use openraft::{Instant as _, async_runtime::WatchReceiver};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Maximum age of a recent message. Leaders and followers exchange messages several times a second.
@@ -44,12 +41,12 @@ pub(crate) struct Followed(Arc<Mutex<Option<(Instant, u64)>>>);
 
 impl Followed {
     pub(crate) fn note(&self, committed: u64) {
-        *lock(&self.0) = Some((Instant::now(), committed));
+        *self.0.lock() = Some((Instant::now(), committed));
     }
 
     /// Returns `true` if a leader was heard within the last `time`.
     pub(crate) fn was_heard_within(&self, time: Duration) -> bool {
-        lock(&self.0).is_some_and(|(at, _)| at.elapsed() < time)
+        self.0.lock().is_some_and(|(at, _)| at.elapsed() < time)
     }
 }
 
@@ -65,7 +62,7 @@ impl AnyReplica {
         let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
         let is_voter =
             |leader: u64| metrics.membership_config.membership().voter_ids().any(|id| id == leader);
-        let followed = *lock(&self.followed().0);
+        let followed = *self.followed().0.lock();
         followed.is_some_and(|(_, committed)| self.applied().index >= committed)
             && leader.is_some_and(is_voter)
     }
@@ -84,7 +81,7 @@ impl AnyReplica {
     /// Returns `true` if [`Self::leads_for_sure`] does, or if this replica has recently followed a leader and
     /// has nearly all committed entries.
     pub fn is_of_use(&self) -> bool {
-        let followed = *lock(&self.followed().0);
+        let followed = *self.followed().0.lock();
         let follows = followed.is_some_and(|(at, committed)| {
             at.elapsed() < RECENT && self.applied().index + BEHIND_ENTRIES_MAX >= committed
         });

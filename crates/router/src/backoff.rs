@@ -2,10 +2,8 @@
 
 use afdg_runtime::Entropy;
 use afdg_types::{Backoff, RateLimiter};
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Backoff after no replica could accept a message.
@@ -83,7 +81,7 @@ impl RetryBudget {
     /// Reserves the next slot. Returns how long the retry must wait from `now` on.
     pub(crate) fn book(&self, now: Instant) -> Duration {
         let now = now.saturating_duration_since(self.started);
-        let mut limiter = self.limiter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limiter = self.limiter.lock();
         let wait = limiter.wait(now, OVERLOAD_RETRY_SPACING * OVERLOAD_RETRIES_BURST);
         limiter.take(now, OVERLOAD_RETRY_SPACING);
         wait

@@ -14,12 +14,10 @@
 //! with the same id was accepted, the sender learns that when it retries.
 
 use afdg_types::{GridError, PER_SECOND, RateLimiter, Reason, RegionId};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -69,7 +67,7 @@ impl Rates {
         if self.count.load(Relaxed) == 0 {
             return Ok(());
         }
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.lock();
         let Some(known) = refused.get(region, agent_type, now) else {
             if now.saturating_duration_since(refused.looked.unwrap_or(now)) > REMEMBERED {
                 refused.forget_old(now);
@@ -98,7 +96,7 @@ impl Rates {
         let per_second = u64::max(per_second, 1);
         let pause = Duration::from_millis(error.retry_after_ms.unwrap_or(0)).min(RETRY_AFTER_MAX);
         let pause = pause + SAVED_UP;
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.lock();
         if let Some(known) = refused.get(region, agent_type, now) {
             known.error.clone_from(error);
             known.per_second = per_second;
@@ -214,7 +212,7 @@ mod tests {
         assert!(types(0).all(|agent_type| is_kept(&agent_type, 0)));
         assert!(!is_kept("t.More", 500));
         assert!(is_kept("t.More", 1_001));
-        assert_eq!(rates.refused.lock().unwrap().count, 1);
+        assert_eq!(rates.refused.lock().count, 1);
         assert!(types(1).take(REMEMBERED_MAX - 1).all(|agent_type| is_kept(&agent_type, 1_001)));
         assert!(!is_kept("t.Another", 1_001));
     }

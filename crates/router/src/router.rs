@@ -21,10 +21,8 @@ use afdg_types::{
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use std::{
-    sync::{Arc, PoisonError, RwLock},
-    time::Duration,
-};
+use parking_lot::RwLock;
+use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, watch},
     time::Instant,
@@ -219,13 +217,13 @@ impl Inner {
     pub(crate) fn table(&self) -> Arc<Table> {
         let newest = {
             let newest = self.routes.borrow();
-            let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+            let table = self.table.read();
             if Arc::ptr_eq(&table.routes, &newest) {
                 return Arc::clone(&table);
             }
             Arc::clone(&newest)
         };
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.write();
         if !Arc::ptr_eq(&table.routes, &newest) {
             *table = Arc::new(Table::new(newest, &self.clients, Some(&table)));
         }

@@ -1,10 +1,8 @@
 //! Execution of blocking work outside the runtime's worker threads.
 
 use async_trait::async_trait;
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{io, sync::Arc};
 
 /// Runs work that accesses files or computes for a long time, without delaying other tasks.
 #[async_trait]
@@ -33,10 +31,10 @@ pub async fn blocking<T: Send + 'static>(
     let place = Arc::clone(&result);
     let work = move || {
         let done = work();
-        *place.lock().unwrap_or_else(PoisonError::into_inner) = Some(done);
+        *place.lock() = Some(done);
     };
     threads.run(Box::new(work)).await?;
-    let done = result.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let done = result.lock().take();
     done.ok_or_else(|| io::Error::other("blocking work was lost"))
 }
 

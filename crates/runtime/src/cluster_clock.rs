@@ -9,8 +9,9 @@
 //! until the next measurement, which takes the new setting into account.
 
 use crate::Clock;
+use parking_lot::Mutex;
 use std::sync::{
-    Arc, Mutex, PoisonError,
+    Arc,
     atomic::{AtomicI64, Ordering},
 };
 use std::time::Duration;
@@ -51,7 +52,7 @@ impl ClusterClock {
         }
         let error_ms = signed(round_trip.as_millis() as u64 / 2);
         let ahead_ms = signed(self.wall.now_ms()) - (signed(cluster_ms) + error_ms);
-        let before = self.lock().replace(ahead_ms);
+        let before = self.measured.lock().replace(ahead_ms);
         let held = self.correction_ms.load(Ordering::Relaxed);
         // Hysteresis: a correction ends at half the bound, so that a clock near the bound is not corrected on
         // and off.
@@ -79,12 +80,12 @@ impl ClusterClock {
         let correction = now - signed(self.wall.now_ms());
         let is_small = correction.unsigned_abs() <= CLOCK_OFF_MS_MAX / 2;
         self.set(if is_small { 0 } else { correction });
-        *self.lock() = Some(-correction);
+        *self.measured.lock() = Some(-correction);
     }
 
     /// Returns how far the wall clock is ahead of the cluster time. `None` before the first measurement.
     pub fn ahead_ms(&self) -> Option<i64> {
-        *self.lock()
+        *self.measured.lock()
     }
 
     /// Returns the uncorrected wall clock, in milliseconds since the Unix epoch.
@@ -100,10 +101,6 @@ impl ClusterClock {
 
     fn elapsed_ms(&self) -> i64 {
         signed(self.began.elapsed().as_millis() as u64)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<i64>> {
-        self.measured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

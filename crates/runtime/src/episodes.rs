@@ -4,11 +4,8 @@
 //! all others and say no more than the first. So the caller reports each failure here, logs only the first
 //! one, and logs the end of the problem with the number of failures.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 /// Maximum number of problems tracked at the same time. Further ones count as new each time.
@@ -35,7 +32,7 @@ impl Episode {
 impl Episodes {
     /// Counts a failure. Returns `true` if the problem is new and should be logged.
     pub fn meet(&self, what: &str) -> bool {
-        let mut episodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut episodes = self.0.lock();
         if let Some(episode) = episodes.get_mut(what) {
             episode.times += 1;
             return false;
@@ -48,7 +45,7 @@ impl Episodes {
 
     /// Ends the problem. Returns `None` if there was none.
     pub fn end(&self, what: &str) -> Option<Episode> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(what)
+        self.0.lock().remove(what)
     }
 }
 
@@ -70,6 +67,6 @@ mod tests {
     fn no_more_states_are_kept_than_may_be() {
         let episodes = Episodes::default();
         assert!((0..2 * EPISODES_MAX).all(|n| episodes.meet(&n.to_string())));
-        assert_eq!(episodes.0.lock().unwrap().len(), EPISODES_MAX);
+        assert_eq!(episodes.0.lock().len(), EPISODES_MAX);
     }
 }

@@ -113,13 +113,13 @@ async fn read_again<C: Send + 'static>(
 mod tests {
     use super::*;
     use crate::Reloads;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     #[tokio::test(start_paused = true)]
     async fn a_lasting_mistake_is_reported_and_the_rest_takes_effect() {
         // The content at each read. The last one remains.
         let contents = Mutex::new(vec!["d", "c?", "c?", "b", "?", "a"]);
-        let read = move || contents.lock().unwrap().pop().unwrap_or("d");
+        let read = move || contents.lock().pop().unwrap_or("d");
         let load = |content: &&str, _: Option<&String>| {
             let problem = content.contains('?').then(|| "a typo".to_owned());
             Ok::<_, String>(Loaded { value: content.replace('?', ""), problem })

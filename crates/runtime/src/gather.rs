@@ -1,9 +1,9 @@
 //! Batching without timers.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     future::Future,
-    sync::{Mutex, MutexGuard, PoisonError},
     task::{Poll, Waker},
     time::Duration,
 };
@@ -26,7 +26,7 @@ struct Gathering {
 }
 
 fn gathering() -> MutexGuard<'static, Gathering> {
-    GATHERING.lock().unwrap_or_else(PoisonError::into_inner)
+    GATHERING.lock()
 }
 
 /// Yields once, so that all other ready tasks run first. What they produce can then share a frame, an entry

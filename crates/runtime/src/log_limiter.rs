@@ -1,10 +1,8 @@
 //! Limits log lines that others can cause.
 
 use afdg_types::RateLimiter;
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -26,7 +24,7 @@ impl Default for LogLimiter {
 impl LogLimiter {
     /// Returns `true` if the next line may be written, and counts it.
     pub fn may_log(&self) -> bool {
-        let mut limiter = self.limiter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limiter = self.limiter.lock();
         limiter.try_take(self.started.elapsed(), INTERVAL, SAVED_UP).is_ok()
     }
 }

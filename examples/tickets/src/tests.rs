@@ -1,3 +1,5 @@
+#![allow(clippy::disallowed_types, reason = "an example needs no crate for one mutex")]
+
 use crate::{booking::booking, provider::Provider, show::show, v1::*};
 use afdg_agent::{AgentError, Call, CallError, Reason, async_trait, testing::TestGrid};
 use serde_json::{Value, json};

@@ -7,10 +7,8 @@ use crate::{
 use afdg_proto::{PUBLIC_DESCRIPTORS, status::of_grid_error};
 use afdg_router::Router;
 use futures::{Stream, StreamExt};
-use std::{
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{pin::Pin, sync::Arc};
 use tonic::{Request, Response, Status, Streaming};
 
 /// Descriptors of the built-in services, which are listed together with the agent types.
@@ -47,7 +45,7 @@ impl Reflection {
 
     fn descriptors(&self) -> Arc<Descriptors> {
         let routes = self.router.routes();
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         if let Some(latest) = &*latest
             && latest.types.len() == routes.types.len()
             && latest.types.iter().zip(routes.types.values()).all(|(known, now)| Arc::ptr_eq(known, now))

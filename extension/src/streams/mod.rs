@@ -41,11 +41,12 @@ use bytes::Bytes;
 use feed::{Command, Commands, Feed};
 use groups::{Identity, Key, Read};
 use pages::Pages;
+use parking_lot::Mutex;
 use source::Source;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -152,7 +153,7 @@ impl Streams {
 
     /// Returns the queue of the agent's task. Spawns the task if there is none.
     fn feed_of(&self, agent: &AgentRef) -> Commands {
-        let mut feeds = lock(&self.0.feeds);
+        let mut feeds = self.0.feeds.lock();
         let known = feeds.get(agent).and_then(mpsc::WeakUnboundedSender::upgrade);
         if let Some(commands) = known.filter(|commands| !commands.is_closed()) {
             return commands;
@@ -160,7 +161,7 @@ impl Streams {
         let (commands, received) = mpsc::unbounded_channel();
         feeds.insert(agent.clone(), commands.downgrade());
         drop(feeds);
-        let mut runs = lock(&self.0.runs);
+        let mut runs = self.0.runs.lock();
         let of_type = runs.entry(agent.agent_type().to_owned());
         let of_type = Arc::clone(of_type.or_insert_with(|| Arc::new(Semaphore::new(TYPE_RUNS_MAX))));
         drop(runs);
@@ -173,14 +174,9 @@ impl Streams {
 impl Hub {
     /// Removes the agent's entry, unless a new task has replaced it.
     fn remove_feed(&self, agent: &AgentRef) {
-        let mut feeds = lock(&self.feeds);
+        let mut feeds = self.feeds.lock();
         if feeds.get(agent).is_some_and(|commands| commands.strong_count() == 0) {
             feeds.remove(agent);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No section that holds one of these locks can panic between two changes.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,13 +2,13 @@
 //!
 //! At the limit, the oldest pages are evicted. Their clients are the slowest ones, and read them again when they continue.
 
-use super::lock;
 use afdg_proto::wire;
 use afdg_types::streams::{StreamMessage, StreamPage};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock, Weak},
+    sync::{Arc, OnceLock, Weak},
 };
 
 /// Estimated memory of a message in addition to its response and its cursor.
@@ -65,7 +65,7 @@ impl Pages {
             .map(|message| MESSAGE_BYTES + message.response.len() + message.cursor.len())
             .sum();
         let (ends_after, messages) = (page.is_end.then_some(messages.len()), Arc::new(messages));
-        let mut held = lock(&self.held);
+        let mut held = self.held.lock();
         while held.bytes + bytes > self.bytes_max
             && let Some((_, (_, evicted))) = held.pages.pop_first()
         {
@@ -86,7 +86,7 @@ impl Pages {
 
     #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
-        lock(&self.held).bytes
+        self.held.lock().bytes
     }
 }
 
@@ -123,7 +123,7 @@ impl Page {
 
 impl Drop for Page {
     fn drop(&mut self) {
-        let mut held = lock(&self.held);
+        let mut held = self.held.lock();
         if let Some((_, bytes)) = held.pages.remove(&self.number) {
             held.bytes -= bytes;
         }

@@ -53,7 +53,7 @@ impl List {
 impl Source for Arc<List> {
     fn watch(&self, _: AgentRef, seen: u64, deadline: Instant) -> BoxFuture<'_, Result<u64, CallError>> {
         Box::pin(async move {
-            let failure = lock(&self.failing).1.clone();
+            let failure = self.failing.lock().1.clone();
             failure.map_or(Ok(()), Err)?;
             let mut length = self.length.subscribe();
             let has_changed = |length: &u64| length + 1 != seen && !self.is_cut_off.load(Relaxed);
@@ -69,7 +69,7 @@ impl Source for Arc<List> {
         request: Bytes,
         origin: Origin,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
-        let failure = lock(&self.failing).0.clone();
+        let failure = self.failing.lock().0.clone();
         let page = failure.map_or_else(|| self.page(&method, &request, origin.caller().unwrap()), Err);
         Box::pin(async move {
             sleep(Duration::from_millis(10)).await;
@@ -127,7 +127,7 @@ impl Extension {
     }
 
     fn fail_runs(&self, reason: Option<Reason>) {
-        lock(&self.list.failing).0 = reason.map(|reason| GridError::new(reason, "by the test").into());
+        self.list.failing.lock().0 = reason.map(|reason| GridError::new(reason, "by the test").into());
     }
 
     fn runs(&self) -> u64 {
@@ -231,11 +231,11 @@ async fn transient_errors_are_retried_and_others_end_the_stream() {
 #[tokio::test(start_paused = true)]
 async fn changes_arrive_although_watches_are_refused_or_report_nothing() {
     let extension = Extension::new(0, 9);
-    lock(&extension.list.failing).1 = Some(GridError::new(Reason::UnknownMethod, "an earlier node").into());
+    extension.list.failing.lock().1 = Some(GridError::new(Reason::UnknownMethod, "an earlier node").into());
     let mut stream = extension.open("All", "ann").await;
     extension.append();
     assert_eq!(take(&mut stream, SOON).await, "1");
-    lock(&extension.list.failing).1 = None;
+    extension.list.failing.lock().1 = None;
     sleep(LONG).await;
     extension.list.is_cut_off.store(true, Relaxed);
     extension.append();
@@ -284,5 +284,5 @@ async fn streams_are_limited_and_leave_nothing_behind() {
     assert_eq!(extension.runs(), runs);
     drop(second);
     sleep(SOON).await;
-    assert_eq!((lock(&hub.feeds).len(), hub.pages.bytes(), hub.metrics.open.get()), (0, 0, 0));
+    assert_eq!((hub.feeds.lock().len(), hub.pages.bytes(), hub.metrics.open.get()), (0, 0, 0));
 }

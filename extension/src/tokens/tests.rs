@@ -7,11 +7,9 @@ use jsonwebtoken::{
     Algorithm, EncodingKey, Header, encode, get_current_timestamp,
     jwk::{Jwk, JwkSet},
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::{
-    sync::Mutex,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 
 fn ec_key() -> EncodingKey {
@@ -201,7 +199,7 @@ impl Provider {
         let (state, reloads) = (Arc::new(Mutex::new((response, 0))), Reloads::default());
         let shared = Arc::clone(&state);
         let fetch: Fetch = Box::new(move || {
-            let mut state = shared.lock().unwrap();
+            let mut state = shared.lock();
             state.1 += 1;
             match state.0.clone() {
                 Some(response) => Box::pin(std::future::ready(response)),
@@ -213,11 +211,11 @@ impl Provider {
     }
 
     fn respond(&self, response: Option<Content>) {
-        self.state.lock().unwrap().0 = response;
+        self.state.lock().0 = response;
     }
 
     fn fetches(&self) -> u32 {
-        self.state.lock().unwrap().1
+        self.state.lock().1
     }
 
     /// Handles a token as a request does.

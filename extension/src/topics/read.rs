@@ -18,12 +18,9 @@ use afdg_proto::pb::v1::{
 use afdg_router::Start;
 use afdg_runtime::Blocking;
 use afdg_types::{GridError, Reason, RegionId, Slot, limits::MESSAGE_BYTES_MAX, topics::READ_WAIT_MS_MAX};
+use parking_lot::Mutex;
 use prost::Message;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout_at},
@@ -175,7 +172,7 @@ impl Readers {
         let routes = self.directory.router.routes();
         let region = routes.region_of(slot).map(|region| region.id);
         let share = (LOADING_MAX / routes.regions.len().max(1)).max(REGION_LOADING_MIN);
-        let mut regions = self.loading_by_region.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut regions = self.loading_by_region.lock();
         if regions.get(&region).is_none_or(|(permits, _)| *permits != share) {
             regions.retain(|id, (permits, _)| {
                 *permits == share && id.is_some_and(|id| routes.regions.contains_key(&id))

@@ -5,11 +5,8 @@
 
 use afdg_router::{PartitionData, PartitionRead, ReadLimits, Router, Start};
 use afdg_types::topics::PartitionId;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, oneshot},
     time::{Instant, timeout_at},
@@ -46,7 +43,7 @@ impl ReadAhead {
     pub(super) fn start(&self, router: &Router, position: Position) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else { return };
         let ((loaded, data), (mut wanted, _is_wanted)) = (oneshot::channel(), oneshot::channel());
-        self.lock().insert(position, Load { data, _is_wanted });
+        self.loads.lock().insert(position, Load { data, _is_wanted });
         let (this, router, end) = (self.clone(), router.clone(), Instant::now() + KEEP_TIME);
         tokio::spawn(async move {
             let (partition, offset, bytes_max) = position;
@@ -56,7 +53,7 @@ impl ReadAhead {
             // Without data, the sender is dropped, and the reader loads the batches itself.
             let _ = result.and_then(Result::ok).map(move |data| loaded.send(data));
             if timeout_at(end, wanted.closed()).await.is_err() {
-                this.lock().remove(&position);
+                this.loads.lock().remove(&position);
             }
             drop(permit);
         });
@@ -64,11 +61,7 @@ impl ReadAhead {
 
     /// Returns the result of the load that was started at this position, if there is one and it has succeeded.
     pub(super) async fn take(&self, position: Position) -> Option<PartitionData> {
-        let mut load = self.lock().remove(&position)?;
+        let mut load = self.loads.lock().remove(&position)?;
         (&mut load.data).await.ok()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Position, Load>> {
-        self.loads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,10 +9,11 @@ use afdg_catalog_client::TypeInfo;
 use afdg_router::{Router, unknown_method};
 use afdg_types::{AgentRef, GridError, Reason};
 use http::{HeaderMap, StatusCode};
+use parking_lot::RwLock;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, PoisonError, RwLock, Weak},
+    sync::{Arc, Weak},
 };
 use tokio::time::Instant;
 
@@ -71,14 +72,13 @@ impl Methods {
     }
 
     pub(super) fn of_type(&self, info: &Arc<TypeInfo>) -> Result<ByName, GridError> {
-        if let Some((known, methods)) =
-            self.decoded.read().unwrap_or_else(PoisonError::into_inner).get(&info.name)
+        if let Some((known, methods)) = self.decoded.read().get(&info.name)
             && known.as_ptr() == Arc::as_ptr(info)
         {
             return Ok(Arc::clone(methods));
         }
         let methods = decode(info)?;
-        let mut decoded = self.decoded.write().unwrap_or_else(PoisonError::into_inner);
+        let mut decoded = self.decoded.write();
         // Evicts the types that have changed or were deleted.
         decoded.retain(|_, (known, _)| known.strong_count() > 0);
         decoded.insert(info.name.clone(), (Arc::downgrade(info), Arc::clone(&methods)));

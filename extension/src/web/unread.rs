@@ -12,11 +12,12 @@ use bytes::Bytes;
 use futures::FutureExt;
 use http_body::{Frame, SizeHint};
 use http_body_util::Full;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 use tokio::{sync::oneshot, time::Instant};
@@ -60,7 +61,7 @@ impl Unread {
         if bytes <= HTTP_INLINE_BYTES_MAX {
             return Ok(Body::new(Full::new(response)));
         }
-        let (mut state, mut share, now) = (lock(&self.state), self.budget.share(), Instant::now());
+        let (mut state, mut share, now) = (self.state.lock(), self.budget.share(), Instant::now());
         if !share.grow(bytes) {
             state.responses.retain(|_, held| !held.is_stalled(now));
             if !share.grow(bytes) {
@@ -102,7 +103,7 @@ impl http_body::Body for Chunks {
             let _ = ready!(written.poll_unpin(cx));
             this.written = None;
         }
-        let Some(chunk) = lock(&this.state).responses.get_mut(&this.id).map(Held::take_chunk) else {
+        let Some(chunk) = this.state.lock().responses.get_mut(&this.id).map(Held::take_chunk) else {
             let error = io::Error::other("the response was evicted, because its client read it too slowly");
             return Poll::Ready(Some(Err(error)));
         };
@@ -123,12 +124,8 @@ impl http_body::Body for Chunks {
 
 impl Drop for Chunks {
     fn drop(&mut self) {
-        lock(&self.state).responses.remove(&self.id);
+        self.state.lock().responses.remove(&self.id);
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

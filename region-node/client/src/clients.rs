@@ -31,10 +31,11 @@ use afdg_proto::{
 use afdg_runtime::{Net, Tasks, channel_to};
 use afdg_types::{CallError, GridError, Reason, Role};
 use futures::{FutureExt, future::BoxFuture};
+use parking_lot::RwLock;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -61,7 +62,7 @@ impl RegionClients {
 
     /// Returns the client of the node at `address`, written `host:port`. It connects on first use.
     pub fn node(&self, address: &str) -> Result<RegionClient, ForwardError> {
-        let clients = self.pool.clients.read().unwrap_or_else(PoisonError::into_inner);
+        let clients = self.pool.clients.read();
         if let Some(client) = clients.get(address) {
             return Ok(client.clone());
         }
@@ -69,7 +70,7 @@ impl RegionClients {
         let channel =
             channel_to(&self.pool.net, Role::RegionNode, address, Duration::from_millis(CONNECT_MS_MAX))
                 .map_err(|error| ForwardError::NotSent(error.to_string()))?;
-        let mut clients = self.pool.clients.write().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.pool.clients.write();
         let client = clients.entry(address.to_owned()).or_insert_with(|| {
             let link = Link::new(address, channel, self.pool.token.clone(), self.pool.tasks.clone());
             RegionClient { handle: Arc::new(Handle { link: Arc::new(link) }) }
@@ -84,7 +85,7 @@ impl RegionClients {
 
     /// Closes the clients of all nodes except those at `addresses`. Messages in flight are still completed.
     pub fn retain(&self, addresses: &BTreeSet<&str>) {
-        let mut clients = self.pool.clients.write().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.pool.clients.write();
         clients.retain(|address, client| {
             let keep = addresses.contains(address.as_str());
             if !keep {

@@ -11,10 +11,8 @@ use afdg_proto::{
 };
 use afdg_runtime::{OnEnd, Tasks};
 use afdg_types::{Backoff, limits::FRAME_BYTES_MAX};
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::{service::interceptor::InterceptedService, transport::Channel};
 
@@ -42,10 +40,8 @@ impl Link {
         &self.address
     }
 
-    /// Locks the traffic. Ignores poisoning: code under this lock can only panic if memory runs out, and even
-    /// then the maps would be intact.
     pub(crate) fn traffic(&self) -> MutexGuard<'_, Traffic> {
-        self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
+        self.traffic.lock()
     }
 
     pub(crate) fn node_client(&self) -> NodeClient {

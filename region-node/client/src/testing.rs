@@ -23,10 +23,11 @@ use afdg_proto::pb::internal::{
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
 use afdg_types::limits::FRAME_BYTES_MAX;
+use parking_lot::Mutex;
 use std::{
     pin::Pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -56,10 +57,6 @@ struct State {
     cut: broadcast::Sender<()>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl FakeNode {
     pub async fn start(
         answering: impl Fn(&Forwarded) -> Option<outcome::Result> + Send + Sync + 'static,
@@ -86,12 +83,12 @@ impl FakeNode {
 
     /// Replaces the function that answers messages.
     pub fn answer(&self, answering: impl Fn(&Forwarded) -> Option<outcome::Result> + Send + Sync + 'static) {
-        *lock(&self.state.answering) = Arc::new(answering);
+        *self.state.answering.lock() = Arc::new(answering);
     }
 
     /// Returns all messages received so far, in order.
     pub fn received(&self) -> Vec<Forwarded> {
-        lock(&self.state.received).clone()
+        self.state.received.lock().clone()
     }
 
     /// Replaces the function that answers scatters.
@@ -99,12 +96,12 @@ impl FakeNode {
         &self,
         scattering: impl Fn(&ScatterStart) -> Vec<Result<ScatterResponse, Status>> + Send + Sync + 'static,
     ) {
-        *lock(&self.state.scattering) = Arc::new(scattering);
+        *self.state.scattering.lock() = Arc::new(scattering);
     }
 
     /// Returns all scatters received so far, in order, and the total number of pages that were requested.
     pub fn scatters(&self) -> (Vec<ScatterStart>, usize) {
-        (lock(&self.state.scatters).clone(), self.state.pages_asked.load(Ordering::SeqCst))
+        (self.state.scatters.lock().clone(), self.state.pages_asked.load(Ordering::SeqCst))
     }
 
     /// Ends all `Forward` streams with an error.
@@ -144,8 +141,8 @@ impl RegionNode for Service {
                     frame = frames.message() => frame,
                 };
                 let Ok(Some(frame)) = frame else { return };
-                lock(&state.received).extend(frame.messages.iter().cloned());
-                let answering = Arc::clone(&lock(&state.answering));
+                state.received.lock().extend(frame.messages.iter().cloned());
+                let answering = Arc::clone(&state.answering.lock());
                 let outcomes: Vec<Outcome> = frame
                     .messages
                     .iter()
@@ -380,9 +377,9 @@ impl RegionNode for Service {
         let mut requests = request.into_inner();
         let start = requests.message().await?.and_then(|first| first.start);
         let start = start.ok_or_else(|| Status::invalid_argument("no start"))?;
-        let scattering = Arc::clone(&lock(&self.0.scattering));
+        let scattering = Arc::clone(&self.0.scattering.lock());
         let pages = scattering(&start).into_iter();
-        lock(&self.0.scatters).push(start);
+        self.0.scatters.lock().push(start);
         let state = (Arc::clone(&self.0), requests, pages, true);
         let pages = futures::stream::unfold(state, |(state, mut requests, mut pages, asked)| async move {
             if !asked {

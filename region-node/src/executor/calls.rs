@@ -30,11 +30,8 @@ use afdg_types::{
     planted::{Bug, planted},
 };
 use bytes::Bytes;
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, OnceCell},
     time::Instant,
@@ -399,7 +396,7 @@ impl Calls {
 impl Inner {
     fn runs(&self) -> MutexGuard<'_, Runs> {
         // Locked only for a few steps that can't panic.
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.runs.lock()
     }
 
     /// Pauses the handler's time limit until the result is dropped.

@@ -9,7 +9,7 @@ use afdg_agent::{
     read_set::{ReadSet, entity_of},
 };
 use afdg_region_leader::TurnNumber;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// Shared by an outer turn and its inner turns.
@@ -71,7 +71,7 @@ impl Reentry {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // If a read has panicked, its turn has ended.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

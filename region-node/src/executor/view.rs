@@ -14,9 +14,10 @@ use afdg_replication::{Found, RowStore};
 use afdg_types::{AgentError, AgentRef, CallError, RegionId, Rows, RowsError, steps::StepResult};
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, LazyLock, Mutex, PoisonError},
+    sync::{Arc, LazyLock},
 };
 
 /// Reads the committed rows of one agent.
@@ -147,7 +148,7 @@ impl View {
     /// Returns `true` if all reads of a read-only turn match one version of the rows. Otherwise, the turn has to run again.
     pub fn is_consistent(&self) -> Result<bool, TurnFailure> {
         let Some(reads) = &self.reads else { return Ok(true) };
-        let reads = reads.lock().unwrap_or_else(PoisonError::into_inner);
+        let reads = reads.lock();
         // A single read is always consistent, and so are all reads if no entry was applied in the meantime.
         if reads.len() <= 1 || self.rows.rows.version() == self.version {
             return Ok(true);
@@ -177,7 +178,7 @@ impl View {
 
     fn record(&self, read: impl FnOnce() -> Read) {
         if let Some(reads) = &self.reads {
-            reads.lock().unwrap_or_else(PoisonError::into_inner).push(read());
+            reads.lock().push(read());
         }
     }
 
@@ -203,7 +204,7 @@ impl View {
     ///
     /// The head of a cleared entity may be collected as garbage in the meantime. Either result is an empty entity.
     fn unshared_row(&self, key: &[u8]) -> Result<Option<Arc<Row>>, TurnFailure> {
-        let mut last = self.last_row.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_row.lock();
         if let Some(known) = last.as_ref().filter(|known| known.key == key) {
             return Ok(known.row.clone());
         }

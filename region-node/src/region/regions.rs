@@ -15,10 +15,11 @@ use afdg_types::{
     ClusterSetting, Epoch, NodeId, RegionId,
     planted::{Bug, planted},
 };
+use parking_lot::{Mutex, RwLock};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -72,11 +73,11 @@ pub struct Orders {
 
 impl Regions {
     pub fn get(&self, region: RegionId) -> Option<RegionHandle> {
-        self.handles.read().unwrap_or_else(PoisonError::into_inner).get(&region).cloned()
+        self.handles.read().get(&region).cloned()
     }
 
     pub fn all(&self) -> Vec<(RegionId, RegionHandle)> {
-        let handles = self.handles.read().unwrap_or_else(PoisonError::into_inner);
+        let handles = self.handles.read();
         handles.iter().map(|(region, handle)| (*region, handle.clone())).collect()
     }
 
@@ -87,19 +88,19 @@ impl Regions {
 
     /// Returns the regions whose rows are being fetched from a peer.
     pub fn fetching(&self) -> Vec<RegionId> {
-        lock(&self.fetching).keys().copied().collect()
+        self.fetching.lock().keys().copied().collect()
     }
 
     /// Returns `true` if the routes are known, and each replica has confirmed its leadership or follows a leader
     /// closely. Replicas that are being added don't count, unless they replace those that this node has lost.
     pub fn are_ready(&self) -> bool {
-        if lock(&self.orders).as_ref().is_none_or(|orders| orders.replaces_lost) {
+        if self.orders.lock().as_ref().is_none_or(|orders| orders.replaces_lost) {
             return false;
         }
-        let needed = lock(&self.needed).clone();
+        let needed = self.needed.lock().clone();
         let counts = |region: &RegionId| needed.contains(region);
         self.are_known.load(Ordering::Relaxed)
-            && !lock(&self.fetching).keys().any(counts)
+            && !self.fetching.lock().keys().any(counts)
             && self
                 .all()
                 .iter()
@@ -113,36 +114,31 @@ impl Regions {
     }
 
     pub fn note_orders(&self, orders: Orders) {
-        *lock(&self.orders) = Some(orders);
+        *self.orders.lock() = Some(orders);
     }
 
     /// Returns the catalog's last orders, unless `routes` are older. Routes alone may come from a catalog server that lags, so
     /// they are no reason to delete or to change data.
     fn orders_for(&self, routes: &Routes) -> Option<Orders> {
-        lock(&self.orders).clone().filter(|orders| routes.epoch >= orders.epoch)
+        self.orders.lock().clone().filter(|orders| routes.epoch >= orders.epoch)
     }
 
     /// Removes all regions. Their replicas must have been shut down.
     pub fn clear(&self) {
-        self.handles.write().unwrap_or_else(PoisonError::into_inner).clear();
+        self.handles.write().clear();
     }
 
     fn has(&self, region: RegionId) -> bool {
-        self.get(region).is_some() || lock(&self.fetching).contains_key(&region)
+        self.get(region).is_some() || self.fetching.lock().contains_key(&region)
     }
 
     fn insert(&self, region: RegionId, handle: RegionHandle) {
-        self.handles.write().unwrap_or_else(PoisonError::into_inner).insert(region, handle);
+        self.handles.write().insert(region, handle);
     }
 
     fn remove(&self, region: RegionId) -> Option<RegionHandle> {
-        self.handles.write().unwrap_or_else(PoisonError::into_inner).remove(&region)
+        self.handles.write().remove(&region)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every section that holds one of these locks makes a single change.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The time at which the catalog last answered a heartbeat of this node. Cheap to clone.
@@ -151,11 +147,11 @@ pub struct CatalogHeard(Arc<Mutex<Option<Instant>>>);
 
 impl CatalogHeard {
     pub fn note(&self) {
-        *lock(&self.0) = Some(Instant::now());
+        *self.0.lock() = Some(Instant::now());
     }
 
     fn is_recent(&self) -> bool {
-        lock(&self.0).is_some_and(|at| at.elapsed() < HEARD_FOR)
+        self.0.lock().is_some_and(|at| at.elapsed() < HEARD_FOR)
     }
 }
 
@@ -200,7 +196,7 @@ pub async fn reconcile(
         delete_removed(&regions, &replica_host, &node_context, &snapshots, &now).await;
         let is_needed =
             |route: &&RouteRegion| route.joining != Some(node_context.node) && !route.slots.is_empty();
-        *lock(&regions.needed) = now.regions.values().filter(is_needed).map(|route| route.id).collect();
+        *regions.needed.lock() = now.regions.values().filter(is_needed).map(|route| route.id).collect();
         let is_here = |route: &&RouteRegion| route.all_replicas().any(|node| node == node_context.node);
         // Outdated routes would undo a move, or form a group that exists already.
         let are_current = regions.orders_for(&now).is_some();
@@ -273,7 +269,7 @@ async fn delete_removed(
     let (moved, merged) =
         tokio::join!(futures::future::join_all(confirmed), futures::future::join_all(merged));
     for region in moved.into_iter().chain(merged).flatten() {
-        if let Some(cancel) = lock(&regions.fetching).get(&region) {
+        if let Some(cancel) = regions.fetching.lock().get(&region) {
             cancel.cancel();
         }
         let Some(handle) = regions.remove(region) else { continue };
@@ -360,7 +356,7 @@ async fn start(regions: &Regions, replica_host: &ReplicaHost, node_context: &Nod
         Ok(false) => start_replica(regions, replica_host, node_context, region).await,
         Ok(true) => {
             let cancel = CancellationToken::new();
-            lock(&regions.fetching).insert(region, cancel.clone());
+            regions.fetching.lock().insert(region, cancel.clone());
             let rebuilt =
                 rebuild(regions.clone(), replica_host.clone(), node_context.clone(), region, cancel);
             node_context.tasks.spawn("rebuild a replica", OnEnd::PanicStopsServer, rebuilt);
@@ -406,7 +402,7 @@ async fn rebuild(
         Ok(false) => {}
         Err(error) => node_context.tasks.fail(error.to_string()),
     }
-    lock(&regions.fetching).remove(&region);
+    regions.fetching.lock().remove(&region);
 }
 
 /// Waits for the routes, which name the other replicas, and fetches the rows from one of them. Returns `false` if the
@@ -443,7 +439,7 @@ impl MembershipChanges {
     fn approach(&self, route: &RouteRegion, handle: &RegionHandle, tasks: &Tasks) {
         let wanted: BTreeSet<u64> = route.wanted_replicas().map(|node| node.0).collect();
         let leads = handle.status().lead.is_mine;
-        if !leads || handle.replica.membership().are(&wanted) || !lock(&self.0).insert(route.id) {
+        if !leads || handle.replica.membership().are(&wanted) || !self.0.lock().insert(route.id) {
             return;
         }
         let (running, region, replica) = (Arc::clone(&self.0), route.id, handle.replica.clone());
@@ -453,7 +449,7 @@ impl MembershipChanges {
                 Ok(Err(error)) => tracing::debug!(%region, %error, "the region keeps its members for now"),
                 Err(_) => tracing::debug!(%region, "a change of members takes long"),
             }
-            lock(&running).remove(&region);
+            running.lock().remove(&region);
         });
     }
 }

@@ -26,9 +26,10 @@ use afdg_types::{
     timeline::Timeline, topics::PARTITION_TYPE,
 };
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::{sync::oneshot, task::AbortHandle, time::Instant};
@@ -375,7 +376,7 @@ impl RunningRead {
                 tracer: here.world.tracer.clone(),
                 lacks_version: false,
             };
-            self.lock().1 = Instant::now();
+            self.message.lock().1 = Instant::now();
             let calls = Calls::new(caller, Arc::clone(&here.router), Arc::clone(&here.hosted.program), None);
             let view = Arc::new(match overlay.is_empty() {
                 true => View::of_read(rows.clone(), calls.clone()),
@@ -405,33 +406,29 @@ impl RunningRead {
             };
             return (None, self.reply(response_of(result)));
         }
-        (self.lock().0.take(), None)
+        (self.message.lock().0.take(), None)
     }
 
     /// Returns the error of the response.
     fn reply(&self, response: Result<Bytes, CallError>) -> Option<Box<CallError>> {
         let error = response.as_ref().err().cloned().map(Box::new);
         // If the message is gone, the handler was given up and its caller has an error.
-        if let Some(message) = self.lock().0.take() {
+        if let Some(message) = self.message.lock().0.take() {
             message.caller.reply_to.reply(response, None);
         }
         error
     }
 
-    fn lock(&self) -> MutexGuard<'_, (Option<Arrival<ReplyTo>>, Instant)> {
-        self.message.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns `false` if somebody has replied.
     pub fn is_running(&self) -> bool {
-        self.lock().0.is_some()
+        self.message.lock().0.is_some()
     }
 
     /// Replies with an error if the handler has exceeded its time limit and still occupies a thread. Returns `true` if so.
     pub fn give_up_if_exceeded(&self) -> bool {
         let limit_ms = self.limit_ms;
         let message = {
-            let mut message = self.lock();
+            let mut message = self.message.lock();
             let is_exceeded = message.1.elapsed() > Duration::from_millis(limit_ms) + OVERTIME;
             message.0.take_if(|_| is_exceeded)
         };

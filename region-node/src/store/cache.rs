@@ -13,10 +13,11 @@
 use afdg_agent::row::Row;
 use afdg_types::RegionId;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     hash::{BuildHasher, RandomState},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -101,13 +102,13 @@ impl RowCache {
 
     pub fn begin_load(&self, row: &[u8]) -> Load {
         let place = self.place_of(row);
-        let now = *self.lock(place.stripe);
+        let now = *self.stripes[place.stripe].lock();
         Load { place, begun: (now.on_their_way == 0).then_some(now.begun) }
     }
 
     pub fn end_load(&self, load: &Load, region: RegionId, key: Bytes, row: Option<Arc<Row>>) {
         // Locked until the row is inserted, so that a change that begins now removes the row again.
-        let now = self.lock(load.place.stripe);
+        let now = self.stripes[load.place.stripe].lock();
         if load.begun == Some(now.begun) {
             let (word, mask) = filter_bit(load.place.bit);
             self.ever_cached[word].fetch_or(mask, Ordering::Relaxed);
@@ -123,7 +124,7 @@ impl RowCache {
         stripes.sort_unstable();
         stripes.dedup();
         for stripe in &stripes {
-            let mut stripe = self.lock(*stripe);
+            let mut stripe = self.stripes[*stripe].lock();
             stripe.begun += 1;
             stripe.on_their_way += 1;
         }
@@ -140,7 +141,7 @@ impl RowCache {
     /// Removes all rows of a region. Called when a snapshot has replaced them.
     pub fn forget(&self, region: RegionId) {
         for stripe in 0..STRIPES {
-            self.lock(stripe).begun += 1;
+            self.stripes[stripe].lock().begun += 1;
         }
         if let Err(error) = self.rows.invalidate_entries_if(move |key, _| key.region == region) {
             tracing::debug!(%error, "forgetting a region's rows one by one failed: forgetting all");
@@ -151,10 +152,6 @@ impl RowCache {
     fn place_of(&self, row: &[u8]) -> Place {
         let hash = self.hasher.hash_one(row) as usize;
         Place { stripe: hash % STRIPES, bit: hash / STRIPES % FILTER_BITS }
-    }
-
-    fn lock(&self, stripe: usize) -> MutexGuard<'_, Stripe> {
-        self.stripes[stripe].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -173,7 +170,7 @@ pub struct Change {
 impl Drop for Change {
     fn drop(&mut self) {
         for stripe in &self.stripes {
-            self.cache.lock(*stripe).on_their_way -= 1;
+            self.cache.stripes[*stripe].lock().on_their_way -= 1;
         }
     }
 }

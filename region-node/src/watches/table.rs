@@ -8,11 +8,12 @@ use afdg_region_machine::table::entities;
 use afdg_runtime::Entropy;
 use afdg_types::{AgentRef, GridError, NodeId, Reason, RegionId, SLOTS, Slot};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     ops::Bound,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU32, Ordering::SeqCst},
     },
     time::Duration,
@@ -77,7 +78,7 @@ impl Watches {
 
     /// Returns the number of watched agents.
     pub fn agents(&self) -> usize {
-        self.lock().values().map(BTreeMap::len).sum()
+        self.regions.lock().values().map(BTreeMap::len).sum()
     }
 
     /// Answers the watches of the agents that own these entity rows. The changed rows must be visible to reads.
@@ -90,7 +91,7 @@ impl Watches {
         if rows.peek().is_none() {
             return;
         }
-        let mut regions = self.lock();
+        let mut regions = self.regions.lock();
         let Some(agents) = regions.get_mut(&region) else { return };
         for row in rows {
             // No agent's prefix begins with that of another agent.
@@ -105,7 +106,7 @@ impl Watches {
 
     /// Answers all watches of a region, because a snapshot has replaced its rows.
     pub fn notify_all(&self, region: RegionId) {
-        if let Some(agents) = self.lock().get_mut(&region) {
+        if let Some(agents) = self.regions.lock().get_mut(&region) {
             agents.values_mut().for_each(Watched::change);
         }
     }
@@ -121,7 +122,7 @@ impl Watches {
         entropy: &dyn Entropy,
     ) -> bool {
         let prefix = entities::prefix(agent);
-        let mut regions = self.lock();
+        let mut regions = self.regions.lock();
         let is_new = !regions.contains_key(&region);
         let agents = regions.entry(region).or_default();
         if agents.len() >= self.agents_max && !agents.contains_key(&prefix) {
@@ -154,7 +155,7 @@ impl Watches {
         now: Instant,
         check: &dyn Fn(Slot) -> Result<(), GridError>,
     ) -> bool {
-        let mut regions = self.lock();
+        let mut regions = self.regions.lock();
         let Some(agents) = regions.get_mut(&region) else { return false };
         agents.retain(|_, watched| {
             let is_kept = match check(watched.slot) {
@@ -181,7 +182,7 @@ impl Watches {
 
     /// Refuses all watches of the region, which needs no further sweep.
     pub(super) fn refuse_all(&self, region: RegionId, error: &GridError, leader: Option<NodeId>) {
-        let agents = self.lock().remove(&region).unwrap_or_default();
+        let agents = self.regions.lock().remove(&region).unwrap_or_default();
         for mut watched in agents.into_values() {
             watched.refuse(error, leader);
             self.count_of(watched.slot).fetch_sub(1, SeqCst);
@@ -190,10 +191,6 @@ impl Watches {
 
     fn count_of(&self, slot: Slot) -> &AtomicU32 {
         &self.watched[usize::from(slot.0 % SLOTS)]
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<RegionId, Agents>> {
-        self.regions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -293,7 +290,8 @@ mod tests {
         }
 
         fn is_empty(&self) -> bool {
-            self.watches.lock().is_empty() && self.watches.count_of(Slot::of(&agent("a"))).load(SeqCst) == 0
+            self.watches.regions.lock().is_empty()
+                && self.watches.count_of(Slot::of(&agent("a"))).load(SeqCst) == 0
         }
     }
 

@@ -14,11 +14,9 @@ use afdg_proto::pb::{
 };
 use afdg_tests::{client::Client, grid, until};
 use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
 use prost::Message;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 use tempfile::TempDir;
 use tokio::{sync::watch, task::JoinHandle, time::Duration};
 use tonic::{Request, Status};
@@ -41,11 +39,11 @@ struct Board {
 
 impl Board {
     fn note(&self, what: String) {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner).push(what);
+        self.log.lock().push(what);
     }
 
     fn log(&self) -> Vec<String> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.log.lock().clone()
     }
 
     fn open(&self, key: &str) {

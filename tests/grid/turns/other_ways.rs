@@ -16,10 +16,11 @@ use afdg_tests::{
     grid, until,
 };
 use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -56,7 +57,7 @@ impl FanoutAgent for Fickle {
         request: AddManyRequest,
     ) -> Result<AddManyResponse, AgentError> {
         let run = {
-            let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut runs = self.runs.lock();
             let run = runs.entry(ctx.key().to_owned()).or_default();
             *run += 1;
             *run

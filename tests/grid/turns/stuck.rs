@@ -25,11 +25,9 @@ use afdg_tests::{
     until,
 };
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use prost::Message;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 use tempfile::TempDir;
 use tonic::Status;
 use tonic_types::StatusExt;
@@ -68,8 +66,8 @@ impl Defects {
         self.all().get(key).map_or(0, |defect| defect.seen)
     }
 
-    fn all(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Defect>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn all(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Defect>> {
+        self.0.lock()
     }
 }
 

@@ -3,12 +3,9 @@
 use afdg_proto::status::to_call_error;
 use afdg_tests::client::{Client, with_key};
 use afdg_types::{CallError, GridError, Reason, Retry};
+use parking_lot::Mutex;
 use prost::Message;
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
@@ -67,17 +64,17 @@ impl Caller {
     }
 
     pub fn counts(&self) -> Counts {
-        lock(&self.counts).clone()
+        self.counts.lock().clone()
     }
 
     pub fn wrong(&self) -> Vec<String> {
-        lock(&self.wrong).clone()
+        self.wrong.lock().clone()
     }
 
     /// Records a response that breaks a promise regardless of the call's history.
     pub fn tell_wrong(&self, what: String) {
         eprintln!("WRONG: {what}");
-        lock(&self.wrong).push(what);
+        self.wrong.lock().push(what);
     }
 
     /// Nanoseconds since the run began.
@@ -169,7 +166,7 @@ impl Caller {
     }
 
     fn called<A>(&self, called: u64, attempts: u64, outcome: Outcome<A>) -> Called<A> {
-        let mut counts = lock(&self.counts);
+        let mut counts = self.counts.lock();
         counts.operations += 1;
         counts.attempts += attempts;
         counts.repeats += attempts.saturating_sub(1);
@@ -206,7 +203,7 @@ impl Caller {
                 return Outcome::Unknown;
             }
         };
-        *lock(&self.counts).reasons.entry(error.reason.as_str()).or_default() += 1;
+        *self.counts.lock().reasons.entry(error.reason.as_str()).or_default() += 1;
         if error.reason == Reason::IdReused {
             self.tell_wrong(format!("{path}, key {key:?}: told to be another request's: {error:?}"));
         }
@@ -234,8 +231,4 @@ fn may_have_happened(error: &GridError) -> bool {
         // An expired message id may have taken effect long ago. An internal error says nothing about effects.
         Retry::Never => matches!(error.reason, Reason::IdExpired | Reason::Internal),
     }
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,9 +1,10 @@
 //! The recorded calls and answers of each agent.
 
-use crate::chaos::caller::{Called, Outcome, lock};
+use crate::chaos::caller::{Called, Outcome};
 use afdg_tests::linearizability::{History, Model, Operation};
+use parking_lot::Mutex;
 use rand::{Rng, rngs::StdRng};
-use std::{collections::BTreeMap, sync::Mutex};
+use std::collections::BTreeMap;
 
 /// The histories of all agents of one workload.
 pub struct Book<M: Model> {
@@ -42,7 +43,7 @@ impl<M: Model> Book<M> {
     /// Returns a random agent for the next call. Replaces agents that have reached a limit.
     pub fn agent(&self, random: &mut StdRng) -> String {
         let place = random.random_range(0..self.limits.agents);
-        let mut current = lock(&self.current);
+        let mut current = self.current.lock();
         let now = &mut current[place];
         if now.operations >= self.limits.operations_max || now.unknown >= self.limits.unknown_max {
             *now = Current { generation: now.generation + 1, ..Current::default() };
@@ -70,11 +71,11 @@ impl<M: Model> Book<M> {
             Outcome::Unknown | Outcome::NoEffect => return,
         };
         let operation = Operation { client, op, called: called.called, answered };
-        lock(&self.agents).entry(agent.to_owned()).or_default().push(operation);
+        self.agents.lock().entry(agent.to_owned()).or_default().push(operation);
     }
 
     fn count_unknown(&self, agent: &str) {
-        for (place, now) in lock(&self.current).iter_mut().enumerate() {
+        for (place, now) in self.current.lock().iter_mut().enumerate() {
             if agent == format!("{}-{place}-{}", self.limits.name, now.generation) {
                 now.unknown += 1;
             }
@@ -86,11 +87,11 @@ impl<M: Model> Book<M> {
     }
 
     pub fn agents(&self) -> Vec<String> {
-        lock(&self.agents).keys().cloned().collect()
+        self.agents.lock().keys().cloned().collect()
     }
 
     pub fn histories(&self) -> BTreeMap<String, History<M>> {
-        lock(&self.agents).clone()
+        self.agents.lock().clone()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Measures how long slots are unavailable. For each of a few slots, a client adds to a counter there, one call at a
 //! time, through whichever extension answers first. Probes belong to slots, because regions come and go.
 
-use crate::chaos::caller::lock;
 use afdg_example_counter::v1::{AddRequest, Count};
 use afdg_proto::pb::admin::{Region, SlotRange};
 use afdg_tests::{
@@ -9,11 +8,8 @@ use afdg_tests::{
     load::keys_in,
 };
 use afdg_types::SLOTS;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
 const ADD: &str = "/counter.v1.Counter/Add";
@@ -71,8 +67,8 @@ impl Probes {
     /// Waits for the last calls. Returns the answered calls by slot, and the wrong answers.
     pub async fn finish(mut self) -> (BTreeMap<u32, Vec<Answered>>, Vec<String>) {
         while self.tasks.join_next().await.is_some() {}
-        let wrong = self.probes.iter().filter_map(|probe| lock(&probe.wrong).clone()).collect();
-        let answered = self.probes.iter().map(|probe| (probe.slot, lock(&probe.answered).clone()));
+        let wrong = self.probes.iter().filter_map(|probe| probe.wrong.lock().clone()).collect();
+        let answered = self.probes.iter().map(|probe| (probe.slot, probe.answered.lock().clone()));
         (answered.collect(), wrong)
     }
 }
@@ -85,10 +81,10 @@ impl Probe {
             }
             let called = self.now();
             let value = self.add(number).await;
-            lock(&self.answered).push(Answered { called, answered: self.now() });
+            self.answered.lock().push(Answered { called, answered: self.now() });
             if value != number {
                 let what = format!("addition {number} to {} was answered {value}", self.counter);
-                lock(&self.wrong).get_or_insert(what);
+                self.wrong.lock().get_or_insert(what);
             }
             tokio::time::sleep(PAUSE).await;
         }

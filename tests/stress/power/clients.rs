@@ -6,10 +6,8 @@ use afdg_example_counter::v1::{AddRequest, Count, GetRequest};
 use afdg_example_shop::v1::{GetSummaryRequest, RecordPurchaseRequest, RecordPurchaseResponse, Summary};
 use afdg_tests::persistent::Persistent;
 use anyhow::{Context, ensure};
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{path::PathBuf, sync::Arc};
 use tokio::task::JoinSet;
 
 /// Number of agents per client. Counters and customers alternate, and the last one is a partition of a topic.
@@ -113,7 +111,7 @@ impl Clients {
 
 impl Client {
     fn agents(&self) -> MutexGuard<'_, Vec<Agent>> {
-        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.agents.lock()
     }
 
     fn records(&self) -> Records<'_> {

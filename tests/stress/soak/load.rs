@@ -10,11 +10,12 @@ use afdg_proto::pb::{
 };
 use afdg_tests::{alarm, client::Client, mail};
 use anyhow::{Context, bail, ensure};
+use parking_lot::Mutex;
 use prost::Message;
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -62,10 +63,6 @@ pub struct Done {
     pub letters: u64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Load {
     pub async fn start(endpoint: &str, in_flight: u64) -> anyhow::Result<Self> {
         let shared = Arc::<Shared>::default();
@@ -102,7 +99,7 @@ impl Load {
         self.tasks.spawn(async move {
             let result = task.await;
             if let Err(error) = &result {
-                lock(&shared.failure).get_or_insert_with(|| format!("{error:#}"));
+                shared.failure.lock().get_or_insert_with(|| format!("{error:#}"));
             }
             result
         });
@@ -110,12 +107,12 @@ impl Load {
 
     /// Returns the latencies of the updates that were answered since the last call, in microseconds.
     pub fn take_latencies(&self) -> Vec<u32> {
-        std::mem::take(&mut lock(&self.shared.latencies_us))
+        std::mem::take(&mut self.shared.latencies_us.lock())
     }
 
     /// Returns the error of the first task that failed, if any.
     pub fn check(&self) -> anyhow::Result<()> {
-        match &*lock(&self.shared.failure) {
+        match &*self.shared.failure.lock() {
             Some(failure) => bail!("{failure}"),
             None => Ok(()),
         }
@@ -174,7 +171,7 @@ async fn update(
             Some(call_result::Result::Response(_)) => {}
             other => bail!("an update failed: {other:?}"),
         }
-        lock(&shared.latencies_us).push(u32::try_from(began.elapsed().as_micros()).unwrap_or(u32::MAX));
+        shared.latencies_us.lock().push(u32::try_from(began.elapsed().as_micros()).unwrap_or(u32::MAX));
         if *stopped.borrow() {
             if sent.is_empty() {
                 break;

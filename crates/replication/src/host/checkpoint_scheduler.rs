@@ -1,12 +1,13 @@
 //! Decides when each group of a server is checkpointed. [`crate::checkpoint`] makes the checkpoints.
 
-use super::{CheckpointPolicy, compactor::Compactor, lock};
+use super::{CheckpointPolicy, compactor::Compactor};
 use crate::{DiskSpace, wal::Wal};
 use afdg_runtime::Tasks;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -61,16 +62,16 @@ impl CheckpointScheduler {
         let now = Instant::now();
         let scheduled =
             ScheduledGroup { replica, last_checkpoint: None, checkpointed_at: now, idle_since: (now, 0) };
-        lock(&self.groups).insert(group, scheduled);
+        self.groups.lock().insert(group, scheduled);
     }
 
     pub fn remove(&self, group: u64) {
-        lock(&self.groups).remove(&group);
+        self.groups.lock().remove(&group);
     }
 
     /// Returns the memory used by all groups in bytes: by rows that wait for a checkpoint, and by log entries.
     pub fn memory_use(&self) -> (usize, usize) {
-        let groups = lock(&self.groups);
+        let groups = self.groups.lock();
         let replicas = groups.values().map(|group| &group.replica);
         replicas
             .fold((0, 0), |(rows, log), replica| (rows + replica.dirty_bytes(), log + replica.log_bytes()))
@@ -78,7 +79,7 @@ impl CheckpointScheduler {
 
     /// Returns the longest time since the last checkpoint of a group with changed rows in memory.
     pub fn checkpoint_age(&self) -> Duration {
-        let groups = lock(&self.groups);
+        let groups = self.groups.lock();
         let changed = groups.values().filter(|group| group.replica.dirty_bytes() > 0);
         changed.map(|group| group.checkpointed_at.elapsed()).max().unwrap_or_default()
     }
@@ -100,7 +101,7 @@ impl CheckpointScheduler {
     /// Returns the largest groups, as many as need a checkpoint to bring the changed rows within the limit.
     fn overflowing(&self) -> Vec<u64> {
         let bytes_max = self.policy.memory_bytes.max(self.policy.group_dirty_bytes);
-        let groups = lock(&self.groups);
+        let groups = self.groups.lock();
         let mut sizes: Vec<_> = groups.iter().map(|(id, group)| (group.replica.dirty_bytes(), *id)).collect();
         sizes.sort_unstable();
         let mut sum = 0;
@@ -163,7 +164,7 @@ impl CheckpointScheduler {
         let wait_max = if is_short { idle / SHORT_IDLE_PART } else { idle.saturating_mul(IDLE_TIMES_MAX) };
         let shortens_log = (is_short || log_idle_time >= idle) && wal.status().bytes >= LOG_BYTES_MIN;
         let keep_log = if shortens_log { groups_that_keep_log(wal) } else { Vec::new() };
-        let groups = lock(&self.groups);
+        let groups = self.groups.lock();
         let due =
             groups.iter().filter(|(id, group)| keep_log.contains(id) || group.may_delete_rows(wait_max));
         due.min_by_key(|(_, group)| group.checkpointed_at).map(|(id, _)| *id)
@@ -175,7 +176,7 @@ impl CheckpointScheduler {
         let mut due: BTreeSet<u64> = self.largest(memory_bytes as usize).into_iter().collect();
         due.extend(self.overflowing());
         let mut idle = None;
-        for (id, group) in lock(&self.groups).iter_mut() {
+        for (id, group) in self.groups.lock().iter_mut() {
             if group.replica.dirty_bytes() >= self.policy.group_dirty_bytes {
                 due.insert(*id);
             }
@@ -193,7 +194,7 @@ impl CheckpointScheduler {
 
     /// Returns the group that uses most memory if all groups together use more than `bytes_max`.
     fn largest(&self, bytes_max: usize) -> Option<u64> {
-        let groups = lock(&self.groups);
+        let groups = self.groups.lock();
         let sizes: Vec<(usize, u64)> = groups.iter().map(|(id, group)| (group.bytes(), *id)).collect();
         let all: usize = sizes.iter().map(|(bytes, _)| bytes).sum();
         sizes.into_iter().max().filter(|_| all > bytes_max).map(|(_, group)| group)
@@ -201,10 +202,10 @@ impl CheckpointScheduler {
 
     /// Checkpoints a group. A failure is ignored if the replica has stopped in the meantime.
     async fn checkpoint(&self, group: u64) -> Result<(), String> {
-        let Some(scheduled) = lock(&self.groups).get(&group).cloned() else { return Ok(()) };
+        let Some(scheduled) = self.groups.lock().get(&group).cloned() else { return Ok(()) };
         match scheduled.replica.checkpoint(scheduled.last_checkpoint).await {
             Ok(made) => {
-                if let Some(scheduled) = lock(&self.groups).get_mut(&group) {
+                if let Some(scheduled) = self.groups.lock().get_mut(&group) {
                     scheduled.last_checkpoint = made.or(scheduled.last_checkpoint);
                     scheduled.checkpointed_at = Instant::now();
                     // Otherwise, a group whose log can't be purged yet would be checkpointed at every look.
@@ -221,7 +222,7 @@ impl CheckpointScheduler {
 
     /// Returns `true` if the replica has not been stopped or replaced since.
     fn is_scheduled(&self, group: u64, scheduled: &ScheduledGroup) -> bool {
-        let groups = lock(&self.groups);
+        let groups = self.groups.lock();
         groups.get(&group).is_some_and(|now| Arc::ptr_eq(&now.replica, &scheduled.replica))
     }
 }

@@ -1,6 +1,6 @@
 //! The write-ahead log of a server, and the logs of its groups while no replica uses them.
 
-use super::{StartError, lock};
+use super::StartError;
 use crate::{
     codec,
     log_store::{LogStore, promised_by},
@@ -9,9 +9,10 @@ use crate::{
     wal::{RecoveredGroup, Wal},
 };
 use openraft::EntryPayload;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 use tokio::sync::oneshot;
 
@@ -47,7 +48,7 @@ impl GroupLogs {
 
     /// Returns the groups that were found in the log and have not been opened yet.
     pub(super) fn recovered_groups(&self) -> Vec<u64> {
-        lock(&self.recovered).keys().copied().collect()
+        self.recovered.lock().keys().copied().collect()
     }
 
     /// Returns the groups of which this server has a log or a replica.
@@ -55,18 +56,18 @@ impl GroupLogs {
         // In this order: a group is among the opened ones before it leaves the recovered ones.
         let mut groups: BTreeSet<u64> =
             self.recovered_groups().into_iter().filter(|group| !self.keeps_promise_only(*group)).collect();
-        groups.extend(lock(&self.opened).iter());
+        groups.extend(self.opened.lock().iter());
         groups
     }
 
     /// Takes the log of a group for its replica. A group that the write-ahead log lacks gets an empty one.
     pub(super) fn open(&self, group: u64) -> Result<OpenedLog, StartError> {
-        if !lock(&self.opened).insert(group) {
+        if !self.opened.lock().insert(group) {
             // The first call has consumed the recovered state. A second one would open the group as a new
             // one, without its vote.
             return Err(StartError::Group { group, why: "it was opened before".to_owned() });
         }
-        let recovered = lock(&self.recovered).remove(&group);
+        let recovered = self.recovered.lock().remove(&group);
         Ok(OpenedLog {
             is_known: recovered.is_some(),
             purged: recovered.as_ref().and_then(purged_by),
@@ -80,14 +81,14 @@ impl GroupLogs {
 
     /// Takes the log of a group that was not opened, in order to delete it.
     pub fn take(&self, group: u64) -> Result<Option<LogStore>, StartError> {
-        let recovered = lock(&self.recovered).remove(&group);
+        let recovered = self.recovered.lock().remove(&group);
         recovered.map(|recovered| self.log_store(group, Some(recovered))).transpose()
     }
 
     /// Stores the [promise](crate::leave) that remains of a deleted group. The group may be opened again.
     pub fn keep_promise(&self, group: u64, promise: RecoveredGroup) {
-        lock(&self.recovered).insert(group, promise);
-        lock(&self.opened).remove(&group);
+        self.recovered.lock().insert(group, promise);
+        self.opened.lock().remove(&group);
     }
 
     /// Returns `true` if the write-ahead log contains only the promise of the group. Reads no rows: if some are left, they
@@ -95,24 +96,24 @@ impl GroupLogs {
     ///
     /// The promise of a replica that has never had an entry is a plain vote.
     pub fn keeps_promise_only(&self, group: u64) -> bool {
-        let recovered = lock(&self.recovered);
+        let recovered = self.recovered.lock();
         let kept = recovered.get(&group).filter(|recovered| recovered.entries.is_empty());
         kept.is_some_and(|kept| promised_by(kept).is_ok_and(|last| last.is_some() || kept.purged.is_none()))
     }
 
     /// Returns the last entry that this server had when it left the group. See [`crate::leave`].
     pub fn promised(&self, group: u64) -> Result<Option<LogId>, StartError> {
-        lock(&self.recovered).get(&group).map_or(Ok(None), promised_by).map_err(StartError::of_group(group))
+        self.recovered.lock().get(&group).map_or(Ok(None), promised_by).map_err(StartError::of_group(group))
     }
 
     /// Returns the index of the last entry that the group's log has purged.
     pub fn purged(&self, group: u64) -> Option<u64> {
-        lock(&self.recovered).get(&group).and_then(purged_by)
+        self.recovered.lock().get(&group).and_then(purged_by)
     }
 
     /// Returns the last change of the members that the server knows, or a later entry.
     pub fn last_change(&self, group: u64) -> Option<LogId> {
-        let recovered = lock(&self.recovered);
+        let recovered = self.recovered.lock();
         let recovered = recovered.get(&group)?;
         let change = recovered.entries.iter().rev().find_map(|(_, entry)| {
             let entry = codec::decode_entry(entry).ok()?;
@@ -130,7 +131,7 @@ impl GroupLogs {
         let from = committed.index();
         let (done, cut) = oneshot::channel();
         {
-            let mut recovered = lock(&self.recovered);
+            let mut recovered = self.recovered.lock();
             let Some(recovered) = recovered.get_mut(&group) else { return Ok(()) };
             let Some((_, entry)) = recovered.entries.iter().find(|(index, _)| *index == from) else {
                 return Ok(());

@@ -2,9 +2,9 @@
 //!
 //! openraft has a timer per group. With many groups, these timers alone would keep an idle server busy.
 
-use super::lock;
 use crate::AnyReplica;
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{MissedTickBehavior, interval};
 
 /// Number of heartbeat intervals after which a leader counts as silent. A follower stands for election only later, after the
@@ -18,11 +18,11 @@ pub(super) struct HeartbeatTimer {
 
 impl HeartbeatTimer {
     pub fn add(&self, group: u64, replica: AnyReplica) {
-        lock(&self.replicas).insert(group, replica);
+        self.replicas.lock().insert(group, replica);
     }
 
     pub fn remove(&self, group: u64) {
-        lock(&self.replicas).remove(&group);
+        self.replicas.lock().remove(&group);
     }
 
     /// Never returns.
@@ -31,7 +31,7 @@ impl HeartbeatTimer {
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             beat.tick().await;
-            lock(&self.replicas).values().for_each(|replica| replica.beat(SILENT_BEATS * every));
+            self.replicas.lock().values().for_each(|replica| replica.beat(SILENT_BEATS * every));
         }
     }
 }

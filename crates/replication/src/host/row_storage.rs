@@ -85,7 +85,7 @@ mod tests {
     use super::*;
     use crate::row_store::{CheckpointTree, MemoryStore, StoreError};
     use afdg_runtime::TokioBlocking;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     /// Remembers which trees a power failure would leave.
     #[derive(Default)]
@@ -104,7 +104,7 @@ mod tests {
         }
 
         fn make_durable(&self) -> Result<(), StoreError> {
-            *self.durable.lock().unwrap() = self.trees()?;
+            *self.durable.lock() = self.trees()?;
             Ok(())
         }
 
@@ -122,6 +122,6 @@ mod tests {
         }
         store.make_durable().unwrap();
         storage.delete(1).await.unwrap();
-        assert_eq!(*store.durable.lock().unwrap(), [2]);
+        assert_eq!(*store.durable.lock(), [2]);
     }
 }

@@ -5,7 +5,6 @@
 use super::service::refuse;
 use crate::{
     codec,
-    host::lock,
     row_store::{CopiedRange, RowCopy, RowStore},
 };
 use afdg_proto::pb::internal::{CopiedRows, CopyRowsRequest};
@@ -16,10 +15,11 @@ use afdg_types::{
 };
 use bytes::Bytes;
 use futures::Stream;
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -107,8 +107,8 @@ impl CopiesOut {
 
     /// Returns `true` if a receiver needs the group's log from the present on.
     pub fn need_log(&self, group: u64) -> bool {
-        let copies = lock(&self.copies);
-        copies.iter().filter(|((copied, _), _)| *copied == group).any(|(_, copy)| lock(copy).mark.is_some())
+        let copies = self.copies.lock();
+        copies.iter().filter(|((copied, _), _)| *copied == group).any(|(_, copy)| copy.lock().mark.is_some())
     }
 
     /// Waits until the rate limit allows to send `bytes`.
@@ -118,15 +118,15 @@ impl CopiesOut {
 
     /// Keeps a copy whose receiver is busy with the segments.
     pub fn prolong(&self, group: u64, receiver: u64) {
-        if let Some(copy) = lock(&self.copies).get(&(group, receiver)) {
-            lock(copy).used_at = Instant::now();
+        if let Some(copy) = self.copies.lock().get(&(group, receiver)) {
+            copy.lock().used_at = Instant::now();
         }
     }
 
     /// Discards the copies that nobody continues.
     pub fn discard_idle(&self) {
-        lock(&self.copies).retain(|_, copy| {
-            let copy = lock(copy);
+        self.copies.lock().retain(|_, copy| {
+            let copy = copy.lock();
             copy.used_at.elapsed() < if copy.is_complete { log_kept() } else { IDLE_MAX }
         });
     }
@@ -167,11 +167,11 @@ impl CopiesOut {
         request: &CopyRowsRequest,
         rows: &Arc<RowStore>,
     ) -> Result<(Arc<Mutex<CopyOut>>, u64), String> {
-        let mut copies = lock(&self.copies);
+        let mut copies = self.copies.lock();
         let key = (request.group, request.receiver);
         if request.received > 0 {
             let copy = copies.get(&key).ok_or(UNKNOWN_COPY)?;
-            let stream = lock(copy).continue_after(request.received)?;
+            let stream = copy.lock().continue_after(request.received)?;
             return Ok((Arc::clone(copy), stream));
         }
         copies.remove(&key);
@@ -194,7 +194,7 @@ impl CopiesOut {
     async fn next(&self, copy: &Arc<Mutex<CopyOut>>, stream: u64, complete: bool) -> Result<Next, RowsError> {
         loop {
             let rows = {
-                let mut copy = lock(copy);
+                let mut copy = copy.lock();
                 copy.used_at = Instant::now();
                 if copy.sent.len() >= STREAM_PARTS_MAX {
                     return Ok(Next::Unconfirmed);
@@ -217,7 +217,7 @@ impl CopiesOut {
                 let checksum = crc32c::crc32c(&range);
                 return Ok(Next::Part(CopiedRows { part, range, checksum, meta: Bytes::new() }));
             }
-            let mut copy = lock(copy);
+            let mut copy = copy.lock();
             let rows = if copy.stream == stream { copy.rows.take() } else { None };
             let Some(mut rows) = rows else { return Ok(Next::End) };
             if let Some(meta) = copy.mark.clone() {
@@ -245,7 +245,7 @@ fn read_part(
     mut rows: RowCopy,
 ) -> Result<Option<(CopiedRange, u64, bool)>, RowsError> {
     let range = rows.next_range(PART_BYTES)?;
-    let mut copy = lock(copy);
+    let mut copy = copy.lock();
     copy.rows = Some(rows);
     Ok(range.map(|range| {
         copy.sent.push((range.from.clone(), range.to.clone()));
@@ -334,14 +334,14 @@ mod tests {
         }
 
         fn sender(&self) -> Arc<Mutex<CopyOut>> {
-            Arc::clone(&lock(&self.copies.copies)[&(0, 0)])
+            Arc::clone(&self.copies.copies.lock()[&(0, 0)])
         }
 
         /// Receives the rest, and checks that no row is missing.
         async fn complete(mut self) {
             loop {
                 for part in self.request(true).await {
-                    assert!(lock(&self.sender()).sent.len() <= STREAM_PARTS_MAX);
+                    assert!(self.sender().lock().sent.len() <= STREAM_PARTS_MAX);
                     match part {
                         Ok(part) if part.meta.is_empty() => {
                             self.received += 1;
@@ -369,9 +369,9 @@ mod tests {
         let copied = Copied::with_changes(2 * STREAM_PARTS_MAX).await;
         let _lost = copied.request(true).await;
         let sender = copied.sender();
-        let being_read = lock(&sender).rows.take();
-        assert!(lock(&sender).continue_after(copied.received).is_err());
-        lock(&sender).rows = being_read;
+        let being_read = sender.lock().rows.take();
+        assert!(sender.lock().continue_after(copied.received).is_err());
+        sender.lock().rows = being_read;
         copied.complete().await;
     }
 
@@ -384,7 +384,7 @@ mod tests {
         drop(stream);
         let sender = copied.sender();
         let returned = async {
-            while lock(&sender).rows.is_none() {
+            while sender.lock().rows.is_none() {
                 sleep(Duration::from_millis(1)).await;
             }
         };

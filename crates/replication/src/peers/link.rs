@@ -12,10 +12,11 @@ use afdg_proto::{
 use afdg_runtime::{Episodes, Net, channel_to};
 use afdg_types::{Role, limits::FRAME_BYTES_MAX};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -113,7 +114,7 @@ impl Links {
 
     /// Returns `true` if the server has reported on the current connection that its disk is nearly full.
     pub fn is_short_of_disk(&self, server: u64) -> bool {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.lock();
         links.get(&server).is_some_and(|link| link.disk_is_short.load(Ordering::Relaxed))
     }
 
@@ -156,7 +157,7 @@ impl Links {
     /// Returns the link to the server. Creates a new one if there is none, or if the previous one has ended.
     /// If the previous one never connected, the new one uses the server's next address.
     fn link_to(&self, server: u64) -> Result<Link, RequestError> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let previous = links.get(&server);
         if let Some(link) = previous.filter(|link| !link.has_ended()) {
             return Ok(link.clone());
@@ -251,7 +252,7 @@ impl Link {
     async fn send(&self, message: PeerMessage) -> Result<Answer, RequestError> {
         let request_id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, response) = oneshot::channel();
-        lock(&self.pending).insert(request_id, sender);
+        self.pending.lock().insert(request_id, sender);
         let answer = Answer {
             request_id,
             response,
@@ -285,12 +286,8 @@ impl Answer {
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        lock(&self.pending).remove(&self.request_id);
+        self.pending.lock().remove(&self.request_id);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs a link's connection until it ends, or until the catalog gives the server another address. Then fails
@@ -362,7 +359,7 @@ async fn exchange(
 }
 
 fn deliver(address: &str, messages: Vec<PeerMessage>, pending: &Pending) {
-    let mut pending = lock(pending);
+    let mut pending = pending.lock();
     for message in messages {
         let Some(answer) = pending.remove(&message.request_id) else { continue };
         let result = if message.refusal.is_empty() {
@@ -376,7 +373,7 @@ fn deliver(address: &str, messages: Vec<PeerMessage>, pending: &Pending) {
 }
 
 fn fail_all(address: &str, pending: &Pending, why: &str) {
-    for (_, answer) in std::mem::take(&mut *lock(pending)) {
+    for (_, answer) in std::mem::take(&mut *pending.lock()) {
         let error = RequestError::Unreachable { address: address.to_owned(), why: why.to_owned() };
         let _ = answer.send(Err(error));
     }

@@ -6,7 +6,6 @@ use super::{
 };
 use crate::{
     codec,
-    host::lock,
     log_store::LogStore,
     problems::{PeerProblems, Problems},
     raft_types::{AppendRequest, AppendResponse, LogId, Types, Vote, VoteRequest, VoteResponse},
@@ -24,10 +23,11 @@ use openraft::{
     network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
     raft::{SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse},
 };
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
     future::Future,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Poll, ready},
     time::Duration,
 };
@@ -72,12 +72,12 @@ struct Sent {
 
 impl Acknowledged {
     fn in_term(&self, peer: u64, term: u64) -> Option<u64> {
-        lock(&self.0).get(&peer)?.in_term(term)
+        self.0.lock().get(&peer)?.in_term(term)
     }
 
     /// Returns the state before a request of `term` whose entries follow `prev`.
     fn before(&self, peer: u64, term: u64, prev: Option<LogId>) -> Sent {
-        let log = lock(&self.0).get(&peer).copied().unwrap_or_default();
+        let log = self.0.lock().get(&peer).copied().unwrap_or_default();
         let had = log.in_term(term).zip(prev).is_some_and(|(known, prev)| prev.index() <= known);
         Sent { term, had, losses: log.losses }
     }
@@ -87,7 +87,7 @@ impl Acknowledged {
     /// Returns an error if the peer has lost its log since the request was sent. The response may be older than the loss,
     /// and openraft would count the lost entries towards a majority.
     fn note(&self, peer: u64, sent: Sent, taken: Option<LogId>) -> Result<(), Unreachable<Types>> {
-        let mut known = lock(&self.0);
+        let mut known = self.0.lock();
         let log = known.entry(peer).or_default();
         if log.losses != sent.losses {
             return Err(Unreachable::from_string("it has lost its log since the request was sent"));
@@ -99,7 +99,7 @@ impl Acknowledged {
     /// A peer that has lost only a part of its log refuses all appends (see `check_log`). So a peer that lacks an
     /// acknowledged entry has started with an empty log, and has acknowledged nothing.
     fn note_conflict(&self, peer: u64, sent: Sent) {
-        let mut known = lock(&self.0);
+        let mut known = self.0.lock();
         let log = known.entry(peer).or_default();
         if sent.had && log.losses == sent.losses {
             *log = PeerLog { last: None, losses: log.losses + 1 };
@@ -271,7 +271,7 @@ fn pipeline(
                 Ok((AppendResponse::PartialSuccess(up_to), _, _)) => *up_to == last,
                 _ => false,
             };
-            let next = under_way.front().map(|next| next.last).or_else(|| *lock(&waiting));
+            let next = under_way.front().map(|next| next.last).or_else(|| *waiting.lock());
             if !(is_taken && next == Some(last)) {
                 return Poll::Ready(Some(answer));
             }
@@ -345,9 +345,9 @@ impl RaftNetworkV2<Types> for PeerNetwork {
                 async move {
                     let (prev, last, before) =
                         (request.prev_log_id, last_of(&request), network.before(&request));
-                    *lock(&sending) = Some(last);
+                    *sending.lock() = Some(last);
                     let answer = network.send_append(&request).await;
-                    *lock(&sending) = None;
+                    *sending.lock() = None;
                     (network, answer, before, prev, last)
                 }
             });
@@ -496,11 +496,11 @@ mod tests {
         let (peer, waiting) = (Peer { appends }, Waiting::default());
         let mut answers = pipeline(sent.boxed(), Arc::clone(&waiting)).boxed();
         let first = peer.append(entry(1), entry(2));
-        *lock(&waiting) = Some(entry(2));
+        *waiting.lock() = Some(entry(2));
         first.send(AppendResponse::Success).unwrap();
         assert!(poll!(answers.next()).is_pending());
         let empty = peer.append(entry(2), entry(2));
-        *lock(&waiting) = None;
+        *waiting.lock() = None;
         empty.send(AppendResponse::Success).unwrap();
         assert_eq!(answers.next().await.unwrap().unwrap().2, entry(2));
     }

@@ -16,11 +16,8 @@ use afdg_runtime::{Refusals, in_order, next_of};
 use afdg_types::{GridError, Reason, Role, limits::FRAME_BYTES_MAX};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use std::{
-    collections::HashMap,
-    pin::Pin,
-    sync::{Arc, PoisonError, RwLock},
-};
+use parking_lot::RwLock;
+use std::{collections::HashMap, pin::Pin, sync::Arc};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -78,16 +75,16 @@ impl PeerService {
     }
 
     pub fn add(&self, group: u64, handler: Arc<dyn GroupHandler>) {
-        self.groups.write().unwrap_or_else(PoisonError::into_inner).insert(group, handler);
+        self.groups.write().insert(group, handler);
     }
 
     pub fn remove(&self, group: u64) {
-        self.groups.write().unwrap_or_else(PoisonError::into_inner).remove(&group);
+        self.groups.write().remove(&group);
     }
 
     /// Sets the refusal that peers get until the group's replica has started. `None` selects the default.
     pub fn explain_absence(&self, group: u64, why: Option<String>) {
-        let mut not_started = self.not_started.write().unwrap_or_else(PoisonError::into_inner);
+        let mut not_started = self.not_started.write();
         match why {
             Some(why) => not_started.insert(group, why),
             None => not_started.remove(&group),
@@ -96,9 +93,9 @@ impl PeerService {
 
     /// Returns the running replica of a group, or why there is none.
     pub fn group(&self, group: u64) -> Result<Arc<dyn GroupHandler>, String> {
-        let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.groups.read();
         groups.get(&group).cloned().ok_or_else(|| {
-            let not_started = self.not_started.read().unwrap_or_else(PoisonError::into_inner);
+            let not_started = self.not_started.read();
             let why = not_started.get(&group).cloned();
             why.unwrap_or_else(|| format!("this server has no replica of group {group}"))
         })

@@ -11,10 +11,11 @@ use super::{
     inventory::TreeVersions,
     sled_files::{self, SledFiles},
 };
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use std::{
     ops::Deref,
     sync::{
-        Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard,
+        Arc,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
@@ -75,7 +76,7 @@ impl Database {
     }
 
     pub fn files(&self) -> Arc<SledFiles> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     /// Returns a tree, which is created by its first use. Its size is 0 until [`DatabaseTree::set_bytes`] is called.
@@ -90,7 +91,7 @@ impl Database {
 
     /// Changes the trees that the next watermark names. All their writes must have ended.
     pub fn change_versions<T>(&self, change: impl FnOnce(&mut TreeVersions) -> T) -> T {
-        let result = change(&mut self.versions.lock().unwrap_or_else(PoisonError::into_inner));
+        let result = change(&mut self.versions.lock());
         self.writes.fetch_add(1, Ordering::Release);
         result
     }
@@ -101,9 +102,9 @@ impl Database {
 
     /// Does nothing if nothing was written since the last call.
     pub fn make_durable(&self) -> Result<(), StoreError> {
-        let mut durable = self.durable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut durable = self.durable.lock();
         let writes = self.writes.load(Ordering::Acquire);
-        let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let versions = self.versions.lock().clone();
         // If a copy replaces these files after this line, it contains the writes and is durable.
         let files = self.files();
         if *durable != Some(writes) || files.has_failed() {
@@ -118,12 +119,12 @@ impl Database {
 
     /// Stops all writers until the result is dropped. It contains the copy that receives their writes too.
     pub fn exclude_writers(&self) -> RwLockWriteGuard<'_, Option<Arc<SledFiles>>> {
-        self.copy.write().unwrap_or_else(PoisonError::into_inner)
+        self.copy.write()
     }
 
     /// Replaces the current files, and returns them. Writers must be excluded.
     pub fn switch_to(&self, files: Arc<SledFiles>) -> Arc<SledFiles> {
-        std::mem::replace(&mut self.current.write().unwrap_or_else(PoisonError::into_inner), files)
+        std::mem::replace(&mut self.current.write(), files)
     }
 
     /// Makes a change of about `bytes` in the current files, and in a copy. A failure of the copy only fails the copy.
@@ -132,7 +133,7 @@ impl Database {
         bytes: usize,
         change: impl Fn(&sled::Db) -> Result<T, sled::Error>,
     ) -> Result<T, sled::Error> {
-        let copy = self.copy.read().unwrap_or_else(PoisonError::into_inner);
+        let copy = self.copy.read();
         let files = self.files();
         let repeat = |change: &dyn Fn(&sled::Db) -> bool| {
             if let Some(copy) = copy.as_ref().filter(|copy| !copy.has_failed() && !change(&copy.db)) {
@@ -144,7 +145,7 @@ impl Database {
         // After the write: whoever sees the new number then flushes this write too.
         self.writes.fetch_add(1, Ordering::Release);
         if self.unwritten_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= UNWRITTEN_BYTES_MAX {
-            let _one = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+            let _one = self.flushing.lock();
             // Another thread may have flushed in the meantime.
             if self.unwritten_bytes.load(Ordering::Relaxed) >= UNWRITTEN_BYTES_MAX {
                 self.unwritten_bytes.store(0, Ordering::Relaxed);

@@ -9,10 +9,8 @@ use super::{
 };
 use afdg_types::RowsError;
 use bytes::Bytes;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The rows as of the moment when the snapshot was taken.
 pub struct LongSnapshot {
@@ -50,7 +48,7 @@ impl Preserved {
 impl RowStore {
     /// Takes a snapshot without copying rows.
     pub fn long_snapshot(&self) -> Arc<LongSnapshot> {
-        let mut layers = self.lock();
+        let mut layers = self.tree.lock();
         layers.freeze();
         let (preserved, start) = (BTreeMap::new(), Bytes::new());
         let tree = Mutex::new(Ok(OldTree { tree: layers.tree.clone(), preserved, bytes: 0, start }));
@@ -72,7 +70,7 @@ impl LongSnapshot {
             to = Some(merge::after(last).into());
         }
         let stored =
-            self.lock().as_ref().map_err(RowsError::clone)?.scan(from.clone(), to.as_ref(), limit)?;
+            self.tree.lock().as_ref().map_err(RowsError::clone)?.scan(from.clone(), to.as_ref(), limit)?;
         if let Some((last, _)) = stored.get(limit - 1) {
             changes.retain(|(key, _)| key <= last);
             to = Some(merge::after(last).into());
@@ -85,26 +83,22 @@ impl LongSnapshot {
 
     /// Stops keeping the old rows before `key`. Reading them fails afterwards.
     pub fn release_before(&self, key: &Bytes) {
-        if let Ok(tree) = self.lock().as_mut() {
+        if let Ok(tree) = self.tree.lock().as_mut() {
             tree.release_before(key);
         }
     }
 
     /// Returns the approximate memory that old rows use. It grows with every checkpoint.
     pub fn preserved_bytes(&self) -> usize {
-        self.lock().as_ref().map_or(0, |tree| tree.bytes)
+        self.tree.lock().as_ref().map_or(0, |tree| tree.bytes)
     }
 
     /// Keeps the old row of a key that a checkpoint is about to change. Blocks.
     pub(super) fn preserve(&self, key: &Bytes) {
-        let mut tree = self.lock();
+        let mut tree = self.tree.lock();
         if let Ok(Err(error)) = tree.as_mut().map(|tree| tree.preserve(key)) {
             *tree = Err(error);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Result<OldTree, RowsError>> {
-        self.tree.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,10 +3,8 @@
 use super::{Change, CheckpointStore, CheckpointTree, CopiedRange, StoreError, TreeReplacement};
 use afdg_types::Rows;
 use bytes::Bytes;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
-};
+use parking_lot::{Mutex, RwLock};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Checkpoint store in memory. Cheap to clone; all clones are one store.
 #[derive(Clone, Default)]
@@ -35,18 +33,14 @@ struct MemoryReplacement {
     rows: BTreeMap<Bytes, Bytes>,
 }
 
-fn lock(trees: &Trees) -> MutexGuard<'_, BTreeMap<u64, Arc<MemoryTree>>> {
-    trees.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl CheckpointStore for MemoryStore {
     fn tree(&self, group: u64) -> Result<Arc<dyn CheckpointTree>, StoreError> {
         let new = || Arc::new(MemoryTree { group, store: self.trees.clone(), content: RwLock::default() });
-        Ok(lock(&self.trees).entry(group).or_insert_with(new).clone())
+        Ok(self.trees.lock().entry(group).or_insert_with(new).clone())
     }
 
     fn drop_tree(&self, group: u64) -> Result<(), StoreError> {
-        lock(&self.trees).remove(&group);
+        self.trees.lock().remove(&group);
         Ok(())
     }
 
@@ -55,13 +49,13 @@ impl CheckpointStore for MemoryStore {
     }
 
     fn trees(&self) -> Result<Vec<u64>, StoreError> {
-        Ok(lock(&self.trees).keys().copied().collect())
+        Ok(self.trees.lock().keys().copied().collect())
     }
 }
 
 impl MemoryTree {
     fn read<T>(&self, read: impl FnOnce(&Content) -> T) -> T {
-        read(&self.content.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.content.read())
     }
 }
 
@@ -91,7 +85,7 @@ impl CheckpointTree for MemoryTree {
     }
 
     fn apply(&self, batch: Vec<Change>, mark: Bytes) -> Result<(), StoreError> {
-        let mut content = self.content.write().unwrap_or_else(PoisonError::into_inner);
+        let mut content = self.content.write();
         for (key, value) in batch {
             match value {
                 Some(value) => content.rows.insert(key, value),
@@ -121,7 +115,7 @@ impl TreeReplacement for MemoryReplacement {
     fn finish(self: Box<Self>, mark: Bytes) -> Result<Arc<dyn CheckpointTree>, StoreError> {
         let content = RwLock::new(Content { rows: self.rows, mark: Some(mark) });
         let tree = Arc::new(MemoryTree { group: self.group, store: self.store.clone(), content });
-        lock(&self.store).insert(self.group, tree.clone());
+        self.store.lock().insert(self.group, tree.clone());
         Ok(tree)
     }
 }

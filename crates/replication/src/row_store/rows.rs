@@ -10,10 +10,11 @@ use super::{
 use crate::segments::SegmentFiles;
 use afdg_types::{Rows, RowsError};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -209,12 +210,11 @@ impl RowStore {
     }
 
     pub(super) fn read(&self) -> RwLockReadGuard<'_, Layers> {
-        // Every section that holds the lock leaves the layers consistent, even if it panics.
-        self.layers.read().unwrap_or_else(PoisonError::into_inner)
+        self.layers.read()
     }
 
     pub(super) fn lock(&self) -> RwLockWriteGuard<'_, Layers> {
-        self.layers.write().unwrap_or_else(PoisonError::into_inner)
+        self.layers.write()
     }
 
     /// Reads from the tables and the tree of the same moment, but does not hold the lock while it reads the
@@ -319,7 +319,7 @@ impl RowStore {
 
     pub(super) fn gaps(&self) -> MutexGuard<'_, Gaps> {
         // After a panic, some gaps may be missing, but none is wrong.
-        self.gaps.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gaps.lock()
     }
 
     fn count_read(&self, walked: usize) {

@@ -16,6 +16,7 @@ use super::{
     sled_syncs::Syncs,
     watermark::{self, Watermark},
 };
+use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 use std::{
     ffi::OsStr,
@@ -23,7 +24,7 @@ use std::{
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -120,7 +121,7 @@ impl SledFiles {
 
     /// Returns the watermark for a position and trees that are durable.
     pub fn watermark(&self, position: u64, trees: TreeVersions) -> Result<Watermark, StoreError> {
-        let unused = self.unused_segments.lock().unwrap_or_else(PoisonError::into_inner).count();
+        let unused = self.unused_segments.lock().count();
         let unused_segments = unused.map_err(io_error("read", &self.folder))?;
         let snapshot = sled_log::newest_snapshot(&self.folder).map_err(io_error("list", &self.folder))?;
         let inventory = Inventory { snapshot, trees };

@@ -12,13 +12,14 @@ use super::{
     sled_files::{is_damage, sync},
     sled_tree::{SledTree, Unrecovered},
 };
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     io,
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -123,7 +124,7 @@ impl CheckpointStore for SledStore {
     }
 
     fn usage(&self) -> Option<StoreUsage> {
-        let trees = self.shared.trees.try_lock().ok()?;
+        let trees = self.shared.trees.try_lock()?;
         let all = trees.current.values().chain(&trees.retired).cloned();
         let all = all.chain(trees.filling.iter().filter_map(Weak::upgrade));
         let by_generation: BTreeMap<_, _> = all.map(|tree| (tree.generation, tree.stored_bytes())).collect();
@@ -145,7 +146,7 @@ impl CheckpointStore for SledStore {
 
 impl Shared {
     fn trees(&self) -> MutexGuard<'_, Trees> {
-        self.trees.lock().unwrap_or_else(PoisonError::into_inner)
+        self.trees.lock()
     }
 
     /// Returns a function that converts an error of sled and records the failure.

@@ -11,11 +11,12 @@
 //! sled's log.
 
 use super::sled_log::BLOBS;
+use parking_lot::Mutex;
 use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 /// The syncs of one database. They take effect while this value exists.
@@ -49,13 +50,13 @@ impl Syncs {
 
     /// Records that all files are durable up to a position in sled's log.
     pub fn note_durable(&self, position: u64) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).blobs_from = position;
+        self.state.lock().blobs_from = position;
     }
 
     /// Makes the writes to the main file durable, with the blobs that they refer to.
     pub fn sync(&self) -> io::Result<()> {
         // The system reports a failure only to one of several concurrent syncs.
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.has_failed {
             return Err(io::Error::other("an earlier sync has failed"));
         }
@@ -90,12 +91,13 @@ impl Syncs {
 mod linux {
     use super::Syncs;
     use afdg_types::planted::{Bug, planted};
+    use parking_lot::Mutex;
     use std::{
         cell::Cell,
         ffi::{c_int, c_uint},
         io,
         os::fd::{AsRawFd, BorrowedFd},
-        sync::{Arc, Mutex, PoisonError, Weak},
+        sync::{Arc, Weak},
     };
 
     /// The device and inode of a file.
@@ -121,7 +123,7 @@ mod linux {
             ));
         }
         let file = identify(&syncs.main_file)?;
-        let mut databases = DATABASES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut databases = DATABASES.lock();
         databases.retain(|(known, syncs)| *known != file && syncs.strong_count() > 0);
         databases.push((file, Arc::downgrade(syncs)));
         Ok(())
@@ -151,7 +153,7 @@ mod linux {
 
     fn sync(file: BorrowedFd<'_>) -> io::Result<()> {
         let wanted = identify(file)?;
-        let databases = DATABASES.lock().unwrap_or_else(PoisonError::into_inner);
+        let databases = DATABASES.lock();
         let syncs =
             databases.iter().find(|(known, _)| *known == wanted).and_then(|(_, syncs)| syncs.upgrade());
         drop(databases);

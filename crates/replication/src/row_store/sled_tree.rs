@@ -34,11 +34,12 @@ use super::{
     sum::BlockSum,
 };
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use sled::IVec;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -77,7 +78,7 @@ struct LastKeys(RwLock<BTreeMap<u8, Bytes>>);
 impl LastKeys {
     fn may_hold(&self, key: &[u8]) -> bool {
         let Some(first) = key.first() else { return true };
-        let last = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let last = self.0.read();
         last.get(first).is_some_and(|last| key <= last.as_ref())
     }
 
@@ -86,7 +87,7 @@ impl LastKeys {
         if !self.may_hold(key) {
             // Copied, because the key may be a slice of a large buffer.
             let key = Bytes::copy_from_slice(key);
-            self.0.write().unwrap_or_else(PoisonError::into_inner).insert(first, key);
+            self.0.write().insert(first, key);
         }
     }
 }
@@ -171,7 +172,7 @@ impl SledTree {
     }
 
     fn sum(&self) -> MutexGuard<'_, BlockSum> {
-        self.sum.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sum.lock()
     }
 
     /// Returns the value of a row that was just read. `None` if the row has been deleted since.

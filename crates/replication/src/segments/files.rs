@@ -7,7 +7,7 @@ use super::{
     ledger::{Ledger, SegmentChange},
     names::{self, COPYING, DAMAGED, segment_file},
 };
-use crate::{Witness, host::lock};
+use crate::Witness;
 use afdg_runtime::{Disk, Tasks};
 use afdg_types::{
     Rows, encoding,
@@ -15,12 +15,13 @@ use afdg_types::{
     segments::{self, Extent, SegmentId},
 };
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     ops::Range,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, OnceLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::sync::{Mutex as AsyncMutex, Notify, OnceCell};
@@ -353,7 +354,7 @@ impl SegmentFiles {
     }
 
     pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        lock(&self.ledger)
+        self.ledger.lock()
     }
 
     pub(super) fn path(&self, id: SegmentId) -> PathBuf {

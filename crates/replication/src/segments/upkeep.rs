@@ -1,16 +1,11 @@
 //! The segment files of all groups of a server, and the tasks that remove and repair them.
 
 use super::{SegmentFiles, fetch::Source, segments_folder};
-use crate::{DiskLevel, ReplicaHost, RowStore, StartError, codec, host::lock};
+use crate::{DiskLevel, ReplicaHost, RowStore, StartError, codec};
 use afdg_runtime::{Disk, OnEnd};
 use afdg_types::segments::{self, Extent, SegmentId};
-use std::{
-    collections::BTreeMap,
-    io,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
 /// Number of the checkpoint schedule's intervals between two rounds of removals. A file is removed within two rounds.
@@ -43,7 +38,7 @@ impl SegmentStore {
     }
 
     fn all(&self) -> BTreeMap<u64, Arc<SegmentFiles>> {
-        lock(&self.groups).clone()
+        self.groups.lock().clone()
     }
 }
 
@@ -62,7 +57,7 @@ impl ReplicaHost {
             );
             files
         };
-        Arc::clone(lock(groups).entry(group).or_insert_with(open))
+        Arc::clone(groups.lock().entry(group).or_insert_with(open))
     }
 
     /// Makes a group's files match its rows.

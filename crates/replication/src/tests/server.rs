@@ -21,11 +21,8 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage, RaftStateMachine},
     type_config::TypeConfigExt,
 };
-use std::{
-    io,
-    path::Path,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{io, path::Path, sync::Arc};
 
 pub const GROUP: u64 = 5;
 
@@ -73,7 +70,7 @@ impl Machine for Counting {
     type Outcome = String;
 
     fn restore(&mut self, rows: &dyn Rows) -> Result<(), RowsError> {
-        self.seen.lock().unwrap().push(format!("restored from {} rows", count_of(rows)));
+        self.seen.lock().push(format!("restored from {} rows", count_of(rows)));
         Ok(())
     }
 
@@ -92,7 +89,7 @@ impl Machine for Counting {
     }
 
     fn visible(&mut self) {
-        self.seen.lock().unwrap().push(format!("visible: {} rows", count_of(&*self.readable)));
+        self.seen.lock().push(format!("visible: {} rows", count_of(&*self.readable)));
     }
 }
 
@@ -109,11 +106,11 @@ struct Noting(Arc<Mutex<Vec<String>>>);
 impl Observer<String> for Noting {
     fn applied(&mut self, at: Position, outcome: Option<String>) {
         let outcome = outcome.unwrap_or_else(|| "nothing".to_owned());
-        self.0.lock().unwrap().push(format!("{}.{} {outcome}", at.term, at.index));
+        self.0.lock().push(format!("{}.{} {outcome}", at.term, at.index));
     }
 
     fn restored(&mut self, at: Position) {
-        self.0.lock().unwrap().push(format!("rows replaced, up to {}.{}", at.term, at.index));
+        self.0.lock().push(format!("rows replaced, up to {}.{}", at.term, at.index));
     }
 }
 
@@ -165,6 +162,6 @@ impl Applying {
 
     /// Returns what the machine and the observer have recorded since the last call.
     pub fn seen(&self) -> Vec<String> {
-        std::mem::take(&mut self.seen.lock().unwrap())
+        std::mem::take(&mut self.seen.lock())
     }
 }

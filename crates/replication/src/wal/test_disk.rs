@@ -3,11 +3,12 @@
 use afdg_runtime::{AppendFile, Disk, FolderLock};
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
 };
 
 #[derive(Clone, Default)]
@@ -28,7 +29,7 @@ pub struct Content {
 
 impl TestDisk {
     pub fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap()
+        self.content.lock()
     }
 
     /// Returns a disk with the same files, as a crash at this moment would leave it.

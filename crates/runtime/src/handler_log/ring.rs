@@ -2,9 +2,10 @@
 
 use crate::Clock;
 use afdg_types::{AgentRef, MessageId};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 use tracing::Level;
 
@@ -51,7 +52,7 @@ impl HandlerLog {
 
     /// Adds a line, and evicts another one if the log is full.
     pub fn push(&self, line: HandlerLine) {
-        let mut lines = self.lock();
+        let mut lines = self.0.lines.lock();
         let number = lines.added;
         lines.added += 1;
         lines.by_type.entry(line.agent.agent_type().to_owned()).or_default().push_back((number, line));
@@ -64,7 +65,7 @@ impl HandlerLog {
 
     /// Returns the newest `limit` lines that match, oldest first.
     pub fn last(&self, limit: usize, matches: impl Fn(&HandlerLine) -> bool) -> Vec<HandlerLine> {
-        let lines = self.lock();
+        let lines = self.0.lines.lock();
         let mut found: Vec<_> = lines.by_type.values().flatten().filter(|(_, line)| matches(line)).collect();
         found.sort_by_key(|(number, _)| *number);
         found[found.len().saturating_sub(limit)..].iter().map(|(_, line)| line.clone()).collect()
@@ -72,9 +73,5 @@ impl HandlerLog {
 
     pub(super) fn now_ms(&self) -> u64 {
         self.0.clock.now_ms()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Lines> {
-        self.0.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

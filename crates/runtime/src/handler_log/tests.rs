@@ -2,10 +2,11 @@ use super::{filter::TEXT_BYTES_MAX, ring::LINES_MAX, *};
 use crate::Clock;
 use afdg_types::MessageId;
 use futures::{FutureExt, future::poll_fn};
+use parking_lot::Mutex;
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::Poll,
 };
 use tracing::{Level, debug, info, warn};
@@ -29,7 +30,7 @@ struct Printed(Arc<Mutex<Vec<u8>>>);
 
 impl io::Write for Printed {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -57,7 +58,7 @@ fn logged(filter: &str, style: Style, work: impl FnOnce(&HandlerLog)) -> (Vec<St
     let writer = printed.clone();
     let subscriber = subscriber(filter, style, move || writer.clone()).unwrap();
     tracing::dispatcher::with_default(&subscriber, || work(&log));
-    let printed = String::from_utf8(printed.0.lock().unwrap().clone()).unwrap();
+    let printed = String::from_utf8(printed.0.lock().clone()).unwrap();
     (printed.lines().map(str::to_owned).collect(), log.last(100, |_| true))
 }
 

@@ -29,15 +29,15 @@ struct Region(Mutex<BTreeMap<Bytes, Bytes>>);
 
 impl Rows for Region {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, RowsError> {
-        Rows::get(&*self.0.lock().unwrap(), key)
+        Rows::get(&*self.0.lock(), key)
     }
 
     fn last_at_or_before(&self, from: &[u8], at: &[u8]) -> Result<Option<(Bytes, Bytes)>, RowsError> {
-        self.0.lock().unwrap().last_at_or_before(from, at)
+        self.0.lock().last_at_or_before(from, at)
     }
 
     fn scan(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, RowsError> {
-        Rows::scan(&*self.0.lock().unwrap(), from, to, limit)
+        Rows::scan(&*self.0.lock(), from, to, limit)
     }
 }
 
@@ -62,7 +62,7 @@ impl Region {
     }
 
     fn apply(&self, op: Op) {
-        let (mut rows, mut machine) = (self.0.lock().unwrap(), RegionMachine::default());
+        let (mut rows, mut machine) = (self.0.lock(), RegionMachine::default());
         machine.restore(&*rows).unwrap();
         let command = Command { term: 1, sequence: fence::get(&*rows).unwrap().next_in(1), ops: vec![op] };
         machine.apply(1, &command.encode().unwrap(), &mut *rows).unwrap();
@@ -227,7 +227,7 @@ async fn a_retried_turn_finds_a_name_that_was_completed_during_its_backoff() {
 async fn nothing_new_is_recorded_before_the_cluster_is_upgraded() {
     let region = Region::new();
     let calls = region.run(0, 11);
-    let before = region.0.lock().unwrap().clone();
+    let before = region.0.lock().clone();
     let failures = [
         calls.create_promise(&*region, 0, "p").await.err(),
         calls.wait_for_first(&*region, &wait(0, 0, true, None)).await.err(),
@@ -236,7 +236,7 @@ async fn nothing_new_is_recorded_before_the_cluster_is_upgraded() {
     for failure in failures {
         assert!(failure.unwrap().to_string().contains("run 'afdg cluster upgrade'"));
     }
-    assert_eq!(*region.0.lock().unwrap(), before);
+    assert_eq!(*region.0.lock(), before);
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,9 +9,10 @@ use afdg_types::{
     NodeId,
     holds::{CrashEvent, Holds, TRIAL_MS_MAX, Verdict},
 };
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::{Notify, watch};
@@ -98,14 +99,14 @@ impl Trials {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
 impl Trial {
     /// Runs `work` while no other suspect runs on this node.
     pub fn alone<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _dock = self.trials.dock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _dock = self.trials.dock.lock();
         work()
     }
 

@@ -1,10 +1,8 @@
 //! The reads of partitions that are in progress on a node.
 
 use afdg_types::{GridError, Reason, topics::PartitionId};
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use tokio::sync::{Semaphore, watch};
 
 /// Maximum number of requests that wait for records.
@@ -44,7 +42,7 @@ impl Default for Readers {
 
 impl Readers {
     pub(super) fn watch(&self, partitions: Vec<PartitionId>) -> Result<Watch<'_>, GridError> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         if waiting.requests >= WAITING_MAX {
             let text = format!("{WAITING_MAX} reads wait for records on the region's node; try again later");
             return Err(GridError::new(Reason::Overloaded, text));
@@ -54,7 +52,7 @@ impl Readers {
 
     /// Watches a partition for the reader of a subscription. The limits of subscriptions bound their number.
     pub fn follow(&self, partition: PartitionId) -> Watch<'_> {
-        self.register(&mut self.lock(), vec![partition], false)
+        self.register(&mut self.waiting.lock(), vec![partition], false)
     }
 
     fn register(&self, waiting: &mut Waiting, partitions: Vec<PartitionId>, is_request: bool) -> Watch<'_> {
@@ -67,19 +65,15 @@ impl Readers {
 
     /// Tells the partition's waiting readers that more bytes can be read.
     pub fn notify(&self, partition: PartitionId, bytes: usize) {
-        for (_, appended) in self.lock().appended.range((partition, 0)..=(partition, u64::MAX)) {
+        for (_, appended) in self.waiting.lock().appended.range((partition, 0)..=(partition, u64::MAX)) {
             appended.send_modify(|appended| *appended += bytes);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        let mut waiting = self.readers.lock();
+        let mut waiting = self.readers.waiting.lock();
         waiting.requests -= usize::from(self.is_request);
         for partition in &self.partitions {
             waiting.appended.remove(&(*partition, self.number));

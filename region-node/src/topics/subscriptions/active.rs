@@ -5,10 +5,11 @@ use afdg_catalog_client::TypeInfo;
 use afdg_declarations::{DeclarationError, Declarations, Subscriber};
 use afdg_replication::RowStore;
 use afdg_types::RegionId;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{sync::Semaphore, time::Instant};
@@ -99,7 +100,7 @@ impl Default for ActiveReaders {
 impl ActiveReaders {
     /// Returns `None` if the region is registered already.
     pub(super) fn register(self: &Arc<Self>, region: RegionId, rows: &Arc<RowStore>) -> Option<Registration> {
-        let mut regions = lock(&self.regions);
+        let mut regions = self.regions.lock();
         if regions.contains_key(&region) {
             return None;
         }
@@ -108,16 +109,16 @@ impl ActiveReaders {
     }
 
     pub(super) fn of_region(&self, region: RegionId) -> Arc<Readers> {
-        lock(&self.regions).get(&region).map(|found| Arc::clone(&found.readers)).unwrap_or_default()
+        self.regions.lock().get(&region).map(|found| Arc::clone(&found.readers)).unwrap_or_default()
     }
 
     pub(super) fn all(&self) -> Vec<RegionReaders> {
-        lock(&self.regions).values().cloned().collect()
+        self.regions.lock().values().cloned().collect()
     }
 
     /// Returns the state of a reader that begins at `offset`.
     pub(super) fn new_state(&self, agent_type: &str, topic: &str, offset: u64) -> Arc<ReaderState> {
-        let (mut all, key) = (lock(&self.subscribed), (agent_type.to_owned(), topic.to_owned()));
+        let (mut all, key) = (self.subscribed.lock(), (agent_type.to_owned(), topic.to_owned()));
         let subscribed = all.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let subscribed = Arc::new(Subscribed::new(agent_type, topic));
             all.retain(|_, other| other.strong_count() > 0);
@@ -139,7 +140,7 @@ impl Registration {
     }
 
     pub fn set_readers(&self, readers: Readers) {
-        if let Some(region) = lock(&self.active.regions).get_mut(&self.region) {
+        if let Some(region) = self.active.regions.lock().get_mut(&self.region) {
             region.readers = Arc::new(readers);
         }
     }
@@ -147,7 +148,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        lock(&self.active.regions).remove(&self.region);
+        self.active.regions.lock().remove(&self.region);
     }
 }
 
@@ -167,7 +168,7 @@ impl Subscribed {
 
     /// Returns the topic's subscriber in this description of the type, or `None` if the type no longer subscribes.
     pub fn subscriber(&self, info: &Arc<TypeInfo>) -> SubscriberResult {
-        let mut declared = lock(&self.declared);
+        let mut declared = self.declared.lock();
         if let Some((_, subscriber)) = declared.as_ref().filter(|(known, _)| Arc::ptr_eq(known, info)) {
             return subscriber.clone();
         }
@@ -179,7 +180,7 @@ impl Subscribed {
 
     /// Logs the problem of a partition, unless one of the subscription's was logged recently.
     pub fn warn(&self, partition: u32, problem: &str) {
-        let mut warned_at = lock(&self.warned_at);
+        let mut warned_at = self.warned_at.lock();
         if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             *warned_at = Some(Instant::now());
             let (agent_type, topic) = (self.agent_type.as_str(), self.topic.as_str());
@@ -190,14 +191,10 @@ impl Subscribed {
 
 impl ReaderState {
     pub fn status(&self) -> Status {
-        lock(&self.status).clone()
+        self.status.lock().clone()
     }
 
     pub fn update<T>(&self, change: impl FnOnce(&mut Status) -> T) -> T {
-        change(&mut lock(&self.status))
+        change(&mut self.status.lock())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,10 +3,8 @@
 use afdg_region_machine::table::owned_rows::{is_keyed_by_id, slot_of};
 use afdg_types::{GridError, Reason, Rows, SlotSet};
 use bytes::Bytes;
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// Memory for the keys. Beyond it, the target does not keep up, and the shift fails.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -33,13 +31,13 @@ impl Changes {
     /// Begins to record. An entry that is being applied at this moment may be missed.
     pub fn record(&self, slots: SlotSet) -> Recording {
         let slots = Arc::new(slots);
-        *self.lock() = Some(Recorded { slots: Arc::clone(&slots), keys: BTreeSet::new(), bytes: 0 });
+        *self.0.lock() = Some(Recorded { slots: Arc::clone(&slots), keys: BTreeSet::new(), bytes: 0 });
         Recording { changes: self.clone(), slots }
     }
 
     /// Returns the slots whose changes are recorded.
     pub fn slots(&self) -> Option<Arc<SlotSet>> {
-        self.lock().as_ref().map(|recorded| Arc::clone(&recorded.slots))
+        self.0.lock().as_ref().map(|recorded| Arc::clone(&recorded.slots))
     }
 
     /// Returns `true` if a change concerns `slots`. `value` is `None` for a row that is about to be deleted.
@@ -59,7 +57,7 @@ impl Changes {
         if keys.is_empty() {
             return;
         }
-        let (keys, mut recorded) = (keys.drain(..), self.lock());
+        let (keys, mut recorded) = (keys.drain(..), self.0.lock());
         if let Some(Recorded { keys: known, bytes, .. }) = recorded.as_mut() {
             // Copied, because a key may be a slice of a large buffer.
             let new = keys.filter(|key| known.insert(Bytes::copy_from_slice(key)));
@@ -70,12 +68,7 @@ impl Changes {
 
     /// Ends the record, because rows have changed without it.
     pub fn lose(&self) {
-        *self.lock() = None;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Recorded>> {
-        // Every section that holds the lock leaves the record consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock() = None;
     }
 }
 
@@ -86,7 +79,7 @@ impl Recording {
 
     /// Returns the keys that have changed since the last call. Fails if some are missing.
     pub fn take(&self) -> Result<BTreeSet<Bytes>, GridError> {
-        let mut recorded = self.changes.lock();
+        let mut recorded = self.changes.0.lock();
         let Some(recorded) = recorded.as_mut().filter(|recorded| self.is_own(recorded)) else {
             return Err(too_slow());
         };
@@ -101,7 +94,7 @@ impl Recording {
 
 impl Drop for Recording {
     fn drop(&mut self) {
-        self.changes.lock().take_if(|recorded| self.is_own(recorded));
+        self.changes.0.lock().take_if(|recorded| self.is_own(recorded));
     }
 }
 

@@ -23,9 +23,10 @@ use afdg_types::{
     segments::{self, Extent, SEGMENTS, SegmentId},
 };
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::{Instant, sleep_until};
@@ -55,7 +56,7 @@ impl Pacer {
     async fn wait(&self, here: &NodeContext, bytes: usize) {
         let per_second = here.routes.borrow().settings.get(ClusterSetting::MoveRate).max(1) * 1024 * 1024;
         let due = {
-            let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut free = self.0.lock();
             let due = free.map_or(Instant::now(), |free| free.max(Instant::now()));
             *free = Some(due + Duration::from_secs_f64(bytes as f64 / per_second as f64));
             due

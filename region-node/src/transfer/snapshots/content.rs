@@ -13,7 +13,8 @@ use afdg_types::{
     segments::{self, CHUNKS, Extent, SEGMENTS, SegmentId},
 };
 use bytes::Bytes;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// Rows per read. Their values may be large.
 const ROWS_AT_ONCE: usize = 32;
@@ -115,7 +116,7 @@ impl Content {
                 SegmentError::Deleted => failed(Reason::NotFound, "its replica has moved"),
                 SegmentError::Unavailable(why) => failed(Reason::NotReady, &why),
             })?;
-        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut verified = self.verified.lock();
         if position == 0 {
             *verified = Some((segment, Extent::default()));
         }

@@ -18,11 +18,8 @@ use afdg_runtime::Blocking;
 use afdg_types::{GridError, Reason, RegionId, SlotSet};
 use bytes::Bytes;
 use content::Content;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, timeout},
@@ -68,7 +65,7 @@ impl Snapshots {
             Step::Confirm => self.confirm(&handle?, key).await.map(|()| None)?,
             Step::Keep => self.touch(key).map(|_| None)?,
             Step::Delete => {
-                self.lock().remove(&key);
+                self.0.lock().remove(&key);
                 None
             }
             Step::Unspecified => return Err(GridError::malformed("step", "it is missing")),
@@ -91,14 +88,14 @@ impl Snapshots {
 
     /// Returns `true` while a backup or an export may read rows of the region on this node.
     pub fn has_any(&self, region: RegionId) -> bool {
-        self.lock().range((region.0, 0)..=(region.0, u64::MAX)).next().is_some()
+        self.0.lock().range((region.0, 0)..=(region.0, u64::MAX)).next().is_some()
     }
 
     /// Deletes snapshots that are unused or too large. Never returns.
     pub async fn expire(self) {
         loop {
             sleep(Duration::from_secs(1)).await;
-            let mut all = self.lock();
+            let mut all = self.0.lock();
             all.retain(|_, kept| kept.used.elapsed() < UNUSED_MAX);
             let sizes: Vec<_> =
                 all.iter().map(|(key, kept)| (kept.content.preserved_bytes(), *key)).collect();
@@ -125,7 +122,7 @@ impl Snapshots {
         if handle.is_restoring.get() {
             return Err(in_progress());
         }
-        check_room(&self.lock(), key)?;
+        check_room(&self.0.lock(), key)?;
         let owned = Owned::read(here, &handle.replica)?;
         if handle.status().ready { Ok(owned.slots().clone()) } else { Err(not_leader()) }
     }
@@ -142,7 +139,7 @@ impl Snapshots {
             }
             sleep(Duration::from_millis(1)).await;
         }
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         check_room(&all, key)?;
         let mark = handle.replica.rows().mark();
         // Read after the mark. So if the snapshot is confirmed, its own rows list these slots.
@@ -154,21 +151,17 @@ impl Snapshots {
 
     /// Consistency depends on this check alone. The pause only makes it likely to succeed.
     async fn confirm(&self, handle: &RegionHandle, key: Key) -> Result<(), GridError> {
-        let kept = self.lock().get_mut(&key).map(|kept| (kept.mark.clone(), kept.pause.take()));
+        let kept = self.0.lock().get_mut(&key).map(|kept| (kept.mark.clone(), kept.pause.take()));
         let (mark, _pause) = kept.ok_or_else(|| lost(key))?;
         handle.confirm_leadership().await?;
         if handle.replica.rows().mark() == mark { Ok(()) } else { Err(has_changed(key)) }
     }
 
     fn touch(&self, key: Key) -> Result<Arc<Content>, GridError> {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let kept = all.get_mut(&key).ok_or_else(|| lost(key))?;
         kept.used = Instant::now();
         Ok(Arc::clone(&kept.content))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Kept>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

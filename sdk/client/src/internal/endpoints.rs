@@ -6,10 +6,11 @@ use super::{
 };
 use afdg_types::CallError;
 use hyper_util::client::legacy::connect::HttpConnector;
+use parking_lot::Mutex;
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
 };
@@ -116,7 +117,7 @@ impl fmt::Debug for Endpoints {
 
 impl Extension {
     fn connection(&self) -> Connection {
-        let mut connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connection = self.connection.lock();
         connection.take_if(|connection| connection.is_retired.load(Relaxed));
         connection.get_or_insert_with(|| Connection::lazy(&self.transport)).clone()
     }

@@ -10,13 +10,9 @@ use futures::{
     future::{BoxFuture, pending},
     stream,
 };
+use parking_lot::Mutex;
 use prost::Message;
-use std::{
-    collections::VecDeque,
-    convert::Infallible,
-    sync::{Arc, Mutex},
-    time::Instant,
-};
+use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Instant};
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
 use tonic::{
     Request, Response, Status,
@@ -106,7 +102,7 @@ impl Mock {
     }
 
     pub fn seen(&self) -> Vec<Seen> {
-        self.state.lock().unwrap().seen.clone()
+        self.state.lock().seen.clone()
     }
 
     pub fn requests<Q: Message + Default>(&self) -> Vec<Q> {
@@ -131,7 +127,7 @@ fn serve(
     let path = request.uri().path().to_owned();
     let method = service_fn(move |request: Request<Bytes>| {
         let (metadata, _, message) = request.into_parts();
-        let State { script, seen } = &mut *state.lock().unwrap();
+        let State { script, seen } = &mut *state.lock();
         seen.push(Seen { at: Instant::now(), path: path.clone(), metadata, message });
         let step = if script.len() > 1 { script.pop_front().unwrap() } else { script[0].clone() };
         async {

@@ -8,18 +8,15 @@
 
 use super::{Client, LAST_READER, LastCalls, Workloads};
 use crate::chaos::{
-    caller::{Called, Outcome, lock},
+    caller::{Called, Outcome},
     history::{Book, Limits},
 };
 use afdg_example_bank::v1::{Balance, DepositRequest, GetBalanceRequest, TransferRequest, TransferResponse};
 use afdg_tests::linearizability::{Counter, CounterOp};
 use anyhow::ensure;
+use parking_lot::Mutex;
 use rand::Rng;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const LIMITS: Limits = Limits { name: "bank", agents: 1, operations_max: 400, unknown_max: 8 };
 const ACCOUNTS: u32 = 6;
@@ -71,7 +68,7 @@ impl Acknowledged {
     pub async fn of(bank: &Bank) -> Self {
         const TRANSFERS_MAX: usize = 200;
         let banks = bank.open.lock().await.clone();
-        let transfers = lock(&bank.transfers);
+        let transfers = bank.transfers.lock();
         let answered = transfers.iter().rev().filter(|transfer| transfer.answer.is_some());
         Self { banks, transfers: answered.take(TRANSFERS_MAX).cloned().collect() }
     }
@@ -132,7 +129,7 @@ pub async fn call(all: &Workloads, client: &mut Client) {
         Outcome::Unknown => None,
         Outcome::NoEffect => return,
     };
-    lock(&all.bank.transfers).push(Transfer { key, request, answer });
+    all.bank.transfers.lock().push(Transfer { key, request, answer });
 }
 
 /// Deposits into all accounts of a bank once, while other clients wait. Returns `false` after a failure.
@@ -159,7 +156,7 @@ async fn open(all: &Workloads, client: &mut Client, bank: &String) -> bool {
 pub fn repeat(all: &Arc<Workloads>, calls: &mut LastCalls) {
     /// Number of recent transfers that are repeated even if they were answered.
     const ANSWERED_MAX: usize = 2_000;
-    let transfers = lock(&all.bank.transfers).clone();
+    let transfers = all.bank.transfers.lock().clone();
     let recent = transfers.len().saturating_sub(ANSWERED_MAX);
     for (number, transfer) in transfers.into_iter().enumerate() {
         if transfer.answer.is_none() || number >= recent {

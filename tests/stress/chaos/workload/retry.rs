@@ -7,16 +7,14 @@ use super::{
     counter::{ADD, value},
 };
 use crate::chaos::{
-    caller::{Called, Outcome, lock},
+    caller::{Called, Outcome},
     history::{Book, Limits},
 };
 use afdg_example_counter::v1::{AddRequest, Count};
 use afdg_tests::linearizability::{Counter, CounterOp};
+use parking_lot::Mutex;
 use rand::Rng;
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex},
-};
+use std::{collections::VecDeque, sync::Arc};
 
 const LIMITS: Limits = Limits { name: "retried", agents: 3, operations_max: 200, unknown_max: 8 };
 /// Maximum number of answered additions that are stored for later repetition.
@@ -41,7 +39,7 @@ impl Retries {
 
     /// Returns a random answered addition.
     fn any(&self, client: &mut Client) -> Option<Addition> {
-        let answered = lock(&self.answered);
+        let answered = self.answered.lock();
         let last = answered.len().checked_sub(1)?;
         answered.get(client.random.random_range(0..=last)).cloned()
     }
@@ -73,7 +71,7 @@ pub async fn call(all: &Workloads, client: &mut Client) {
     };
     all.retries.book.note(&counter, client.number, CounterOp::Add(delta), &called, value);
     if let Outcome::Answered(Count { value: answer }) = called.outcome {
-        let mut known = lock(&all.retries.answered);
+        let mut known = all.retries.answered.lock();
         if known.len() == KEPT_MAX {
             known.pop_front();
         }
@@ -113,7 +111,7 @@ async fn again(all: &Workloads, addition: Addition, extension: usize) {
 
 /// Repeats all stored additions.
 pub fn repeat(all: &Arc<Workloads>, calls: &mut LastCalls) {
-    for (number, addition) in lock(&all.retries.answered).iter().cloned().enumerate() {
+    for (number, addition) in all.retries.answered.lock().iter().cloned().enumerate() {
         let all = all.clone();
         calls.spawn(async move { again(&all, addition, number).await });
     }

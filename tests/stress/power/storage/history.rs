@@ -1,11 +1,11 @@
 //! The values that a storage may have after a crash, at each point of a recording.
 
 use anyhow::ensure;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 /// The content of one independent part of a storage, such as a group. The default stands for a missing part.
@@ -95,6 +95,6 @@ impl<V: Value> History<V> {
     }
 
     fn versions(&self) -> MutexGuard<'_, BTreeMap<u64, Vec<Version<V>>>> {
-        self.versions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.versions.lock()
     }
 }

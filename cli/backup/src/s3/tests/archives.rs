@@ -35,7 +35,7 @@ async fn writers_collide_across_gaps_and_continue_after_the_winner() {
         assert!(one.append(2, None, line(5, 1).slice(..20)).await.unwrap());
         assert!(matches!(one.last_record(2, 0).await, Err(ArchiveError::Damaged { .. })));
     }
-    let objects = mock.objects.lock().unwrap();
+    let objects = mock.objects.lock();
     assert_eq!(objects["a/t-3/_export.json"], br#"{"version":1,"first_offsets":[0,40]}"#);
     assert!(objects.contains_key("a/t-3/1/00000000000000000041.jsonl"));
 }
@@ -46,7 +46,7 @@ async fn a_week_of_objects_is_not_listed() {
     let archive = mock.archive("s3://bucket");
     let topic = archive.topic("t", 1, Vec::new()).await.unwrap();
     let objects = (0..10_080).map(|n| (topic.object_name(0, n * 100), line(n * 100 + 99, 1).to_vec()));
-    mock.objects.lock().unwrap().extend(objects.chain([("t-1/0/notes".to_owned(), Vec::new())]));
+    mock.objects.lock().extend(objects.chain([("t-1/0/notes".to_owned(), Vec::new())]));
     let counted = Arc::clone(&requests);
     mock.refuse(move |_| {
         counted.fetch_add(1, Relaxed);

@@ -7,11 +7,12 @@ use crate::{
     s3::Variables,
 };
 use object_store::signer::Url;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
@@ -65,7 +66,7 @@ impl Mock {
     }
 
     pub fn refuse(&self, rule: impl FnMut(&Request) -> Option<(u16, String)> + Send + 'static) {
-        *self.rule.lock().unwrap() = Box::new(rule);
+        *self.rule.lock() = Box::new(rule);
     }
 
     pub fn open(&self, location: &str, changes: &[(&str, &str)]) -> Repository {
@@ -87,7 +88,7 @@ impl Mock {
     }
 
     pub fn names(&self) -> Vec<String> {
-        self.objects.lock().unwrap().keys().cloned().collect()
+        self.objects.lock().keys().cloned().collect()
     }
 
     async fn serve(self, mut socket: BufReader<TcpStream>) -> io::Result<()> {
@@ -113,12 +114,12 @@ impl Mock {
 
     fn respond(&self, request: Request) -> (u16, Vec<u8>) {
         let error = |status, content: &str| (status, format!("<Error>{content}</Error>").into_bytes());
-        if let Some((status, content)) = self.rule.lock().unwrap()(&request) {
+        if let Some((status, content)) = self.rule.lock()(&request) {
             return error(status, &content);
         }
         let has_condition =
             request.headers.contains_key("if-none-match") && !self.ignores_conditions.load(Relaxed);
-        let mut objects = self.objects.lock().unwrap();
+        let mut objects = self.objects.lock();
         match (request.method.as_str(), request.prefix) {
             ("GET", Some(prefix)) => {
                 let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";

@@ -107,9 +107,9 @@ async fn a_prefix_is_literal_unless_earlier_backups_have_the_encoded_one() {
         assert!(mock.names().iter().all(|name| name.starts_with(literal)), "{:?}", mock.names());
         assert_eq!(mock.open(location, &[]).ids().await.unwrap(), [first.id.as_str()]);
 
-        let objects = std::mem::take(&mut *mock.objects.lock().unwrap());
+        let objects = std::mem::take(&mut *mock.objects.lock());
         let moved = objects.into_iter().map(|(name, bytes)| (name.replacen(literal, encoded, 1), bytes));
-        mock.objects.lock().unwrap().extend(moved);
+        mock.objects.lock().extend(moved);
         let repository = mock.open(location, &[]);
         assert_eq!(read(&repository, &first.id).await.unwrap(), rows());
         back_up(&repository, 1, &rows(), Some(&first)).await;

@@ -19,10 +19,11 @@ use anyhow::{Context, Result, bail, ensure};
 use books::Books;
 use deaths::Leaders;
 use look::Look;
+use parking_lot::Mutex;
 use plan::{CUSTOMERS, EXPIRES_MS, Intent, ORDERS, PRODUCTS};
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -110,7 +111,7 @@ impl Clients {
             }
             allowed.wait_for(|allowed| *allowed > number).await?;
             let seen = self.order(number).await?;
-            self.seen.lock().unwrap_or_else(PoisonError::into_inner).push(seen);
+            self.seen.lock().push(seen);
             self.done.send_modify(|done| *done += 1);
         }
     }
@@ -181,13 +182,13 @@ impl Clients {
 
     /// Returns the number of clients that went away without a response.
     fn gone(&self) -> usize {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.lock();
         seen.iter().filter(|seen| seen.placed.is_none()).count()
     }
 
     /// Compares the responses with the final states of the orders.
     fn check_answers(&self, books: &Books) -> Result<()> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.lock();
         ensure!(seen.len() == ORDERS, "{} orders were answered", seen.len());
         for Seen { number, placed, paid } in &*seen {
             let state = books.orders.get(&plan::order(*number));
@@ -218,7 +219,7 @@ impl Clients {
 
     /// Places some orders again with their keys and compares the responses with the earlier ones.
     async fn check_repeats(&self) -> Result<()> {
-        let seen = std::mem::take(&mut *self.seen.lock().unwrap_or_else(PoisonError::into_inner));
+        let seen = std::mem::take(&mut *self.seen.lock());
         for Seen { number, placed, .. } in seen.iter().filter(|seen| seen.number % REPEAT_EVERY == 0) {
             if let Some(placed) = placed {
                 let again = self.place(*number).await?;
