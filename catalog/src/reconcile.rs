@@ -24,7 +24,7 @@ use afdg_catalog_machine::{
     Reply, SetNodeState,
 };
 use afdg_runtime::World;
-use afdg_types::{ClusterId, shift::SHIFT_FORMAT_VERSION};
+use afdg_types::{ClusterId, Feature};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
@@ -218,11 +218,11 @@ fn next_placement(
     }
     // Another leader may have formed the cluster with another configuration.
     let is_default = bootstrap.regions == 0 && state.cluster.as_ref()?.regions_wanted == REGIONS_DEFAULT;
-    if is_default && state.format_version() >= SHIFT_FORMAT_VERSION {
+    if is_default && state.has(Feature::Shifts) {
         return Some(Command::PlacePerNode(PlacePerNode { nodes_min, at_ms }));
     }
     let may_rise = state.format_version() == FIRST_FORMAT_VERSION
-        && state.nodes_format_version() >= Some(SHIFT_FORMAT_VERSION)
+        && state.nodes_format_version() >= Some(Feature::Shifts.version())
         && now.saturating_duration_since(view.since) < FORMAT_WAIT;
     (!is_default || !may_rise).then_some(Command::PlaceRegions(PlaceRegions { nodes_min, at_ms }))
 }

@@ -5,8 +5,8 @@
 use crate::{moves::conditions, repairs::next_repair, soft::View};
 use afdg_catalog_machine::{AssignSlots, CatalogState, Command, EndShift, FindRegions, NodeState};
 use afdg_types::{
-    NodeId, RegionId, SlotSet,
-    shift::{Decision, Ownership, SHIFT_FORMAT_VERSION, Transfer},
+    Feature, NodeId, RegionId, SlotSet,
+    shift::{Decision, Ownership, Transfer},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,7 @@ pub(crate) fn next_shift_step(
     lease: Duration,
     at_ms: u64,
 ) -> Option<Command> {
-    if state.format_version() < SHIFT_FORMAT_VERSION {
+    if !state.has(Feature::Shifts) {
         return None;
     }
     if state.reshaping.is_unverified {

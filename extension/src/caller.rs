@@ -13,8 +13,8 @@ use afdg_proto::{
 use afdg_router::{Found, OutgoingMessage, Router, unknown_method};
 use afdg_runtime::{Span, Tracer};
 use afdg_types::{
-    AgentRef, CallError, ClientTrace, Control, GridError, MessageId, MessageIdKind, Origin, Purpose, Reason,
-    RegionId, access::Target,
+    AgentRef, CallError, ClientTrace, Control, Feature, GridError, MessageId, MessageIdKind, Origin, Purpose,
+    Reason, RegionId, access::Target,
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
@@ -99,7 +99,7 @@ impl Caller {
         let span = self.tracer.start_request(self.trace, agent_type, method);
         let origin = self.origin.with_trace(span.context());
         let span = span.with("afdg.caller", || self.who.to_string());
-        if origin.is_empty() || self.router.routes().format_version >= Origin::FORMAT_VERSION {
+        if origin.is_empty() || self.router.routes().has(Feature::Origins) {
             return Ok((span, origin));
         }
         // Some replicas may be unable to read an origin.

@@ -13,7 +13,8 @@ use afdg_proto::{
     versions::versions_from_wire,
 };
 use afdg_types::{
-    ClusterId, ClusterSettings, Epoch, NodeId, ProgramVersions, RegionId, SLOTS, Slot, SlotRange, Term,
+    ClusterId, ClusterSettings, Epoch, Feature, NodeId, ProgramVersions, RegionId, SLOTS, Slot, SlotRange,
+    Term,
     access::AccessRules,
     definitions::Definitions,
     holds::Holds,
@@ -112,6 +113,11 @@ impl Routes {
     /// Decodes a single table into routes.
     pub fn from_table(table: internal::RoutingTable) -> Result<Routes, TableRefused> {
         Ok(Routes::default().next(table)?.unwrap_or_default())
+    }
+
+    /// Returns `true` if the cluster's format version has `feature`.
+    pub fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.format_version)
     }
 
     /// Returns the region that owns `slot`, or `None` until regions are placed.

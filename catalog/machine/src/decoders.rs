@@ -8,10 +8,9 @@ use crate::{
     RestoreDefinitions, Revival, SplitRegion, StartShift, TopicChange,
 };
 use afdg_types::{
-    ClusterId, IndexId, NodeId, RegionId, Slot, SubscriptionId, TopicId,
+    ClusterId, Feature, IndexId, NodeId, RegionId, Slot, SubscriptionId, TopicId,
     definitions::{DefinitionChange, Definitions},
     indexes::Index,
-    shift::SHIFT_FORMAT_VERSION,
     subscriptions::{Subscription, SubscriptionMode},
     topic_options::Cleanup,
     topics::{Topic, TopicLimits, Topics},
@@ -55,7 +54,7 @@ pub fn command(data: &[u8]) {
 
 /// Asserts that every command of shifts keeps the invariants of a running cluster, and that the rows restore the result.
 pub fn shift_command(data: &[u8]) {
-    if Command::decode(data).is_ok_and(|command| command.format_version() == SHIFT_FORMAT_VERSION) {
+    if Command::decode(data).is_ok_and(|command| command.format_version() == Feature::Shifts.version()) {
         apply_to_each(data, &*SHIFTING);
     }
 }
@@ -200,13 +199,13 @@ fn commands_until_shift() -> Vec<Command> {
                 descriptors: Bytes::from_static(b"d"),
                 methods: Vec::new(),
             }],
-            format_version: SHIFT_FORMAT_VERSION,
+            format_version: Feature::Shifts.version(),
             at_ms,
             reached: true,
         })
     }));
     commands.extend([
-        Command::RaiseFormat(RaiseFormat { version: SHIFT_FORMAT_VERSION, at_ms }),
+        Command::RaiseFormat(RaiseFormat { version: Feature::Shifts.version(), at_ms }),
         Command::PlacePerNode(PlacePerNode { nodes_min: 3, at_ms }),
         Command::AddRegions(AddRegions { count: 1, avoid: Vec::new(), reason: "why".to_owned(), at_ms }),
     ]);

@@ -2,7 +2,7 @@
 
 use crate::{Refusal, Reply, Reshaping, TopicChanged, limits::AUDIT_RECORDS_MAX};
 use afdg_types::{
-    ClusterId, ClusterSetting, Epoch, NodeId, ProgramVersions, RegionId, Slot, SlotRange, TypeLimit,
+    ClusterId, ClusterSetting, Epoch, Feature, NodeId, ProgramVersions, RegionId, Slot, SlotRange, TypeLimit,
     access::AccessRules,
     definitions::Definitions,
     holds::Holds,
@@ -282,6 +282,11 @@ impl CatalogState {
     /// Returns the version of the replicated formats that all servers can read, or 0 if the cluster is not formed yet.
     pub fn format_version(&self) -> u32 {
         self.cluster.as_ref().map_or(0, |cluster| cluster.format_version)
+    }
+
+    /// Returns `true` if the cluster's format version has `feature`.
+    pub fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.format_version())
     }
 
     /// Returns the newest format version that all nodes can read, or `None` without nodes. Dead nodes don't count: with an

@@ -22,9 +22,7 @@ use afdg_proto::{
     status::of_grid_error,
     versions::versions_from_wire,
 };
-use afdg_types::{
-    ClusterId, GridError, HostedVersions, NodeId, ProgramVersions, Reason, RegionId, Remote, Term,
-};
+use afdg_types::{ClusterId, Feature, GridError, NodeId, ProgramVersions, Reason, RegionId, Remote, Term};
 use futures::Stream;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,8 +42,6 @@ use xxhash_rust::xxh3::xxh3_128;
 const WATCHERS_MAX: usize = 1_024;
 /// Longest interval between two tables. An unchanged table is sent as a keepalive.
 const SEND_EVERY: Duration = Duration::from_secs(1);
-/// The format version with access rules. An older extension would ignore them.
-const RULES_SINCE: u32 = 3;
 
 pub(crate) struct NodesService {
     core: Arc<Core>,
@@ -171,7 +167,7 @@ impl NodesService {
     /// Stores the versions that a node has reported, if they have changed. After a failure, the next heartbeat tries again.
     async fn store_versions(&self, node: NodeId, versions: ProgramVersions) {
         let (state, set) = (self.core.state(), SetNodeVersions { node, versions });
-        if state.format_version() >= HostedVersions::FORMAT_VERSION
+        if state.has(Feature::TypeVersions)
             && state.versions.get(&node).is_none_or(|known| **known != set.versions)
             && state.nodes.get(&node).is_some_and(|node| set.fits(node))
             && let Err(error) = self.core.propose(&Command::SetNodeVersions(set)).await
@@ -357,7 +353,7 @@ impl Watcher {
             return Err(GridError::new(Reason::NoLeader, text));
         }
         let published = Arc::clone(&self.published.borrow_and_update());
-        if self.format_version < RULES_SINCE && !published.table.rules.is_empty() {
+        if !Feature::AccessRules.is_in(self.format_version) && !published.table.rules.is_empty() {
             let text = "there are access rules, which this server's program does not know: start it with a newer one";
             return Err(GridError::new(Reason::WrongCluster, text));
         }

@@ -9,10 +9,7 @@ use afdg_catalog_machine::{
     CatalogState, Command, NodeState, RecoverRegion, Refusal, RepairSlots, RequestedBy,
 };
 use afdg_proto::pb::admin::{KnownReplica, RecoverRegionRequest, RecoverRegionResponse};
-use afdg_types::{
-    GridError, NodeId, Reason, RegionId, limits::RECOVERY_FORMAT_VERSION, shift::PROVENANCE_FORMAT_VERSION,
-    topics::PartitionId,
-};
+use afdg_types::{Feature, GridError, NodeId, Reason, RegionId, topics::PartitionId};
 use std::collections::BTreeSet;
 
 impl Core {
@@ -26,7 +23,7 @@ impl Core {
         if !is_of_slots && !state.regions.contains_key(&region) {
             return Err(self.refused(&Refusal::UnknownRegion { region }));
         }
-        if is_of_slots && state.format_version() < PROVENANCE_FORMAT_VERSION {
+        if is_of_slots && !state.has(Feature::Provenance) {
             return Err(self.refused(&Refusal::FormatNotReady { version: state.format_version() }));
         }
         // A new leader of the catalog has not heard all nodes.
@@ -85,7 +82,7 @@ impl Core {
             lost_slots: slots_to_wire(emptied.ranges()),
             replicas: cluster.known_replicas(region, survivors().map(|(node, _)| node), newest),
             topics: topics_of(state, region),
-            skips_offsets: state.format_version() >= RECOVERY_FORMAT_VERSION,
+            skips_offsets: state.has(Feature::SkippedOffsets),
         };
         if dry_run {
             return Ok(response);
@@ -102,7 +99,7 @@ impl Core {
             let text = format!("{loss} Start a node that has a replica, or add --accept-loss");
             return Err(GridError::new(Reason::InvalidRequest, text));
         }
-        if !is_listed(from) && state.format_version() < PROVENANCE_FORMAT_VERSION {
+        if !is_listed(from) && !state.has(Feature::Provenance) {
             return Err(self.refused(&Refusal::FormatNotReady { version: state.format_version() }));
         }
         let at_ms = self.world.clock.now_ms();

@@ -15,8 +15,7 @@ use afdg_proto::{
 };
 use afdg_runtime::Clock;
 use afdg_types::{
-    GridError,
-    shift::SHIFT_FORMAT_VERSION,
+    Feature, GridError,
     topics::{TOPIC_PARTITIONS_MAX, Topic},
 };
 use bytes::Bytes;
@@ -85,7 +84,7 @@ fn options_change(wire: admin::TopicOptions) -> OptionsChange {
 fn default_partitions(state: &CatalogState) -> u32 {
     let Some(cluster) = &state.cluster else { return 0 };
     // 0 has the same effect then. An older server proposes it, and a repeated request must become the same command.
-    if cluster.format_version < SHIFT_FORMAT_VERSION
+    if !Feature::Shifts.is_in(cluster.format_version)
         && state.regions.len() == usize::from(cluster.regions_wanted)
     {
         return 0;

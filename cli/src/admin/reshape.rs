@@ -10,7 +10,7 @@ use crate::{
     output::{Output, Table, grouped},
 };
 use afdg_proto::pb::admin::{ListRegionsResponse, MergeRegionsRequest, Shift, SplitRegionRequest};
-use afdg_types::shift::SHIFT_FORMAT_VERSION;
+use afdg_types::Feature;
 use anyhow::{bail, ensure};
 use clap::Args;
 use serde_json::json;
@@ -96,10 +96,11 @@ pub async fn merge(args: MergeArgs, output: &mut Output) -> anyhow::Result<()> {
 async fn check(client: &Client, ids: impl IntoIterator<Item = u64>) -> anyhow::Result<u32> {
     let (status, regions) = tokio::try_join!(topology::status(client), topology::regions(client))?;
     ensure!(
-        status.format_version >= SHIFT_FORMAT_VERSION,
-        "splits and merges need format version {SHIFT_FORMAT_VERSION}, and the cluster has {}: update all servers, \
+        Feature::Shifts.is_in(status.format_version),
+        "splits and merges need format version {needed}, and the cluster has {}: update all servers, \
          then run 'afdg cluster upgrade'",
-        status.format_version
+        status.format_version,
+        needed = Feature::Shifts.version()
     );
     for id in ids {
         topology::find_region(&regions, id)?;

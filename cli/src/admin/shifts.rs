@@ -2,7 +2,7 @@
 
 use crate::output::{bytes, grouped};
 use afdg_proto::pb::admin::{GetStatusResponse, RegionChange, Shift, SlotRange};
-use afdg_types::shift::SHIFT_FORMAT_VERSION;
+use afdg_types::Feature;
 use serde_json::{Value, json};
 
 /// A cluster with a fixed number of regions gets advice if it has more than this many per node.
@@ -49,7 +49,7 @@ pub fn describe_change(change: &RegionChange) -> String {
 /// Describes a fixed number of regions that is much higher than the nodes need, if the regions can be merged.
 pub fn surplus_of_regions(status: &GetStatusResponse) -> Option<String> {
     let GetStatusResponse { regions, nodes_known, regions_per_node, format_version, .. } = *status;
-    let can_merge = regions_per_node == 0 && format_version >= SHIFT_FORMAT_VERSION;
+    let can_merge = regions_per_node == 0 && Feature::Shifts.is_in(format_version);
     (can_merge && nodes_known > 0 && regions > nodes_known.saturating_mul(REGIONS_PER_NODE_MAX))
         .then(|| format!("{regions} regions need more CPU time per update than one region per node would"))
 }

@@ -17,7 +17,7 @@ use afdg_proto::pb::admin::{
     Cleanup, CreateTopicRequest, DeleteTopicRequest, Topic, TopicLimits, TopicOptions, UpdateTopicRequest,
 };
 use afdg_runtime::{Entropy, SystemEntropy};
-use afdg_types::{topic_options::OPTIONS_FORMAT_VERSION, topics::TOPIC_PARTITIONS_MAX};
+use afdg_types::{Feature, topics::TOPIC_PARTITIONS_MAX};
 use anyhow::{Context, ensure};
 use clap::Args;
 
@@ -150,9 +150,10 @@ fn changes(args: TopicChangeArgs, ignores_retention: bool) -> (TopicLimits, Opti
 async fn check_version(client: &Client) -> anyhow::Result<()> {
     let version = topology::status(client).await?.format_version;
     ensure!(
-        version >= OPTIONS_FORMAT_VERSION,
-        "options of topics and added partitions need format version {OPTIONS_FORMAT_VERSION}, and the cluster has \
-         {version}: update all servers, then run 'afdg cluster upgrade'"
+        Feature::TopicOptions.is_in(version),
+        "options of topics and added partitions need format version {needed}, and the cluster has \
+         {version}: update all servers, then run 'afdg cluster upgrade'",
+        needed = Feature::TopicOptions.version()
     );
     Ok(())
 }

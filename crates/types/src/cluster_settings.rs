@@ -2,8 +2,7 @@
 //! servers with the routing table.
 
 use crate::{
-    LimitFacts, LimitOutOfRange, MessageIdKind, UnknownLimit, limits,
-    shift::SHIFT_FORMAT_VERSION,
+    Feature, LimitFacts, LimitOutOfRange, MessageIdKind, UnknownLimit, limits,
     type_limits::{facts, parse_name},
 };
 use serde::{Deserialize, Serialize};
@@ -35,8 +34,8 @@ impl ClusterSetting {
     pub const fn format_version(self) -> u32 {
         match self {
             Self::RouterIdsKept | Self::IdsKept => 1,
-            Self::ReplaceAfter | Self::MovesMax | Self::MoveRate => 2,
-            Self::RegionsPerNode => SHIFT_FORMAT_VERSION,
+            Self::ReplaceAfter | Self::MovesMax | Self::MoveRate => Feature::Moves.version(),
+            Self::RegionsPerNode => Feature::Shifts.version(),
         }
     }
 

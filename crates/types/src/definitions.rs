@@ -1,7 +1,7 @@
 //! The subscriptions and indexes of a cluster. The catalog stores them, and each region keeps a copy in its rows.
 
 use crate::{
-    GridError, IndexId, Reason, SubscriptionId, TopicId,
+    Feature, GridError, IndexId, Reason, SubscriptionId, TopicId,
     encoding::{self, DecodeError, EncodeError},
     indexes::Index,
     subscriptions::Subscription,
@@ -10,8 +10,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The format version that subscriptions, indexes and records with their own key need.
-pub const DEFINITIONS_FORMAT_VERSION: u32 = 11;
 /// Longest id of a backup.
 pub const BACKUP_ID_BYTES_MAX: usize = 128;
 /// First byte of encoded definitions.
@@ -109,13 +107,14 @@ impl DefinitionChange {
     }
 }
 
-/// Checks that a cluster has [`DEFINITIONS_FORMAT_VERSION`]. `what` is a plural, such as `indexes`.
+/// Checks that a cluster has [`Feature::Definitions`]. `what` is a plural, such as `indexes`.
 pub fn check_definitions_version(what: &str, version: u32) -> Result<(), GridError> {
-    if version >= DEFINITIONS_FORMAT_VERSION {
+    if Feature::Definitions.is_in(version) {
         return Ok(());
     }
     let text = format!(
-        "{what} need format version {DEFINITIONS_FORMAT_VERSION}, and the cluster has {version}; run `afdg cluster upgrade`"
+        "{what} need format version {needed}, and the cluster has {version}; run `afdg cluster upgrade`",
+        needed = Feature::Definitions.version()
     );
     Err(GridError::new(Reason::InvalidRequest, text))
 }

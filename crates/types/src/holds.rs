@@ -6,8 +6,6 @@ use crate::{AgentRef, GridError, MessageId, NodeId, Reason};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The format version that pauses and quarantines need.
-pub const HOLDS_FORMAT_VERSION: u32 = 8;
 /// Time after which another node may take over a trial. Longer than Kubernetes waits before it restarts a container.
 pub const TRIAL_MS_MAX: u64 = 6 * 60 * 1_000;
 /// Retry delay of a call to a paused agent.

@@ -162,14 +162,6 @@ pub const SERIES_INTERVALS: usize = 90;
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
 pub const FORMAT_VERSION: u32 = 13;
-/// The format version that waits for several promises, labelled promises, stored timelines and rules with a subject need.
-pub const WORKFLOWS_FORMAT_VERSION: u32 = 12;
-/// The format version that actions and promises need.
-pub const STEPS_FORMAT_VERSION: u32 = 6;
-/// The format version that restores and imports need.
-pub const RESTORE_FORMAT_VERSION: u32 = 5;
-/// The format version in which a recovered region skips the offsets that it may have lost.
-pub const RECOVERY_FORMAT_VERSION: u32 = 8;
 /// Maximum number of agents that one request imports.
 pub const IMPORT_AGENTS_MAX: usize = 1_000;
 /// Maximum number of versions of one agent type in one program.

@@ -24,8 +24,6 @@ struct Parts {
 impl Origin {
     /// The origin of an anonymous request without metadata that is not traced. Needs no memory and is not stored.
     pub const EMPTY: Self = Self(None);
-    /// The first [format version](crate::limits::FORMAT_VERSION) that can store a non-empty origin.
-    pub const FORMAT_VERSION: u32 = 4;
 
     /// Creates an origin without a trace. Fails if the identity or the metadata exceed their limits.
     pub fn new(caller: Option<Arc<str>>, metadata: BTreeMap<String, String>) -> Result<Self, GridError> {

@@ -4,10 +4,6 @@ use crate::{GridError, Reason, RegionId, Slot, SlotSet};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The format version that shifts need.
-pub const SHIFT_FORMAT_VERSION: u32 = 9;
-/// The format version in which the catalog records each region's [`Provenance`], and repairs slots.
-pub const PROVENANCE_FORMAT_VERSION: u32 = 13;
 /// The metadata of a [`Reason::StaleRoute`] that names the region to which the slot is being shifted.
 pub const SHIFTED_TO: &str = "shifted_to";
 /// Time after which a message for a slot that is changing its region is worth repeating.

@@ -1,10 +1,8 @@
 //! The options of a topic: compaction, the time of its records, and the size of its batches.
 
-use crate::{GridError, Reason, topics::BATCH_BYTES_MAX};
+use crate::{Feature, GridError, Reason, topics::BATCH_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
-/// The format version that options other than the defaults, added partitions and the deletion of records need.
-pub const OPTIONS_FORMAT_VERSION: u32 = 10;
 /// Default of [`TopicOptions::compact_after_ms`].
 pub const COMPACT_AFTER_MS_DEFAULT: u64 = 30 * 1_000;
 /// Default of [`TopicOptions::compact_within_ms`].
@@ -65,11 +63,12 @@ impl Default for TopicOptions {
 
 /// Checks that a cluster with this format version offers `feature`, such as "compaction".
 pub fn check_options_version(feature: &str, version: u32) -> Result<(), GridError> {
-    if version >= OPTIONS_FORMAT_VERSION {
+    if Feature::TopicOptions.is_in(version) {
         return Ok(());
     }
     let text = format!(
-        "{feature} needs format version {OPTIONS_FORMAT_VERSION}, and the cluster has {version}; run `afdg cluster upgrade`"
+        "{feature} needs format version {needed}, and the cluster has {version}; run `afdg cluster upgrade`",
+        needed = Feature::TopicOptions.version()
     );
     Err(GridError::new(Reason::InvalidRequest, text))
 }

@@ -4,7 +4,8 @@
 //! groups receive messages as agents of [system types](is_system_type).
 
 use crate::{
-    AgentRef, AgentRefError, GridError, Reason, SLOTS, Slot, ids::TopicId, topic_options::TopicOptions,
+    AgentRef, AgentRefError, Feature, GridError, Reason, SLOTS, Slot, ids::TopicId,
+    topic_options::TopicOptions,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -13,8 +14,6 @@ use std::{
     sync::LazyLock,
 };
 
-/// The format version that topics and consumer groups need.
-pub const TOPICS_FORMAT_VERSION: u32 = 7;
 /// Longest name of a topic, as in Kafka.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// Maximum number of topics.
@@ -56,11 +55,12 @@ pub fn is_system_type(agent_type: &str) -> bool {
 
 /// Checks that a cluster with this format version can store topics and consumer groups.
 pub fn check_format_version(version: u32) -> Result<(), GridError> {
-    if version >= TOPICS_FORMAT_VERSION {
+    if Feature::Topics.is_in(version) {
         return Ok(());
     }
     let text = format!(
-        "topics need format version {TOPICS_FORMAT_VERSION}, and the cluster has {version}; run `afdg cluster upgrade`"
+        "topics need format version {needed}, and the cluster has {version}; run `afdg cluster upgrade`",
+        needed = Feature::Topics.version()
     );
     Err(GridError::new(Reason::InvalidRequest, text))
 }

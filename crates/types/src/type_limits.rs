@@ -1,6 +1,9 @@
 //! Limits of one agent type, which can be changed at run time. [`crate::limits`] has all other limits.
 
-use crate::limits::{self, LimitScale};
+use crate::{
+    Feature,
+    limits::{self, LimitScale},
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -150,7 +153,7 @@ impl TypeLimit {
 
     /// Returns the first [format version](limits::FORMAT_VERSION) in which the limit can be set.
     pub const fn format_version(self) -> u32 {
-        if matches!(self, Self::HistoryMessages) { 6 } else { 1 }
+        if matches!(self, Self::HistoryMessages) { Feature::HistoryLimit.version() } else { 1 }
     }
 
     /// Returns `true` if the limit grows with a region's slots: see [`LimitScale`].

@@ -15,11 +15,6 @@ pub struct HostedVersions {
     pub is_eager: bool,
 }
 
-impl HostedVersions {
-    /// The format version from which the catalog stores the nodes' versions, and regions store those of recorded turns.
-    pub const FORMAT_VERSION: u32 = 5;
-}
-
 /// The versions that a program hosts, by agent type.
 pub type ProgramVersions = BTreeMap<String, HostedVersions>;
 

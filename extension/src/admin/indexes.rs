@@ -24,8 +24,8 @@ use afdg_proto::{
 use afdg_region_client::RegionClient;
 use afdg_router::{Part, Router, ask_slots};
 use afdg_types::{
-    GridError, IndexId, Reason, RegionId, SlotSet,
-    definitions::{DEFINITIONS_FORMAT_VERSION, DefinitionChange, Definitions, check_definitions_version},
+    Feature, GridError, IndexId, Reason, RegionId, SlotSet,
+    definitions::{DefinitionChange, Definitions, check_definitions_version},
     indexes::Index,
 };
 use futures::StreamExt;
@@ -167,7 +167,7 @@ impl IndexesService {
     async fn definitions(&self, until: Instant) -> Arc<Definitions> {
         let within = CATALOG_WITHIN.min((until - Instant::now()) / 2);
         let version = self.router.routes().format_version;
-        if version >= DEFINITIONS_FORMAT_VERSION
+        if Feature::Definitions.is_in(version)
             && let Ok((definitions, _)) = self.catalog.read_definitions(within).await
         {
             return Arc::new(definitions);

@@ -30,9 +30,8 @@ use afdg_proto::{
 use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_slots, change_at_slot_leader};
 use afdg_types::{
-    AgentRef, CallError, GridError, MessageId, MessageIdKind, Reason, RegionId, SLOTS, Slot, SlotSet,
-    limits::{LIST_MESSAGES_MAX, WORKFLOWS_FORMAT_VERSION},
-    topics::is_system_type,
+    AgentRef, CallError, Feature, GridError, MessageId, MessageIdKind, Reason, RegionId, SLOTS, Slot,
+    SlotSet, limits::LIST_MESSAGES_MAX, topics::is_system_type,
 };
 use bytes::Bytes;
 use futures::StreamExt;
@@ -192,10 +191,11 @@ impl MessagesAdmin {
         let RetryMessageRequest { agent, message_id, actor, reason } = request;
         let (agent, id) = (parse_agent(&agent)?, parse_id(&message_id)?);
         let version = self.router.routes().format_version;
-        if version < WORKFLOWS_FORMAT_VERSION {
+        if !Feature::Workflows.is_in(version) {
             let text = format!(
-                "retrying a message needs format version {WORKFLOWS_FORMAT_VERSION}, and the cluster has {version}; \
-                 run 'afdg cluster upgrade'"
+                "retrying a message needs format version {needed}, and the cluster has {version}; \
+                 run 'afdg cluster upgrade'",
+                needed = Feature::Workflows.version()
             );
             return Err(GridError::new(Reason::InvalidRequest, text).into());
         }

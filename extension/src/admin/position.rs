@@ -5,7 +5,7 @@
 
 use super::region_questions::unknown_token;
 use afdg_catalog_client::Routes;
-use afdg_types::{GridError, Reason, RegionId, SLOTS, Slot, SlotSet, shift::SHIFT_FORMAT_VERSION};
+use afdg_types::{Feature, GridError, Reason, RegionId, SLOTS, Slot, SlotSet};
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 
@@ -38,7 +38,7 @@ impl Position {
     /// Returns the token of a position. That of the end is empty.
     pub(crate) fn token(position: Option<Self>, routes: &Routes) -> String {
         let Some(Self { slot, after }) = position else { return String::new() };
-        let region = routes.region_of(slot).filter(|_| routes.format_version < SHIFT_FORMAT_VERSION);
+        let region = routes.region_of(slot).filter(|_| !routes.has(Feature::Shifts));
         let start = region.map_or(Start::Slot(slot), |region| Start::Region(region.id));
         PageToken { start, after: after.into() }.to_string()
     }

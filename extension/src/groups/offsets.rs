@@ -5,7 +5,7 @@ use afdg_groups::{
     CommitRequest, GroupError, OffsetDeletion, Offsets,
     wire::{Change, Positions, Query},
 };
-use afdg_types::{TopicId, topic_options::OPTIONS_FORMAT_VERSION, topics::PartitionId};
+use afdg_types::{Feature, TopicId, topics::PartitionId};
 use std::{collections::BTreeSet, mem::take, time::Duration};
 
 /// No topic has this id. Its positions contain only the list of the group's topics.
@@ -134,6 +134,6 @@ impl Groups {
     }
 
     fn has_older_servers(&self) -> bool {
-        self.router().routes().format_version < OPTIONS_FORMAT_VERSION
+        !self.router().routes().has(Feature::TopicOptions)
     }
 }

@@ -14,7 +14,7 @@ use afdg_proto::pb::{
     internal::{RecordActionRequest, record_action_request::Action},
 };
 use afdg_types::{
-    topic_options::OPTIONS_FORMAT_VERSION,
+    Feature,
     topics::{PartitionId, Topic},
 };
 use futures::{StreamExt, stream};
@@ -58,7 +58,7 @@ pub(super) async fn delete_records(
 fn find(administration: &Administration, name: &str) -> Result<Topic, Refusal> {
     check_name(name)?;
     let topic = administration.topic(name)?;
-    if administration.format_version() < OPTIONS_FORMAT_VERSION {
+    if !Feature::TopicOptions.is_in(administration.format_version()) {
         return Err(Refusal { code: ErrorCode::UNSUPPORTED_VERSION, message: None });
     }
     Ok(topic)

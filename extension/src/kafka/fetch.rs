@@ -13,9 +13,8 @@ use crate::access::Who;
 use afdg_kafka_wire::{Api, ErrorCode, messages::*};
 use afdg_router::{PartitionData, PartitionRead, ReadLimits, Start};
 use afdg_types::{
-    TopicId,
+    Feature, TopicId,
     access::TopicUse,
-    topic_options::OPTIONS_FORMAT_VERSION,
     topics::{BATCH_BYTES_MAX, PartitionId, READ_WAIT_MS_MAX},
 };
 use bytes::Bytes;
@@ -130,7 +129,7 @@ pub(super) async fn list_offsets(
 ) -> ListOffsetsResponse {
     let lookup = look_up(port, who, request.topics.iter().collect(), |query| query.index).await;
     // An older node would answer with the beginning.
-    let finds_latest = port.router.routes().format_version >= OPTIONS_FORMAT_VERSION;
+    let finds_latest = port.router.routes().has(Feature::TopicOptions);
     let mut reads = Reads::new(&lookup, &request.topics, |query| {
         let start = match query.time_ms {
             0.. => Ok(Start::Time(query.time_ms)),

@@ -11,8 +11,8 @@ use crate::access::Who;
 use afdg_kafka_wire::{ErrorCode, Header, Uuid, messages::*};
 use afdg_proto::pb::admin::{CreateTopicRequest, DeleteTopicRequest, UpdateTopicRequest};
 use afdg_types::{
-    GridError, TopicId,
-    topic_options::{OPTIONS_FORMAT_VERSION, TopicOptions, check_options_version},
+    Feature, GridError, TopicId,
+    topic_options::{TopicOptions, check_options_version},
     topics::{TOPIC_PARTITIONS_MAX, TOPICS_MAX, Topic},
 };
 use std::collections::BTreeSet;
@@ -256,7 +256,7 @@ fn parse_settings(administration: &Administration, new: &NewTopic) -> Result<Set
     });
     let mut settings = Settings::default().changed(&operations.collect::<Vec<_>>())?;
     let default = TopicOptions::default();
-    if settings.options != default && administration.format_version() < OPTIONS_FORMAT_VERSION {
+    if settings.options != default && !Feature::TopicOptions.is_in(administration.format_version()) {
         administration.check_current()?;
         // Clients of such a cluster rely on it to ignore the size of batches and the times of compaction.
         administration.check_options(settings.options.cleanup.compacts() || settings.options.append_times)?;

@@ -15,10 +15,10 @@ use afdg_proto::{
 };
 use afdg_router::Router;
 use afdg_types::{
-    Epoch, GridError, NodeId, Reason,
+    Epoch, Feature, GridError, NodeId, Reason,
     access::TopicUse,
     definitions::{DefinitionChange, Definitions},
-    topic_options::{OPTIONS_FORMAT_VERSION, TopicOptions, check_options_version},
+    topic_options::{TopicOptions, check_options_version},
     topics::{PartitionId, TOPIC_PARTITIONS_MAX, Topic, check_format_version, check_topic_name},
 };
 use futures::future::join_all;
@@ -191,7 +191,7 @@ impl TopicDirectory {
         }
         let (version, default) = (self.format_version(until).await?, TopicOptions::default());
         // All topics of such a cluster have the defaults already.
-        if version < OPTIONS_FORMAT_VERSION && changed_options(default, options) == default {
+        if !Feature::TopicOptions.is_in(version) && changed_options(default, options) == default {
             return Ok(None);
         }
         check_options_version("a topic with options such as compaction", version).map(|()| Some(options))
@@ -199,7 +199,7 @@ impl TopicDirectory {
 
     /// Returns the cluster's format version. Asks the catalog unless the version already allows options.
     async fn format_version(&self, until: Instant) -> Result<u32, GridError> {
-        if self.router.routes().format_version < OPTIONS_FORMAT_VERSION {
+        if !self.router.routes().has(Feature::TopicOptions) {
             self.catch_up(until).await?;
         }
         Ok(self.router.routes().format_version)

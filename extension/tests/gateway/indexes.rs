@@ -10,7 +10,7 @@ use afdg_proto::pb::{
     v1::{FindRequest, ScatterRequest, ScatterResponse, ScatterWhereRequest, grid_client::GridClient},
 };
 use afdg_test_waiting::until;
-use afdg_types::{Reason, definitions::DEFINITIONS_FORMAT_VERSION};
+use afdg_types::{Feature, Reason};
 use tonic::{Status, Streaming};
 
 const ACCOUNT: &str = "bank.v1.Account";
@@ -35,7 +35,7 @@ impl Grid {
     async fn upgraded(rules: Vec<Rule>) -> Self {
         let grid = grid().await;
         grid.table.send_modify(|table| {
-            (table.epoch, table.format_version, table.rules) = (2, DEFINITIONS_FORMAT_VERSION, rules);
+            (table.epoch, table.format_version, table.rules) = (2, Feature::Definitions.version(), rules);
         });
         let is_known = async || Ok(grid.why_not_found(find()).await != Reason::InvalidRequest);
         until("the extension has the new routes", is_known).await.unwrap();

@@ -7,7 +7,7 @@ use afdg_proto::pb::admin::{
     ListTopicsRequest, ListTypesRequest, cluster_client::ClusterClient, indexes_client::IndexesClient,
     subscriptions_client::SubscriptionsClient, topics_client::TopicsClient,
 };
-use afdg_types::definitions::DEFINITIONS_FORMAT_VERSION;
+use afdg_types::Feature;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status, transport::Channel};
@@ -57,7 +57,7 @@ async fn check(channel: &Channel, wanted: Wanted, epoch: &mut Option<u64>) -> Re
         }
         // A new cluster has version 1 and upgrades itself. With later versions, the region nodes ask for an upgrade.
         let version = status(channel).await?.format_version;
-        if (2..DEFINITIONS_FORMAT_VERSION).contains(&version) {
+        if (2..Feature::Definitions.version()).contains(&version) {
             return Ok(());
         }
         check_existence(channel, &declared).await?;

@@ -47,8 +47,8 @@ use crate::{
     quota::Amount,
 };
 use afdg_types::{
-    AgentRef, ClusterSettings, GridError, HostedVersions, MessageId, MessageIdKind, MessageKind, NodeId,
-    Reason, RegionId, Slot,
+    AgentRef, ClusterSettings, Feature, GridError, MessageId, MessageIdKind, MessageKind, NodeId, Reason,
+    RegionId, Slot,
     limits::{self, LimitScale},
     planted::{Bug, planted},
 };
@@ -102,17 +102,17 @@ impl Admission {
 
     /// Returns `true` if all replicas can read recorded turns with a version.
     pub fn may_record_versions(&self) -> bool {
-        self.cluster.format_version >= HostedVersions::FORMAT_VERSION
+        Feature::TypeVersions.is_in(self.cluster.format_version)
     }
 
     /// Returns `true` if all replicas can read the operations for actions and promises.
     pub fn may_record_steps(&self) -> bool {
-        self.cluster.format_version >= limits::STEPS_FORMAT_VERSION
+        Feature::Steps.is_in(self.cluster.format_version)
     }
 
     /// Returns `true` if all replicas can read waits, timelines and wake-ups.
     pub fn may_record_workflows(&self) -> bool {
-        self.cluster.format_version >= limits::WORKFLOWS_FORMAT_VERSION
+        Feature::Workflows.is_in(self.cluster.format_version)
     }
 
     /// See [`Condition::is_paused`].

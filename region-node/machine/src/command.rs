@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Format version. A new layout needs a new version. Servers must be able to read all old versions.
 const VERSION: u8 = 1;
 /// Version 1, followed by the origins of all operations that can have one. Used only if one of them is not empty, which
-/// requires [`Origin::FORMAT_VERSION`].
+/// requires [`Feature::Origins`](afdg_types::Feature::Origins).
 const VERSION_WITH_ORIGINS: u8 = 2;
 /// Version 2, followed by the agent type's version for all operations that can have one. Used only if one of them has.
 const VERSION_WITH_TYPE_VERSIONS: u8 = 3;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 1;
 /// Version 1, followed by the wait and the timeline. Used only if there is one of them, which requires
-/// [`WORKFLOWS_FORMAT_VERSION`](afdg_types::limits::WORKFLOWS_FORMAT_VERSION).
+/// [`Feature::Workflows`](afdg_types::Feature::Workflows).
 const VERSION_WITH_WAIT: u8 = 2;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

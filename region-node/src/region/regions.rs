@@ -12,7 +12,7 @@ use afdg_catalog_client::{RouteRegion, Routes};
 use afdg_replication::{Addresses, ReplicaHost, StartError};
 use afdg_runtime::{OnEnd, Tasks};
 use afdg_types::{
-    ClusterSetting, Epoch, NodeId, RegionId,
+    ClusterSetting, Epoch, Feature, NodeId, RegionId,
     planted::{Bug, planted},
 };
 use parking_lot::{Mutex, RwLock};
@@ -31,8 +31,6 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The format version from which the cluster can't return to a program that doesn't find copies of the rows.
-const ROW_COPIES_FORMAT_VERSION: u32 = 8;
 /// Interval at which the reconciler runs. It also runs immediately after a change of the routes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long a preferred leader must be in step before leadership is transferred back to it.
@@ -190,7 +188,7 @@ pub async fn reconcile(
     loop {
         let now = Arc::clone(&routes.borrow_and_update());
         replica_host.set_copy_rate(now.settings.get(ClusterSetting::MoveRate) * 1024 * 1024);
-        if now.format_version >= ROW_COPIES_FORMAT_VERSION {
+        if Feature::RowCopies.is_in(now.format_version) {
             replica_host.allow_copies_of_rows();
         }
         delete_removed(&regions, &replica_host, &node_context, &snapshots, &now).await;

@@ -7,7 +7,7 @@ use super::replica::RegionReplica;
 use crate::region::NodeContext;
 use afdg_region_machine::{op::Recover, table::fence};
 use afdg_replication::TERMS_SKIPPED;
-use afdg_types::{RegionId, RowsError, limits::RECOVERY_FORMAT_VERSION, topics::Topic};
+use afdg_types::{Feature, RegionId, RowsError, topics::Topic};
 
 /// Returns `true` if the region was recovered since the last entry that this replica has applied.
 pub fn is_pending(replica: &RegionReplica) -> Result<bool, RowsError> {
@@ -18,7 +18,7 @@ pub fn is_pending(replica: &RegionReplica) -> Result<bool, RowsError> {
 /// Returns the operation that completes the recovery, or `None` if the cluster's format version lacks it.
 pub fn operation(here: &NodeContext, region: RegionId) -> Option<Recover> {
     let routes = here.router.routes();
-    if routes.format_version < RECOVERY_FORMAT_VERSION {
+    if !routes.has(Feature::SkippedOffsets) {
         tracing::warn!(%region, "the cluster is not upgraded, so new records get the offsets of lost ones");
         return None;
     }

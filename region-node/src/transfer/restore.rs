@@ -22,11 +22,8 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    GridError, Reason, Rows, SlotSet,
-    definitions::BACKUP_ID_BYTES_MAX,
-    limits::{RESTORE_FORMAT_VERSION, TURN_EFFECT_BYTES_MAX, WORKFLOWS_FORMAT_VERSION},
-    shift::SHIFT_FORMAT_VERSION,
-    topic_options::check_options_version,
+    Feature, GridError, Reason, Rows, SlotSet, definitions::BACKUP_ID_BYTES_MAX,
+    limits::TURN_EFFECT_BYTES_MAX, topic_options::check_options_version,
 };
 use bytes::Bytes;
 use prost::Message;
@@ -93,7 +90,7 @@ pub async fn carry_out(
 fn is_settled(rows: &dyn Rows, routes: &Routes) -> Result<bool, GridError> {
     Ok(match ownership::get(rows).map_err(unreadable)? {
         Some(ownership) => ownership.transfer.is_none() && ownership.leftover.is_empty(),
-        None => routes.format_version < SHIFT_FORMAT_VERSION,
+        None => !routes.has(Feature::Shifts),
     })
 }
 
@@ -113,10 +110,10 @@ fn check_request(request: &RestoreRegionRequest, routes: &Routes) -> Result<(), 
             format!("a step has at most {TURN_EFFECT_BYTES_MAX} bytes"),
         ));
     }
-    if routes.format_version < RESTORE_FORMAT_VERSION {
+    if !routes.has(Feature::Restores) {
         return Err(GridError::new(
             Reason::NotReady,
-            format!("a restore needs format version {RESTORE_FORMAT_VERSION}"),
+            format!("a restore needs format version {needed}", needed = Feature::Restores.version()),
         ));
     }
     Ok(())
@@ -150,7 +147,7 @@ fn check_row(
     if is_of_compaction(&row.key, &row.value) {
         check_options_version("a backup with compacted or deleted records", routes.format_version)?;
     }
-    if routes.format_version < WORKFLOWS_FORMAT_VERSION && is_of_workflow(&row.key, &row.value) {
+    if !routes.has(Feature::Workflows) && is_of_workflow(&row.key, &row.value) {
         let text = "a backup with waiting messages needs a newer format version; run 'afdg cluster upgrade'";
         return Err(GridError::new(Reason::NotReady, text));
     }

@@ -14,7 +14,7 @@ use afdg_proto::pb::{
     v1::{ScatterRequest, ScatterWhereRequest, grid_client::GridClient},
 };
 use afdg_tests::{eventually, until};
-use afdg_types::definitions::DEFINITIONS_FORMAT_VERSION;
+use afdg_types::Feature;
 use anyhow::{Result, ensure};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +25,7 @@ async fn declarations_and_searches_wait_for_the_upgrade() -> Result<()> {
         Ok(api)
     };
     let after = async |api: Api| everything_works(&api).await;
-    with_upgrade(DEFINITIONS_FORMAT_VERSION - 1, program(), before, after).await
+    with_upgrade(Feature::Definitions.version() - 1, program(), before, after).await
 }
 
 async fn only_topics_exist(api: &Api) -> Result<()> {

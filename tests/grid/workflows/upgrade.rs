@@ -11,7 +11,7 @@ use super::{
 use crate::old_cluster::with_upgrade;
 use afdg_proto::pb::admin::{MessageState, rule::Permission};
 use afdg_tests::{eventually, until};
-use afdg_types::limits::WORKFLOWS_FORMAT_VERSION;
+use afdg_types::Feature;
 use anyhow::Result;
 use futures::future::join_all;
 
@@ -27,7 +27,7 @@ async fn new_waits_need_the_upgrade_and_old_ones_continue_after_it() -> Result<(
     let outside = Outside::default();
     let program = program(&outside)?;
     let before = async |endpoint: &str| before_the_upgrade(Api::new(endpoint, outside, None)?).await;
-    with_upgrade(WORKFLOWS_FORMAT_VERSION - 1, program, before, after_the_upgrade).await
+    with_upgrade(Feature::Workflows.version() - 1, program, before, after_the_upgrade).await
 }
 
 /// Returns scripts that need the new format, each with its own agent and its results.

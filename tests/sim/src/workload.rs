@@ -1,12 +1,8 @@
 //! The classes of seeds, which differ in their clients and agent types.
 
 use afdg_types::{
-    definitions::DEFINITIONS_FORMAT_VERSION,
-    limits::WORKFLOWS_FORMAT_VERSION,
+    Feature,
     planted::{Bug, planted},
-    shift::PROVENANCE_FORMAT_VERSION,
-    topic_options::OPTIONS_FORMAT_VERSION,
-    topics::TOPICS_FORMAT_VERSION,
 };
 
 /// Far above the seeds that long runs of the general workload choose.
@@ -55,11 +51,11 @@ impl Workload {
     pub fn earlier_format_version(self) -> u32 {
         let needed = match self {
             // A region can only skip an entry that its program does not know, and all these seeds write topics to regions.
-            Self::General if planted(Bug::NewerEntrySkipped) => TOPICS_FORMAT_VERSION,
-            Self::General => OPTIONS_FORMAT_VERSION,
-            Self::Subscriptions | Self::Mirrors => DEFINITIONS_FORMAT_VERSION,
-            Self::Waits => WORKFLOWS_FORMAT_VERSION,
-            Self::Repairs => PROVENANCE_FORMAT_VERSION,
+            Self::General if planted(Bug::NewerEntrySkipped) => Feature::Topics.version(),
+            Self::General => Feature::TopicOptions.version(),
+            Self::Subscriptions | Self::Mirrors => Feature::Definitions.version(),
+            Self::Waits => Feature::Workflows.version(),
+            Self::Repairs => Feature::Provenance.version(),
         };
         needed - 1
     }

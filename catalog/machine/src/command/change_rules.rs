@@ -3,9 +3,8 @@
 use super::record_action::check_who_and_why;
 use crate::{AuditRecord, CatalogState, Refusal, Reply};
 use afdg_types::{
+    Feature,
     access::{AccessRule, InvalidRule, Permission},
-    limits::WORKFLOWS_FORMAT_VERSION,
-    topics::TOPICS_FORMAT_VERSION,
 };
 use serde::{Deserialize, Serialize};
 
@@ -31,10 +30,10 @@ impl ChangeRules {
     pub(super) fn format_version(&self) -> u32 {
         match &self.change {
             RuleChange::Add(AccessRule { allows: Permission::CallOwn { .. }, .. }) => {
-                WORKFLOWS_FORMAT_VERSION
+                Feature::Workflows.version()
             }
-            RuleChange::Add(rule) if rule.allows.names().is_some() => TOPICS_FORMAT_VERSION,
-            RuleChange::Add(_) | RuleChange::Remove(_) => 3,
+            RuleChange::Add(rule) if rule.allows.names().is_some() => Feature::Topics.version(),
+            RuleChange::Add(_) | RuleChange::Remove(_) => Feature::AccessRules.version(),
         }
     }
 

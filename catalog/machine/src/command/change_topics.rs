@@ -7,11 +7,11 @@ pub use options::OptionsChange;
 use super::record_action::check_who_and_why;
 use crate::{AuditRecord, CatalogState, Refusal, Reply, TopicAdditions, limits::TOPIC_CHANGES_MAX};
 use afdg_types::{
-    SLOTS, SlotRange, TopicId,
-    topic_options::{OPTIONS_FORMAT_VERSION, TopicOptions},
+    Feature, SLOTS, SlotRange, TopicId,
+    topic_options::TopicOptions,
     topics::{
-        REGION_PARTITIONS_MAX, RETAIN_MS_DEFAULT, TOPIC_PARTITIONS_MAX, TOPICS_FORMAT_VERSION, TOPICS_MAX,
-        Topic, TopicLimits, Topics, check_topic_name,
+        REGION_PARTITIONS_MAX, RETAIN_MS_DEFAULT, TOPIC_PARTITIONS_MAX, TOPICS_MAX, Topic, TopicLimits,
+        Topics, check_topic_name,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -109,10 +109,10 @@ impl ChangeTopics {
             TopicChange::Create { .. }
             | TopicChange::Update { .. }
             | TopicChange::Delete { .. }
-            | TopicChange::Restore(_) => TOPICS_FORMAT_VERSION,
+            | TopicChange::Restore(_) => Feature::Topics.version(),
             TopicChange::CreateWithOptions { .. }
             | TopicChange::UpdateWithOptions { .. }
-            | TopicChange::RestoreWithOptions { .. } => OPTIONS_FORMAT_VERSION,
+            | TopicChange::RestoreWithOptions { .. } => Feature::TopicOptions.version(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Ends a shift as its target has decided it. Nothing else ends a shift, because the target may serve the slots already.
 
 use crate::{CatalogState, Refusal, Reply};
-use afdg_types::shift::PROVENANCE_FORMAT_VERSION;
+use afdg_types::Feature;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ impl EndShift {
                 (refusals.count, refusals.last_ms) = (refusals.count.saturating_add(1), at_ms);
             }
         }
-        if state.format_version() >= PROVENANCE_FORMAT_VERSION {
+        if state.has(Feature::Provenance) {
             let source = state.provenance.entry(shift.from).or_default();
             source.returned = source.returned.difference(&shift.slots);
             if is_adopted {

@@ -85,11 +85,8 @@ pub use start_shift::StartShift;
 pub use upgrade_cluster::UpgradeCluster;
 
 use afdg_types::{
-    HostedVersions,
-    definitions::DEFINITIONS_FORMAT_VERSION,
+    Feature,
     encoding::{self, DecodeError, EncodeError},
-    holds::HOLDS_FORMAT_VERSION,
-    shift::{PROVENANCE_FORMAT_VERSION, SHIFT_FORMAT_VERSION},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -168,9 +165,9 @@ impl Command {
             | Command::ForgetNode(_)
             | Command::RecoverRegion(_)
             | Command::EndRecovery(_)
-            | Command::RemoveServer(_) => 2,
+            | Command::RemoveServer(_) => Feature::Moves.version(),
             Command::ChangeRules(command) => command.format_version(),
-            Command::Rebuild(_) => Rebuild::FORMAT_VERSION,
+            Command::Rebuild(_) => Feature::CatalogRebuild.version(),
             Command::PlacePerNode(_)
             | Command::SplitRegion(_)
             | Command::MergeRegion(_)
@@ -181,12 +178,12 @@ impl Command {
             | Command::StartShift(_)
             | Command::EndShift(_)
             | Command::FindRegions(_)
-            | Command::AssignSlots(_) => SHIFT_FORMAT_VERSION,
-            Command::RepairSlots(_) => PROVENANCE_FORMAT_VERSION,
+            | Command::AssignSlots(_) => Feature::Shifts.version(),
+            Command::RepairSlots(_) => Feature::Provenance.version(),
             Command::ChangeTopics(command) => command.format_version(),
-            Command::ChangeDefinitions(_) | Command::RestoreDefinitions(_) => DEFINITIONS_FORMAT_VERSION,
-            Command::ChangePause(_) | Command::NoteCrash(_) => HOLDS_FORMAT_VERSION,
-            Command::SetNodeVersions(_) => HostedVersions::FORMAT_VERSION,
+            Command::ChangeDefinitions(_) | Command::RestoreDefinitions(_) => Feature::Definitions.version(),
+            Command::ChangePause(_) | Command::NoteCrash(_) => Feature::Holds.version(),
+            Command::SetNodeVersions(_) => Feature::TypeVersions.version(),
             Command::RecordAction(command) => command.format_version(),
             // Proposed only after all catalog servers have announced version 4 or later.
             Command::UpgradeCluster(_) => 1,

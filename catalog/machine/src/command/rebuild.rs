@@ -7,8 +7,8 @@ use crate::{
     limits::{NODES_MAX, REGIONS_MAX},
 };
 use afdg_types::{
+    Feature,
     access::{AccessRule, Permission},
-    shift::SHIFT_FORMAT_VERSION,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -28,9 +28,6 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
-    /// The format version of the programs that know this command. The cluster keeps that of the copy.
-    pub(super) const FORMAT_VERSION: u32 = 8;
-
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         if let Some(cluster) = &state.cluster {
             return Err(Refusal::AlreadyFormed { cluster: cluster.id.clone() });
@@ -57,7 +54,7 @@ impl Rebuild {
         };
         state.epoch.0 += EPOCHS_SKIPPED;
         state.skip_revisions(self.at_ms);
-        if state.format_version() >= SHIFT_FORMAT_VERSION && state.is_placed() {
+        if state.has(Feature::Shifts) && state.is_placed() {
             // Shift numbers can't be skipped like ids: regions would take the copy's slots as newer than their own.
             state.reshaping.is_unverified = true;
             state.skip_region_ids(state.last_region() + u64::from(REGIONS_MAX));

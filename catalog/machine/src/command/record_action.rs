@@ -7,12 +7,7 @@ use crate::{
     AuditRecord, CatalogState, Refusal, Reply,
     limits::{ACTION_PART_BYTES_MAX, ACTOR_BYTES_MAX, REASON_BYTES_MAX},
 };
-use afdg_types::{
-    NodeId, RegionId,
-    limits::{RESTORE_FORMAT_VERSION, WORKFLOWS_FORMAT_VERSION},
-    topic_options::OPTIONS_FORMAT_VERSION,
-    topics::TOPICS_FORMAT_VERSION,
-};
+use afdg_types::{Feature, NodeId, RegionId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -101,7 +96,7 @@ impl RecordAction {
     pub(super) fn format_version(&self) -> u32 {
         match self.action {
             AdminAction::Many { kind: ManyAction::ImportAgents | ManyAction::RestoreBackup, .. } => {
-                RESTORE_FORMAT_VERSION
+                Feature::Restores.version()
             }
             AdminAction::Many {
                 kind:
@@ -110,9 +105,9 @@ impl RecordAction {
                     | ManyAction::ResumeGroup
                     | ManyAction::DeleteGroup,
                 ..
-            } => TOPICS_FORMAT_VERSION,
-            AdminAction::Many { kind: ManyAction::DeleteRecords, .. } => OPTIONS_FORMAT_VERSION,
-            AdminAction::Many { kind: ManyAction::RetryMessages, .. } => WORKFLOWS_FORMAT_VERSION,
+            } => Feature::Topics.version(),
+            AdminAction::Many { kind: ManyAction::DeleteRecords, .. } => Feature::TopicOptions.version(),
+            AdminAction::Many { kind: ManyAction::RetryMessages, .. } => Feature::Workflows.version(),
             AdminAction::Many { .. } | AdminAction::TransferLeader { .. } => 1,
         }
     }

@@ -2,10 +2,7 @@
 
 use super::{RequestedBy, add_regions::name_regions, record_action::check_who_and_why};
 use crate::{AuditRecord, CATALOG_ACTOR, CatalogState, Refusal, Region, RegionPhase, Reply};
-use afdg_types::{
-    Epoch, NodeId, RegionId, SlotSet,
-    shift::{PROVENANCE_FORMAT_VERSION, Provenance},
-};
+use afdg_types::{Epoch, Feature, NodeId, RegionId, SlotSet, shift::Provenance};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -52,7 +49,7 @@ impl RepairSlots {
     pub(crate) fn apply(self, state: &mut CatalogState, index: u64) -> Result<Reply, Refusal> {
         state.check_shifts()?;
         let version = state.format_version();
-        if version < PROVENANCE_FORMAT_VERSION {
+        if !Feature::Provenance.is_in(version) {
             return Err(Refusal::FormatNotReady { version });
         }
         if self.epoch != state.epoch || !self.revived.keys().all(|id| state.was_removed(*id)) {

@@ -6,7 +6,7 @@ use crate::{
     PlacePerNode, PlaceRegions, PlannedMove, PreferLeaders, RaiseFormat, RegionPhase, RegionReady,
     RegionReport, RegisterNode, RequestedBy, SetClusterSettings, SetNodeState, SplitRegion, StartMove,
 };
-use afdg_types::{ClusterId, ClusterSetting, NodeId};
+use afdg_types::{ClusterId, ClusterSetting, Feature, NodeId};
 use bytes::Bytes;
 
 const GIB: u64 = 1 << 30;
@@ -40,7 +40,7 @@ impl Grid {
         let (cluster, wanted) = (ClusterId("0".repeat(32)), if regions == 0 { 64 } else { regions });
         grid.run(Command::FormCluster(FormCluster { cluster, regions: wanted, replicas: 3, at_ms }));
         grid.join(nodes);
-        grid.run(Command::RaiseFormat(RaiseFormat { version: SHIFT_FORMAT_VERSION, at_ms }));
+        grid.run(Command::RaiseFormat(RaiseFormat { version: Feature::Shifts.version(), at_ms }));
         grid.run(match regions {
             0 => Command::PlacePerNode(PlacePerNode { nodes_min: 3, at_ms }),
             _ => Command::PlaceRegions(PlaceRegions { nodes_min: 3, at_ms }),
@@ -66,8 +66,9 @@ impl Grid {
     }
 
     fn join(&mut self, nodes: u64) {
-        (0..nodes)
-            .for_each(|_| self.register(format!("n{}", self.state().node_id_last + 1), SHIFT_FORMAT_VERSION));
+        (0..nodes).for_each(|_| {
+            self.register(format!("n{}", self.state().node_id_last + 1), Feature::Shifts.version())
+        });
     }
 
     fn register(&mut self, name: String, format_version: u32) {
@@ -277,7 +278,7 @@ fn a_node_that_fails_or_is_replaced_causes_no_shift() {
     let mut grid = Grid::new(4, 0);
     grid.kill(1);
     assert_eq!(grid.settle().shifts, 0);
-    grid.register("n1".to_owned(), SHIFT_FORMAT_VERSION);
+    grid.register("n1".to_owned(), Feature::Shifts.version());
     grid.kill(2);
     grid.join(1);
     assert_eq!(grid.settle().shifts, 0);
@@ -296,7 +297,7 @@ fn automatic_shifts_wait_but_drains_do_not() {
     let obstacles: [fn(&mut Grid); 4] = [
         |grid| grid.conditions.is_restoring = true,
         |grid| grid.conditions.short = grid.usable().into_iter().collect(),
-        |grid| grid.register("newer".to_owned(), SHIFT_FORMAT_VERSION + 1),
+        |grid| grid.register("newer".to_owned(), Feature::Shifts.version() + 1),
         |grid| grid.set(ClusterSetting::RegionsPerNode, 0),
     ];
     for obstacle in obstacles {

@@ -11,11 +11,7 @@ use crate::{
 };
 use afdg_proto::pb::admin::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, Row};
 use afdg_region_machine::table::backup_row::BackupRow;
-use afdg_types::{
-    Slot,
-    definitions::Definitions,
-    limits::{FORMAT_VERSION, RECOVERY_FORMAT_VERSION},
-};
+use afdg_types::{Feature, Slot, definitions::Definitions, limits::FORMAT_VERSION};
 use catalog::CatalogChanges;
 use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use targets::Targets;
@@ -110,7 +106,7 @@ async fn begin(
     dry_run: bool,
 ) -> Result<BeginRestoreResponse, Error> {
     let Actor { actor, reason } = actor.clone();
-    let needed = if manifest.is_partial() { RECOVERY_FORMAT_VERSION } else { 0 };
+    let needed = if manifest.is_partial() { Feature::PartialBackups.version() } else { 0 };
     let (time_ms, format_version) = (manifest.snapshot.time_ms, manifest.snapshot.format_version.max(needed));
     let request = BeginRestoreRequest {
         backup: manifest.id.clone(),

@@ -48,7 +48,7 @@ impl Preserved {
 impl RowStore {
     /// Takes a snapshot without copying rows.
     pub fn long_snapshot(&self) -> Arc<LongSnapshot> {
-        let mut layers = self.tree.lock();
+        let mut layers = self.lock();
         layers.freeze();
         let (preserved, start) = (BTreeMap::new(), Bytes::new());
         let tree = Mutex::new(Ok(OldTree { tree: layers.tree.clone(), preserved, bytes: 0, start }));

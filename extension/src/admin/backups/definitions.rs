@@ -8,7 +8,7 @@ use crate::topics::await_routes;
 use afdg_catalog_client::{CatalogClient, Routes};
 use afdg_proto::pb::{admin::BeginRestoreRequest, internal::BackedUpDefinitions};
 use afdg_router::Router;
-use afdg_types::{Epoch, GridError, Reason, definitions::DEFINITIONS_FORMAT_VERSION};
+use afdg_types::{Epoch, Feature, GridError, Reason};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ impl<'a> CatalogRestore<'a> {
         request: &'a BeginRestoreRequest,
         until: Instant,
     ) -> Self {
-        let can_replace = router.routes().format_version >= DEFINITIONS_FORMAT_VERSION;
+        let can_replace = router.routes().has(Feature::Definitions);
         Self { router, catalog, request, until, can_replace }
     }
 
@@ -84,7 +84,7 @@ pub(super) async fn await_restored_routes(
     catalog: &CatalogClient,
     until: Instant,
 ) -> Result<Epoch, GridError> {
-    if router.routes().format_version < DEFINITIONS_FORMAT_VERSION {
+    if !router.routes().has(Feature::Definitions) {
         return Ok(Epoch(0));
     }
     let epoch = catalog.read_topics_epoch(until.saturating_duration_since(Instant::now())).await?;

@@ -21,9 +21,7 @@ use afdg_proto::pb::{
 };
 use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_leader};
-use afdg_types::{
-    CallError, Epoch, GridError, Reason, RegionId, SLOTS, SlotSet, limits::RESTORE_FORMAT_VERSION,
-};
+use afdg_types::{CallError, Epoch, Feature, GridError, Reason, RegionId, SLOTS, SlotSet};
 use futures::future::{join_all, try_join_all};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -43,7 +41,7 @@ pub(super) async fn begin(
 ) -> Result<BeginRestoreResponse, CallError> {
     let BeginRestoreRequest { ref backup, time_ms, format_version, dry_run, .. } = request;
     let routes = ready_routes(router)?;
-    check_format(routes.format_version, format_version.max(RESTORE_FORMAT_VERSION))?;
+    check_format(routes.format_version, format_version.max(Feature::Restores.version()))?;
     let checked = check_all(router, backup, until).await?;
     if is_written(&checked) {
         let is_finished = !checked.iter().any(|(_, state)| is_restoring(state));

@@ -26,11 +26,7 @@ use afdg_proto::{
 };
 use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_leader};
-use afdg_types::{
-    CallError, GridError, NodeId, Reason, RegionId, SLOTS, Slot, SlotSet,
-    definitions::DEFINITIONS_FORMAT_VERSION, topic_options::OPTIONS_FORMAT_VERSION,
-    topics::TOPICS_FORMAT_VERSION,
-};
+use afdg_types::{CallError, Feature, GridError, NodeId, Reason, RegionId, SLOTS, Slot, SlotSet};
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use std::{
@@ -163,22 +159,22 @@ async fn read_definitions(
     request: &CreateSnapshotRequest,
     until: Instant,
 ) -> Result<(Option<TopicList>, Bytes), GridError> {
-    if !request.agents.is_empty() || router.routes().format_version < TOPICS_FORMAT_VERSION {
+    if !request.agents.is_empty() || !router.routes().has(Feature::Topics) {
         return Ok((None, Bytes::new()));
     }
     let (topics, definitions) =
         catalog.read_for_backup(until.saturating_duration_since(Instant::now())).await?;
-    if topics.last_id > 0 && request.format_version < TOPICS_FORMAT_VERSION {
+    if topics.last_id > 0 && !Feature::Topics.is_in(request.format_version) {
         let text = "the cluster has topics, which this version of afdg would leave out; use a newer one";
         return Err(GridError::new(Reason::InvalidRequest, text));
     }
     let has_additions =
         topics.topics.iter().any(|topic| topic.options.is_some() || topic.added_partitions > 0);
-    if has_additions && request.format_version < OPTIONS_FORMAT_VERSION {
+    if has_additions && !Feature::TopicOptions.is_in(request.format_version) {
         let text = "topics have options or added partitions, which this version of afdg would leave out; use a newer one";
         return Err(GridError::new(Reason::InvalidRequest, text));
     }
-    if !definitions.is_empty() && request.format_version < DEFINITIONS_FORMAT_VERSION {
+    if !definitions.is_empty() && !Feature::Definitions.is_in(request.format_version) {
         let text = "the cluster has or had subscriptions or indexes, which this version of afdg would leave out; use a newer one";
         return Err(GridError::new(Reason::InvalidRequest, text));
     }

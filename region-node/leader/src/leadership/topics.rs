@@ -18,10 +18,10 @@ use afdg_region_machine::{
     table::{partitions::Rollover, replies::TurnReply},
 };
 use afdg_types::{
-    AgentRef, GridError, MessageKind, Reason, Slot,
+    AgentRef, Feature, GridError, MessageKind, Reason, Slot,
     definitions::check_definitions_version,
     segments::DELETE_RECORDS_METHOD,
-    topic_options::{OPTIONS_FORMAT_VERSION, check_options_version},
+    topic_options::check_options_version,
     topics::{
         APPEND_METHOD, PARTITION_TYPE, PartitionId, Topic, TopicLimits, check_format_version, key_hash,
     },
@@ -140,7 +140,7 @@ impl<R> Leadership<R> {
     /// Proposes a step of a compaction, unless the topic or the node's condition has changed since it began.
     pub(super) fn compact(&mut self, ticket: Ticket, op: CompactRecords) {
         let cluster = self.admission.cluster();
-        let may_continue = cluster.format_version >= OPTIONS_FORMAT_VERSION
+        let may_continue = Feature::TopicOptions.is_in(cluster.format_version)
             && cluster.topics.with_id(op.partition.topic).is_ok_and(|topic| topic.options.cleanup.compacts())
             && self.admission.may_compact()
             && self.compactions.may_continue(op.partition, self.admission.disk_full().is_some());

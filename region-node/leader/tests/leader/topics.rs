@@ -4,10 +4,10 @@ use crate::script;
 use afdg_records::{BatchBuilder, Record};
 use afdg_region_leader::Cluster;
 use afdg_types::{
-    SLOTS, Slot, SlotRange, TopicId,
+    Feature, SLOTS, Slot, SlotRange, TopicId,
     shift::Ownership,
-    topic_options::{Cleanup, OPTIONS_FORMAT_VERSION, TopicOptions},
-    topics::{PartitionId, TOPICS_FORMAT_VERSION, Topic, TopicLimits, Topics},
+    topic_options::{Cleanup, TopicOptions},
+    topics::{PartitionId, Topic, TopicLimits, Topics},
 };
 use bytes::Bytes;
 
@@ -28,8 +28,11 @@ pub fn define(cluster: &mut Cluster, place: &str, limits: &[&str]) {
         tombstone_retain_ms: limit("tombstones_ms:").unwrap_or(defaults.tombstone_retain_ms),
         ..defaults
     };
-    cluster.format_version =
-        if has("compact") || has("delete") { OPTIONS_FORMAT_VERSION } else { TOPICS_FORMAT_VERSION };
+    cluster.format_version = if has("compact") || has("delete") {
+        Feature::TopicOptions.version()
+    } else {
+        Feature::Topics.version()
+    };
     let limits = TopicLimits {
         retain_ms: limit("retain_ms:"),
         retain_bytes: limit("retain_bytes:"),

@@ -74,14 +74,7 @@ use crate::{
     Suspended,
     table::{backup_row, inbox::AcceptedSend, replies::TurnReply, steps},
 };
-use afdg_types::{
-    AgentRef, HostedVersions, MessageId, Origin, Slot, SlotSet,
-    definitions::DEFINITIONS_FORMAT_VERSION,
-    limits::{RECOVERY_FORMAT_VERSION, STEPS_FORMAT_VERSION, WORKFLOWS_FORMAT_VERSION},
-    shift::SHIFT_FORMAT_VERSION,
-    topic_options::OPTIONS_FORMAT_VERSION,
-    topics::TOPICS_FORMAT_VERSION,
-};
+use afdg_types::{AgentRef, Feature, MessageId, Origin, Slot, SlotSet};
 use serde::{Deserialize, Serialize};
 
 /// One operation. Variants are stored by position: add new ones at the end.
@@ -123,28 +116,28 @@ impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
-            Self::WakeMessages(_) => WORKFLOWS_FORMAT_VERSION,
-            op if op.stores_workflow() => WORKFLOWS_FORMAT_VERSION,
+            Self::WakeMessages(_) => Feature::Workflows.version(),
+            op if op.stores_workflow() => Feature::Workflows.version(),
             Self::FollowDefinitions(_)
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
-            | Self::SavePositions(_) => DEFINITIONS_FORMAT_VERSION,
+            | Self::SavePositions(_) => Feature::Definitions.version(),
             op if op.turn().is_some_and(|turn| turn.publications.iter().any(Publication::has_own_key)) => {
-                DEFINITIONS_FORMAT_VERSION
+                Feature::Definitions.version()
             }
-            Self::CompactRecords(_) | Self::RemoveTombstones(_) => OPTIONS_FORMAT_VERSION,
+            Self::CompactRecords(_) | Self::RemoveTombstones(_) => Feature::TopicOptions.version(),
             op if op.turn().is_some_and(|turn| turn.publications.iter().any(Publication::is_deletion)) => {
-                OPTIONS_FORMAT_VERSION
+                Feature::TopicOptions.version()
             }
-            Self::Shift(_) => SHIFT_FORMAT_VERSION,
-            Self::Recover(_) => RECOVERY_FORMAT_VERSION,
-            Self::TrimPartition(_) => TOPICS_FORMAT_VERSION,
-            op if op.turn().is_some_and(|turn| !turn.publications.is_empty()) => TOPICS_FORMAT_VERSION,
-            Self::RecordStep(_) | Self::CompletePromise(_) | Self::SuspendTurn(_) => STEPS_FORMAT_VERSION,
+            Self::Shift(_) => Feature::Shifts.version(),
+            Self::Recover(_) => Feature::SkippedOffsets.version(),
+            Self::TrimPartition(_) => Feature::Topics.version(),
+            op if op.turn().is_some_and(|turn| !turn.publications.is_empty()) => Feature::Topics.version(),
+            Self::RecordStep(_) | Self::CompletePromise(_) | Self::SuspendTurn(_) => Feature::Steps.version(),
             Self::Restore(op) => op.format_version(),
-            Self::ReleaseVersion(_) => HostedVersions::FORMAT_VERSION,
-            op if op.version().is_some_and(Option::is_some) => HostedVersions::FORMAT_VERSION,
-            op if op.origin().is_some_and(|origin| !origin.is_empty()) => Origin::FORMAT_VERSION,
+            Self::ReleaseVersion(_) => Feature::TypeVersions.version(),
+            op if op.version().is_some_and(Option::is_some) => Feature::TypeVersions.version(),
+            op if op.origin().is_some_and(|origin| !origin.is_empty()) => Feature::Origins.version(),
             Self::CommitTurn(_)
             | Self::RecordTurn(_)
             | Self::MarkStuck(_)

@@ -9,14 +9,7 @@ use crate::table::{
     numbers::Numbers,
     restore::{self, Gap, RestoreState},
 };
-use afdg_types::{
-    RowsError, RowsMut,
-    definitions::DEFINITIONS_FORMAT_VERSION,
-    limits::{RECOVERY_FORMAT_VERSION, RESTORE_FORMAT_VERSION},
-    shift::Ownership,
-    topic_options::OPTIONS_FORMAT_VERSION,
-    topics::TOPICS_FORMAT_VERSION,
-};
+use afdg_types::{Feature, RowsError, RowsMut, shift::Ownership};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -39,16 +32,18 @@ impl Restore {
     pub(crate) fn format_version(&self) -> u32 {
         match &self.step {
             RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_subscription(key)) => {
-                DEFINITIONS_FORMAT_VERSION
+                Feature::Definitions.version()
             }
             RestoreStep::Put(rows) if rows.iter().any(|(key, value)| is_of_compaction(key, value)) => {
-                OPTIONS_FORMAT_VERSION
+                Feature::TopicOptions.version()
             }
             RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_recovery(key)) => {
-                RECOVERY_FORMAT_VERSION
+                Feature::SkippedOffsets.version()
             }
-            RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_topic(key)) => TOPICS_FORMAT_VERSION,
-            RestoreStep::Begin(_) | RestoreStep::Put(_) | RestoreStep::Finish => RESTORE_FORMAT_VERSION,
+            RestoreStep::Put(rows) if rows.iter().any(|(key, _)| is_of_topic(key)) => {
+                Feature::Topics.version()
+            }
+            RestoreStep::Begin(_) | RestoreStep::Put(_) | RestoreStep::Finish => Feature::Restores.version(),
         }
     }
 

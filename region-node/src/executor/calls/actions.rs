@@ -9,8 +9,8 @@ use afdg_agent::host::{TimedAction, TurnFailure};
 use afdg_region_machine::table::steps::{StepKey, StepState};
 use afdg_runtime::Hop;
 use afdg_types::{
-    CallError, Rows,
-    limits::{ACTION_MS_MAX, WORKFLOWS_FORMAT_VERSION},
+    CallError, Feature, Rows,
+    limits::ACTION_MS_MAX,
     planted::{Bug, planted},
     steps::{StepResult, action_step},
     timeline::{Event, EventEnd, EventKind},
@@ -71,7 +71,7 @@ impl Calls {
     ) -> Result<Vec<StepResult>, TurnFailure> {
         let (inner, turn) = (&*self.inner, self.turn_for_steps()?);
         let _in_progress = inner.start_waiting();
-        inner.await_format(WORKFLOWS_FORMAT_VERSION).await?;
+        inner.await_format(Feature::Workflows).await?;
         let mut entered = Vec::with_capacity(actions.len());
         for action in actions {
             let step = RunningStep::new(self, turn, rows, action_step(action.name));

@@ -7,8 +7,7 @@ use super::{
 use afdg_agent::host::{PromiseWait, TurnFailure};
 use afdg_region_machine::table::steps::StepState;
 use afdg_types::{
-    AgentError, Rows,
-    limits::WORKFLOWS_FORMAT_VERSION,
+    AgentError, Feature, Rows,
     steps::{PromiseId, StepResult, promise_step, timed_out},
     timeline::{Event, EventEnd, EventKind},
 };
@@ -23,7 +22,7 @@ impl Calls {
         label: &str,
     ) -> Result<Result<(), AgentError>, TurnFailure> {
         let step = RunningStep::new(self, self.turn_for_steps()?, rows, promise_step(number));
-        self.inner.await_format(WORKFLOWS_FORMAT_VERSION).await?;
+        self.inner.await_format(Feature::Workflows).await?;
         step.create(label.to_owned(), StepState::Labelled { label: label.to_owned() }).await
     }
 

@@ -15,8 +15,7 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    MessageId, RequestDigest, Rows, RowsError,
-    limits::STEPS_FORMAT_VERSION,
+    Feature, MessageId, RequestDigest, Rows, RowsError,
     steps::{StepResult, action_step, promise_step},
 };
 use bytes::Bytes;
@@ -44,7 +43,7 @@ impl Calls {
         step: Step<'_>,
     ) -> Result<Option<StepResult>, TurnFailure> {
         let turn = self.turn_for_steps()?;
-        self.inner.await_format(STEPS_FORMAT_VERSION).await?;
+        self.inner.await_format(Feature::Steps).await?;
         let named = |name: String| RunningStep::new(self, turn, rows, name);
         match step {
             Step::Run(name, action) => named(action_step(name)).run(name, action).await.map(Some),
@@ -87,10 +86,10 @@ impl Calls {
 }
 
 impl Inner {
-    /// Fails unless all replicas can read steps of the format version `needed`.
-    pub(super) async fn await_format(&self, needed: u32) -> Result<(), TurnFailure> {
+    /// Fails unless all replicas can read steps of the feature `needed`.
+    pub(super) async fn await_format(&self, needed: Feature) -> Result<(), TurnFailure> {
         let mut routes = self.router.watch_routes();
-        let upgraded = routes.wait_for(|routes| routes.format_version >= needed);
+        let upgraded = routes.wait_for(|routes| routes.has(needed));
         let _in_progress = self.start_waiting();
         // A turn that runs again would get stuck, perhaps only because this node has old routes.
         let timeout = if self.is_recorded { Duration::MAX } else { FORMAT_TIMEOUT };
@@ -98,7 +97,7 @@ impl Inner {
             return Ok(());
         }
         let what = match needed {
-            STEPS_FORMAT_VERSION => "actions and promises",
+            Feature::Steps => "actions and promises",
             _ => "waits, typed promises and actions with a time limit",
         };
         Err(TurnFailure::Step(format!("{what} need a newer format version; run 'afdg cluster upgrade'")))

@@ -13,8 +13,7 @@ use afdg_agent::{
 };
 use afdg_region_machine::table::steps::{self, StepState};
 use afdg_types::{
-    RequestDigest, Rows,
-    limits::WORKFLOWS_FORMAT_VERSION,
+    Feature, RequestDigest, Rows,
     steps::{StepResult, promise_step, timed_out},
     timeline::{EVENT_RESULT_BYTES_MAX, Event, EventEnd, EventKind},
     waits::{Awaiting, WaitEnd, wait_step},
@@ -105,7 +104,7 @@ impl RunningStep<'_> {
     /// Records the wait with its deadline or its end, unless an earlier run has. Returns its state.
     async fn begin_wait(&self, wait: &FirstWait) -> Result<StepState, TurnFailure> {
         let inner = &self.calls.inner;
-        inner.await_format(WORKFLOWS_FORMAT_VERSION).await?;
+        inner.await_format(Feature::Workflows).await?;
         if let Some(state) = self.begin().await? {
             return Ok(state);
         }

@@ -28,13 +28,10 @@ pub use target::receive;
 
 use afdg_catalog_client::Routes;
 use afdg_region_machine::Duty;
-use afdg_types::{
-    RegionId,
-    shift::{Ownership, SHIFT_FORMAT_VERSION},
-};
+use afdg_types::{Feature, RegionId, shift::Ownership};
 
 /// Returns the next duty of a region's leader, if the cluster's format version has shifts.
 pub fn next_duty(routes: &Routes, region: RegionId, ownership: Option<&Ownership>) -> Option<Duty> {
-    let listing = routes.listing(region).filter(|_| routes.format_version >= SHIFT_FORMAT_VERSION)?;
+    let listing = routes.listing(region).filter(|_| routes.has(Feature::Shifts))?;
     Duty::next(&listing, ownership)
 }

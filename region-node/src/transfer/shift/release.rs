@@ -7,9 +7,8 @@ use crate::region::{NodeContext, RegionHandle, regions::Regions};
 use afdg_catalog_client::{RouteRegion, Routes};
 use afdg_region_machine::op::ShiftStep;
 use afdg_types::{
-    RegionId, SlotSet,
+    Feature, RegionId, SlotSet,
     planted::{Bug, planted},
-    shift::SHIFT_FORMAT_VERSION,
 };
 use std::time::Duration;
 
@@ -33,8 +32,7 @@ pub async fn is_replaced(
     region: RegionId,
     handle: &RegionHandle,
 ) -> bool {
-    let Some(listing) = routes.listing(region).filter(|_| routes.format_version >= SHIFT_FORMAT_VERSION)
-    else {
+    let Some(listing) = routes.listing(region).filter(|_| routes.has(Feature::Shifts)) else {
         return true;
     };
     let slots = handle.ownership().borrow().as_ref().map_or(listing.slots, |own| own.held_slots());

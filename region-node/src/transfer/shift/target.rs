@@ -11,10 +11,7 @@ use afdg_proto::{
 use afdg_region_client::RegionClient;
 use afdg_region_machine::op::{ShiftStep, StepEffect};
 use afdg_router::ask_leader;
-use afdg_types::{
-    CallError, GridError, Reason, RegionId,
-    shift::{Ownership, SHIFT_FORMAT_VERSION},
-};
+use afdg_types::{CallError, Feature, GridError, Reason, RegionId, shift::Ownership};
 use std::{fmt::Display, time::Duration};
 use tokio::time::Instant;
 
@@ -72,10 +69,10 @@ pub async fn receive(
     request: &ReceiveShiftRequest,
 ) -> Result<ReceiveShiftResponse, GridError> {
     let step = ShiftStep::decode(&request.step).map_err(|error| GridError::malformed("step", error))?;
-    if here.routes.borrow().format_version < SHIFT_FORMAT_VERSION {
+    if !here.routes.borrow().has(Feature::Shifts) {
         return Err(GridError::new(
             Reason::NotReady,
-            format!("shifts need format version {SHIFT_FORMAT_VERSION}"),
+            format!("shifts need format version {needed}", needed = Feature::Shifts.version()),
         ));
     }
     match step {

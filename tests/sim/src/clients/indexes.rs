@@ -11,7 +11,7 @@ use afdg_proto::pb::{
     v1::FindRequest,
 };
 use afdg_tests::meter::TYPE;
-use afdg_types::definitions::DEFINITIONS_FORMAT_VERSION;
+use afdg_types::Feature;
 use anyhow::{Result, bail, ensure};
 use std::{
     cmp::Ordering::{Equal, Greater, Less},
@@ -50,7 +50,7 @@ impl Client {
     }
 
     pub(super) async fn keep_finding(&self, mut operator: Operator) {
-        while operator.format_version().await < Some(DEFINITIONS_FORMAT_VERSION) && self.pause().await {}
+        while operator.format_version().await < Some(Feature::Definitions.version()) && self.pause().await {}
         self.report_search(self.find_during_writes().await);
     }
 

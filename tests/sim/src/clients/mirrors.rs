@@ -14,7 +14,7 @@ use afdg_proto::pb::{
     v1::{PublishRequest, Record, RecordHeader},
 };
 use afdg_tests::meter::{PARTITIONS, TOPIC, TYPE, v1::Reading};
-use afdg_types::definitions::DEFINITIONS_FORMAT_VERSION;
+use afdg_types::Feature;
 use anyhow::{Result, bail, ensure};
 use prost::Message;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl Client {
         };
         let (seeks, ..) =
             tokio::join!(self.keep_rewinding(), compact, overwrite(), overwrite(), self.keep_pausing());
-        while operator.format_version().await < Some(DEFINITIONS_FORMAT_VERSION) {
+        while operator.format_version().await < Some(Feature::Definitions.version()) {
             operator.upgrade().await;
             sleep(RETRY_PAUSE).await;
         }

@@ -9,7 +9,7 @@ use afdg_proto::{
     status::to_call_error,
 };
 use afdg_tests::checkout::{HOLDING, RELEASING, v1::BuyRequest};
-use afdg_types::{CallError, Reason, limits::STEPS_FORMAT_VERSION};
+use afdg_types::{CallError, Feature, Reason};
 use anyhow::{Result, bail, ensure};
 use prost::Message;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Client {
     pub(super) async fn shop(self, mut operator: Operator) {
         self.board.finish(Stage::Open).await;
         while self.board.stage() == Stage::Load
-            && operator.format_version().await < Some(STEPS_FORMAT_VERSION)
+            && operator.format_version().await < Some(Feature::Steps.version())
         {
             sleep(PAUSE).await;
         }

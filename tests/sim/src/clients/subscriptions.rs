@@ -19,7 +19,7 @@ use afdg_tests::meter::{
     PARTITIONS, TOPIC, TYPE,
     v1::{AnnounceRequest, Notes, Reading},
 };
-use afdg_types::definitions::DEFINITIONS_FORMAT_VERSION;
+use afdg_types::Feature;
 use anyhow::{Context, Result, bail};
 use prost::Message;
 use std::{collections::BTreeMap, time::Duration};
@@ -55,7 +55,7 @@ impl Client {
             self.keep_changing_index(),
             self.keep_finding(operator.clone()),
         );
-        while operator.format_version().await < Some(DEFINITIONS_FORMAT_VERSION) {
+        while operator.format_version().await < Some(Feature::Definitions.version()) {
             operator.upgrade().await;
             sleep(RETRY_PAUSE).await;
         }

@@ -16,7 +16,7 @@ use afdg_proto::{
     pb::v1::{CallRequest, CompleteRequest, SendRequest, complete_request},
     status::to_call_error,
 };
-use afdg_types::{CallError, Reason, limits::WORKFLOWS_FORMAT_VERSION};
+use afdg_types::{CallError, Feature, Reason};
 use anyhow::{Context, Result, bail, ensure};
 use futures::future::try_join_all;
 use prost::Message;
@@ -65,7 +65,7 @@ impl Client {
         self.await_desks().await;
         self.board.finish(Stage::Open).await;
         let work = async {
-            while operator.format_version().await < Some(WORKFLOWS_FORMAT_VERSION) {
+            while operator.format_version().await < Some(Feature::Workflows.version()) {
                 operator.upgrade().await;
                 sleep(RETRY_PAUSE).await;
             }

@@ -11,9 +11,9 @@ use afdg_region_machine::{
     table::backup_row::BackupRow,
 };
 use afdg_types::{
-    RegionId, Rows, SlotSet,
+    Feature, RegionId, Rows, SlotSet,
     segments::CHUNKS,
-    shift::{Ownership, SHIFT_FORMAT_VERSION, Shift, Transfer},
+    shift::{Ownership, Shift, Transfer},
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -128,7 +128,7 @@ impl SlotOwners {
         catalog: &CatalogState,
         rows_of: impl Fn(RegionId) -> Option<&'a dyn Rows>,
     ) -> Result<()> {
-        if catalog.format_version() < SHIFT_FORMAT_VERSION {
+        if !catalog.has(Feature::Shifts) {
             return Ok(());
         }
         ensure!(self.shifts.is_empty(), "{:?} don't end", self.shifts);

@@ -22,8 +22,8 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    IndexId, SubscriptionId,
-    definitions::{DEFINITIONS_FORMAT_VERSION, Definitions},
+    Feature, IndexId, SubscriptionId,
+    definitions::Definitions,
     indexes::Index,
     subscriptions::{Subscription, SubscriptionMode},
 };
@@ -96,7 +96,7 @@ impl Region {
         let indexes = (1..=rest.iter().filter(|word| **word == "index").count() as u64).map(index).collect();
         let subscriptions = [(SUBSCRIPTION, subscription)].into();
         self.cluster.definitions = Arc::new(Definitions { revision, subscriptions, indexes });
-        self.cluster.format_version = DEFINITIONS_FORMAT_VERSION - u32::from(rest.contains(&"old"));
+        self.cluster.format_version = Feature::Definitions.version() - u32::from(rest.contains(&"old"));
         self.handle(Input::ClusterChanged(self.cluster.clone()));
     }
 

@@ -1,0 +1,73 @@
+//! The features that each [format version](crate::limits::FORMAT_VERSION) adds.
+//!
+//! `docs/reference/compatibility.md` says how a cluster behaves without them.
+
+/// A feature that a cluster can only use from a certain format version on. Never stored or sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    /// Moving replicas, draining nodes and recovering regions.
+    Moves,
+    /// Access rules. An older extension would ignore them.
+    AccessRules,
+    /// A non-empty [`Origin`](crate::Origin) in a stored message.
+    Origins,
+    /// The nodes' versions of agent types in the catalog, and those of recorded turns in the regions.
+    TypeVersions,
+    /// Restores and imports.
+    Restores,
+    /// Actions and promises.
+    Steps,
+    /// The setting `history_messages_max`.
+    HistoryLimit,
+    /// Topics and consumer groups.
+    Topics,
+    /// Pauses and quarantines.
+    Holds,
+    /// A recovered region skips the offsets that it may have lost.
+    SkippedOffsets,
+    /// The command that rebuilds the catalog. The cluster then keeps the format version of the copy.
+    CatalogRebuild,
+    /// Restoring a backup that lacks some regions.
+    PartialBackups,
+    /// Copies of a node's rows, which an older program would not find.
+    RowCopies,
+    /// Shifts of slots between regions, and thus splits and merges.
+    Shifts,
+    /// Options of topics other than the defaults, added partitions and the deletion of records.
+    TopicOptions,
+    /// Subscriptions, indexes and records with their own key.
+    Definitions,
+    /// Waits for several promises, labelled promises, stored timelines and rules with a subject.
+    Workflows,
+    /// The catalog records each region's [`Provenance`](crate::shift::Provenance), and repairs slots.
+    Provenance,
+}
+
+impl Feature {
+    /// Returns the first format version with this feature.
+    pub const fn version(self) -> u32 {
+        match self {
+            Self::Moves => 2,
+            Self::AccessRules => 3,
+            Self::Origins => 4,
+            Self::TypeVersions | Self::Restores => 5,
+            Self::Steps | Self::HistoryLimit => 6,
+            Self::Topics => 7,
+            Self::Holds
+            | Self::SkippedOffsets
+            | Self::CatalogRebuild
+            | Self::PartialBackups
+            | Self::RowCopies => 8,
+            Self::Shifts => 9,
+            Self::TopicOptions => 10,
+            Self::Definitions => 11,
+            Self::Workflows => 12,
+            Self::Provenance => 13,
+        }
+    }
+
+    /// Returns `true` if a cluster, program or backup of `format_version` has this feature.
+    pub const fn is_in(self, format_version: u32) -> bool {
+        format_version >= self.version()
+    }
+}
