@@ -3,16 +3,14 @@
 import os
 from pathlib import Path
 
-MISSING = "AFDG_CDNOW does not name the CSV file with the purchases of CDNOW"
-
-
-def is_given() -> bool:
-    return bool(os.environ.get("AFDG_CDNOW"))
+import pytest
 
 
 def file() -> Path:
-    """Returns the file, or fails. A wrong path is never a reason to skip a test."""
-    path = Path(os.environ.get("AFDG_CDNOW", ""))
-    if not path.is_file():
-        raise FileNotFoundError(f"{MISSING}: there is no file {path}" if is_given() else MISSING)
-    return path.resolve()
+    """Returns the file. Without the variable, skips the test and says why. A wrong path is a failure."""
+    name = os.environ.get("AFDG_CDNOW")
+    if not name:
+        pytest.skip("AFDG_CDNOW does not name the CSV file with the purchases of CDNOW")
+    if not Path(name).is_file():
+        raise FileNotFoundError(f"AFDG_CDNOW names {name}, which is no file")
+    return Path(name).resolve()

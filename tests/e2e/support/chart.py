@@ -1,12 +1,13 @@
 """Renders the Helm chart with the sets of values that the checks use."""
 
 import json
-import pathlib
 import subprocess
 
 import yaml
 
-CHART = pathlib.Path(__file__).resolve().parents[3] / "deploy/helm/afdg"
+from support import tools
+
+CHART = tools.ROOT / "deploy/helm/afdg"
 
 # Every option of the chart, with other values than the defaults.
 EVERYTHING = {
@@ -181,7 +182,7 @@ class Refused(Exception):
 
 def render(release="afdg", values=None):
     """Returns the documents that `helm install` would create, including its hooks."""
-    command = ["helm", "template", release, str(CHART), "--namespace", "grid", "--values", "-"]
+    command = [tools.helm(), "template", release, str(CHART), "--namespace", "grid", "--values", "-"]
     done = subprocess.run(
         command, input=json.dumps(values or {}), capture_output=True, text=True, check=False
     )

@@ -6,6 +6,8 @@ import threading
 import grpc
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2, trace_service_pb2_grpc
 
+from support.grid import Grid
+
 
 class Collector(trace_service_pb2_grpc.TraceServiceServicer):
     """Keeps the requests that it receives. Serves within a `with` block."""
@@ -37,3 +39,8 @@ class Collector(trace_service_pb2_grpc.TraceServiceServicer):
     def spans(self):
         resources = [resource for request in self.requests for resource in request.resource_spans]
         return [span for resource in resources for scope in resource.scope_spans for span in scope.spans]
+
+
+def send_traces(grid: Grid, collector: Collector, sample_ratio: float) -> None:
+    grid.configure(*grid.nodes, traces={"endpoint": collector.endpoint})
+    grid.configure("extension", traces={"endpoint": collector.endpoint, "sample_ratio": sample_ratio})

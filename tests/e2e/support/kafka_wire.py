@@ -8,7 +8,7 @@ from kafka.protocol import admin, consumer, metadata, producer, sasl
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from kafka.record.memory_records import MemoryRecords
 
-from support.grid import SECONDS_MAX
+from support.waiting import SECONDS_MAX
 
 CLASSES = vars(admin) | vars(consumer) | vars(metadata) | vars(producer) | vars(sasl)
 FIRST_TIME_MS = 1_000

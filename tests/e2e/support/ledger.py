@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from streams.grid import CUSTOMER, MONTH, SHIPPING, SPENDING, RetailGrid
 from support import cdnow
 
 MADE_UP = ["--customers=600", "--purchases=1200"]
@@ -19,8 +18,6 @@ CDNOW_CUSTOMERS = {
     "7983": (149, 697_307),
     "19339": (56, 655_270),
 }
-# Number of the best customers that a search must find.
-SEARCHED = 100
 
 # The number of purchases and their cents, by key.
 Totals = dict[str, tuple[int, int]]
@@ -73,35 +70,6 @@ class Ledger:
                 rest.append(line)
         assert not any(unmatched.values()), "there are unknown purchases"
         return rest
-
-    def check(self, grid: RetailGrid) -> None:
-        """Waits for the end of the delivery, and compares the agents, the events and the index."""
-        # Waiting for the right totals could miss a repeated record.
-        grid.wait_for_records("purchases", len(self.purchases))
-        grid.wait_until_idle("--type", CUSTOMER)
-        for topic in ["sales", "sales_by_month"]:
-            grid.wait_for_records(topic, len(self.purchases))
-        grid.wait_until_idle()
-
-        # No customer has an address, so all sales wait in SHIPPING.
-        for agent_type, entity in [(SPENDING, "total"), (CUSTOMER, "state"), (SHIPPING, "waiting")]:
-            assert_equal(agent_type, totals_of(grid.values(agent_type, entity)), self.totals)
-        parts = totals_of(grid.values(MONTH, "total"))
-        months = add_up((part.partition("/")[0], *total) for part, total in parts.items())
-        assert_equal(MONTH, months, add_up((one.date[:7], 1, one.cents) for one in self.purchases))
-        sales = [Purchase.of(record["value"]) for record in grid.lines("topic", "read", "sales")]
-        assert_equal("the order of the sales", by_customer(sales), by_customer(self.purchases))
-        self._check_search(grid)
-        assert grid.lines("dead-letter", "list") == []
-
-    def _check_search(self, grid: RetailGrid) -> None:
-        cents_min = min(sorted(cents for _, cents in self.totals.values())[-SEARCHED:])
-        expected = [f"{SPENDING}/{key}" for key, (_, cents) in self.totals.items() if cents >= cents_min]
-        grid.lines("index", "list", until=lambda indexes: [one["state"] for one in indexes] == ["ready"])
-        condition = f"--where=total.cents >= {cents_min}"
-        found = grid.execute("agent", "list", "--type", SPENDING, "--limit=0", condition)
-        assert found.returncode == 0 and "checked, with an index" in found.stderr, found
-        assert sorted(found.stdout.split()) == sorted(expected), found
 
 
 def add_up(rows: Iterable[tuple[str, int, int]]) -> Totals:

@@ -1,14 +1,13 @@
 """Runs the commands of the manual's pages as a reader would, but on free ports."""
 
-import json
 import os
 import re
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from support.grid import wait_until
 from support.tools import ROOT
+from support.waiting import wait_for_ready_file
 
 START_GRID = "cargo run -- dev"
 # For each port: the option of `afdg dev`, its default, and its name in the ready file.
@@ -62,13 +61,7 @@ class Terminal:
         given = [argument.replace(HTTP_ADDRESS, "127.0.0.1:0") for argument in arguments]
         command = [self._afdg, "dev", *given, *options, "--ready-file", ready]
         grid = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=self._env)
-
-        def is_ready() -> bool:
-            assert grid.poll() is None, "the grid has exited"
-            return ready.exists() and ready.read_text().rstrip().endswith("}")
-
-        wait_until("the grid is ready", is_ready, START_SECONDS_MAX)
-        found = json.loads(ready.read_text())
+        found = wait_for_ready_file(grid, ready, START_SECONDS_MAX)
         self._addresses = {default: found[name].removeprefix("http://") for _, default, name in PORTS}
         if HTTP_ADDRESS in arguments:
             self._addresses[HTTP_ADDRESS] = found["http"].removeprefix("http://")

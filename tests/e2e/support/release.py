@@ -9,7 +9,8 @@ import tarfile
 from collections.abc import Iterable
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[3]
+from support.tools import ROOT
+
 RELEASES = ROOT / "tests/fixtures/releases"
 # It had no `afdg new`, and its data needs a migration. So its project and data have their own tests.
 FIRST = "596bf1a"

@@ -74,19 +74,19 @@ def kcat() -> Path:
 
 
 def buf() -> Path:
-    return _npm_packages(f"buf-{BUF_VERSION}", f"@bufbuild/buf@{BUF_VERSION}") / ".bin/buf"
+    return npm_packages(f"buf-{BUF_VERSION}", f"@bufbuild/buf@{BUF_VERSION}") / ".bin/buf"
 
 
 def node_grpc() -> Path:
     """Returns a folder `node_modules` with the gRPC client for Node."""
     packages = [f"{name}@{version}" for name, version in NODE_GRPC_VERSIONS.items()]
-    return _npm_packages("-".join(["node-grpc", *NODE_GRPC_VERSIONS.values()]), *packages)
+    return npm_packages("-".join(["node-grpc", *NODE_GRPC_VERSIONS.values()]), *packages)
 
 
 def node_connect() -> Path:
     """Returns a folder `node_modules` with the Connect client for Node."""
     packages = [f"{name}@{version}" for name, version in NODE_CONNECT_VERSIONS.items()]
-    return _npm_packages("-".join(["node-connect", *NODE_CONNECT_VERSIONS.values()]), *packages)
+    return npm_packages("-".join(["node-connect", *NODE_CONNECT_VERSIONS.values()]), *packages)
 
 
 def schemathesis() -> Path:
@@ -140,7 +140,7 @@ def delete_if_larger(folder: Path, bytes_max: int) -> None:
         shutil.rmtree(folder)
 
 
-def _npm_packages(name: str, *packages: str) -> Path:
+def npm_packages(name: str, *packages: str) -> Path:
     def fill(folder: Path) -> None:
         options = ["--silent", "--no-save", "--ignore-scripts", "--no-audit", "--no-fund"]
         run("npm", "install", *options, "--prefix", folder, *packages)

@@ -9,6 +9,8 @@ import hpack
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(10)
 END_STREAM, END_HEADERS, ACK = 0x1, 0x4, 0x1
+# Encoded integer fields with the value 1.
+SECOND_IS_1, THIRD_IS_1 = b"\x10\x01", b"\x18\x01"
 HTTP2_ERRORS = [
     "NO_ERROR",
     "PROTOCOL_ERROR",
@@ -46,6 +48,10 @@ def protobuf(*fields):
             value = value.encode() if isinstance(value, str) else value
             out += varint(number << 3 | 2) + varint(len(value)) + value
     return out
+
+
+def field(number: int, value: bytes) -> bytes:
+    return bytes(protobuf((number, value)))
 
 
 def grpc_message(body, compressed=0, length=None):
