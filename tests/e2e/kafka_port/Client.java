@@ -10,7 +10,7 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.*;
 import org.apache.kafka.common.serialization.*;
 
-/** Kafka's Java client as a process: VERB BROKER TOPIC ... client.py describes the verbs, and admin.py the verb admin. */
+/** Kafka's Java client as a process: VERB BROKER TOPIC ... client.py describes the verbs, and shared/test_admin.py the verb admin. */
 public class Client {
     static final List<String> CODECS = List.of("snappy", "zstd", "lz4", "gzip");
     static final int FETCH_BYTES = 300;

@@ -5,7 +5,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** A long-lived producer. See refusals.py. */
+/** A long-lived producer. See refused.py. */
 public class Refused {
     public static void main(String[] arguments) {
         Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "enable.idempotence", true);

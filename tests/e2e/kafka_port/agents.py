@@ -6,7 +6,8 @@ import time
 
 import grpc
 
-from support.grid import SECONDS_MAX, field
+from support.waiting import SECONDS_MAX
+from support.wire import field
 
 CALLERS = 32
 FINAL_CODES = ["ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND"]

@@ -23,8 +23,6 @@ import aiokafka
 import confluent_kafka
 import kafka
 
-from kafka_checks.grid import enqueue
-
 CODECS = ["snappy", "zstd", "lz4", "gzip"]
 # Holds one or two records, so that many fetches begin and end at gaps.
 FETCH_BYTES = 300
@@ -50,6 +48,15 @@ def watch_input():
 def emit(lines):
     """Prints lines with one write, because several consumers append to the same file."""
     os.write(1, "".join(f"{line}\n" for line in lines).encode())
+
+
+def enqueue(producer, topic, record):
+    """Hands a record to librdkafka, and waits while its queue is full."""
+    while True:
+        try:
+            return producer.produce(topic, **record)
+        except BufferError:
+            producer.poll(0.05)
 
 
 def produce(broker, topic, rate, minimum):

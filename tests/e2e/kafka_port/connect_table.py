@@ -4,6 +4,8 @@ import collections
 
 from connect_cases.export import Export, change_of
 
+from kafka_port.topics import end_offsets
+
 SNAPSHOT_ROWS = 100
 
 
@@ -46,7 +48,7 @@ class Table:
         return self.grid.run("topic", "describe", self.topic) and self.records_in_topic() >= SNAPSHOT_ROWS
 
     def records_in_topic(self):
-        return sum(self.grid.end_offsets(self.topic).values())
+        return sum(end_offsets(self.grid, self.topic).values())
 
     def check_export(self):
         """Checks that the export has each change, and each offset once. Returns the number of repeats."""

@@ -1,4 +1,4 @@
-// kafkajs as a process: VERB BROKER TOPIC ... client.py describes the verb drain, and node.py the others.
+// kafkajs as a process: VERB BROKER TOPIC ... client.py describes the verb drain, and shared/test_node.py the others.
 
 const assert = require("node:assert/strict");
 const { EventEmitter, once } = require("node:events");

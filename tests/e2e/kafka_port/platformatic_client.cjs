@@ -1,4 +1,4 @@
-// @platformatic/kafka as a process: VERB BROKER TOPIC ... client.py describes the verb drain, and node.py the others.
+// @platformatic/kafka as a process: VERB BROKER TOPIC ... client.py describes the verb drain, and shared/test_node.py the others.
 
 const assert = require("node:assert/strict");
 const { setTimeout: sleep } = require("node:timers/promises");

@@ -1,4 +1,4 @@
-// A long-lived producer. See refusals.py.
+// A long-lived producer. See refused.py.
 
 const { Kafka, logLevel } = require("kafkajs");
 const readline = require("node:readline");

@@ -1,4 +1,4 @@
-"""Installs the stock Kafka software that requirements.txt and tools.py lack."""
+"""Installs the stock Kafka software that requirements.txt and support/tools.py lack."""
 
 import hashlib
 import sys
@@ -8,12 +8,26 @@ from support import tools
 
 # Both run on Node 20.19.4 and later.
 NODE_VERSIONS = {"kafkajs": "2.2.4", "@platformatic/kafka": "1.35.0"}
+# These options shorten the start of short-lived programs.
+JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx768m"]
+
+
+def class_path(jars: Path) -> str:
+    """Returns a class path with these jars, and with the classes of this folder."""
+    sources = sorted(Path(__file__).parent.glob("*.java"))
+    digest = hashlib.sha256(b"".join([bytes(jars), *(file.read_bytes() for file in sources)])).hexdigest()
+
+    def fill(folder: Path) -> None:
+        options = ["-proc:none", *(f"-J{option}" for option in JVM_OPTIONS)]
+        tools.run("javac", *options, "-d", folder, "-cp", f"{jars}/*", *sources)
+
+    return f"{jars}/*:{tools.install_once(f'java-clients-{digest[:12]}', fill)}"
 
 
 def node_clients():
     """Returns a folder `node_modules` with kafkajs and @platformatic/kafka."""
     packages = [f"{name}@{version}" for name, version in NODE_VERSIONS.items()]
-    return tools._npm_packages("-".join(["node-kafka", *NODE_VERSIONS.values()]), *packages)
+    return tools.npm_packages("-".join(["node-kafka", *NODE_VERSIONS.values()]), *packages)
 
 
 def stream_processor(name):

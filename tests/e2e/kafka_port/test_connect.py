@@ -3,13 +3,16 @@
 import functools
 import time
 
+import pytest
 from connect_cases.databases import MariaDb, Postgres
 from connect_cases.files import Files
 from connect_cases.stores import Bucket, Folder
 from connect_cases.supervisor import Supervisor
 from connect_cases.workers import Workers
 
-from kafka_checks.connect_table import Table
+from kafka_port.connect_table import Table
+from kafka_port.grid import leader_of, running_grid
+from kafka_port.topics import describe_partitions
 from support import tools
 
 FILE_CONNECTORS = ["file-source", "file-sink"]
@@ -18,50 +21,58 @@ SINK_GROUP = "connect-file-sink"
 TAKEOVER_SECONDS_MAX = 150
 
 
-def check(grid):
-    """Kafka Connect copies a file and follows databases, while processes are killed."""
-    with Supervisor(grid.folder) as supervisor:
-        scenario = Scenario(grid, supervisor)
-        faults = [functools.partial(scenario.kill_worker, table) for table in scenario.tables]
-        if grid.full:
-            faults += [scenario.kill_leader, scenario.kill_exporters]
-        # There is a first round of changes, and each fault has one before, during and after it.
-        changes_per_round = (100_000 if grid.full else 1_000) // (
-            len(scenario.tables) * (1 + 3 * len(faults))
-        )
-        scenario.round_size = changes_per_round + -changes_per_round % 10
+@pytest.fixture
+def servers(full):
+    """Installs the servers before the time limit starts."""
+    tools.postgres()
+    if full:
+        tools.mariadb()
+        tools.weed()
 
-        scenario.wait_for_snapshots()
-        for fault in faults:
-            scenario.write_round()
-            fault()
-            scenario.write_round()
-        repeated_lines = scenario.check_copy()
-        repeated_changes = sum(table.check_export() for table in scenario.tables)
-        scenario.reset_sink()
-        if grid.full:
-            scenario.check_idle_slot()
-            scenario.check_schema_history()
-        scenario.check_secrets_and_text()
-    changes = sum(table.changes for table in scenario.tables)
-    takeovers = " and ".join(f"{seconds:.0f} s" for seconds in scenario.takeovers)
-    return (
-        f"{len(scenario.lines):,} lines ({repeated_lines:,} repeated), "
-        f"{changes:,} changes ({repeated_changes:,} repeated), takeover after {takeovers}"
-    )
+
+@pytest.mark.usefixtures("servers")
+def test_connect_copies_a_file_and_follows_databases_while_processes_are_killed(afdg, full):
+    with running_grid(afdg, full) as grid:
+        with Supervisor(grid.folder) as supervisor:
+            scenario = Scenario(grid, supervisor, full)
+            faults = [functools.partial(scenario.kill_worker, table) for table in scenario.tables]
+            if full:
+                faults += [scenario.kill_leader, scenario.kill_exporters]
+            # There is a first round of changes, and each fault has one before, during and after it.
+            changes_per_round = (100_000 if full else 1_000) // (len(scenario.tables) * (1 + 3 * len(faults)))
+            scenario.round_size = changes_per_round + -changes_per_round % 10
+
+            scenario.wait_for_snapshots()
+            for fault in faults:
+                scenario.write_round()
+                fault()
+                scenario.write_round()
+            repeated_lines = scenario.check_copy()
+            repeated_changes = sum(table.check_export() for table in scenario.tables)
+            scenario.reset_sink()
+            if full:
+                scenario.check_idle_slot()
+                scenario.check_schema_history()
+            scenario.check_secrets_and_text()
+        changes = sum(table.changes for table in scenario.tables)
+        takeovers = " and ".join(f"{seconds:.0f} s" for seconds in scenario.takeovers)
+        print(
+            f"{len(scenario.lines):,} lines ({repeated_lines:,} repeated), "
+            f"{changes:,} changes ({repeated_changes:,} repeated), takeover after {takeovers}"
+        )
 
 
 class Scenario:
     """The short form follows PostgreSQL into a folder. The full one also follows MariaDB, and into S3."""
 
-    def __init__(self, grid, supervisor):
+    def __init__(self, grid, supervisor, full):
         self.grid, self.supervisor = grid, supervisor
         self.files, self.lines = Files(grid.folder), []
         self.takeovers, self.round_size = [], 0
         databases = [Postgres(supervisor, tools.postgres())]
-        if grid.full:
+        if full:
             databases.append(MariaDb(supervisor, tools.mariadb()))
-        store = Bucket(supervisor, tools.weed(), "archive") if grid.full else Folder(grid.folder / "archive")
+        store = Bucket(supervisor, tools.weed(), "archive") if full else Folder(grid.folder / "archive")
         self.tables = [Table(grid, supervisor, database, store) for database in databases]
 
         variables = self.files.variables()
@@ -135,11 +146,11 @@ class Scenario:
 
     def kill_leader(self):
         table = self.tables[0]
-        region = self.grid.partitions(table.topic)[0]["region"]
-        leader = self.grid.leader(region)
+        region = describe_partitions(self.grid, table.topic)[0]["region"]
+        leader = leader_of(self.grid, region)
         self.write_round_until_it_arrives(table)
         self.grid.kill(leader)
-        assert self.grid.leader(region) != leader
+        assert leader_of(self.grid, region) != leader
         self.grid.start(leader)
 
     def kill_exporters(self):
@@ -166,7 +177,7 @@ class Scenario:
     def reset_sink(self):
         """Deletes the sink's position in one partition, for which Connect sends OffsetDelete."""
         request = self.workers.request
-        self.grid.json("group", "describe", SINK_GROUP, until=lambda group: group["lag"] == 0)
+        self.grid.answer("group", "describe", SINK_GROUP, until=lambda group: group["lag"] == 0)
         self.wait("the sink has a position", lambda: self.offsets("file-sink"))
         request("PUT", "connectors/file-sink/stop")
         self.wait("the sink has stopped", lambda: not request("GET", "connectors/file-sink/status")["tasks"])
@@ -189,7 +200,7 @@ class Scenario:
 
     def check_schema_history(self):
         """Debezium can't restart once retention has deleted a part of this topic."""
-        topic = self.grid.json("topic", "describe", "mariadb-schema-history")["topic"]
+        topic = self.grid.answer("topic", "describe", "mariadb-schema-history")["topic"]
         century_ms = 100 * 365 * 24 * 3_600_000
         assert not topic["retain_bytes"] and (topic["retain_ms"] or century_ms) >= century_ms, topic
 

@@ -6,8 +6,9 @@ import struct
 
 from kafka.record.util import calc_crc32c
 
-from kafka_checks.limits import memory_mib
-from kafka_checks.wire import CLASSES, Connection, batch, values
+from kafka_port.grid import memory_mib, running_grid
+from kafka_port.topics import create_topic
+from support.kafka_wire import CLASSES, Connection, batch, values
 
 HUGE, HUGE_VARINT = b"\x7f\xff\xff\xff", b"\xff\xff\xff\xff\x07"
 ROUNDS, GROWTH_MIB_MAX = 10, 32
@@ -36,32 +37,32 @@ FIRST_COUNTS = {
 }
 
 
-def check(grid):
-    """Malformed frames are refused without memory growth."""
-    grid.create_topic("attacked", "--partitions=1")
-    frames, batches = list(malformed_frames()), list(malformed_batches())
-    before = memory_mib(grid.running["extension"])
-    with contextlib.ExitStack() as stack:
-        client = stack.enter_context(Connection(grid.broker))
-        # Together, these incomplete frames announce 3 GB.
-        incomplete = [stack.enter_context(Connection(grid.broker)) for _ in range(200)]
-        for attacker in incomplete:
-            attacker.socket.sendall(struct.pack(">i", 15 << 20) + bytes(100))
-        for malformed in ROUNDS * frames:
-            with Connection(grid.broker) as attacker:
-                attacker.socket.sendall(malformed)
-                assert attacker.is_closed(), malformed[:40]
-        for code, records in ROUNDS * batches:
-            result = client.produce("attacked", records)
-            assert result.error_code == code, (code, result)
-        assert client.produce("attacked", batch(bytes(20_000))).base_offset == 0
-        assert values(*client.fetch("attacked", [0])) == [bytes(20_000)]
-        growth = memory_mib(grid.running["extension"]) - before
-        for attacker in incomplete:
-            attacker.socket.shutdown(socket.SHUT_WR)
-            assert attacker.is_closed()
-    assert growth < GROWTH_MIB_MAX, f"the extension has grown by {growth} MiB"
-    return f"{len(frames)} frames and {len(batches)} batches, {ROUNDS} times each, cost {growth} MiB"
+def test_malformed_frames_are_refused_without_memory_growth(afdg, full):
+    with running_grid(afdg, full) as grid:
+        create_topic(grid, "attacked", "--partitions=1")
+        frames, batches = list(malformed_frames()), list(malformed_batches())
+        before = memory_mib(grid.running["extension"])
+        with contextlib.ExitStack() as stack:
+            client = stack.enter_context(Connection(grid.broker))
+            # Together, these incomplete frames announce 3 GB.
+            incomplete = [stack.enter_context(Connection(grid.broker)) for _ in range(200)]
+            for attacker in incomplete:
+                attacker.socket.sendall(struct.pack(">i", 15 << 20) + bytes(100))
+            for malformed in ROUNDS * frames:
+                with Connection(grid.broker) as attacker:
+                    attacker.socket.sendall(malformed)
+                    assert attacker.is_closed(), malformed[:40]
+            for code, records in ROUNDS * batches:
+                result = client.produce("attacked", records)
+                assert result.error_code == code, (code, result)
+            assert client.produce("attacked", batch(bytes(20_000))).base_offset == 0
+            assert values(*client.fetch("attacked", [0])) == [bytes(20_000)]
+            growth = memory_mib(grid.running["extension"]) - before
+            for attacker in incomplete:
+                attacker.socket.shutdown(socket.SHUT_WR)
+                assert attacker.is_closed()
+        assert growth < GROWTH_MIB_MAX, f"the extension has grown by {growth} MiB"
+        print(f"{len(frames)} frames and {len(batches)} batches, {ROUNDS} times each, cost {growth} MiB")
 
 
 def frame(key, version, body):

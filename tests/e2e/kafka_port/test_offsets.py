@@ -5,9 +5,11 @@ import contextlib
 from confluent_kafka import Consumer, TopicPartition
 from kafka import errors
 
-from kafka_checks.grid import REASON
-from kafka_checks.wire import Connection, batch
-from support.grid import SECONDS_MAX
+from kafka_port.grid import running_grid, wait_for_metric
+from kafka_port.topics import create_topic
+from support.grid import REASON
+from support.kafka_wire import Connection, batch
+from support.waiting import SECONDS_MAX
 
 TOPIC, BEGINNING = "positions", -2
 # The names are long, so that the description of a group needs several responses.
@@ -15,20 +17,23 @@ WIDE_TOPICS, WIDE_PARTITIONS = [f"wide-{number}-{240 * 'x'}" for number in range
 MANY_GROUPS = 10_100
 
 
-def check(grid):
-    """Offsets are stored and deleted as in Kafka, and the lag includes partitions without one."""
-    grid.create_topic(TOPIC, "--partitions=3")
-    with Connection(grid.broker) as client:
-        for index, count in enumerate([10, 20, 30]):
-            assert client.produce(TOPIC, batch(*count * [b"v"]), index=index).error_code == 0
-        check_lag(grid, client)
-        check_negative_offsets(grid, client)
-        check_deletion(client)
-        check_refused_commits(grid, client)
-        partitions = check_wide_group(grid)
-        if grid.full:
-            check_many_groups(grid, client)
-    return f"negative offsets, OffsetDelete, lag, refused commits and a group with {partitions:,} partitions"
+def test_offsets_are_stored_and_deleted_as_in_kafka(afdg, full):
+    """Has its own grid, because it looks for the first refused commits in the metrics and the log."""
+    with running_grid(afdg, full) as grid:
+        create_topic(grid, TOPIC, "--partitions=3")
+        with Connection(grid.broker) as client:
+            for index, count in enumerate([10, 20, 30]):
+                assert client.produce(TOPIC, batch(*count * [b"v"]), index=index).error_code == 0
+            check_lag(grid, client)
+            check_negative_offsets(grid, client)
+            check_deletion(client)
+            check_refused_commits(grid, client)
+            partitions = check_wide_group(grid)
+            if full:
+                check_many_groups(grid, client)
+        print(
+            f"negative offsets, OffsetDelete, lag, refused commits and a group with {partitions:,} partitions"
+        )
 
 
 def commit_fields(group, offsets, **fields):
@@ -59,20 +64,20 @@ def fetch(client, *groups):
 
 def check_lag(grid, client):
     assert commit(client, "partial", {0: 4}) == [0]
-    found = grid.json("group", "describe", "partial")
+    found = grid.answer("group", "describe", "partial")
     assert [position["lag"] for position in found["positions"]] == [6, 20, 30], found
     assert (found["lag"], found["lag_without_offset"]) == (56, 50), found
-    grid.wait_for_metric("afdg_group_lag_records", 'group="partial"', 56)
-    grid.wait_for_metric("afdg_group_lag_without_offset_records", 'group="partial"', 50)
+    wait_for_metric(grid, "afdg_group_lag_records", 'group="partial"', 56)
+    wait_for_metric(grid, "afdg_group_lag_without_offset_records", 'group="partial"', 50)
 
 
 def check_negative_offsets(grid, client):
     assert commit(client, "reset", {0: 10, 1: 20, 2: 30}) == [0, 0, 0]
     assert commit(client, "reset", {0: BEGINNING, 1: -1}) == [0, 0]
     assert fetch(client, "reset", "unknown", "partial") == [{0: BEGINNING, 1: -1, 2: 30}, {}, {0: 4}]
-    positions = grid.json("group", "describe", "reset")["positions"]
+    positions = grid.answer("group", "describe", "reset")["positions"]
     assert [(one["offset"], one["lag"]) for one in positions] == [(0, 10), (None, 20), (30, 0)], positions
-    assert grid.json("topic", "read", TOPIC, "--group=reset", "--partition=0", "--max=1")["offset"] == 0
+    assert grid.answer("topic", "read", TOPIC, "--group=reset", "--partition=0", "--max=1")["offset"] == 0
 
 
 def check_deletion(client):
@@ -103,7 +108,7 @@ def check_refused_commits(grid, client):
 
 def check_wide_group(grid):
     for topic in WIDE_TOPICS:
-        grid.create_topic(topic, f"--partitions={WIDE_PARTITIONS}")
+        create_topic(grid, topic, f"--partitions={WIDE_PARTITIONS}")
     keys = [(topic, index) for topic in WIDE_TOPICS for index in range(WIDE_PARTITIONS)]
     assigned = []
 
@@ -121,7 +126,7 @@ def check_wide_group(grid):
         consumer.commit(offsets=[TopicPartition(*key, key[1]) for key in keys], asynchronous=False)
         stored = consumer.committed([TopicPartition(*key) for key in keys], SECONDS_MAX)
         assert [one.offset for one in stored] == [index for _, index in keys]
-        positions = grid.json("group", "describe", "wide")["positions"]
+        positions = grid.answer("group", "describe", "wide")["positions"]
         assert [(one["topic"], one["offset"]) for one in positions] == keys
     for topic in WIDE_TOPICS:
         grid.output("topic", "delete", topic, REASON)

@@ -8,25 +8,41 @@ from concurrent.futures import ThreadPoolExecutor
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import errors
 
-from kafka_checks.grid import ROOT
-from kafka_checks.wire import FIRST_TIME_MS, Connection, batch, fetch_fields, produce_fields, produced, values
-from support.grid import SECONDS_MAX
+from kafka_port.admin_requests import add_partitions, alter, delete, delete_records
+from kafka_port.grid import running_grid
+from support.kafka_wire import (
+    FIRST_TIME_MS,
+    Connection,
+    batch,
+    fetch_fields,
+    produce_fields,
+    produced,
+    values,
+)
+from support.tools import ROOT
+from support.waiting import SECONDS_MAX
 
 
-def check(grid):
-    """All advertised versions agree with Kafka's schemas."""
-    check_short_names(grid)
-    check_refused_first_batch(grid)
-    with Connection(grid.broker) as client:
-        advertised, used = client.versions, set()
-        check_pipelining(client)
-        check_fetches(grid, client)
-        check_special_offsets(client)
-        check_refused_changes(client)
-        check_refusals(client)
-    check_ids(grid)
-    check_other_extension(grid)
-    check_metrics(grid)
+def test_all_advertised_versions_agree_with_the_schemas_of_kafka(afdg, full):
+    """Has its own grid, because `check_short_names` needs one without other topics."""
+    with running_grid(afdg, full) as grid:
+        check_short_names(grid)
+        check_refused_first_batch(grid)
+        with Connection(grid.broker) as client:
+            advertised = client.versions
+            check_pipelining(client)
+            check_fetches(grid, client)
+            check_special_offsets(client)
+            check_refused_changes(client)
+            check_refusals(client)
+        check_ids(grid)
+        check_other_extension(grid)
+        check_metrics(grid)
+        check_versions(grid, advertised)
+
+
+def check_versions(grid, advertised):
+    used = set()
 
     def use_versions(step):
         def choose(request):
@@ -54,7 +70,7 @@ def check(grid):
     with ThreadPoolExecutor(steps) as threads:
         list(threads.map(use_versions, range(steps)))
     assert used == {(key, version) for key, versions in advertised.items() for version in versions}
-    return f"{len(used)} versions of {len(advertised)} request types"
+    print(f"{len(used)} versions of {len(advertised)} request types")
 
 
 def succeeded(results):
@@ -90,25 +106,6 @@ def config_of(client, name, key):
     [config] = succeeded(described.results).configs
     assert config.synonyms[0].value == config.value
     return config.value
-
-
-def alter(client, request, name, *configs, resource_type=2):
-    resource = {"resource_type": resource_type, "resource_name": name, "configs": list(configs)}
-    return client.ask(request, resources=[resource]).responses
-
-
-def add_partitions(client, name, count, **fields):
-    return client.ask("CreatePartitions", topics=[{"name": name, "count": count} | fields]).results
-
-
-def delete_records(client, name, offset, index=0):
-    topics = [{"name": name, "partitions": [{"partition_index": index, "offset": offset}]}]
-    return client.ask("DeleteRecords", topics=topics, timeout_ms=30_000).topics[0].partitions
-
-
-def delete(client, name=None, topic_id=None):
-    topics = [{"name": name, "topic_id": topic_id}]
-    return client.ask("DeleteTopics", topics=topics, timeout_ms=30_000).responses
 
 
 def change_topic(client, name):

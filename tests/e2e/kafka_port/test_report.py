@@ -3,16 +3,16 @@
 import collections
 import csv
 import decimal
-import json
 import subprocess
 import sys
 
 from connect_cases.ports import free_port
 
-from kafka_checks.agents import call_all
-from kafka_checks.grid import ROOT
-from kafka_checks.wire import Connection
+from kafka_port.agents import call_all
 from support import cdnow
+from support.kafka_wire import Connection
+from support.tools import ROOT
+from support.waiting import wait_for_ready_file
 
 # All orders are placed before the first is paid, which can take longer than their default.
 PAY_WITHIN_MS = 24 * 60 * 60 * 1000
@@ -28,21 +28,21 @@ def load_purchases(full):
         ]
 
 
-def check(grid):
-    """Orders publish their events, and report.py adds them up."""
-    ready_file = grid.folder / "ready.json"
+def test_orders_publish_their_events_and_the_report_adds_them_up(afdg, full, scratch):
+    source, purchases = load_purchases(full)
+    ready_file = scratch / "ready.json"
     # The advertised port is also the one on which the grid listens.
     port = free_port()
     ports = ["--listen=127.0.0.1:0", f"--kafka-advertise=localhost:{port}"]
-    grid.spawn("dev", [grid.afdg, "dev", *ports, "--data=dev", "--ready-file", ready_file])
-    grid.wait("the development grid is ready", lambda: ready_file.exists() and ready_file.read_text())
-    ready = json.loads(ready_file.read_text())
+    command = [afdg, "dev", *ports, "--data=dev", "--ready-file", ready_file]
+    # The fixture `scratch` ends it.
+    dev = subprocess.Popen(command, cwd=scratch, stdin=subprocess.DEVNULL)
+    ready = wait_for_ready_file(dev, ready_file)
     with Connection(ready["kafka"]) as client:
         assert [(one.host, one.port) for one in client.ask("Metadata").brokers] == [("localhost", port)]
     address = ready["endpoint"].removeprefix("http://")
-    subprocess.check_output([grid.afdg, "topic", "create", "orders", "--endpoint", address])
+    subprocess.check_output([afdg, "topic", "create", "orders", "--endpoint", address])
 
-    source, purchases = load_purchases(grid.full)
     spent = collections.Counter()
     for customer, cents in purchases:
         spent[customer] += cents
@@ -54,7 +54,8 @@ def check(grid):
     assert rows["PAID"] == [f"{len(purchases):,}", f"{spent.total() / 100:,.2f}"], rows
     assert rows[best][1] == f"{most / 100:,.2f}", rows
     assert rows["REJECTED"] == ["1", "0.00"] and "AWAITING_PAYMENT" not in rows, rows
-    return (
+    assert dev.poll() is None, "the grid has exited"
+    print(
         f"{rows['PAID'][0]} {source} orders of {rows['PAID'][1]}, best customer {best} with {rows[best][1]}"
     )
 

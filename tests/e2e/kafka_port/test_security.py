@@ -1,9 +1,6 @@
-"""TLS, SASL and access rules on the Kafka port, on a separate grid."""
+"""TLS, SASL and access rules on the Kafka port."""
 
-import base64
 import contextlib
-import hashlib
-import hmac
 import json
 import ssl
 import struct
@@ -13,10 +10,11 @@ import kafka
 from confluent_kafka import Producer
 from kafka import errors
 
-from kafka_checks.grid import REASON
-from kafka_checks.protocol import add_partitions, alter, delete, delete_records
-from kafka_checks.wire import Connection, batch
-from support.grid import SECONDS_MAX, LocalGrid, wait_until
+from kafka_port.admin_requests import add_partitions, alter, delete, delete_records
+from support.grid import REASON, Grid
+from support.kafka_wire import Connection, batch
+from support.tokens import accept_jwts, accept_tokens, jwt
+from support.waiting import SECONDS_MAX, wait_until
 
 RULES = [
     "cert:admin admin",
@@ -27,13 +25,11 @@ RULES = [
     "token:operator admin",
     "jwt:ann publish sessions",
 ]
-JWT_SECRET = 32 * b"k"
 TOPIC_DENIED, GROUP_DENIED = (errors.TopicAuthorizationFailedError, errors.GroupAuthorizationFailedError)
 
 
-def check(shared):
-    """Certificates, tokens and access rules apply to Kafka clients."""
-    grid = LocalGrid(shared.afdg, kafka=True, regions=1)
+def test_certificates_tokens_and_access_rules_apply_to_kafka_clients(afdg):
+    grid = Grid(afdg, kafka=True, regions=1)
     accept_tokens(grid, "writer", "reader", "operator", "leaver")
     accept_jwts(grid)
     with grid:
@@ -54,32 +50,7 @@ def check(shared):
         check_audit(grid)
         check_lifetimes(grid)
         authenticate_again(grid)
-    return "certificates, PLAIN, OAUTHBEARER, rules, revocation and re-authentication"
-
-
-def accept_tokens(grid, *names):
-    """Each token equals its name."""
-    new = grid.folder / "tokens.new"
-    new.write_text("".join(f"{name} {hashlib.sha256(name.encode()).hexdigest()}\n" for name in names))
-    new.replace(grid.folder / "tokens")
-
-
-def accept_jwts(grid):
-    key = {"kty": "oct", "alg": "HS256", "k": encode(JWT_SECRET)}
-    (grid.folder / "keys.json").write_text(json.dumps({"keys": [key]}))
-    with (grid.folder / "extension.toml").open("a") as file:
-        file.write('jwt = { keys = "keys.json", issuer = "login", audience = "grid" }\n')
-
-
-def jwt(seconds, subject="ann"):
-    """Returns a token that expires after this time. The extension accepts it for another minute."""
-    claims = {"sub": subject, "iss": "login", "aud": "grid", "exp": int(time.time() + seconds)}
-    signed = ".".join(encode(json.dumps(part).encode()) for part in [{"alg": "HS256"}, claims])
-    return f"{signed}.{encode(hmac.digest(JWT_SECRET, signed.encode(), 'sha256'))}"
-
-
-def encode(data):
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+        grid.check_logs()
 
 
 def connect(grid, token=None):

@@ -1,1 +1,1 @@
-"""The parts of check_web.py."""
+"""The HTTP port and streams, with stock clients and examples/tickets."""

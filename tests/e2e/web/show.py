@@ -4,9 +4,9 @@ from typing import Any
 
 import grpc
 
-from support.grid import wait_until
-
-from .grid import POLL_SECONDS, WebGrid
+from support.grid import Grid
+from support.waiting import wait_until
+from web.grid import POLL_SECONDS, open_channel, tickets_pb2, tickets_pb2_grpc
 
 SEATS = 60
 CALL_SECONDS = 5
@@ -15,11 +15,11 @@ TRANSIENT = {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grp
 
 
 class Show:
-    def __init__(self, grid: WebGrid, key: str) -> None:
+    def __init__(self, grid: Grid, key: str) -> None:
         self.key = key
         # The acknowledged changes, as JSON.
         self.changes: list[dict[str, Any]] = []
-        self._grid, self._stub = grid, grid.shows(grid.channel())
+        self._stub = tickets_pb2_grpc.ShowStub(open_channel(grid))
 
     def change(self, count: int = 1) -> None:
         """Holds all seats in turn, then releases them, and so on."""
@@ -30,7 +30,7 @@ class Show:
             self.changes.append({"seat": seat, "state": "held" if holds else "free", "cursor": str(number)})
 
     def _call(self, method: Any, seat: int, idempotency_key: str) -> None:
-        request = self._grid.messages.SeatRequest(show=self.key, seat=seat, booking="own")
+        request = tickets_pb2.SeatRequest(show=self.key, seat=seat, booking="own")
 
         def succeeds() -> bool:
             try:

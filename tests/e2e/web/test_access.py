@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-from kafka_checks.security import accept_jwts, accept_tokens, jwt
-
-from .grid import REASON, SHOW, Response, WebGrid
-from .show import Show
-from .watchers import Curl, Node, path_of
+from support.grid import REASON, Grid
+from support.tokens import accept_jwts, accept_tokens, jwt
+from web.grid import SHOW, Response, create_grid, fetch, post, running, url_of
+from web.show import Show
+from web.watchers import Curl, Node, path_of
 
 DENIED = (403, "permission_denied", "ACCESS_DENIED")
 TOKEN_SECONDS = 3_600
@@ -17,26 +17,23 @@ JWT_RULE = "2"
 BOB = "bob"
 
 
-def create_grid(afdg: Path) -> WebGrid:
-    grid = WebGrid(afdg, tls=True)
+def test_users_reach_only_their_own_agents(afdg: Path) -> None:
+    grid = create_grid(afdg, tls=True)
     accept_tokens(grid, BOB)
     accept_jwts(grid)
-    return grid
+    with running(grid):
+        for rule in RULES:
+            grid.output("rule", "add", *rule.split(), REASON)
+        grid.wait("the last rule applies", lambda: probe(grid, BOB, bearer(BOB)).status != 403)
+        grid.wait("the first rule applies", lambda: probe(grid, BOB).status == 403)
+        ann = jwt(TOKEN_SECONDS, "ann")
+        check_calls(grid, ann)
+        check_streams(grid, ann)
+        for server in grid.commands:
+            assert ann not in grid.log(server), f"{server} has logged a token"
 
 
-def check(grid: WebGrid) -> None:
-    for rule in RULES:
-        grid.output("rule", "add", *rule.split(), REASON)
-    grid.wait("the last rule applies", lambda: probe(grid, BOB, bearer(BOB)).status != 403)
-    grid.wait("the first rule applies", lambda: probe(grid, BOB).status == 403)
-    ann = jwt(TOKEN_SECONDS, "ann")
-    check_calls(grid, ann)
-    check_streams(grid, ann)
-    for server in grid.commands:
-        assert ann not in grid.log(server), f"{server} has logged a token"
-
-
-def check_calls(grid: WebGrid, ann: str) -> None:
+def check_calls(grid: Grid, ann: str) -> None:
     certificate = ["--cert", grid.admin / "tls.crt", "--key", grid.admin / "tls.key"]
     for key, options in [("ann", [bearer(ann)]), (BOB, [bearer(BOB)]), ("ann", certificate)]:
         reached = probe(grid, key, *options)
@@ -44,30 +41,30 @@ def check_calls(grid: WebGrid, ann: str) -> None:
     assert probe(grid, "ann", bearer(ann), "--http1.1").refusal()[2] == "NOT_HELD"
     for key, options in [(BOB, [bearer(ann)]), ("anna", [bearer(ann)]), ("ann", [bearer(BOB)]), ("ann", [])]:
         assert probe(grid, key, *options).refusal() == DENIED, (key, options)
-    assert grid.post(f"/send/{SHOW}/Hold", {"show": BOB, "seat": 1}, bearer(ann)).refusal() == DENIED
+    assert post(grid, f"/send/{SHOW}/Hold", {"show": BOB, "seat": 1}, bearer(ann)).refusal() == DENIED
     attach = {"key": BOB, "idempotencyKey": "change-0"}
-    assert grid.post(f"/attach/{SHOW}/Hold", attach, bearer(ann)).refusal() == DENIED
+    assert post(grid, f"/attach/{SHOW}/Hold", attach, bearer(ann)).refusal() == DENIED
     for invalid in ["unknown", jwt(-TOKEN_SECONDS, "ann")]:
         assert probe(grid, "ann", bearer(invalid)).refusal() == (401, "unauthenticated", "NOT_AUTHENTICATED")
 
     def described_types(*options: str) -> set[str]:
-        paths = grid.request("/openapi.json", *options).result()["paths"]
+        paths = fetch(grid, "/openapi.json", *options).result()["paths"]
         return {path.split("/")[-2] for path in paths if not path.startswith("/promises")}
 
     assert (described_types(bearer(ann)), described_types()) == ({SHOW}, set())
 
 
-def check_streams(grid: WebGrid, ann: str) -> None:
+def check_streams(grid: Grid, ann: str) -> None:
     anns, bobs = Show(grid, "ann"), Show(grid, BOB)
     for path, options in [
         (path_of(bobs), [bearer(ann)]),
         (f"{path_of(bobs)}&access_token={ann}", []),
         (path_of(anns), []),
     ]:
-        assert grid.request(path, *options).refusal() == DENIED, (path, options)
+        assert fetch(grid, path, *options).refusal() == DENIED, (path, options)
     of_ann = [
-        Node(grid, "event-source", "event-source", grid.url(f"{path_of(anns)}&access_token={ann}")),
-        Node(grid, "connect", "connect", grid.url(), anns.key, ann),
+        Node(grid, "event-source", "event-source", url_of(grid, f"{path_of(anns)}&access_token={ann}")),
+        Node(grid, "connect", "connect", url_of(grid), anns.key, ann),
         Curl(grid, "curl-ann", path_of(anns), bearer(ann)),
     ]
     of_bob = Curl(grid, "curl-bob", f"{path_of(bobs)}&access_token={BOB}")
@@ -85,9 +82,9 @@ def check_streams(grid: WebGrid, ann: str) -> None:
     of_bob.expect(bobs.changes)
 
 
-def probe(grid: WebGrid, key: str, *options: str | Path) -> Response:
+def probe(grid: Grid, key: str, *options: str | Path) -> Response:
     """Makes a call that the agent refuses with NOT_HELD, and that therefore changes nothing."""
-    return grid.post(f"/{SHOW}/Release", {"show": key, "seat": 1, "booking": "other"}, *options)
+    return post(grid, f"/{SHOW}/Release", {"show": key, "seat": 1, "booking": "other"}, *options)
 
 
 def bearer(token: str) -> str:

@@ -8,11 +8,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from support.grid import SECONDS_MAX, SERVERS
+import pytest
 
-from .grid import REASON, SHOW, WebGrid
-from .show import Show
-from .watchers import Curl, Grpcio, Node, Watcher, path_of
+from support.grid import REASON, SERVERS, Grid
+from support.waiting import SECONDS_MAX
+from web.grid import SHOW, create_grid, open_channel, running, url_of
+from web.show import Show
+from web.watchers import Curl, Grpcio, Node, Watcher, path_of
 
 # The watchers' extension. Changes use the other one, so they continue while this one is down.
 EXTENSION = "extension-2"
@@ -21,34 +23,34 @@ CHANGE_PAUSE_SECONDS = 0.02
 CHANGES = 20
 
 
-def create_grid(afdg: Path) -> WebGrid:
-    return WebGrid(afdg, servers=[*SERVERS, EXTENSION])
-
-
-def check(grid: WebGrid) -> None:
-    # Otherwise, the catalog would undo the split.
-    grid.output("cluster", "set", "regions_per_node=0", REASON)
-    show = Show(grid, key_that_a_split_shifts(grid))
-    with grid.channel(EXTENSION) as channel:
-        resuming = [
-            Node(grid, "event-source", "event-source", grid.url(path_of(show), EXTENSION)),
-            Node(grid, "connect", "connect", grid.url("", EXTENSION), show.key),
-            Grpcio(grid, channel, show),
-        ]
-        watchers = [*resuming, Curl(grid, "curl", path_of(show), extension=EXTENSION)]
-        for fault in [kill_the_leader, split_the_region]:
-            with changing(grid, show, watchers):
-                fault(grid, show)
-            for watcher in watchers:
-                assert len(watcher.all_of("open")) == 1, f"{fault.__name__} has interrupted {watcher.name}"
-        grid.kill("curl")
-        for is_orderly in [True, False]:
-            with changing(grid, show, resuming):
-                restart_the_extension(grid, show, is_orderly)
+@pytest.mark.release
+def test_streams_miss_nothing_during_faults(afdg: Path) -> None:
+    with running(create_grid(afdg, servers=[*SERVERS, EXTENSION])) as grid:
+        # Otherwise, the catalog would undo the split.
+        grid.output("cluster", "set", "regions_per_node=0", REASON)
+        show = Show(grid, key_that_a_split_shifts(grid))
+        with open_channel(grid, EXTENSION) as channel:
+            resuming = [
+                Node(grid, "event-source", "event-source", url_of(grid, path_of(show), EXTENSION)),
+                Node(grid, "connect", "connect", url_of(grid, "", EXTENSION), show.key),
+                Grpcio(grid, channel, show),
+            ]
+            watchers = [*resuming, Curl(grid, "curl", path_of(show), extension=EXTENSION)]
+            for fault in [kill_the_leader, split_the_region]:
+                with changing(grid, show, watchers):
+                    fault(grid, show)
+                for watcher in watchers:
+                    assert len(watcher.all_of("open")) == 1, (
+                        f"{fault.__name__} has interrupted {watcher.name}"
+                    )
+            grid.kill("curl")
+            for is_orderly in [True, False]:
+                with changing(grid, show, resuming):
+                    restart_the_extension(grid, show, is_orderly)
 
 
 @contextlib.contextmanager
-def changing(grid: WebGrid, show: Show, watchers: list[Watcher]) -> Iterator[None]:
+def changing(grid: Grid, show: Show, watchers: list[Watcher]) -> Iterator[None]:
     """Changes the show before, during and after a fault. Then all watchers must have exactly its changes."""
     stop = threading.Event()
 
@@ -71,22 +73,22 @@ def changing(grid: WebGrid, show: Show, watchers: list[Watcher]) -> Iterator[Non
         watcher.expect(show.changes)
 
 
-def kill_the_leader(grid: WebGrid, show: Show) -> None:
+def kill_the_leader(grid: Grid, show: Show) -> None:
     leader = describe(grid, show.key)["leader_name"]
     grid.kill(leader)
     wait_for_changes(grid, show)
     grid.start(leader)
 
 
-def split_the_region(grid: WebGrid, show: Show) -> None:
+def split_the_region(grid: Grid, show: Show) -> None:
     region = str(describe(grid, show.key)["region"])
     # The catalog refuses a split while a node is suspect.
     grid.wait("a split is possible", lambda: grid.run("region", "split", region, "--dry-run"))
-    new = grid.answer("region", "split", region, "--wait", REASON)["new_region"]
+    new = grid.json("region", "split", region, "--wait", REASON)["new_region"]
     assert describe(grid, show.key)["region"] == new, "the split has not shifted the show"
 
 
-def restart_the_extension(grid: WebGrid, show: Show, is_orderly: bool) -> None:
+def restart_the_extension(grid: Grid, show: Show, is_orderly: bool) -> None:
     if is_orderly:
         grid.running[EXTENSION].terminate()
         assert grid.running[EXTENSION].wait(SECONDS_MAX) == 0
@@ -95,18 +97,18 @@ def restart_the_extension(grid: WebGrid, show: Show, is_orderly: bool) -> None:
     grid.start(EXTENSION)
 
 
-def wait_for_changes(grid: WebGrid, show: Show) -> None:
+def wait_for_changes(grid: Grid, show: Show) -> None:
     wanted = len(show.changes) + CHANGES
     grid.wait(f"the show has {wanted} changes", lambda: len(show.changes) >= wanted)
 
 
-def key_that_a_split_shifts(grid: WebGrid) -> str:
+def key_that_a_split_shifts(grid: Grid) -> str:
     """A split shifts the upper half of the slots."""
-    [region] = grid.answer("region", "list")
+    [region] = grid.json("region", "list")
     slot_min = region["slots"][-1]["last"] * 3 // 4
     keys = (f"faults-{number}" for number in itertools.count())
     return next(key for key in keys if describe(grid, key)["slot"] >= slot_min)
 
 
-def describe(grid: WebGrid, key: str) -> Any:
-    return grid.answer("agent", "describe", f"{SHOW}/{key}")
+def describe(grid: Grid, key: str) -> Any:
+    return grid.json("agent", "describe", f"{SHOW}/{key}")

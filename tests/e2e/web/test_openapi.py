@@ -2,10 +2,12 @@
 
 import os
 import subprocess
+from pathlib import Path
+
+import pytest
 
 from support import tools
-
-from .grid import BOOKING, WebGrid
+from web.grid import BOOKING, create_grid, running, url_of
 
 CHECKS = [
     "not_a_server_error",
@@ -25,9 +27,16 @@ RUNS = [
 ]
 
 
-def check(grid: WebGrid) -> None:
-    command = [tools.schemathesis(), "run", grid.url("/openapi.json"), f"--checks={','.join(CHECKS)}"]
-    command += [f"--max-examples={EXAMPLES}", "--generation-database=none", "--no-color"]
-    variables = os.environ | {"no_proxy": "127.0.0.1"}
-    for options in RUNS:
-        subprocess.run([*command, *options], cwd=grid.folder, env=variables, check=True)
+@pytest.fixture
+def schemathesis() -> Path:
+    return tools.schemathesis()
+
+
+@pytest.mark.release
+def test_schemathesis_finds_no_server_error(afdg: Path, schemathesis: Path) -> None:
+    with running(create_grid(afdg)) as grid:
+        command = [schemathesis, "run", url_of(grid, "/openapi.json"), f"--checks={','.join(CHECKS)}"]
+        command += [f"--max-examples={EXAMPLES}", "--generation-database=none", "--no-color"]
+        variables = os.environ | {"no_proxy": "127.0.0.1"}
+        for options in RUNS:
+            subprocess.run([*command, *options], cwd=grid.folder, env=variables, check=True)

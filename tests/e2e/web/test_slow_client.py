@@ -3,16 +3,15 @@
 import contextlib
 import http.client
 import json
-import re
+from pathlib import Path
 
-from connect_cases.commands import curl, run
+import pytest
 
-from support.grid import SECONDS_MAX
-
-from .grid import REASON, SHOW, WebGrid
-from .show import Show
-from .watchers import Curl, Grpcio, parse_events, path_of
-from .with_grpcio import take
+from support.grid import REASON, Grid
+from support.waiting import SECONDS_MAX
+from web.grid import SHOW, create_grid, open_channel, running, tickets_pb2, tickets_pb2_grpc
+from web.show import Show
+from web.watchers import Curl, Grpcio, parse_events, path_of, take
 
 # The old changes exceed the buffers of both connections. After a multiple of 120, `Show` expects free seats.
 OLD_CHANGES = 720
@@ -20,15 +19,21 @@ STATE_BYTES = 48 * 1_024
 NEW_CHANGES = 50
 
 
-def check(grid: WebGrid) -> None:
+@pytest.mark.release
+def test_slow_clients_delay_no_other_and_miss_nothing(afdg: Path) -> None:
+    with running(create_grid(afdg)) as grid:
+        check(grid)
+
+
+def check(grid: Grid) -> None:
     show = import_show(grid)
     before, last = messages_pushed(grid), str(OLD_CHANGES - 1)
     connection = http.client.HTTPConnection(grid.http["extension"], timeout=SECONDS_MAX)
-    with grid.channel() as channel, contextlib.closing(connection):
+    with open_channel(grid) as channel, contextlib.closing(connection):
         connection.request("GET", path_of(show))
         slow_events = connection.getresponse()
         assert slow_events.status == 200
-        slow_stream = grid.shows(channel).Watch(grid.messages.WatchRequest(show=show.key))
+        slow_stream = tickets_pb2_grpc.ShowStub(channel).Watch(tickets_pb2.WatchRequest(show=show.key))
         slow_stream.initial_metadata()
 
         # The second of these shares its connection with a slow stream.
@@ -50,7 +55,7 @@ def check(grid: WebGrid) -> None:
         assert got == show.changes, "the slow events differ"
 
 
-def import_show(grid: WebGrid) -> Show:
+def import_show(grid: Grid) -> Show:
     """Returns a show with large old changes. All its seats are free."""
     show, state, file = Show(grid, "slow"), "x" * STATE_BYTES, grid.folder / "show.jsonl"
     items = OLD_CHANGES * [{"number": 1, "state": state, "booking": ""}]
@@ -60,10 +65,8 @@ def import_show(grid: WebGrid) -> Show:
     return show
 
 
-def messages_pushed(grid: WebGrid) -> int:
-    page = run(*curl("--fail", f"http://{grid.health['extension']}/metrics"))
-    [count] = re.findall(r"^afdg_extension_stream_messages_total (\d+)$", page, re.MULTILINE)
-    return int(count)
+def messages_pushed(grid: Grid) -> int:
+    return int(grid.metrics("extension")["afdg_extension_stream_messages_total"])
 
 
 def read_line(response: http.client.HTTPResponse) -> str:

@@ -1,6 +1,7 @@
 """Stock clients that follow a stream in the background."""
 
 import abc
+import itertools
 import json
 import threading
 from typing import Any
@@ -8,8 +9,10 @@ from typing import Any
 import grpc
 from google.protobuf.json_format import MessageToDict
 
-from .grid import SHOW, WebGrid
-from .show import Show
+from support.grid import Grid
+from web.grid import SHOW, curl_command, tickets_pb2, tickets_pb2_grpc
+from web.node_scripts import node_command
+from web.show import Show
 
 # A kind (`open`, `message`, `end` or `failure`) and its data.
 Event = tuple[str, Any]
@@ -18,7 +21,7 @@ STREAM_SECONDS_MAX = 900
 
 
 class Watcher(abc.ABC):
-    def __init__(self, grid: WebGrid, name: str) -> None:
+    def __init__(self, grid: Grid, name: str) -> None:
         self.grid, self.name = grid, name
 
     @abc.abstractmethod
@@ -49,10 +52,10 @@ class Watcher(abc.ABC):
 class Curl(Watcher):
     """Reads server-sent events. It never connects again."""
 
-    def __init__(self, grid: WebGrid, name: str, path: str, *options: str, extension: str = "extension"):
+    def __init__(self, grid: Grid, name: str, path: str, *options: str, extension: str = "extension"):
         super().__init__(grid, name)
         own = ["--no-buffer", "--fail-with-body", "--max-time", str(STREAM_SECONDS_MAX)]
-        grid.spawn(name, grid.curl(path, *own, *options, extension=extension))
+        grid.spawn(name, curl_command(grid, path, *own, *options, extension=extension))
 
     def events(self) -> list[Event]:
         return parse_events(self.grid.log(self.name))
@@ -61,9 +64,9 @@ class Curl(Watcher):
 class Node(Watcher):
     """Runs node/follow.mjs, which describes the arguments."""
 
-    def __init__(self, grid: WebGrid, name: str, *arguments: str) -> None:
+    def __init__(self, grid: Grid, name: str, *arguments: str) -> None:
         super().__init__(grid, name)
-        grid.spawn(name, grid.node("follow.mjs", *arguments))
+        grid.spawn(name, node_command(grid, "follow.mjs", *arguments))
 
     def events(self) -> list[Event]:
         return [tuple(json.loads(line)) for line in self.grid.log(self.name).split("\n")[:-1]]
@@ -72,11 +75,13 @@ class Node(Watcher):
 class Grpcio(Watcher):
     """After UNAVAILABLE, opens the stream again at its last cursor. Ends when its channel is closed."""
 
-    def __init__(self, grid: WebGrid, channel: grpc.Channel, show: Show, cursor: str = "") -> None:
+    def __init__(self, grid: Grid, channel: grpc.Channel, show: Show, cursor: str = "") -> None:
         super().__init__(grid, "grpcio")
         self._events: list[Event] = []
-        request = grid.messages.WatchRequest(show=show.key, cursor=cursor)
-        threading.Thread(target=self._follow, args=[grid.shows(channel), request], daemon=True).start()
+        request = tickets_pb2.WatchRequest(show=show.key, cursor=cursor)
+        threading.Thread(
+            target=self._follow, args=[tickets_pb2_grpc.ShowStub(channel), request], daemon=True
+        ).start()
 
     def events(self) -> list[Event]:
         return list(self._events)
@@ -113,3 +118,7 @@ def parse_events(text: str) -> list[Event]:
         elif "retry" in fields and not events:
             events.append(("open", None))
     return events
+
+
+def take(stream: Any, count: int) -> list[Any]:
+    return [MessageToDict(change) for change in itertools.islice(stream, count)]

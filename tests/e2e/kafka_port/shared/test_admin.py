@@ -3,24 +3,22 @@
 import contextlib
 import functools
 import uuid
-import warnings
 
 import kafka.admin
 from confluent_kafka import OFFSET_END, TIMESTAMP_LOG_APPEND_TIME, KafkaError, TopicPartition
 from confluent_kafka.admin import (
     AdminClient,
-    AlterConfigOpType,
-    ConfigEntry,
-    ConfigResource,
     ConfigSource,
     NewPartitions,
     NewTopic,
 )
 
-from kafka_checks.client import CODECS
-from kafka_checks.grid import finish
-from kafka_checks.wire import Connection
-from support.grid import SECONDS_MAX
+from kafka_port.admin_client import change_config, describe, outcome, replace_config, result
+from kafka_port.client import CODECS
+from kafka_port.clients import finish, start_client
+from kafka_port.topics import describe_partitions, produce_all, read_all
+from support.kafka_wire import Connection
+from support.waiting import SECONDS_MAX
 
 # Client.java has the same values.
 PARTITIONS, CONFIG = 5, {"retention.ms": "3600000"}
@@ -55,9 +53,8 @@ PROGRAMS = {
 }
 
 
-def check(grid):
-    """Admin clients create, describe, change and delete topics."""
-    java = grid.client("java", "admin", "made-by-java")
+def test_admin_clients_create_describe_change_and_delete_topics(grid):
+    java = start_client(grid, "java", "admin", "made-by-java")
     use_librdkafka(grid, "made-by-librdkafka")
     use_kafka_python(grid, "made-by-kafka-python")
     admin = AdminClient({"bootstrap.servers": grid.broker})
@@ -68,7 +65,6 @@ def check(grid):
     assert finish(java).split() == [str(PARTITIONS), CONFIG["retention.ms"]]
     grid.wait("the topics are deleted", lambda: "made-by" not in grid.output("topic", "list"))
     assert "made-by-java" in grid.output("audit", "list", "-ojson")
-    return "Java, librdkafka and kafka-python manage topics"
 
 
 def use_librdkafka(grid, topic):
@@ -81,12 +77,12 @@ def use_librdkafka(grid, topic):
     # librdkafka silently stops compressing if it concludes from a broker's versions that a codec is missing.
     for index, codec in enumerate(CODECS):
         record = {"partition": index, "value": 100_000 * "x"}
-        assert not grid.produce(topic, [record], {"compression.type": codec})
-        assert 0 < grid.partitions(topic)[index]["stored_bytes"] < 10_000, f"{codec} is not used"
+        assert not produce_all(grid, topic, [record], {"compression.type": codec})
+        assert 0 < describe_partitions(grid, topic)[index]["stored_bytes"] < 10_000, f"{codec} is not used"
     admin.delete_topics([topic])[topic].result()
     # A new topic with the same name has none of the old records.
     admin.create_topics(wanted)[topic].result()
-    assert not list(grid.records(topic))
+    assert not list(read_all(grid, topic))
     admin.delete_topics([topic])[topic].result()
 
 
@@ -102,7 +98,7 @@ def use_kafka_python(grid, topic):
         assert CONFIG["retention.ms"] in str(config), config
         with contextlib.closing(kafka.KafkaProducer(bootstrap_servers=grid.broker)) as producer:
             producer.send(topic, key=b"", value=None, headers=[("a", b"b")]).get(SECONDS_MAX)
-        [record] = grid.records(topic)
+        [record] = read_all(grid, topic)
         assert (record.key(), record.value(), record.headers()) == (b"", None, [("a", b"b")])
         admin.delete_topics([topic])
 
@@ -111,39 +107,10 @@ def count_partitions(admin, topic):
     return len(admin.list_topics(topic, SECONDS_MAX).topics[topic].partitions)
 
 
-def describe(admin, kind, name):
-    return result(admin.describe_configs([ConfigResource(kind, name)]))
-
-
 def overrides(admin, topic):
     """Returns the properties that MirrorMaker would copy, and that consoles highlight."""
     entries = describe(admin, "topic", topic).values()
     return {one.name: one.value for one in entries if one.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
-
-
-def change_config(admin, topic, operation, name, value=None, **options):
-    """Changes one property, and returns the error code or None."""
-    entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType[operation])
-    resource = ConfigResource("topic", topic, incremental_configs=[entry])
-    return outcome(admin.incremental_alter_configs([resource], **options))
-
-
-def replace_config(admin, topic, config, **options):
-    """Replaces all properties with the older request, and returns the error code or None."""
-    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        return outcome(admin.alter_configs([ConfigResource("topic", topic, config)], **options))
-
-
-def result(futures):
-    """Returns the result of the only operation, which must succeed."""
-    [future] = futures.values()
-    return future.result()
-
-
-def outcome(futures):
-    """Returns the error code of the only operation, or None."""
-    [future] = futures.values()
-    return future.exception() and future.exception().args[0].code()
 
 
 def create_as_programs(admin):
@@ -163,7 +130,7 @@ def alter_with_librdkafka(grid, admin, topic):
     replace = functools.partial(replace_config, admin, topic)
 
     def refusals(**record):
-        return [error.code() for error in grid.produce(topic, [record])]
+        return [error.code() for error in produce_all(grid, topic, [record])]
 
     assert not outcome(admin.create_topics([NewTopic(topic, 1, config=CONFIG)]))
     assert not change("SET", "retention.ms", "1", validate_only=True) and not replace({}, validate_only=True)
@@ -181,7 +148,7 @@ def alter_with_librdkafka(grid, admin, topic):
     assert not replace(stamped) and overrides(admin, topic) == stamped
     grid.wait("all extensions stamp", lambda: has_everywhere(grid, topic, "message.timestamp.type"))
     assert not refusals(value=1_000 * "x", timestamp=5)
-    [record] = grid.records(topic)
+    [record] = read_all(grid, topic)
     assert record.timestamp()[0] == TIMESTAMP_LOG_APPEND_TIME and record.timestamp()[1] > 5
     # MirrorMaker repeats its changes every few minutes.
     audit = grid.output("audit", "list", "-ojson").count(topic)
@@ -206,17 +173,17 @@ def resize_with_librdkafka(grid, admin, topic):
         return result(admin.delete_records([TopicPartition(topic, index, offset)])).low_watermark
 
     assert not outcome(admin.create_topics([NewTopic(topic, 1)]))
-    assert not grid.produce(topic, [{"value": str(number)} for number in range(10)])
+    assert not produce_all(grid, topic, [{"value": str(number)} for number in range(10)])
     assert not outcome(admin.create_partitions([NewPartitions(topic, 9)], validate_only=True))
     assert not outcome(admin.create_partitions([NewPartitions(topic, 3)]))
     assert outcome(admin.create_partitions([NewPartitions(topic, 3)])) == KafkaError.INVALID_PARTITIONS
     grid.wait("the client sees the partitions", lambda: count_partitions(admin, topic) == 3)
-    assert not grid.produce(topic, [{"partition": 2, "value": "new"}])
+    assert not produce_all(grid, topic, [{"partition": 2, "value": "new"}])
     # The first offset can be inside a batch, and never decreases.
     assert [delete_before(0, offset) for offset in [7, 2]] == [7, 7]
-    assert sorted(one.value() for one in grid.records(topic)) == [b"7", b"8", b"9", b"new"]
+    assert sorted(one.value() for one in read_all(grid, topic)) == [b"7", b"8", b"9", b"new"]
     assert [delete_before(index, OFFSET_END) for index in range(3)] == [10, 0, 1]
-    assert not list(grid.records(topic))
+    assert not list(read_all(grid, topic))
     assert not outcome(admin.delete_topics([topic]))
 
 
@@ -237,7 +204,7 @@ def change_with_kafka_python(grid, topic):
         admin.create_partitions({topic: 2})
         grid.wait("the partition is there", lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 2)
         first, second = (kafka.TopicPartition(topic, index) for index in range(2))
-        assert not grid.produce(topic, 3 * [{"partition": 0, "value": "x"}])
+        assert not produce_all(grid, topic, 3 * [{"partition": 0, "value": "x"}])
         assert admin.delete_records({first: 2})[first]["low_watermark"] == 2
 
         with contextlib.closing(

@@ -6,11 +6,11 @@ from typing import NamedTuple
 
 from confluent_kafka import TIMESTAMP_LOG_APPEND_TIME, Consumer, TopicPartition
 
-from kafka_checks.client import CODECS, PADDING
-from kafka_checks.grid import NODE_LIBRARIES, finish
+from kafka_port.client import CODECS, PADDING
+from kafka_port.clients import NODE_LIBRARIES, finish, start_client
+from kafka_port.topics import AT_ONCE, create_topic, produce_all, read_all
 
 LIBRARIES = ["java", "librdkafka", "kafka-python", "aiokafka", *NODE_LIBRARIES]
-AT_ONCE = ["--compact-after=1s", "--compact-within=1s"]
 TOPICS = {
     "tombstones-kept": ["--compact", *AT_ONCE],
     "tombstones-expired": ["--compact", *AT_ONCE, "--retain-tombstones=1s"],
@@ -38,7 +38,6 @@ STARTS = [
     30,
 ]
 PRODUCED_MS = 1_700_000_000_000
-OVERWRITES, KEYS, BYTES_MAX = 1_000_000, 1_000, 32 << 20
 
 
 class Record(NamedTuple):
@@ -65,8 +64,7 @@ class Record(NamedTuple):
         return cls(topic, *map(int, numbers), key, value)
 
 
-def check(grid):
-    """Six clients read compacted topics to their end, also from removed offsets."""
+def test_six_clients_read_compacted_topics_to_their_end_also_from_removed_offsets(grid):
     remaining = {topic: survivors(topic, fill(grid, topic)) for topic in TOPICS}
     for topic, records in remaining.items():
         wait_for_records(grid, topic, records)
@@ -85,13 +83,13 @@ def check(grid):
                 # It takes the time from the record, as if the batch had no time of arrival.
                 expected = expected._replace(time_ms=record.time_ms, is_append_time=0)
             assert record == expected, (library, record, expected)
-        assert grid.json("group", "describe", f"compacted-{library}")["lag"] == 0, library
-    return f"{len(clients)} clients read the same {len(wanted)} records from {len(STARTS)} positions"
+        assert grid.answer("group", "describe", f"compacted-{library}")["lag"] == 0, library
+    print(f"{len(clients)} clients read the same {len(wanted)} records from {len(STARTS)} positions")
 
 
 def fill(grid, topic):
     """Creates a topic with `BATCHES` in each partition. Returns the records as they were acknowledged."""
-    grid.create_topic(topic, f"--partitions={len(STARTS)}", *TOPICS[topic])
+    create_topic(grid, topic, f"--partitions={len(STARTS)}", *TOPICS[topic])
     history, offset, began_ms = [], 0, int(time.time() * 1_000)
 
     def on_delivery(error, message):
@@ -108,7 +106,7 @@ def fill(grid, topic):
         # kafkajs can only decompress gzip, so it needs compaction to remove the other codecs.
         is_rewritten = "--compact" in TOPICS[topic] and batch != BATCHES[-1]
         codec = CODECS[number % len(CODECS)] if is_rewritten else "gzip"
-        grid.produce(topic, records, {"compression.type": codec, "on_delivery": on_delivery})
+        produce_all(grid, topic, records, {"compression.type": codec, "on_delivery": on_delivery})
     assert len(history) == offset * len(STARTS)
     for record in history:
         if "--append-times" in TOPICS[topic]:
@@ -132,7 +130,7 @@ def wait_for_records(grid, topic, wanted):
     got = []
 
     def is_compacted():
-        got[:] = sorted(map(Record.of, grid.records(topic)))
+        got[:] = sorted(map(Record.of, read_all(grid, topic)))
         return got == wanted
 
     try:
@@ -152,41 +150,4 @@ def start_group(grid, library, count):
     ]
     with contextlib.closing(Consumer({"bootstrap.servers": grid.broker, "group.id": group})) as consumer:
         assert not any(one.error for one in consumer.commit(offsets=offsets, asynchronous=False))
-    return grid.client(library, "drain", ",".join(TOPICS), group, count)
-
-
-def check_overwrites(grid):
-    """A million overwrites of 1,000 keys leave less than 32 MiB, in 1 and in 64 partitions."""
-    # 64 is the default of a default cluster. The default of this grid is 3.
-    return "; ".join(overwrite(grid, partitions) for partitions in [1, 64])
-
-
-def overwrite(grid, partitions):
-    topic = f"overwritten-{partitions}"
-    files_before = {*segment_files(grid)}
-    grid.create_topic(topic, "--compact", f"--partitions={partitions}")
-    records = ({"key": str(number % KEYS), "value": f"{number:0100}"} for number in range(OVERWRITES))
-    assert not grid.produce(topic, records)
-    sizes = {}
-
-    def is_small():
-        sizes.clear()
-        sizes["stored"] = sum(partition["stored_bytes"] for partition in grid.partitions(topic))
-        for file in {*segment_files(grid)} - files_before:
-            node = file.relative_to(grid.folder).parts[0]
-            with contextlib.suppress(FileNotFoundError):
-                sizes[node] = sizes.get(node, 0) + file.stat().st_size
-        return max(sizes.values()) < BYTES_MAX
-
-    # Checked first, because compaction may remove all files.
-    is_small()
-    assert len(sizes) == 4, f"the segment files of three nodes were not found: {sizes}"
-    grid.wait(f"{topic} is small", is_small, 300)
-    newest = {int(record.key()): int(record.value()) for record in grid.records(topic)}
-    assert newest == {key: OVERWRITES - KEYS + key for key in range(KEYS)}
-    stored, on_disk = sizes.pop("stored") / 2**20, max(sizes.values(), default=0) / 2**20
-    return f"{len(grid.partitions(topic))} partitions: {stored:.1f} MiB stored, {on_disk:.1f} MiB in files"
-
-
-def segment_files(grid):
-    return grid.folder.glob("node-*/topics/*/*")
+    return start_client(grid, library, "drain", ",".join(TOPICS), group, count)

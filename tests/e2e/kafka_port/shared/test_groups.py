@@ -1,7 +1,9 @@
 """An operator pauses, seeks and resumes groups whose consumers keep running."""
 
-from kafka_checks.failover import Group
-from kafka_checks.grid import REASON
+from kafka_port.grid import wait_for_metric
+from kafka_port.group import Group
+from kafka_port.topics import create_topic, produce_all
+from support.grid import REASON
 
 TOPIC, PARTITIONS = "paused", 6
 # In each partition: the records before the pause, those during it, and the target of the seek.
@@ -14,14 +16,16 @@ COOPERATIVE = {
 
 def publish(grid, offsets):
     numbers = range(offsets.start * PARTITIONS, offsets.stop * PARTITIONS)
-    assert not grid.produce(TOPIC, ({"partition": n % PARTITIONS, "value": f"test {n}"} for n in numbers))
+    assert not produce_all(
+        grid, TOPIC, ({"partition": n % PARTITIONS, "value": f"test {n}"} for n in numbers)
+    )
 
 
 def wait_for_state(group, state):
     def is_reached():
         if not group.grid.run("group", "describe", group.name):
             return False
-        found = group.grid.json("group", "describe", group.name)
+        found = group.grid.answer("group", "describe", group.name)
         owners = {position["member_id"] for position in found["positions"]} - {None}
         return found["state"] == state and len(owners) == (len(group.members) if state == "stable" else 0)
 
@@ -42,8 +46,8 @@ def seek_and_resume(group):
     grid = group.grid
     group.wait("seek", lambda: grid.run("group", "seek", group.name, TOPIC, f"--to={TARGET}", REASON))
     lag = (BEFORE + DURING - TARGET) * PARTITIONS
-    assert grid.json("group", "describe", group.name)["lag"] == lag
-    grid.wait_for_metric("afdg_group_lag_records", f'group="{group.name}"', lag)
+    assert grid.answer("group", "describe", group.name)["lag"] == lag
+    wait_for_metric(grid, "afdg_group_lag_records", f'group="{group.name}"', lag)
     group.read_reports()
     assert set(group.delivered.values()) == {BEFORE}, f"{group.name} got records during its pause"
     group.redelivered = 0
@@ -51,13 +55,12 @@ def seek_and_resume(group):
     grid.output("group", "resume", group.name, REASON)
 
 
-def check(grid):
-    """Eager and cooperative consumers stop during a pause, and continue where a seek says."""
-    grid.create_topic(TOPIC, f"--partitions={PARTITIONS}")
+def test_consumers_stop_during_a_pause_and_continue_where_a_seek_says(grid, full):
+    create_topic(grid, TOPIC, f"--partitions={PARTITIONS}")
     groups = [Group(grid, TOPIC, "eager")]
     for library, through in zip(["java", "librdkafka", "kafka-python"], grid.kafka, strict=True):
         groups[0].join(library, through)
-    for library in COOPERATIVE if grid.full else ["librdkafka"]:
+    for library in COOPERATIVE if full else ["librdkafka"]:
         groups.append(Group(grid, TOPIC, f"cooperative-{library}"))
         assignor = f"partition.assignment.strategy={COOPERATIVE[library]}"
         groups[-1].join(library, "extension-2", assignor, "group.instance.id=static")
@@ -72,4 +75,4 @@ def check(grid):
     for group in groups:
         group.finish({"test": (BEFORE + DURING) * PARTITIONS})
         assert group.redelivered == (BEFORE - TARGET) * PARTITIONS, (group.name, group.redelivered)
-    return f"{len(groups)} groups got nothing while paused, and continued at the new offsets"
+    print(f"{len(groups)} groups got nothing while paused, and continued at the new offsets")

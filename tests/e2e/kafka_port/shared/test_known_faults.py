@@ -1,62 +1,63 @@
 """Faults that were reported for other brokers with Kafka's protocol, tried with librdkafka."""
 
+import pytest
 from confluent_kafka import OFFSET_END, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigSource, NewPartitions, NewTopic, OffsetSpec
 
-from kafka_checks.admin import change_config, describe, outcome, replace_config, result
+from kafka_port.admin_client import change_config, describe, outcome, replace_config, result
+from kafka_port.topics import end_offsets, produce_all, read_all
 
 COMPACT_AT_ONCE = {"cleanup.policy": "compact", "min.compaction.lag.ms": 0, "max.compaction.lag.ms": 1_000}
 FIRST_MS = 1_700_000_000_000
 
 
-def check(grid):
-    """Faults that other brokers had in deletion, compaction and administration."""
-    admin = AdminClient({"bootstrap.servers": grid.broker})
-    cases = [delete_records, compact, alter_configs, add_partitions]
-    for case in cases:
-        case(grid, admin, f"known-{case.__name__}")
-    return f"{len(cases)} topics behave as in Kafka"
+@pytest.fixture
+def admin(grid):
+    return AdminClient({"bootstrap.servers": grid.broker})
 
 
 def offset(admin, topic, spec):
     return result(admin.list_offsets({TopicPartition(topic, 0): spec})).offset
 
 
-def delete_records(grid, admin, topic):
+def test_records_are_deleted_as_in_kafka(grid, admin):
+    topic = "known-delete_records"
+
     def delete(before):
         return admin.delete_records([TopicPartition(topic, 0, before)])
 
     result(admin.create_topics([NewTopic(topic, 1)]))
     # Deletes from an empty partition, and beyond the end.
     assert result(delete(OFFSET_END)).low_watermark == 0
-    assert not grid.produce(topic, [{"value": "v", "timestamp": FIRST_MS + n} for n in range(10)])
+    assert not produce_all(grid, topic, [{"value": "v", "timestamp": FIRST_MS + n} for n in range(10)])
     assert outcome(delete(11)) == KafkaError.OFFSET_OUT_OF_RANGE
     # The first offset can be inside a batch.
     assert result(delete(4)).low_watermark == 4
-    assert [record.offset() for record in grid.records(topic)] == list(range(4, 10))
+    assert [record.offset() for record in read_all(grid, topic)] == list(range(4, 10))
     # Deletes at or below the beginning.
     assert [result(delete(before)).low_watermark for before in [4, 2]] == [4, 4]
     # Searches for the times of deleted records, also in a partition that has become empty.
     assert offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS)) == 4
     assert result(delete(OFFSET_END)).low_watermark == 10
     assert offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS)) == -1
-    assert not grid.produce(topic, [{"value": "v"}])
-    assert [record.offset() for record in grid.records(topic)] == [10]
+    assert not produce_all(grid, topic, [{"value": "v"}])
+    assert [record.offset() for record in read_all(grid, topic)] == [10]
 
 
-def compact(grid, admin, topic):
+def test_topics_are_compacted_as_in_kafka(grid, admin):
+    topic = "known-compact"
     result(admin.create_topics([NewTopic(topic, 1, config=COMPACT_AT_ONCE | {"delete.retention.ms": 1_000})]))
     # A missing key is refused. An empty key is a key, and an empty value is no tombstone.
-    [error] = grid.produce(topic, [{"value": "v"}])
+    [error] = produce_all(grid, topic, [{"value": "v"}])
     assert error.code() == KafkaError.INVALID_RECORD, error
     pairs = [(b"", b"old"), (b"gone", b"old"), (b"empty", b""), (b"", b"new"), (b"gone", None), (b"z", b"z")]
     records = [
         {"key": key, "value": value, "timestamp": FIRST_MS + n} for n, (key, value) in enumerate(pairs)
     ]
     for batch in [records[:-1], records[-1:]]:
-        assert not grid.produce(topic, batch)
+        assert not produce_all(grid, topic, batch)
     remaining = [pairs[2], pairs[3], pairs[5]]
-    grid.wait("compaction", lambda: [(one.key(), one.value()) for one in grid.records(topic)] == remaining)
+    grid.wait("compaction", lambda: [(one.key(), one.value()) for one in read_all(grid, topic)] == remaining)
     # Searches for the time of a removed record.
     assert [offset(admin, topic, OffsetSpec.for_timestamp(FIRST_MS + n)) for n in [0, 3, 4]] == [2, 3, 5]
     assert [offset(admin, topic, spec) for spec in [OffsetSpec.earliest(), OffsetSpec.max_timestamp()]] == [
@@ -66,7 +67,9 @@ def compact(grid, admin, topic):
     assert outcome(admin.delete_records([TopicPartition(topic, 0, 3)])) == KafkaError.POLICY_VIOLATION
 
 
-def alter_configs(grid, admin, topic):
+def test_configs_are_altered_as_in_kafka(grid, admin):
+    topic = "known-alter_configs"
+
     def wait_for(wanted):
         def is_described():
             entries = describe(admin, "topic", topic)
@@ -87,7 +90,8 @@ def alter_configs(grid, admin, topic):
     assert describe(admin, "topic", topic)["max.message.bytes"].value != "5000"
 
 
-def add_partitions(grid, admin, topic):
+def test_partitions_are_added_as_in_kafka(grid, admin):
+    topic = "known-add_partitions"
     result(admin.create_topics([NewTopic(topic, 2)]))
     # A validation finds the errors, and changes nothing.
     duplicate = admin.create_topics([NewTopic(topic, 2)], validate_only=True)
@@ -97,5 +101,5 @@ def add_partitions(grid, admin, topic):
         assert outcome(too_few) == KafkaError.INVALID_PARTITIONS
     result(admin.create_partitions([NewPartitions(topic, 9)], validate_only=True))
     result(admin.create_partitions([NewPartitions(topic, 3)]))
-    assert not grid.produce(topic, [{"partition": 2, "value": "v"}])
-    assert grid.end_offsets(topic) == {0: 0, 1: 0, 2: 1}
+    assert not produce_all(grid, topic, [{"partition": 2, "value": "v"}])
+    assert end_offsets(grid, topic) == {0: 0, 1: 0, 2: 1}

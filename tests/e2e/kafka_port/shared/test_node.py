@@ -8,14 +8,14 @@ refresh COUNT                 kafkajs: waits until the brokers name the same lea
 follow GROUP                  platformatic: prints values until the topic's id is unknown.
 """
 
-from kafka_checks.grid import NODE_LIBRARIES, finish
+from kafka_port.clients import NODE_LIBRARIES, finish, start_client
+from kafka_port.topics import create_topic
 
 
-def check(grid):
-    """kafkajs and @platformatic/kafka publish, read in groups and manage topics."""
-    grid.create_topic("refreshed", "--partitions=6")
-    refresh = grid.client("kafkajs", "refresh", "refreshed", 15 if grid.full else 3)
-    for tour in [grid.client(library, "tour", f"toured-by-{library}") for library in NODE_LIBRARIES]:
+def test_kafkajs_and_platformatic_publish_read_in_groups_and_manage_topics(grid, full):
+    create_topic(grid, "refreshed", "--partitions=6")
+    refresh = start_client(grid, "kafkajs", "refresh", "refreshed", 15 if full else 3)
+    for tour in [start_client(grid, library, "tour", f"toured-by-{library}") for library in NODE_LIBRARIES]:
         finish(tour)
     grid.wait("the topics are deleted", lambda: "toured-by" not in grid.output("topic", "list"))
-    return f"both tours are complete; refreshes delayed kafkajs by at most {int(finish(refresh))} ms"
+    print(f"both tours are complete; refreshes delayed kafkajs by at most {int(finish(refresh))} ms")

@@ -5,25 +5,26 @@ Only a position beyond the new end makes them apply `auto.offset.reset`. The str
 retries with the old id, and then fails.
 """
 
-from kafka_checks.grid import REASON, finish
+from kafka_port.clients import finish, start_client
+from kafka_port.topics import create_topic, produce_all
+from support.grid import REASON
 
 TOPIC = "recreated"
 OLD, NEW = [f"old-{number}" for number in range(20)], [f"new-{number}" for number in range(3)]
 
 
 def create(grid, values):
-    grid.create_topic(TOPIC, "--partitions=1")
-    assert not grid.produce(TOPIC, [{"key": "k", "value": value} for value in values])
+    create_topic(grid, TOPIC, "--partitions=1")
+    assert not produce_all(grid, TOPIC, [{"key": "k", "value": value} for value in values])
 
 
-def check(grid):
-    """Running consumers notice that their topic was deleted and created again."""
+def test_running_consumers_notice_that_their_topic_was_created_again(grid):
     create(grid, OLD)
     files, clients = {}, {}
     for library, verb in {"java": "consume", "librdkafka": "follow", "platformatic": "follow"}.items():
         files[library] = grid.folder / f"{TOPIC}-{library}.lines"
         with files[library].open("w") as output:
-            clients[library] = grid.client(library, verb, TOPIC, f"{TOPIC}-{library}", stdout=output)
+            clients[library] = start_client(grid, library, verb, TOPIC, f"{TOPIC}-{library}", stdout=output)
 
     def wait_for_commit(library, values):
         last = f"{values[-1]}\n" + ("" if library == "platformatic" else f"committed 0 {len(values)}\n")
@@ -45,6 +46,5 @@ def check(grid):
     finish(clients["platformatic"])
     assert files["platformatic"].read_text().split() == [*OLD, "UNKNOWN_TOPIC_ID"]
     # The group's offset was deleted with the topic.
-    restarted = finish(grid.client("platformatic", "drain", TOPIC, f"{TOPIC}-platformatic", len(NEW)))
+    restarted = finish(start_client(grid, "platformatic", "drain", TOPIC, f"{TOPIC}-platformatic", len(NEW)))
     assert [line.split()[-1] for line in restarted.splitlines()] == NEW, restarted
-    return "Java and librdkafka continue with the new topic; platformatic fails, and then starts anew"

@@ -3,9 +3,13 @@
 import collections
 import shutil
 
-from kafka_checks.compaction import AT_ONCE
-from kafka_checks.grid import HERE, REASON
-from kafka_checks.software import stream_processor
+import pytest
+
+from kafka_port.clients import HERE
+from kafka_port.software import stream_processor
+from kafka_port.topics import AT_ONCE, create_topic, end_offsets, produce_all, read_all
+from support.forms import only_full
+from support.grid import REASON
 
 # Each processor, and what it logs once it has started.
 PROCESSORS = {"quixstreams": "is now processing", "faust": "Worker ready"}
@@ -14,9 +18,16 @@ FORGOTTEN = KEYS[:5]
 ROUNDS, RECORDS_PER_ROUND = 4, 10
 
 
-def check(grid):
-    """Quix Streams and Faust restore a table from its compacted changelog."""
-    return "; ".join(Counter(grid, name).restore() for name in PROCESSORS)
+@pytest.fixture(params=PROCESSORS)
+def processor(request):
+    """Installs a processor before the time limit starts."""
+    stream_processor(request.param)
+    return request.param
+
+
+@only_full
+def test_a_stream_processor_restores_a_table_from_its_changelog(grid, processor):
+    print(Counter(grid, processor).restore())
 
 
 class Counter:
@@ -28,7 +39,7 @@ class Counter:
 
     def restore(self):
         grid = self.grid
-        grid.create_topic(self.topic, "--partitions=2")
+        create_topic(grid, self.topic, "--partitions=2")
         process = self.start()
         # Quix Streams writes only the last change of a key before each commit.
         for _ in range(ROUNDS):
@@ -36,7 +47,7 @@ class Counter:
         self.publish("forget", FORGOTTEN)
         process.terminate()
         process.wait()
-        del grid.clients[self.name]
+        del grid.running[self.name]
         shutil.rmtree(self.state)
 
         written, remaining = self.compact_changelog()
@@ -64,19 +75,19 @@ class Counter:
         grid = self.grid
         # Faust expects the partitions of Java's producer.
         records = [{"key": key, "value": value} for key in keys]
-        assert not grid.produce(self.topic, records, {"partitioner": "murmur2"})
-        ends = grid.end_offsets(self.topic)
+        assert not produce_all(grid, self.topic, records, {"partitioner": "murmur2"})
+        ends = end_offsets(grid, self.topic)
 
         def is_committed(group):
             positions = [one for one in group["positions"] if one["topic"] == self.topic]
             return {one["partition"]: one["offset"] for one in positions} == ends
 
-        grid.json("group", "describe", self.topic, until=is_committed)
+        grid.answer("group", "describe", self.topic, until=is_committed)
 
     def compact_changelog(self):
         """Returns the number of records that were written, and of those that remain."""
         grid = self.grid
-        names = [topic["name"] for topic in grid.json("topic", "list")]
+        names = [topic["name"] for topic in grid.answer("topic", "list")]
         [changelog] = [name for name in names if self.topic in name and "changelog" in name]
         # This only shortens the delays. The processor has asked for compaction itself.
         grid.output("topic", "update", changelog, *AT_ONCE, REASON)
@@ -84,10 +95,10 @@ class Counter:
 
         def is_compacted():
             versions.clear()
-            versions.update(record.key() for record in grid.records(changelog))
+            versions.update(record.key() for record in read_all(grid, changelog))
             return set(versions.values()) == {1}
 
         grid.wait(f"{changelog} is compacted", is_compacted)
-        written = sum(grid.end_offsets(changelog).values())
+        written = sum(end_offsets(grid, changelog).values())
         assert written >= ROUNDS * len(KEYS), written
         return written, versions.total()

@@ -4,22 +4,24 @@ import json
 import subprocess
 import time
 
-from kafka_checks.grid import finish
+from kafka_port.clients import finish, start_client
+from kafka_port.topics import create_topic, produce_all
 
 COUNT = 1_000
 
 
-def check(grid):
-    """Offset, time, maximum and wait select the same records in each client."""
-    grid.create_topic("seek", "--partitions=1")
+def test_offset_time_maximum_and_wait_select_the_same_records_in_each_client(grid):
+    create_topic(grid, "seek", "--partitions=1")
     first_ms = (int(time.time()) - 3_600) * 1_000
     times = [first_ms + 2_000 * offset for offset in range(COUNT + 1)]
     # Producers set the times, so they need not ascend.
     times[420], times[700] = times[460], times[5]
     records = [{"timestamp": ms, "key": f"k{n}", "value": f"v{n}"} for n, ms in enumerate(times)]
     lines = [f"{n},{ms},k{n},v{n}" for n, ms in enumerate(times)]
-    assert not grid.produce("seek", records[:COUNT], {"compression.type": "gzip", "batch.num.messages": 64})
-    clients = [grid.client(library, "read", "seek") for library in ["java", "kafka-python"]]
+    assert not produce_all(
+        grid, "seek", records[:COUNT], {"compression.type": "gzip", "batch.num.messages": 64}
+    )
+    clients = [start_client(grid, library, "read", "seek") for library in ["java", "kafka-python"]]
     # From where, the maximum, the wait in milliseconds, and the records to get.
     reads = [
         ("offset", 0, 3, 0, lines[:3]),
@@ -40,18 +42,17 @@ def check(grid):
         for client in clients:
             assert client.stdout.readline() == "ready\n", client.args
         if lines[COUNT] in wanted:
-            assert not grid.produce("seek", records[COUNT:])
+            assert not produce_all(grid, "seek", records[COUNT:])
         got = [client.stdout.readline().split() for client in clients]
         printed = map(json.loads, finish(command_line).splitlines())
         got.append(["{offset},{time_ms},{key},{value}".format(**record) for record in printed])
         assert got == 3 * [wanted], (read, got)
-    return f"{len(reads)} reads agree in Java, kafka-python and afdg"
+    print(f"{len(reads)} reads agree in Java, kafka-python and afdg")
 
 
 def start_command_line(grid, kind, start, records_max, wait_ms):
     if kind == "time":
         start = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(start // 1_000))
-    command = [grid.afdg, "topic", "read", "seek", "--partition=0", f"--from={start}", f"--max={records_max}"]
+    command = ["topic", "read", "seek", "--partition=0", f"--from={start}", f"--max={records_max}"]
     command += [f"--wait={wait_ms}ms"] if wait_ms else []
-    command += ["-ojson", "--endpoint", grid.listen["extension"]]
-    return grid.spawn("afdg-read", command, stdout=subprocess.PIPE)
+    return grid.spawn("afdg-read", grid.command(*command, "-ojson"), stdout=subprocess.PIPE)

@@ -1,59 +1,53 @@
 """curl calls, sends, attaches, completes a promise and reads events."""
 
-from .grid import ACCOUNT, BOOKING, SHOW, WebGrid
-from .show import Show
-from .watchers import Curl, path_of
+from support.grid import Grid
+from web.grid import ACCOUNT, BOOKING, SHOW, fetch, post
+from web.show import Show
+from web.watchers import Curl, path_of
 
 
-def check(grid: WebGrid) -> None:
-    check_calls(grid)
-    check_errors(grid)
-    check_webhook(grid)
-    check_events(grid)
-
-
-def check_calls(grid: WebGrid) -> None:
+def test_curl_calls_over_both_versions_of_http(grid: Grid) -> None:
     deposit, request = f"/{ACCOUNT}/Deposit", {"account": "curl ü", "cents": 5}
     # As a user would type it: curl labels the body as a form.
-    typed = grid.request(deposit, "--data", '{"account": "curl ü", "cents": 5}')
+    typed = fetch(grid, deposit, "--data", '{"account": "curl ü", "cents": 5}')
     assert (typed.version, typed.result()) == ("HTTP/1.1", {"cents": "5"})
-    second = grid.post(deposit, request, "--http2-prior-knowledge")
+    second = post(grid, deposit, request, "--http2-prior-knowledge")
     assert (second.version, second.result()) == ("HTTP/2", {"cents": "10"})
-    first, again = (grid.post(deposit, request, "-HIdempotency-Key: once") for _ in range(2))
+    first, again = (post(grid, deposit, request, "-HIdempotency-Key: once") for _ in range(2))
     assert first.result() == again.result() == {"cents": "15"}
     assert first.headers["afdg-message-id"] == again.headers["afdg-message-id"]
-    assert grid.answer("call", f"{ACCOUNT}/curl ü", "GetBalance") == {"cents": "15"}
+    assert grid.json("call", f"{ACCOUNT}/curl ü", "GetBalance") == {"cents": "15"}
 
 
-def check_errors(grid: WebGrid) -> None:
-    short = grid.post(f"/{ACCOUNT}/Withdraw", {"account": "curl-empty", "cents": 7})
+def test_errors_have_a_status_a_code_and_a_reason(grid: Grid) -> None:
+    short = post(grid, f"/{ACCOUNT}/Withdraw", {"account": "curl-empty", "cents": 7})
     assert short.refusal() == (400, "failed_precondition", "BALANCE_SHORT")
     assert short.result(400)["details"][0]["debug"]["metadata"]["short_by_cents"] == "7"
-    misspelt = grid.post(f"/{ACCOUNT}/Deposit", {"account": "curl-empty", "cent": 7})
+    misspelt = post(grid, f"/{ACCOUNT}/Deposit", {"account": "curl-empty", "cent": 7})
     assert misspelt.refusal() == (400, "invalid_argument", "REQUEST_MALFORMED")
     assert "cent" in misspelt.result(400)["message"]
-    assert grid.post(f"/{ACCOUNT}/Deposit", {"cents": 7}).refusal()[::2] == (400, "KEY_MISSING")
-    assert grid.post(f"/{ACCOUNT}/Unknown", {}).refusal()[:2] == (404, "unimplemented")
-    read = grid.request(f"/{ACCOUNT}/Deposit")
+    assert post(grid, f"/{ACCOUNT}/Deposit", {"cents": 7}).refusal()[::2] == (400, "KEY_MISSING")
+    assert post(grid, f"/{ACCOUNT}/Unknown", {}).refusal()[:2] == (404, "unimplemented")
+    read = fetch(grid, f"/{ACCOUNT}/Deposit")
     assert (read.status, read.headers["allow"]) == (405, "POST"), read
 
 
-def check_webhook(grid: WebGrid) -> None:
+def test_a_webhook_completes_a_promise(grid: Grid) -> None:
     booking = {"booking": "curl", "show": "curl-booked", "seat": 7}
-    sent = grid.post(f"/send/{BOOKING}/Book", booking, "-HIdempotency-Key: book")
+    sent = post(grid, f"/send/{BOOKING}/Book", booking, "-HIdempotency-Key: book")
     assert sent.result(202)["messageId"]
     status = Curl(grid, "curl-status", f"/{BOOKING}/Watch?booking=curl")
     webhook = status.wait_for("message")["webhook"]
     # The promise stays open after a value of the wrong shape.
-    assert grid.post(webhook, {"id": 1}).refusal()[:2] == (400, "invalid_argument")
-    assert grid.post(webhook, {"id": "payment-7"}).result() == {}
-    paid = grid.post(f"/attach/{BOOKING}/Book", {"key": "curl", "idempotencyKey": "book"}).result()
+    assert post(grid, webhook, {"id": 1}).refusal()[:2] == (400, "invalid_argument")
+    assert post(grid, webhook, {"id": "payment-7"}).result() == {}
+    paid = post(grid, f"/attach/{BOOKING}/Book", {"key": "curl", "idempotencyKey": "book"}).result()
     assert (paid["state"], paid["detail"]) == ("paid", "payment-7"), paid
     status.wait_for("end")
     assert status.all_of("message")[-1] == paid
 
 
-def check_events(grid: WebGrid) -> None:
+def test_curl_reads_and_resumes_events(grid: Grid) -> None:
     show = Show(grid, "curl")
     show.change(2)
     whole = Curl(grid, "curl-whole", path_of(show))
@@ -64,5 +58,5 @@ def check_events(grid: WebGrid) -> None:
     show.change(2)
     whole.expect(show.changes)
     resumed.expect(show.changes[2:])
-    beyond = grid.request(f"/{SHOW}/Watch?show=curl&cursor=9")
+    beyond = fetch(grid, f"/{SHOW}/Watch?show=curl&cursor=9")
     assert beyond.refusal() == (400, "out_of_range", "CURSOR_OUT_OF_RANGE")

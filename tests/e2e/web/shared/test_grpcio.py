@@ -1,26 +1,25 @@
 """Python's generated stubs follow a stream, and resume it at a cursor."""
 
-import itertools
 from typing import Any
 
 import grpc
-from google.protobuf.json_format import MessageToDict
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
-from support.grid import SECONDS_MAX
+from support.grid import Grid
+from support.waiting import SECONDS_MAX
+from web.grid import open_channel, tickets_pb2, tickets_pb2_grpc
+from web.show import Show
+from web.watchers import take
 
-from .grid import WebGrid
-from .show import Show
 
-
-def check(grid: WebGrid) -> None:
+def test_stubs_follow_a_stream_and_resume_it(grid: Grid) -> None:
     show = Show(grid, "grpcio")
-    with grid.channel() as channel:
+    with open_channel(grid) as channel:
 
         def watch(cursor: str = "", timeout: float = SECONDS_MAX, **options: Any) -> Any:
-            request = grid.messages.WatchRequest(show=show.key, cursor=cursor)
-            return grid.shows(channel).Watch(request, timeout=timeout, **options)
+            request = tickets_pb2.WatchRequest(show=show.key, cursor=cursor)
+            return tickets_pb2_grpc.ShowStub(channel).Watch(request, timeout=timeout, **options)
 
         live = watch()
         # The headers arrive although there is no message yet.
@@ -39,10 +38,6 @@ def check(grid: WebGrid) -> None:
         beyond, info = error_of(watch("9")), error_details_pb2.ErrorInfo()
         assert any(detail.Unpack(info) for detail in rpc_status.from_call(beyond).details)
         assert (beyond.code(), info.reason) == (grpc.StatusCode.OUT_OF_RANGE, "CURSOR_OUT_OF_RANGE")
-
-
-def take(stream: Any, count: int) -> list[Any]:
-    return [MessageToDict(change) for change in itertools.islice(stream, count)]
 
 
 def error_of(stream: Any) -> Any:

@@ -2,10 +2,11 @@
 
 from connect_cases.commands import run
 
-from support.grid import SECONDS_MAX
+from support.grid import Grid
+from support.waiting import SECONDS_MAX
+from web.grid import url_of
+from web.node_scripts import node_command
 
-from .grid import WebGrid
 
-
-def check(grid: WebGrid) -> None:
-    run(*grid.node("check.mjs", grid.url()), timeout=SECONDS_MAX)
+def test_node_calls_and_follows_streams(grid: Grid) -> None:
+    run(*node_command(grid, "check.mjs", url_of(grid)), timeout=SECONDS_MAX)

@@ -1,1 +1,1 @@
-"""The parts of check_tickets.py."""
+"""The page of examples/tickets in Chromium, with a webhook and failovers."""

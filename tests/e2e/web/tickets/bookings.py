@@ -1,16 +1,16 @@
 """A paid, a refused, a cancelled and an expired booking, and an operator who looks for a waiting one."""
 
-import json
 import re
 import time
 from typing import Any
 
 from playwright.sync_api import expect
 
-from console_page import shows
-from support.grid import SECONDS_MAX, wait_until
-from tickets.customer import Customer
-from tickets.grid import BOOKING, TicketsGrid
+from support.browser import shows
+from support.grid import Grid
+from support.waiting import SECONDS_MAX, wait_until
+from web.tickets.customer import Customer
+from web.tickets.grid import BOOKING, leader_of
 
 WAITING = f"{BOOKING}/17"
 WAITS_FOR = "promise payment or cancelled"
@@ -26,7 +26,7 @@ def check(customer: Customer) -> str:
     message = find_with_commands(grid)
     assert began_ms - CLOCK_MS <= message["since_ms"] <= time.time() * 1000 + CLOCK_MS, message
 
-    leader = grid.leader(WAITING)
+    leader = leader_of(grid, WAITING)
     grid.kill(leader)
     assert find_with_commands(grid) == message
     find_in_console(customer, message)
@@ -44,7 +44,7 @@ def check(customer: Customer) -> str:
     return f"{customer.check_changes()} changes, with {leader} killed during a wait"
 
 
-def find_with_commands(grid: TicketsGrid) -> Any:
+def find_with_commands(grid: Grid) -> Any:
     """Returns the waiting message. Its reminder is listed too."""
     messages = []
 
@@ -58,7 +58,7 @@ def find_with_commands(grid: TicketsGrid) -> Any:
     [message] = messages
     assert (message["method"], message["waits_for"]) == ("Book", WAITS_FOR), message
 
-    described = json.loads(grid.answer("message", "describe", message["message_id"], "-ojson"))
+    described = grid.answer("message", "describe", message["message_id"])
     assert described | message == described, described
     steps = [event for event in described["events"] if event["kind"] in {"call", "action", "wait"}]
     ended = [(step["name"], step["ended_ms"] is not None) for step in steps]
@@ -72,7 +72,7 @@ def find_in_console(customer: Customer, message: Any) -> None:
     """Gets from the first page to the message's timeline in two clicks."""
     with customer.page.context.new_page() as page:
         page.set_default_timeout(SECONDS_MAX * 1000)
-        page.goto(f"http://{customer.grid.spare_address}/")
+        page.goto(f"http://{customer.grid.console['extension']}/")
         unfinished = page.get_by_role("region", name="Unfinished messages", exact=True)
         unfinished.get_by_role("link", name="1 waiting", exact=True).click()
         row = unfinished.get_by_role("row").filter(has_text=WAITING)

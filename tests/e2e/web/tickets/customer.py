@@ -6,10 +6,12 @@ import urllib.parse
 
 from playwright.sync_api import Locator, Page, expect
 
-from console_page import shows
-from support.grid import SECONDS_MAX, wait_until
-from tickets.grid import TicketsGrid
-from tickets.servers import Provider
+from support.browser import shows
+from support.grid import Grid
+from support.waiting import SECONDS_MAX, wait_until
+from web.grid import url_of
+from web.tickets.grid import stored_changes
+from web.tickets.servers import Provider
 
 # The longest time that the page accepts. No check waits for it.
 NEVER_SECONDS = 3_600
@@ -20,7 +22,7 @@ TRANSIENT_STATUSES = {"000", "429", "503", "504"}
 class Customer:
     """Operates the page only by the roles and names that a person sees."""
 
-    def __init__(self, page: Page, page_url: str, grid: TicketsGrid, provider: Provider) -> None:
+    def __init__(self, page: Page, page_url: str, grid: Grid, provider: Provider) -> None:
         self.page, self.grid, self.provider = page, grid, provider
         self.connection = page.get_by_role("status", name="Connection")
         self._booking = page.get_by_role("region", name="Your last booking")
@@ -29,7 +31,7 @@ class Customer:
         self._key, self._seat = "", 0
         page.set_default_timeout(SECONDS_MAX * 1000)
         page.on("pageerror", lambda error: self._defects.append(error))
-        page.goto(f"{page_url}/?{urllib.parse.urlencode({'grid': grid.url})}")
+        page.goto(f"{page_url}/?{urllib.parse.urlencode({'grid': url_of(grid)})}")
         expect(self.connection).to_have_text("Live")
 
     def book(
@@ -78,7 +80,7 @@ class Customer:
 
     def check_changes(self) -> int:
         """Checks that the page and the show have exactly the expected changes, and returns their number."""
-        assert self.grid.changes() == self._changes
+        assert stored_changes(self.grid) == self._changes
         self._check_page()
         return len(self._changes)
 

@@ -13,10 +13,11 @@ from collections.abc import Callable, Iterator
 
 from playwright.sync_api import expect
 
-from console_page import shows
-from support.grid import wait_until
-from tickets.customer import Customer, call_webhook
-from tickets.grid import BOOKING, OTHER_EXTENSION, SHOW, TicketsGrid
+from support.browser import shows
+from support.grid import Grid
+from support.waiting import wait_until
+from web.tickets.customer import Customer, call_webhook
+from web.tickets.grid import BOOKING, OTHER_EXTENSION, SHOW, set_fail_points
 
 
 def paid(customer: Customer, key: str) -> None:
@@ -95,7 +96,7 @@ def check_fail_points(customer: Customer) -> str:
 
 
 @contextlib.contextmanager
-def aborting_nodes(grid: TicketsGrid, points: list[str]) -> Iterator[collections.Counter[str]]:
+def aborting_nodes(grid: Grid, points: list[str]) -> Iterator[collections.Counter[str]]:
     """Restarts each node that aborts, without the fail point that it has reached. Yields their counts."""
     armed = {node: list(points) for node in grid.nodes}
     aborts: collections.Counter[str] = collections.Counter()
@@ -103,7 +104,7 @@ def aborting_nodes(grid: TicketsGrid, points: list[str]) -> Iterator[collections
 
     def restart(node: str) -> None:
         grid.kill(node)
-        grid.set_fail_points(node, armed[node])
+        set_fail_points(grid, node, armed[node])
         grid.start(node)
 
     def supervise() -> None:
@@ -115,6 +116,7 @@ def aborting_nodes(grid: TicketsGrid, points: list[str]) -> Iterator[collections
                 restart(node)
                 aborts[f"{point}:{agent}"] += 1
 
+    grid.may_exit.update(grid.nodes)
     for node in grid.nodes:
         restart(node)
     wait_until("the grid is healthy", lambda: grid.run("status"))
@@ -127,7 +129,7 @@ def aborting_nodes(grid: TicketsGrid, points: list[str]) -> Iterator[collections
             supervisor.result()
 
 
-def reached_point(grid: TicketsGrid, node: str) -> tuple[str, str]:
+def reached_point(grid: Grid, node: str) -> tuple[str, str]:
     code, log = grid.running[node].returncode, grid.log(node)
     assert code == -signal.SIGABRT, f"{node} has exited with {code}: {log[-1_000:]}"
     # Other threads may have logged after this line.

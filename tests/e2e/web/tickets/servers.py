@@ -2,12 +2,11 @@
 
 import contextlib
 import json
-import threading
-from collections.abc import Iterator
 from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler, SimpleHTTPRequestHandler, ThreadingHTTPServer
+from http.server import SimpleHTTPRequestHandler
 from typing import Any
 
+from support.servers import QuietHandler, serve
 from support.tools import ROOT
 
 
@@ -49,24 +48,3 @@ def serve_page() -> contextlib.AbstractContextManager[str]:
             super().__init__(*arguments, directory=str(ROOT / "examples/tickets/page"))
 
     return serve(Handler)
-
-
-class QuietHandler(BaseHTTPRequestHandler):
-    def handle(self) -> None:
-        # A node may be killed during its request.
-        with contextlib.suppress(ConnectionError):
-            super().handle()
-
-    def log_message(self, *_: Any) -> None:
-        pass
-
-
-@contextlib.contextmanager
-def serve(handler: type[BaseHTTPRequestHandler]) -> Iterator[str]:
-    """Runs a server on the loopback address, and yields its URL."""
-    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
-        threading.Thread(target=server.serve_forever).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}"
-        finally:
-            server.shutdown()

@@ -1,0 +1,1 @@
+"""Topics with unmodified Kafka software. The name `kafka` belongs to kafka-python."""
