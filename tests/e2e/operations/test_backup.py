@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Backs up a bank under load to a real S3 server, and restores it into a cluster of another size.
 
 Also checks damaged backups, the export and import of agents, and `afdg type check`.
@@ -6,23 +5,23 @@ Also checks damaged backups, the export and import of agents, and `afdg type che
 
 import base64
 import concurrent.futures
-import contextlib
 import datetime
 import json
-import os
-import pathlib
 import secrets
 import subprocess
 import threading
 
+import pytest
 from connect_cases.stores import Bucket
 from connect_cases.supervisor import Supervisor
 
-from support.grid import SERVERS, LocalGrid, argument_parser, field, wait_until
+from support import tools
+from support.grid import REASON, SERVERS, Grid
+from support.waiting import wait_until
+from support.wire import field
 
 BUCKET = "s3://backups/grid"
 SECOND = BUCKET + "2 ü#?%20+"
-REASON = "--reason=test"
 ACCOUNTS, CENTS = 2_000, 1_000_000
 CLIENTS = 8
 # An agent with several messages' worth of items, a schedule, and values that are easily damaged.
@@ -42,14 +41,6 @@ LARGE = {
         }
     },
 }
-
-
-@contextlib.contextmanager
-def s3_server(folder):
-    """Runs SeaweedFS with the bucket `backups`, and sets the variables with which `afdg` reaches it."""
-    with Supervisor(folder) as supervisor:
-        os.environ.update(Bucket(supervisor, pathlib.Path("weed"), "backups").variables)
-        yield
 
 
 def backup(grid, *arguments, code=0):
@@ -188,20 +179,26 @@ def check_types(grid):
     refused(grid, "'balance' of agent '0' can't be read", *check, "bank.v1.Account", f"--sample={ACCOUNTS}")
 
 
-def main():
-    afdg = argument_parser(__doc__).parse_args().afdg
-    with LocalGrid(afdg) as old, old.connect() as channel, s3_server(old.folder):
-        os.environ["AFDG_BACKUP_KEY_FILE"] = str(old.folder / "backup.key")
-        pathlib.Path(os.environ["AFDG_BACKUP_KEY_FILE"]).write_text(secrets.token_hex(32) + "\r\n", "utf-16")
+@pytest.fixture
+def bucket(scratch, monkeypatch):
+    """Runs SeaweedFS with the bucket `backups`, and sets the variables with which `afdg` reaches it."""
+    with Supervisor(scratch) as supervisor:
+        for name, value in Bucket(supervisor, tools.weed(), "backups").variables.items():
+            monkeypatch.setenv(name, value)
+        yield
+
+
+@pytest.mark.usefixtures("bucket")
+def test_a_backup_in_s3_is_restored(afdg, scratch, monkeypatch):
+    key_file = scratch / "backup.key"
+    key_file.write_text(secrets.token_hex(32) + "\r\n", "utf-16")
+    monkeypatch.setenv("AFDG_BACKUP_KEY_FILE", str(key_file))
+    with Grid(afdg) as old, old.connect() as channel:
         fill(old)
         reply = transfer(channel, 0, 0)
         back_up_under_load(old, channel)
-        with LocalGrid(afdg, servers=[*SERVERS, "node-4"], regions=11) as new:
+        with Grid(afdg, [*SERVERS, "node-4"], regions=11) as new:
             check_damage(old, new)
             interrupt_restore(old, new)
             check_restore(old, new, reply)
             check_types(new)
-
-
-if __name__ == "__main__":
-    main()

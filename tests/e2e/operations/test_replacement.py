@@ -1,6 +1,6 @@
 """Stops a grid of an earlier program, migrates its folders, and starts the current program on them.
 
-For programs with format version 0 or 1, to which check_upgrade.py does not apply: they have no TLS, and their
+For programs with format version 0 or 1, to which test_upgrade.py does not apply: they have no TLS, and their
 clusters are upgraded automatically, so there is no rollback.
 """
 
@@ -10,11 +10,13 @@ import subprocess
 import threading
 
 import grpc
+import pytest
 
-from check_upgrade import binary_of, run_client
-from support.grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
+from support import forms
+from support.grid import Grid
+from support.updates import run_client
+from support.waiting import SECONDS_MAX, wait_until
 
-NEWER_SETTINGS = ("drain_delay_ms ", "tokens ")
 ROUNDS_MIN = 100
 
 
@@ -47,15 +49,12 @@ def use_program(grid, program):
         command[0] = program
 
 
-def main():
-    parser = argument_parser(__doc__)
-    parser.add_argument("--earlier", required=True, type=binary_of, help="a commit, or a binary")
-    arguments = parser.parse_args()
-    grid = LocalGrid(arguments.afdg, tls=False)
-    config = grid.folder / "extension.toml"
-    settings = config.read_text().splitlines(keepends=True)
-    config.write_text("".join(line for line in settings if not line.startswith(NEWER_SETTINGS)))
-    use_program(grid, arguments.earlier)
+@forms.long
+@pytest.mark.parametrize("earlier", ["596bf1a"], indirect=True)
+def test_a_stopped_grid_is_migrated_and_loses_nothing(afdg, earlier):
+    grid = Grid(earlier, tls=False)
+    # The earlier program lacks these settings.
+    grid.configure("extension", drain_delay_ms=None, tokens=None)
     with grid:
         total = add_to_totals(grid)
         for server in grid.running.values():
@@ -64,8 +63,8 @@ def main():
             assert server.wait(SECONDS_MAX) == 0, name
 
         for identity in grid.folder.glob("*/IDENTITY"):
-            subprocess.run([arguments.afdg, "migrate", identity.parent], check=True)
-        use_program(grid, arguments.afdg)
+            subprocess.run([afdg, "migrate", identity.parent], check=True)
+        use_program(grid, afdg)
         grid.start(*grid.commands)
         wait_until("the grid is healthy", lambda: grid.run("status"))
         wait_until("topics can be created", lambda: grid.run("topic", "create", "events", "--reason=test"))
@@ -76,7 +75,3 @@ def main():
         wait_until("no send waits", lambda: json.loads(grid.output(*describe))["sends"] == 0)
         assert read(grid, "counter.v1.Counter/total", "Get", "value") == total
     print(f"{3 * total} messages to both programs took effect once")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,61 +1,96 @@
-"""Fills the disks of a grid with default settings, deletes agents, and waits for the space to return.
+"""Fills the disks of a grid with default settings, deletes agents, and waits for the space to return."""
 
-Each region node gets a small file system, in a mount namespace of this program.
-"""
-
+import contextlib
 import hashlib
 import json
-import os
 import shutil
 import subprocess
-import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from support.grid import LocalGrid, argument_parser, wait_until
+import pytest
 
-NODES = ["node-1", "node-2", "node-3"]
+from support.grid import NODES, Grid
+from support.waiting import wait_until
+
 TYPE = "shop.v1.Customer"
 MIB = 1 << 20
 AGENTS_PER_IMPORT = 100
 # The promise: this part of the deleted data's space is free within this time.
 RETURNED_MIN = 0.7
 RETURN_SECONDS_MAX = 600
-IN_NAMESPACE = "CHECK_SPACE_HAS_NAMESPACE"
+
+# Each test waits up to three times for a step that may take ten minutes.
+pytestmark = pytest.mark.timeout(2_400, func_only=True)
 
 
-class SmallDisks(LocalGrid):
-    def __init__(self, afdg: Path, regions: int | None, disk_mib: int) -> None:
-        super().__init__(afdg, tls=False, regions=regions)
+@pytest.mark.release
+def test_full_disks_regain_the_space_of_deleted_agents(afdg: Path, pytestconfig: pytest.Config) -> None:
+    with small_disks(afdg, pytestconfig.getoption("regions"), 256) as disks:
+        disks.fill()
+        # With three regions, a quick deletion of more than 40 % can need an operator: see ADR 0037.
+        disks.delete_and_wait(pytestconfig.getoption("tenths") or 3)
+        disks.verify()
+        if disks.agents:
+            disks.delete_and_wait(10, interrupt=True)
+            disks.verify()
+        assert disks.add()
+
+
+@pytest.mark.long
+def test_large_disks_regain_the_space_of_deleted_agents(afdg: Path, pytestconfig: pytest.Config) -> None:
+    with small_disks(afdg, pytestconfig.getoption("regions"), 2_048) as disks:
+        for _ in range(15):
+            assert disks.add()
+        # Without the log, which would return space by itself.
+        wait_until("the logs are short", lambda: all(map(disks.log_is_short, NODES)), RETURN_SECONDS_MAX)
+        disks.delete_and_wait(3)
+        disks.verify()
+
+
+@contextlib.contextmanager
+def small_disks(afdg: Path, regions: int | None, disk_mib: int) -> Iterator["Disks"]:
+    """Runs a grid whose nodes each have a small file system. These exist only in a mount namespace."""
+    grid = Grid(afdg, tls=False, regions=regions)
+    script = [f"mkdir {node} && mount -t tmpfs -o size={disk_mib}m none {node}" for node in NODES]
+    script += ["echo mounted", "exec sleep infinity"]
+    owner = grid.spawn("mounts", ["unshare", "--map-root-user", "--mount", "sh", "-c", " && ".join(script)])
+    grid.wait("the disks are mounted", lambda: "mounted\n" in grid.log("mounts"))
+    enter = ["nsenter", f"--target={owner.pid}", "--user", "--mount", "--preserve-credentials"]
+    for node in NODES:
+        grid.commands[node][:0] = [*enter, "env", f"--chdir={grid.folder}"]
+    with grid:
+        try:
+            yield Disks(grid, Path(f"/proc/{owner.pid}/root{grid.folder}"))
+        finally:
+            print(*(line for line in grid.log(NODES[0]).splitlines() if "compact" in line), sep="\n")
+
+
+class Disks:
+    """The disks of a grid's nodes, and the agents on them."""
+
+    def __init__(self, grid: Grid, folder: Path) -> None:
+        """`folder` is the grid's folder as the nodes see it."""
+        self.grid = grid
+        self.folder = folder
         self.agents: list[int] = []
-        for node in NODES:
-            (self.folder / node).mkdir()
-            mount = ["mount", "-t", "tmpfs", "-o", f"size={disk_mib}m", "none", self.folder / node]
-            subprocess.run(mount, check=True)
-
-    def __exit__(self, *error: object) -> None:
-        print(*(line for line in self.log(NODES[0]).splitlines() if "compact" in line), sep="\n")
-        self.kill(*self.running)
-        for node in NODES:
-            subprocess.run(["umount", self.folder / node], check=True)
-        super().__exit__(*error)
 
     def used(self) -> list[int]:
-        ended = [name for name, process in self.running.items() if process.poll() is not None]
+        ended = [name for name, process in self.grid.running.items() if process.poll() is not None]
         assert not ended, f"{ended} have stopped"
         return [shutil.disk_usage(self.folder / node).used for node in NODES]
 
     def count_in_logs(self, text: str) -> int:
-        return sum(self.log(node).count(text) for node in NODES)
+        return sum(self.grid.log(node).count(text) for node in NODES)
 
     def add(self) -> bool:
         """Imports about 10 MB. Returns `False` if the disks are full."""
         first = max(self.agents, default=-1) + 1
         numbers = range(first, first + AGENTS_PER_IMPORT)
-        file = self.folder / "agents.jsonl"
+        file = self.grid.folder / "agents.jsonl"
         file.write_text("".join(json.dumps(exported(number)) + "\n" for number in numbers))
-        done = self.execute("agent", "import", file, "--replace", "--reason=a test")
+        done = self.grid.execute("agent", "import", file, "--replace", "--reason=a test")
         if done.returncode == 0:
             self.agents += numbers
             return True
@@ -79,7 +114,7 @@ class SmallDisks(LocalGrid):
 
     def delete(self, numbers: Sequence[int]) -> None:
         command = ["agent", "delete", *map(agent, numbers), "--reason=a test"]
-        wait_until("the agents are deleted", lambda: self.run(*command))
+        wait_until("the agents are deleted", lambda: self.grid.run(*command))
 
     def delete_and_wait(self, tenths: int, interrupt: bool = False) -> None:
         """Deletes agents all over the key space, and waits until the disks have regained their space."""
@@ -108,13 +143,15 @@ class SmallDisks(LocalGrid):
         while self.count_in_logs("compacting the rows") == earlier:
             assert time.monotonic() < give_up, "no compaction has begun"
             time.sleep(0.05)
-        self.kill(*NODES)
-        self.start(*NODES)
+        self.grid.kill(*NODES)
+        self.grid.start(*NODES)
 
     def verify(self) -> None:
-        wait_until("the grid is healthy and accepts writes", lambda: self.run("status") and self.call())
+        wait_until(
+            "the grid is healthy and accepts writes", lambda: self.grid.run("status") and self.grid.call()
+        )
         # Without agents, the export fails.
-        found = map(json.loads, self.execute("agent", "export", "--type", TYPE).stdout.splitlines())
+        found = map(json.loads, self.grid.execute("agent", "export", "--type", TYPE).stdout.splitlines())
         wanted = {agent(number): exported(number) for number in self.agents}
         assert {one["agent"]: one for one in found} == wanted, "the remaining agents have changed"
         assert not self.count_in_logs("set damaged checkpoints aside")
@@ -132,43 +169,3 @@ def exported(number: int) -> dict[str, object]:
     )
     purchases = [{"date": text, "amount_cents": number} for text in texts]
     return {"agent": agent(number), "entities": {"purchases": purchases}}
-
-
-def check_full_disks(afdg: Path, regions: int | None, tenths: int) -> None:
-    with SmallDisks(afdg, regions, 256) as grid:
-        grid.fill()
-        grid.delete_and_wait(tenths)
-        grid.verify()
-        if grid.agents:
-            grid.delete_and_wait(10, interrupt=True)
-            grid.verify()
-        assert grid.add()
-
-
-def check_large_disks(afdg: Path, regions: int | None) -> None:
-    with SmallDisks(afdg, regions, 2_048) as grid:
-        for _ in range(15):
-            assert grid.add()
-        # Without the log, which would return space by itself.
-        wait_until("the logs are short", lambda: all(map(grid.log_is_short, NODES)), RETURN_SECONDS_MAX)
-        grid.delete_and_wait(3)
-        grid.verify()
-
-
-def main() -> None:
-    parser = argument_parser(__doc__)
-    parser.add_argument("disks", choices=["full", "large"])
-    parser.add_argument("--regions", type=int, help="default: one per node")
-    parser.add_argument("--tenths", type=int, default=5, help="part of the agents that is deleted first")
-    arguments = parser.parse_args()
-    if IN_NAMESPACE not in os.environ:
-        command = ["unshare", "--map-root-user", "--mount", sys.executable, "-u", *sys.argv]
-        os.execvpe(command[0], command, os.environ | {IN_NAMESPACE: "1"})
-    if arguments.disks == "full":
-        check_full_disks(arguments.afdg, arguments.regions, arguments.tenths)
-    else:
-        check_large_disks(arguments.afdg, arguments.regions)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks the traces of a grid of separate processes, with a stock gRPC client and a collector.
 
 Prints the trace of two orders: one is paid, and the other one expires.
@@ -6,8 +5,10 @@ Prints the trace of two orders: one is paid, and the other one expires.
 
 import os
 
-from support.collector import Collector
-from support.grid import LocalGrid, argument_parser, field, wait_until
+from support.collector import Collector, send_traces
+from support.grid import Grid
+from support.waiting import wait_until
+from support.wire import field
 
 CLIENT_SPAN = bytes.fromhex("cd" * 8)
 PRODUCTS = [b"pen", b"ink", b"pad"]
@@ -85,20 +86,21 @@ def check_shutdown(grid, channel, collector):
     assert "the last spans were not exported" in grid.log("extension")
 
 
-def check_standard_variables(grid, channel, collector):
+def check_standard_variables(grid, channel, collector, monkeypatch):
     """An extension without settings of traces follows OpenTelemetry's variables, and survives wrong ones."""
     collector.responding.set()
-    grid.traces = None
-    grid.configure("extension")
-    os.environ.update(
-        OTEL_EXPORTER_OTLP_ENDPOINT=collector.endpoint,
-        OTEL_EXPORTER_OTLP_HEADERS="api-key=a%20b",
-        OTEL_EXPORTER_OTLP_TRACES_HEADERS="",
-        OTEL_EXPORTER_OTLP_COMPRESSION="gzip",
-        OTEL_SERVICE_NAME="shop",
-        OTEL_RESOURCE_ATTRIBUTES="service.name=other,team=a%2Cb",
-        OTEL_TRACES_SAMPLER="always_on",
-    )
+    grid.configure("extension", traces=None)
+    variables = {
+        "OTEL_EXPORTER_OTLP_ENDPOINT": collector.endpoint,
+        "OTEL_EXPORTER_OTLP_HEADERS": "api-key=a%20b",
+        "OTEL_EXPORTER_OTLP_TRACES_HEADERS": "",
+        "OTEL_EXPORTER_OTLP_COMPRESSION": "gzip",
+        "OTEL_SERVICE_NAME": "shop",
+        "OTEL_RESOURCE_ATTRIBUTES": "service.name=other,team=a%2Cb",
+        "OTEL_TRACES_SAMPLER": "always_on",
+    }
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
     grid.start("extension")
     call(channel, "/counter.v1.Counter/Add", field(1, b"overruled"), os.urandom(16), flags="00")
 
@@ -110,23 +112,17 @@ def check_standard_variables(grid, channel, collector):
     assert ("api-key", "a b") in collector.metadata
 
     grid.kill("extension")
-    os.environ["OTEL_EXPORTER_OTLP_PROTOCOL"] = "http/protobuf"
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")
     grid.start("extension")
     wait_until("a call succeeds", grid.call)
     assert "OTEL_EXPORTER_OTLP_PROTOCOL asks for HTTP" in grid.log("extension")
 
 
-def main():
-    afdg = argument_parser(__doc__).parse_args().afdg
-    with (
-        Collector() as collector,
-        LocalGrid(afdg, traces={"endpoint": collector.endpoint, "sample_ratio": 0}) as grid,
-        grid.connect() as channel,
-    ):
-        check_orders(grid, channel, collector)
-        check_shutdown(grid, channel, collector)
-        check_standard_variables(grid, channel, collector)
-
-
-if __name__ == "__main__":
-    main()
+def test_a_collector_receives_traces(afdg, monkeypatch):
+    with Collector() as collector:
+        grid = Grid(afdg)
+        send_traces(grid, collector, sample_ratio=0)
+        with grid, grid.connect() as channel:
+            check_orders(grid, channel, collector)
+            check_shutdown(grid, channel, collector)
+            check_standard_variables(grid, channel, collector, monkeypatch)

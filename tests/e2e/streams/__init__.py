@@ -1,1 +1,1 @@
-"""The parts of check_streams.py."""
+"""Subscriptions, indexes and SQL with the agents of examples/retail, and exports of topics."""

@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from streams.grid import RetailGrid
 from streams.publisher import Publisher
+from support.grid import Grid
 
 TOPICS = ["purchases", "sales"]
 # Number of sales after which a surge has reached the agents.
@@ -42,7 +42,7 @@ class Times:
 class Delivery:
     """A purchase is in flight from its record's time to the time of its sale."""
 
-    def __init__(self, grid: RetailGrid, publisher: Publisher) -> None:
+    def __init__(self, grid: Grid, publisher: Publisher) -> None:
         self._grid, self._publisher = grid, publisher
         self._purchases, self._sales = (Times(grid.folder / f"{topic}.jsonl") for topic in TOPICS)
 
@@ -50,7 +50,8 @@ class Delivery:
     def watched(self) -> Iterator[None]:
         for topic in TOPICS:
             with (self._grid.folder / f"{topic}.jsonl").open("w") as file:
-                self._grid.spawn(f"read-{topic}", "topic", "read", topic, "--follow", "-ojson", stdout=file)
+                command = self._grid.command("topic", "read", topic, "--follow", "-ojson")
+                self._grid.spawn(f"read-{topic}", command, stdout=file)
         yield
         self._grid.kill(*(f"read-{topic}" for topic in TOPICS))
 
@@ -76,7 +77,9 @@ class Delivery:
         return [flight for flights in pairs for flight in flights]
 
     def _wait_for_sales(self, count: int) -> None:
-        self._grid.wait(f"there are {count:,} sales", lambda: self._sales.read() >= count, POLL_SECONDS)
+        self._grid.wait(
+            f"there are {count:,} sales", lambda: self._sales.read() >= count, pause_seconds=POLL_SECONDS
+        )
 
 
 def repeat_until_it_overlaps(attempt: Callable[[], str | None]) -> None:

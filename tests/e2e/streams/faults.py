@@ -3,13 +3,13 @@
 import random
 from typing import Any
 
-from shifts.grid import REASON
 from streams.delivery import Delivery, now_ms
-from streams.grid import SPARE_NODE, RetailGrid
+from support.grid import REASON, SPARE_NODE, Grid
+from support.regions import is_settled
 
 
 class Faults:
-    def __init__(self, grid: RetailGrid, delivery: Delivery) -> None:
+    def __init__(self, grid: Grid, delivery: Delivery) -> None:
         self._grid, self._delivery = grid, delivery
 
     def kill_a_leader(self) -> str | None:
@@ -22,11 +22,9 @@ class Faults:
 
     def add_a_node(self) -> str:
         """The catalog moves replicas and shifts slots by itself. There can be only one attempt."""
-        self._grid.commands[SPARE_NODE] = self._grid.spare_command
         began_ms = self._delivery.surge()
         self._grid.start(SPARE_NODE)
-        nodes = [name for name in self._grid.commands if name.startswith("node")]
-        self._grid.wait("each node has one region", lambda: self._grid.is_settled(nodes))
+        self._grid.wait("each node has one region", lambda: is_settled(self._grid, self._grid.nodes))
         delivered = self._delivery.delivered_between(began_ms, now_ms())
         assert delivered, "no purchase was delivered while the cluster grew"
         return f"{delivered:,} purchases delivered meanwhile"

@@ -7,7 +7,8 @@ import threading
 from collections.abc import Iterator
 from typing import IO
 
-from streams.grid import PUBLISH, RetailGrid
+from streams.grid import PUBLISH
+from support.grid import Grid
 
 TICK_SECONDS = 0.01
 # The parts of the remaining lines that are written per tick. So lines remain even on a slow machine.
@@ -18,7 +19,7 @@ SURGE_TICKS = 50
 class Publisher:
     """Publishes purchases slowly while it runs, and all remaining ones at its end."""
 
-    def __init__(self, grid: RetailGrid, lines: list[str]) -> None:
+    def __init__(self, grid: Grid, lines: list[str]) -> None:
         self._grid, self._lines = grid, lines
         self._tick = self._surge_end = 0
         self._writing = threading.Lock()
@@ -26,7 +27,8 @@ class Publisher:
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
-        process, stop = self._grid.spawn("publisher", *PUBLISH, stdin=subprocess.PIPE), threading.Event()
+        process = self._grid.spawn("publisher", self._grid.command(*PUBLISH), stdin=subprocess.PIPE)
+        stop = threading.Event()
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
             feeder = pool.submit(self._feed, process.stdin, stop)
             try:

@@ -5,9 +5,9 @@ from typing import Any
 
 import psutil
 
-from shifts.grid import REASON
-from streams.grid import CUSTOMER, SPENDING, RetailGrid, json_lines
-from streams.ledger import Ledger, Totals, assert_equal, totals_of
+from streams.grid import CUSTOMER, SPENDING, wait_for_records
+from support.grid import REASON, Grid, json_lines
+from support.ledger import Ledger, Totals, assert_equal, totals_of
 from support.processes import is_alive
 
 GROUPED = "select customer as key, count(*) as count, sum(cents) as cents from topics.{} group by 1"
@@ -21,12 +21,12 @@ QUERIES = [
 TABLE = "totals"
 
 
-def check(grid: RetailGrid, ledger: Ledger) -> None:
+def check(grid: Grid, ledger: Ledger) -> None:
     for query in QUERIES:
         assert_equal(query, ask(grid, query), ledger.totals)
 
 
-def ask(grid: RetailGrid, query: str) -> Totals:
+def ask(grid: Grid, query: str) -> Totals:
     rows = json_lines(grid.output("sql", query, "-ojson"))
     totals = totals_of({row["key"]: row for row in rows})
     assert len(totals) == len(rows), f"{query}: a key is repeated"
@@ -36,16 +36,18 @@ def ask(grid: RetailGrid, query: str) -> Totals:
 class FollowedTable:
     """`afdg sql --follow --into`, which keeps the totals in a compacted topic."""
 
-    def __init__(self, grid: RetailGrid) -> None:
+    def __init__(self, grid: Grid) -> None:
         self._grid = grid
         grid.output("topic", "create", TABLE, "--compact", REASON)
 
     def start(self) -> None:
-        self._grid.spawn("follow", "sql", "--follow", "--into", TABLE, GROUPED.format("sales"))
+        self._grid.spawn(
+            "follow", self._grid.command("sql", "--follow", "--into", TABLE, GROUPED.format("sales"))
+        )
 
     def kill(self) -> None:
         """Kills the command after it has published a part of the totals."""
-        self._grid.wait_for_records(TABLE, 1)
+        wait_for_records(self._grid, TABLE, 1)
         children = psutil.Process(self._grid.running["follow"].pid).children(recursive=True)
         assert children, "DuckDB does not run"
         self._grid.kill("follow")

@@ -6,15 +6,18 @@ import contextlib
 import random
 import threading
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 from connect_cases.databases import Postgres
 from connect_cases.supervisor import Supervisor
 from connect_cases.workers import Workers
 
-from streams.grid import STOCK, RetailGrid
-from streams.ledger import assert_equal
-from support import tools
+from streams.grid import STOCK, running_grid, wait_until_idle
+from support import forms, tools
+from support.agents import last_items
+from support.grid import Grid
+from support.ledger import assert_equal
 
 CONNECTOR, TOPIC, ID_HEADER = "postgres-stock", "postgres.public.stock", "__lsn"
 PRODUCTS = [f"product-{number}" for number in range(50)]
@@ -27,7 +30,13 @@ PAUSE_SECONDS = 0.02
 KILLS_MIN, KILLS_MAX = 2, 6
 
 
-def check(grid: RetailGrid, _full: bool) -> str:
+@forms.long
+def test_repeated_changes_count_once(afdg: Path) -> None:
+    with running_grid(afdg) as grid:
+        print(check(grid))
+
+
+def check(grid: Grid) -> str:
     with Supervisor(grid.folder) as supervisor:
         database = Postgres(supervisor, tools.postgres())
         table, connector, kills = Table(database), Connector(grid, supervisor, database), 0
@@ -46,8 +55,8 @@ def check(grid: RetailGrid, _full: bool) -> str:
         connector.wait("the topic has all changes", lambda: connector.changes() >= changes)
         assert connector.changes() == changes, f"the topic has {connector.changes()} of {changes} changes"
         repeats = connector.repeats()
-    grid.wait_until_idle()
-    assert_equal(STOCK, grid.values(STOCK, "level"), table.levels)
+    wait_until_idle(grid)
+    assert_equal(STOCK, last_items(grid, STOCK, "level"), table.levels)
     assert grid.lines("dead-letter", "list") == []
     return f"{changes:,} changes, {repeats:,} repeated by {kills} kills"
 
@@ -91,11 +100,9 @@ class Table:
 class Connector:
     """The shipped connector on two workers, and its topic."""
 
-    def __init__(self, grid: RetailGrid, supervisor: Supervisor, database: Postgres) -> None:
+    def __init__(self, grid: Grid, supervisor: Supervisor, database: Postgres) -> None:
         self._grid, self._supervisor = grid, supervisor
-        self._workers = Workers(
-            supervisor, tools.kafka_3(), 2 * [grid.kafka["extension"]], database.variables()
-        )
+        self._workers = Workers(supervisor, tools.kafka_3(), 2 * [grid.broker], database.variables())
         self._workers.wait_until_ready()
 
     def create(self) -> None:

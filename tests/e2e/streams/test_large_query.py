@@ -6,9 +6,12 @@ import time
 from pathlib import Path
 
 import psutil
+import pytest
 
-from shifts.grid import ACCOUNT, CENTS, CHANGE_SECONDS_MAX
-from streams.grid import RetailGrid, json_lines
+from streams.grid import running_grid
+from support import forms
+from support.agents import ACCOUNT, CENTS, CHANGE_SECONDS_MAX, import_accounts
+from support.grid import Grid, json_lines
 
 QUERY = f"""select count(*) as agents, count(distinct key) as keys, max(key::bigint) as last,
     sum(balance[-1])::bigint as cents from agents."{ACCOUNT}\""""
@@ -16,12 +19,19 @@ MEMORY_MIB_MAX = 1_024
 SAMPLE_SECONDS = 0.05
 
 
-def check(grid: RetailGrid, full: bool) -> str:
-    agents = 1_000_000 if full else 10_000
-    grid.fill(agents)
+@forms.long
+@pytest.mark.usefixtures("duckdb")
+def test_a_query_over_a_million_agents_has_bounded_memory(afdg: Path, pytestconfig: pytest.Config) -> None:
+    agents = pytestconfig.getoption("agents") or 1_000_000
+    with running_grid(afdg) as grid:
+        import_accounts(grid, agents)
+        print(check_query(grid, agents))
+
+
+def check_query(grid: Grid, agents: int) -> str:
     result, began, peak_kib = grid.folder / "result.jsonl", time.monotonic(), 0
     with result.open("w") as file:
-        process = grid.spawn("sql", "sql", QUERY, "-ojson", stdout=file)
+        process = grid.spawn("sql", grid.command("sql", QUERY, "-ojson"), stdout=file)
     command = psutil.Process(process.pid)
     while process.poll() is None:
         assert time.monotonic() - began < CHANGE_SECONDS_MAX, "the query does not end"

@@ -1,7 +1,6 @@
 """`afdg sql` with the real DuckDB. The unit tests of cli/src/sql cover the conversion of values."""
 
 import json
-import os
 import signal
 import subprocess
 from decimal import Decimal
@@ -9,8 +8,8 @@ from decimal import Decimal
 import psutil
 import pytest
 
-from support import tools
-from support.grid import SECONDS_MAX, LocalGrid, wait_until
+from support.grid import Grid
+from support.waiting import SECONDS_MAX, wait_until
 
 CUSTOMERS, ACCOUNTS = 'agents."shop.v1.Customer"', 'agents."bank.v1.Account"'
 TOTALS = "select customer as key, sum(cents) as cents from topics.orders group by 1 having sum(cents) <> 0"
@@ -19,15 +18,14 @@ ODD_NAME = "a\"'); drop table x;\n.exit\n--"
 
 
 @pytest.fixture(autouse=True)
-def duckdb(monkeypatch, scratch):
-    """Puts DuckDB on PATH, with a file of settings that would end it."""
-    monkeypatch.setenv("PATH", f"{tools.duckdb().parent}:{os.environ['PATH']}")
+def home(duckdb, monkeypatch, scratch):
+    """Gives DuckDB a file of settings that would end it."""
     monkeypatch.setenv("HOME", str(scratch))
     (scratch / ".duckdbrc").write_text(".exit\n")
 
 
 def test_queries_read_agents_topics_and_system_tables(afdg, scratch):
-    with LocalGrid(afdg) as grid:
+    with Grid(afdg) as grid:
         grid.wait_for_newest_format()
         check_agents(grid, scratch)
         check_topics(grid)
@@ -110,7 +108,7 @@ def check_output(grid, scratch):
     table = grid.output("sql", f"@{scratch}/query.sql")
     assert table.split() == ["text", "n", "o", 'a,"\\u{1b}', "1.50", "NULL"]
     piped = subprocess.run(
-        command(grid, "sql", "-ocsv"), input="\ufeffselect '\n.exit\n' as a", text=True, capture_output=True
+        grid.command("sql", "-ocsv"), input="\ufeffselect '\n.exit\n' as a", text=True, capture_output=True
     )
     assert piped.stdout == 'a\n"\n.exit\n"\n', piped.stderr
 
@@ -151,14 +149,14 @@ def check_rights(grid):
 
 
 def test_a_followed_query_is_exact_after_failures(afdg, scratch):
-    with LocalGrid(afdg, tls=False) as grid:
+    with Grid(afdg, tls=False) as grid:
         grid.wait_for_newest_format()
         grid.output("topic", "create", "orders", "--partitions=2", "--retain=forever")
         grid.output("topic", "create", "totals", "--partitions=2", "--compact")
         grid.output("topic", "create", "large", "--partitions=2")
-        table = command(grid, "sql", "--follow", "--into=totals", TOTALS)
+        table = grid.command("sql", "--follow", "--into=totals", TOTALS)
         large = "select customer as key, cents from topics.orders where cents >= 10"
-        stream = command(grid, "sql", "--follow", "--append", "--group=g", "--into=large", large)
+        stream = grid.command("sql", "--follow", "--append", "--group=g", "--into=large", large)
 
         def order(customer, cents, *options, **fields):
             publish(grid, "orders", *options, json.dumps({"customer": customer, "cents": cents, **fields}))
@@ -199,7 +197,7 @@ def test_a_followed_query_is_exact_after_failures(afdg, scratch):
         # Neither the restart nor the new column has published an unchanged row.
         assert grid.output("topic", "read", "totals").count('"key":"ann"') == 1
 
-        printing = subprocess.Popen(command(grid, "sql", "--follow", "-ocsv", TOTALS), stdout=subprocess.PIPE)
+        printing = subprocess.Popen(grid.command("sql", "--follow", "-ocsv", TOTALS), stdout=subprocess.PIPE)
         first = {printing.stdout.readline() for _ in range(3)}
         assert first == {b"_change,key,cents\n", b"set,ann,10\n", b"set,cy,50\n"}
         order("ann", -10)
@@ -218,11 +216,6 @@ def test_a_missing_or_old_duckdb_is_explained(afdg, scratch):
     (scratch / "duckdb").write_text("#!/bin/sh\necho v1.1.3\n")
     (scratch / "duckdb").chmod(0o755)
     assert "needs DuckDB 1.5 or later" in printed()
-
-
-def command(grid, *arguments):
-    identity = ["--tls", grid.admin] if grid.tls else []
-    return [grid.afdg, *arguments, "--endpoint", grid.listen["extension"], *identity]
 
 
 def publish(grid, *arguments):

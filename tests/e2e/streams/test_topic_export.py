@@ -7,13 +7,13 @@ from connect_cases.stores import Bucket
 from connect_cases.supervisor import Supervisor
 
 from support import tools
-from support.grid import LocalGrid
+from support.grid import Grid
 
 PARTITIONS, ROUNDS, RECORDS_PER_ROUND = 3, 6, 60
 
 
 def test_two_exporters_that_are_killed_write_each_record_once_to_s3(afdg, scratch):
-    with LocalGrid(afdg, tls=False) as grid, Supervisor(scratch) as supervisor:
+    with Grid(afdg, tls=False) as grid, Supervisor(scratch) as supervisor:
         bucket = Bucket(supervisor, tools.weed(), "archive")
         endpoint = f"--endpoint={grid.listen['extension']}"
         export = [afdg, "topic", "export", "t", f"--to={bucket.location}/a", endpoint, "--follow"]

@@ -1,1 +1,1 @@
-"""The parts of check_workers.py. The folder `programs` has the agents that they run."""
+"""Agents in Python and TypeScript, under faults and during operations. Their code is in `programs`."""

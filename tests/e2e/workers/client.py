@@ -13,7 +13,7 @@ from google.protobuf.message_factory import GetMessageClass
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
-from support.grid import SECONDS_MAX, wait_until
+from support.waiting import SECONDS_MAX, wait_until
 from workers.project import Project
 
 CHANNEL_OPTIONS = [

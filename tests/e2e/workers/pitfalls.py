@@ -1,4 +1,4 @@
-"""The steps of `isolation` that have ended or blocked the workers of similar systems."""
+"""The steps of test_isolation.py that have ended or blocked the workers of similar systems."""
 
 from workers.rogues import PANICKED, Rogue, expect
 

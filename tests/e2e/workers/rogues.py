@@ -5,8 +5,9 @@ import itertools
 
 import psutil
 
+from support.grid import Grid
 from workers.client import CallError, Client
-from workers.grid import WorkerGrid
+from workers.project import Project
 
 PANICKED = "HANDLER_PANICKED"
 # A looping action gets five attempts, each of which lasts for `--worker-hang-ms`.
@@ -16,9 +17,9 @@ CALL_SECONDS_MAX = 240
 class Rogue:
     """Each call goes to a new agent, so that a stuck turn blocks no later call. Its key is a number."""
 
-    def __init__(self, grid: WorkerGrid, language: str) -> None:
+    def __init__(self, grid: Grid, project: Project, language: str) -> None:
         self.grid, self.language = grid, language
-        self.client = Client(grid.listen["extension"], grid.project, CALL_SECONDS_MAX)
+        self.client = Client(grid.listen["extension"], project, CALL_SECONDS_MAX)
         self._numbers = itertools.count()
 
     def agent(self) -> str:

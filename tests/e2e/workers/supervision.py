@@ -1,13 +1,14 @@
-"""The steps of `isolation` in which processes end."""
+"""The steps of test_isolation.py in which processes end."""
 
 import concurrent.futures
 
 import psutil
 
-from shifts.grid import REASON
-from support.grid import SECONDS_MAX
+from support.grid import NODES, PEER_TOKEN, REASON, Grid
 from support.processes import is_alive
-from workers.grid import NODES, PEER_TOKEN, WorkerGrid
+from support.waiting import SECONDS_MAX
+from workers.grid import descendants, programs_of, some_leader, wait_for_exits, workers_of
+from workers.project import Project
 from workers.rogues import PANICKED, Rogue, expect
 
 EXITED, HUNG, TOO_LARGE = "exit status: 7", "--worker-hang-ms", "--worker-memory-mib"
@@ -47,33 +48,35 @@ def check_lost_workers(rogue: Rogue, full: bool) -> None:
 
 def check_leak(rogue: Rogue, limit_mib: int) -> None:
     """A worker between its limit and twice its limit is replaced, and its turns succeed."""
-    rogue.grid.wait_for_exits(
-        "the leaking worker", rogue.processes("take-mib", "rounds", limit_mib // ROUNDS)
+    wait_for_exits(
+        rogue.grid, "the leaking worker", rogue.processes("take-mib", "rounds", limit_mib // ROUNDS)
     )
 
 
-def check_no_process_is_left(grid: WorkerGrid) -> None:
+def check_no_process_is_left(grid: Grid) -> None:
     """The children of lost workers have ended too, and the node has reaped its own."""
-    servers, leader = {server.pid for server in grid.running.values()}, grid.leader()
+    servers, leader = {server.pid for server in grid.running.values()}, some_leader(grid)
     # `processes.no_survivors` makes this process the parent of all orphans.
-    grid.wait_for_exits("the orphans", [one for one in psutil.Process().children() if one.pid not in servers])
+    wait_for_exits(
+        grid, "the orphans", [one for one in psutil.Process().children() if one.pid not in servers]
+    )
     node = psutil.Process(grid.running[leader].pid)
     grid.wait("the node has no zombies", lambda: all(map(is_alive, node.children())))
 
 
-def check_environment(grid: WorkerGrid) -> None:
+def check_environment(grid: Grid) -> None:
     # The leader may still be replacing workers.
-    leader = grid.leader()
+    leader = some_leader(grid)
     node = next(node for node in NODES if node != leader)
     assert psutil.Process(grid.running[node].pid).environ()["AFDG_PEER_TOKEN"] == PEER_TOKEN
-    assert len(workers := grid.workers(node)) >= len(grid.project.files), workers
+    assert len(workers := workers_of(grid, node)) >= len(programs_of(grid, node)), workers
     for worker in workers:
         assert PEER_TOKEN not in worker.environ().values(), f"{worker.cmdline()} has the peer token"
 
 
-def check_killed_node(grid: WorkerGrid, rogues: list[Rogue]) -> None:
+def check_killed_node(grid: Grid, rogues: list[Rogue]) -> None:
     """A looping handler keeps its worker from noticing that the socket has closed."""
-    leader, markers = grid.leader(), [grid.folder / f"{rogue.language}-loops" for rogue in rogues]
+    leader, markers = some_leader(grid), [grid.folder / f"{rogue.language}-loops" for rogue in rogues]
     processes = [child for rogue in rogues for child in rogue.processes("start-child")]
     with concurrent.futures.ThreadPoolExecutor(len(rogues)) as pool:
         calls = [
@@ -81,21 +84,21 @@ def check_killed_node(grid: WorkerGrid, rogues: list[Rogue]) -> None:
             for rogue, marker in zip(rogues, markers, strict=True)
         ]
         grid.wait("the handlers loop", lambda: all(marker.exists() for marker in markers))
-        processes += grid.descendants(leader)
+        processes += descendants(grid, leader)
         grid.kill(leader)
-        grid.wait_for_exits("the workers and their children", processes)
+        wait_for_exits(grid, "the workers and their children", processes)
         assert [call.result() for call in calls] == ["repeated"] * len(rogues)
 
 
-def check_failed_starts(grid: WorkerGrid) -> None:
+def check_failed_starts(grid: Grid, project: Project) -> None:
     """The node ends, so that the regions and the operator don't rely on it."""
     node = next(node for node in NODES if node in grid.running)
-    processes, file = grid.descendants(node), grid.project.files[0]
+    processes, file = descendants(grid, node), project.files[0]
     file.write_text('raise RuntimeError("the licence has expired")\n')
-    for worker in grid.workers(node):
+    for worker in workers_of(grid, node):
         if str(file) in worker.cmdline():
             worker.kill()
     assert grid.running[node].wait(SECONDS_MAX) == EXIT_FATAL
     del grid.running[node]
     assert "the licence has expired" in grid.log(node)
-    grid.wait_for_exits("the node's other workers", processes)
+    wait_for_exits(grid, "the node's other workers", processes)

@@ -4,12 +4,12 @@ import json
 from http import HTTPStatus
 from pathlib import Path
 
-from shifts.grid import REASON
-from tickets.servers import QuietHandler, serve
+from support.grid import NODES, REASON
+from support.servers import QuietHandler, serve
 from workers import pitfalls, supervision
-from workers.client import Load, in_parallel
-from workers.grid import NODES, WorkerGrid
-from workers.project import LANGUAGES, PROGRAMS
+from workers.client import Client, Load, in_parallel
+from workers.grid import ask_console, check_nothing_is_left, create_grid, metric, some_leader
+from workers.project import LANGUAGES, PROGRAMS, Project
 from workers.rogues import PANICKED, Rogue, expect
 
 FILES = ["rogue.py", "rogue.ts", "libraries.py"]
@@ -20,15 +20,17 @@ EXITS = 'afdg_worker_ends_total{cause="exit"'
 SAMPLE = {"weight": 3.0, "reading": 10.0}
 
 
-def check(afdg: Path, full: bool) -> str:
+def test_bad_handlers_harm_no_other_call(afdg: Path, full: bool, scratch: Path) -> None:
+    project = Project(afdg, scratch / "project", *FILES)
     flags = [] if full else [f"--worker-hang-ms={SMALL_HANG_MS}", f"--worker-memory-mib={SMALL_MEMORY_MIB}"]
     # With one region, the same node runs all turns.
-    with WorkerGrid(afdg, FILES, flags, regions=1) as grid:
-        rogues = [Rogue(grid, language) for language in LANGUAGES]
+    with create_grid(project, flags, regions=1) as grid:
+        client = Client(grid.listen["extension"], project)
+        rogues = [Rogue(grid, project, language) for language in LANGUAGES]
 
         def count(lane: int, number: int) -> None:
             counter = f"{rogues[lane % len(rogues)].language}.v1.Counter/{lane}"
-            assert (found := grid.client.call(counter, "Add").value) == number, f"{counter} has {found}"
+            assert (found := client.call(counter, "Add").value) == number, f"{counter} has {found}"
 
         def misbehave(rogue: Rogue) -> None:
             supervision.check_lost_workers(rogue, full)
@@ -36,21 +38,21 @@ def check(afdg: Path, full: bool) -> str:
 
         bystanders = Load(2 * len(rogues), count, pause_seconds=0.1)
         with bystanders.running():
-            check_libraries(grid, rogues[-1])
+            check_libraries(client, rogues[-1])
             in_parallel(check_trace, rogues)
             in_parallel(pitfalls.check, rogues)
             in_parallel(check_backlog, rogues)
-            assert grid.metric(grid.leader(), EXITS) == 0, "a pitfall has ended a worker"
+            assert metric(grid, some_leader(grid), EXITS) == 0, "a pitfall has ended a worker"
             in_parallel(misbehave, rogues)
-        grid.check_nothing_is_left()
+        check_nothing_is_left(grid)
         supervision.check_no_process_is_left(grid)
         supervision.check_environment(grid)
         supervision.check_killed_node(grid, rogues)
-        supervision.check_failed_starts(grid)
-    return f"{sum(bystanders.counts):,} other calls, no failure, the slowest {max(bystanders.longest):.1f} s"
+        supervision.check_failed_starts(grid, project)
+    print(f"{sum(bystanders.counts):,} other calls, no failure, the slowest {max(bystanders.longest):.1f} s")
 
 
-def check_libraries(grid: WorkerGrid, typescript: Rogue) -> None:
+def check_libraries(client: Client, typescript: Rogue) -> None:
     class Handler(QuietHandler):
         def do_GET(self) -> None:
             self.send_response(HTTPStatus.OK)
@@ -61,9 +63,9 @@ def check_libraries(grid: WorkerGrid, typescript: Rogue) -> None:
     with serve(Handler) as url:
         assert json.loads(typescript.do("download", "action", url)) == SAMPLE
         for count in [2, 4]:
-            summary = grid.client.call(sensor, "Measure", url=url, samples=[{"weight": 1, "reading": 2}])
+            summary = client.call(sensor, "Measure", url=url, samples=[{"weight": 1, "reading": 2}])
             assert (summary.count, summary.mean) == (count, 8), summary
-        invalid = grid.client.failure(sensor, "Measure", url=url, samples=[{"weight": -1, "reading": 2}])
+        invalid = client.failure(sensor, "Measure", url=url, samples=[{"weight": -1, "reading": 2}])
     expect(invalid, "REQUEST_MALFORMED", "weight")
 
 
@@ -81,11 +83,11 @@ def check_trace(rogue: Rogue) -> None:
     file = f"rogue{LANGUAGES[rogue.language]}"
     lines = (PROGRAMS / file).read_text().splitlines()
     [number] = [number for number, line in enumerate(lines, 1) if line.rstrip(";").endswith("Error(text)")]
-    grid.client.call(agent, "Do", {"afdg-mode": "send"}, act="throw", place="handler", argument=text)
+    rogue.client.call(agent, "Do", {"afdg-mode": "send"}, act="throw", place="handler", argument=text)
 
     [letter] = grid.lines("dead-letter", "list", "--agent", agent, until=lambda letters: letters)
     assert letter["reason"] == PANICKED, letter
-    [shown] = grid.console("DeadLetters/ListDeadLetters", filter={"agent": agent})["letters"]
+    [shown] = ask_console(grid, "DeadLetters/ListDeadLetters", filter={"agent": agent})["letters"]
     reports = {
         "the log": "".join(grid.log(node) for node in NODES),
         "the dead letter": grid.output("dead-letter", "show", letter["name"]),

@@ -5,13 +5,16 @@ import os
 from pathlib import Path
 from unittest import mock
 
-from kafka_checks.security import accept_tokens
-from shifts.grid import REASON
-from streams.grid import SPARE_NODE
-from streams.ledger import assert_equal, totals_of
-from workers.client import Load
-from workers.grid import WorkerGrid
-from workers.project import LANGUAGES
+import pytest
+
+from support import forms
+from support.agents import last_items
+from support.grid import REASON, SPARE_NODE, Grid
+from support.ledger import assert_equal, totals_of
+from support.tokens import accept_tokens
+from workers.client import Client, Load
+from workers.grid import check_nothing_is_left, create_grid, some_leader, wait_until_ready
+from workers.project import LANGUAGES, Project
 
 PROGRAMS = ["bank.py", "bank.ts"]
 TYPES = [f"{language}.v1.Customer" for language in LANGUAGES]
@@ -21,10 +24,18 @@ IMPORTED = {"count": 1, "cents": 2**40}
 KEYED = {"afdg-idempotency-key": "before-the-backup"}
 
 
-def check(afdg: Path, full: bool) -> str:
+# With a debug build, the short form would add too much to the default tests.
+@pytest.mark.parametrize(
+    "full", [pytest.param(False, id="short", marks=pytest.mark.release), forms.FULL], indirect=True
+)
+def test_agents_work_with_imports_shifts_moves_backups_and_rules(
+    afdg: Path, full: bool, scratch: Path
+) -> None:
+    project = Project(afdg, scratch / "project", *PROGRAMS)
     agents = [f"{TYPES[number % len(TYPES)]}/{number}" for number in range(20_000 if full else 100)]
-    with WorkerGrid(afdg, PROGRAMS) as grid:
-        client, backups = grid.client, grid.folder / "backups"
+    with create_grid(project) as grid:
+        client = Client(grid.listen["extension"], project)
+        backups = grid.folder / "backups"
 
         def buy(lane: int, number: int) -> None:
             total = client.call(agents[lane], "Buy", cents=1)
@@ -37,20 +48,21 @@ def check(afdg: Path, full: bool) -> str:
             split_and_move(grid, load)
         replies = [client.call(f"{name}/ann", "Buy", KEYED, cents=5) for name in TYPES]
         grid.output("backup", "create", backups)
-        with WorkerGrid(afdg, PROGRAMS, regions=2) as new:
+        with create_grid(project, regions=2) as new:
+            new_client = Client(new.listen["extension"], project)
             new.wait_for_newest_format()
             new.output("restore", backups, REASON)
             for name, reply in zip(TYPES, replies, strict=True):
-                assert new.client.call(f"{name}/ann", "Buy", KEYED, cents=5).count == reply.count
-                assert_equal(name, *(totals_of(one.values(name, "total")) for one in [new, grid]))
-                assert new.client.call(f"{name}/ann", "Buy", cents=1).cents == 6
-            new.check_nothing_is_left()
-        grid.check_nothing_is_left()
-        check_access(grid)
-    return f"{len(agents):,} agents, {sum(load.counts):,} calls"
+                assert new_client.call(f"{name}/ann", "Buy", KEYED, cents=5).count == reply.count
+                assert_equal(name, *(totals_of(last_items(one, name, "total")) for one in [new, grid]))
+                assert new_client.call(f"{name}/ann", "Buy", cents=1).cents == 6
+            check_nothing_is_left(new)
+        check_nothing_is_left(grid)
+        check_access(grid, client)
+    print(f"{len(agents):,} agents, {sum(load.counts):,} calls")
 
 
-def import_agents(grid: WorkerGrid, agents: list[str]) -> None:
+def import_agents(grid: Grid, agents: list[str]) -> None:
     """The workers check each imported item."""
     file = grid.folder / "agents.jsonl"
 
@@ -64,26 +76,25 @@ def import_agents(grid: WorkerGrid, agents: list[str]) -> None:
         assert refused.returncode != 0 and "cents" in refused.stdout + refused.stderr, refused
     write(agents, {**IMPORTED})
     grid.output("agent", "import", file, REASON)
-    assert sum(len(grid.values(name, "total")) for name in TYPES) == len(agents)
+    assert sum(len(last_items(grid, name, "total")) for name in TYPES) == len(agents)
 
 
-def split_and_move(grid: WorkerGrid, load: Load) -> None:
+def split_and_move(grid: Grid, load: Load) -> None:
     # Otherwise, the catalog would undo the split.
     grid.output("cluster", "set", "regions_per_node=0", REASON)
     region = str(grid.answer("agent", "describe", f"{TYPES[0]}/0")["region"])
     grid.answer("region", "split", region, "--wait", REASON)
     load.wait_for_progress()
-    grid.commands[SPARE_NODE] = grid.spare_command
     grid.start(SPARE_NODE)
-    grid.wait_until_ready(SPARE_NODE)
+    wait_until_ready(grid, SPARE_NODE)
     # The catalog refuses to drain a node while another is suspect.
-    drained = grid.leader()
+    drained = some_leader(grid)
     grid.wait("the node is drained", lambda: grid.run("node", "drain", drained, "--wait", REASON))
     grid.answer("region", "list", until=lambda all_: SPARE_NODE in [it["leader_name"] for it in all_])
     load.wait_for_progress()
 
 
-def check_access(grid: WorkerGrid) -> None:
+def check_access(grid: Grid, client: Client) -> None:
     """Each token equals its name."""
     accept_tokens(grid, "admin", "ann")
     with mock.patch.dict(os.environ, AFDG_TOKEN="admin"):
@@ -94,6 +105,6 @@ def check_access(grid: WorkerGrid) -> None:
     grid.wait("the rules apply", lambda: not grid.run("call", f"{TYPES[0]}/ann", "GetCaller"))
     ann = {"authorization": "Bearer ann"}
     for name in TYPES:
-        assert grid.client.call(f"{name}/ann", "GetCaller", ann).value == "token:ann"
-        assert grid.client.failure(f"{name}/bob", "Buy", ann, cents=1).reason == "ACCESS_DENIED"
-        assert grid.client.failure(f"{name}/ann", "Buy", cents=1).reason == "ACCESS_DENIED"
+        assert client.call(f"{name}/ann", "GetCaller", ann).value == "token:ann"
+        assert client.failure(f"{name}/bob", "Buy", ann, cents=1).reason == "ACCESS_DENIED"
+        assert client.failure(f"{name}/ann", "Buy", cents=1).reason == "ACCESS_DENIED"

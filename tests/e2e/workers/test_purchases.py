@@ -8,9 +8,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from streams.ledger import Ledger, Purchase, Totals, assert_equal, by_customer, totals_of
-from workers.grid import NODES, WorkerGrid
-from workers.project import LANGUAGES
+from support.agents import last_items
+from support.grid import NODES, Grid
+from support.ledger import Ledger, Purchase, Totals, assert_equal, by_customer, totals_of
+from workers.client import Client
+from workers.grid import check_nothing_is_left, create_grid, metric, some_leader, wait_until_ready, workers_of
+from workers.project import LANGUAGES, Project
 
 PROGRAMS = ["bank.py", "bank.ts"]
 IN_FLIGHT = 32
@@ -18,32 +21,37 @@ SMALL_PURCHASES = 450
 REPEATED = "afdg_worker_repeated_turns_total"
 
 
-def check(afdg: Path, full: bool) -> str:
+def test_purchases_give_exact_totals_while_workers_and_leaders_are_killed(
+    afdg: Path, full: bool, scratch: Path
+) -> None:
+    project = Project(afdg, scratch / "project", *PROGRAMS)
     ledger = Ledger.load(afdg, full)
     ledger = ledger if full else Ledger(ledger.lines[:SMALL_PURCHASES])
     worker_kills, leader_kills = (40, 10) if full else (2, 1)
     batches = split(ledger.purchases, worker_kills + leader_kills)
-    with WorkerGrid(afdg, PROGRAMS) as grid:
-        shop = Shop(grid)
+    with create_grid(project) as grid:
+        shop = Shop(Client(grid.listen["extension"], project))
         for batch in batches[:worker_kills]:
             kill_workers(grid, shop, batch)
-        repeated = sum(grid.metric(node, REPEATED) for node in NODES)
+        repeated = sum(metric(grid, node, REPEATED) for node in NODES)
         assert repeated, "no killed worker had a turn"
         for batch in batches[worker_kills:]:
             kill_leader(grid, shop, batch)
         for language in LANGUAGES:
-            assert_equal(language, totals_of(grid.values(f"{language}.v1.Customer", "total")), ledger.totals)
-        grid.check_nothing_is_left()
-    return f"{ledger}; {worker_kills} kills of workers with {repeated:.0f} turns, {leader_kills} of leaders"
+            assert_equal(
+                language, totals_of(last_items(grid, f"{language}.v1.Customer", "total")), ledger.totals
+            )
+        check_nothing_is_left(grid)
+    print(f"{ledger}; {worker_kills} kills of workers with {repeated:.0f} turns, {leader_kills} of leaders")
 
 
 class Shop:
     """Reports each purchase to both languages, and checks each response."""
 
-    def __init__(self, grid: WorkerGrid) -> None:
+    def __init__(self, client: Client) -> None:
         self.calls = 0
         self._totals: Totals = {}
-        self._client = grid.client
+        self._client = client
 
     @contextlib.contextmanager
     def selling(self, batch: list[Purchase], with_retries: bool) -> Iterator[None]:
@@ -76,9 +84,9 @@ def split(purchases: list[Purchase], count: int) -> list[list[Purchase]]:
     return [purchases[start:end] for start, end in itertools.pairwise(bounds)]
 
 
-def kill_workers(grid: WorkerGrid, shop: Shop, batch: list[Purchase]) -> None:
+def kill_workers(grid: Grid, shop: Shop, batch: list[Purchase]) -> None:
     """The calls have neither retries nor idempotency keys."""
-    workers, earlier = grid.workers(grid.leader()), -1
+    workers, earlier = workers_of(grid, some_leader(grid)), -1
     assert len(workers) >= len(PROGRAMS), workers
 
     def has_stalled() -> bool:
@@ -95,9 +103,9 @@ def kill_workers(grid: WorkerGrid, shop: Shop, batch: list[Purchase]) -> None:
             worker.kill()
 
 
-def kill_leader(grid: WorkerGrid, shop: Shop, batch: list[Purchase]) -> None:
-    leader = grid.leader()
+def kill_leader(grid: Grid, shop: Shop, batch: list[Purchase]) -> None:
+    leader = some_leader(grid)
     with shop.selling(batch, with_retries=True):
         grid.kill(leader)
     grid.start(leader)
-    grid.wait_until_ready(leader)
+    wait_until_ready(grid, leader)

@@ -1,20 +1,19 @@
 """`afdg dev` serves changed code, the old code after an error, and the same data after an API change."""
 
 import contextlib
-import json
 import os
 import signal
 import subprocess
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import psutil
+import pytest
 
-from support.grid import SECONDS_MAX, wait_until
 from support.processes import is_alive
-from workers.client import POLL_SECONDS, Client, in_parallel
+from support.waiting import SECONDS_MAX, wait_for_ready_file, wait_until
+from workers.client import POLL_SECONDS, Client
 from workers.project import LANGUAGES, Project
 
 # The replacements that add a field to the request.
@@ -28,17 +27,14 @@ NEW_FIELD = {
 }
 
 
-def check(afdg: Path, full: bool) -> str:
-    def check_language(language: str) -> str:
-        with tempfile.TemporaryDirectory() as folder:
-            dev = Dev(afdg, Path(folder), language)
-            with dev.running():
-                seconds = max(check_changed_code(dev) for _ in range(20 if full else 1))
-                check_errors(dev)
-                check_changed_api(dev)
-        return f"{language} in {seconds:.1f} s"
-
-    return ", ".join(in_parallel(check_language, LANGUAGES))
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_a_development_grid_reloads_its_code(afdg: Path, full: bool, scratch: Path, language: str) -> None:
+    dev = Dev(afdg, scratch, language)
+    with dev.running():
+        seconds = max(check_changed_code(dev) for _ in range(20 if full else 1))
+        check_errors(dev)
+        check_changed_api(dev)
+    print(f"changed code answers in {seconds:.1f} s")
 
 
 class Dev:
@@ -63,8 +59,7 @@ class Dev:
                 command, cwd=self.project.folder, env=variables, stdout=log, stderr=log
             )
         try:
-            self.wait("the grid is ready", lambda: self._ready.exists() and self._ready.read_text())
-            self.address = json.loads(self._ready.read_text())["endpoint"].removeprefix("http://")
+            self.address = wait_for_ready_file(self._process, self._ready)["endpoint"].removeprefix("http://")
             self.client = Client(self.address, self.project)
             yield
             workers = psutil.Process(self._process.pid).children(recursive=True)

@@ -11,11 +11,13 @@ from pathlib import Path
 
 import psutil
 
-from streams.ledger import assert_equal
-from tickets.servers import QuietHandler, serve
-from workers.client import Load
-from workers.grid import WorkerGrid
-from workers.project import LANGUAGES
+from support.agents import last_items
+from support.grid import Grid
+from support.ledger import assert_equal
+from support.servers import QuietHandler, serve
+from workers.client import Client, Load
+from workers.grid import check_nothing_is_left, create_grid, some_leader, wait_until_ready, workers_of
+from workers.project import LANGUAGES, Project
 
 PROGRAMS = ["bank.py", "bank.ts"]
 # Few enough for occasional deadlocks, whose refusals must also be the same in each run.
@@ -27,24 +29,25 @@ STOP_SECONDS = [1.5, 4, 12]
 QUOTE_SECONDS_MAX = 0.03
 
 
-def check(afdg: Path, full: bool) -> str:
+def test_transfers_conserve_money_during_faults(afdg: Path, full: bool, scratch: Path) -> None:
+    project = Project(afdg, scratch / "project", *PROGRAMS)
     quotes, faults = Quotes(), collections.Counter[str]()
-    with quotes.serve() as url, WorkerGrid(afdg, PROGRAMS) as grid:
-        bank = Bank(grid, quotes, url)
+    with quotes.serve() as url, create_grid(project) as grid:
+        bank = Bank(grid, Client(grid.listen["extension"], project), quotes, url)
         load = Load(12 if full else 4, bank.transfer, pause_seconds=0.02)
         with load.running():
             end = time.monotonic() + (CHAOS_SECONDS if full else 0)
             while not faults or time.monotonic() < end:
                 for fault in random.sample(FAULTS, len(FAULTS)):
-                    node = grid.leader()
+                    node = some_leader(grid)
                     fault(grid, node, random.choice(STOP_SECONDS) if full else STOP_SECONDS[0])
                     faults[fault.__name__] += 1
                     # Three lost workers would rightly fail a turn.
                     load.wait_for_progress()
-                    grid.wait_until_ready(node)
+                    wait_until_ready(grid, node)
         bank.check_balances()
-        grid.check_nothing_is_left()
-    return (
+        check_nothing_is_left(grid)
+    print(
         f"{sum(load.counts):,} transfers, {faults.total()} faults, {bank.unpaid:,} refused payments, "
         f"{quotes.count_repeats():,} repeated actions"
     )
@@ -81,9 +84,9 @@ class Quotes:
 class Bank:
     """Keeps the balances that follow from the responses. All accounts begin with 0."""
 
-    def __init__(self, grid: WorkerGrid, quotes: Quotes, url: str) -> None:
+    def __init__(self, grid: Grid, client: Client, quotes: Quotes, url: str) -> None:
         self.unpaid = 0
-        self._grid, self._client, self._quotes, self._url = grid, grid.client, quotes, url
+        self._grid, self._client, self._quotes, self._url = grid, client, quotes, url
         self._balances = dict.fromkeys(ACCOUNTS, 0)
         self._lock = threading.Lock()
 
@@ -107,27 +110,27 @@ class Bank:
     def check_balances(self) -> None:
         found = dict.fromkeys(ACCOUNTS, 0)
         for language in LANGUAGES:
-            for key, cents in self._grid.values(f"{language}.v1.Account", "balance").items():
+            for key, cents in last_items(self._grid, f"{language}.v1.Account", "balance").items():
                 found[language, key] = cents
         assert any(found.values()), "no money has moved"
         assert sum(found.values()) == 0, f"{sum(found.values())} cents have appeared"
         assert_equal("the balances", found, self._balances)
 
 
-def kill_workers(grid: WorkerGrid, node: str, _: float) -> None:
-    send_to_all(grid.workers(node), psutil.Process.kill)
+def kill_workers(grid: Grid, node: str, _: float) -> None:
+    send_to_all(workers_of(grid, node), psutil.Process.kill)
 
 
-def stop_workers(grid: WorkerGrid, node: str, seconds: float) -> None:
-    stop(grid.workers(node), seconds)
+def stop_workers(grid: Grid, node: str, seconds: float) -> None:
+    stop(workers_of(grid, node), seconds)
 
 
-def kill_node(grid: WorkerGrid, node: str, _: float) -> None:
+def kill_node(grid: Grid, node: str, _: float) -> None:
     grid.kill(node)
     grid.start(node)
 
 
-def stop_node(grid: WorkerGrid, node: str, seconds: float) -> None:
+def stop_node(grid: Grid, node: str, seconds: float) -> None:
     """Its workers go on, and finish actions whose turns have moved to another leader."""
     stop([psutil.Process(grid.running[node].pid)], seconds)
 

@@ -9,7 +9,7 @@ import aiokafka
 import confluent_kafka
 import kafka
 
-from support.grid import SECONDS_MAX
+from support.waiting import SECONDS_MAX
 
 POLL_MS = 100
 

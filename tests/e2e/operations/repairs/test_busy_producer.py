@@ -5,10 +5,12 @@ import threading
 from pathlib import Path
 from typing import Any
 
+import pytest
 from confluent_kafka import Producer
 
-from repairs.grid import REASON, RepairGrid
-from support.grid import SECONDS_MAX, wait_until
+from operations.repairs.grid import create_grid, lose, read
+from support.grid import REASON
+from support.waiting import SECONDS_MAX, wait_until
 
 TOPIC = "orders"
 PARTITIONS = 3
@@ -35,12 +37,13 @@ def produce(broker: str, acknowledged: list[int], stop: threading.Event) -> None
     assert producer.flush(SECONDS_MAX) == 0 and not errors, errors[:3]
 
 
-def check(afdg: Path) -> None:
+@pytest.mark.release
+def test_all_that_is_acknowledged_after_a_recovery_under_load_is_stored(afdg: Path) -> None:
     acknowledged: list[int] = []
     stop = threading.Event()
-    with RepairGrid(afdg) as grid, concurrent.futures.ThreadPoolExecutor(1) as threads:
-        grid.until("topic", "create", TOPIC, f"--partitions={PARTITIONS}", REASON)
-        producing = threads.submit(produce, grid.kafka["extension"], acknowledged, stop)
+    with create_grid(afdg) as grid, concurrent.futures.ThreadPoolExecutor(1) as threads:
+        grid.repeat("topic", "create", TOPIC, f"--partitions={PARTITIONS}", REASON)
+        producing = threads.submit(produce, grid.broker, acknowledged, stop)
 
         def wait_for_more() -> None:
             wanted = len(acknowledged) + 3 * UNACKNOWLEDGED_MAX
@@ -50,15 +53,15 @@ def check(afdg: Path) -> None:
             wait_for_more()
             grid.kill("node-1")
             wait_for_more()
-            grid.lose("node-2", "node-3")
+            lose(grid, "node-2", "node-3")
             grid.start("node-1")
-            grid.until("region", "recover", "--all", "--yes", REASON)
+            grid.repeat("region", "recover", "--all", "--yes", REASON)
             before = len(acknowledged)
             wait_for_more()
         finally:
             stop.set()
         producing.result()
-        stored = [grid.read(TOPIC, f"--partition={partition}") for partition in range(PARTITIONS)]
+        stored = [read(grid, TOPIC, f"--partition={partition}") for partition in range(PARTITIONS)]
         assert all(values == sorted(set(values)) for values in stored), "repeated or out of order"
         missing = set(acknowledged[before:]).difference(*stored)
         assert not missing, f"acknowledged after the recovery: {sorted(missing)}"

@@ -4,8 +4,11 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from repairs.grid import COUNTERS, REASON, RepairGrid
-from support.grid import SERVERS, toml, wait_until
+import pytest
+
+from operations.repairs.grid import COUNTERS, add_to_counters, counts, create_grid, lose, publish, read
+from support.grid import REASON, SERVERS, Grid
+from support.waiting import wait_until
 
 CATALOGS = ["catalog", "catalog-2", "catalog-3"]
 TOPIC = "orders"
@@ -13,49 +16,47 @@ TOPIC = "orders"
 LATE = "extension-2"
 
 
-def as_anyone(grid: RepairGrid, extension: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+def as_anyone(grid: Grid, extension: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Runs a command without a certificate."""
     connection = ["--endpoint", grid.listen[extension], "--tls", grid.folder / "anonymous"]
     return subprocess.run([grid.afdg, *arguments, *connection], capture_output=True, text=True)
 
 
-def anyone_has_access(grid: RepairGrid) -> bool:
+def anyone_has_access(grid: Grid) -> bool:
     done = as_anyone(grid, "extension", "agent", "inspect", COUNTERS[0])
     assert done.returncode == 0 or "ACCESS_DENIED" in done.stderr, done.stderr
     return done.returncode == 0
 
 
-def rebuild(grid: RepairGrid, **settings: object) -> None:
+def rebuild(grid: Grid, **settings: object) -> None:
     """Starts empty catalog servers with the setting."""
-    grid.lose(*CATALOGS)
-    for name in CATALOGS:
-        config = grid.folder / f"{name}.toml"
-        lines = [line for line in config.read_text().splitlines() if not line.startswith("rebuild")]
-        config.write_text("\n".join([*lines, f"rebuild = {toml({'admin': 'cert:admin'} | settings)}"]))
+    lose(grid, *CATALOGS)
+    grid.configure(*CATALOGS, rebuild={"admin": "cert:admin"} | settings)
     grid.start(*CATALOGS)
 
 
-def until_logged(grid: RepairGrid, text: str, *names: str) -> None:
+def until_logged(grid: Grid, text: str, *names: str) -> None:
     wait_until(f"a log says: {text}", lambda: any(text in grid.log(name) for name in names))
 
 
-def check(afdg: Path) -> None:
-    with RepairGrid(afdg, tls=True, servers=[*SERVERS, *CATALOGS[1:], LATE]) as grid:
+@pytest.mark.release
+def test_a_lost_catalog_is_rebuilt_and_admits_only_its_administrator(afdg: Path) -> None:
+    with create_grid(afdg, tls=True, servers=[*SERVERS, *CATALOGS[1:], LATE]) as grid:
         (grid.folder / "anonymous").mkdir()
         shutil.copy(grid.admin / "ca.crt", grid.folder / "anonymous")
-        grid.until("rule", "add", "cert:admin", "admin", REASON)
+        grid.repeat("rule", "add", "cert:admin", "admin", REASON)
         grid.output("rule", "add", "anonymous", "call", "*", REASON)
-        grid.add_to_counters()
+        add_to_counters(grid)
         # The copy of this node lacks the topic.
         grid.kill("node-1")
-        grid.until("topic", "create", TOPIC, "--partitions=1", REASON)
-        grid.publish(TOPIC, 0, "before")
+        grid.repeat("topic", "create", TOPIC, "--partitions=1", REASON)
+        publish(grid, TOPIC, 0, "before")
         copy = grid.folder / "node-2/CATALOG"
         wait_until("a copy has the topic", lambda: TOPIC.encode() in copy.read_bytes())
         assert anyone_has_access(grid)
 
         # Servers that were started without the setting form another cluster, which changes no node.
-        grid.lose(*CATALOGS)
+        lose(grid, *CATALOGS)
         grid.start(*CATALOGS)
         until_logged(grid, "the catalog refuses this node", "node-2")
         grid.kill(LATE)
@@ -68,17 +69,17 @@ def check(afdg: Path) -> None:
         until_logged(grid, "waiting for the copies of node-2.", *CATALOGS)
         grid.start("node-2")
         # The extension has kept running.
-        grid.until("topic", "describe", TOPIC)
+        grid.repeat("topic", "describe", TOPIC)
         wait_until("callers are refused", lambda: not anyone_has_access(grid))
         wait_until("by both", lambda: "ACCESS_DENIED" in as_anyone(grid, LATE, "node", "list").stderr)
         assert "anonymous may call *" in grid.output("audit", "list", "-ojson")
 
         grid.start("node-3")
-        grid.until("status")
-        grid.add_to_counters()
-        assert set(grid.counts().values()) == {2}
-        grid.publish(TOPIC, 0, "after")
-        assert grid.read(TOPIC) == ["before", "after"]
+        grid.repeat("status")
+        add_to_counters(grid)
+        assert set(counts(grid).values()) == {2}
+        publish(grid, TOPIC, 0, "after")
+        assert read(grid, TOPIC) == ["before", "after"]
         grid.output("backup", "create", str(grid.folder / "backups"))
         grid.output("rule", "add", "anonymous", "call", "*", REASON)
         wait_until("callers are admitted", lambda: anyone_has_access(grid))

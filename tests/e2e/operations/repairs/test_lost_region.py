@@ -4,7 +4,19 @@ import json
 import subprocess
 from pathlib import Path
 
-from repairs.grid import COUNTER, COUNTERS, REASON, RepairGrid
+import pytest
+
+from operations.repairs.grid import (
+    COUNTER,
+    COUNTERS,
+    add_to_counters,
+    counts,
+    create_grid,
+    lose,
+    publish,
+    read,
+)
+from support.grid import REASON, Grid
 
 TOPIC = "orders"
 LOST = 2
@@ -22,22 +34,22 @@ def offline(afdg: Path, *arguments: str) -> str:
     return subprocess.run([afdg, *arguments], check=True, capture_output=True, text=True).stdout
 
 
-def lose_region(grid: RepairGrid, backups: str) -> set[str]:
+def lose_region(grid: Grid, backups: str) -> set[str]:
     """Adds to the counters before and after a backup, loses the region, and returns the other counters."""
-    grid.until("topic", "create", TOPIC, REASON)
-    grid.add_to_counters()
+    grid.repeat("topic", "create", TOPIC, REASON)
+    add_to_counters(grid)
     grid.output("backup", "create", backups)
-    grid.add_to_counters()
-    grid.publish(TOPIC, 0, "kept")
-    grid.publish(TOPIC, PARTITION, "lost", "lost")
+    add_to_counters(grid)
+    publish(grid, TOPIC, 0, "kept")
+    publish(grid, TOPIC, PARTITION, "lost", "lost")
     for group in GROUPS:
-        assert len(grid.read(TOPIC, f"--group={group}")) == 3
+        assert len(read(grid, TOPIC, f"--group={group}")) == 3
     places = {counter: grid.json("agent", "describe", counter) for counter in COUNTERS}
-    grid.lose(*{place["leader_name"] for place in places.values() if place["region"] == LOST})
+    lose(grid, *{place["leader_name"] for place in places.values() if place["region"] == LOST})
     return {counter for counter, place in places.items() if place["region"] != LOST}
 
 
-def check_listings(grid: RepairGrid, survivors: set[str]) -> list[str]:
+def check_listings(grid: Grid, survivors: set[str]) -> list[str]:
     """Returns the surviving groups."""
     silent = f"the result is incomplete: region {LOST} did not respond"
     assert set(grid.fails("agent", "list", saying=silent).split()) == survivors
@@ -49,8 +61,9 @@ def check_listings(grid: RepairGrid, survivors: set[str]) -> list[str]:
     return [json.loads(line)["name"] for line in groups.splitlines()]
 
 
-def check(afdg: Path) -> None:
-    with RepairGrid(afdg, replicas=1) as grid:
+@pytest.mark.release
+def test_the_regions_that_survive_a_lost_one_are_saved(afdg: Path) -> None:
+    with create_grid(afdg, replicas=1) as grid:
         backups = str(grid.folder / "backups")
         survivors = lose_region(grid, backups)
         groups = check_listings(grid, survivors)
@@ -72,11 +85,11 @@ def check(afdg: Path) -> None:
         grid.fails(*export, "--only-slots=9-1", saying="expected a range of slots")
         grid.kill(*grid.running)
 
-        with RepairGrid(afdg) as new:
+        with create_grid(afdg) as new:
             new.fails("restore", backups, REASON, saying="the backup is partial")
             new.output("restore", backups, "--allow-partial", REASON)
             new.output("agent", "import", str(older), REASON)
-            assert new.counts() == {counter: 2 if counter in survivors else 1 for counter in COUNTERS}
-            assert new.read(TOPIC) == ["kept"]
-            new.publish(TOPIC, PARTITION, "a", "b", "c")
-            assert new.read(TOPIC, f"--group={groups[0]}") == ["a", "b", "c"]
+            assert counts(new) == {counter: 2 if counter in survivors else 1 for counter in COUNTERS}
+            assert read(new, TOPIC) == ["kept"]
+            publish(new, TOPIC, PARTITION, "a", "b", "c")
+            assert read(new, TOPIC, f"--group={groups[0]}") == ["a", "b", "c"]

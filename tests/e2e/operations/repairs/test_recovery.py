@@ -4,15 +4,16 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 
-from repairs.clients import LIBRARIES, Client
-from repairs.grid import REASON, RepairGrid
-from support.grid import wait_until
+from operations.repairs.clients import LIBRARIES, Client
+from operations.repairs.grid import create_grid, lose, read, requiring_node_1
+from support.grid import REASON, Grid
+from support.waiting import wait_until
 
 TOPIC = "orders"
 
 
-def commit(grid: RepairGrid, group: str, offset: int) -> None:
-    consumer = Consumer({"bootstrap.servers": grid.kafka["extension"], "group.id": group})
+def commit(grid: Grid, group: str, offset: int) -> None:
+    consumer = Consumer({"bootstrap.servers": grid.broker, "group.id": group})
     consumer.commit(offsets=[TopicPartition(TOPIC, 0, offset)], asynchronous=False)
     consumer.close()
 
@@ -36,46 +37,46 @@ def exchange(clients: list[Client], label: str, count: int) -> list[str]:
     return sent
 
 
-def lags(grid: RepairGrid) -> list[int]:
+def lags(grid: Grid) -> list[int]:
     return [grid.json("group", "describe", group)["lag"] for group in ["behind", "ahead"]]
 
 
-def check(afdg: Path) -> None:
-    with RepairGrid(afdg) as grid:
-        grid.until("topic", "create", TOPIC, "--partitions=1", REASON)
+def test_kafka_clients_skip_nothing_after_a_recovery(afdg: Path) -> None:
+    with create_grid(afdg) as grid:
+        grid.repeat("topic", "create", TOPIC, "--partitions=1", REASON)
         for library in LIBRARIES:
             commit(grid, library.name, 0)
-        clients = [library(grid.kafka["extension"], TOPIC) for library in LIBRARIES]
-        with grid.requiring_node_1():
+        clients = [library(grid.broker, TOPIC) for library in LIBRARIES]
+        with requiring_node_1(grid):
             kept = exchange(clients, "kept", 3)
             commit(grid, "behind", len(kept) - 2)
 
         grid.kill("node-1")
         lost = exchange(clients, "lost", 2)
-        grid.lose("node-2", "node-3")
+        lose(grid, "node-2", "node-3")
         grid.start("node-1")
-        grid.until("region", "recover", "--all", "--dry-run")
+        grid.repeat("region", "recover", "--all", "--dry-run")
         said = " ".join(grid.output("region", "recover", "1", "2", "--yes", REASON).split())
         assert f"the last records of {TOPIC} can be lost" in said and "WARNING" not in said, said
-        grid.until("region", "recover", "--all", "--yes", REASON)
+        grid.repeat("region", "recover", "--all", "--yes", REASON)
 
         # The position of a group whose region has lost nothing.
         commit(grid, "ahead", len(kept + lost))
         wait_until("the partition can be read", lambda: lags(grid) == [2, 0])
-        assert grid.read(TOPIC, "--group=ahead") == []
+        assert read(grid, TOPIC, "--group=ahead") == []
         new = exchange(clients, "new", 3)
         for client in clients:
             client.close()
         assert lags(grid) == [2 + len(new), len(new)]
-        assert grid.read(TOPIC, "--group=ahead") == new
-        assert grid.read(TOPIC, "--group=behind") == kept[-2:] + new
+        assert read(grid, TOPIC, "--group=ahead") == new
+        assert read(grid, TOPIC, "--group=behind") == kept[-2:] + new
 
         # A restart skips nothing more, and retention passes the skipped offsets.
         [before] = grid.json("topic", "describe", TOPIC)["partitions"]
         assert before["end_offset"] - before["skipped_offsets"] == len(kept + new), before
         grid.kill("node-1")
         grid.start("node-1")
-        grid.until("topic", "publish", TOPIC, "last")
+        grid.repeat("topic", "publish", TOPIC, "last")
         grid.output("topic", "update", TOPIC, "--retain=1s", REASON)
         wait_until(
             "retention has deleted all records",

@@ -12,15 +12,16 @@ from collections.abc import Callable, Iterator
 import confluent_kafka
 import grpc
 
-from shifts.grid import CENTS, CHANGE_SECONDS_MAX, TOPIC, ShiftGrid
-from support.grid import SECONDS_MAX, field, wait_until
+from operations.shifts.grid import TOPIC
+from support.agents import CENTS, CHANGE_SECONDS_MAX, export_balances
+from support.grid import Grid
+from support.waiting import SECONDS_MAX, wait_until
+from support.wire import SECOND_IS_1, THIRD_IS_1, field
 
 GRPC_CLIENTS = 4
 CALL_SECONDS_MAX = 30
 # Pause between two rounds of a client, which leaves CPU time to the servers.
 PAUSE_SECONDS = 0.005
-# Encoded integer fields with the value 1.
-SECOND_IS_1, THIRD_IS_1 = b"\x10\x01", b"\x18\x01"
 # Some of these sends wait in their region while their slot is shifted.
 LATER = (("afdg-mode", "send"), ("afdg-delay", "2s"))
 
@@ -28,7 +29,7 @@ LATER = (("afdg-mode", "send"), ("afdg-delay", "2s"))
 class Clients:
     """Each gRPC client has its own accounts and counter. There is one producer, and one member of a group."""
 
-    def __init__(self, grid: ShiftGrid, agents: int) -> None:
+    def __init__(self, grid: Grid, agents: int) -> None:
         self.grid, self.agents = grid, agents
         self.balances = [CENTS] * agents
         self.rounds = [0] * GRPC_CLIENTS
@@ -85,7 +86,7 @@ class Clients:
     def check_totals(self) -> None:
         """Compares all data with what was acknowledged. The clients must have stopped."""
         assert self.consumed == self.produced, "records are missing, repeated or out of order"
-        found = sorted(self.grid.balances())
+        found = sorted(export_balances(self.grid))
         assert [key for key, _ in found] == list(range(self.agents)), f"{len(found):,} accounts are exported"
         wrong = {key: (cents, self.balances[key]) for key, cents in found if cents != self.balances[key]}
         assert not wrong, f"{len(wrong)} wrong balances; found and expected: {list(wrong.items())[:10]}"
@@ -129,7 +130,7 @@ class Clients:
 
     def _produce(self, stop: threading.Event) -> None:
         settings = {"enable.idempotence": False, "retries": 0, "acks": "all", "linger.ms": 0}
-        producer = confluent_kafka.Producer({"bootstrap.servers": self.grid.kafka["extension"]} | settings)
+        producer = confluent_kafka.Producer({"bootstrap.servers": self.grid.broker} | settings)
         partitions = len(producer.list_topics(TOPIC, SECONDS_MAX).topics[TOPIC].partitions)
         errors: list[object] = []
         while not stop.wait(PAUSE_SECONDS):
@@ -147,7 +148,7 @@ class Clients:
     def _consume(self, produced_all: threading.Event) -> None:
         errors: list[object] = []
         settings = {
-            "bootstrap.servers": self.grid.kafka["extension"],
+            "bootstrap.servers": self.grid.broker,
             "group.id": "counting",
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,

@@ -15,9 +15,12 @@ import confluent_kafka
 import grpc
 import kafka
 
-from shifts.clients import CALL_SECONDS_MAX, SECOND_IS_1, Clients, first_integer
-from shifts.grid import ACCOUNT, TOPIC, ShiftGrid
-from support.grid import SECONDS_MAX, field, wait_until
+from operations.shifts.clients import CALL_SECONDS_MAX, Clients, first_integer
+from operations.shifts.grid import TOPIC
+from support.agents import ACCOUNT
+from support.grid import Grid
+from support.waiting import SECONDS_MAX, wait_until
+from support.wire import SECOND_IS_1, field
 
 COUNTER = "counter.v1.Counter"
 # Number of counters that get calls with idempotency keys.
@@ -32,7 +35,7 @@ CLIENT_PAUSE_SECONDS, COMMAND_PAUSE_SECONDS = 0.03, 0.5
 class Observers(Clients):
     """The clients of the base class, whose producer is replaced by an idempotent one, and further clients."""
 
-    def __init__(self, grid: ShiftGrid, agents: int) -> None:
+    def __init__(self, grid: Grid, agents: int) -> None:
         super().__init__(grid, agents)
         self.accounts = sorted(f"{ACCOUNT}/{key}" for key in range(agents))
         # The partitions and numbers of the records that kafka-python's group has read.
@@ -44,7 +47,7 @@ class Observers(Clients):
     def running(self) -> Iterator[None]:
         """Runs all clients. Afterwards, checks that the further readers get all records too."""
         stop, followed = threading.Event(), self.grid.folder / "followed.jsonl"
-        follow = ["topic", "read", TOPIC, "--follow", "-ojson", "--endpoint", self.grid.listen["extension"]]
+        follow = self.grid.command("topic", "read", TOPIC, "--follow", "-ojson")
 
         def have_caught_up() -> bool:
             assert follower.poll() is None, "'topic read --follow' has exited"
@@ -52,7 +55,7 @@ class Observers(Clients):
 
         with (
             followed.open("w") as output,
-            subprocess.Popen([self.grid.afdg, *follow], stdout=output) as follower,
+            subprocess.Popen(follow, stdout=output) as follower,
             concurrent.futures.ThreadPoolExecutor(4) as pool,
         ):
             works = [self._poll, self._repeat_calls, self._list, self._back_up]
@@ -82,7 +85,7 @@ class Observers(Clients):
     def _produce(self, stop: threading.Event) -> None:
         errors: list[object] = []
         settings = {
-            "bootstrap.servers": self.grid.kafka["extension"],
+            "bootstrap.servers": self.grid.broker,
             "enable.idempotence": True,
             "batch.num.messages": BATCH_RECORDS,
             "on_delivery": lambda error, _: errors.append(error) if error else None,
@@ -102,7 +105,7 @@ class Observers(Clients):
 
     def _poll(self, stop: threading.Event) -> None:
         settings = {"group_id": "polling", "auto_offset_reset": "earliest"}
-        consumer = kafka.KafkaConsumer(TOPIC, bootstrap_servers=self.grid.kafka["extension"], **settings)
+        consumer = kafka.KafkaConsumer(TOPIC, bootstrap_servers=self.grid.broker, **settings)
         with contextlib.closing(consumer):
             while not stop.wait(CLIENT_PAUSE_SECONDS):
                 for batch in consumer.poll(100).values():

@@ -1,0 +1,1 @@
+"""Backups, upgrades, monitoring, disk space, repairs and shifts."""
