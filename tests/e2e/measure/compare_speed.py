@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Compares a cluster with default settings with etcd, and with a cluster of another AFDG program.
 
 In each round, the systems run one after the other: each starts with empty data, is measured, and stops.
@@ -20,7 +19,11 @@ import urllib.request
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
-from support.grid import SECONDS_MAX, LocalGrid, argument_parser, free_addresses, wait_until
+from support.agents import last_items
+from support.grid import Grid
+from support.ports import free_address
+from support.programs import argument_parser
+from support.waiting import SECONDS_MAX, wait_until
 
 SERVERS = ["catalog-1", "catalog-2", "catalog-3", "node-1", "node-2", "node-3", "extension"]
 # The workload and the calls in flight of each row.
@@ -31,6 +34,9 @@ RATES = {
     "reads/s, 64 in flight": ("read", 64),
     "fan-outs/s, 64 in flight": ("fanout", 64),
 }
+COUNTER = "counter.v1.Counter"
+# What one call of each workload adds to the counters.
+ADDITIONS = {"update": 1, "read": 0, "fanout": 10}
 WAITING = "CPU us per record, 5 consumers"
 CONSUMERS = 5
 TOPIC = "compared"
@@ -38,47 +44,62 @@ TOPIC = "compared"
 RECORD_EVERY_S = 0.1
 
 
-class DefaultGrid(LocalGrid):
-    """A cluster that leaves the number of regions to its program."""
-
-    def __init__(self, afdg):
-        super().__init__(afdg, tls=False, servers=SERVERS, kafka=True)
-        for config in self.folder.glob("catalog-*.toml"):
-            lines = config.read_text().splitlines(keepends=True)
-            config.write_text("".join(line for line in lines if not line.startswith("bootstrap")))
-
-    def is_settled(self):
-        """Returns whether the cluster has its newest format, and each region its preferred leader."""
-        status, listed = (self.execute("status"), self.execute("region", "list", "-ojson"))
-        if status.returncode or listed.returncode or "cluster upgrade" in status.stdout:
-            return False
-        return all(region["leader"] == region["replicas"][0] for region in json.loads(listed.stdout))
+def default_grid(afdg):
+    """Returns a cluster that leaves the number of regions to its program."""
+    grid = Grid(afdg, SERVERS, tls=False, kafka=True)
+    grid.configure(*grid.of_role("catalog"), bootstrap=None)
+    return grid
 
 
-def measure_grid(afdg, arguments):
-    with DefaultGrid(afdg) as grid:
-        wait_until("the leaders are balanced", grid.is_settled)
-        rates = measure_rates(arguments, RATES, "--endpoint", grid.listen["extension"])
-        return rates | {WAITING: measure_consumers(grid, round(arguments.seconds / RECORD_EVERY_S))}
+def has_preferred_leaders(grid):
+    """Returns whether the cluster has its newest format, and each region its preferred leader."""
+    status, listed = (grid.execute("status"), grid.execute("region", "list", "-ojson"))
+    if status.returncode or listed.returncode or "cluster upgrade" in status.stdout:
+        return False
+    return all(region["leader"] == region["replicas"][0] for region in json.loads(listed.stdout))
+
+
+def measure_grid(afdg, arguments, rows=RATES):
+    with default_grid(afdg) as grid:
+        wait_until("the leaders are balanced", lambda: has_preferred_leaders(grid))
+        runs = measure_runs(arguments, rows, "--endpoint", grid.listen["extension"])
+        waiting = measure_consumers(grid, round(arguments.seconds / RECORD_EVERY_S))
+        check_counters(last_items(grid, COUNTER, "value"), arguments.agents, runs.values())
+        return rates_of(runs) | {WAITING: waiting}
+
+
+def check_counters(counters, agents, runs):
+    """Fails if the grid has not stored what the runs have counted. Their warm-ups add more."""
+    values = [counters.get(f"bench-{number}", 0) for number in range(agents)]
+    assert min(values) >= 1, "a counter was not created"
+    counted = sum(run["operations"] * ADDITIONS[run["workload"]] for run in runs)
+    stored = sum(values) - agents
+    assert stored >= counted, f"the runs have counted {counted:,} additions, but {stored:,} are stored"
+
+
+def rates_of(runs):
+    return {row: run["rate_per_s"] for row, run in runs.items()}
 
 
 def measure_etcd(etcd, arguments):
     rows = {row: load for row, load in RATES.items() if load[0] != "fanout"}
     with etcd_cluster(etcd) as leader:
-        return measure_rates(arguments, rows, "--etcd", "--endpoint", leader)
+        return rates_of(measure_runs(arguments, rows, "--etcd", "--endpoint", leader))
 
 
-def measure_rates(arguments, rows, *target):
-    rates = {}
+def measure_runs(arguments, rows, *target):
+    runs = {}
     for row, (workload, in_flight) in rows.items():
         load = [f"--workload={workload}", f"--in-flight={in_flight}", f"--agents={arguments.agents}"]
         options = ["--transport=unary", f"--seconds={arguments.seconds}", "-ojson"]
-        command = [arguments.afdg, "bench", *target, *load, *options, *(["--filled"] if rates else [])]
+        command = [arguments.afdg, "bench", *target, *load, *options, *(["--filled"] if runs else [])]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode:
             raise RuntimeError(f"{row}: {done.stderr}")
-        rates[row] = json.loads(done.stdout)["rate_per_s"]
-    return rates
+        runs[row] = json.loads(done.stdout)
+        assert (runs[row]["workload"], runs[row]["in_flight"]) == (workload, in_flight), runs[row]
+        assert runs[row]["operations"] > 0 and runs[row]["errors"] == 0, runs[row]
+    return runs
 
 
 def measure_consumers(grid, records):
@@ -87,7 +108,7 @@ def measure_consumers(grid, records):
     Each consumer reads all partitions of a topic with default settings.
     """
     grid.output("topic", "create", TOPIC, "--reason=measurement")
-    broker = {"bootstrap.servers": grid.kafka["extension"], "broker.address.family": "v4"}
+    broker = {"bootstrap.servers": grid.broker, "broker.address.family": "v4"}
     producer, consumers = Producer(broker | {"linger.ms": 0}), []
     partitions = []
 
@@ -140,7 +161,7 @@ def cpu_seconds(grid):
 @contextlib.contextmanager
 def etcd_cluster(etcd):
     """Runs three members with default settings, which include fsync. Yields the leader's address."""
-    urls = [f"http://{address}" for address in free_addresses(6)]
+    urls = [f"http://{free_address()}" for _ in range(6)]
     clients, peers = urls[:3], urls[3:]
     cluster = ",".join(f"member-{index}={peer}" for index, peer in enumerate(peers))
     environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
@@ -212,14 +233,14 @@ def positive(text):
     return int(text)
 
 
-def main():
+def main(words=None):
     parser = argument_parser(__doc__)
     parser.add_argument("--etcd", type=program, help="path of the program etcd")
     parser.add_argument("--other", type=program, help="path of another program afdg")
     parser.add_argument("--rounds", type=positive, default=5)
     parser.add_argument("--seconds", type=positive, default=2, help="of each run, after 1 s of warm-up")
     parser.add_argument("--agents", type=positive, default=10_000, help="number of counters, or keys")
-    arguments = parser.parse_args()
+    arguments = parser.parse_args(words)
     systems = [
         ("afdg", measure_grid, arguments.afdg),
         ("other", measure_grid, arguments.other),

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures what TLS, access rules and traces add to the cost of a unary update.
 
 Starts one grid for each configuration, and runs `afdg bench` on them in turn. Divides each result by that of
@@ -10,25 +9,26 @@ import json
 import random
 import statistics
 
-from support.collector import Collector
-from support.grid import LocalGrid, argument_parser
+from support.collector import Collector, send_traces
+from support.grid import Grid
+from support.programs import argument_parser
 
 BENCH = ["bench", "--workload=update", "--transport=unary", "--in-flight=64", "--agents=1000", "--seconds=2"]
 
 
 def configurations(arguments, collector):
     def traced(ratio):
-        return LocalGrid(
-            arguments.afdg, tls=False, traces={"endpoint": collector.endpoint, "sample_ratio": ratio}
-        )
+        grid = Grid(arguments.afdg, tls=False)
+        send_traces(grid, collector, ratio)
+        return grid
 
-    yield "plaintext", LocalGrid(arguments.afdg, tls=False)
-    yield "TLS", LocalGrid(arguments.afdg)
-    yield "TLS, 100 rules", LocalGrid(arguments.afdg)
+    yield "plaintext", Grid(arguments.afdg, tls=False)
+    yield "TLS", Grid(arguments.afdg)
+    yield "TLS, 100 rules", Grid(arguments.afdg)
     for percent in [0, 1, 100]:
         yield f"{percent} % traced", traced(percent / 100)
     if arguments.other:
-        yield "other binary", LocalGrid(arguments.other, tls=False)
+        yield "other binary", Grid(arguments.other, tls=False)
 
 
 def add_rules(grid):

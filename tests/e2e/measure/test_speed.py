@@ -1,28 +1,60 @@
-"""Measurements of speed. Their results depend on the machine, so only a failed call or search fails."""
+"""The programs that measure speed. Only long tests judge a speed, and only as a ratio within one run."""
 
+import argparse
 import json
-import subprocess
 from pathlib import Path
 
 import pytest
 
+from measure import compare_speed, ratios
+from support import forms
 
-@pytest.mark.long
-def test_every_row_of_the_comparison_is_measured(check, afdg):
-    check("compare_speed.py", "--afdg", afdg, "--rounds=1", "--seconds=1", "--agents=100")
-
-
-def bench(afdg: Path, measurement: str) -> dict[str, float]:
-    command = [str(afdg), "bench", measurement, "--processes", "--seconds=3", "--output=json"]
-    figures: dict[str, float] = json.loads(subprocess.check_output(command, stdin=subprocess.DEVNULL))
-    return figures
+# The aim for 10,000 idle streams. Unlike times and rates, memory hardly depends on the machine's other jobs.
+IDLE_MIB_MAX = 256
+FLOORS = [(name, ratio) for name, (_, floors) in ratios.BENCHMARKS.items() for ratio in floors]
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("measurement", "ratios"),
-    [("--subscriptions", ["delivery_ratio"]), ("--indexes", ["update_ratio", "find_speedup"])],
-)
-def test_a_benchmark_verifies_its_results_and_reports_ratios(afdg, measurement, ratios):
-    figures = bench(afdg, measurement)
-    assert all(figures[ratio] > 0 for ratio in ratios), figures
+def test_the_additions_of_a_comparison_are_stored_and_its_records_arrive(afdg: Path) -> None:
+    # With more calls in flight, a debug build on a busy machine may answer none within a run.
+    rows = {workload: (workload, 1) for workload in compare_speed.ADDITIONS}
+    arguments = argparse.Namespace(afdg=afdg, agents=100, seconds=2)
+    assert list(compare_speed.measure_grid(afdg, arguments, rows)) == [*rows, compare_speed.WAITING]
+
+
+@forms.long
+def test_every_row_of_the_comparison_is_measured(afdg: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    compare_speed.main([f"--afdg={afdg}", "--rounds=1", "--seconds=1", "--agents=100"])
+    _, *rows = capsys.readouterr().out.splitlines()
+    assert [row.rsplit(maxsplit=1)[0] for row in rows] == [*compare_speed.RATES, compare_speed.WAITING]
+
+
+def test_the_comparison_notices_missing_additions() -> None:
+    runs = [{"workload": workload, "operations": 2} for workload in ["update", "read", "fanout"]]
+    compare_speed.check_counters({"bench-0": 20, "bench-1": 4}, 2, runs)
+    with pytest.raises(AssertionError, match="counted 22 additions, but 21 are stored"):
+        compare_speed.check_counters({"bench-0": 20, "bench-1": 3}, 2, runs)
+    with pytest.raises(AssertionError, match="not created"):
+        compare_speed.check_counters({"bench-0": 100}, 2, runs)
+
+
+@forms.long
+@pytest.mark.parametrize("name", ratios.BENCHMARKS)
+def test_a_benchmark_verifies_its_results_and_reaches_its_floors(afdg: Path, name: str) -> None:
+    assert ratios.main([f"--afdg={afdg}", f"--only={name}"]) == 0
+
+
+@pytest.mark.parametrize(("name", "ratio"), FLOORS)
+def test_a_ratio_below_its_floor_fails_the_benchmark(scratch: Path, name: str, ratio: str) -> None:
+    _, floors = ratios.BENCHMARKS[name]
+    program = scratch / "afdg"
+    for factor, exit_code in [(1, 0), (0.99, 1)]:
+        program.write_text(f"#!/bin/sh\necho '{json.dumps(floors | {ratio: factor * floors[ratio]})}'\n")
+        program.chmod(0o755)
+        assert ratios.main([f"--afdg={program}", f"--only={name}"]) == exit_code
+
+
+@forms.long
+def test_an_extension_holds_10_000_idle_streams_within_its_memory(afdg: Path) -> None:
+    figures = ratios.bench(afdg, "--streams")
+    print(figures)
+    assert figures["idle_streams"] == 10_000 and figures["idle_mib"] <= IDLE_MIB_MAX

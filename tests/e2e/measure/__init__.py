@@ -1,0 +1,1 @@
+"""Programs that measure speed, and their tests. docs/results.md has their results."""
