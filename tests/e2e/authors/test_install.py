@@ -1,7 +1,4 @@
-"""Installs `afdg` outside the checkout, with and without the lock file, and uses each installation.
-
-One test covers both, because the second build can then reuse most of the first.
-"""
+"""Installs `afdg` outside the checkout, with and without the lock file, and uses each installation."""
 
 import json
 import subprocess
@@ -15,6 +12,9 @@ import pytest
 from support.tools import ROOT
 
 pytestmark = [pytest.mark.install, pytest.mark.timeout(3_600, func_only=True)]
+each_version = pytest.mark.parametrize(
+    "dependencies", ["locked", pytest.param("newest", marks=pytest.mark.long)]
+)
 
 
 @pytest.fixture
@@ -30,17 +30,19 @@ def run(author_env, scratch):
     return run
 
 
-def test_an_installation_from_the_packaged_crates_works(run, scratch):
+@each_version
+def test_an_installation_from_the_packaged_crates_works(run, scratch, dependencies):
     crates = unpack_crates(run, scratch)
     version = read_toml(crates["afdg-cli"] / "Cargo.toml")["package"]["version"]
-    for afdg in installations(run, scratch, "--path", crates["afdg-cli"]):
-        assert use(run, afdg) == f"={version}"
+    afdg = install(run, scratch, dependencies, "--path", crates["afdg-cli"])
+    assert use(run, afdg) == f"={version}"
 
 
-def test_an_installation_from_git_works(run, scratch):
+@each_version
+def test_an_installation_from_git_works(run, scratch, dependencies):
     url, commit = commit_checkout(run, scratch)
-    for afdg in installations(run, scratch, "--git", url, "afdg-cli"):
-        assert use(run, afdg) == {"git": url, "rev": commit}
+    afdg = install(run, scratch, dependencies, "--git", url, "afdg-cli")
+    assert use(run, afdg) == {"git": url, "rev": commit}
 
 
 def unpack_crates(run, scratch):
@@ -71,21 +73,21 @@ def commit_checkout(run, scratch):
     return repository.as_uri(), commit
 
 
-def installations(run, scratch, *source):
-    """Yields the program, first as installed with the lock file, then with the newest dependencies."""
-    tested = {(package["name"], package["version"]) for package in read_toml(ROOT / "Cargo.lock")["package"]}
-    for name, options in {"locked": ["--locked"], "newest": []}.items():
-        print(f"installing with the {name} dependencies")
-        options += ["--root", scratch / name, "--debug", "--message-format=json-render-diagnostics"]
-        manifests = built_manifests(run("cargo", "install", *source, *options, *author_profile()))
-        assert manifests and not any(manifest.is_relative_to(ROOT) for manifest in manifests), manifests
-        if name == "locked":
-            packages = [read_toml(manifest)["package"] for manifest in manifests]
-            outside = {
-                (one["name"], one["version"]) for one in packages if not one["name"].startswith("afdg-")
-            }
-            assert outside <= tested, outside - tested
-        yield scratch / name / "bin/afdg"
+def install(run, scratch, dependencies, *source):
+    """Returns the program, as installed with the `locked` or the `newest` dependencies."""
+    root = scratch / dependencies
+    options = ["--locked"] if dependencies == "locked" else []
+    options += ["--root", root, "--debug", "--message-format=json-render-diagnostics"]
+    manifests = built_manifests(run("cargo", "install", *source, *options, *author_profile()))
+    assert manifests and not any(manifest.is_relative_to(ROOT) for manifest in manifests), manifests
+    if dependencies == "locked":
+        tested = {
+            (package["name"], package["version"]) for package in read_toml(ROOT / "Cargo.lock")["package"]
+        }
+        packages = [read_toml(manifest)["package"] for manifest in manifests]
+        outside = {(one["name"], one["version"]) for one in packages if not one["name"].startswith("afdg-")}
+        assert outside <= tested, outside - tested
+    return root / "bin/afdg"
 
 
 def author_profile():

@@ -15,12 +15,12 @@ import pytest
 import yaml
 from connect_cases.commands import curl, run
 
-from check import Manifests, role_of
 from support import manual
-from support.chart import render
-from support.grid import SECONDS_MAX, LocalGrid, wait_until
+from support.grid import Grid
+from support.manifests import region_node_container
 from support.processes import wait_for_exit
 from support.tools import ROOT
+from support.waiting import SECONDS_MAX, wait_for_ready_file, wait_until
 
 GRPC_CLIENT = """
 import sys
@@ -124,13 +124,7 @@ def check_three_clients(shell, file):
     ready = shell.folder / "ready.json"
     command = ["afdg", "dev", file, "--listen", "127.0.0.1:0", "--ready-file", ready]
     grid = subprocess.Popen(command, cwd=shell.folder, env=shell.env, stdin=subprocess.DEVNULL)
-
-    def is_ready():
-        assert grid.poll() is None, "the grid has exited"
-        return ready.exists() and ready.read_text().rstrip().endswith("}")
-
-    wait_until("the grid is ready", is_ready, pause_seconds=0.1)
-    addresses = json.loads(ready.read_text())
+    addresses = wait_for_ready_file(grid, ready)
     endpoint = addresses["endpoint"]
     answer = shell(f"""afdg call --endpoint {endpoint} bank.v1.Wallet/ann Add '{{"cents":50}}'""")
     assert int(json.loads(answer)["cents"]) == 50
@@ -168,19 +162,17 @@ def test_a_new_project_goes_from_tests_to_production(language, afdg, helm, scrat
     run("hadolint", shell.folder / "Dockerfile")
     entry_point = build_image(shell, scratch / "image")
     values = yaml.safe_load((shell.folder / "values.yaml").read_text())
-    servers = Manifests(render(values=values)).servers()
-    [container] = [container for workload, _, container in servers if role_of(workload) == "region-node"]
+    container = region_node_container(values)
     assert container["image"] == "my-shop:0.1.0"
     # The nodes run in another folder than the grid's certificates.
-    with LocalGrid(afdg, tls=False) as grid:
-        nodes = [name for name in grid.commands if name.startswith("node")]
-        grid.kill(*nodes)
-        for name in nodes:
+    with Grid(afdg, tls=False) as grid:
+        grid.kill(*grid.nodes)
+        for name in grid.nodes:
             config = grid.folder / f"{name}.toml"
-            config.write_text(config.read_text().replace('data = "', f'data = "{grid.folder}/'))
+            grid.configure(name, data=str(grid.folder / name))
             arguments = [config if word.endswith(".toml") else word for word in container["args"]]
             grid.commands[name] = [*entry_point, *arguments]
-        grid.start(*nodes)
+        grid.start(*grid.nodes)
         wait_until("the call of `helm test` succeeds", lambda: grid.run("call", *values["test"]["call"]))
 
 

@@ -6,16 +6,17 @@ import os
 import pathlib
 import signal
 import subprocess
-import tempfile
+import sys
 import tomllib
 import urllib.request
 
+import pytest
 import yaml
 
-from check import Manifests, role_of
-from support.chart import render
-from support.grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
+from support.grid import Grid
+from support.manifests import region_node_container
 from support.tools import ROOT
+from support.waiting import SECONDS_MAX, wait_for_ready_file, wait_until
 
 NAME, CART = "my-shop", "my_shop.v1.Cart/alice"
 # All of AFDG that the tests of agents need.
@@ -80,8 +81,7 @@ def cargo_run():
     with log.open("w") as output:
         grid = subprocess.Popen(["cargo", "run", "--", *options], stdout=output, stderr=output)
     try:
-        wait_until("the grid is ready", lambda: ready.exists() or grid.poll() is not None)
-        yield json.loads(ready.read_text()), log.read_text()
+        yield wait_for_ready_file(grid, ready), log.read_text()
         grid.send_signal(signal.SIGINT)
         assert grid.wait(SECONDS_MAX) == 0
     except Exception:
@@ -105,16 +105,14 @@ def check_production(afdg):
     """Runs the program as a region node, with the chart's arguments."""
     run("hadolint", "Dockerfile")
     values, program = yaml.safe_load(pathlib.Path("values.yaml").read_text()), build()
-    servers = Manifests(render(values=values)).servers()
-    [container] = [container for workload, _, container in servers if role_of(workload) == "region-node"]
+    container = region_node_container(values)
     assert container["image"] == f"{NAME}:0.1.0", container
     assert "--config FILE" in run("timeout", str(SECONDS_MAX), program, code=2)
-    with LocalGrid(afdg) as grid:
-        nodes = [name for name in grid.commands if name.startswith("node")]
-        grid.kill(*nodes)
-        for name in nodes:
+    with Grid(afdg) as grid:
+        grid.kill(*grid.nodes)
+        for name in grid.nodes:
             grid.commands[name] = [program, *container["args"][:-1], f"{name}.toml"]
-        grid.start(*nodes)
+        grid.start(*grid.nodes)
         wait_until("the call of `helm test` succeeds", lambda: grid.run("call", *values["test"]["call"]))
 
 
@@ -137,23 +135,20 @@ def check_edits(afdg):
         assert "pen" in run(afdg, "call", CART, "Get", "--endpoint", ready["endpoint"])
 
 
-def main():
-    parser = argument_parser(__doc__)
-    parser.add_argument("--python", required=True, type=os.path.abspath, help="has the client's packages")
-    arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        # A surrounding workspace must not claim the project.
-        pathlib.Path("Cargo.toml").write_text("[workspace]\n")
-        run(arguments.afdg, "new", NAME, "--path", ROOT)
-        os.chdir(NAME)
-        check_versions()
-        check_tests()
-        check_first_run(arguments.python)
-        check_production(arguments.afdg)
-        check_edits(arguments.afdg)
-    print("a new project passes its tests, serves its client, runs as a region node and survives edits")
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.project
+@pytest.mark.timeout(2_400, func_only=True)
+def test_a_new_project_goes_from_tests_to_production(afdg, helm, author_env, scratch, monkeypatch):
+    for name in os.environ.keys() - author_env.keys():
+        monkeypatch.delenv(name)
+    for name, value in (author_env | {"TMPDIR": str(scratch)}).items():
+        monkeypatch.setenv(name, value)
+    # A surrounding workspace must not claim the project.
+    (scratch / "Cargo.toml").write_text("[workspace]\n")
+    monkeypatch.chdir(scratch)
+    run(afdg, "new", NAME, "--path", ROOT)
+    monkeypatch.chdir(NAME)
+    check_versions()
+    check_tests()
+    check_first_run(sys.executable)
+    check_production(afdg)
+    check_edits(afdg)

@@ -1,24 +1,21 @@
-#!/usr/bin/env python3
 """Checks alerts about backups, damaged files, missing pods, subscriptions and workers, with Prometheus.
 
 The metrics are prepared. Each case is a release, whose metrics are like those of kube-state-metrics and of
 the pod monitor.
 """
 
-import argparse
-import http.server
 import json
-import pathlib
 import subprocess
-import tempfile
-import threading
 import time
 import urllib.request
 
+import pytest
 import yaml
 
 from support.chart import render
-from support.grid import free_addresses, wait_until
+from support.ports import free_address
+from support.servers import QuietHandler, serve
+from support.waiting import wait_until
 
 VALUES = {
     "tls": {"mode": "off"},
@@ -44,10 +41,11 @@ SUBSCRIPTIONS = {
 }
 # By job: the cause for which two workers end in each second, and the alert.
 WORKERS = {"crashing": ("exit", "AfdgWorkersEndOften"), "replaced": ("retired", None)}
-STARTED = time.monotonic()
 
 
-class Metrics(http.server.BaseHTTPRequestHandler):
+class Metrics(QuietHandler):
+    started = 0.0
+
     def do_GET(self):
         lines = ['afdg_damaged_segments{pod="intact"} 0', 'afdg_damaged_segments{pod="damaged"} 1']
         for release, (created, succeeded, _) in CASES.items():
@@ -60,13 +58,13 @@ class Metrics(http.server.BaseHTTPRequestHandler):
                 labels = f'{{job="{release}",namespace="grid",pod="{release}-afdg-catalog-{index}"}}'
                 lines.append(f"afdg_catalog_leads{labels} {int(index == 0)}")
         for job, (lag, growth, stopped, _) in SUBSCRIPTIONS.items():
-            now = lag + growth * (time.monotonic() - STARTED)
+            now = lag + growth * (time.monotonic() - self.started)
             for node in range(2):
                 labels = f'{{job="{job}",instance="{node}",type="a.B",topic="orders"}}'
                 lines.append(f"afdg_subscription_lag_records{labels} {now}")
                 lines.append(f"afdg_subscription_stopped_partitions{labels} {stopped}")
         for job, (cause, _) in WORKERS.items():
-            ended = int(2 * (time.monotonic() - STARTED))
+            ended = int(2 * (time.monotonic() - self.started))
             lines.append(f'afdg_worker_ends_total{{job="{job}",cause="{cause}"}} {ended}')
         self.send_response(200)
         self.send_header("Content-Type", "text/plain; version=0.0.4")
@@ -99,9 +97,15 @@ def active_alerts(address):
     }
 
 
-def main(prometheus, folder):
-    exporter = http.server.HTTPServer(("127.0.0.1", 0), Metrics)
-    threading.Thread(target=exporter.serve_forever, daemon=True).start()
+@pytest.fixture
+def exporter():
+    """The address of the prepared metrics."""
+    Metrics.started = time.monotonic()
+    with serve(Metrics) as url:
+        yield url.removeprefix("http://")
+
+
+def test_old_backups_damaged_files_and_missing_pods_cause_alerts(helm, prometheus, exporter, scratch):
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
         "rule_files": ["alerts.yaml"],
@@ -109,18 +113,18 @@ def main(prometheus, folder):
             {
                 "job_name": "afdg",
                 "honor_labels": True,
-                "static_configs": [{"targets": [f"127.0.0.1:{exporter.server_port}"]}],
+                "static_configs": [{"targets": [exporter]}],
             }
         ],
     }
-    (folder / "prometheus.yml").write_text(yaml.safe_dump(config))
-    (folder / "alerts.yaml").write_text(yaml.safe_dump({"groups": [{"name": "all", "rules": rules()}]}))
+    (scratch / "prometheus.yml").write_text(yaml.safe_dump(config))
+    (scratch / "alerts.yaml").write_text(yaml.safe_dump({"groups": [{"name": "all", "rules": rules()}]}))
     expected = {(alert, f"{release}-afdg-backup") for release, (*_, alert) in CASES.items() if alert}
     expected.add(("AfdgDamagedSegments", "damaged"))
     expected |= {("AfdgCatalogServerDown", "old"), ("AfdgCatalogServerDown", "never")}
     expected |= {(alert, job) for job, (*_, alert) in (SUBSCRIPTIONS | WORKERS).items() if alert}
-    [address] = free_addresses(1)
-    with subprocess.Popen([prometheus, f"--web.listen-address={address}"], cwd=folder) as server:
+    address = free_address()
+    with subprocess.Popen([prometheus, f"--web.listen-address={address}"], cwd=scratch) as server:
         try:
             wait_until(
                 f"exactly these alerts are active: {expected}", lambda: active_alerts(address) == expected
@@ -128,10 +132,3 @@ def main(prometheus, folder):
         finally:
             print("active:", active_alerts(address))
             server.kill()
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--prometheus", default="prometheus")
-    with tempfile.TemporaryDirectory() as temporary:
-        main(parser.parse_args().prometheus, pathlib.Path(temporary))

@@ -5,13 +5,12 @@ set itself.
 """
 
 import json
-import pathlib
 import subprocess
-import sys
-import tempfile
 
-from check import Manifests, role_of
+import pytest
+
 from support.chart import CHART, EVERYTHING, RELEASES, render
+from support.manifests import Manifests, role_of
 
 # Values of the fields that a pod's variables refer to.
 FIELDS = {
@@ -53,45 +52,29 @@ def settings_in_schema(role):
     return names
 
 
-def main(afdg):
-    wrong = []
-    accepted = 0
-    for release, values in RELEASES.items():
-        manifests = Manifests(render(release, values))
-        for workload, name, container in manifests.servers():
-            role = role_of(workload)
-            text = manifests.config_maps[workload["metadata"]["name"]]["data"][f"{role}.toml"]
-            with tempfile.TemporaryDirectory() as folder:
-                file = pathlib.Path(folder, f"{role}.toml")
-                file.write_text(text)
-                command = [afdg, "config", "show", "--role", role, "--config", file, "--output", "json"]
-                done = subprocess.run(
-                    command, env=environment(container), capture_output=True, text=True, check=False
-                )
-            if done.returncode != 0:
-                wrong.append(f"{name}: {done.stderr.strip()}\n{text}")
-                continue
-            accepted += 1
-            if values is EVERYTHING:
-                unset = {
-                    setting["name"] for setting in json.loads(done.stdout) if setting["from"] == "default"
-                }
-                # These come from the pod, where the check leaves them empty.
-                unset -= {"peer_token_accepted", "plaintext", "zone"}
-                # The chart's extensions share the address of their service, so clients see one broker.
-                unset -= {"kafka_brokers"}
-                if unset:
-                    wrong.append(f"{name}: the chart has no value for {sorted(unset)}")
-                known = {setting["name"] for setting in json.loads(done.stdout)}
-                unknown = settings_in_schema(role) - known
-                if unknown:
-                    wrong.append(f"{name}: the program has no setting {sorted(unknown)}")
-    for text in wrong:
-        print(f"WRONG: {text}", file=sys.stderr)
-    if wrong:
-        sys.exit(1)
-    print(f"deploy/helm/afdg: afdg accepts the configurations of {accepted} servers")
+@pytest.mark.parametrize("release", RELEASES)
+def test_afdg_accepts_the_configurations_of_the_chart(afdg, helm, scratch, release):
+    manifests = Manifests(render(release, RELEASES[release]))
+    servers = list(manifests.servers())
+    assert {role_of(workload) for workload, _, _ in servers} >= VALUES_OF_ROLES.keys()
+    for workload, name, container in servers:
+        role = role_of(workload)
+        text = manifests.config_maps[workload["metadata"]["name"]]["data"][f"{role}.toml"]
+        file = scratch / f"{role}.toml"
+        file.write_text(text)
+        command = [afdg, "config", "show", "--role", role, "--config", file, "--output", "json"]
+        done = subprocess.run(command, env=environment(container), capture_output=True, text=True)
+        assert done.returncode == 0, f"{name}: {done.stderr.strip()}\n{text}"
+        if RELEASES[release] is EVERYTHING:
+            check_settings(role, json.loads(done.stdout))
 
 
-if __name__ == "__main__":
-    main(sys.argv[1])
+def check_settings(role, settings):
+    unset = {setting["name"] for setting in settings if setting["from"] == "default"}
+    # These come from the pod, where the test leaves them empty.
+    unset -= {"peer_token_accepted", "plaintext", "zone"}
+    # The chart's extensions share the address of their service, so clients see one broker.
+    unset -= {"kafka_brokers"}
+    assert not unset, f"the chart has no value for these settings of the {role}"
+    unknown = settings_in_schema(role) - {setting["name"] for setting in settings}
+    assert not unknown, f"the {role} does not have these settings"

@@ -8,6 +8,7 @@ import threading
 import pytest
 import yaml
 
+from support import tools
 from support.chart import CHART
 
 NODE = "afdg-region-node"
@@ -53,7 +54,7 @@ class Cluster(http.server.HTTPServer):
     def render(self, *arguments):
         server = f"--kube-apiserver=http://127.0.0.1:{self.server_port}"
         options = ["--namespace=grid", "--dry-run=server", "--disable-openapi-validation", "--take-ownership"]
-        command = ["helm", "template", "afdg", CHART, server, *options, f"--set={VALUES}", *arguments]
+        command = [tools.helm(), "template", "afdg", CHART, server, *options, f"--set={VALUES}", *arguments]
         return subprocess.run(command, capture_output=True, text=True)
 
 

@@ -1,13 +1,10 @@
-"""Adds one defect at a time to the documents of the chart.
-
-check.py must detect each defect, and each rule of check.py must detect at least one.
-"""
+"""Adds one defect at a time to the documents of the chart."""
 
 import copy
-import sys
 
-from check import invalid, pod_spec, rules, violations
+from chart.rules import RULES, invalid
 from support.chart import render
+from support.manifests import Manifests, pod_spec
 
 
 def find(documents, kind, name):
@@ -101,24 +98,13 @@ SPOILED = {
 }
 
 
-def main():
+def test_each_defect_is_detected_and_each_rule_detects_one(helm):
     sound = render()
-    wrong = []
-    rules_seen = set()
+    unused = set(RULES)
     for name, spoil in SPOILED.items():
         documents = copy.deepcopy(sound)
         spoil(documents)
-        violated = violations(documents)
-        rules_seen |= set(violated)
-        if not violated and not invalid(documents):
-            wrong.append(f"check.py does not detect {name}")
-    wrong += [f"no defect violates the rule {name}" for name, _ in rules() if name not in rules_seen]
-    for text in wrong:
-        print(f"WRONG: {text}", file=sys.stderr)
-    if wrong:
-        sys.exit(1)
-    print(f"check.py detects all {len(SPOILED)} defects added to the documents")
-
-
-if __name__ == "__main__":
-    main()
+        violated = {rule for rule in RULES if list(rule(Manifests(documents)))}
+        assert violated or invalid(documents), f"nothing detects {name}"
+        unused -= violated
+    assert not unused, "no defect violates these rules"

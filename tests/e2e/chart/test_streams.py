@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from check import pod_spec
 from support.chart import EVERYTHING, render
+from support.manifests import pod_spec
 from support.tools import ROOT
 
 pytestmark = pytest.mark.usefixtures("helm")

@@ -4,8 +4,8 @@ import tomllib
 
 import pytest
 
-from check import Manifests, pod_spec, pod_template
 from support.chart import EVERYTHING, render
+from support.manifests import Manifests, pod_spec, pod_template
 
 pytestmark = pytest.mark.usefixtures("helm")
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from check import pod_spec
 from support.chart import EVERYTHING, PYTHON_AGENTS, Refused, render
+from support.manifests import pod_spec
 
 pytestmark = pytest.mark.usefixtures("helm")
 

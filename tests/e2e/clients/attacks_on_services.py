@@ -1,9 +1,13 @@
 """Invalid calls in valid gRPC, by clients, by callers without a valid peer token and by faulty peers."""
 
-from afdg.internal.v1 import catalog_pb2, peer_pb2, region_pb2
-
-from attack import EXTENSION, INVALID, NOISE, STRANGER, TOO_LARGE, UNKNOWN, attack, call
+from clients.attack import EXTENSION, INVALID, NOISE, STRANGER, TOO_LARGE, UNKNOWN, attack, call
+from support import stubs
+from support.grid import PEER_TOKEN
 from support.wire import Connection, grpc_headers, grpc_message, protobuf
+
+catalog_pb2 = stubs.load("afdg/internal/v1/catalog.proto")[0]
+peer_pb2 = stubs.load("afdg/internal/v1/peer.proto")[0]
+region_pb2 = stubs.load("afdg/internal/v1/region.proto")[0]
 
 # Calls to agents --------------------------------------------------------------------------------------
 
@@ -358,7 +362,5 @@ for role, methods in INTERNAL.items():
 
             @attack(f"a faulty peer: {method} with {name}", (role,), *TYPED)
             def _(target, method=method, body=body):
-                if target.peer_token is None:
-                    return None
-                token = (("afdg-peer-token", target.peer_token),)
+                token = (("afdg-peer-token", PEER_TOKEN),)
                 return target.stream(f"/afdg.internal.v1.{method}", iter([body]), token, seconds=1)

@@ -1,6 +1,6 @@
 """Invalid requests about topics."""
 
-from attack import EXTENSION, INVALID, TOO_LARGE, attack
+from clients.attack import EXTENSION, INVALID, TOO_LARGE, attack
 from support.wire import protobuf
 
 CREATE = "/afdg.admin.v1.Topics/CreateTopic"

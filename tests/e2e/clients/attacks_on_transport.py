@@ -3,7 +3,7 @@
 import contextlib
 import time
 
-from attack import ALL, EXTENSION, HANGS_UP, NOISE, REFUSES, attack, framed, raw, started
+from clients.attack import ALL, EXTENSION, HANGS_UP, NOISE, REFUSES, attack, framed, raw, started
 from support.wire import (
     CONTINUATION,
     DATA,

@@ -1,65 +1,36 @@
-"""Stock gRPC stubs and hostile requests against `afdg dev`."""
+"""A development grid for each module."""
 
 import os
 import subprocess
-import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 
 import pytest
 
-from support.grid import wait_until
+from support.grid import PEER_TOKEN
 from support.processes import wait_for_exit
-from support.tools import ROOT
+from support.waiting import wait_for_ready_file
 
-PEER_TOKEN = "a-token-for-tests"
-EXAMPLES = ["counter", "bank", "shop"]
-START_SECONDS_MAX = STOP_SECONDS_MAX = 60
+STOP_SECONDS_MAX = 60
 
 
-@pytest.fixture
-def stubs(scratch, monkeypatch):
-    """Generates the stubs with gRPC's own tools, and puts them on PYTHONPATH."""
-    folders = [ROOT / "proto", *(ROOT / f"examples/{name}/proto" for name in EXAMPLES)]
-    files = [*(ROOT / "proto/afdg").rglob("*.proto"), *(f"{name}/v1/{name}.proto" for name in EXAMPLES)]
-    options = [f"--proto_path={folder}" for folder in folders]
-    options += [f"--python_out={scratch}", f"--grpc_python_out={scratch}"]
-    subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *options, *files], check=True)
-    monkeypatch.setenv("PYTHONPATH", str(scratch))
-
-
-@pytest.fixture
-def check_grid(afdg, check, stubs, scratch):
-    """A function that runs a program against a new grid, which must then exit cleanly after SIGTERM."""
-    ready, log = scratch / "ready.json", scratch / "grid.log"
-
-    def run(program, *arguments):
-        with log.open("w") as output:
-            grid = subprocess.Popen(
-                [afdg, "dev", "--listen", "127.0.0.1:0", "--ready-file", ready],
-                cwd=scratch,
-                env=os.environ | {"AFDG_PEER_TOKEN": PEER_TOKEN},
-                stdout=output,
-                stderr=output,
-            )
-
-        def is_ready():
-            assert grid.poll() is None, "the grid has exited"
-            return ready.exists() and ready.read_text()
-
-        try:
-            wait_until("the grid is ready", is_ready, START_SECONDS_MAX)
-            check(program, "--ready-file", ready, *arguments)
-            assert grid.poll() is None, "the grid has exited"
-            grid.terminate()
-            assert wait_for_exit(grid, STOP_SECONDS_MAX) == 0
-        finally:
-            print("the end of the grid's log:", *log.read_text().splitlines()[-50:], sep="\n")
-
-    return run
-
-
-def test_the_grid_survives_hostile_requests(check_grid):
-    check_grid("hostile.py", "--peer-token", PEER_TOKEN)
-
-
-def test_stock_stubs_call_the_examples(check_grid):
-    check_grid("test_clients.py")
+@pytest.fixture(scope="module")
+def ready(afdg: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
+    """The ready file's content of a new grid, which must exit cleanly after SIGTERM."""
+    folder = tmp_path_factory.mktemp("dev")
+    ready_file = folder / "ready.json"
+    log = folder / "grid.log"
+    command = [afdg, "dev", "--listen", "127.0.0.1:0", "--ready-file", ready_file]
+    variables = os.environ | {"AFDG_PEER_TOKEN": PEER_TOKEN, "TMPDIR": str(folder)}
+    with log.open("w") as output:
+        grid = subprocess.Popen(command, cwd=folder, env=variables, stdout=output, stderr=output)
+    try:
+        yield wait_for_ready_file(grid, ready_file)
+        assert grid.poll() is None, "the grid has exited"
+        grid.terminate()
+        assert wait_for_exit(grid, STOP_SECONDS_MAX) == 0
+    finally:
+        grid.kill()
+        grid.wait()
+        print("the end of the grid's log:", *log.read_text().splitlines()[-50:], sep="\n")

@@ -9,8 +9,8 @@
 - test_migration.py checks the data of `596bf1a`, which first_data.py has written.
 - Write a new kind of stored data in contents.py, and check it in test_data.py.
 
-To add a release, build its commit with `cargo test --workspace`, and run this in its tests/e2e. Commit the
+To add a release, build its commit with `cargo test --workspace`, and run this in its checkout. Commit the
 new folder, list the release on the compatibility page, and never change earlier fixtures.
 
-    ./run --python -m compatibility.add_release "$(git rev-parse --short HEAD)"
+    tests/e2e/run --python -m compatibility.add_release "$(git rev-parse --short HEAD)"
 """

@@ -1,6 +1,6 @@
 """Adds the fixtures of a release to tests/fixtures/releases. Takes about three minutes.
 
-Run it in tests/e2e: python -m compatibility.add_release NAME --checkout FOLDER
+tests/e2e/run --python -m compatibility.add_release NAME --checkout FOLDER
 """
 
 import argparse
@@ -13,7 +13,8 @@ from connect_cases.commands import run
 
 from compatibility import data_folders, exports, interface
 from compatibility.programs import Programs, output
-from compatibility.release import CHECKOUT, RELEASES, ROOT, Release, read_files
+from support.release import CHECKOUT, RELEASES, Release, read_files
+from support.tools import ROOT
 
 # The internal services may change, because only servers use them.
 PUBLIC_PROTOS = ["afdg/*.proto", "afdg/v*/*.proto", "afdg/admin/**/*.proto", "google/**/*.proto"]

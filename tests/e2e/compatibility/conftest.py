@@ -2,7 +2,7 @@
 
 import pytest
 
-from compatibility.release import FIRST, RELEASES, Release
+from support.release import FIRST, RELEASES, Release
 
 NAMES = sorted(folder.name for folder in RELEASES.iterdir() if folder.is_dir())
 # Without parameters, pytest would skip the tests.

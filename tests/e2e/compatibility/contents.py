@@ -5,9 +5,10 @@ All names contain a label, so that the same kinds can be written twice.
 
 import json
 
-from compatibility.grid import REASON, TIMEOUT, Grid
+from compatibility.grid import REASON, TIMEOUT, ask, connect_kafka, tell
 from compatibility.programs import WRITTEN_S
-from kafka_checks.wire import batch
+from support.grid import Grid
+from support.kafka_wire import batch
 
 MINUTE_MS = 60_000
 # Delayed sends, schedules and timeouts become due after this time.
@@ -39,33 +40,33 @@ def write(grid: Grid, label: str) -> None:
 
 def write_entities(grid: Grid, label: str) -> None:
     account, relay = f"bank.v1.Account/{label}", f"relay.v1.Relay/{label}-list"
-    grid.tell("call", account, "Deposit", "--idempotency-key=deposit", cents=500)
+    tell(grid, "call", account, "Deposit", "--idempotency-key=deposit", cents=500)
     refused = grid.execute("call", account, "Withdraw", '{"cents":600}', "--idempotency-key=short", TIMEOUT)
     assert "BALANCE_SHORT" in refused.stderr, refused
-    grid.tell("call", account, "Deposit", cents=200)
-    grid.tell("call", "bank.v1.Account/shared", "Deposit", cents=1)
+    tell(grid, "call", account, "Deposit", cents=200)
+    tell(grid, "call", "bank.v1.Account/shared", "Deposit", cents=1)
 
     errands = [{"way": "WAY_SEND", "mark": mark} for mark in MARKS[1:]]
-    grid.tell("call", relay, "Keep", mark=MARKS[0], errands=errands)
-    grid.wait("the list is complete", lambda: grid.tell("call", relay, "Read")["marks"] == MARKS)
+    tell(grid, "call", relay, "Keep", mark=MARKS[0], errands=errands)
+    grid.wait("the list is complete", lambda: tell(grid, "call", relay, "Read")["marks"] == MARKS)
 
 
 def write_timers(grid: Grid, label: str) -> None:
     due_ms = DUE_MINUTES * MINUTE_MS
-    grid.tell("send", f"bank.v1.Account/{label}-late", "Deposit", f"--delay={due_ms}ms", cents=30)
+    tell(grid, "send", f"bank.v1.Account/{label}-late", "Deposit", f"--delay={due_ms}ms", cents=30)
     errand = {"way": "WAY_SEND", "to": f"{label}-late", "mark": "late", "delay_ms": due_ms}
-    grid.tell("call", f"relay.v1.Relay/{label}-early", "Keep", errands=[errand])
+    tell(grid, "call", f"relay.v1.Relay/{label}-early", "Keep", errands=[errand])
 
     alarm = f"alarm.v1.Alarm/{label}"
-    grid.tell("call", alarm, "Set", name="period", period_ms=due_ms, mark=1)
+    tell(grid, "call", alarm, "Set", name="period", period_ms=due_ms, mark=1)
     # 02:00 UTC in winter.
-    grid.tell("call", alarm, "Set", name="calendar", cron="0 3 * * *", zone="Europe/Berlin", mark=2)
+    tell(grid, "call", alarm, "Set", name="calendar", cron="0 3 * * *", zone="Europe/Berlin", mark=2)
 
 
 def write_unfinished(grid: Grid, label: str) -> None:
     """Writes a dead letter, a stuck turn, and three handlers that wait for promises."""
     dead, until_ms = f"relay.v1.Relay/{label}-dead", WRITTEN_S * 1000 + REFUSED_MINUTES * MINUTE_MS
-    grid.tell("send", dead, "Keep", mark="revived", refused_until_ms=until_ms)
+    tell(grid, "send", dead, "Keep", mark="revived", refused_until_ms=until_ms)
 
     # The turn calls another agent, and then sets more schedules than an agent may have.
     errands = [{"way": "WAY_CALL", "to": f"{label}-called", "mark": "called"}]
@@ -77,15 +78,15 @@ def write_unfinished(grid: Grid, label: str) -> None:
     waits = {f"Releasing/{label}": 10_000, f"Releasing/{label}-late": DUE_MINUTES, f"Holding/{label}": 60}
     for name, minutes in waits.items():
         order = {"order": name, "timeout_ms": minutes * MINUTE_MS}
-        grid.tell("send", f"checkout.v1.{name}", "Buy", "--idempotency-key=buy", **order)
+        tell(grid, "send", f"checkout.v1.{name}", "Buy", "--idempotency-key=buy", **order)
 
     def is_waiting(name: str) -> bool:
         # Before its wait, a handler calls the order's counter. A releasing wait also commits a send to it.
-        counted = grid.tell("call", f"counter.v1.Counter/{name}", "Get")["value"]
+        counted = tell(grid, "call", f"counter.v1.Counter/{name}", "Get")["value"]
         return counted == ("2" if name.startswith("Releasing") else "1")
 
     grid.wait("the handlers wait", lambda: all(map(is_waiting, waits)))
-    grid.wait("the send is a dead letter", lambda: grid.ask("dead-letter", "list", "--agent", dead))
+    grid.wait("the send is a dead letter", lambda: ask(grid, "dead-letter", "list", "--agent", dead))
 
 
 def write_topic(grid: Grid, label: str) -> None:
@@ -102,7 +103,7 @@ def write_topic(grid: Grid, label: str) -> None:
 def produce(grid: Grid, topic: str, sequence: int) -> int:
     """Sends a batch of an idempotent Kafka producer to partition 1, and returns the batch's offset."""
     records = batch(b"produced %d" % sequence, producer_id=7, sequence=sequence)
-    with grid.connect_kafka() as kafka:
+    with connect_kafka(grid) as kafka:
         grid.wait(
             "the partition has a leader", lambda: kafka.produce(topic, records, index=1).error_code == 0
         )

@@ -3,9 +3,10 @@
 import re
 
 from compatibility import contents
-from compatibility.grid import NODES, REASON, STORING, Grid
+from compatibility.grid import REASON, STORING, create_grid, tell
 from compatibility.programs import Programs
-from compatibility.release import read_files
+from support.grid import NODES, Grid
+from support.release import read_files
 
 IN_SLED, IN_LOG = "sled", "log"
 # The folders contain the servers' addresses. No other test listens on this host, so servers that open the
@@ -21,10 +22,10 @@ PURGED_BYTES_MAX = 4096
 
 def record(programs: Programs) -> dict[str, bytes]:
     """Returns the files in the data folders of a grid that was killed."""
-    with Grid(programs, HOST) as grid:
+    with create_grid(programs, HOST) as grid:
         contents.set_up(grid)
         contents.write(grid, IN_SLED)
-        grid.tell("call", "bank.v1.Account/deleted", "Deposit", cents=1)
+        tell(grid, "call", "bank.v1.Account/deleted", "Deposit", cents=1)
         checkpoint(grid)
 
         contents.write(grid, IN_LOG)
@@ -41,12 +42,9 @@ def checkpoint(grid: Grid) -> None:
     while memory(grid, "catalog", "log") < CATALOG_LOG_BYTES_MIN:
         grid.output("cluster", "set", "moves_max=default", "--reason", 60 * "filler, ")
 
-    files = [grid.folder / f"{node}.toml" for node in NODES]
-    usual = {file: file.read_text() for file in files}
-    for addition, purged in [("checkpoints.memory_bytes = 1\n", STORING), ("", [])]:
+    for checkpoints, purged in [({"memory_bytes": 1}, STORING), (None, [])]:
         grid.kill(*NODES)
-        for file, text in usual.items():
-            file.write_text(text + addition)
+        grid.configure(*NODES, checkpoints=checkpoints)
         grid.start_and_wait(*NODES)
         for server in purged:
             wait_for_purge(grid, server)
@@ -62,6 +60,6 @@ def wait_for_purge(grid: Grid, server: str) -> None:
 def memory(grid: Grid, server: str, of: str) -> int:
     """Returns the bytes of `rows` that wait for a checkpoint, or of entries in the `log`."""
     [value] = re.findall(
-        rf'^afdg_replica_memory_bytes{{of="{of}"}} (\d+)', grid.metrics(server), re.MULTILINE
+        rf'^afdg_replica_memory_bytes{{of="{of}"}} (\d+)', grid.metrics_page(server), re.MULTILINE
     )
     return int(value)

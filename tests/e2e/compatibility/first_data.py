@@ -1,47 +1,69 @@
 """Writes the data folders of the first release with its own program, for `test_migration.py`.
 
-    cd tests/e2e && ./run --python -m compatibility.first_data --afdg CURRENT_PROGRAM --earlier 596bf1a
+    tests/e2e/run --python -m compatibility.first_data --earlier 596bf1a
 
 All processes are killed. In the cluster, one replica of each region has its data in checkpoints, and
 the others only in their logs. One replica lags. One region has lost its majority, so that a send and a
 turn wait for it.
 """
 
+import argparse
+import contextlib
 import itertools
 import json
 import struct
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
-from check_upgrade import binary_of
-from compatibility.first_grid import AGENTS, DEV, DUE_MINUTES, PURCHASES, STORING, FirstGrid
+from compatibility.first_grid import (
+    AGENTS,
+    DEV,
+    DUE_MINUTES,
+    PURCHASES,
+    STORING,
+    balance,
+    create_first_grid,
+    deposit_unordered,
+    start_cluster,
+    start_dev,
+)
+from compatibility.grid import ask, tell
 from compatibility.programs import WRITTEN_S, Programs
-from compatibility.release import FIRST, RELEASES, Release, read_files
-from support.grid import argument_parser, field, wait_until
+from support.grid import Grid
+from support.programs import binary_of
+from support.release import FIRST, RELEASES, Release, read_files
+from support.waiting import wait_until
+from support.wire import field
 
 # No other test listens on this host, so later servers reach nobody at the stored addresses.
 HOST = "127.0.77.1"
 DUE_MS = DUE_MINUTES * 60_000
 
 
-class WritingGrid(FirstGrid):
-    def execute(self, *arguments: str) -> Any:
-        """Repeats a command while a leader that checkpoints every change is overloaded."""
-        while "OVERLOADED" in (done := super().execute(*arguments)).stderr:
+def patiently(execute: Callable[..., Any]) -> Callable[..., Any]:
+    """Repeats a command while a leader that checkpoints every change is overloaded."""
+
+    def repeat(*arguments: str) -> Any:
+        while "OVERLOADED" in (done := execute(*arguments)).stderr:
             time.sleep(0.1)
         return done
 
+    return repeat
+
 
 def main() -> None:
-    parser = argument_parser(__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--earlier", required=True, type=binary_of, help="a commit, or a binary")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         programs = Programs(arguments.earlier, arguments.earlier, Path(folder))
-        with WritingGrid(arguments.afdg, programs.afdg, HOST) as grid:
-            grid.start_dev()
+        grid = create_first_grid(programs.afdg, HOST)
+        with contextlib.closing(grid), mock.patch.object(grid, "execute", patiently(grid.execute)):
+            start_dev(grid)
             write_finished(grid, programs)
             grid.kill(DEV)
             programs.set_clock(minutes=0)
@@ -50,23 +72,23 @@ def main() -> None:
     Release(RELEASES / FIRST).data.write(files)
 
 
-def write_finished(grid: FirstGrid, programs: Programs) -> None:
+def write_finished(grid: Grid, programs: Programs) -> None:
     """Writes the data that needs no failure of a node."""
-    grid.deposit_unordered()
+    deposit_unordered(grid)
     account = "bank.v1.Account/alice"
-    grid.tell("call", account, "Deposit", "--idempotency-key=deposit", cents=500)
+    tell(grid, "call", account, "Deposit", "--idempotency-key=deposit", cents=500)
     refused = grid.execute("call", account, "Withdraw", '{"cents":600}', "--idempotency-key=short")
     assert "BALANCE_SHORT" in refused.stderr, refused
-    grid.tell("call", account, "Deposit", cents=200)
+    tell(grid, "call", account, "Deposit", cents=200)
     for cents in range(1, PURCHASES + 1):
-        grid.tell("call", "shop.v1.Customer/alice", "RecordPurchase", date="20260101", amount_cents=cents)
-    grid.tell("send", "bank.v1.Account/late", "Deposit", f"--delay={DUE_MINUTES}m", cents=30)
-    grid.tell("send", "bank.v1.Account/dead", "Withdraw", cents=5)
+        tell(grid, "call", "shop.v1.Customer/alice", "RecordPurchase", date="20260101", amount_cents=cents)
+    tell(grid, "send", "bank.v1.Account/late", "Deposit", f"--delay={DUE_MINUTES}m", cents=30)
+    tell(grid, "send", "bank.v1.Account/dead", "Withdraw", cents=5)
 
     def is_dead() -> bool:
         # The attempts would take six minutes.
         skip_time(programs, seconds=15)
-        return bool(grid.ask("dead-letter", "list"))
+        return bool(ask(grid, "dead-letter", "list"))
 
     wait_until("the send is a dead letter", is_dead)
     grid.output("type", "limit", "bank.v1.Account", "mailbox_messages_max=77", "--reason=first")
@@ -80,10 +102,10 @@ def skip_time(programs: Programs, seconds: int) -> None:
         control.write(struct.pack("q", shift_ns + seconds * 10**9))
 
 
-def write_cluster(grid: FirstGrid, programs: Programs) -> None:
-    grid.start_cluster()
-    names = {node["id"]: node["name"] for node in grid.ask("node", "list")[0]}
-    first, second = grid.ask("region", "list")[0]
+def write_cluster(grid: Grid, programs: Programs) -> None:
+    start_cluster(grid)
+    names = {node["id"]: node["name"] for node in ask(grid, "node", "list")[0]}
+    first, second = ask(grid, "region", "list")[0]
     up, down = ({names[node] for node in region["replicas"]} for region in [first, second])
     [only_up], [only_down], lagging = up - down, down - up, min(up & down)
 
@@ -92,7 +114,7 @@ def write_cluster(grid: FirstGrid, programs: Programs) -> None:
         return next(
             key
             for key in keys
-            if grid.ask("agent", "describe", f"{agent_type}/{key}")[0]["region"] == region["id"]
+            if ask(grid, "agent", "describe", f"{agent_type}/{key}")[0]["region"] == region["id"]
         )
 
     agents = {name: key_in(first, "bank.v1.Account", name) for name in ["payer", "saver"]}
@@ -108,12 +130,11 @@ def write_cluster(grid: FirstGrid, programs: Programs) -> None:
     grid.kill(*grid.running)
     add_schedules([grid.folder / node for node in up], first["id"], agents["saver"])
     for node in [only_up, only_down]:
-        with (grid.folder / f"{node}.toml").open("a") as config:
-            config.write("checkpoints.region_dirty_bytes = 1\n")
-    grid.start_cluster()
-    wait_until("a schedule has fired", lambda: grid.balance(agents["saver"]) == 1)
+        grid.configure(node, checkpoints={"region_dirty_bytes": 1})
+    start_cluster(grid)
+    wait_until("a schedule has fired", lambda: balance(grid, agents["saver"]) == 1)
     write_finished(grid, programs)
-    grid.tell("call", f"bank.v1.Account/{agents['payer']}", "Deposit", cents=100)
+    tell(grid, "call", f"bank.v1.Account/{agents['payer']}", "Deposit", cents=100)
     wait_for_checkpoint(grid, only_down)
 
     grid.kill(only_down, lagging)
@@ -122,13 +143,13 @@ def write_cluster(grid: FirstGrid, programs: Programs) -> None:
     grid.kill(*grid.running)
 
 
-def write_unfinished(grid: FirstGrid, agents: dict[str, str]) -> None:
+def write_unfinished(grid: Grid, agents: dict[str, str]) -> None:
     """Leaves a send in the outbox, and a recorded turn. Both wait for the region without a majority."""
-    grid.tell("call", f"order.v1.Product/{agents['product']}", "Restock", units=5, unit_cents=10)
-    grid.tell("call", f"order.v1.Account/{agents['account']}", "Deposit", cents=100)
+    tell(grid, "call", f"order.v1.Product/{agents['product']}", "Restock", units=5, unit_cents=10)
+    tell(grid, "call", f"order.v1.Account/{agents['account']}", "Deposit", cents=100)
     order = {"customer": agents["inbox"], "account": agents["account"], "pay_at_once": True}
     lines = [{"product": agents["product"], "units": 2}]
-    grid.tell("call", f"order.v1.Order/{agents['order']}", "Place", lines=lines, **order)
+    tell(grid, "call", f"order.v1.Order/{agents['order']}", "Place", lines=lines, **order)
 
     transfer = json.dumps({"to": agents["payee"], "cents": 40})
     payer = f"bank.v1.Account/{agents['payer']}"
@@ -136,7 +157,7 @@ def write_unfinished(grid: FirstGrid, agents: dict[str, str]) -> None:
     assert unknown.returncode == 1, unknown
 
 
-def wait_for_checkpoint(grid: FirstGrid, node: str) -> None:
+def wait_for_checkpoint(grid: Grid, node: str) -> None:
     """Waits until the node's rows have stayed the same for several rounds of its checkpoints."""
     seen = []
 

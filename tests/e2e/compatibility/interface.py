@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from compatibility import command_line, contents, helm_values, json_fields, metrics, settings
-from compatibility.grid import Grid
+from compatibility.grid import ask, create_grid
 from compatibility.programs import Programs
 
 LABEL = "sample"
@@ -20,15 +20,15 @@ def of_grid(programs: Programs) -> set[str]:
     """Returns the JSON fields, metrics and cluster-wide settings. Fails if a command's JSON was not seen."""
     usage = command_line.collect(programs.afdg)
     commands = {line.removeprefix("command ") for line in usage if line.startswith("command ")}
-    with Grid(programs) as grid:
+    with create_grid(programs) as grid:
         collector = json_fields.Collector(grid, commands)
         json_fields.of_empty_grid(collector)
         contents.set_up(grid)
         contents.write(grid, LABEL)
         json_fields.of_filled_grid(collector, LABEL)
         lines = collector.lines | metrics.collect(grid, LABEL)
-        lines |= {f"cluster-setting {setting['name']}" for setting in grid.ask("cluster", "settings")[0]}
-        limits = grid.ask("type", "describe", "bank.v1.Account")[0]["limits"]
+        lines |= {f"cluster-setting {setting['name']}" for setting in ask(grid, "cluster", "settings")[0]}
+        limits = ask(grid, "type", "describe", "bank.v1.Account")[0]["limits"]
         lines |= {f"type-limit {limit['name']}" for limit in limits}
 
     with_json = {command for command in commands if f"option {command} --output VALUE: value json" in usage}

@@ -7,8 +7,9 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from compatibility.grid import REASON, TIMEOUT, Grid, json_values
+from compatibility.grid import REASON, TIMEOUT, ask, connect_kafka, json_values, tell
 from compatibility.programs import execute
+from support.grid import Grid
 
 # Commands with `-o json` that are not run here, each with the reason. Any other such command fails the check.
 NOT_RUN: dict[str, str] = {
@@ -169,8 +170,8 @@ def agents(c: Collector, label: str) -> None:
 def busy_agent(grid: Grid) -> Iterator[str]:
     """Yields an agent that waits for a slow call, with another message behind that turn."""
     busy = "relay.v1.Relay/busy"
-    grid.tell("send", busy, "Keep", errands=[{"way": "WAY_CALL", "to": "slow", "takes_ms": 3_600_000}])
-    grid.tell("send", busy, "Keep")
+    tell(grid, "send", busy, "Keep", errands=[{"way": "WAY_CALL", "to": "slow", "takes_ms": 3_600_000}])
+    tell(grid, "send", busy, "Keep")
     yield busy
     grid.output("agent", "cancel", "relay.v1.Relay/slow", REASON)
 
@@ -180,14 +181,14 @@ def failures(c: Collector, label: str) -> None:
     c.run("stuck-turn", "show", stuck)
     c.run("stuck-turn", "retry", stuck, "--dry-run")
     c.run("stuck-turn", "retry", stuck, REASON)
-    c.grid.wait("the turn is stuck again", lambda: c.grid.ask("stuck-turn", "list"))
+    c.grid.wait("the turn is stuck again", lambda: ask(c.grid, "stuck-turn", "list"))
     c.run("stuck-turn", "abandon", stuck, REASON)
 
     dead = ["--agent", f"relay.v1.Relay/{label}-dead"]
     c.run("dead-letter", "show", c.run("dead-letter", "list", *dead)["name"])
     c.run("dead-letter", "retry", *dead, "--dry-run")
     c.run("dead-letter", "retry", *dead, REASON)
-    c.grid.wait("the send is a dead letter again", lambda: c.grid.ask("dead-letter", "list", *dead))
+    c.grid.wait("the send is a dead letter again", lambda: ask(c.grid, "dead-letter", "list", *dead))
     c.run("dead-letter", "drop", *dead, REASON)
 
 
@@ -204,7 +205,7 @@ def topics(c: Collector, label: str) -> None:
 
 
 def groups(c: Collector, label: str) -> None:
-    with c.grid.connect_kafka() as kafka:
+    with connect_kafka(c.grid) as kafka:
         join = {"group_id": "joined", "group_instance_id": "one", "session_timeout_ms": 600_000}
         joined = kafka.ask(
             "JoinGroup", **join, protocol_type="any", protocols=[{"name": "any", "metadata": b""}]

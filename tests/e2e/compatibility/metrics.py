@@ -3,8 +3,9 @@
 import re
 from collections.abc import Iterator
 
-from compatibility.grid import Grid
-from kafka_checks.wire import batch
+from compatibility.grid import connect_kafka
+from support.grid import Grid
+from support.kafka_wire import batch
 
 # One metric of each kind that a scrape can lack, because it is measured in the background or with a timeout.
 LATE = [
@@ -18,7 +19,7 @@ LATE = [
 
 def collect(grid: Grid, topic: str) -> set[str]:
     """The grid must have had calls, errors, records and groups, since a metric appears only with a value."""
-    with grid.connect_kafka() as kafka:
+    with connect_kafka(grid) as kafka:
         assert kafka.produce(topic, batch(b"lost"), index=99).error_code != 0
         # A frame with a negative size.
         kafka.socket.sendall(b"\xff\xff\xff\xff")
@@ -29,7 +30,7 @@ def collect(grid: Grid, topic: str) -> set[str]:
     def scrape() -> None:
         for server in grid.commands:
             role = "region-node" if server.startswith("node") else server
-            lines.update(f"metric {role} {line}" for line in of_page(grid.metrics(server)))
+            lines.update(f"metric {role} {line}" for line in of_page(grid.metrics_page(server)))
 
     for metric in LATE:
 

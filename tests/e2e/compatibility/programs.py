@@ -7,8 +7,8 @@ import subprocess
 import time
 from pathlib import Path
 
-from compatibility.release import ROOT
-from support.grid import SECONDS_MAX
+from support.tools import ROOT
+from support.waiting import SECONDS_MAX
 
 # The time at which the data of every release was written: 2026-01-01T00:00Z, in seconds since the Unix epoch.
 WRITTEN_S = 1_767_225_600

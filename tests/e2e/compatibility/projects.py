@@ -1,16 +1,16 @@
 """What the Rust projects of all releases must do, however they are built."""
 
-import json
 import re
 import shutil
 import subprocess
 from pathlib import Path
 
 from compatibility import command_line, interface
-from compatibility.grid import Grid
+from compatibility.grid import create_grid, tell
 from compatibility.programs import Programs, execute, output
-from compatibility.release import CHECKOUT, FIRST, RELEASES, ROOT, Release, read_files
-from support.grid import SECONDS_MAX, wait_until
+from support.release import CHECKOUT, FIRST, RELEASES, Release, read_files
+from support.tools import ROOT
+from support.waiting import SECONDS_MAX, wait_for_ready_file
 
 # What region_node.rs needs beside the project's dependencies. That file is the example of the release
 # 596bf1a, which had no `afdg new`, and must stay as it is.
@@ -60,8 +60,8 @@ def check_all_tests_passed(project: Path, printed: str) -> None:
 
 
 def check_region_node(afdg: Path, node: Path, folder: Path) -> None:
-    with Grid(Programs(afdg, node, folder)) as grid:
-        added = grid.tell("call", "counter.v1.Fanout/one", "AddMany", counters=["a", "b"], delta=2)
+    with create_grid(Programs(afdg, node, folder)) as grid:
+        added = tell(grid, "call", "counter.v1.Fanout/one", "AddMany", counters=["a", "b"], delta=2)
         assert added == {"sum": "4"}
 
 
@@ -80,8 +80,7 @@ def check_development_grid(afdg: Path, program: Path, folder: Path) -> None:
     ready = folder / "ready.json"
     options = ["--dev", "--listen=127.0.0.1:0", "--ready-file", ready, "--until-stdin-closes"]
     with subprocess.Popen([program, *options], stdin=subprocess.PIPE) as grid:
-        wait_until("the grid is ready", lambda: ready.exists() or grid.poll() is not None)
-        endpoint = f"--endpoint={json.loads(ready.read_text())['endpoint']}"
+        endpoint = f"--endpoint={wait_for_ready_file(grid, ready)['endpoint']}"
         cart = f"{program.name.replace('-', '_')}.v1.Cart/alice"
         assert "pen" in output(
             afdg, "call", cart, "Add", '{"product":"pen","units":2}', "--timeout=60s", endpoint

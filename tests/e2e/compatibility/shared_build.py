@@ -11,7 +11,7 @@ from typing import Any
 
 from connect_cases.commands import run
 
-from compatibility.release import ROOT
+from support.tools import ROOT
 
 BUILD = ["cargo", "build", "--locked", "-p=afdg-test-features", "-p=afdg-cli", "-p=afdg-tests", "--bins"]
 

@@ -4,7 +4,7 @@ import json
 
 from compatibility import contents
 from compatibility.data_folders import IN_LOG, IN_SLED
-from compatibility.grid import REASON, STORING, TIMEOUT, Grid
+from compatibility.grid import REASON, STORING, TIMEOUT, ask, create_grid, tell
 from compatibility.programs import Programs, execute, output
 
 LABELS = [IN_SLED, IN_LOG]
@@ -14,7 +14,7 @@ def test_the_released_data_opens_whole(afdg, later_release, tmp_path):
     programs = Programs(afdg, afdg.with_name("afdg-stress"), tmp_path)
     # The dead letter's handler now succeeds. No timer is due yet.
     programs.set_clock(minutes=contents.REFUSED_MINUTES + 1)
-    grid = Grid(programs)
+    grid = create_grid(programs)
     later_release.data.unpack(grid.folder)
     with grid:
         check_cluster(grid)
@@ -36,15 +36,15 @@ def test_the_released_data_opens_whole(afdg, later_release, tmp_path):
 
 
 def balance(grid, key):
-    return int(grid.tell("call", f"bank.v1.Account/{key}", "GetBalance")["cents"])
+    return int(tell(grid, "call", f"bank.v1.Account/{key}", "GetBalance")["cents"])
 
 
 def marks(grid, key):
-    return grid.tell("call", f"relay.v1.Relay/{key}", "Read")["marks"]
+    return tell(grid, "call", f"relay.v1.Relay/{key}", "Read")["marks"]
 
 
 def rings(grid, key):
-    rung = grid.tell("call", f"alarm.v1.Alarm/{key}", "Read")["rings"]
+    rung = tell(grid, "call", f"alarm.v1.Alarm/{key}", "Read")["rings"]
     return sorted((ring["name"], ring["mark"]) for ring in rung)
 
 
@@ -53,9 +53,9 @@ def refusal(grid, *arguments):
 
 
 def check_cluster(grid):
-    settings = {setting["name"]: setting["value"] for setting in grid.ask("cluster", "settings")[0]}
+    settings = {setting["name"]: setting["value"] for setting in ask(grid, "cluster", "settings")[0]}
     assert settings["router_ids_kept_s"] == contents.ROUTER_IDS_KEPT_S
-    assert set(LABELS) <= {record["reason"] for record in grid.ask("audit", "list", "--limit=1000")[0]}
+    assert set(LABELS) <= {record["reason"] for record in ask(grid, "audit", "list", "--limit=1000")[0]}
     # The log changes two agents that are in sled.
     assert (balance(grid, "shared"), balance(grid, "deleted")) == (2, 0)
 
@@ -63,17 +63,17 @@ def check_cluster(grid):
 def check_entities(grid, label):
     assert balance(grid, label) == 700
     relay = f"relay.v1.Relay/{label}-list"
-    stored = grid.tell("call", relay, "Read")
+    stored = tell(grid, "call", relay, "Read")
     assert stored["marks"] == contents.MARKS
-    assert grid.tell("call", relay, "Keep", mark="new")["marks"] == str(len(contents.MARKS) + 1)
+    assert tell(grid, "call", relay, "Keep", mark="new")["marks"] == str(len(contents.MARKS) + 1)
     assert marks(grid, f"{label}-list") == [*contents.MARKS, "new"]
     # The reply to a message whose id the router has made.
-    assert grid.ask("attach", relay, "Keep", stored["messageIds"][0], TIMEOUT)[0]["marks"] == "1"
+    assert ask(grid, "attach", relay, "Keep", stored["messageIds"][0], TIMEOUT)[0]["marks"] == "1"
 
 
 def check_recorded_replies(grid, label):
     account = f"bank.v1.Account/{label}"
-    assert grid.tell("call", account, "Deposit", "--idempotency-key=deposit", cents=500) == {"cents": "500"}
+    assert tell(grid, "call", account, "Deposit", "--idempotency-key=deposit", cents=500) == {"cents": "500"}
     assert (
         refusal(grid, "call", account, "Deposit", '{"cents":1}', "--idempotency-key=deposit") == "ID_REUSED"
     )
@@ -85,12 +85,12 @@ def check_recorded_replies(grid, label):
 
 def check_timers_wait(grid, label):
     assert (balance(grid, f"{label}-late"), marks(grid, f"{label}-late"), rings(grid, label)) == (0, [], [])
-    schedules = grid.ask("schedule", "list", "--agent", f"alarm.v1.Alarm/{label}")
+    schedules = ask(grid, "schedule", "list", "--agent", f"alarm.v1.Alarm/{label}")
     assert sorted(schedule["name"] for schedule in schedules) == ["calendar", "period"]
 
 
 def check_dead_letter(grid, label):
-    [letter] = grid.ask("dead-letter", "list", "--agent", f"relay.v1.Relay/{label}-dead")
+    [letter] = ask(grid, "dead-letter", "list", "--agent", f"relay.v1.Relay/{label}-dead")
     assert (letter["reason"], letter["attempts"]) == ("NOT_NOW", 5)
     grid.output("dead-letter", "retry", letter["name"], REASON)
     grid.wait("the dead letter takes effect", lambda: marks(grid, f"{label}-dead") == ["revived"])
@@ -99,9 +99,9 @@ def check_dead_letter(grid, label):
 def check_stuck_turn(grid, label):
     agent = f"relay.v1.Relay/{label}-stuck"
     # A new leader runs the turn again.
-    grid.wait("the turn is stuck", lambda: grid.ask("stuck-turn", "list", "--agent", agent))
+    grid.wait("the turn is stuck", lambda: ask(grid, "stuck-turn", "list", "--agent", agent))
     grid.wait("the turn is abandoned", lambda: grid.run("stuck-turn", "abandon", "--agent", agent, REASON))
-    assert grid.tell("call", agent, "Keep")["marks"] == "1"
+    assert tell(grid, "call", agent, "Keep")["marks"] == "1"
     assert marks(grid, f"{label}-called") == ["called"]
 
 
@@ -109,7 +109,7 @@ def check_promises(grid, label):
     """The first message is suspended. The second holds its agent, and its turn runs again."""
 
     def promises(name):
-        return grid.ask("agent", "describe", f"checkout.v1.{name}")[0]["promises"]
+        return ask(grid, "agent", "describe", f"checkout.v1.{name}")[0]["promises"]
 
     grid.wait("the turn waits again", lambda: promises(f"Holding/{label}"))
     for name in [f"Releasing/{label}", f"Holding/{label}"]:
@@ -120,20 +120,20 @@ def check_promises(grid, label):
 
 def check_purchase(grid, name, verdict):
     agent = f"checkout.v1.{name}"
-    [note] = grid.ask("attach", agent, "Buy", "--idempotency-key=buy", TIMEOUT)
+    [note] = ask(grid, "attach", agent, "Buy", "--idempotency-key=buy", TIMEOUT)
     assert note == {"order": name, "position": "0", "receipt": "1", "verdict": verdict}
-    assert len(grid.tell("call", agent, "Read")["notes"]) == 2
+    assert len(tell(grid, "call", agent, "Read")["notes"]) == 2
     # The purchase has added to its counter twice before the wait and twice after it.
     counter = f"counter.v1.Counter/{name}"
-    grid.wait("the counter is complete", lambda: int(grid.tell("call", counter, "Get")["value"]) >= 4)
-    assert grid.tell("call", counter, "Get") == {"value": "4"}
+    grid.wait("the counter is complete", lambda: int(tell(grid, "call", counter, "Get")["value"]) >= 4)
+    assert tell(grid, "call", counter, "Get") == {"value": "4"}
 
 
 def check_topic(grid, label):
-    topic = grid.ask("topic", "describe", label)[0]["topic"]
+    topic = ask(grid, "topic", "describe", label)[0]["topic"]
     assert (topic["partitions"], topic["retain_ms"], topic["bytes_max"]) == (2, 3 * 86_400_000, 1 << 30)
-    assert grid.ask("topic", "publish", label, "--partition=0", "new")[0]["offset"] == len(contents.RECORDS)
-    *old, new = grid.ask("topic", "read", label, "--partition=0", "--from=beginning")
+    assert ask(grid, "topic", "publish", label, "--partition=0", "new")[0]["offset"] == len(contents.RECORDS)
+    *old, new = ask(grid, "topic", "read", label, "--partition=0", "--from=beginning")
     headers = [{"name": "of", "value": label}]
     assert [(record["key"], record["value"], record["headers"]) for record in old] == [
         ("key", value, headers) for value in contents.RECORDS
@@ -142,16 +142,16 @@ def check_topic(grid, label):
 
     # The producer repeats its last batch, and then continues.
     assert [contents.produce(grid, label, sequence) for sequence in [1, 2]] == [1, 2]
-    produced = grid.ask("topic", "read", label, "--partition=1", "--from=beginning")
+    produced = ask(grid, "topic", "read", label, "--partition=1", "--from=beginning")
     assert [record["value"] for record in produced] == [f"produced {number}" for number in range(3)]
 
 
 def check_groups(grid, label):
     def read(group):
-        return grid.ask("topic", "read", label, "--partition=0", "--group", group, "--max=1")
+        return ask(grid, "topic", "read", label, "--partition=0", "--group", group, "--max=1")
 
     paused = f"{label}-paused"
-    assert grid.ask("group", "describe", paused)[0]["state"] == "paused"
+    assert ask(grid, "group", "describe", paused)[0]["state"] == "paused"
     grid.output("group", "resume", paused, REASON)
     assert [record["value"] for group in [label, paused] for record in read(group)] == ["third", "third"]
 
@@ -187,6 +187,6 @@ def check_timers_fire(grid, label):
     grid.wait("the client's delayed send arrives", lambda: balance(grid, late) == 30)
     grid.wait("the agent's delayed send arrives", lambda: marks(grid, late) == ["late"])
     # The send still has the identity of the client that has caused it.
-    assert grid.tell("call", f"relay.v1.Relay/{late}", "Read")["origins"] == ["cert:admin/"]
+    assert tell(grid, "call", f"relay.v1.Relay/{late}", "Read")["origins"] == ["cert:admin/"]
     grid.wait("the schedules fire", lambda: rings(grid, label) == [("calendar", "2"), ("period", "1")])
     check_purchase(grid, f"Releasing/{late}", "PROMISE_TIMED_OUT")

@@ -4,7 +4,7 @@ import pytest
 
 from compatibility import command_line, interface
 from compatibility.programs import Programs
-from compatibility.release import ROOT
+from support.tools import ROOT
 
 HELP = """Usage: tool [OPTIONS] --reason <TEXT> <NAME> [MORE]...
 
@@ -30,22 +30,26 @@ def assert_kept(released, current):
     assert not missing, "released, but missing now:\n" + "\n".join(missing)
 
 
-def test_commands_and_settings_are_kept(afdg, release, tmp_path):
-    released = {line for line in release.interface_lines() if not line.startswith(interface.GRID_KINDS)}
-    assert_kept(released, interface.without_grid(afdg, ROOT, tmp_path))
+@pytest.fixture(scope="module")
+def lines_without_grid(afdg, tmp_path_factory):
+    return interface.without_grid(afdg, ROOT, tmp_path_factory.mktemp("interface"))
 
 
 @pytest.fixture(scope="module")
-def grid_lines():
-    """The lines of the current program's grid. The test of the first release collects them for all."""
-    return set()
+def lines_of_grid(afdg, tmp_path_factory):
+    return interface.of_grid(Programs(afdg, afdg.with_name("afdg-stress"), tmp_path_factory.mktemp("grid")))
 
 
-def test_json_fields_and_metrics_are_kept(afdg, release, tmp_path, grid_lines):
-    if not grid_lines:
-        grid_lines |= interface.of_grid(Programs(afdg, afdg.with_name("afdg-stress"), tmp_path))
+@pytest.mark.xdist_group("interface without grid")
+def test_commands_and_settings_are_kept(release, lines_without_grid):
+    released = {line for line in release.interface_lines() if not line.startswith(interface.GRID_KINDS)}
+    assert_kept(released, lines_without_grid)
+
+
+@pytest.mark.xdist_group("interface of grid")
+def test_json_fields_and_metrics_are_kept(release, lines_of_grid):
     released = {line for line in release.interface_lines() if line.startswith(interface.GRID_KINDS)}
-    assert_kept(released, grid_lines)
+    assert_kept(released, lines_of_grid)
 
 
 def test_only_null_may_replace_the_type_of_a_field():

@@ -3,6 +3,7 @@
 `first_data.py` has written them.
 """
 
+import contextlib
 import fcntl
 import itertools
 import json
@@ -14,11 +15,23 @@ from pathlib import Path
 
 import pytest
 
-from compatibility.first_grid import AGENTS, DEV, DUE_MINUTES, NODES, PURCHASES, STORING, FirstGrid
-from compatibility.grid import REASON, TIMEOUT
+from compatibility.first_grid import (
+    AGENTS,
+    DEV,
+    DUE_MINUTES,
+    NODES,
+    PURCHASES,
+    STORING,
+    balance,
+    create_first_grid,
+    deposit_unordered,
+    start_cluster,
+    start_dev,
+)
+from compatibility.grid import REASON, TIMEOUT, ask, tell
 from compatibility.programs import Programs, execute, output
-from compatibility.release import FIRST, RELEASES, Release, read_files
-from support.grid import wait_until
+from support.release import FIRST, RELEASES, Release, read_files
+from support.waiting import wait_until
 
 
 @pytest.fixture
@@ -29,8 +42,8 @@ def programs(afdg, tmp_path):
 
 
 @pytest.fixture
-def grid(afdg, programs):
-    with FirstGrid(afdg, programs.afdg) as grid:
+def grid(programs):
+    with contextlib.closing(create_first_grid(programs.afdg)) as grid:
         Release(RELEASES / FIRST).data.unpack(grid.folder)
         yield grid
 
@@ -123,7 +136,7 @@ def test_a_development_grid_is_migrated_whole(afdg, grid, programs):
     check_refused([afdg, "dev", "--data", dev, "--listen=127.0.0.1:0"], dev, f"afdg migrate {dev}\n")
     assert "Migrated" in output(afdg, "migrate", dev)
 
-    grid.start_dev()
+    start_dev(grid)
     check_refused([afdg, "migrate", dev], dev / "catalog-1/format-0", "is in use")
     check_finished(grid)
     check_dead_letter(grid)
@@ -133,8 +146,8 @@ def test_a_development_grid_is_migrated_whole(afdg, grid, programs):
     assert "current format already" in output(afdg, "migrate", dev)
     assert content(dev) == before
     programs.set_clock(minutes=DUE_MINUTES + 30)
-    grid.start_dev()
-    wait_until("the delayed send arrives", lambda: grid.balance("late") == 30)
+    start_dev(grid)
+    wait_until("the delayed send arrives", lambda: balance(grid, "late") == 30)
 
 
 def test_a_cluster_is_migrated_whole(afdg, grid, programs, crashes):
@@ -142,26 +155,26 @@ def test_a_cluster_is_migrated_whole(afdg, grid, programs, crashes):
     for server in STORING:
         # Each attempt gets further than the one before.
         assert any(not crashes(grid.folder / server, rename) for rename in range(3, 30, 3))
-    grid.start_cluster()
+    start_cluster(grid)
     check_unfinished(grid, agents)
 
     # One replica of each region has read its data from converted rows, and the others from converted entries.
-    regions = grid.ask("region", "list")[0]
+    regions = ask(grid, "region", "list")[0]
     for position in range(3):
         for region in regions:
             lead(grid, region["id"], region["replicas"][position])
         check_finished(grid)
-        schedules = grid.ask("schedule", "list", "--agent", f"bank.v1.Account/{agents['saver']}")
+        schedules = ask(grid, "schedule", "list", "--agent", f"bank.v1.Account/{agents['saver']}")
         assert sorted((one["name"], one["sent"]) for one in schedules) == [("later", 0), ("started", 1)]
-        assert [grid.balance(agents[name]) for name in ["saver", "payer", "payee"]] == [1, 60, 40]
+        assert [balance(grid, agents[name]) for name in ["saver", "payer", "payee"]] == [1, 60, 40]
     check_dead_letter(grid)
     wait_until("the cluster is upgraded", lambda: grid.run("topic", "create", "events", REASON))
 
     grid.kill(*grid.running)
     programs.set_clock(minutes=DUE_MINUTES + 30)
-    grid.start_cluster()
-    wait_until("the delayed send arrives", lambda: grid.balance("late") == 30)
-    wait_until("the schedule fires", lambda: grid.balance(agents["saver"]) == 11)
+    start_cluster(grid)
+    wait_until("the delayed send arrives", lambda: balance(grid, "late") == 30)
+    wait_until("the schedule fires", lambda: balance(grid, agents["saver"]) == 11)
     # A server that can't read its rows would set them aside, and fetch them from the others.
     assert not list(grid.folder.glob("*/*damaged*"))
     assert [line for server in STORING for line in grid.log(server).splitlines() if " ERROR " in line] == []
@@ -170,7 +183,7 @@ def test_a_cluster_is_migrated_whole(afdg, grid, programs, crashes):
 def lead(grid, region, node):
     def leads():
         grid.run("region", "transfer-leader", str(region), f"id:{node}", REASON)
-        return (region, node) in [(one["id"], one["leader"]) for one in grid.ask("region", "list")[0]]
+        return (region, node) in [(one["id"], one["leader"]) for one in ask(grid, "region", "list")[0]]
 
     wait_until(f"node {node} leads region {region}", leads)
 
@@ -182,39 +195,39 @@ def check_finished(grid):
         return json.loads(grid.execute("call", account, *arguments, TIMEOUT, "-ojson").stderr)["reason"]
 
     account = "bank.v1.Account/alice"
-    assert grid.tell("call", account, "Deposit", "--idempotency-key=deposit", cents=500) == {"cents": "500"}
+    assert tell(grid, "call", account, "Deposit", "--idempotency-key=deposit", cents=500) == {"cents": "500"}
     assert refusal("Deposit", '{"cents":1}', "--idempotency-key=deposit") == "ID_REUSED"
     # The balance would suffice by now.
     assert refusal("Withdraw", '{"cents":600}', "--idempotency-key=short") == "BALANCE_SHORT"
-    assert grid.deposit_unordered() == b"\x08\x09"
-    assert [grid.balance(key) for key in ["alice", "unordered", "late"]] == [700, 9, 0]
+    assert deposit_unordered(grid) == b"\x08\x09"
+    assert [balance(grid, key) for key in ["alice", "unordered", "late"]] == [700, 9, 0]
 
-    purchases = grid.tell("call", "shop.v1.Customer/alice", "ListPurchases", page_size=100)["purchases"]
+    purchases = tell(grid, "call", "shop.v1.Customer/alice", "ListPurchases", page_size=100)["purchases"]
     assert sorted(int(purchase["amountCents"]) for purchase in purchases) == list(range(1, PURCHASES + 1))
-    [letter] = grid.ask("dead-letter", "list")
+    [letter] = ask(grid, "dead-letter", "list")
     assert (letter["reason"], letter["attempts"]) == ("BALANCE_SHORT", 16)
 
-    limits = grid.ask("type", "describe", "bank.v1.Account")[0]["limits"]
+    limits = ask(grid, "type", "describe", "bank.v1.Account")[0]["limits"]
     assert ("mailbox_messages_max", 77) in [(limit["name"], limit["value"]) for limit in limits]
-    assert "first" in [record["reason"] for record in grid.ask("audit", "list", "--limit=1000")[0]]
+    assert "first" in [record["reason"] for record in ask(grid, "audit", "list", "--limit=1000")[0]]
 
 
 def check_dead_letter(grid):
-    grid.tell("call", "bank.v1.Account/dead", "Deposit", cents=7)
+    tell(grid, "call", "bank.v1.Account/dead", "Deposit", cents=7)
     grid.output("dead-letter", "retry", "--all", REASON)
-    wait_until("the dead letter takes effect", lambda: grid.balance("dead") == 2)
+    wait_until("the dead letter takes effect", lambda: balance(grid, "dead") == 2)
 
 
 def check_unfinished(grid, agents):
     """The recorded turn and the send in the outbox end without a client."""
 
     def confirmations():
-        return grid.tell("call", f"order.v1.Inbox/{agents['inbox']}", "ListConfirmations")["confirmations"]
+        return tell(grid, "call", f"order.v1.Inbox/{agents['inbox']}", "ListConfirmations")["confirmations"]
 
-    wait_until("the transfer arrives", lambda: grid.balance(agents["payee"]) == 40)
+    wait_until("the transfer arrives", lambda: balance(grid, agents["payee"]) == 40)
     transfer = {"to": agents["payee"], "cents": 40}
     payer = f"bank.v1.Account/{agents['payer']}"
-    reply = grid.tell("call", payer, "Transfer", "--idempotency-key=transfer", **transfer)
+    reply = tell(grid, "call", payer, "Transfer", "--idempotency-key=transfer", **transfer)
     assert reply == {"fromCents": "60", "toCents": "40"}
     wait_until("the confirmation arrives", confirmations)
     assert [(one["order"], one["totalCents"]) for one in confirmations()] == [(agents["order"], "20")]

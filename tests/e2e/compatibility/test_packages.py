@@ -1,6 +1,5 @@
 """Python and TypeScript that was written against a release works with this checkout's packages."""
 
-import json
 import os
 import re
 import subprocess
@@ -10,8 +9,9 @@ from connect_cases.commands import run
 
 from compatibility import exports
 from compatibility.programs import output
-from compatibility.release import ROOT, read_files
-from support.grid import SECONDS_MAX, wait_until
+from support.release import read_files
+from support.tools import ROOT
+from support.waiting import SECONDS_MAX, wait_for_ready_file
 
 
 @pytest.fixture
@@ -46,8 +46,7 @@ def check_program(afdg, file, env):
     released = read_files(project, ["proto/shop*/**/*.proto"])
     command = [afdg, "dev", file.name, "--listen=127.0.0.1:0", "--ready-file", ready, "--until-stdin-closes"]
     with subprocess.Popen(command, cwd=project, env=env, stdin=subprocess.PIPE) as grid:
-        wait_until("the grid is ready", lambda: ready.exists() or grid.poll() is not None)
-        options = [f"--endpoint={json.loads(ready.read_text())['endpoint']}", "--timeout=60s"]
+        options = [f"--endpoint={wait_for_ready_file(grid, ready)['endpoint']}", "--timeout=60s"]
         assert "pen" in output(
             afdg, "call", "shop.v1.Cart/alice", "Add", '{"product":"pen","units":2}', *options
         )

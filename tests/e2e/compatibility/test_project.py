@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from compatibility import projects
-from compatibility.release import ROOT
+from support.tools import ROOT
 
 pytestmark = [pytest.mark.project, pytest.mark.timeout(4_800, func_only=True)]
 

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from compatibility.programs import execute
-from compatibility.release import ROOT
+from support.tools import ROOT
 
 # The strictest rules: generated code must still compile, too.
 CONFIG = json.dumps({"version": "v2", "breaking": {"use": ["FILE"]}})

@@ -13,7 +13,9 @@ from dataclasses import dataclass
 import httpx
 from connect_cases.ports import free_port
 
+from support.grid import PEER_TOKEN
 from support.tools import ROOT
+from support.waiting import wait_for_ready_file
 
 SOURCE = ROOT / "tests/conformance"
 PROTO = "proto/conformance/v1/conformance.proto"
@@ -25,7 +27,6 @@ SECONDS_MAX = 60
 LONG_MS = 600_000
 # The messages of these errors come from the language or from its decoder.
 OWN_WORDS = {"HANDLER_PANICKED", "ITEM_UNREADABLE", "ITEM_UNWRITABLE", "PROMISE_UNREADABLE", "ACTION_FAILED"}
-PEER_TOKEN = "a-token-for-tests"
 
 
 def until(condition):
@@ -42,7 +43,7 @@ def generate(afdg, flag):
     return subprocess.run(command, cwd=SOURCE, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
-class Grid:
+class Suite:
     """Runs within a `with` block, on the data that the last block has left."""
 
     def __init__(self, afdg, python, node_modules, folder):
@@ -63,9 +64,7 @@ class Grid:
         env |= {"AFDG_PYTHON": str(self.python), "AFDG_PEER_TOKEN": PEER_TOKEN}
         with contextlib.ExitStack() as stack:
             process = stack.enter_context(running(command, env))
-            until(lambda: ready.exists() or process.poll() is not None)
-            assert process.poll() is None, "the grid has not started"
-            self.ready = json.loads(ready.read_text())
+            self.ready = wait_for_ready_file(process, ready)
             self.http = stack.enter_context(http_client(self.ready["http"]))
             self.stack = stack.pop_all()
         return self

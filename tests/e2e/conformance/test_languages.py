@@ -4,8 +4,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from conformance_cases import data, messages, moving, outside, workers
-from conformance_cases.grid import DECLARATIONS, LANGUAGES, SOURCE, Case, Grid, generate
+from conformance import data, messages, moving, outside, workers
+from conformance.grid import DECLARATIONS, LANGUAGES, SOURCE, Case, Suite, generate
 
 # Most cases spend their time waiting for the grid.
 CASES_AT_ONCE = 6
@@ -13,7 +13,7 @@ CASES_AT_ONCE = 6
 
 @pytest.fixture
 def grid(afdg, python_sdk, node_sdk, scratch):
-    return Grid(afdg, python_sdk, node_sdk, scratch)
+    return Suite(afdg, python_sdk, node_sdk, scratch)
 
 
 def observe(grid, function, language):

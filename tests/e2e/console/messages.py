@@ -1,12 +1,13 @@
-"""The steps of check_console.py for messages, charts and lists of agents."""
+"""The steps of test_console.py for messages, charts and lists of agents."""
 
 import json
 import re
 
 from playwright.sync_api import expect
 
-from console_page import CONDITIONS, NEVER_MS, shows
-from support.grid import wait_until
+from console.page import CONDITIONS, NEVER_MS
+from support.browser import shows
+from support.waiting import wait_until
 
 RELEASING = "checkout.v1.Releasing"
 BOOKING = f"{RELEASING}/17"

@@ -1,10 +1,10 @@
-"""Operates the web console for check_console.py."""
+"""Operates the web console."""
 
 import json
 
 from playwright.sync_api import expect
 
-from support.grid import SECONDS_MAX
+from support.waiting import SECONDS_MAX
 
 CONDITIONS = "Conditions, such as order.total >= 100"
 NEVER_MS = 2**62
@@ -14,7 +14,7 @@ class Console:
     """The page, which is operated only by the roles and names that a person sees."""
 
     def __init__(self, page, grid):
-        self.page, self.grid, self.url = page, grid, f"https://{grid.spare_address}/"
+        self.page, self.grid, self.url = page, grid, f"https://{grid.console['extension']}/"
         self.defects = []
         page.set_default_timeout(SECONDS_MAX * 1000)
         page.on("pageerror", lambda error: self.defects.append(error))
@@ -74,8 +74,3 @@ class Console:
     def message(self, verb, agent, method, **request):
         """Calls or sends from outside the browser."""
         self.grid.output(verb, agent, method, json.dumps(request))
-
-
-def shows(locator, *texts):
-    for text in texts:
-        expect(locator).to_contain_text(text)

@@ -10,16 +10,16 @@ import hashlib
 import http.client
 import json
 import re
-import shutil
 import ssl
-import sys
 import time
 
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import expect
 
-import console_messages
-from console_page import CONDITIONS, NEVER_MS, Console, shows
-from support.grid import SECONDS_MAX, LocalGrid, argument_parser, wait_until
+from console import messages
+from console.page import CONDITIONS, NEVER_MS, Console
+from support.browser import shows
+from support.grid import Grid
+from support.waiting import SECONDS_MAX, wait_until
 
 ALICE = "bank.v1.Account/alice"
 SPENDING = "retail.v1.Spending"
@@ -27,18 +27,6 @@ SPENDING = "retail.v1.Spending"
 LARGE = str(2**53 + 1)
 TOO_MUCH = 2**63 - 1
 TOKEN = "a-token-of-a-tenant"
-
-
-def console_grid(afdg, node):
-    """`node` is the command of a region node, without its configuration."""
-    grid = LocalGrid(afdg)
-    for name, command in grid.commands.items():
-        if name.startswith("node"):
-            command[:3] = node
-    with (grid.folder / "extension.toml").open("a") as file:
-        file.write(f'console_listen = "{grid.spare_address}"\n')
-    (grid.folder / "tokens").write_text(f"tenant {hashlib.sha256(TOKEN.encode()).hexdigest()}\n")
-    return grid
 
 
 def is_the_grid_healthy(console):
@@ -458,7 +446,9 @@ def post(console, path, token=None):
     context.check_hostname = False
     context.load_cert_chain(console.grid.admin / "tls.crt", console.grid.admin / "tls.key")
     headers = {"content-type": "application/json"} | ({"authorization": f"Bearer {token}"} if token else {})
-    connection = http.client.HTTPSConnection(console.grid.spare_address, context=context, timeout=SECONDS_MAX)
+    connection = http.client.HTTPSConnection(
+        console.grid.console["extension"], context=context, timeout=SECONDS_MAX
+    )
     with contextlib.closing(connection):
         connection.request("POST", f"/{path}", "{}", headers)
         return connection.getresponse().status
@@ -481,7 +471,7 @@ STEPS = [
     which_agents_have_a_value,
     records_can_have_any_content,
     promises_are_shown_until_they_are_completed,
-    *console_messages.STEPS,
+    *messages.STEPS,
     long_lists_have_pages,
     forms_have_every_kind_of_field,
     keys_and_data_are_only_text,
@@ -501,17 +491,27 @@ RETAIL_STEPS = [
 ]
 
 
-def main(afdg):
-    chromium = shutil.which("chromium") or sys.exit("'chromium' is not on PATH: install it")
-    expect.set_options(timeout=SECONDS_MAX * 1000)
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=chromium, args=["--disable-gpu"])
-        for node, steps in [
-            (["env", "CONSOLE_TEST_NODE=1", afdg.with_name("afdg-stress")], STEPS),
-            ([afdg, "server", "region-node", "--example=retail"], RETAIL_STEPS),
-        ]:
-            with console_grid(afdg, node) as grid, browser.new_context(ignore_https_errors=True) as context:
-                run_steps(Console(context.new_page(), grid), steps)
+def test_the_console_answers_an_administrators_questions(afdg, chromium):
+    with open_console(
+        afdg, chromium, ["env", "CONSOLE_TEST_NODE=1", afdg.with_name("afdg-stress")]
+    ) as console:
+        run_steps(console, STEPS)
+
+
+def test_the_console_shows_subscriptions(afdg, chromium):
+    with open_console(afdg, chromium, [afdg, "server", "region-node", "--example=retail"]) as console:
+        run_steps(console, RETAIL_STEPS)
+
+
+@contextlib.contextmanager
+def open_console(afdg, chromium, node):
+    """`node` is the command of a region node, without its configuration."""
+    grid = Grid(afdg, console=True)
+    for name in grid.nodes:
+        grid.commands[name][:3] = node
+    (grid.folder / "tokens").write_text(f"tenant {hashlib.sha256(TOKEN.encode()).hexdigest()}\n")
+    with grid, chromium.new_context(ignore_https_errors=True) as context:
+        yield Console(context.new_page(), grid)
 
 
 def run_steps(console, steps):
@@ -524,7 +524,3 @@ def run_steps(console, steps):
             print("the page:", console.page.inner_text("body"), *console.defects, sep="\n")
             raise
         print(f"console: {step.__name__.replace('_', ' ')}: {time.monotonic() - began:.0f} s", flush=True)
-
-
-if __name__ == "__main__":
-    main(argument_parser(__doc__).parse_args().afdg)

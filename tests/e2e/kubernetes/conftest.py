@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from .cluster import Cluster
-from .grid import Grid
+from .grid import HelmRelease
 from .network import IPV4, Network
 
 
@@ -24,6 +24,6 @@ def cluster(scratch: Path, network: Network) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def grid(afdg: Path, cluster: Cluster) -> Grid:
+def grid(afdg: Path, cluster: Cluster) -> HelmRelease:
     """A release that is not installed yet."""
-    return Grid(cluster, afdg)
+    return HelmRelease(cluster, afdg)

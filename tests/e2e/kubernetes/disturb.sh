@@ -4,7 +4,7 @@
 # without retries. Prints the duration, the failed calls and the longest pause of each step. The exit code is 0
 # if all steps succeed and no acknowledged call is lost.
 #
-#   tests/e2e/kubernetes.sh --image registry.example.com/afdg:0.1.0 [OPTION ...] [STEP ...]
+#   tests/e2e/kubernetes/disturb.sh --image registry.example.com/afdg:0.1.0 [OPTION ...] [STEP ...]
 #
 #   --image REPOSITORY:TAG   image of deploy/Dockerfile; it must contain `sh`
 #   --namespace NAME         namespace to create [default: afdg-e2e]
@@ -16,7 +16,7 @@
 steps=(install restart crash lose-volume scale-up scale-down configure reinstall)
 # It needs kubectl, helm and 5 machines, or `--set separateMachines=false`.
 set -euo pipefail
-chart=$(dirname "$0")/../../deploy/helm/afdg
+chart=$(dirname "$0")/../../../deploy/helm/afdg
 name=afdg
 
 image='' namespace=afdg-e2e timeout=600 keep=false

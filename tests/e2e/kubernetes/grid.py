@@ -32,7 +32,7 @@ def one_machine() -> dict[str, Any]:
     return values
 
 
-class Grid:
+class HelmRelease:
     """A release that may be installed. Its values are in `values.yaml`, in the folder of the clients."""
 
     def __init__(self, cluster: Cluster, program: Path) -> None:

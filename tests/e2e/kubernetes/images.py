@@ -26,7 +26,7 @@ def write_pause(archive: Path) -> None:
 
 
 def write_afdg(archive: Path, program: Path, tag: str) -> None:
-    """Writes an image like that of deploy/Dockerfile, with only the tools that kubernetes.sh needs."""
+    """Writes an image like that of deploy/Dockerfile, with only the tools that disturb.sh needs."""
     with tempfile.TemporaryDirectory() as work:
         stripped = Path(work, "afdg")
         subprocess.run(["strip", "-o", stripped, program], check=True)

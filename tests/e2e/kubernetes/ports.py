@@ -3,22 +3,22 @@
 import json
 
 from . import documents, images
-from .grid import CLIENT_TLS, Grid
+from .grid import CLIENT_TLS, HelmRelease
 
 ENABLED = {"extension": {"console": {"enabled": True}, "kafka": {"enabled": True, "createTopics": True}}}
 TOPIC = "orders"
 
 
-def produce(grid: Grid, records: list[str]) -> None:
+def produce(grid: HelmRelease, records: list[str]) -> None:
     _kcat(grid, "-P", "-X", "enable.idempotence=true", stdin="".join(f"{record}\n" for record in records))
 
 
-def consume(grid: Grid) -> list[str]:
+def consume(grid: HelmRelease) -> list[str]:
     """Returns all records of the topic, sorted."""
     return sorted(_kcat(grid, "-C", "-e", "-q").splitlines())
 
 
-def check_console(grid: Grid) -> None:
+def check_console(grid: HelmRelease) -> None:
     """Follows the docs to the console's page, and asks for the nodes as the page does."""
     grid.cluster.shell(documents.code(documents.CHART_README, "> ca.crt"))
     curl = ["curl", "--silent", "--show-error", "--fail-with-body", "--cacert", "ca.crt"]
@@ -30,7 +30,7 @@ def check_console(grid: Grid) -> None:
     assert "afdg-region-node-0" in {node["name"] for node in response["nodes"]}
 
 
-def _kcat(grid: Grid, *arguments: str, stdin: str = "") -> str:
+def _kcat(grid: HelmRelease, *arguments: str, stdin: str = "") -> str:
     grid.cluster.load_image(images.write_kcat)
     grid.start_client("kcat", images.KCAT)
     broker = ["-b", "afdg-extension:9092", "-m", "60", "-t", TOPIC]

@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from support.grid import wait_until
+from support.waiting import wait_until
 
 from . import cgroups, mounts
 

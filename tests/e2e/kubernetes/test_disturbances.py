@@ -1,4 +1,4 @@
-"""All steps of kubernetes.sh, with the Kafka port and the console."""
+"""All steps of disturb.sh, with the Kafka port and the console."""
 
 import subprocess
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ import pytest
 from support import tools
 
 from . import ports
-from .grid import IMAGE, NAMESPACE, Grid, one_machine
+from .grid import IMAGE, NAMESPACE, HelmRelease, one_machine
 
 pytestmark = pytest.mark.kubernetes
 
@@ -18,10 +18,10 @@ RECORDS = sorted(f"record-{number}" for number in range(1000))
 
 
 @pytest.mark.timeout(1800)
-def test_disturbances_lose_no_call_and_no_record(grid: Grid) -> None:
+def test_disturbances_lose_no_call_and_no_record(grid: HelmRelease) -> None:
     values = [f"--set {value}" for one in [one_machine(), ports.ENABLED] for value in _assignments(one)]
     options = " ".join([f"--image {IMAGE} --namespace {NAMESPACE} --keep", *values]).split()
-    command = grid.cluster.inside(tools.ROOT / "tests/e2e/kubernetes.sh", *options)
+    command = grid.cluster.inside(tools.ROOT / "tests/e2e/kubernetes/disturb.sh", *options)
     rows = {}
     script = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
     assert script.stdout

@@ -5,14 +5,14 @@ import re
 import pytest
 
 from . import documents, ports
-from .grid import NAME, Grid
+from .grid import NAME, HelmRelease
 from .network import IPV6
 
 pytestmark = pytest.mark.kubernetes
 
 
 @pytest.mark.parametrize("page", ["docs/operate/kubernetes.md", documents.CHART_README])
-def test_the_commands_of_the_docs_install_a_working_grid(grid: Grid, page: str) -> None:
+def test_the_commands_of_the_docs_install_a_working_grid(grid: HelmRelease, page: str) -> None:
     commands = documents.code(page, "helm test afdg")
     output = grid.cluster.shell(commands.replace("helm install", "helm install --values values.yaml"))
     assert re.findall(r"Phase: +(\w+)", output) == ["Succeeded", "Succeeded"]
@@ -25,7 +25,7 @@ def test_the_commands_of_the_docs_install_a_working_grid(grid: Grid, page: str) 
 
 
 @pytest.mark.parametrize("network", [IPV6], ids=["ipv6"])
-def test_all_ports_work_in_a_cluster_with_only_ipv6(grid: Grid) -> None:
+def test_all_ports_work_in_a_cluster_with_only_ipv6(grid: HelmRelease) -> None:
     grid.set_values(ports.ENABLED | {"ipv6": True})
     grid.install()
     assert all(":" in pod["status"]["podIP"] for pod in grid.get("pods")["items"])

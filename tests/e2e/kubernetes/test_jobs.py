@@ -6,14 +6,14 @@ import pytest
 import yaml
 
 from . import daemons, documents
-from .grid import NAME, NAMESPACE, SERVERS, Grid
+from .grid import NAME, NAMESPACE, SERVERS, HelmRelease
 
 pytestmark = pytest.mark.kubernetes
 
 COUNTER = "counter.v1.Counter/saved"
 
 
-def test_hooks_and_tests_run_on_a_tainted_machine_with_the_pod_template(grid: Grid) -> None:
+def test_hooks_and_tests_run_on_a_tainted_machine_with_the_pod_template(grid: HelmRelease) -> None:
     grid.kubectl("taint", "node", daemons.NODE, "dedicated=grid:NoSchedule")
     tolerant = {"podTemplate": {"spec": {"tolerations": [{"key": "dedicated", "value": "grid"}]}}}
     grid.set_values({"catalog": tolerant, "regionNode": tolerant | {"replicas": 4}, "extension": tolerant})
@@ -37,7 +37,7 @@ def test_hooks_and_tests_run_on_a_tainted_machine_with_the_pod_template(grid: Gr
         assert pod["spec"]["containers"][0]["resources"]["limits"]["memory"] == "4Gi"
 
 
-def test_the_cron_job_makes_backups_that_restore_a_lost_grid(grid: Grid) -> None:
+def test_the_cron_job_makes_backups_that_restore_a_lost_grid(grid: HelmRelease) -> None:
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     metadata = {"name": "backups", "namespace": NAMESPACE}
     grid.cluster.create(

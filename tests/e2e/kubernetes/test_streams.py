@@ -5,7 +5,7 @@ import json
 import pytest
 
 from . import images
-from .grid import NAMESPACE, Grid
+from .grid import NAMESPACE, HelmRelease
 
 pytestmark = pytest.mark.kubernetes
 
@@ -22,7 +22,7 @@ CONNECTOR = {
 }
 
 
-def test_a_file_goes_through_workers_and_an_export_to_a_volume(grid: Grid) -> None:
+def test_a_file_goes_through_workers_and_an_export_to_a_volume(grid: HelmRelease) -> None:
     grid.set_values({"extension": {"kafka": {"enabled": True}}})
     grid.install()
     for identity in ["cert:afdg-client", "cert:afdg-connect"]:

@@ -5,11 +5,11 @@ import shlex
 
 import pytest
 
-from compatibility.release import FIRST, RELEASES
 from support import tools
+from support.release import FIRST, RELEASES
 
 from . import documents
-from .grid import CHART, NAME, Grid
+from .grid import CHART, NAME, HelmRelease
 
 pytestmark = pytest.mark.kubernetes
 
@@ -20,7 +20,7 @@ WITH_CHART = sorted({release.name for release in RELEASES.iterdir()} - {FIRST})
 
 
 @pytest.mark.parametrize("commit", WITH_CHART)
-def test_a_released_chart_is_upgraded_with_its_values(grid: Grid, commit: str) -> None:
+def test_a_released_chart_is_upgraded_with_its_values(grid: HelmRelease, commit: str) -> None:
     archive = shlex.join(["git", "-C", str(tools.ROOT), "archive", f"{commit}:{CHART}"])
     grid.cluster.shell(f"mkdir released && {archive} | tar --extract --directory released")
     grid.helm("install", NAME, "./released", "--values=values.yaml", "--wait")
@@ -32,7 +32,7 @@ def test_a_released_chart_is_upgraded_with_its_values(grid: Grid, commit: str) -
     assert '"7"' in grid.afdg("call", COUNTER, "Get")
 
 
-def test_an_upgrade_is_refused_until_pod_0_is_repaired(grid: Grid) -> None:
+def test_an_upgrade_is_refused_until_pod_0_is_repaired(grid: HelmRelease) -> None:
     grid.install()
     grid.afdg("call", COUNTER, "Add", '{"delta":7}')
     assert _update_check_succeeds(grid)
@@ -58,7 +58,7 @@ def test_an_upgrade_is_refused_until_pod_0_is_repaired(grid: Grid) -> None:
         assert '"7"' in grid.afdg("call", COUNTER, "Get")
 
 
-def test_an_upgrade_is_refused_until_pod_0_has_refilled_a_new_volume(grid: Grid) -> None:
+def test_an_upgrade_is_refused_until_pod_0_has_refilled_a_new_volume(grid: HelmRelease) -> None:
     grid.install()
     lost = _live_nodes(grid)["afdg-region-node-0"]
     grid.set_values({"regionNode": {"resources": {"limits": {"memory": "5Gi"}}}})
@@ -75,7 +75,7 @@ def test_an_upgrade_is_refused_until_pod_0_has_refilled_a_new_volume(grid: Grid)
     assert {frozenset(map(int, region["replicas"])) for region in regions} == {frozenset(nodes)}
 
 
-def test_a_forced_upgrade_stops_pod_2_although_pod_0_is_down(grid: Grid) -> None:
+def test_a_forced_upgrade_stops_pod_2_although_pod_0_is_down(grid: HelmRelease) -> None:
     """Shows that Kubernetes itself does not wait, which is the reason for the chart's check."""
     grid.install()
     _break_pod_0(grid, "regionNode")
@@ -88,7 +88,7 @@ def test_a_forced_upgrade_stops_pod_2_although_pod_0_is_down(grid: Grid) -> None
     assert grid.get("pod", "afdg-region-node-0")["status"]["phase"] == "Pending"
 
 
-def _break_pod_0(grid: Grid, role: str) -> None:
+def _break_pod_0(grid: HelmRelease, role: str) -> None:
     """Replaces pod 0 with one that no machine can run."""
     grid.upgrade("--set=updatePolicy=manual", f"--set={role}.podTemplate.spec.nodeSelector.disk=none")
     grid.kubectl("delete", "pod", f"{SETS[role]}-0")
@@ -96,7 +96,7 @@ def _break_pod_0(grid: Grid, role: str) -> None:
     grid.cluster.wait_until("the grid misses pod 0", lambda: not grid.is_healthy())
 
 
-def _update_check_succeeds(grid: Grid) -> bool:
+def _update_check_succeeds(grid: HelmRelease) -> bool:
     """Runs the job that replaces the check if a tool such as Argo CD renders the chart."""
     job = grid.helm(
         "template", NAME, CHART, "--values=values.yaml", "--show-only=templates/check-update.yaml"
@@ -107,7 +107,7 @@ def _update_check_succeeds(grid: Grid) -> bool:
     return succeeded
 
 
-def _live_nodes(grid: Grid) -> dict[str, int]:
+def _live_nodes(grid: HelmRelease) -> dict[str, int]:
     nodes = json.loads(grid.afdg("node", "list", "-o", "json"))
     return {node["name"]: int(node["id"]) for node in nodes if node["state"] == "live"}
 

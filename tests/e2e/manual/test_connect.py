@@ -1,4 +1,4 @@
-"""The command of docs/topics/connect.md, as a user runs it. test_kafka.py tests Connect under faults."""
+"""The command of docs/topics/connect.md, as a user runs it. `kafka_port` tests Connect under faults."""
 
 import json
 import os
@@ -11,8 +11,8 @@ import pytest
 from connect_cases import CONFIGS
 
 from support import tools
-from support.grid import wait_until
 from support.processes import is_alive
+from support.waiting import wait_until
 
 START_SECONDS_MAX = 600
 # The line that follows a suggested command, and how often.

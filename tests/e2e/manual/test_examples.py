@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import pytest
 
 from support import manual, tools
-from support.grid import wait_until
+from support.waiting import wait_until
 
 TOUR = "docs/start/tour.md"
 HTTP = "docs/clients/http.md"

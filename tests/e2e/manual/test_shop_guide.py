@@ -10,7 +10,7 @@ from decimal import Decimal
 import pytest
 
 from support import cdnow, manual, tools
-from support.grid import wait_until
+from support.waiting import wait_until
 
 GUIDE = "docs/topics/shop.md"
 START_GRID = "afdg dev --example retail"
@@ -113,7 +113,6 @@ def test_the_commands_give_exact_answers(afdg, scratch, monkeypatch):
             check_output(terminal, command.text, patterns[command.comment])
 
 
-@pytest.mark.skipif(not cdnow.is_given(), reason=cdnow.MISSING)
 def test_the_stated_results_are_those_of_the_cdnow_data():
     assert figures_of(cdnow.file()) == CDNOW_FIGURES
 

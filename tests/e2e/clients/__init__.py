@@ -1,0 +1,1 @@
+"""Stock gRPC stubs and hostile requests against `afdg dev`."""

@@ -1,0 +1,1 @@
+"""The commands and programs of the manual, as a reader would run them."""
