@@ -12,7 +12,7 @@
 //! | `servers`, `changes` | 11, 15 |
 //! | `processes` | 1, 4, 5, 6, 7, 10, 11, 14, 15 |
 //!
-//! The scripts in `region-node/machine/tests` cover guarantees 1 to 7, and `tests/e2e/test_clients.py` covers 13.
+//! The scripts in `region-node/machine/tests` cover guarantees 1 to 7, and `tests/e2e/clients/test_stubs.py` covers 13.
 
 mod calls;
 mod changes;

@@ -1,4 +1,4 @@
-//! The region node of tests/e2e/check_console.py. Its agents wait, fail and set schedules on request, which the
+//! The region node of tests/e2e/console. Its agents wait, fail and set schedules on request, which the
 //! example agents don't.
 
 use afdg_agent::{AgentError, Context, NativeHost, async_trait};

@@ -1,4 +1,4 @@
-//! Requests for etcd, so that the same client code can measure it. `tests/e2e/compare_speed.py` starts its members.
+//! Requests for etcd, so that the same client code can measure it. `tests/e2e/measure/compare_speed.py` starts its members.
 //!
 //! The messages have the numbers of etcd's `rpc.proto`, but only the fields that are used.
 

@@ -30,7 +30,7 @@ fn stderr(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
-/// Configurations of servers in Kubernetes. `tests/e2e/check_config.py` checks those of the Helm chart.
+/// Configurations of servers in Kubernetes. `tests/e2e/chart/test_config.py` checks those of the Helm chart.
 fn deployed(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/config").join(file)
 }

@@ -1,4 +1,4 @@
-//! The console's port, as seen by its own page and by attackers. tests/e2e/check_console.py tests the page.
+//! The console's port, as seen by its own page and by attackers. tests/e2e/console tests the page.
 
 use super::{Grid, grid};
 use data_encoding::BASE64;

@@ -1,4 +1,4 @@
-//! Records on the Kafka port. `tests/e2e/check_kafka.py` checks it with independent clients.
+//! Records on the Kafka port. `tests/e2e/kafka_port` checks it with independent clients.
 
 use afdg_kafka_wire::{ErrorCode, Header, Message, Uuid, messages::*};
 use afdg_proto::pb::v1::{self, read_request::Source, topics_client::TopicsClient};

@@ -1,4 +1,4 @@
-//! `afdg group` with readers that are not members. `tests/e2e/check_kafka.py` checks Kafka's consumers.
+//! `afdg group` with readers that are not members. `tests/e2e/kafka_port` checks Kafka's consumers.
 
 use crate::operators::afdg::Afdg;
 use anyhow::Result;

@@ -1,4 +1,4 @@
-//! The files and errors of `afdg new`. In `tests/e2e`, `check_project.py` and `test_packages.py` run projects.
+//! The files and errors of `afdg new`. The tests in `tests/e2e/authors` run projects.
 
 use std::{fs, path::Path, process::Command};
 
