@@ -4,8 +4,10 @@ use super::{
     activity, bulk_command, check_names,
     deletion::Selection,
     events, export,
-    gaps::{Gaps, tell_more},
-    history, inspect, logs,
+    gaps::tell_more,
+    history, inspect,
+    listing::{Listing, limit_of, page_size_for},
+    logs,
     pause::{self, AgentScope, PauseArgs, ResumeArgs},
     search,
 };
@@ -16,8 +18,8 @@ use crate::{
     output::{Output, grouped},
 };
 use afdg_proto::pb::admin::{
-    CancelMessagesRequest, DeleteAgentsRequest, ListAgentsRequest, ListAgentsResponse,
-    ListBlockedAgentsRequest, ListBlockedAgentsResponse,
+    CancelMessagesRequest, DeleteAgentsRequest, ListAgentsRequest, ListBlockedAgentsRequest,
+    ListBlockedAgentsResponse,
 };
 use afdg_runtime::process;
 use afdg_types::{
@@ -215,15 +217,14 @@ async fn list(
     format: Format,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
-    let limit = if limit == 0 { usize::MAX } else { limit };
-    let (mut shown, mut gaps) = (0, Gaps::default());
-    let mut page_token = String::new();
-    loop {
-        // A token does not prove that more agents follow, so one more is requested.
-        let page_size = (limit - shown).saturating_add(1).min(LIST_AGENTS_MAX as usize) as u32;
-        let request = ListAgentsRequest { r#type: agent_type.to_owned(), page_token, page_size };
-        let empty = |next_page_token| ListAgentsResponse { agents: Vec::new(), next_page_token };
-        let page = gaps.page(client.agents().list_agents(request).await, empty);
+    let limit = limit_of(limit);
+    let mut listing = Listing::new(ListAgentsRequest { r#type: agent_type.to_owned(), ..Default::default() });
+    let send = async |request, wanted| {
+        let page_size = page_size_for(wanted, LIST_AGENTS_MAX as usize);
+        client.agents().list_agents(ListAgentsRequest { page_size, ..request }).await
+    };
+    let mut shown = 0;
+    while let Some(page) = listing.next(|request| send(request, limit - shown)).await {
         let page = response_of_read(page, client, "list agents")?;
         let has_more = page.agents.len() > limit - shown;
         for agent in page.agents.iter().take(limit - shown) {
@@ -239,33 +240,36 @@ async fn list(
         if has_more && !output.is_closed() {
             tell_more(shown);
         }
-        if has_more || output.is_closed() || page.next_page_token.is_empty() {
-            return gaps.check();
+        if has_more || output.is_closed() {
+            break;
         }
-        page_token = page.next_page_token;
     }
+    listing.gaps.check()
 }
 
 /// Returns at most `limit` blocked agents; 0 means all.
 async fn blocked(
     client: &Client,
-    mut request: ListBlockedAgentsRequest,
+    request: ListBlockedAgentsRequest,
     limit: usize,
 ) -> anyhow::Result<ListBlockedAgentsResponse> {
-    let limit = if limit == 0 { usize::MAX } else { limit };
-    let (mut agents, mut names, mut silent) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-    loop {
-        request.limit = (limit - agents.len()).min(LIST_BLOCKED_AGENTS_MAX as usize) as u32;
-        let page = client.agents().list_blocked_agents(request.clone()).await;
+    let limit = limit_of(limit);
+    let mut listing = Listing::new(request);
+    let send = async |request, wanted: usize| {
+        let limit = wanted.min(LIST_BLOCKED_AGENTS_MAX as usize) as u32;
+        client.agents().list_blocked_agents(ListBlockedAgentsRequest { limit, ..request }).await
+    };
+    let mut found = ListBlockedAgentsResponse::default();
+    let mut names = BTreeSet::new();
+    while found.agents.len() < limit
+        && let Some(page) = listing.next(|request| send(request, limit - found.agents.len())).await
+    {
         let page = response_of_read(page, client, "list blocked agents")?;
         // An agent can move to the next page between two requests.
-        agents.extend(page.agents.into_iter().filter(|found| names.insert(found.agent.clone())));
-        silent.extend(page.silent_regions);
-        if agents.len() >= limit || page.next_page_token.is_empty() {
-            return Ok(ListBlockedAgentsResponse { agents, silent_regions: Vec::from_iter(silent), ..page });
-        }
-        request.page_token = page.next_page_token;
+        found.agents.extend(page.agents.into_iter().filter(|found| names.insert(found.agent.clone())));
+        found = ListBlockedAgentsResponse { agents: found.agents, ..page };
     }
+    Ok(ListBlockedAgentsResponse { silent_regions: listing.gaps.silent, ..found })
 }
 
 async fn cancel(

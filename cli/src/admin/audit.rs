@@ -1,5 +1,6 @@
 //! `afdg audit`: the audit log of changes by operators.
 
+use super::listing::Listing;
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{Client, response_of_read},
@@ -37,17 +38,11 @@ pub async fn run(args: AuditArgs, output: &mut Output) -> anyhow::Result<u8> {
     let AuditCommand::List { limit, endpoint, output: OutputArgs { output: format } } = args.command;
     let client = Client::connect(&endpoint).await?;
     // One more shows whether there are more, also with an extension that returns no tokens.
-    let mut request = ListAuditRequest { limit: limit.saturating_add(1), page_token: String::new() };
-    let (mut records, limit) = (Vec::new(), limit as usize);
-    loop {
-        let page = client.cluster().list_audit(request.clone()).await;
-        let page = response_of_read(page, &client, "read the audit log")?;
-        records.extend(page.records);
-        if records.len() > limit || page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
-    }
+    let request = ListAuditRequest { limit: limit.saturating_add(1), page_token: String::new() };
+    let limit = limit as usize;
+    let send = async |request| client.cluster().list_audit(request).await;
+    let records = Listing::new(request).items(limit, send).await;
+    let mut records = response_of_read(records, &client, "read the audit log")?;
     let has_more = records.len() > limit;
     records.truncate(limit);
     match format {

@@ -1,6 +1,10 @@
 //! `afdg dead-letter`: dead letters. [`super::stuck_turn`] uses the same requests and tables.
 
-use super::{bulk_command, check_names, failed_record, gaps::Gaps};
+use super::{
+    bulk_command, check_names, failed_record,
+    gaps::Gaps,
+    listing::{Listing, limit_of},
+};
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
     call::{Types, fetch_types},
@@ -9,7 +13,7 @@ use crate::{
     output::{Output, Table, grouped, utc},
 };
 use afdg_proto::pb::admin::{
-    DeadLetter, DeadLetterFilter, ListDeadLettersRequest, ListDeadLettersResponse, SettleDeadLettersRequest,
+    DeadLetter, DeadLetterFilter, ListDeadLettersRequest, SettleDeadLettersRequest,
     settle_dead_letters_request::Action,
 };
 use afdg_runtime::process;
@@ -226,23 +230,20 @@ pub async fn each_page(
     filter: &DeadLetterFilter,
     mut take: impl FnMut(Vec<DeadLetter>) -> anyhow::Result<bool>,
 ) -> anyhow::Result<Gaps> {
-    let (mut page_token, mut gaps) = (String::new(), Gaps::default());
-    loop {
-        let request = ListDeadLettersRequest {
-            filter: Some(filter.clone()),
-            page_token,
-            page_size: LIST_DEAD_LETTERS_MAX,
-            name: String::new(),
-            stuck: kind == Kind::StuckTurn,
-        };
-        let empty = |next_page_token| ListDeadLettersResponse { letters: Vec::new(), next_page_token };
-        let found = gaps.page(client.dead_letters().list_dead_letters(request).await, empty);
-        let page = response_of_read(found, client, format_args!("list {}s", kind.noun()))?;
-        if !take(page.letters)? || page.next_page_token.is_empty() {
-            return Ok(gaps);
+    let mut listing = Listing::new(ListDeadLettersRequest {
+        filter: Some(filter.clone()),
+        page_size: LIST_DEAD_LETTERS_MAX,
+        stuck: kind == Kind::StuckTurn,
+        ..Default::default()
+    });
+    let send = async |request| client.dead_letters().list_dead_letters(request).await;
+    while let Some(page) = listing.next(send).await {
+        let page = response_of_read(page, client, format_args!("list {}s", kind.noun()))?;
+        if !take(page.letters)? {
+            break;
         }
-        page_token = page.next_page_token;
     }
+    Ok(listing.gaps)
 }
 
 pub async fn list(
@@ -253,7 +254,7 @@ pub async fn list(
     format: Format,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
-    let limit = if limit == 0 { usize::MAX } else { limit };
+    let limit = limit_of(limit);
     let mut letters = Vec::new();
     let gaps = each_page(client, kind, &filter.filter()?, |page| {
         letters.extend(page);

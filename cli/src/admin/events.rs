@@ -1,6 +1,6 @@
 //! `afdg agent events`: the events of an event-sourced agent.
 
-use super::gaps::tell_more;
+use super::{gaps::tell_more, listing::limit_of};
 use crate::{
     arguments::{self, EndpointArgs, Format, OutputArgs, Start},
     call::{fetch_types, message_to_json},
@@ -49,7 +49,7 @@ pub async fn run(args: EventsArgs, output: &mut Output) -> anyhow::Result<u8> {
     let client = Client::connect(&args.endpoint).await?;
     let descriptors = fetch_types(&client).await?.named(agent.agent_type())?.descriptors.clone();
     let pool = DescriptorPool::decode(descriptors).context("can't decode the descriptors of the type")?;
-    let limit = if args.limit == 0 { usize::MAX } else { args.limit };
+    let limit = limit_of(args.limit);
     let (mut from, since_ms) = match args.from {
         Start::Beginning => (read_request::From::Offset(0), 0),
         Start::End => (read_request::From::Edge(Edge::End.into()), 0),

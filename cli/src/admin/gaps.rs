@@ -27,22 +27,6 @@ impl Gaps {
         Self { silent: activity.silent_regions.clone(), outdated: activity.outdated_regions.clone() }
     }
 
-    /// Returns the page of a listing. If a region is silent, notes it, and returns `empty` of the token that continues
-    /// after it.
-    pub fn page<T>(
-        &mut self,
-        result: Result<Response<T>, Status>,
-        empty: impl FnOnce(String) -> T,
-    ) -> Result<Response<T>, Status> {
-        let Err(status) = &result else { return result };
-        let mut metadata = CallFailure::of_read(status).metadata;
-        let Some(region) = metadata.get("silent_region").and_then(|region| region.parse().ok()) else {
-            return result;
-        };
-        self.add(&[region], &[]);
-        Ok(Response::new(empty(metadata.remove("next_page_token").unwrap_or_default())))
-    }
-
     /// Notes regions. A listing meets a region once for each of its ranges of slots.
     pub fn add(&mut self, silent: &[u64], outdated: &[u64]) {
         for (known, new) in [(&mut self.silent, silent), (&mut self.outdated, outdated)] {

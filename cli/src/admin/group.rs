@@ -1,6 +1,6 @@
 //! `afdg group`: consumer groups.
 
-use super::gaps::Gaps;
+use super::{gaps::Gaps, listing::Listing};
 use crate::{
     arguments::{self, ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs, Start},
     client::{CallFailure, Client, response_of, response_of_read},
@@ -9,7 +9,7 @@ use crate::{
 };
 use afdg_proto::pb::admin::{
     DeleteGroupRequest, DescribeGroupRequest, DescribeGroupResponse, Group, GroupPosition, ListGroupsRequest,
-    ListGroupsResponse, PauseGroupRequest, SeekGroupRequest, seek_group_request::To,
+    PauseGroupRequest, SeekGroupRequest, seek_group_request::To,
 };
 use afdg_runtime::process;
 use clap::{Args, Subcommand};
@@ -120,19 +120,11 @@ pub async fn run(args: GroupArgs, output: &mut Output) -> anyhow::Result<u8> {
 
 /// Returns the groups of a topic by name, or all groups if `topic` is empty, and the regions that did not respond.
 pub async fn fetch(client: &Client, topic: String) -> anyhow::Result<(Vec<Group>, Gaps)> {
-    let mut gaps = Gaps::default();
-    let (mut groups, mut request) = (Vec::new(), ListGroupsRequest { topic, ..Default::default() });
-    loop {
-        let empty = |next_page_token| ListGroupsResponse { groups: Vec::new(), next_page_token };
-        let page = gaps.page(client.groups().list_groups(request.clone()).await, empty);
-        let page = response_of_read(page, client, "list groups")?;
-        groups.extend(page.groups);
-        if page.next_page_token.is_empty() {
-            groups.sort_by(|a, b| a.name.cmp(&b.name));
-            return Ok((groups, gaps));
-        }
-        request.page_token = page.next_page_token;
-    }
+    let mut listing = Listing::new(ListGroupsRequest { topic, ..Default::default() });
+    let groups = listing.items(usize::MAX, async |request| client.groups().list_groups(request).await).await;
+    let mut groups = response_of_read(groups, client, "list groups")?;
+    groups.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok((groups, listing.gaps))
 }
 
 fn print_list(groups: &[Group], format: Format, output: &mut Output) -> std::io::Result<()> {

@@ -3,6 +3,7 @@
 use super::{
     activity::span,
     gaps::{Gaps, response_of_new, tell_more},
+    listing::{Listing, limit_of, page_size_for},
 };
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
@@ -120,7 +121,7 @@ pub async fn history(args: HistoryArgs, output: &mut Output) -> anyhow::Result<u
 pub async fn errors(args: ErrorsArgs, output: &mut Output) -> anyhow::Result<u8> {
     let client = Client::connect(&args.endpoint).await?;
     super::check_names(&client, "", &args.agent_type, "").await?;
-    let limit = if args.limit == 0 { usize::MAX } else { args.limit };
+    let limit = limit_of(args.limit);
     let (found, crashes) =
         tokio::join!(fetch_errors(&client, &args.agent_type, limit), crashes(&client, &args.agent_type));
     let mut found = found?;
@@ -158,21 +159,23 @@ async fn fetch_errors(
     agent_type: &str,
     limit: usize,
 ) -> anyhow::Result<GetActivityResponse> {
-    let page_size = limit.saturating_add(1).min(ERRORS_PER_PAGE_MAX) as u32;
-    let fetch = async |page_token| {
-        let request = GetActivityRequest { r#type: agent_type.to_owned(), limit: page_size, page_token };
-        response_of_new(client.agents().get_activity(request).await, client, "list errors")
-    };
-    let mut found = fetch(String::new()).await?;
-    while found.errors.len() <= limit && !found.next_page_token.is_empty() {
-        let page = fetch(found.next_page_token).await?;
-        found.next_page_token = page.next_page_token;
+    let page_size = page_size_for(limit, ERRORS_PER_PAGE_MAX);
+    let mut listing = Listing::new(GetActivityRequest {
+        r#type: agent_type.to_owned(),
+        limit: page_size,
+        ..Default::default()
+    });
+    let send = async |request| client.agents().get_activity(request).await;
+    let mut found = GetActivityResponse::default();
+    while found.errors.len() <= limit
+        && let Some(page) = listing.next(send).await
+    {
+        let page = response_of_new(page, client, "list errors")?;
+        found.regions.extend(page.regions);
         found.errors.extend(page.errors);
-        found.silent_regions.extend(page.silent_regions);
-        found.silent_regions.sort_unstable();
-        found.silent_regions.dedup();
     }
-    Ok(found)
+    let Gaps { silent, outdated } = listing.gaps;
+    Ok(GetActivityResponse { silent_regions: silent, outdated_regions: outdated, ..found })
 }
 
 /// Returns the crashes of quarantined requests, oldest first. The catalog keeps them, because a crash ends the leadership

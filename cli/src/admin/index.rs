@@ -11,6 +11,7 @@ use crate::{
     failure::tell_prose,
     output::{Output, Table, Tone, counted},
 };
+use afdg_client::internal::Pages;
 use afdg_proto::pb::admin::{
     CreateIndexRequest, DropIndexRequest, Index, ListIndexesRequest, SearchAgentsRequest,
     SearchAgentsResponse,
@@ -19,6 +20,7 @@ use afdg_runtime::process;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tonic::Response;
 
 /// The search for an agent with the indexed value ends after this many pages, or after a page that reaches this many agents.
 const SAMPLE_PAGES_MAX: usize = 16;
@@ -135,15 +137,15 @@ async fn create(target: Target, wait: NoWaitArgs, output: &mut Output) -> anyhow
 /// Returns the first pages of a search for agents with a value at `path`. Returns none if the search fails.
 async fn sample(client: &Client, agent_type: &str, path: &str) -> Vec<SearchAgentsResponse> {
     let (r#type, conditions) = (agent_type.to_owned(), vec![format!("{path} != null")]);
-    let mut request = SearchAgentsRequest { r#type, conditions, page_size: 1, ..Default::default() };
+    let mut search =
+        Pages::new(SearchAgentsRequest { r#type, conditions, page_size: 1, ..Default::default() });
+    let fetch = async |request| client.agents().search_agents(request).await.map(Response::into_inner);
     let (mut pages, mut checked) = (Vec::new(), 0);
     while pages.len() < SAMPLE_PAGES_MAX && checked < SAMPLE_AGENTS_TARGET {
-        let Ok(page) = client.agents().search_agents(request.clone()).await else { return Vec::new() };
-        let mut page = page.into_inner();
-        request.page_token = std::mem::take(&mut page.next_page_token);
+        let Ok(page) = search.next(fetch).await else { return Vec::new() };
+        let Some(page) = page else { break };
         checked += page.agents_checked;
-        let is_last =
-            request.page_token.is_empty() || page.agents_comparable > 0 || !page.silent_regions.is_empty();
+        let is_last = page.agents_comparable > 0 || !page.silent_regions.is_empty();
         pages.push(page);
         if is_last {
             break;

@@ -1,6 +1,8 @@
 //! `afdg agent describe` and `afdg agent inspect`: one agent's activity and entities.
 
-use super::{activity, check_names, gaps::is_unknown_type, message::shell_word, node_names};
+use super::{
+    activity, check_names, gaps::is_unknown_type, listing::limit_of, message::shell_word, node_names,
+};
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{Client, response_of_read},
@@ -86,7 +88,7 @@ pub async fn run(args: InspectArgs, items_max: Option<u32>, output: &mut Output)
 async fn fetch(args: &InspectArgs, items_max: Option<u32>) -> anyhow::Result<Inspection> {
     let agent: AgentRef = args.agent.parse().map_err(|error| Usage(format!("{error}")))?;
     let client = Client::connect(&args.endpoint).await?;
-    let limit = if args.limit == 0 { usize::MAX } else { args.limit };
+    let limit = limit_of(args.limit);
     let page_size = |listed: usize| (limit - listed).min(PAGE_SIZE_MAX) as u32;
     let first = InspectAgentRequest {
         agent: agent.to_string(),

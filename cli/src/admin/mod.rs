@@ -19,6 +19,7 @@ pub mod group;
 pub mod history;
 pub mod index;
 mod inspect;
+mod listing;
 mod logs;
 mod members;
 pub mod message;

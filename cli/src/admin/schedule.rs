@@ -3,6 +3,7 @@
 use super::{
     check_names,
     gaps::{Gaps, tell_more},
+    listing::{Listing, limit_of},
 };
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, Format, OutputArgs},
@@ -11,8 +12,8 @@ use crate::{
     output::{Output, Table, grouped, utc},
 };
 use afdg_proto::pb::admin::{
-    Calendar, CancelSchedulesRequest, ListSchedulesRequest, ListSchedulesResponse, Schedule, ScheduleFilter,
-    ScheduleName, schedule::Timing,
+    Calendar, CancelSchedulesRequest, ListSchedulesRequest, Schedule, ScheduleFilter, ScheduleName,
+    schedule::Timing,
 };
 use afdg_runtime::process;
 use afdg_types::{AgentRef, limits::LIST_SCHEDULES_MAX};
@@ -131,23 +132,17 @@ async fn fetch_available(
     filter: ScheduleFilter,
     limit: usize,
 ) -> anyhow::Result<(Vec<Schedule>, Gaps)> {
-    let (mut found, mut page_token, mut gaps) = (Vec::new(), String::new(), Gaps::default());
-    loop {
-        let request =
-            ListSchedulesRequest { filter: Some(filter.clone()), page_token, page_size: LIST_SCHEDULES_MAX };
-        let empty = |next_page_token| ListSchedulesResponse { schedules: Vec::new(), next_page_token };
-        let page = gaps.page(client.schedules().list_schedules(request).await, empty);
-        let page = response_of_read(page, client, "list schedules")?;
-        found.extend(page.schedules);
-        if found.len() > limit || page.next_page_token.is_empty() {
-            break;
-        }
-        page_token = page.next_page_token;
-    }
+    let mut listing = Listing::new(ListSchedulesRequest {
+        filter: Some(filter.clone()),
+        page_size: LIST_SCHEDULES_MAX,
+        ..Default::default()
+    });
+    let found = listing.items(limit, async |request| client.schedules().list_schedules(request).await).await;
+    let found = response_of_read(found, client, "list schedules")?;
     if found.is_empty() {
         check_names(client, &filter.agent, &filter.r#type, "").await?;
     }
-    Ok((found, gaps))
+    Ok((found, listing.gaps))
 }
 
 async fn list(
@@ -157,7 +152,7 @@ async fn list(
     format: Format,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
-    let limit = if limit == 0 { usize::MAX } else { limit };
+    let limit = limit_of(limit);
     let (mut found, gaps) = fetch_available(client, filter, limit).await?;
     let more = found.len() > limit;
     found.truncate(limit);

@@ -2,7 +2,8 @@
 
 use super::{
     check_names,
-    gaps::{Gaps, response_of_new, tell_more},
+    gaps::{response_of_new, tell_more},
+    listing::{Listing, limit_of, page_size_for},
 };
 use crate::{
     arguments::Format,
@@ -46,7 +47,7 @@ pub async fn run(
     format: Format,
     output: &mut Output,
 ) -> anyhow::Result<u8> {
-    let limit = if limit == 0 { usize::MAX } else { limit };
+    let limit = limit_of(limit);
     if args.largest && limit > LIST_AGENTS_MAX as usize {
         return usage(format!("with --largest, --limit is 1 to {LIST_AGENTS_MAX}"));
     }
@@ -56,42 +57,38 @@ pub async fn run(
         conditions: args.conditions,
         largest: args.largest,
         page_token: String::new(),
-        // One more shows whether there are more.
-        page_size: limit.saturating_add(1).min(LIST_AGENTS_MAX as usize) as u32,
+        page_size: page_size_for(limit, LIST_AGENTS_MAX as usize),
     };
     let progress = ProgressBar::new_spinner();
     let mut search =
-        Search { client, request, is_done: false, tally: Tally::default(), gaps: Gaps::default(), progress };
+        Search { client, listing: Listing::new(request.clone()), tally: Tally::default(), progress };
     let shown = match args.largest {
         true => search.print_largest(limit, format, output).await?,
         false => search.print_matching(limit, format, output).await?,
     };
-    if shown == 0 && search.gaps.silent.is_empty() {
+    if shown == 0 && search.listing.gaps.silent.is_empty() {
         tell(search.tally.why_empty());
-        for value in search.request.conditions.iter().filter_map(|condition| text_like_number(condition)) {
+        for value in request.conditions.iter().filter_map(|condition| text_like_number(condition)) {
             tell(format_args!("{value} was compared as a text; write a number like 1500 or -0.5"));
         }
-    } else if shown > 0 && matches!(format, Format::Table) && !search.request.conditions.is_empty() {
+    } else if shown > 0 && matches!(format, Format::Table) && !request.conditions.is_empty() {
         tell(search.tally.summary());
     }
     if search.tally.scanned >= LONG_SCAN_AGENTS_MIN
         && matches!(format, Format::Table)
-        && let Some(command) = index_command(&search.request)
+        && let Some(command) = index_command(&request)
     {
         tell(format_args!(
             "an index makes such a search faster, unless very many agents match:\n  {command}"
         ));
     }
-    search.gaps.check()
+    search.listing.gaps.check()
 }
 
 struct Search<'a> {
     client: &'a Client,
-    /// The request for the next page.
-    request: SearchAgentsRequest,
-    is_done: bool,
+    listing: Listing<SearchAgentsRequest>,
     tally: Tally,
-    gaps: Gaps,
     /// Hidden unless standard error is a terminal.
     progress: ProgressBar,
 }
@@ -105,8 +102,10 @@ impl Search<'_> {
         output: &mut Output,
     ) -> anyhow::Result<usize> {
         let mut count = 0;
-        while !self.is_done && count <= limit && !output.is_closed() {
-            let page = self.next_page().await?;
+        while count <= limit
+            && !output.is_closed()
+            && let Some(page) = self.next_page().await?
+        {
             self.progress.suspend(|| {
                 page.iter().take(limit - count).try_for_each(|found| match format {
                     Format::Json => output.json_line(&as_json(found)),
@@ -130,8 +129,8 @@ impl Search<'_> {
         output: &mut Output,
     ) -> anyhow::Result<usize> {
         let (mut largest, mut has_more) = (Vec::new(), false);
-        while !self.is_done {
-            largest.extend(self.next_page().await?);
+        while let Some(page) = self.next_page().await? {
+            largest.extend(page);
             largest.sort_by_key(|found| Reverse(found.bytes));
             has_more |= largest.len() > limit;
             largest.truncate(limit);
@@ -154,15 +153,13 @@ impl Search<'_> {
         Ok(largest.len())
     }
 
-    async fn next_page(&mut self) -> anyhow::Result<Vec<FoundAgent>> {
-        let page = self.client.agents().search_agents(self.request.clone()).await;
+    async fn next_page(&mut self) -> anyhow::Result<Option<Vec<FoundAgent>>> {
+        let send = async |request| self.client.agents().search_agents(request).await;
+        let Some(page) = self.listing.next(send).await else { return Ok(None) };
         let page = response_of_new(page, self.client, "search agents")?;
         self.tally.add(&page);
-        self.gaps.add(&page.silent_regions, &page.outdated_regions);
-        self.is_done = page.next_page_token.is_empty();
-        self.request.page_token = page.next_page_token;
         self.progress.set_message(format!("{} agents checked", grouped(self.tally.checked)));
-        Ok(page.agents)
+        Ok(Some(page.agents))
     }
 }
 

@@ -6,6 +6,7 @@ use crate::{
     client::Client,
     output::{Output, Table, Tone, bytes, grouped},
 };
+use afdg_client::internal::Pages;
 use afdg_proto::{
     pb::admin::{AppliedRoutes, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest},
     status::to_call_error,
@@ -70,25 +71,21 @@ const DEAD_LETTERS_COUNTED_MAX: u32 = LIST_DEAD_LETTERS_MAX;
 /// it can't be determined in time, for example while a region has no leader.
 async fn count(client: &Client, kind: Kind) -> Result<usize, CallError> {
     let end = Instant::now() + DEAD_LETTERS_TIME_MAX;
-    let (mut count, mut page_token) = (0, String::new());
-    loop {
-        let page_size = DEAD_LETTERS_COUNTED_MAX - count as u32;
-        let mut request = tonic::Request::new(ListDeadLettersRequest {
-            page_size,
-            page_token,
-            stuck: kind == Kind::StuckTurn,
-            ..ListDeadLettersRequest::default()
-        });
+    let mut pages =
+        Pages::new(ListDeadLettersRequest { stuck: kind == Kind::StuckTurn, ..Default::default() });
+    let fetch = async |request, page_size| {
+        let mut request = tonic::Request::new(ListDeadLettersRequest { page_size, ..request });
         request.set_timeout(end.saturating_duration_since(Instant::now()));
         let page = client.dead_letters().list_dead_letters(request).await;
-        let page = page.map_err(|status| to_call_error(&status))?.into_inner();
-        count += page.letters.len().min(page_size as usize);
-        // A page may be short or empty although more pages follow.
-        if page.next_page_token.is_empty() || count >= DEAD_LETTERS_COUNTED_MAX as usize {
-            return Ok(count);
-        }
-        page_token = page.next_page_token;
+        page.map(tonic::Response::into_inner).map_err(|status| to_call_error(&status))
+    };
+    let mut left = DEAD_LETTERS_COUNTED_MAX;
+    while left > 0
+        && let Some(page) = pages.next(|request| fetch(request, left)).await?
+    {
+        left = left.saturating_sub(page.letters.len() as u32);
     }
+    Ok((DEAD_LETTERS_COUNTED_MAX - left) as usize)
 }
 
 /// Time limit for counting. Short, because `afdg status` also has to work on an impaired grid.

@@ -12,6 +12,7 @@ use crate::{
     failure::tell,
     output::{Output, Table, grouped},
 };
+use afdg_client::internal::Pages;
 use afdg_example_counter::v1::AddRequest;
 use afdg_proto::pb::{
     admin::{CreateIndexRequest, DropIndexRequest, ListIndexesRequest},
@@ -167,23 +168,20 @@ async fn measure_searches(client: &Client, count: usize, expects_index: bool) ->
 
 /// Reads all pages of one search. Returns `true` if an index has answered all of them.
 async fn find_wanted(client: &Client) -> anyhow::Result<bool> {
-    let mut request = FindRequest {
+    let mut pages = Pages::new(FindRequest {
         r#type: COUNTER.to_owned(),
         conditions: vec![format!("{PATH} = {WANTED_VALUE}")],
         page_size: PAGE_SIZE,
         ..Default::default()
-    };
+    });
+    let fetch = async |request| client.grid().find(request).await.map(tonic::Response::into_inner);
     let (mut found, mut is_indexed) = (0, true);
-    loop {
-        let page = client.grid().find(request.clone()).await.context("a search has failed")?.into_inner();
+    while let Some(page) = pages.next(fetch).await.context("a search has failed")? {
         found += page.keys.len() as u64;
         is_indexed &= page.is_indexed;
-        if page.next_page_token.is_empty() {
-            ensure!(found == WANTED, "a search has found {found} agents instead of {WANTED}");
-            return Ok(is_indexed);
-        }
-        request.page_token = page.next_page_token;
     }
+    ensure!(found == WANTED, "a search has found {found} agents instead of {WANTED}");
+    Ok(is_indexed)
 }
 
 impl Figures {

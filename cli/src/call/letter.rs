@@ -1,6 +1,7 @@
 //! Search for the dead letter of a failed message, because the grid's error does not name it.
 
 use crate::client::{CallFailure, Client, LetterKnown};
+use afdg_client::internal::Pages;
 use afdg_proto::pb::admin::{DeadLetterFilter, ListDeadLettersRequest};
 use afdg_types::{Reason, Retry, limits::LIST_DEAD_LETTERS_MAX};
 use std::time::Duration;
@@ -27,28 +28,25 @@ pub async fn look_for(client: &Client, agent: &str, message_id: &str, failure: &
 
 async fn search(client: &Client, agent: &str, message_id: &str, until: Instant) -> LetterKnown {
     let filter = DeadLetterFilter { agent: agent.to_owned(), ..DeadLetterFilter::default() };
-    let mut page_token = String::new();
-    loop {
-        let mut request = Request::new(ListDeadLettersRequest {
-            filter: Some(filter.clone()),
-            page_token,
-            page_size: LIST_DEAD_LETTERS_MAX,
-            name: String::new(),
-            stuck: false,
-        });
+    let mut pages = Pages::new(ListDeadLettersRequest {
+        filter: Some(filter),
+        page_size: LIST_DEAD_LETTERS_MAX,
+        ..Default::default()
+    });
+    let fetch = async |request| {
+        let mut request = Request::new(request);
         let left = until.saturating_duration_since(Instant::now());
         request.set_timeout(left);
-        let Ok(Ok(page)) = tokio::time::timeout(left, client.dead_letters().list_dead_letters(request)).await
-        else {
-            return LetterKnown::NotAsked;
-        };
-        let page = page.into_inner();
+        match tokio::time::timeout(left, client.dead_letters().list_dead_letters(request)).await {
+            Ok(Ok(page)) => Ok(page.into_inner()),
+            _ => Err(()),
+        }
+    };
+    loop {
+        let Ok(page) = pages.next(fetch).await else { return LetterKnown::NotAsked };
+        let Some(page) = page else { return LetterKnown::IsNot };
         if let Some(letter) = page.letters.into_iter().find(|letter| letter.message_id == message_id) {
             return LetterKnown::Is(letter.name);
         }
-        if page.next_page_token.is_empty() {
-            return LetterKnown::IsNot;
-        }
-        page_token = page.next_page_token;
     }
 }

@@ -18,6 +18,7 @@ use crate::{
     failure::usage,
     output::Output,
 };
+use afdg_client::internal::Pages;
 use afdg_extension::SCATTER_PARALLEL_MAX;
 use afdg_proto::pb::{admin::ListTypesRequest, v1::CallRequest};
 use afdg_runtime::{Entropy, SystemEntropy, process};
@@ -253,16 +254,8 @@ async fn look_up_any(
 
 /// Returns the grid's agent types.
 pub async fn fetch_types(client: &Client) -> anyhow::Result<Types> {
-    let (mut types, mut page_token) = (Vec::new(), String::new());
-    loop {
-        let listed = client.cluster().list_types(ListTypesRequest { page_token }).await;
-        let listed = listed.map_err(|status| CallFailure::of_read(&status));
-        let page = listed.with_context(|| format!("can't read the agent types of {}", client.endpoint()))?;
-        let page = page.into_inner();
-        types.extend(page.types);
-        if page.next_page_token.is_empty() {
-            return Types::new(types);
-        }
-        page_token = page.next_page_token;
-    }
+    let fetch = async |request| client.cluster().list_types(request).await.map(tonic::Response::into_inner);
+    let types = Pages::new(ListTypesRequest::default()).all(fetch).await;
+    let types = types.map_err(|status| CallFailure::of_read(&status));
+    Types::new(types.with_context(|| format!("can't read the agent types of {}", client.endpoint()))?)
 }

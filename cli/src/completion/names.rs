@@ -9,6 +9,7 @@ use crate::{
     context::Contexts,
     environment, topic,
 };
+use afdg_client::internal::Pages;
 use afdg_proto::pb::admin::{ListAgentsRequest, ListMessagesRequest};
 use afdg_types::{ClusterSetting, TypeLimit, limits::LIST_AGENTS_MAX};
 use std::{path::PathBuf, time::Duration};
@@ -78,16 +79,14 @@ async fn collect(position: &Position<'_>, names: &mut Vec<String>) -> anyhow::Re
 }
 
 async fn collect_agents(client: &Client, agent_type: &str, names: &mut Vec<String>) -> anyhow::Result<()> {
-    let mut request =
+    let request =
         ListAgentsRequest { r#type: agent_type.to_owned(), page_size: LIST_AGENTS_MAX, ..Default::default() };
+    let mut pages = Pages::new(request);
+    let fetch = async |request| client.agents().list_agents(request).await.map(tonic::Response::into_inner);
     for _ in 0..AGENT_PAGES_MAX {
-        let page = client.agents().list_agents(request.clone()).await?.into_inner();
+        let Some(page) = pages.next(fetch).await? else { break };
         // `call` and `send` would take such a key for a pattern, and reach other agents too.
         names.extend(page.agents.into_iter().filter(|agent| !agent.ends_with('*')));
-        if page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use crate::{
     output::plain,
     topic::retry,
 };
+use afdg_client::internal::{Page, PageRequest, Pages};
 use afdg_proto::pb::admin::{AgentType, ListTypesRequest};
 use afdg_types::{Reason, Retry};
 use anyhow::Context;
@@ -61,16 +62,18 @@ impl Grid {
 
     /// Returns the agent types that the caller may know.
     pub async fn types(&self) -> anyhow::Result<Vec<AgentType>> {
-        let (mut types, mut request) = (Vec::new(), ListTypesRequest::default());
-        loop {
-            let list = async |request| self.client.cluster().list_types(request).await;
-            let page = self.ask(Purpose::Read, &request, list).await.context("can't list the agent types")?;
-            types.extend(page.types);
-            if page.next_page_token.is_empty() {
-                return Ok(types);
-            }
-            request.page_token = page.next_page_token;
-        }
+        let list = async |request| self.client.cluster().list_types(request).await;
+        self.list(ListTypesRequest::default(), list).await.context("can't list the agent types")
+    }
+
+    /// Returns all items of a listing. A silent region is an error.
+    pub async fn list<Q: PageRequest>(
+        &self,
+        request: Q,
+        send: impl AsyncFn(Request<Q>) -> Result<Response<Q::Page>, Status>,
+    ) -> Result<Vec<<Q::Page as Page>::Item>, CallFailure> {
+        let send = &send;
+        Pages::new(request).all(|request| async move { self.ask(Purpose::Read, &request, send).await }).await
     }
 
     pub fn show_progress(&self, text: impl fmt::Display) {

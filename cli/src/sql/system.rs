@@ -10,7 +10,6 @@ use super::{
 };
 use crate::{
     admin::{group, index, schedule, subscription, topology},
-    client::Purpose,
     topic,
 };
 use afdg_proto::pb::admin::{
@@ -84,18 +83,10 @@ pub async fn all_tables(grid: &Grid) -> anyhow::Result<Vec<TableName>> {
 }
 
 async fn dead_letters(grid: &Grid, stuck: bool) -> anyhow::Result<Vec<DeadLetter>> {
-    let mut request =
-        ListDeadLettersRequest { page_size: LIST_DEAD_LETTERS_MAX, stuck, ..Default::default() };
-    let mut letters = Vec::new();
-    loop {
-        let list = async |request| grid.client.dead_letters().list_dead_letters(request).await;
-        let page = grid.ask(Purpose::Read, &request, list).await?;
-        letters.extend(page.letters);
-        if page.next_page_token.is_empty() {
-            return Ok(letters);
-        }
-        request.page_token = page.next_page_token;
-    }
+    let request = ListDeadLettersRequest { page_size: LIST_DEAD_LETTERS_MAX, stuck, ..Default::default() };
+    Ok(grid
+        .list(request, async |request| grid.client.dead_letters().list_dead_letters(request).await)
+        .await?)
 }
 
 fn encoded<M: Message>(messages: Vec<M>) -> Vec<Vec<u8>> {

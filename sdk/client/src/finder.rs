@@ -1,6 +1,6 @@
 //! Finds agents by their data.
 
-use crate::{Client, Error};
+use crate::{Client, Error, internal::Pages};
 use afdg_proto::pb::v1::{FindRequest, grid_client::GridClient};
 
 /// Returns the keys of the agents that meet conditions, page by page. Created by [`Client::find`].
@@ -10,9 +10,7 @@ use afdg_proto::pb::v1::{FindRequest, grid_client::GridClient};
 #[derive(Clone, Debug)]
 pub struct Finder {
     client: Client,
-    /// The request for the next page.
-    request: FindRequest,
-    is_done: bool,
+    pages: Pages<FindRequest>,
     has_scanned: bool,
 }
 
@@ -20,14 +18,14 @@ impl Finder {
     /// Finds only agents whose keys begin with `prefix`.
     #[must_use]
     pub fn key_prefix(mut self, prefix: impl Into<String>) -> Self {
-        self.request.key_prefix = prefix.into();
+        self.pages.request_mut().key_prefix = prefix.into();
         self
     }
 
     /// Sets the maximum number of keys in a page, up to 1,000. The default is 100.
     #[must_use]
     pub fn page_size(mut self, keys_max: u32) -> Self {
-        self.request.page_size = keys_max;
+        self.pages.request_mut().page_size = keys_max;
         self
     }
 
@@ -35,12 +33,10 @@ impl Finder {
     ///
     /// This can take several requests, each with the client's timeout. An error or a dropped future loses no keys.
     pub async fn next_page(&mut self) -> Result<Option<Vec<String>>, Error> {
-        while !self.is_done {
-            let send = |channel, request| async { GridClient::new(channel).find(request).await };
-            let page = self.client.request(self.request.clone(), send).await.map_err(Error::of_read)?;
-            self.is_done = page.next_page_token.is_empty();
+        let send = |channel, request| async { GridClient::new(channel).find(request).await };
+        let fetch = |request| self.client.request(request, send);
+        while let Some(page) = self.pages.next(fetch).await.map_err(Error::of_read)? {
             self.has_scanned |= !page.is_indexed;
-            self.request.page_token = page.next_page_token;
             if !page.keys.is_empty() {
                 return Ok(Some(page.keys));
             }
@@ -64,6 +60,6 @@ impl Finder {
 
     pub(crate) fn new(client: Client, agent_type: String, conditions: Vec<String>) -> Self {
         let request = FindRequest { r#type: agent_type, conditions, ..FindRequest::default() };
-        Self { client, request, is_done: false, has_scanned: false }
+        Self { client, pages: Pages::new(request), has_scanned: false }
     }
 }

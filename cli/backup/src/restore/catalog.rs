@@ -2,6 +2,7 @@
 
 use super::RestoreOptions;
 use crate::{Actor, Error, Grid};
+use afdg_client::internal::Pages;
 use afdg_proto::pb::admin::{
     AgentType, ChangeRulesRequest, ListRulesRequest, ListTypesRequest, Rule, SetSettingsRequest,
     SetTypeLimitsRequest, Snapshot, change_rules_request::Change, rule::Permission,
@@ -79,19 +80,8 @@ impl CatalogChanges {
 }
 
 async fn list_types(grid: &Grid) -> Result<Vec<AgentType>, Error> {
-    let (mut types, mut page_token) = (Vec::new(), String::new());
-    loop {
-        let page = grid
-            .ask(ListTypesRequest { page_token }, |request| async {
-                grid.cluster().list_types(request).await
-            })
-            .await?;
-        types.extend(page.types);
-        page_token = page.next_page_token;
-        if page_token.is_empty() {
-            return Ok(types);
-        }
-    }
+    let send = |request| async { grid.cluster().list_types(request).await };
+    Pages::new(ListTypesRequest::default()).all(|request| grid.ask(request, send)).await
 }
 
 /// Restored turns continue at once. Without the code, their calls would fail although they may have taken effect.

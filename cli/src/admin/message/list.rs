@@ -9,6 +9,7 @@ use crate::{
         check_names,
         dead_letter::shortened,
         gaps::{Gaps, is_unknown_type, response_of_new_service, tell_more},
+        listing::{Listing, limit_of, page_size_for},
     },
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{Client, Purpose},
@@ -80,7 +81,7 @@ pub async fn run(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
         states: args.states.into_iter().map(State::encoded).collect(),
         ..Default::default()
     };
-    let limit = if args.limit == 0 { usize::MAX } else { args.limit };
+    let limit = limit_of(args.limit);
     let client = Client::connect(&args.endpoint).await?;
     let (mut messages, gaps) = fetch(&client, request, limit).await?;
     let has_more = messages.len() > limit;
@@ -95,26 +96,24 @@ pub async fn run(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
 /// Returns the matching messages: all of them, or more than `limit`.
 async fn fetch(
     client: &Client,
-    mut request: ListMessagesRequest,
+    request: ListMessagesRequest,
     limit: usize,
 ) -> anyhow::Result<(Vec<MessageSummary>, Gaps)> {
-    let (mut messages, mut gaps) = (Vec::new(), Gaps::default());
-    loop {
-        // A token does not prove that more messages follow, so one more is requested.
-        request.page_size = (limit - messages.len()).saturating_add(1).min(PAGE_SIZE_MAX) as u32;
-        let page = client.messages().list_messages(request.clone()).await;
+    let mut listing = Listing::new(request.clone());
+    let send = async |request, wanted| {
+        let page_size = page_size_for(wanted, PAGE_SIZE_MAX);
+        client.messages().list_messages(ListMessagesRequest { page_size, ..request }).await
+    };
+    let mut messages = Vec::new();
+    while messages.len() <= limit
+        && let Some(page) = listing.next(|request| send(request, limit - messages.len())).await
+    {
         if page.as_ref().is_err_and(is_unknown_type) {
             check_names(client, &request.agent, &request.r#type, "").await?;
         }
-        let page = response_of_new_service(page, Purpose::Read, client, "list messages")?;
-        messages.extend(page.messages);
-        gaps.add(&page.silent_regions, &[]);
-        if messages.len() > limit || page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
+        messages.extend(response_of_new_service(page, Purpose::Read, client, "list messages")?.messages);
     }
-    Ok((messages, gaps))
+    Ok((messages, listing.gaps))
 }
 
 pub fn print(messages: &[MessageSummary], format: Format, output: &mut Output) -> std::io::Result<()> {

@@ -3,6 +3,7 @@
 mod codec;
 mod endpoints;
 mod failure;
+mod pages;
 mod pem;
 mod raw_stream;
 mod retries;
@@ -13,6 +14,7 @@ pub use codec::BytesCodec;
 pub use endpoints::Endpoints;
 pub(crate) use failure::is_transient;
 pub use failure::{Failure, error_with_causes};
+pub use pages::{Page, PageRequest, Pages};
 pub use pem::{read_certificates, read_key};
 pub use raw_stream::{RawStream, StreamEvent};
 pub use retries::Retries;
