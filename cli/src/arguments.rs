@@ -143,6 +143,17 @@ pub enum Start {
     Time(u64),
 }
 
+impl From<Start> for afdg_client::Start {
+    fn from(start: Start) -> Self {
+        match start {
+            Start::Beginning => Self::Beginning,
+            Start::End => Self::End,
+            Start::Offset(offset) => Self::Offset(offset),
+            Start::Time(time_ms) => Self::TimeMs(time_ms),
+        }
+    }
+}
+
 /// Parses `beginning`, `end`, an offset, a time with its zone, a date in UTC, or a duration before now.
 pub fn start(text: &str) -> Result<Start, String> {
     let is_date = text.parse().is_ok_and(|date: Date| date.to_string() == text);

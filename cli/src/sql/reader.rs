@@ -1,13 +1,11 @@
 //! Reads all partitions of a topic, and remembers where each one continues.
 
 use super::grid::Grid;
-use crate::{arguments::Start, client::Purpose, output::counted};
+use crate::{client::Purpose, output::counted};
+use afdg_client::{Start, internal::RawReader};
 use afdg_proto::pb::{
     admin::{DescribeTopicRequest, PartitionState, Topic},
-    v1::{
-        CommitRequest, Edge, Position, ReadRequest, ReadResponse, Record, TopicPartition,
-        read_request::{From, Source},
-    },
+    v1::{CommitRequest, Position, ReadRequest, ReadResponse, Record},
 };
 use anyhow::{Context, bail};
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -35,14 +33,13 @@ pub struct Reader {
 #[derive(Clone)]
 struct Cursor {
     state: PartitionState,
-    start: Start,
-    /// `None` before the first response.
-    next: Option<u64>,
+    reader: RawReader,
 }
 
 impl Cursor {
     fn has_news(&self) -> bool {
-        !self.state.problem.is_empty() || self.next.is_none_or(|next| next < self.state.end_offset)
+        !self.state.problem.is_empty()
+            || self.reader.next_offset().is_none_or(|next| next < self.state.end_offset)
     }
 }
 
@@ -59,19 +56,19 @@ impl Reader {
     pub fn start_at(&mut self, start: Start, group: Option<String>) {
         self.group = group;
         for cursor in &mut self.cursors {
-            cursor.start = start;
+            cursor.reader.start = start;
         }
     }
 
     /// Returns a reader of the last `count` offsets of each partition.
     pub fn newest(&self, count: u64) -> Self {
-        let mut reader = Self { group: None, ..self.clone() };
-        for Cursor { state, start, next } in &mut reader.cursors {
+        let mut newest = Self { group: None, ..self.clone() };
+        for Cursor { state, reader } in &mut newest.cursors {
             let offset = state.end_offset.saturating_sub(count);
-            *start = if offset > state.first_offset { Start::Offset(offset) } else { Start::Beginning };
-            *next = None;
+            reader.start = if offset > state.first_offset { Start::Offset(offset) } else { Start::Beginning };
+            reader.rewind();
         }
-        reader
+        newest
     }
 
     /// Looks up the topic's partitions and their ends.
@@ -88,7 +85,10 @@ impl Reader {
         for (index, state) in described.partitions.into_iter().enumerate() {
             match self.cursors.get_mut(index) {
                 Some(cursor) => cursor.state = state,
-                None => self.cursors.push(Cursor { state, start: Start::Beginning, next: None }),
+                None => {
+                    let reader = RawReader::new(self.topic.name.clone(), index as u32, Start::Beginning);
+                    self.cursors.push(Cursor { state, reader: reader.with_topic_id(self.topic.id) });
+                }
             }
         }
         Ok(())
@@ -133,16 +133,16 @@ impl Reader {
     /// Returns to the start, or to the last commit.
     pub fn rewind(&mut self) {
         for cursor in &mut self.cursors {
-            cursor.next = None;
+            cursor.reader.rewind();
         }
     }
 
     /// Makes the current positions the start, and stores them in the group.
     pub async fn commit(&mut self, grid: &Grid) -> anyhow::Result<()> {
         let mut positions = Vec::new();
-        for (partition, cursor) in (0..).zip(&mut self.cursors) {
-            if let Some(offset) = cursor.next.filter(|next| cursor.start != Start::Offset(*next)) {
-                cursor.start = Start::Offset(offset);
+        for (partition, Cursor { reader, .. }) in (0..).zip(&mut self.cursors) {
+            if let Some(offset) = reader.next_offset().filter(|next| reader.start != Start::Offset(*next)) {
+                reader.start = Start::Offset(offset);
                 positions.push(Position {
                     topic: self.topic.name.clone(),
                     partition,
@@ -161,36 +161,26 @@ impl Reader {
     }
 
     fn request(&self, index: usize) -> ReadRequest {
-        let cursor = &self.cursors[index];
-        let from = match cursor.next.map_or(cursor.start, Start::Offset) {
-            Start::Beginning => From::Edge(Edge::Beginning.into()),
-            Start::End => From::Edge(Edge::End.into()),
-            Start::Offset(offset) => From::Offset(offset),
-            Start::Time(time_ms) => From::TimeMs(time_ms),
-        };
-        let partition = TopicPartition { topic: self.topic.name.clone(), partition: index as u32 };
-        ReadRequest {
-            source: Some(Source::Partition(partition)),
-            from: Some(self.group.clone().map_or(from, From::Group)),
-            topic_id: self.topic.id,
-            ..ReadRequest::default()
-        }
+        self.cursors[index].reader.request_in(self.group.as_deref())
     }
 
     fn advance(&mut self, index: usize, response: &ReadResponse) {
         let cursor = &mut self.cursors[index];
         let first = response.records.first().map_or(response.next_offset, |record| record.offset);
         // A rewind must return to the same record. A group may have been moved.
-        if cursor.start == Start::End || self.group.is_some() {
-            cursor.start = Start::Offset(first);
+        if cursor.reader.start == Start::End || self.group.is_some() {
+            cursor.reader.start = Start::Offset(first);
         }
-        if cursor.next.is_none() && cursor.start == Start::Beginning && response.first_offset > 0 {
+        if cursor.reader.next_offset().is_none()
+            && cursor.reader.start == Start::Beginning
+            && response.first_offset > 0
+        {
             self.has_missed_records = true;
         }
         if !std::mem::take(&mut cursor.state.problem).is_empty() {
             cursor.state.end_offset = response.end_offset;
         }
-        cursor.next = Some(response.next_offset);
+        cursor.reader.advance(response);
     }
 }
 
@@ -202,10 +192,11 @@ async fn fetch(grid: &Grid, index: usize, request: ReadRequest) -> anyhow::Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+    use afdg_proto::pb::v1::read_request;
 
     fn reader(start: Start, problem: &str) -> Reader {
         let state = PartitionState { problem: problem.to_owned(), ..PartitionState::default() };
-        let cursors = vec![Cursor { state, start, next: None }];
+        let cursors = vec![Cursor { state, reader: RawReader::new(String::new(), 0, start) }];
         Reader { topic: Topic::default(), has_missed_records: false, group: None, cursors }
     }
 
@@ -219,7 +210,7 @@ mod tests {
         reader.advance(0, &response(2, 7, 7));
         reader.advance(0, &response(2, 9, 9));
         reader.rewind();
-        assert_eq!(reader.request(0).from, Some(From::Offset(7)));
+        assert_eq!(reader.request(0).from, Some(read_request::From::Offset(7)));
         assert!(!reader.has_missed_records);
     }
 

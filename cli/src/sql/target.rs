@@ -8,35 +8,21 @@ use super::{
     reader::{Extent, Reader},
 };
 use crate::{client::Purpose, topic::options_of};
-use afdg_proto::pb::v1::{Producer, PublishRequest, Record};
+use afdg_client::internal::Batches;
+use afdg_proto::pb::v1::{PublishRequest, Record};
 use afdg_types::topics::key_hash;
 use anyhow::Context;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use prost::Message;
-use std::collections::BTreeMap;
-
-/// Maximum size of the records that are sent together, unless one record is larger.
-const PENDING_BYTES_MAX: usize = 512 * 1024;
-/// Upper bounds of the size that a batch adds to each record, and once.
-const RECORD_OVERHEAD_BYTES: usize = 16;
-const BATCH_OVERHEAD_BYTES: usize = 61;
-/// Sequence numbers wrap around at this value.
-const SEQUENCES: u32 = 1 << 31;
 
 pub struct Target {
     pub reader: Reader,
-    producer: u64,
-    /// The next sequence number, by partition.
-    sequences: BTreeMap<u32, u32>,
-    pending: BTreeMap<u32, Vec<Record>>,
-    pending_bytes: usize,
+    batches: Batches,
 }
 
 impl Target {
     pub fn new(reader: Reader) -> Self {
-        let producer = rand::random::<u64>() >> 1;
-        Self { reader, producer, sequences: BTreeMap::new(), pending: BTreeMap::new(), pending_bytes: 0 }
+        Self { batches: Batches::new(reader.topic.name.clone()), reader }
     }
 
     /// Reads the topic's new records. Returns `true` if they differ from the known rows.
@@ -91,31 +77,20 @@ impl Target {
         value: Option<Bytes>,
     ) -> anyhow::Result<()> {
         let record = Record { key, value, ..Record::default() };
-        let bytes = record.encoded_len() + RECORD_OVERHEAD_BYTES;
         let batch_bytes_max = options_of(&self.reader.topic).batch_bytes_max as usize;
-        if self.pending_bytes + bytes
-            > PENDING_BYTES_MAX.min(batch_bytes_max.saturating_sub(BATCH_OVERHEAD_BYTES))
-        {
+        if !self.batches.has_room_for(&record, batch_bytes_max) {
             self.flush(grid).await?;
         }
-        self.pending.entry(partition).or_default().push(record);
-        self.pending_bytes += bytes;
+        self.batches.push(partition, record);
         Ok(())
     }
 
     async fn flush(&mut self, grid: &Grid) -> anyhow::Result<()> {
-        self.pending_bytes = 0;
-        let (topic, mut sends) = (&self.reader.topic.name, Vec::new());
-        for (partition, records) in std::mem::take(&mut self.pending) {
-            let sequence = self.sequences.entry(partition).or_default();
-            let producer = Some(Producer { id: self.producer, epoch: 0, sequence: *sequence });
-            *sequence = (*sequence + records.len() as u32) % SEQUENCES;
-            sends.push(send(
-                grid,
-                PublishRequest { topic: topic.clone(), partition: Some(partition), records, producer },
-            ));
-        }
-        try_join_all(sends).await.map(drop).with_context(|| format!("can't publish to {topic}"))
+        let sends = self.batches.take().into_iter().map(|request| send(grid, request));
+        try_join_all(sends)
+            .await
+            .map(drop)
+            .with_context(|| format!("can't publish to {}", self.reader.topic.name))
     }
 }
 

@@ -77,7 +77,7 @@ impl TopicTable {
         if options_of(&reader.topic).cleanup.compacts() && !args.append {
             fixed.push((TOMBSTONE_COLUMN, Shape::Bool));
         } else {
-            reader.start_at(args.from, args.group.clone());
+            reader.start_at(args.from.into(), args.group.clone());
         }
         let mut spool = Spool::new(folder, &fixed)?;
         let decoder = Decoder::new(types, &name.name, args.decode.as_deref(), &mut spool)?;

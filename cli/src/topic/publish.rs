@@ -7,28 +7,20 @@ use crate::{
     failure::{Usage, tell, tell_prose, usage},
     output::{Output, counted},
 };
-use afdg_proto::pb::v1::{Producer, PublishRequest, PublishResponse, Record, RecordHeader};
-use afdg_runtime::{Entropy, SystemEntropy};
+use afdg_client::internal::Batches;
+use afdg_proto::pb::v1::{PublishRequest, PublishResponse, Record, RecordHeader};
 use afdg_text::{ByteLines, Splitting, TextError};
 use afdg_types::topics::{RECORD_BYTES_MAX, key_hash};
 use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, builder::NonEmptyStringValueParser};
 use futures::future::join_all;
-use prost::Message;
 use serde_json::json;
 use std::{
-    collections::BTreeMap,
     io::IsTerminal,
     time::{Duration, Instant},
 };
 
-/// Maximum size of the records that are sent together, unless one record is larger.
-const PENDING_BYTES_MAX: usize = 512 * 1024;
-/// Upper bound of the size that a batch adds to a record.
-const RECORD_OVERHEAD_BYTES: usize = 16;
-/// Size of a batch without its records.
-const BATCH_OVERHEAD_BYTES: usize = 61;
 /// Age at which the number of partitions is looked up again, so that keys go where other producers send them.
 const PARTITIONS_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -84,22 +76,19 @@ pub async fn run(args: PublishArgs, output: &mut Output) -> anyhow::Result<()> {
     }
     let client = Client::connect(&args.endpoint).await?;
     let topic = show::find(&client, &args.topic, args.partition).await?;
-    let batch_bytes_max = options::of(&topic).batch_bytes_max as usize;
-    let id = SystemEntropy.random_u64() >> 1;
     let mut publisher = Publisher {
         args: &args,
         client,
-        id,
-        keyless_partition: id as u32 % topic.partitions,
+        batches: Batches::new(args.topic.clone()),
+        batch_bytes_max: options::of(&topic).batch_bytes_max as usize,
+        keyless_partition: rand::random::<u32>() % topic.partitions,
+        partitions: topic.partitions,
         looked_up: Instant::now(),
-        pending: BTreeMap::new(),
-        pending_bytes: 0,
-        pending_bytes_max: PENDING_BYTES_MAX.min(batch_bytes_max.saturating_sub(BATCH_OVERHEAD_BYTES)),
-        published: vec![0; topic.partitions as usize],
+        published: 0,
         first: None,
     };
     let result = publisher.publish_all().await;
-    let count: u64 = publisher.published.iter().sum();
+    let count = publisher.published;
     let published = format!("published {}", counted(count, "record"));
     match result {
         // Not the exit code of invalid input, which promises that nothing was done.
@@ -130,17 +119,15 @@ fn unreadable(error: TextError) -> anyhow::Error {
 struct Publisher<'a> {
     args: &'a PublishArgs,
     client: Client,
-    id: u64,
+    batches: Batches,
+    batch_bytes_max: usize,
     /// Gets all records without a key, so that they keep their order.
     keyless_partition: u32,
+    partitions: u32,
     /// When the number of partitions was looked up.
     looked_up: Instant,
-    /// By partition.
-    pending: BTreeMap<u32, Vec<Record>>,
-    pending_bytes: usize,
-    pending_bytes_max: usize,
-    /// Number of acknowledged records of each partition.
-    published: Vec<u64>,
+    /// Number of acknowledged records.
+    published: u64,
     first: Option<PublishResponse>,
 }
 
@@ -194,8 +181,7 @@ impl Publisher<'_> {
     /// Adds a record. If it is invalid, publishes those before it, so that the user knows where to continue.
     async fn push(&mut self, text: &[u8], noun: &str, number: u64) -> anyhow::Result<()> {
         let record = self.record_of(text);
-        let bytes = record.as_ref().map_or(0, Message::encoded_len) + RECORD_OVERHEAD_BYTES;
-        if record.is_err() || self.pending_bytes + bytes > self.pending_bytes_max {
+        if !record.as_ref().is_ok_and(|record| self.batches.has_room_for(record, self.batch_bytes_max)) {
             self.flush().await?;
         }
         let record = record.map_err(|problem| Usage(format!("{noun} {number} {problem}")))?;
@@ -204,21 +190,20 @@ impl Publisher<'_> {
             (None, Some(key)) => key_hash(key) % self.partitions().await,
             (None, None) => self.keyless_partition,
         };
-        self.pending.entry(partition).or_default().push(record);
-        self.pending_bytes += bytes;
+        self.batches.push(partition, record);
         Ok(())
     }
 
     /// Returns the number of partitions, which can grow. It stays the same for records that are sent together.
     async fn partitions(&mut self) -> u32 {
-        if self.pending.is_empty() && self.looked_up.elapsed() > PARTITIONS_AGE_MAX {
+        if self.batches.is_empty() && self.looked_up.elapsed() > PARTITIONS_AGE_MAX {
             // A failed lookup keeps the old number. The next publication retries or reports the cause.
             if let Ok(topic) = show::find(&self.client, &self.args.topic, None).await {
-                self.published.resize(self.published.len().max(topic.partitions as usize), 0);
+                self.partitions = self.partitions.max(topic.partitions);
             }
             self.looked_up = Instant::now();
         }
-        self.published.len() as u32
+        self.partitions
     }
 
     fn record_of(&self, text: &[u8]) -> Result<Record, String> {
@@ -239,28 +224,16 @@ impl Publisher<'_> {
     }
 
     async fn flush(&mut self) -> anyhow::Result<()> {
-        self.pending_bytes = 0;
-        let requests = std::mem::take(&mut self.pending)
-            .into_iter()
-            .map(|(partition, records)| self.send(partition, records));
-        let results = join_all(requests).await;
+        let results = join_all(self.batches.take().into_iter().map(|request| self.send(request))).await;
         for (response, count) in results.iter().flatten() {
-            self.published[response.partition as usize] += count;
+            self.published += count;
             self.first.get_or_insert(*response);
         }
         results.into_iter().find_map(Result::err).map_or(Ok(()), |failure| Err(failure.into()))
     }
 
     /// Returns the response and the number of records.
-    async fn send(
-        &self,
-        partition: u32,
-        records: Vec<Record>,
-    ) -> Result<(PublishResponse, u64), CallFailure> {
-        let sequence = (self.published[partition as usize] % (1 << 31)) as u32;
-        let producer = Some(Producer { id: self.id, epoch: 0, sequence });
-        let request =
-            PublishRequest { topic: self.args.topic.clone(), partition: Some(partition), records, producer };
+    async fn send(&self, request: PublishRequest) -> Result<(PublishResponse, u64), CallFailure> {
         let response =
             retry(Purpose::Change, &request, async |request| self.client.topics().publish(request).await);
         Ok((response.await?, request.records.len() as u64))

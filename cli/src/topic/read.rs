@@ -7,10 +7,8 @@ use crate::{
     failure::{tell, usage},
     output::Output,
 };
-use afdg_proto::pb::v1::{
-    AgentEntity, CommitRequest, Edge, Position, ReadRequest, ReadResponse, Record, TopicPartition,
-    read_request::{From, Source},
-};
+use afdg_client::internal::RawReader;
+use afdg_proto::pb::v1::{CommitRequest, Position, ReadRequest, ReadResponse, Record};
 use anyhow::Context;
 use clap::Args;
 use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
@@ -82,7 +80,7 @@ pub async fn run(args: ReadArgs, output: &mut Output) -> anyhow::Result<()> {
         args: &args,
         client: &client,
         printer: Printer::new(&client, args.decode.as_deref(), args.output.output, output).await?,
-        cursors: partitions.map(|partition| Cursor { partition, ..Cursor::default() }).collect(),
+        cursors: partitions.map(|partition| Cursor::new(&args, partition, args.from)).collect(),
         is_paused: false,
     };
     let result = reader.read().await;
@@ -103,31 +101,40 @@ struct Reader<'a> {
 }
 
 /// The progress in one partition or entity.
-#[derive(Default)]
 struct Cursor {
-    /// 0 until the first response.
-    topic_id: u64,
+    reader: RawReader,
     partition: u32,
     /// Received and not yet printed.
     records: VecDeque<Record>,
-    /// Offset after the received records.
-    next_offset: Option<u64>,
     /// The end in the first response. A read that does not wait stops there, however fast records are published.
     end_offset: Option<u64>,
     has_backlog: bool,
-    /// The partition was added during the read, so all its records are new.
-    is_added: bool,
     /// Offset after the printed records, until it is committed.
     uncommitted: Option<u64>,
 }
 
 impl Cursor {
+    fn new(args: &ReadArgs, partition: u32, start: Start) -> Self {
+        let reader = match args.entity.clone() {
+            Some(entity) => RawReader::of_entity(args.topic.clone(), entity, start.into()),
+            None => RawReader::new(args.topic.clone(), partition, start.into()),
+        };
+        Self {
+            reader,
+            partition,
+            records: VecDeque::new(),
+            end_offset: None,
+            has_backlog: false,
+            uncommitted: None,
+        }
+    }
+
     fn position(&self, args: &ReadArgs) -> Option<Position> {
         Some(Position {
             topic: args.topic.clone(),
             partition: self.partition,
             offset: self.uncommitted?,
-            topic_id: self.topic_id,
+            topic_id: self.reader.topic_id(),
         })
     }
 }
@@ -146,7 +153,7 @@ impl<'a> Reader<'a> {
                 return Ok(());
             }
             let cursor = &self.cursors[index];
-            if cursor.records.is_empty() && cursor.next_offset < cursor.end_offset {
+            if cursor.records.is_empty() && cursor.reader.next_offset() < cursor.end_offset {
                 let fetched = self.fetch(index, 0).await?;
                 self.receive(fetched);
             }
@@ -171,8 +178,9 @@ impl<'a> Reader<'a> {
                 printed_at = Instant::now();
             }
             fetches.push(self.fetch(index, WAIT_MS));
+            // All records of a partition that was added during the read are new.
             for partition in self.cursors.len() as u32..partitions {
-                self.cursors.push(Cursor { partition, is_added: true, ..Cursor::default() });
+                self.cursors.push(Cursor::new(self.args, partition, Start::Beginning));
                 fetches.push(self.fetch(partition as usize, WAIT_MS));
             }
         }
@@ -208,28 +216,12 @@ impl<'a> Reader<'a> {
     /// Commits a cursor's printed records, and requests the next ones.
     fn fetch(&self, index: usize, wait_ms: u32) -> impl Future<Output = anyhow::Result<Fetched>> + use<'a> {
         let (args, client, cursor) = (self.args, self.client, &self.cursors[index]);
-        let source = match args.entity.clone() {
-            Some(entity) => Source::Entity(AgentEntity { agent: args.topic.clone(), entity }),
-            None => {
-                Source::Partition(TopicPartition { topic: args.topic.clone(), partition: cursor.partition })
-            }
-        };
-        let first = if cursor.is_added { Start::Beginning } else { args.from };
-        let from = match cursor.next_offset.map_or(first, Start::Offset) {
-            Start::Beginning => From::Edge(Edge::Beginning.into()),
-            Start::End => From::Edge(Edge::End.into()),
-            Start::Offset(offset) => From::Offset(offset),
-            Start::Time(time_ms) => From::TimeMs(time_ms),
-        };
         let share = BUFFERED_BYTES_MAX / self.cursors.len() as u32;
         let request = ReadRequest {
-            source: Some(source),
-            from: Some(args.group.clone().map_or(from, From::Group)),
             records_max: self.wanted().try_into().unwrap_or(0),
             bytes_max: if cursor.has_backlog { share.max(BACKLOG_BYTES) } else { share },
-            bytes_min: 0,
-            topic_id: cursor.topic_id,
             wait_ms,
+            ..cursor.reader.request_in(args.group.as_deref())
         };
         let positions = Vec::from_iter(cursor.position(args));
         let is_shared_offset = self.cursors.len() > 1 && matches!(args.from, Start::Offset(_));
@@ -251,8 +243,9 @@ impl<'a> Reader<'a> {
         let cursor = &mut self.cursors[index];
         cursor.has_backlog = response.next_offset < response.end_offset;
         cursor.end_offset.get_or_insert(response.end_offset);
-        (cursor.next_offset, cursor.uncommitted) = (Some(response.next_offset), None);
-        (cursor.topic_id, cursor.records) = (response.topic_id, response.records.into());
+        cursor.reader.advance(&response);
+        cursor.uncommitted = None;
+        cursor.records = response.records.into();
         index
     }
 }

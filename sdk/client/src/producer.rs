@@ -6,13 +6,10 @@
 //!
 //! A new id for each batch would not do: a partition remembers only its 4,096 most recent producers.
 
-use crate::{Client, Error, Record};
+use crate::{Client, Error, Record, internal::RawProducer};
 use afdg_proto::pb::v1::{self, PublishRequest, topics_client::TopicsClient};
 use afdg_types::{GridError, Reason, limits::GRPC_MESSAGE_BYTES_MAX};
 use prost::Message;
-
-/// Number of epochs of one producer id.
-const EPOCHS: u32 = 1 << 15;
 
 /// Publishes batches of records to one topic, one batch at a time and in order. Created by [`Client::producer`].
 ///
@@ -20,7 +17,7 @@ const EPOCHS: u32 = 1 << 15;
 #[derive(Debug)]
 pub struct Producer {
     client: Client,
-    topic: String,
+    raw: RawProducer,
     /// The latest batch, for [`Producer::repeat`].
     last: Option<PublishRequest>,
     /// An attempt of the latest batch may have taken effect.
@@ -89,18 +86,22 @@ impl Producer {
     }
 
     pub(crate) fn new(client: Client, topic: String) -> Self {
-        Self { client, topic, last: None, may_be_stored: false, keyless_partition: None }
+        Self {
+            client,
+            raw: RawProducer::new(topic),
+            last: None,
+            may_be_stored: false,
+            keyless_partition: None,
+        }
     }
 
     /// Makes the records the latest batch.
     fn begin(&mut self, partition: Option<u32>, records: Vec<v1::Record>) {
-        let producer = match self.last.as_ref().and_then(|last| last.producer) {
-            Some(last) if last.epoch + 1 < EPOCHS => v1::Producer { epoch: last.epoch + 1, ..last },
-            _ => v1::Producer { id: rand::random::<u64>() >> 1, epoch: 0, sequence: 0 },
-        };
+        if self.last.is_some() {
+            self.raw.start_epoch();
+        }
         let partition = partition.or(self.keyless_partition.filter(|_| has_no_key(&records)));
-        self.last =
-            Some(PublishRequest { topic: self.topic.clone(), partition, records, producer: Some(producer) });
+        self.last = Some(self.raw.request(partition, records));
         self.may_be_stored = false;
     }
 
@@ -133,7 +134,7 @@ mod tests {
             producer.checked().unwrap().producer.unwrap()
         };
         let first = next();
-        assert!((1..EPOCHS).all(|epoch| next() == v1::Producer { epoch, ..first }));
+        assert!((1..1 << 15).all(|epoch| next() == v1::Producer { epoch, ..first }));
         let after = next();
         assert!(after.id != first.id && after.epoch == 0, "{after:?}");
     }

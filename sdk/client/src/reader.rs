@@ -1,11 +1,7 @@
 //! Reads the records of one partition.
 
-use crate::{Client, Error, Record};
-use afdg_proto::pb::v1::{
-    Edge, ReadRequest, ReadResponse, TopicPartition,
-    read_request::{From, Source},
-    topics_client::TopicsClient,
-};
+use crate::{Client, Error, Record, internal::RawReader};
+use afdg_proto::pb::v1::{ReadRequest, ReadResponse, topics_client::TopicsClient};
 use afdg_types::{limits::FRAME_BYTES_MAX, topics::READ_WAIT_MS_MAX};
 use std::time::Duration;
 
@@ -27,10 +23,7 @@ pub enum Start {
 #[derive(Clone, Debug)]
 pub struct Reader {
     client: Client,
-    partition: TopicPartition,
-    next: Start,
-    /// 0 until the first response.
-    topic_id: u64,
+    raw: RawReader,
 }
 
 impl Reader {
@@ -56,36 +49,24 @@ impl Reader {
 
     /// Returns the offset of the next record, for [`Start::Offset`]. `None` until a read has resolved the start.
     pub fn next_offset(&self) -> Option<u64> {
-        match self.next {
+        match self.raw.next_offset().map_or(self.raw.start, Start::Offset) {
             Start::Offset(offset) => Some(offset),
             Start::Beginning | Start::End | Start::TimeMs(_) => None,
         }
     }
 
     pub(crate) fn new(client: Client, topic: String, partition: u32, start: Start) -> Self {
-        Self { client, partition: TopicPartition { topic, partition }, next: start, topic_id: 0 }
+        Self { client, raw: RawReader::new(topic, partition, start) }
     }
 
     async fn advance(&mut self, wait: Duration) -> Result<Vec<Record>, Error> {
         let response = self.fetch(wait).await?;
-        (self.next, self.topic_id) = (Start::Offset(response.next_offset), response.topic_id);
+        self.raw.advance(&response);
         Ok(response.records.into_iter().map(Record::from_wire).collect())
     }
 
     async fn fetch(&self, wait: Duration) -> Result<ReadResponse, Error> {
-        let from = match self.next {
-            Start::Beginning => From::Edge(Edge::Beginning.into()),
-            Start::End => From::Edge(Edge::End.into()),
-            Start::Offset(offset) => From::Offset(offset),
-            Start::TimeMs(time_ms) => From::TimeMs(time_ms),
-        };
-        let request = ReadRequest {
-            source: Some(Source::Partition(self.partition.clone())),
-            from: Some(from),
-            wait_ms: wait.as_millis() as u32,
-            topic_id: self.topic_id,
-            ..ReadRequest::default()
-        };
+        let request = ReadRequest { wait_ms: wait.as_millis() as u32, ..self.raw.request() };
         let send = |channel, request| async {
             TopicsClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX).read(request).await
         };

@@ -6,12 +6,10 @@ use crate::{
     topic::retry::retry,
 };
 use afdg_backup::archive::{ArchiveError, LastRecord, TopicArchive};
+use afdg_client::{Start, internal::RawReader};
 use afdg_proto::pb::{
     admin::{PartitionState, TopicLimits},
-    v1::{
-        ReadRequest, ReadResponse, TopicPartition,
-        read_request::{From, Source},
-    },
+    v1::ReadResponse,
 };
 use afdg_types::Reason;
 use std::{fmt, time::Duration};
@@ -227,13 +225,8 @@ impl<'a> Writer<'a> {
 
     async fn read(&self, offset: u64) -> Result<ReadResponse, CallFailure> {
         let Shared { exporter, topic_id, .. } = self.shared;
-        let partition = TopicPartition { topic: exporter.args.topic.clone(), partition: self.partition };
-        let request = ReadRequest {
-            source: Some(Source::Partition(partition)),
-            from: Some(From::Offset(offset)),
-            topic_id: *topic_id,
-            ..ReadRequest::default()
-        };
+        let reader = RawReader::new(exporter.args.topic.clone(), self.partition, Start::Offset(offset));
+        let request = reader.with_topic_id(*topic_id).request();
         retry(Purpose::Read, &request, async |request| exporter.client.topics().read(request).await).await
     }
 
