@@ -4,7 +4,7 @@ use super::gaps::tell_more;
 use crate::{
     arguments::Format,
     failure::tell,
-    output::{Output, Table, grouped, ids, utc},
+    output::{Output, Table, grouped, utc},
 };
 use afdg_proto::pb::admin::{
     BlockedAgent, FailingSend, InspectAgentResponse, ListBlockedAgentsResponse, OpenPromise, QueuedMessage,
@@ -167,10 +167,6 @@ pub fn print_blocked(
         tell_more(found.agents.len());
     } else if found.more {
         tell("not all agents are shown; select fewer with --type or --min");
-    }
-    if !found.silent_regions.is_empty() {
-        let regions = ids(&found.silent_regions);
-        tell(format_args!("agents are missing, because these regions did not respond: {regions}"));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use super::{
     activity, bulk_command, check_names,
     deletion::Selection,
     events, export,
-    gaps::tell_more,
+    gaps::{Gaps, tell_more},
     history, inspect,
     listing::{Listing, limit_of, page_size_for},
     logs,
@@ -197,6 +197,7 @@ pub async fn run(args: AgentArgs, output: &mut Output) -> anyhow::Result<u8> {
                 check_names(&client, "", &agent_type, "").await?;
             }
             activity::print_blocked(&found, min, format, output)?;
+            return Gaps { silent: found.silent_regions, outdated: Vec::new() }.check();
         }
         AgentCommand::Cancel { waiting, messages, change, one } => {
             cancel((waiting, messages), change, &one, output).await?;

@@ -14,8 +14,10 @@ use crate::{
     failure::usage,
     output::{Output, Table},
 };
+use afdg_client::internal::Pages;
 use afdg_proto::pb::admin::{
-    self, AgentType, ListAgentsRequest, RemoveTypeRequest, ScheduleFilter, SetTypeLimitsRequest, Setting,
+    self, AgentType, ListAgentsRequest, ListAgentsResponse, RemoveTypeRequest, ScheduleFilter,
+    SetTypeLimitsRequest, Setting,
 };
 use afdg_runtime::process;
 use afdg_types::TypeLimit;
@@ -134,10 +136,10 @@ async fn limit(args: LimitArgs, output: &mut Output) -> anyhow::Result<()> {
 
 async fn remove(name: String, actor: ActorArgs, client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let (actor, reason) = actor.checked()?;
-    let request = ListAgentsRequest { r#type: name.clone(), page_size: 1, ..ListAgentsRequest::default() };
-    let left = response_of_read(client.agents().list_agents(request).await, client, "list agents")?;
     let filter = ScheduleFilter { r#type: name.clone(), ..ScheduleFilter::default() };
-    if !left.agents.is_empty() || !schedule::fetch(client, filter, 1).await?.is_empty() {
+    let list =
+        async |request| response_of_read(client.agents().list_agents(request).await, client, "list agents");
+    if has_agents(&name, list).await? || !schedule::fetch(client, filter, 1).await?.is_empty() {
         return usage(format!(
             "agents of {name} have data or schedules; delete them first: afdg agent delete --type {name}"
         ));
@@ -147,6 +149,21 @@ async fn remove(name: String, actor: ActorArgs, client: &Client, output: &mut Ou
     let done = done.map_err(|status| CallFailure::of_change(&status));
     response_of(done, client, format_args!("remove {name}"))?;
     Ok(output.line(format_args!("{name} removed"))?)
+}
+
+/// Returns `true` if an agent of the type has data. `list` fetches a page.
+async fn has_agents(
+    agent_type: &str,
+    list: impl AsyncFn(ListAgentsRequest) -> anyhow::Result<ListAgentsResponse>,
+) -> anyhow::Result<bool> {
+    let mut pages =
+        Pages::new(ListAgentsRequest { r#type: agent_type.to_owned(), page_size: 1, ..Default::default() });
+    while let Some(page) = pages.next(|request| list(request)).await? {
+        if !page.agents.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Explains the `*` in the table of limits. It marks a limit that an operator has set, even if the value
@@ -215,4 +232,22 @@ fn as_json(agent_type: &AgentType) -> serde_json::Value {
     let reentrant = reentrancy(agent_type).ok().flatten();
     json!({"name": agent_type.name, "version": agent_type.version, "versions": versions, "reentrant": reentrant, "methods": methods,
            "limits": limits})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_agent_after_an_empty_page_is_found() {
+        for last_agents in [vec!["t.T/a".to_owned()], Vec::new()] {
+            let list = async |request: ListAgentsRequest| {
+                Ok(match request.page_token.as_str() {
+                    "" => ListAgentsResponse { agents: Vec::new(), next_page_token: "last".to_owned() },
+                    _ => ListAgentsResponse { agents: last_agents.clone(), next_page_token: String::new() },
+                })
+            };
+            assert_eq!(has_agents("t.T", list).await.unwrap(), !last_agents.is_empty());
+        }
+    }
 }

@@ -105,7 +105,11 @@ async fn agents_are_found_by_value_and_size_and_silent_regions_are_reported() ->
         grid.stop_node(&node).await?;
     }
     let silent = ["regions 1,2 did not respond"];
-    tokio::try_join!(afdg.fails_with(&all, 1, &silent), afdg.fails_with(&["errors"], 1, &silent))?;
+    tokio::try_join!(
+        afdg.fails_with(&all, 1, &silent),
+        afdg.fails_with(&["errors"], 1, &silent),
+        afdg.fails_with(&["agent", "blocked"], 1, &silent)
+    )?;
     grid.stop().await;
     Ok(())
 }
