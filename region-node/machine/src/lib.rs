@@ -38,6 +38,7 @@ mod command;
 #[doc(hidden)]
 pub mod decoders;
 mod duty;
+mod extensions;
 mod indexed_rows;
 mod machine;
 pub mod op;
