@@ -122,15 +122,9 @@ impl Caller {
         let (span, origin) = self.start_span(agent.agent_type(), call.method).map_err(denied)?;
         let span = span.with_agent(&agent).with_message_id(id);
         let message = OutgoingMessage {
-            agent: call.agent,
-            method: call.method.to_owned(),
-            request: call.request,
-            id,
-            deadline: Some(call.deadline),
-            chain: Vec::new(),
-            reentries: Vec::new(),
             purpose: call.purpose,
             origin,
+            ..OutgoingMessage::call(call.agent, call.method, call.request, id, call.deadline)
         };
         let began = Instant::now();
         let result = self.router.call(message).await;

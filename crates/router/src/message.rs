@@ -25,19 +25,30 @@ pub struct OutgoingMessage {
 }
 
 impl OutgoingMessage {
-    /// Returns a control message about the message `id`. Give it a method if it attaches to a message of that method only.
-    pub fn control(agent: AgentRef, id: MessageId, deadline: Instant, control: Control) -> Self {
+    /// Returns a call without an origin, for which no agent waits.
+    pub fn call(
+        agent: AgentRef,
+        method: impl Into<String>,
+        request: Bytes,
+        id: MessageId,
+        deadline: Instant,
+    ) -> Self {
         Self {
             agent,
-            method: String::new(),
-            request: Bytes::new(),
+            method: method.into(),
+            request,
             id,
             deadline: Some(deadline),
             chain: Vec::new(),
             reentries: Vec::new(),
-            purpose: Purpose::Control(control),
+            purpose: Purpose::Call,
             origin: Origin::EMPTY,
         }
+    }
+
+    /// Returns a control message about the message `id`. Give it a method if it attaches to a message of that method only.
+    pub fn control(agent: AgentRef, id: MessageId, deadline: Instant, control: Control) -> Self {
+        Self { purpose: Purpose::Control(control), ..Self::call(agent, "", Bytes::new(), id, deadline) }
     }
 
     /// Returns the wire format of the message for one attempt.

@@ -7,7 +7,7 @@ use afdg_proto::{
 };
 use afdg_records::Batch;
 use afdg_types::{
-    CallError, GridError, Origin, Purpose, Reason, RegionId, SkippedOffsets, Slot,
+    CallError, GridError, Reason, RegionId, SkippedOffsets, Slot,
     segments::DELETE_RECORDS_METHOD,
     topic_options::check_options_version,
     topics::{APPEND_METHOD, PartitionId, READ_WAIT_MS_MAX, REGION_PARTITIONS_MAX},
@@ -139,17 +139,8 @@ impl Router {
         request: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, GridError> {
-        let message = OutgoingMessage {
-            agent: partition.agent().map_err(internal)?,
-            method: method.to_owned(),
-            request,
-            id: self.new_message_id(),
-            deadline: Some(deadline),
-            chain: Vec::new(),
-            reentries: Vec::new(),
-            purpose: Purpose::Call,
-            origin: Origin::EMPTY,
-        };
+        let agent = partition.agent().map_err(internal)?;
+        let message = OutgoingMessage::call(agent, method, request, self.new_message_id(), deadline);
         self.call(message).await.map_err(grid_error)
     }
 

@@ -18,7 +18,7 @@ use afdg_proto::{
 use afdg_region_client::{RegionClient, RegionClients, testing::FakeNode};
 use afdg_router::{OutgoingMessage, Router, ask_leader, change_at_leader};
 use afdg_runtime::{Tasks, World};
-use afdg_types::{AgentError, CallError, GridError, Origin, PER_SECOND, Purpose, Reason, RegionId};
+use afdg_types::{AgentError, CallError, GridError, PER_SECOND, Reason, RegionId};
 use std::{
     sync::{
         Arc,
@@ -104,17 +104,14 @@ async fn cluster(answering: &[Answering]) -> Cluster {
 }
 
 fn message(router: &Router, ms: u64) -> OutgoingMessage {
-    OutgoingMessage {
-        purpose: Purpose::Call,
-        agent: "bank.v1.Account/alice".parse().unwrap(),
-        method: "Deposit".to_owned(),
-        request: "5".into(),
-        id: router.new_message_id(),
-        deadline: Some(Instant::now() + Duration::from_millis(ms)),
-        chain: Vec::new(),
-        reentries: Vec::new(),
-        origin: Origin::EMPTY,
-    }
+    let deadline = Instant::now() + Duration::from_millis(ms);
+    OutgoingMessage::call(
+        "bank.v1.Account/alice".parse().unwrap(),
+        "Deposit",
+        "5".into(),
+        router.new_message_id(),
+        deadline,
+    )
 }
 
 impl Cluster {

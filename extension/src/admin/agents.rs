@@ -29,8 +29,7 @@ use afdg_proto::{
 use afdg_region_client::RegionClient;
 use afdg_router::{OutgoingMessage, Router, change_at_slot_leader, unknown_type};
 use afdg_types::{
-    AgentRef, CallError, DELETE_METHOD, GridError, MessageId, MessageIdError, Origin, Purpose, Reason,
-    RegionId, Slot,
+    AgentRef, CallError, DELETE_METHOD, GridError, MessageId, MessageIdError, Reason, RegionId, Slot,
     limits::{CANCEL_MESSAGES_MAX, LIST_AGENTS_MAX},
     topics::is_system_type,
 };
@@ -325,17 +324,7 @@ pub(crate) async fn call_each(
     until: Instant,
 ) -> Vec<(String, String)> {
     let calls = requests.into_iter().map(|(agent, request)| async move {
-        let message = OutgoingMessage {
-            agent: agent.clone(),
-            method: method.to_owned(),
-            request,
-            id: router.new_message_id(),
-            deadline: Some(until),
-            chain: Vec::new(),
-            reentries: Vec::new(),
-            purpose: Purpose::Call,
-            origin: Origin::EMPTY,
-        };
+        let message = OutgoingMessage::call(agent.clone(), method, request, router.new_message_id(), until);
         router.call(message).await.err().map(|error| (agent.to_string(), error.to_string()))
     });
     futures::stream::iter(calls).buffered(CALLS_AT_ONCE).filter_map(std::future::ready).collect().await

@@ -9,9 +9,7 @@ use afdg_groups::{
 use afdg_proto::pb::internal::ListAgentsRequest;
 use afdg_region_client::RegionClient;
 use afdg_router::{OutgoingMessage, Router, grid_error};
-use afdg_types::{
-    Backoff, GridError, Origin, Purpose, RegionId, limits::LIST_AGENTS_MAX, topics::GROUP_TYPE,
-};
+use afdg_types::{Backoff, GridError, RegionId, limits::LIST_AGENTS_MAX, topics::GROUP_TYPE};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
@@ -206,17 +204,9 @@ impl Groups {
     }
 
     async fn call(&self, group: &str, method: &str, request: Bytes) -> Result<Bytes, GroupError> {
-        let message = OutgoingMessage {
-            agent: afdg_groups::agent_of(group)?,
-            method: method.to_owned(),
-            request,
-            id: self.router.new_message_id(),
-            deadline: Some(self.deadline()),
-            chain: Vec::new(),
-            reentries: Vec::new(),
-            purpose: Purpose::Call,
-            origin: Origin::EMPTY,
-        };
+        let agent = afdg_groups::agent_of(group)?;
+        let message =
+            OutgoingMessage::call(agent, method, request, self.router.new_message_id(), self.deadline());
         Ok(self.router.call(message).await.map_err(grid_error)?)
     }
 }

@@ -4,7 +4,7 @@ use crate::{caller::Caller, grpc::key_field::check_public};
 use afdg_proto::pb::v1::{CompleteRequest, complete_request};
 use afdg_router::OutgoingMessage;
 use afdg_types::{
-    CallError, GridError, Origin, Purpose, Reason,
+    CallError, GridError, Reason,
     access::Target,
     limits::{REJECTION_BYTES_MAX, STEP_RESULT_BYTES_MAX},
     steps::{COMPLETE_METHOD, Completion, PromiseId, StepResult, rejected},
@@ -25,17 +25,9 @@ pub(crate) async fn complete(
         number: promise.number,
         result: result_of(request.result)?,
     };
-    let message = OutgoingMessage {
-        id: promise.completion_id(),
-        agent: promise.agent,
-        method: COMPLETE_METHOD.to_owned(),
-        request: completion.encode().map_err(|error| GridError::malformed("result", error))?,
-        deadline: Some(deadline),
-        chain: Vec::new(),
-        reentries: Vec::new(),
-        purpose: Purpose::Call,
-        origin: Origin::EMPTY,
-    };
+    let id = promise.completion_id();
+    let request = completion.encode().map_err(|error| GridError::malformed("result", error))?;
+    let message = OutgoingMessage::call(promise.agent, COMPLETE_METHOD, request, id, deadline);
     match caller.router.call(message).await {
         Err(CallError::Grid(error)) if error.reason == Reason::IdReused => {
             Err(GridError::new(Reason::IdReused, "the promise already has another result, which remains")

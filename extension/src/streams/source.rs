@@ -1,7 +1,7 @@
 //! The requests that streams make to the grid.
 
 use afdg_router::{OutgoingMessage, Router};
-use afdg_types::{AgentRef, CallError, GridError, Origin, Purpose, Reason, limits::CALL_TIMEOUT_MS_DEFAULT};
+use afdg_types::{AgentRef, CallError, GridError, Origin, Reason, limits::CALL_TIMEOUT_MS_DEFAULT};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -38,16 +38,16 @@ impl Source for Router {
         origin: Origin,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         Box::pin(async move {
+            let deadline = Instant::now() + Duration::from_millis(CALL_TIMEOUT_MS_DEFAULT);
             let message = OutgoingMessage {
-                agent: agent.clone(),
-                method: method.clone(),
-                request,
-                id: self.new_message_id(),
-                deadline: Some(Instant::now() + Duration::from_millis(CALL_TIMEOUT_MS_DEFAULT)),
-                chain: Vec::new(),
-                reentries: Vec::new(),
-                purpose: Purpose::Call,
                 origin,
+                ..OutgoingMessage::call(
+                    agent.clone(),
+                    method.clone(),
+                    request,
+                    self.new_message_id(),
+                    deadline,
+                )
             };
             match self.call(message).await {
                 // During a rolling deployment, another leader will have the method.

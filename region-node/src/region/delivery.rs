@@ -49,15 +49,15 @@ pub async fn deliver(
         let span =
             tracer.start(Hop::Send, &origin, &lane.receiver, &send.method).with_message_id(send.message_id);
         let message = OutgoingMessage {
-            agent: lane.receiver.clone(),
-            method: send.method,
-            request: send.request,
-            id: send.message_id,
-            deadline: Some(deadline),
-            chain: Vec::new(),
-            reentries: Vec::new(),
             purpose: Purpose::Send(sending),
             origin: origin.with_trace(span.context()),
+            ..OutgoingMessage::call(
+                lane.receiver.clone(),
+                send.method,
+                send.request,
+                send.message_id,
+                deadline,
+            )
         };
         messages.push((number, (sent_ms, ready_ms), router.call(message).inspect(|result| span.end(result))));
         if bytes >= limits::FRAME_BYTES_TARGET {

@@ -1,7 +1,7 @@
 //! Tests of the calls that a turn may not make.
 
 use super::*;
-use crate::executor::testing::router;
+use crate::executor::testing::{caller_of, router};
 use afdg_agent::host::{Reentrancy, TypeDescription};
 
 fn program(reentrancy: Reentrancy) -> Arc<Program> {
@@ -19,25 +19,8 @@ fn program(reentrancy: Reentrancy) -> Arc<Program> {
 }
 
 fn caller(is_inner: bool) -> Caller {
-    let id = MessageId::from_router(1, 1);
-    Caller {
-        agent: "t.T/own".parse().unwrap(),
-        message_id: id,
-        parent: id,
-        chain: vec!["t.T/0".parse().unwrap(), "t.T/1".parse().unwrap()],
-        reentries: Vec::new(),
-        is_recorded: false,
-        turn_ms: 0,
-        past: CallsMade::default(),
-        is_inner,
-        fail_points: FailPoints::default(),
-        origin: Origin::EMPTY,
-        tracer: Default::default(),
-        lacks_version: false,
-        seed: 0,
-        digest: 0,
-        first_ordinal: 0,
-    }
+    let chain = vec!["t.T/0".parse().unwrap(), "t.T/1".parse().unwrap()];
+    Caller { chain, is_inner, ..caller_of(&"t.T/own".parse().unwrap()) }
 }
 
 async fn refusal(calls: &Calls, agent: &str) -> Reason {
