@@ -145,20 +145,20 @@ impl RunningTask {
         let is_reentrant = !is_inner && here.hosted.program.is_reentrant(agent.agent_type());
         let reentry = is_reentrant.then(|| Arc::new(Reentry::default()));
         // Boxed, because the runtime would copy the large future several times.
-        let run = Box::pin(run_turn(
-            (
-                Arc::clone(&here.hosted.host),
-                here.hosted.handler_threads.clone(),
-                here.gate.clone(),
-                here.hosted.handler_log.clone(),
-            ),
+        let run = Box::pin(run_turn(TurnTask {
+            host: Arc::clone(&here.hosted.host),
+            threads: here.hosted.handler_threads.clone(),
+            gate: here.gate.clone(),
+            log: here.hosted.handler_log.clone(),
             handle,
             turn,
-            View::of_turn(rows, overlay, calls.clone()).with_reentry(reentry.clone()),
-            calls.clone(),
-            (turn_ms_max, is_send, start.digest),
-            ThreadWait::new(handlers),
-        ));
+            view: View::of_turn(rows, overlay, calls.clone()).with_reentry(reentry.clone()),
+            calls: calls.clone(),
+            limit_ms: turn_ms_max,
+            is_send,
+            digest: start.digest,
+            thread_wait: ThreadWait::new(handlers),
+        }));
         Self {
             agent,
             calls,
@@ -240,16 +240,40 @@ impl RunningTask {
     }
 }
 
-/// Runs a turn's handler, and reports its end. A call's turn runs again if its handler panics after it has called others.
-async fn run_turn(
-    (host, threads, gate, log): (Arc<dyn AgentHost>, HandlerThreads, Gate, HandlerLog),
+/// Everything that the task of a turn owns.
+struct TurnTask {
+    host: Arc<dyn AgentHost>,
+    threads: HandlerThreads,
+    gate: Gate,
+    log: HandlerLog,
     handle: TurnHandle,
     turn: Turn,
     view: View,
     calls: Calls,
-    (limit_ms, is_send, digest): (u64, bool, u128),
+    /// The handler's time limit.
+    limit_ms: u64,
+    is_send: bool,
+    /// The message's digest.
+    digest: u128,
     thread_wait: ThreadWait,
-) {
+}
+
+/// Runs a turn's handler, and reports its end. A call's turn runs again if its handler panics after it has called others.
+async fn run_turn(task: TurnTask) {
+    let TurnTask {
+        host,
+        threads,
+        gate,
+        log,
+        handle,
+        turn,
+        view,
+        calls,
+        limit_ms,
+        is_send,
+        digest,
+        thread_wait,
+    } = task;
     let view = Arc::new(view);
     let result = loop {
         let while_waiting = || {

@@ -35,6 +35,16 @@ const WITHOUT_CODE_MS: u64 = 1_000;
 /// The same if the disk is nearly full and the error does not say when to retry.
 const DISK_FULL_MS: u64 = 5_000;
 
+/// One run of a turn. With the same time and seed, a handler takes the same course.
+struct Run {
+    number: TurnNumber,
+    /// The turn's time, milliseconds since the Unix epoch.
+    now_ms: u64,
+    seed: u64,
+    /// The calls of earlier runs.
+    past_calls: CallsMade,
+}
+
 impl<R> Leadership<R> {
     // --- start ---
 
@@ -106,26 +116,23 @@ impl<R> Leadership<R> {
     }
 
     fn start_message(&mut self, agent: &AgentRef, message: Message) {
-        let run = message.send.as_ref().and_then(|send| send.run.clone());
-        let number = self.agents.next_turn();
-        match run {
-            Some(run) => {
-                self.start_turn(agent, message, (number, run.now_ms, run.seed), Role::New, run.calls)
-            }
-            None => {
-                let run = (number, self.now.wall_ms(), self.seed_of(number));
-                let calls = message.inherited_calls();
-                self.start_turn(agent, message, run, Role::New, calls);
-            }
-        }
+        let run = match message.send.as_ref().and_then(|send| send.run.clone()) {
+            Some(past) => Run {
+                number: self.agents.next_turn(),
+                now_ms: past.now_ms,
+                seed: past.seed,
+                past_calls: past.calls,
+            },
+            None => self.first_run(message.inherited_calls()),
+        };
+        self.start_turn(agent, message, run, Role::New);
     }
 
     /// Starts the next message that may enter the agent while its turn waits.
     pub(super) fn start_inner(&mut self, agent: &AgentRef) {
         let Some((message, outer)) = self.agents.take_entering(agent) else { return };
-        let number = self.agents.next_turn();
-        let run = (number, self.now.wall_ms(), self.seed_of(number));
-        self.start_turn(agent, message, run, Role::Inner { outer }, CallsMade::default());
+        let run = self.first_run(CallsMade::default());
+        self.start_turn(agent, message, run, Role::Inner { outer });
     }
 
     /// Runs a recorded turn again. With the same time and seed, it takes the same course. `send` is the state of its message
@@ -135,20 +142,19 @@ impl<R> Leadership<R> {
             self.callers.insert(turn.message_id, agent, turn.digest, Acceptance::None);
         }
         self.load.add(agent.agent_type(), turn.request.len());
-        let run = (self.agents.next_turn(), turn.now_ms, turn.seed);
         let past_calls = calls_of(&turn, send.as_ref());
-        self.start_turn(agent, Message::of_recorded(agent, turn, send), run, Role::Recorded, past_calls);
+        let run = Run { number: self.agents.next_turn(), now_ms: turn.now_ms, seed: turn.seed, past_calls };
+        self.start_turn(agent, Message::of_recorded(agent, turn, send), run, Role::Recorded);
     }
 
-    /// `number`, `now_ms` and `seed` are those of the turn.
-    fn start_turn(
-        &mut self,
-        agent: &AgentRef,
-        mut message: Message,
-        (number, now_ms, seed): (TurnNumber, u64, u64),
-        role: Role,
-        past_calls: CallsMade,
-    ) {
+    /// Returns a run with the current time and a new seed.
+    fn first_run(&mut self, past_calls: CallsMade) -> Run {
+        let number = self.agents.next_turn();
+        Run { number, now_ms: self.now.wall_ms(), seed: self.seed_of(number), past_calls }
+    }
+
+    fn start_turn(&mut self, agent: &AgentRef, mut message: Message, run: Run, role: Role) {
+        let Run { number, now_ms, seed, past_calls } = run;
         let agent_type = agent.agent_type();
         let limits = self.load.limits_of(agent_type);
         let is_inner = matches!(role, Role::Inner { .. });
