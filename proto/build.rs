@@ -46,5 +46,34 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".google.rpc", "::tonic_types::pb")
         .build_transport(true)
         .compile_fds(descriptors)?;
+    for package in ["afdg.v1", "afdg.admin.v1", "afdg.internal.v1"] {
+        let path = out.join(format!("{package}.rs"));
+        let code = std::fs::read_to_string(&path)?;
+        std::fs::write(&path, share_unary_code(&code))?;
+    }
     Ok(())
+}
+
+/// Rewrites the unary methods of generated clients and servers to use `src/unary.rs`.
+///
+/// A method that another version of tonic generates differently stays unchanged, and only takes longer to compile.
+fn share_unary_code(code: &str) -> String {
+    const CODEC: &str = "let codec = tonic_prost::ProstCodec::default();";
+    const CALLS: [(&str, &str); 2] = [
+        ("self.inner.unary(req, path, codec)", "crate::unary::call(&mut self.inner, req, path, codec)"),
+        ("grpc.unary(method, req)", "grpc.unary(crate::unary::Method::new(method), req)"),
+    ];
+    // Each method creates its codec, and then makes one call with it.
+    let mut pieces = code.split(CODEC);
+    let mut rewritten = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        if let Some((call, shared)) = CALLS.iter().find(|(call, _)| piece.contains(call)) {
+            rewritten.push_str("let codec = crate::unary::Codec;");
+            rewritten.push_str(&piece.replacen(call, shared, 1));
+        } else {
+            rewritten.push_str(CODEC);
+            rewritten.push_str(piece);
+        }
+    }
+    rewritten
 }

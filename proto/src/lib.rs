@@ -35,6 +35,7 @@ pub mod rules;
 pub mod shifts;
 pub mod status;
 pub mod topics;
+mod unary;
 pub mod versions;
 pub mod wire;
 
