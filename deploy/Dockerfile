@@ -13,12 +13,12 @@ FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 # Reproducible builds: dependency versions are locked, and the paths of source files are remapped.
 # Symbols are stripped, because they make up five sixths of the binary. Panic messages still contain the file
-# and line. Optimizing all crates together takes longer, but makes the binary smaller.
+# and line. Optimizing all crates together, and for speed instead of size, takes longer. The image is built rarely.
 ENV CARGO_INCREMENTAL=0 \
     CARGO_PROFILE_RELEASE_STRIP=symbols \
     CARGO_PROFILE_RELEASE_DEBUG=false \
     CARGO_PROFILE_RELEASE_LTO=fat \
-    CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 \
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=3 \
     CARGO_HOME=/cargo \
     RUSTFLAGS="--remap-path-prefix=/source=afdg --remap-path-prefix=/cargo=cargo"
 COPY . .

@@ -34,7 +34,7 @@ jobs:
       # The compiler and the settings of deploy/Dockerfile.
       RUSTUP_TOOLCHAIN: 1.95.0
       CARGO_PROFILE_RELEASE_LTO: fat
-      CARGO_PROFILE_RELEASE_CODEGEN_UNITS: "1"
+      CARGO_PROFILE_RELEASE_OPT_LEVEL: "3"
       MACOSX_DEPLOYMENT_TARGET: "11.0"
     steps:
       - uses: actions/checkout@v5
@@ -57,7 +57,7 @@ jobs:
           # shellcheck disable=SC2016
           docker run --rm --user "$(id -u):$(id -g)" --workdir /source \
             --volume "$PWD:/source" --volume "$(rustc --print sysroot):/rust:ro" \
-            --env CARGO_HOME=/tmp/cargo --env CARGO_PROFILE_RELEASE_LTO --env CARGO_PROFILE_RELEASE_CODEGEN_UNITS \
+            --env CARGO_HOME=/tmp/cargo --env CARGO_PROFILE_RELEASE_LTO --env CARGO_PROFILE_RELEASE_OPT_LEVEL \
             "$IMAGE" bash -c 'PATH=/rust/bin:$PATH cargo build --release --locked -p afdg-cli'
       - name: Build for macOS
         if: ${{ !matrix.image }}
