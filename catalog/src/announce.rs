@@ -156,6 +156,7 @@ impl Announcer {
             sleep(CHECK_MEMBERSHIP_EVERY).await;
             if self.confirmation.is_recent() && self.log.members().contains(&self.id) {
                 if warned.take().is_some() {
+                    afdg_types::sometimes!("catalog: a server becomes a working member again");
                     tracing::info!("this server is a working member of the catalog now");
                 }
                 continue;

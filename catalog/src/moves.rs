@@ -62,6 +62,7 @@ pub(crate) fn next_move_end(
         let given_up = if voters == wanted || planted(Bug::ReplicaCountedEarly) {
             None
         } else if is_gone && !voters.is_empty() && !voters.contains(&to) {
+            afdg_types::sometimes!("move: is given up for a dead node");
             Some(format!("node {to} is dead"))
         } else {
             return None;

@@ -67,6 +67,7 @@ impl Rebuilder {
                 && let Err(why) = self.attempt().await
                 && why != told
             {
+                afdg_types::sometimes!("catalog: a rebuild has to wait");
                 tracing::warn!("the catalog can't be rebuilt yet: {why}");
                 told = why;
             }

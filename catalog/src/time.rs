@@ -92,6 +92,7 @@ impl TimeKeeper {
             if was_never_set || is_agreed {
                 self.ahead_since = None;
                 let apart = Apart(by_ms);
+                afdg_types::sometimes!("time: the cluster's time steps forward");
                 tracing::warn!(
                     "most of the catalog's clocks are {apart} the cluster's time, which steps forward"
                 );
@@ -104,6 +105,7 @@ impl TimeKeeper {
         let Some(last) = self.slowed_at else {
             self.slowed_at = Some(now);
             let apart = Apart(by_ms);
+            afdg_types::sometimes!("time: the cluster's time runs at half speed");
             tracing::warn!(
                 "most of the catalog's clocks are {apart} the cluster's time, which runs at half speed until they agree"
             );

@@ -184,9 +184,12 @@ impl DiskSpace {
         if level == before {
             return;
         }
+        afdg_types::sometimes!("disk: the reserve is used up", level == DiskLevel::Exhausted);
+        afdg_types::sometimes!("disk: has space again", level == DiskLevel::Enough);
         match level {
             DiskLevel::Enough => tracing::info!(free_bytes, reserved, "the disk has space again"),
             DiskLevel::Short => {
+                afdg_types::sometimes!("disk: only the reserve is left");
                 tracing::error!(free_bytes, reserved, "the disk is nearly full: only the reserve is left")
             }
             DiskLevel::Exhausted => {

@@ -86,6 +86,7 @@ impl ReplicaHost {
         self.segments(group).clear().await.map_err(StartError::of_group(group))?;
         self.logs().keep_promise(group, promise);
         self.witness().deleted(group);
+        afdg_types::sometimes!("replica: a removed one is deleted");
         tracing::info!(group, "the data of a removed replica is deleted");
         Ok(())
     }

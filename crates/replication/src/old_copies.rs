@@ -28,6 +28,7 @@ impl AnyReplica {
                 return;
             }
             if report_at.take_if(|at| *at <= Instant::now()).is_some() {
+                afdg_types::sometimes!("replica: an old copy waits long for the others");
                 tracing::warn!(
                     group = self.group(),
                     ?awaited,

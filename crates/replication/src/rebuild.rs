@@ -73,10 +73,12 @@ impl ReplicaHost {
             for peer in peers() {
                 match self.copy_from(group, peer).await? {
                     Ok(()) => {
+                        afdg_types::sometimes!("rows: lost ones are fetched from a peer");
                         tracing::info!(group, peer, "the rows were rebuilt from a peer's");
                         return Ok(());
                     }
                     Err(why) => {
+                        afdg_types::sometimes!("rows: a peer's are refused or out of reach");
                         if told.get(&peer) != Some(&why) {
                             tracing::warn!(
                                 group,

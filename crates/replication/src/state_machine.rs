@@ -201,6 +201,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.machine.restore(self.rows.as_ref()).map_err(io::Error::other)?;
         let at = self.applied();
         self.witness.1.restored(self.witness.0, at, &self.rows);
+        afdg_types::sometimes!("rows: a snapshot replaces them");
         tracing::info!(index = at.index, "a peer's snapshot took the place of a replica's rows");
         self.machine.restored(at);
         Ok(())

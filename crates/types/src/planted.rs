@@ -1,10 +1,14 @@
-//! Bugs that the simulator plants to prove that it finds them, and faults that it can't cause from outside.
+//! Bugs that the simulator plants to prove that it finds them, marks of the rare branches that it must reach, and faults
+//! that it can't cause from outside.
 //!
 //! They exist only in builds with both the feature `planted-bugs` and debug assertions, and do nothing until the
 //! simulator switches them on. In all other builds [`planted`] and [`simulating`] are `false` at compile time, so the
 //! compiler removes the code that depends on them.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicU8, Ordering},
+};
 
 macro_rules! bugs {
     ($($(#[doc = $doc:literal])* $bug:ident = $name:literal;)*) => {
@@ -178,7 +182,8 @@ bugs! {
 pub const BUILT_IN: bool = cfg!(all(feature = "planted-bugs", debug_assertions));
 
 static PLANTED: AtomicU8 = AtomicU8::new(u8::MAX);
-static SIMULATING: AtomicBool = AtomicBool::new(false);
+/// Set only in a simulator. Receives the name of each mark that is reached.
+static ON_MARK: OnceLock<Box<dyn Fn(&'static str) + Send + Sync>> = OnceLock::new();
 
 /// Plants a bug in this process. Replaces the one planted before. Has no effect unless [`BUILT_IN`].
 pub fn plant(bug: Bug) {
@@ -191,13 +196,37 @@ pub fn planted(bug: Bug) -> bool {
     BUILT_IN && PLANTED.load(Ordering::Relaxed) == bug as u8
 }
 
-/// Marks this process as a simulator. Has no effect unless [`BUILT_IN`].
-pub fn begin_simulation() {
-    SIMULATING.store(true, Ordering::SeqCst);
+/// Makes this process a simulator, which `on_mark` tells of each mark that it reaches. Has no effect unless [`BUILT_IN`].
+pub fn begin_simulation(on_mark: impl Fn(&'static str) + Send + Sync + 'static) {
+    ON_MARK.get_or_init(|| Box::new(on_mark));
 }
 
 /// Returns whether this process is a simulator, in which servers make rare situations frequent.
 #[inline(always)]
 pub fn simulating() -> bool {
-    BUILT_IN && SIMULATING.load(Ordering::Relaxed)
+    BUILT_IN && ON_MARK.get().is_some()
+}
+
+/// Use [`sometimes!`](crate::sometimes), by which the simulator knows the marks that it has not reached.
+#[doc(hidden)]
+#[inline(always)]
+pub fn reach(mark: &'static str) {
+    if BUILT_IN && let Some(on_mark) = ON_MARK.get() {
+        on_mark(mark);
+    }
+}
+
+/// Marks a rare branch with a name. A long batch of simulations fails unless one of its seeds reaches it.
+///
+/// With a condition, the mark is reached only if that holds. Only a simulator evaluates the condition.
+#[macro_export]
+macro_rules! sometimes {
+    ($mark:literal) => {
+        $crate::planted::reach($mark)
+    };
+    ($mark:literal, $condition:expr) => {
+        if $crate::planted::simulating() && $condition {
+            $crate::planted::reach($mark)
+        }
+    };
 }

@@ -66,7 +66,10 @@ pub async fn begin(
     let earlier = published.borrow().clone().filter(|_| is_adopting && planted(Bug::AdoptWithoutBacklog));
     let follow = match compare_slots(here, replica).await? {
         Comparison::Agrees(follow) => follow.map(Op::Shift),
-        Comparison::Contradicts(epoch) => return Ok(Begun::Waiting(epoch)),
+        Comparison::Contradicts(epoch) => {
+            afdg_types::sometimes!("leader: waits because its slots contradict the catalog");
+            return Ok(Begun::Waiting(epoch));
+        }
     };
     // The routes may have changed since that step was asked for.
     let op = op.filter(|op| !matches!(op, Op::Shift(ShiftStep::Follow { .. }))).or(follow);

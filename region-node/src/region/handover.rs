@@ -158,6 +158,7 @@ async fn finish_turns(here: &NodeContext, replica: &RegionReplica, next: &Progra
 
 /// Returns `true` if this replica has stopped leading.
 async fn transfer(region: RegionId, replica: &RegionReplica, to: NodeId) -> bool {
+    afdg_types::sometimes!("leader: hands over to a node with the needed versions");
     tracing::info!(%region, %to, "handing over the region to a node with the versions that it needs");
     let (term, mut lead) = (replica.current_lead().term, replica.lead());
     replica.transfer_leader(to.0).await.is_ok()

@@ -268,6 +268,7 @@ async fn delete_removed(
         tokio::join!(futures::future::join_all(confirmed), futures::future::join_all(merged));
     for region in moved.into_iter().chain(merged).flatten() {
         if let Some(cancel) = regions.fetching.lock().get(&region) {
+            afdg_types::sometimes!("replica: is removed while it fetches its rows");
             cancel.cancel();
         }
         let Some(handle) = regions.remove(region) else { continue };
@@ -309,6 +310,7 @@ async fn recover(regions: &Regions, node_context: &NodeContext, route: &RouteReg
     if !is_outranked && (replica.membership().voters == [node_context.node.0].into() || replica.is_of_use()) {
         return;
     }
+    afdg_types::sometimes!("replica: continues without the lost ones");
     tracing::warn!(region = %route.id, "this node's replica continues without the others, which are lost");
     regions.remove(route.id);
     let machine = node_context.storage.machine(route.id).with_watches(regions.watches());
@@ -488,6 +490,7 @@ async fn give_away_lead(
     let in_step = handle.replica.followers_in_step();
     let better = |node: &&u64| is_live(&NodeId(**node)) && handle.replica.has_disk_space(**node);
     if let Some(to) = in_step.iter().find(better) {
+        afdg_types::sometimes!("leader: hands over to a node of more use");
         tracing::info!(region = %route.id, to, is_cut_off, "this node hands its lead to a node of more use");
         if let Err(error) = handle.replica.transfer_leader(*to).await {
             tracing::debug!(region = %route.id, %error, "the lead could not be handed over");

@@ -54,6 +54,7 @@ impl Enrollment {
         {
             (Ok(registered), _) => (registered, true),
             (Err(error), Some(known)) if error.retry() != Retry::Never => {
+                afdg_types::sometimes!("node: starts without the catalog");
                 tracing::warn!(%error, "the catalog can't be reached: starting as the node that the data folder says");
                 (known, false)
             }

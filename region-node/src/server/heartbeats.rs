@@ -107,6 +107,7 @@ impl Reporter {
                 }
                 Err(error) if error.retry() == Retry::Never && !is_refused => {
                     is_refused = true;
+                    afdg_types::sometimes!("node: goes on although the catalog refuses it");
                     tracing::error!(%error, "the catalog refuses this node, which goes on with the routes that it has");
                 }
                 Err(error) => tracing::debug!(%error, "a heartbeat did not get through"),

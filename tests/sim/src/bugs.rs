@@ -1,78 +1,58 @@
-//! Proves that the simulation finds each planted bug.
-//!
-//! A change of the servers or the simulator changes what a seed does. So a bug that its known seed misses is searched
-//! for with other seeds of that workload, and only a bug that none of them finds is a failure.
+//! Proves that any few seeds of a scenario find its planted bugs.
 
 use crate::{
     Arguments,
-    runner::{in_parallel, run_seed, say},
-    workload::Workload,
+    batch::in_parallel,
+    child::run_seed,
+    say,
+    scenarios::{Choices, KNOWN},
 };
 use afdg_types::planted::Bug;
-use rand::seq::SliceRandom;
-use std::{
-    process::ExitCode,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use anyhow::{Context, Result, bail};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Number of seeds within which every planted bug has to be found.
-const SEEDS_MAX: u64 = 200;
-/// One line for each bug: its name, and a seed that finds it. Other bugs name the check that finds them.
-const KNOWN_SEEDS: &str = include_str!("../known-seeds.txt");
+const TRIES_MAX: u64 = 5;
 
-fn found_by(bug: Bug) -> Option<&'static str> {
-    let mut lines = KNOWN_SEEDS.lines().filter_map(|line| line.split_once(' '));
-    Some(lines.find(|(name, _)| *name == bug.name())?.1)
+pub fn named(name: &str) -> Result<Bug> {
+    let describe = |bug: &Bug| format!("\n  {:<28} {}", bug.name(), bug.words().trim());
+    let all = || Bug::ALL.iter().map(describe).collect::<String>();
+    let bug = Bug::ALL.iter().find(|bug| bug.name() == name);
+    bug.copied().with_context(|| format!("there is no bug '{name}'; there are:{}", all()))
 }
 
-fn known_seed(bug: Bug) -> Option<u64> {
-    found_by(bug)?.parse().ok()
-}
-
-pub fn find(arguments: &Arguments) -> ExitCode {
-    let mut bugs = Bug::ALL.to_vec();
-    bugs.retain(|bug| known_seed(*bug).is_some());
-    if let Some(some) = arguments.some {
-        bugs.shuffle(&mut rand::rng());
-        bugs.truncate(some);
+/// Looks for the bugs of the chosen scenario, or of all. Returns `true` if each one is found.
+pub fn find_all(arguments: &Arguments) -> Result<bool> {
+    let is_chosen = |name: &String| arguments.choices.scenario.as_ref().is_none_or(|chosen| chosen == name);
+    let mut searches = Vec::new();
+    for (name, scenario) in KNOWN.scenarios.iter().filter(|(name, _)| is_chosen(name)) {
+        for bug in &scenario.finds {
+            searches
+                .push((named(bug)?, Choices { scenario: Some(name.clone()), ..arguments.choices.clone() }));
+        }
     }
-    let missed = AtomicBool::new(false);
-    in_parallel(arguments, bugs.len() as u64, |number| {
-        let bug = bugs[number as usize];
-        let known = known_seed(bug);
-        let workload = Workload::of_seed(known.unwrap_or(arguments.first));
-        let first = if Workload::of_seed(arguments.first) == workload {
-            arguments.first
-        } else {
-            workload.lowest_seed()
-        };
-        let others = (first..first + SEEDS_MAX).filter(|seed| Some(*seed) != known);
-        let mut seeds = known.into_iter().chain(others);
-        let found =
-            seeds.find_map(|seed| Some((seed, run_seed(seed, Some(bug)).failures.into_iter().next()?)));
-        let result = match found {
-            Some((seed, what)) => {
-                let note = if Some(seed) == known { "" } else { " (new: write it into known-seeds.txt)" };
-                format!("{seed:>3}{note}: {what:.110}")
-            }
-            None => {
-                missed.store(true, Ordering::Relaxed);
-                format!("NOT FOUND in {SEEDS_MAX} seeds")
-            }
-        };
-        say(&format!("{:<26} {result}\n", bug.name()));
+    let are_found = AtomicBool::new(true);
+    in_parallel(arguments, 0..searches.len() as u64, |number| {
+        let (bug, choices) = &searches[number as usize];
+        let found = find(*bug, choices, arguments.first);
+        are_found.fetch_and(found.is_ok(), Ordering::Relaxed);
+        say(&format!("{:<28} {}\n", bug.name(), found.unwrap_or_else(|error| format!("NOT FOUND: {error}"))));
     });
-    if missed.into_inner() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    for (check, bugs) in KNOWN.checks.iter().filter(|_| arguments.choices.scenario.is_none()) {
+        say(&format!("left to '{check}': {}\n", bugs.join(", ")));
+    }
+    Ok(are_found.into_inner())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_bug_has_one_known_seed_or_check() {
-        let without: Vec<_> = Bug::ALL.iter().filter(|bug| found_by(**bug).is_none()).collect();
-        assert!(without.is_empty(), "{without:?}");
-        assert_eq!(KNOWN_SEEDS.lines().count(), Bug::ALL.len());
+/// Describes the first seed that fails with the bug. It counts only if it passes without it.
+fn find(bug: Bug, choices: &Choices, first: u64) -> Result<String> {
+    let scenario = choices.scenario_of(first).unwrap_or_default();
+    for (seed, tries) in (first..).zip(1..=TRIES_MAX) {
+        let Some(failure) = run_seed(seed, choices, Some(bug)).failures.into_iter().next() else { continue };
+        if let Some(other) = run_seed(seed, choices, None).failures.first() {
+            bail!("seed {seed} of '{scenario}' fails without it: {other}");
+        }
+        return Ok(format!("try {tries}: {failure:.110}"));
     }
+    bail!("{TRIES_MAX} seeds of '{scenario}' from {first} on miss it; sharpen the scenario")
 }

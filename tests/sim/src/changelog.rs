@@ -5,9 +5,6 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use std::ops::Range;
 
-/// The name of the count of reads that have skipped offsets.
-pub const COMPACTED: &str = "reads of compacted records";
-
 #[derive(Clone, Default)]
 pub struct Changelog {
     /// Keys and values by offset. The producer repeats each batch until it is acknowledged.

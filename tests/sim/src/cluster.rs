@@ -6,9 +6,9 @@ use crate::{
     events::Events,
     host::{Ended, Host, Main, Process, Program},
     net::Network,
+    plan::{Change, Plan, Shifts},
     referee::Referee,
-    versions::{PROGRAMS, Versions},
-    workload::Workload,
+    versions::Versions,
 };
 use afdg_catalog::{Bootstrap, CatalogConfig, CatalogServer, RebuildConfig};
 use afdg_extension::{ExtensionConfig, ExtensionServer};
@@ -25,6 +25,7 @@ use std::{
 };
 use tokio::time::Instant;
 
+/// The hosts of each role. A seed may leave the last ones absent.
 pub const CATALOGS: usize = 3;
 pub const NODES: usize = 4;
 /// Number of nodes with which the regions are placed. The others join later.
@@ -62,51 +63,9 @@ impl Directory {
     }
 
     /// Returns the catalog's addresses that a server is configured with if it starts now.
-    fn catalogs(&self) -> BTreeMap<u64, String> {
-        (0..CATALOGS).map(|number| (number as u64 + 1, self.address(number))).collect()
+    fn catalogs(&self, plan: &Plan) -> BTreeMap<u64, String> {
+        (0..plan.catalogs).map(|number| (number as u64 + 1, self.address(number))).collect()
     }
-}
-
-/// Configuration that differs between seeds.
-#[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    /// Number of regions at the start. 0: one per node.
-    pub regions: u16,
-    pub shifts: Shifts,
-    /// The load begins before the faults. Otherwise, few requests succeed during shifts.
-    pub has_calm_start: bool,
-    /// Changed rows of a group in memory, in bytes, that trigger a checkpoint.
-    pub checkpoint_bytes: usize,
-    pub log_segment_bytes: u64,
-    pub change: Change,
-    /// Backups are taken, and the last one is restored into another cluster.
-    pub has_backups: bool,
-}
-
-/// What makes slots shift between regions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shifts {
-    None,
-    /// The operator splits and merges regions.
-    Requested,
-    /// The cluster has default settings, so the catalog adds and removes regions as nodes join or are drained.
-    Planned,
-}
-
-impl Shifts {
-    pub fn of_seed(seed: u64) -> Self {
-        [Self::None, Self::Requested, Self::Planned, Self::Requested][(seed % 4) as usize]
-    }
-}
-
-/// The part of a server's program that may change when the server restarts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
-    Nothing,
-    /// The versions of an agent type.
-    Versions,
-    /// The format version. The operator upgrades the cluster when no server has the previous one.
-    Format,
 }
 
 /// Creates the hosts: catalog servers, then region nodes, then extensions.
@@ -116,7 +75,7 @@ pub fn hosts(
     referee: &Referee,
     origin: Instant,
     seed: u64,
-    shape: Shape,
+    plan: &Arc<Plan>,
     board: &Board,
 ) -> Vec<Host> {
     let ports = (0..CATALOGS + NODES + EXTENSIONS).map(|_| Port(Arc::new(AtomicU16::new(PORT))));
@@ -128,44 +87,51 @@ pub fn hosts(
         hosts.push(Host::new(&name, network, events, origin, own_seed, referee, (port, program)));
     };
     for id in 1..=CATALOGS as u64 {
-        add(format!("catalog-{id}"), catalog(id, directory.clone(), shape, board.settings.clone()));
+        add(format!("catalog-{id}"), catalog(id, directory.clone(), plan.clone(), board.settings.clone()));
     }
-    let versions = Versions::new(events.clone(), board.ledger.clone(), board.agency.clone(), board.workload);
+    let versions = Versions::new(events.clone(), board.clone(), plan.clone());
     for number in 0..NODES {
         let name = format!("node-{}", number + 1);
         let (directory, settings) = (directory.clone(), board.settings.clone());
-        add(name.clone(), region_node(name, CATALOGS + number, directory, shape, versions.clone(), settings));
+        add(
+            name.clone(),
+            region_node(name, CATALOGS + number, directory, plan.clone(), versions.clone(), settings),
+        );
     }
     for number in 0..EXTENSIONS {
         let name = format!("extension-{}", number + 1);
-        add(name.clone(), extension(name, CATALOGS + NODES + number, directory.clone()));
+        add(name.clone(), extension(name, CATALOGS + NODES + number, directory.clone(), plan.clone()));
     }
-    for host in &mut hosts {
-        host.earlier_format_version = board.workload.earlier_format_version();
-        host.log_segment_bytes = Some(shape.log_segment_bytes);
-        if board.workload == Workload::Mirrors {
-            (host.log_segment_bytes, host.segment_sizes) = (Some(2_048), 5);
-        }
+    let roles = [(CATALOGS, plan.catalogs), (NODES, plan.nodes), (EXTENSIONS, plan.extensions)];
+    let are_absent =
+        roles.into_iter().flat_map(|(all, present)| (0..all).map(move |number| number >= present));
+    for (host, is_absent) in hosts.iter_mut().zip(are_absent) {
+        host.is_absent = is_absent;
+        host.earlier_format_version = plan.earlier_format_version;
+        host.log_segment_bytes = Some(plan.log_segment_bytes);
+        host.segment_sizes = plan.segment_sizes;
     }
-    if shape.change == Change::Format {
+    if plan.change == Change::Format {
         hosts.iter_mut().for_each(|host| host.earlier_percent = 15);
         hosts[CATALOGS].is_rolled_back = true;
     }
     hosts
 }
 
-/// Returns the addresses of the extensions, for clients.
-pub fn endpoints() -> Vec<String> {
-    (0..EXTENSIONS).map(|number| format!("10.0.0.{}:{PORT}", CATALOGS + NODES + number + 1)).collect()
+/// Returns two addresses of extensions, for clients. They are equal if there is only one.
+pub fn endpoints(plan: &Plan) -> Vec<String> {
+    let host = |number: usize| CATALOGS + NODES + number % plan.extensions;
+    (0..EXTENSIONS).map(|number| format!("10.0.0.{}:{PORT}", host(number) + 1)).collect()
 }
 
 fn token() -> PeerToken {
     PeerToken::new("simulated").expect("the token is well formed")
 }
 
-fn catalog(id: u64, directory: Directory, shape: Shape, settings: RepairSettings) -> Program {
+fn catalog(id: u64, directory: Directory, plan: Arc<Plan>, settings: RepairSettings) -> Program {
     Box::new(move |Process { world, substitutes, phase, stop }| -> Main {
-        let servers = directory.catalogs();
+        let servers = directory.catalogs(&plan);
+        let regions = if plan.shifts == Shifts::Planned { 0 } else { plan.regions };
         let config = CatalogConfig {
             id,
             folder: format!("/catalog-{id}").into(),
@@ -173,7 +139,7 @@ fn catalog(id: u64, directory: Directory, shape: Shape, settings: RepairSettings
             servers,
             advertise: None,
             peer_token: token(),
-            bootstrap: Bootstrap { regions: shape.regions, replicas: 3, nodes: FIRST_NODES as u32 },
+            bootstrap: Bootstrap { regions, replicas: 3, nodes: FIRST_NODES as u32 },
             rebuild: settings.lost_nodes().map(|lost_nodes| RebuildConfig {
                 nodes: (CATALOGS..CATALOGS + FIRST_NODES).map(|number| directory.address(number)).collect(),
                 lost_nodes,
@@ -206,7 +172,7 @@ fn region_node(
     name: String,
     number: usize,
     directory: Directory,
-    shape: Shape,
+    plan: Arc<Plan>,
     versions: Versions,
     settings: RepairSettings,
 ) -> Program {
@@ -218,7 +184,7 @@ fn region_node(
             health_listen: None,
             advertise: None,
             zone: name.clone(),
-            catalog: directory.catalogs().into_values().collect(),
+            catalog: directory.catalogs(&plan).into_values().collect(),
             peer_token: token(),
             cache_bytes: 1 << 20,
             disk_reserve_bytes: None,
@@ -226,16 +192,15 @@ fn region_node(
             accept_incompatible_types: false,
             timing: Timing::default(),
             checkpoints: CheckpointPolicy {
-                group_dirty_bytes: shape.checkpoint_bytes,
-                wal_bytes: LOG_SEGMENTS * shape.log_segment_bytes,
+                group_dirty_bytes: plan.checkpoint_bytes,
+                wal_bytes: LOG_SEGMENTS * plan.log_segment_bytes * plan.segment_sizes,
                 look_every_ms: 200,
                 ..CheckpointPolicy::default()
             },
             substitutes,
             fail_points: Default::default(),
         };
-        let choices = if shape.change == Change::Versions { PROGRAMS.len() } else { 1 };
-        let agents = versions.program(PROGRAMS[world.entropy.random_u64() as usize % choices]);
+        let agents = versions.program(&name, world.entropy.random_u64());
         Box::pin(async move {
             match RegionNodeServer::start(config, world, agents).await {
                 Ok(running) => {
@@ -251,7 +216,7 @@ fn region_node(
     })
 }
 
-fn extension(name: String, number: usize, directory: Directory) -> Program {
+fn extension(name: String, number: usize, directory: Directory, plan: Arc<Plan>) -> Program {
     Box::new(move |Process { world, phase, stop, .. }| -> Main {
         let config = ExtensionConfig {
             drain_delay: std::time::Duration::ZERO,
@@ -261,7 +226,7 @@ fn extension(name: String, number: usize, directory: Directory) -> Program {
             console: None,
             http: None,
             kafka: None,
-            catalog_addresses: directory.catalogs().into_values().collect(),
+            catalog_addresses: directory.catalogs(&plan).into_values().collect(),
             peer_token: token(),
             tokens: Default::default(),
         };

@@ -8,10 +8,8 @@
 
 #![allow(unsafe_code)]
 
-use std::sync::{
-    Mutex, PoisonError,
-    atomic::{AtomicBool, AtomicU64, Ordering},
-};
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 
@@ -24,7 +22,7 @@ const EPOCH_NS: u64 = 1_000_000 * 1_000_000_000;
 
 /// Makes `seed` the source of this process's randomness, and [`set_now`] the source of its time.
 pub fn begin(seed: u64) {
-    *RANDOM.lock().unwrap_or_else(PoisonError::into_inner) = Some(StdRng::seed_from_u64(seed));
+    *RANDOM.lock() = Some(StdRng::seed_from_u64(seed));
     SIMULATING.store(true, Ordering::SeqCst);
 }
 
@@ -38,7 +36,7 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: u32) -> is
     if SIMULATING.load(Ordering::SeqCst) && !buffer.is_null() {
         // SAFETY: the caller owns `length` bytes from `buffer` on.
         let bytes = unsafe { std::slice::from_raw_parts_mut(buffer, length) };
-        let mut random = RANDOM.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut random = RANDOM.lock();
         if let Some(random) = random.as_mut() {
             random.fill_bytes(bytes);
             return length as isize;

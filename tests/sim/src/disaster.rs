@@ -5,14 +5,20 @@ use crate::{
     disk::DiskCopy,
     events::Events,
     host::Host,
+    plan::Plan,
     referee::Referee,
     store::StoreCopy,
     survivors::{Counts, Holdings},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 const MS: u64 = 1_000_000;
+const ADOPTED: &str = "shifts adopted";
+/// Longest time for which the disaster waits for shifts.
+const SHIFTS_MS_MAX: u64 = 15_000;
 
 /// The settings that the operator gives the servers after a disaster. Cheap to clone.
 #[derive(Clone, Default)]
@@ -26,7 +32,7 @@ struct Settings {
 
 impl RepairSettings {
     fn lock(&self) -> MutexGuard<'_, Settings> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn accepts_older_data(&self) -> bool {
@@ -40,8 +46,9 @@ impl RepairSettings {
 }
 
 /// Which disks of the region nodes survive the disaster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Left {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Left {
     All,
     /// Of each node, a copy from its own time.
     OldCopies,
@@ -78,45 +85,44 @@ enum Copying {
 pub struct Disaster {
     random: StdRng,
     events: Events,
-    left: Left,
-    loses_catalog: bool,
+    plan: Arc<Plan>,
     copies: [Copying; FIRST_NODES],
     at_ns: u64,
+    /// The node that was copied last, and the number of shifts before that.
+    newest: (usize, u64),
     kills: u32,
 }
 
 impl Disaster {
-    pub fn new(seed: u64, now_ns: u64, events: &Events) -> Self {
+    pub fn new(seed: u64, plan: Arc<Plan>, now_ns: u64, events: &Events) -> Self {
         let mut random = StdRng::seed_from_u64(!seed);
-        let kinds = [Left::All, Left::OldCopies, Left::OldCopies, Left::Survivor, Left::CopyOfOne];
-        let left = *kinds.choose(&mut random).unwrap_or(&Left::All);
-        let loses_catalog = left == Left::All || random.random_ratio(1, 4);
-        let (span_ms, survivor) = (random.random_range(1_000..7_000), random.random_range(0..FIRST_NODES));
+        let (span_ms, survivor) = (plan.disaster_ms.draw(&mut random), random.random_range(0..FIRST_NODES));
         let at_ns = now_ns + span_ms * MS;
-        let copies = std::array::from_fn(|node| match left {
+        let copies = std::array::from_fn(|node| match plan.disaster_leaves {
             Left::All => Copying::At(at_ns),
             Left::Survivor | Left::CopyOfOne if node != survivor => Copying::Never,
-            _ => Copying::At(now_ns + random.random_range(0..span_ms) * MS),
+            _ => Copying::At(now_ns + random.random_range(0..=span_ms) * MS),
         });
-        events.note("disaster", format_args!("will leave {left:?}; loses the catalog: {loses_catalog}"));
         let kills = random.random_range(0..3);
-        Self { random, events: events.clone(), left, loses_catalog, copies, at_ns, kills }
+        Self { random, events: events.clone(), plan, copies, at_ns, newest: (0, 0), kills }
     }
 
     /// Drains and copies the nodes whose time has come.
     pub fn take_copies(&mut self, now_ns: u64, hosts: &mut [Host], referee: &Referee) {
-        for (copying, host) in self.copies.iter_mut().zip(&mut hosts[CATALOGS..]) {
+        for (node, (copying, host)) in self.copies.iter_mut().zip(&mut hosts[CATALOGS..]).enumerate() {
             match copying {
                 Copying::At(at_ns) if *at_ns <= now_ns && host.is_up() => {
                     host.ask_to_stop();
                     *copying = Copying::Draining;
                 }
                 Copying::Draining if !host.is_up() => {
+                    self.newest = (node, self.events.count_of(ADOPTED));
                     let holdings = referee.holdings(&host.name);
                     self.events.note(&host.name, format_args!("is copied with {holdings:?}"));
                     *copying =
                         Copying::Done(Remains { disk: host.disk.copy(), store: host.store.copy(), holdings });
-                    host.start_at = matches!(self.left, Left::OldCopies | Left::CopyOfOne).then_some(now_ns);
+                    host.start_at = matches!(self.plan.disaster_leaves, Left::OldCopies | Left::CopyOfOne)
+                        .then_some(now_ns);
                 }
                 _ => {}
             }
@@ -125,7 +131,12 @@ impl Disaster {
 
     /// Returns `true` if the disaster's time has come, and all copies are taken.
     pub fn is_due(&self, now_ns: u64) -> bool {
+        let has_shifted = || {
+            let goes_on = matches!(self.plan.disaster_leaves, Left::OldCopies | Left::CopyOfOne);
+            !goes_on || self.events.count_of(ADOPTED) >= self.newest.1 + self.plan.shifts_after_copies
+        };
         now_ns >= self.at_ns
+            && (has_shifted() || now_ns >= self.at_ns + SHIFTS_MS_MAX * MS)
             && self.copies.iter().all(|copying| matches!(copying, Copying::Never | Copying::Done(_)))
     }
 
@@ -140,9 +151,9 @@ impl Disaster {
         referee.retire();
         for (number, host) in hosts.iter_mut().enumerate().take(CATALOGS + NODES + EXTENSIONS) {
             host.kill(now_ns, true);
-            let is_spare = (CATALOGS + FIRST_NODES..CATALOGS + NODES).contains(&number);
-            host.start_at = (!is_spare).then(|| now_ns + self.random.random_range(20..2_000) * MS);
-            if number < CATALOGS && self.loses_catalog {
+            let late_ms = if number == CATALOGS + self.newest.0 { self.plan.newest_down_ms } else { 0 };
+            host.start_at = Some(now_ns + (self.random.random_range(20..2_000) + late_ms) * MS);
+            if number < CATALOGS && self.plan.loses_catalog {
                 host.disk.lose();
                 host.store.lose();
             }
@@ -173,8 +184,8 @@ impl Disaster {
             Aftermath { counts, has_lost_majority, has_all_nodes: replaces_lost || !has_lost_majority };
         self.events.note("disaster", format_args!("strikes: {aftermath:?}"));
         *settings.lock() = Settings {
-            accepts_older_data: matches!(self.left, Left::OldCopies | Left::CopyOfOne),
-            lost_nodes: self.loses_catalog.then_some(lost_nodes),
+            accepts_older_data: matches!(self.plan.disaster_leaves, Left::OldCopies | Left::CopyOfOne),
+            lost_nodes: self.plan.loses_catalog.then_some(lost_nodes),
         };
         aftermath
     }

@@ -14,19 +14,17 @@ pub use process::SimThreads;
 use crate::events::Events;
 use afdg_runtime::Disk;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use process::ProcessDisk;
 use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
 };
-
-/// Name in the statistics.
-pub const DIED_IN_NEW_FILE: &str = "deaths at a new segment of the log";
 
 /// Maximum duration of a call while no fault slows the disk down.
 const LATENCY: Duration = Duration::from_micros(800);
@@ -138,7 +136,7 @@ impl SimDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     /// Returns the disk for a process that starts now.

@@ -3,10 +3,8 @@
 //! Two runs of a seed must produce the same log, byte for byte. A running hash is enough to compare them, so
 //! the lines themselves are only stored on request.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::Arc};
 use xxhash_rust::xxh3::Xxh3;
 
 /// Cheap to clone.
@@ -22,6 +20,8 @@ struct Shared {
     count: u64,
     /// How often each fault and each kind of operation occurred, by name.
     counts: BTreeMap<&'static str, u64>,
+    /// The names that were counted since [`Events::take_recent`].
+    recent: Vec<&'static str>,
     violations: Vec<String>,
 }
 
@@ -34,13 +34,14 @@ impl Events {
             lines: keep.then(Vec::new),
             count: 0,
             counts: BTreeMap::new(),
+            recent: Vec::new(),
             violations: Vec::new(),
         };
         Self { shared: Arc::new(Mutex::new(shared)) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     pub fn set_now(&self, ns: u64) {
@@ -75,11 +76,22 @@ impl Events {
     }
 
     pub fn add(&self, what: &'static str, number: u64) {
-        *self.lock().counts.entry(what).or_default() += number;
+        let mut shared = self.lock();
+        *shared.counts.entry(what).or_default() += number;
+        shared.recent.extend(Some(what).filter(|_| number > 0));
+    }
+
+    /// Calls `each` with the names that were counted since the last call.
+    pub fn take_recent(&self, each: impl FnMut(&'static str)) {
+        self.lock().recent.drain(..).for_each(each);
+    }
+
+    pub fn count_of(&self, what: &str) -> u64 {
+        self.lock().counts.get(what).copied().unwrap_or(0)
     }
 
     pub fn has_counted(&self, what: &str) -> bool {
-        self.lock().counts.get(what).is_some_and(|count| *count > 0)
+        self.count_of(what) > 0
     }
 
     pub fn violations(&self) -> Vec<String> {

@@ -6,23 +6,25 @@ use crate::{
     host::{Ended, Host, Phase},
     invariants::slot_owners::Step,
     net::{Network, Weather},
+    plan::{Aim, Plan, Span},
     referee::Referee,
 };
-use afdg_types::{
-    limits::FORMAT_VERSION,
-    planted::{Bug, planted},
-};
+use afdg_types::limits::FORMAT_VERSION;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use std::{io, ops::Range, time::Duration};
+use serde::{Deserialize, Serialize};
+use std::{io, ops::Range, sync::Arc, time::Duration};
 
 /// Name in the statistics.
 pub const CLOCK_JUMPS: &str = "clock jumps";
 
 const MS: u64 = 1_000_000;
+/// An aim rests this long after each fault, so that the server gets beyond its event.
+const AIM_REST_NS: u64 = 1_500 * MS;
 const SERVERS: usize = CATALOGS + NODES + EXTENSIONS;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fault {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Fault {
     KillOne,
     Drain,
     KillInWrite,
@@ -31,6 +33,7 @@ enum Fault {
     KillAll,
     PowerFailure,
     Freeze,
+    FreezeCatalog,
     Isolate,
     CutFromPeers,
     CutOneWay,
@@ -41,6 +44,7 @@ enum Fault {
     SlowDisk,
     FillDisk,
     LoseRows,
+    LoseRowsWhilePeerLags,
     LoseDisk,
     ClockJump,
     MoveCatalog,
@@ -49,7 +53,7 @@ enum Fault {
 }
 
 /// All faults, each with its weight in the random choice and its name in the statistics.
-const FAULTS: &[(Fault, u32, &str)] = &[
+const FAULTS: [(Fault, u32, &str); 25] = [
     (Fault::KillOne, 6, "kills of one"),
     (Fault::Drain, 3, "drains"),
     (Fault::KillInWrite, 5, "kills in the middle of a write"),
@@ -58,6 +62,7 @@ const FAULTS: &[(Fault, u32, &str)] = &[
     (Fault::KillAll, 1, "kills of all"),
     (Fault::PowerFailure, 3, "power failures with slow disks"),
     (Fault::Freeze, 4, "frozen processes"),
+    (Fault::FreezeCatalog, 1, "frozen catalogs"),
     (Fault::Isolate, 4, "isolations"),
     (Fault::CutFromPeers, 4, "nodes cut from their peers only"),
     (Fault::CutOneWay, 3, "one-way cuts"),
@@ -68,6 +73,8 @@ const FAULTS: &[(Fault, u32, &str)] = &[
     (Fault::SlowDisk, 2, "slow disks"),
     (Fault::FillDisk, 1, "full disks"),
     (Fault::LoseRows, 2, "rows lost"),
+    // Comes as soon as a peer lags, and never at random.
+    (Fault::LoseRowsWhilePeerLags, 0, "rows lost while a peer lags"),
     (Fault::LoseDisk, 2, "disks lost"),
     (Fault::ClockJump, 3, CLOCK_JUMPS),
     (Fault::MoveCatalog, 1, "catalog servers that listen elsewhere"),
@@ -75,35 +82,31 @@ const FAULTS: &[(Fault, u32, &str)] = &[
     (Fault::RollBack, 2, "rollbacks that the catalog does not see"),
 ];
 
-/// Returns the factor for a fault's weight. Some planted bugs show only after one kind of fault, which then prevails.
-fn emphasis(fault: Fault) -> u32 {
-    match fault {
-        Fault::CutFromPeers if planted(Bug::ReadWithoutLease) => 30,
-        Fault::PowerFailure if planted(Bug::ReadUncommitted) => 30,
-        Fault::RollBack if planted(Bug::NewerEntrySkipped) => 10,
-        _ => 1,
+impl Fault {
+    /// The faults that can come right after a step of a shift. Most hit the leader of one of its regions.
+    pub const AT_SHIFTS: [Self; 6] =
+        [Self::Freeze, Self::FreezeCatalog, Self::KillOne, Self::Drain, Self::CutFromPeers, Self::CutOneWay];
+
+    pub fn all() -> [Self; FAULTS.len()] {
+        FAULTS.map(|(fault, ..)| fault)
+    }
+
+    fn weight_and_name(self) -> (u32, &'static str) {
+        let (_, weight, name) = FAULTS.into_iter().find(|(fault, ..)| *fault == self).expect("it is listed");
+        (weight, name)
     }
 }
 
-/// The faults that hit the leaders of a shift's regions right after one of its steps. With each: whether it hits the source.
-const SHIFT_FAULTS: &[(Fault, bool)] = &[
-    (Fault::Freeze, true),
-    (Fault::Freeze, false),
-    (Fault::KillOne, true),
-    (Fault::KillOne, false),
-    (Fault::Drain, true),
-    (Fault::CutFromPeers, true),
-    (Fault::CutOneWay, true),
-    (Fault::CutOneWay, false),
-];
-
 pub struct Faults {
+    plan: Arc<Plan>,
     random: StdRng,
     /// For the faults of shifts, so that they don't change which other faults a seed has.
     shift_random: StdRng,
     referee: Referee,
     /// Time of the next fault. All times are simulated, in nanoseconds.
     next_at: u64,
+    /// For each aim of the plan: the time of its next or last fault, and the victim of the next one.
+    aimed: Vec<(u64, Option<usize>)>,
     /// Time at which all links are healed.
     heal_at: Option<u64>,
     /// Time at which all region nodes lose power.
@@ -125,9 +128,11 @@ struct Victims {
 }
 
 impl Faults {
-    pub fn new(seed: u64, referee: Referee) -> Self {
+    pub fn new(seed: u64, plan: Arc<Plan>, referee: Referee) -> Self {
         let (random, shift_random) = (StdRng::seed_from_u64(seed), StdRng::seed_from_u64(!seed));
         Self {
+            aimed: vec![(0, None); plan.aims.len()],
+            plan,
             random,
             shift_random,
             referee,
@@ -144,6 +149,10 @@ impl Faults {
         self.random.random_range(range) * MS
     }
 
+    fn within(&mut self, span_ms: Span) -> u64 {
+        span_ms.draw(&mut self.random) * MS
+    }
+
     /// Injects the faults that are due, and heals the links when it is time.
     pub fn step(&mut self, now_ns: u64, hosts: &mut [Host], network: &Network, events: &Events) {
         if self.heal_at.is_some_and(|at| at <= now_ns) {
@@ -156,6 +165,22 @@ impl Faults {
         }
         self.lose_rows_if_peer_lags(now_ns, hosts, network, events);
         self.prepare_second_death(now_ns, hosts);
+        for number in 0..self.aimed.len() {
+            let (at_ns, victim) = &mut self.aimed[number];
+            if let Some(one) = victim.take_if(|_| *at_ns <= now_ns) {
+                events.count("faults aimed at an event");
+                let leader =
+                    if (CATALOGS..CATALOGS + NODES).contains(&one) { one } else { self.a_leader(hosts) };
+                self.inject(
+                    self.plan.aims[number].1,
+                    Victims { one, leader, other: None },
+                    now_ns,
+                    hosts,
+                    network,
+                    events,
+                );
+            }
+        }
         if self.power_fails_at.take_if(|at| *at <= now_ns).is_some() {
             for host in hosts[CATALOGS..CATALOGS + NODES].iter_mut().filter(|host| host.is_up()) {
                 host.kill(now_ns, true);
@@ -172,15 +197,27 @@ impl Faults {
             return;
         }
         let first = self.next_at == 0;
-        self.next_at = now_ns + self.ms(100..1_400);
+        self.next_at = now_ns + self.within(self.plan.between_faults_ms);
         if first {
             return;
         }
-        let chosen = FAULTS.choose_weighted(&mut self.random, |(fault, weight, _)| weight * emphasis(*fault));
-        let Ok((fault, _, name)) = chosen.copied() else { return };
-        events.count(name);
+        let chosen = self.plan.faults.choose_weighted(&mut self.random, |fault| fault.weight_and_name().0);
+        let Ok(fault) = chosen.copied() else { return };
+        events.count(fault.weight_and_name().1);
         let victims = self.choose_victims(hosts);
         self.inject(fault, victims, now_ns, hosts, network, events);
+    }
+
+    /// Prepares the faults that are aimed at an event, which has just occurred on a host.
+    pub fn notice(&mut self, event: &str, host: usize, now_ns: u64) {
+        let has_begun = self.next_at > 0;
+        for number in (0..self.aimed.len()).filter(|_| has_begun && host < SERVERS) {
+            let Aim(aimed_at, _, after_ms) = &self.plan.aims[number];
+            let (last_ns, victim) = self.aimed[number];
+            if aimed_at == event && victim.is_none() && now_ns >= last_ns + AIM_REST_NS {
+                self.aimed[number] = (now_ns + self.within(*after_ms), Some(host));
+            }
+        }
     }
 
     fn prepare_second_death(&mut self, now_ns: u64, hosts: &mut [Host]) {
@@ -205,15 +242,16 @@ impl Faults {
         events: &Events,
     ) {
         let percent = match step {
-            Step::Expected | Step::Adopted => 12,
-            Step::Sealed => 30,
+            Step::Expected | Step::Adopted => self.plan.shift_fault_percent * 2 / 5,
+            Step::Sealed => self.plan.shift_fault_percent,
         };
-        if self.random.random_ratio(percent, 100)
+        if self.random.random_range(0..100) < percent
             && let [Some(source), Some(target)] =
                 leaders.map(|name| hosts.iter().position(|host| host.name == name))
-            && let Some(&(fault, hits_source)) = SHIFT_FAULTS.choose(&mut self.random)
+            && let Some(&fault) = self.plan.shift_faults.choose(&mut self.random)
         {
             events.count("faults at a step of a shift");
+            let hits_source = self.random.random_ratio(5, 8);
             let (one, other) = if hits_source { (source, target) } else { (target, source) };
             let victims = Victims { one, leader: one, other: (other != one).then_some(other) };
             self.inject(fault, victims, now_ns, hosts, network, events);
@@ -225,10 +263,15 @@ impl Faults {
         let leader = self.a_leader(hosts);
         let one = match self.random.random_range(0..10) {
             0..=4 => leader,
-            5..=7 => CATALOGS + self.random.random_range(0..NODES),
-            _ => self.random.random_range(0..SERVERS),
+            5..=7 => self.any_of(CATALOGS..CATALOGS + NODES, hosts),
+            _ => self.any_of(0..SERVERS, hosts),
         };
         Victims { one, leader, other: None }
+    }
+
+    fn any_of(&mut self, numbers: impl Iterator<Item = usize>, hosts: &[Host]) -> usize {
+        let present: Vec<_> = numbers.filter(|number| !hosts[*number].is_absent).collect();
+        *present.choose(&mut self.random).expect("each role has a host")
     }
 
     fn inject(
@@ -276,11 +319,12 @@ impl Faults {
                 }
                 self.power_fails_at = Some(now_ns + self.ms(50..300));
             }
-            Fault::Freeze => {
-                let until = now_ns + self.ms(50..3_000);
-                if hosts[one].is_up() {
-                    events.note(&hosts[one].name, format_args!("is frozen until {:.3}", until as f64 / 1e6));
-                    hosts[one].frozen_until = Some(until);
+            Fault::Freeze | Fault::FreezeCatalog => {
+                let until = now_ns + self.within(self.plan.down_ms);
+                let frozen = if fault == Fault::Freeze { one..one + 1 } else { 0..CATALOGS };
+                for host in hosts[frozen].iter_mut().filter(|host| host.is_up()) {
+                    events.note(&host.name, format_args!("is frozen until {:.3}", until as f64 / 1e6));
+                    host.frozen_until = Some(until);
                 }
             }
             Fault::Isolate => {
@@ -307,14 +351,15 @@ impl Faults {
                 self.heal_later(now_ns);
             }
             Fault::CutOneWay => {
-                let other = other.unwrap_or_else(|| (one + self.random.random_range(1..SERVERS)) % SERVERS);
+                let others = (0..SERVERS).filter(|other| *other != one);
+                let other = other.unwrap_or_else(|| self.any_of(others, hosts));
                 events.note(&hosts[one].name, format_args!("is not heard by {}", hosts[other].name));
                 network.with_links(now_ns, |links| links.cut(one, other));
                 self.heal_later(now_ns);
             }
             Fault::CutBridge => {
                 // The other nodes can't reach each other, but all reach this one.
-                let bridge = self.random.random_range(0..NODES);
+                let bridge = self.random.random_range(0..self.plan.nodes);
                 let ends: Vec<_> =
                     (0..NODES).filter(|node| *node != bridge).map(|node| CATALOGS + node).collect();
                 events.note(&hosts[CATALOGS + bridge].name, format_args!("is a bridge"));
@@ -354,8 +399,9 @@ impl Faults {
                 hosts[one].disk.fill(free_bytes);
                 self.referee.disk_filled(&hosts[one].name);
             }
-            Fault::LoseRows => {
-                if one < CATALOGS + NODES && !self.has_lost_data {
+            Fault::LoseRows | Fault::LoseRowsWhilePeerLags => {
+                let has_peers = one >= CATALOGS || self.plan.catalogs > 1;
+                if one < CATALOGS + NODES && has_peers && !self.has_lost_data {
                     self.lose_rows(&mut hosts[one], now_ns, events);
                 }
             }
@@ -380,8 +426,10 @@ impl Faults {
             Fault::MoveCatalog => {
                 // One catalog server keeps its address. A server that was isolated during the moves can still
                 // find the catalog through it.
-                let moved = self.random.random_range(0..CATALOGS - 1);
-                self.move_one(&mut hosts[moved], now_ns, events);
+                if self.plan.catalogs > 1 {
+                    let moved = self.random.random_range(0..self.plan.catalogs - 1);
+                    self.move_one(&mut hosts[moved], now_ns, events);
+                }
             }
             Fault::RollBack => {
                 // The catalog would refuse the node if the cluster is upgraded. So the node itself has to stop at an entry that
@@ -412,7 +460,7 @@ impl Faults {
     }
 
     fn heal_later(&mut self, now_ns: u64) {
-        let at = now_ns + self.ms(100..5_000);
+        let at = now_ns + self.within(self.plan.cut_ms);
         self.heal_at = Some(self.heal_at.map_or(at, |before| before.max(at)));
     }
 
@@ -432,17 +480,19 @@ impl Faults {
         events: &Events,
     ) {
         if !self.has_lost_data
+            && self.plan.faults.contains(&Fault::LoseRowsWhilePeerLags)
             && let Some(names) = self.referee.ahead_and_behind()
             && let [Some(ahead), Some(behind)] =
                 names.map(|name| hosts.iter().position(|host| host.name == name))
         {
-            events.count("rows lost while a peer lags");
+            events.count(Fault::LoseRowsWhilePeerLags.weight_and_name().1);
             self.lose_rows(&mut hosts[ahead], now_ns, events);
             hosts[ahead].start_at = Some(now_ns + 20 * MS);
             network.with_links(now_ns, |links| {
                 links.heal_all();
                 for other in (CATALOGS..CATALOGS + NODES).filter(|other| ![ahead, behind].contains(other)) {
                     links.cut(other, behind);
+                    links.cut(other, ahead);
                 }
             });
             self.heal_later(now_ns);
@@ -460,7 +510,7 @@ impl Faults {
     fn kill(&mut self, host: &mut Host, now_ns: u64) {
         if host.is_up() {
             host.kill(now_ns, self.random.random_ratio(1, 2));
-            host.start_at = Some(now_ns + self.ms(20..3_000));
+            host.start_at = Some(now_ns + self.within(self.plan.down_ms));
         }
     }
 

@@ -17,14 +17,9 @@ use crate::{
 use afdg_replication::Substitutes;
 use afdg_runtime::{Entropy, World};
 use afdg_types::limits::FORMAT_VERSION;
+use parking_lot::Mutex;
 use rand::{RngCore, SeedableRng, rngs::StdRng};
-use std::{
-    future::Future,
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    task::Poll,
-    time::Duration,
-};
+use std::{future::Future, pin::Pin, sync::Arc, task::Poll, time::Duration};
 use tokio::{runtime::Runtime, sync::Notify, time::Instant};
 
 /// Arbitrary constants that give the disk and the store of a host different seeds.
@@ -55,7 +50,7 @@ impl Process {
         stop: &Notify,
         failed: impl Future<Output = String>,
     ) -> Option<Ended> {
-        *phase.lock().unwrap_or_else(PoisonError::into_inner) = Phase::Running;
+        *phase.lock() = Phase::Running;
         tokio::select! {
             why = failed => Some(Ended::Failed(why)),
             () = stop.notified() => None,
@@ -91,6 +86,8 @@ pub struct Host {
     pub store: SimStore,
     pub clock: HostClock,
     pub port: Port,
+    /// The seed has fewer servers of this role, so the host never starts a process.
+    pub is_absent: bool,
     program: Program,
     witness: Arc<HostWitness>,
     network: Network,
@@ -144,6 +141,7 @@ impl Host {
             store: SimStore::new(name, seed ^ STORE_SEED, events.clone()),
             clock: HostClock::new(origin),
             port,
+            is_absent: false,
             program,
             witness,
             network: network.clone(),
@@ -171,13 +169,16 @@ impl Host {
 
     pub fn phase(&self) -> Option<Phase> {
         let process = self.process.as_ref()?;
-        Some(process.phase.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Some(process.phase.lock().clone())
     }
 
     /// Starts a process at simulated time `now`.
     pub fn start(&mut self, now: Instant) {
-        self.starts += 1;
         self.start_at = None;
+        if self.is_absent {
+            return;
+        }
+        self.starts += 1;
         self.events.note(&self.name, format_args!("starts process {}", self.starts));
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -226,7 +227,7 @@ impl Host {
         let noted = Arc::clone(&phase);
         runtime.spawn(async move {
             let ended = main.await;
-            *noted.lock().unwrap_or_else(PoisonError::into_inner) = Phase::Ended(ended);
+            *noted.lock() = Phase::Ended(ended);
         });
         self.process = Some(Running { runtime, phase, stop, ran_to: now, is_earlier });
     }
@@ -280,7 +281,7 @@ struct HostEntropy(Mutex<StdRng>);
 
 impl Entropy for HostEntropy {
     fn random_u128(&self) -> u128 {
-        let mut random = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut random = self.0.lock();
         u128::from(random.next_u64()) << 64 | u128::from(random.next_u64())
     }
 }

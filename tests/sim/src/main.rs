@@ -4,8 +4,10 @@
 //! The main process starts as many of them as there are processors.
 
 mod alarms;
+mod batch;
 mod bugs;
 mod changelog;
+mod child;
 mod clients;
 mod clock;
 mod cluster;
@@ -19,47 +21,45 @@ mod host;
 mod invariants;
 mod letters;
 mod net;
+mod plan;
 mod records;
 mod referee;
-mod runner;
+mod scenarios;
 mod simulation;
 mod store;
 mod survivors;
 mod travel;
 mod versions;
 mod witness;
-mod workload;
 
+use afdg_types::planted;
+use anyhow::{Result, ensure};
 use clap::Parser;
-use std::process::ExitCode;
+use scenarios::Choices;
+use std::{io::Write, process::ExitCode};
 
 /// Simulates grids from seeds and looks for broken promises.
 #[derive(Parser)]
 #[command(name = "afdg-sim", version)]
 pub struct Arguments {
-    /// How many seeds to simulate
+    /// How many seeds to simulate. From 1000 on, they must reach every mark
     #[arg(long, default_value_t = 200)]
     seeds: u64,
-    /// The first of them. Instead of the general clients, seeds from 1000000000 on simulate subscriptions and indexes, from
-    /// 2000000000 on waits and streams, from 3000000000 on repairs, and from 4000000000 on a compacted subscription
+    /// The first of them
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// Skip the seeds whose regions never split or merge. They don't count for --seeds
-    #[arg(long, conflicts_with = "bugs")]
-    only_shifts: bool,
-    /// Simulate this seed alone and print what happens in it
-    #[arg(long, conflicts_with_all = ["seeds", "first", "only_shifts", "twice", "bugs"])]
+    /// Simulate this seed alone and print its choices and what happens in it
+    #[arg(long, conflicts_with_all = ["seeds", "first", "twice", "bugs"])]
     seed: Option<u64>,
+    #[command(flatten)]
+    choices: Choices,
     /// Simulate each seed twice and compare what happened
     #[arg(long)]
     twice: bool,
-    /// Plant each bug and look for it: with its known seed, then with others
-    #[arg(long, conflicts_with = "twice")]
+    /// Plant each bug, and look for it with five seeds of its scenario
+    #[arg(long, conflicts_with_all = ["twice", "seeds"])]
     bugs: bool,
-    /// Plant only so many of them, chosen at random
-    #[arg(long, requires = "bugs", value_name = "N")]
-    some: Option<usize>,
-    /// Plant this bug (its names: --bugs)
+    /// Plant this bug
     #[arg(long, value_name = "NAME", conflicts_with = "bugs")]
     bug: Option<String>,
     /// Processes at the same time [default: as many as processors]
@@ -71,5 +71,39 @@ pub struct Arguments {
 }
 
 fn main() -> ExitCode {
-    runner::run(&Arguments::parse())
+    match run(&Arguments::parse()) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("{error:#}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// Returns `true` if all checks have passed.
+fn run(arguments: &Arguments) -> Result<bool> {
+    ensure!(
+        planted::BUILT_IN,
+        "the simulator needs debug assertions: build it with --profile sim instead of --release"
+    );
+    let bug = arguments.bug.as_deref().map(bugs::named).transpose()?;
+    let seed = arguments.child.or(arguments.seed).unwrap_or(arguments.first);
+    // Also for a batch, so that wrong choices are reported once.
+    let plan = arguments.choices.plan_of(seed)?;
+    if arguments.child.is_some() {
+        child::report(seed, plan, bug)
+    } else if arguments.seed.is_some() {
+        child::replay(seed, plan, bug)
+    } else if arguments.bugs {
+        bugs::find_all(arguments)
+    } else {
+        Ok(batch::run(arguments, bug))
+    }
+}
+
+/// Prints `text`. Ignores errors, because the reader may close the pipe.
+fn say(text: &str) {
+    let _ = std::io::stdout().lock().write_all(text.as_bytes());
+    let _ = std::io::stdout().flush();
 }

@@ -11,6 +11,7 @@ use crate::{
         election_safety::ElectionSafety,
         finished_messages, leader_completeness,
         log_matching::LogMatching,
+        moves::Moves,
         read_costs,
         second_machine::SecondMachine,
         segment_files::Files,
@@ -28,12 +29,16 @@ use afdg_types::{
 };
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 use xxhash_rust::xxh3::xxh3_64;
+
+/// More than a log keeps between two small checkpoints.
+const LAG_ENTRIES: u64 = 150;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -51,6 +56,7 @@ struct Shared {
     lost_rows: BTreeSet<String>,
     filled_disks: BTreeSet<String>,
     owners: SlotOwners,
+    moves: Moves,
     /// The last step of any shift, until the faults take it.
     shift_step: Option<(Step, Shift)>,
     /// Follows the counters until a disaster. `None` in other seeds.
@@ -95,6 +101,7 @@ impl Referee {
             lost_rows,
             filled_disks,
             owners: SlotOwners::new(),
+            moves: Moves::default(),
             shift_step: None,
             survivors: None,
             is_retired: false,
@@ -103,7 +110,7 @@ impl Referee {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     /// Begins to record what each replica holds of the counters. Must precede the first entry.
@@ -150,13 +157,16 @@ impl Referee {
         shared.survivors.iter_mut().for_each(|survivors| survivors.deleted(host, group));
     }
 
-    /// Returns two hosts, the first of which is known to have purged entries that the second one has not received yet.
+    /// Returns two hosts, the first of which has so many more entries of a group that it may have purged the second's.
     pub fn ahead_and_behind(&self) -> Option<[String; 2]> {
-        let logs = &self.lock().logs;
+        let Shared { logs, leaders, .. } = &*self.lock();
+        let end_of = |log: &MirroredLog| log.entries.last_key_value().map(|(index, _)| *index);
         logs.iter().find_map(|((behind, group), log)| {
-            let last = *log.entries.last_key_value()?.0;
-            let ((ahead, _), _) =
-                logs.iter().find(|((_, other), log)| other == group && log.purged.index > last)?;
+            let far_end = Some(end_of(log)? + LAG_ENTRIES);
+            // A leader keeps entries for a follower that lacks them.
+            let mut followers =
+                logs.iter().filter(|((host, other), _)| other == group && leaders.get(group) != Some(host));
+            let ((ahead, _), _) = followers.find(|(_, log)| end_of(log) > far_end)?;
             Some([ahead.clone(), behind.clone()])
         })
     }
@@ -228,13 +238,14 @@ impl Referee {
         Ok(())
     }
 
-    /// Checks that all messages have ended without a trace. Holds only in an idle grid without lasting schedules.
-    pub fn check_messages_finished(&self) -> anyhow::Result<()> {
+    /// Checks that all messages have ended without a trace. Holds only in an idle grid.
+    pub fn check_messages_finished(&self, is_restored: bool) -> anyhow::Result<()> {
         let shared = self.lock();
         let catalog = shared.catalog().context("there is no catalog")?;
         let is_listed = |group: u64| catalog.regions.contains_key(&RegionId(group));
         for (group, known) in shared.groups.iter().filter(|(group, _)| is_listed(**group)) {
-            finished_messages::check(known.machine.rows()).with_context(|| format!("region {group}"))?;
+            finished_messages::check(known.machine.rows(), is_restored)
+                .with_context(|| format!("region {group}"))?;
         }
         Ok(())
     }
@@ -322,6 +333,7 @@ impl Referee {
         }
         if is_new && let Some(catalog) = known.machine.catalog() {
             shared.owners.catalog_applied(catalog, &shared.events);
+            shared.moves.catalog_applied(catalog, &shared.events);
         } else if is_new
             && let Some(step) = shared.owners.region_applied(RegionId(group), &known.machine, &shared.events)
         {
@@ -346,6 +358,9 @@ impl Referee {
             shared
                 .events
                 .violation("segments", format_args!("{host} restores group {group} to {at:?}: {error}"));
+        }
+        if at.index > 0 {
+            shared.moves.received(host, group);
         }
         // The snapshot replaces the log up to this entry.
         let log = shared.logs.entry((host.to_owned(), group)).or_default();
@@ -372,6 +387,7 @@ impl Shared {
     }
 
     fn append(&mut self, host: &str, group: u64, at: Position, entry: &Bytes) {
+        self.moves.received(host, group);
         let digest = xxh3_64(entry);
         let log = self.logs.entry((host.to_owned(), group)).or_default();
         let before = log.entries.get(&at.index.wrapping_sub(1)).map(|(term, _)| *term);

@@ -2,28 +2,27 @@
 
 use crate::{
     clients::{self, Board, Stage},
-    cluster::{self, CATALOGS, Change, FIRST_NODES, NODES, Port, Shape, Shifts},
+    cluster::{self, CATALOGS, Port},
     disaster::Disaster,
     events::Events,
     faults::Faults,
     host::{Ended, Host, Main, Phase, Process},
     invariants::answers,
     net::{LATENCY_NS_MIN, Network},
+    plan::{Change, Kind, Plan},
     referee::Referee,
-    workload::Workload,
 };
 use afdg_replication::row_store::CheckpointStore;
 use afdg_types::limits::FORMAT_VERSION;
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-const SECOND: u64 = 1_000_000_000;
+const MS: u64 = 1_000_000;
+const SECOND: u64 = 1_000 * MS;
 /// Simulated time limits for the start of the grid, and for its recovery after the last fault.
 const START_LIMIT: u64 = 60 * SECOND;
 const SETTLE_LIMIT: u64 = 120 * SECOND;
-/// Duration of a calm start.
-const CALM: u64 = 3 * SECOND;
 /// Interval at which a rolling deployment replaces one earlier program.
 const DEPLOY_EVERY: u64 = SECOND;
 
@@ -37,60 +36,55 @@ pub struct Simulation {
     origin: Instant,
     now_ns: u64,
     seed: u64,
-    shape: Shape,
+    plan: Arc<Plan>,
 }
 
 impl Simulation {
-    pub fn new(seed: u64, events: Events) -> Self {
-        let board = Board::new(events.clone(), Workload::of_seed(seed));
-        Self::with_board(seed, board, events, Instant::now(), 0)
+    pub fn new(seed: u64, plan: Plan, events: Events) -> Self {
+        let plan = Arc::new(plan);
+        let board = Board::new(events.clone(), plan.clone());
+        Self::with_board(seed, plan, board, events, Instant::now(), 0)
     }
 
     /// Creates a grid at the simulated time `now_ns`. If the board has a backup, the clients restore it.
-    fn with_board(seed: u64, board: Board, events: Events, origin: Instant, now_ns: u64) -> Self {
+    fn with_board(
+        seed: u64,
+        plan: Arc<Plan>,
+        board: Board,
+        events: Events,
+        origin: Instant,
+        now_ns: u64,
+    ) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let network = Network::new(random.random());
         let referee = Referee::new(events.clone());
-        let (regions, shifts) = (random.random_range(1..=3), Shifts::of_seed(seed));
-        // The catalog plans no shifts while the nodes have different programs.
-        let has_disaster = board.workload == Workload::Repairs;
-        if has_disaster {
+        if plan.has_disaster {
             referee.expect_disaster();
         }
-        let shifts = if has_disaster { Shifts::Requested } else { shifts };
-        let keeps_programs = board.has_backup() || shifts == Shifts::Planned || has_disaster;
-        let shape = Shape {
-            regions: if shifts == Shifts::Planned { 0 } else { regions },
-            shifts,
-            has_calm_start: seed % 4 == 3,
-            checkpoint_bytes: *[2_000, 8_000, 40_000].get(random.random_range(0..3)).unwrap_or(&8_000),
-            change: [Change::Nothing, Change::Versions, Change::Format]
-                [random.random_range(0..if keeps_programs { 1 } else { 3 })],
-            has_backups: random.random_ratio(1, 3) && !has_disaster && board.workload != Workload::Mirrors,
-            log_segment_bytes: 2_048 << random.random_range(0..6),
-        };
-        events.note("seed", format_args!("{seed}: {shape:?}"));
-        let mut hosts = cluster::hosts(&network, &events, &referee, origin, random.random(), shape, &board);
-
-        hosts.push(clients_host(&network, &events, &referee, origin, random.random(), &board, shape));
-        let faults = Faults::new(random.random(), referee.clone());
-        Self { events, network, hosts, faults, referee, board, origin, now_ns, seed, shape }
+        let mut hosts = cluster::hosts(&network, &events, &referee, origin, random.random(), &plan, &board);
+        hosts.push(clients_host(&network, &events, &referee, origin, random.random(), &board));
+        let faults = Faults::new(random.random(), plan.clone(), referee.clone());
+        Self { events, network, hosts, faults, referee, board, origin, now_ns, seed, plan }
     }
 
     pub fn run(&mut self) {
+        self.run_stages();
+        self.events.add("simulated seconds", self.now_ns / SECOND);
+    }
+
+    fn run_stages(&mut self) {
         self.start();
         if !self.until(START_LIMIT, Self::stage_is_done) {
             return self.violation("the grid does not become ready");
         }
         self.board.set_stage(Stage::Load);
-        if self.board.workload == Workload::Repairs {
+        if self.plan.has_disaster {
             return self.repair();
         }
-        if self.shape.has_calm_start {
-            self.until(CALM, |_| false);
-        }
+        self.until(self.plan.calm_ms * MS, |_| false);
         self.inject_faults();
         self.board.set_stage(Stage::Settle);
+        self.finish_deployment();
         if !self.until(SETTLE_LIMIT, Self::stage_is_done) {
             return self.violation("calls do not succeed again after the faults have ended");
         }
@@ -101,17 +95,15 @@ impl Simulation {
         self.check_money();
         answers::check(&self.board.history(), &self.events);
         self.await_idle(Self::find_unfinished);
-        self.check_leftovers();
+        self.await_idle(Self::find_leftover);
         if self.board.has_backup() && !self.events.has_violation() {
             self.restore();
         }
-        self.events.add("simulated seconds", self.now_ns / SECOND);
-        self.events.count("seeds");
     }
 
     /// Lets a disaster end the load. The operator repairs it, while servers are killed.
     fn repair(&mut self) {
-        let mut disaster = Disaster::new(self.seed, self.now_ns, &self.events);
+        let mut disaster = Disaster::new(self.seed, self.plan.clone(), self.now_ns, &self.events);
         loop {
             disaster.take_copies(self.now_ns, &mut self.hosts, &self.referee);
             if disaster.is_due(self.now_ns) || self.events.has_violation() {
@@ -121,41 +113,47 @@ impl Simulation {
         }
         let aftermath = disaster.strike(self.now_ns, &mut self.hosts, &self.referee, &self.board.settings);
         self.board.begin_repair(aftermath);
+        let is_repaired = |simulation: &Self| simulation.board.stage() == Stage::Over;
         while let Some((pause_ns, victim)) = disaster.next_kill() {
-            if !self.until(pause_ns, Self::stage_is_done) && self.hosts[victim].is_up() {
+            if !self.until(pause_ns, is_repaired) && self.hosts[victim].is_up() {
                 self.events.count("kills during a repair");
                 self.hosts[victim].kill(self.now_ns, true);
                 self.hosts[victim].start_at = Some(self.now_ns + SECOND / 2);
             }
         }
-        if !self.until(SETTLE_LIMIT, Self::stage_is_done) {
-            return self.violation("the repair does not end");
+        if !self.until(SETTLE_LIMIT, is_repaired) {
+            self.violation("the repair does not end");
         }
-        self.events.add("simulated seconds", self.now_ns / SECOND);
-        self.events.count("seeds");
     }
 
     /// Replaces the grid with a new one, into which the last backup is restored under faults.
     fn restore(&mut self) {
         self.hosts.iter_mut().for_each(|host| host.kill(self.now_ns, true));
-        *self =
-            Self::with_board(!self.seed, self.board.clone(), self.events.clone(), self.origin, self.now_ns);
+        let plan = Arc::new(self.plan.for_restore(!self.seed));
+        *self = Self::with_board(
+            !self.seed,
+            plan,
+            self.board.clone(),
+            self.events.clone(),
+            self.origin,
+            self.now_ns,
+        );
         self.board.set_stage(Stage::Open);
         self.start();
         if !self.until(START_LIMIT, |simulation| simulation.board.stage() != Stage::Open) {
             return self.violation("the grid for the restore does not become ready");
         }
         self.inject_faults();
-        if !self.until(SETTLE_LIMIT, Self::stage_is_done) {
+        if !self.until(SETTLE_LIMIT, |simulation| simulation.board.stage() == Stage::Over) {
             return self.violation("the restored grid does not answer");
         }
         self.check_money();
-        self.check_leftovers();
+        self.await_idle(Self::find_leftover);
     }
 
-    /// Injects faults for 8 s, or until the clients leave [`Stage::Load`].
+    /// Injects faults for the plan's time, or until the clients leave [`Stage::Load`].
     fn inject_faults(&mut self) {
-        let until = self.now_ns + 8 * SECOND;
+        let until = self.now_ns + self.plan.faults_ms * MS;
         while self.now_ns < until && self.board.stage() == Stage::Load && !self.events.has_violation() {
             self.faults.step(self.now_ns, &mut self.hosts, &self.network, &self.events);
             self.step();
@@ -163,18 +161,25 @@ impl Simulation {
         self.faults.end(self.now_ns, &mut self.hosts, &self.network, &self.events);
     }
 
-    fn check_money(&self) {
-        let balances = self.board.balances();
-        if self.board.workload == Workload::General && balances.iter().sum::<i64>() != Board::money() {
-            let what = format_args!("{balances:?} are not {} in all", Board::money());
-            self.events.violation("money is neither made nor lost", what);
+    /// Restarts the nodes that lack the newest version. Until then, a subscription may hold a record for it.
+    fn finish_deployment(&mut self) {
+        if self.plan.has_subscriber() && matches!(self.plan.change, Change::Versions | Change::Rollout) {
+            for node in CATALOGS..CATALOGS + self.plan.nodes {
+                if !self.board.is_outdated(&self.hosts[node].name) {
+                    continue;
+                }
+                self.hosts[node].kill(self.now_ns, false);
+                self.hosts[node].start_at = Some(self.now_ns);
+                self.until(DEPLOY_EVERY, |_| false);
+            }
         }
     }
 
-    /// The other workloads have dead letters and schedules that remain.
-    fn check_leftovers(&mut self) {
-        if self.board.workload == Workload::Waits {
-            self.await_idle(Self::find_leftover);
+    fn check_money(&self) {
+        let balances = self.board.balances();
+        if self.plan.has(Kind::Transfers) && balances.iter().sum::<i64>() != Board::money() {
+            let what = format_args!("{balances:?} are not {} in all", Board::money());
+            self.events.violation("money is neither made nor lost", what);
         }
     }
 
@@ -207,18 +212,15 @@ impl Simulation {
 
     /// Returns a row that a message has left behind.
     fn find_leftover(&self) -> Option<(&'static str, anyhow::Error)> {
-        Some(("messages leave nothing behind", self.referee.check_messages_finished().err()?))
+        Some((
+            "messages leave nothing behind",
+            self.referee.check_messages_finished(self.board.is_restored()).err()?,
+        ))
     }
 
     fn start(&mut self) {
         let now = self.instant();
-        // With a spare node, a disaster could leave no replica at all of a region.
-        let has_spare = self.board.workload != Workload::Repairs;
-        let spare = CATALOGS + FIRST_NODES..CATALOGS + NODES;
-        for (_, host) in (0..).zip(&mut self.hosts).filter(|(number, _)| has_spare || !spare.contains(number))
-        {
-            host.start(now);
-        }
+        self.hosts.iter_mut().for_each(|host| host.start(now));
     }
 
     fn stage_is_done(&self) -> bool {
@@ -251,12 +253,12 @@ impl Simulation {
     fn step(&mut self) {
         self.network.deliver(self.now_ns);
         self.faults.supervise(self.now_ns, &mut self.hosts, &self.events);
-        if self.board.workload != Workload::General && self.now_ns.is_multiple_of(DEPLOY_EVERY) {
+        if self.plan.needs_upgrade() && self.now_ns.is_multiple_of(DEPLOY_EVERY) {
             self.deploy();
         }
         let until_ns = self.now_ns + LATENCY_NS_MIN;
         let (now, until) = (self.instant(), self.origin + Duration::from_nanos(until_ns));
-        for host in &mut self.hosts {
+        for (number, host) in self.hosts.iter_mut().enumerate() {
             if host.start_at.is_some_and(|at| at <= self.now_ns) {
                 host.start(now);
             }
@@ -266,13 +268,14 @@ impl Simulation {
             };
             host.frozen_until = None;
             host.run(until, was_frozen);
+            self.events.take_recent(|event| self.faults.notice(event, number, until_ns));
         }
         self.now_ns = until_ns;
         self.events.set_now(until_ns);
         crate::determinism::set_now(until_ns);
     }
 
-    /// Replaces one earlier program once the load has begun. These clients need the upgrade, which faults rarely allow.
+    /// Replaces one earlier program once the load has begun. Faults alone rarely allow the upgrade.
     fn deploy(&mut self) {
         if self.board.stage() == Stage::Open {
             return;
@@ -296,19 +299,16 @@ fn clients_host(
     origin: Instant,
     seed: u64,
     board: &Board,
-    shape: Shape,
 ) -> Host {
     let board = board.clone();
     let program = Box::new(move |Process { world, .. }| -> Main {
         let board = board.clone();
         Box::pin(async move {
+            let endpoints = cluster::endpoints(&board.plan);
             if board.has_backup() {
-                clients::backups::restore(world, cluster::endpoints(), board).await;
+                clients::backups::restore(world, endpoints, board).await;
             } else {
-                if shape.has_backups {
-                    tokio::spawn(clients::backups::take(world.clone(), cluster::endpoints(), board.clone()));
-                }
-                clients::run(world, cluster::endpoints(), board, shape.shifts).await;
+                clients::run(world, endpoints, board).await;
             }
             // Never return: the clients' process would be restarted.
             std::future::pending::<Ended>().await

@@ -7,12 +7,9 @@ use afdg_replication::row_store::{
 };
 use afdg_types::Rows;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use std::{
-    collections::BTreeMap,
-    ops::Bound,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 /// The store of one host. Survives the host's processes. Cheap to clone.
 #[derive(Clone)]
@@ -85,7 +82,7 @@ impl SimStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     /// Handles the death of the host: a random number of the oldest changes that were not durable survive.

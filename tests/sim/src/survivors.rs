@@ -15,7 +15,7 @@ pub type Counts = BTreeMap<u64, i64>;
 pub type Holdings = BTreeMap<u64, (u64, Counts)>;
 
 pub fn counter(number: u64) -> AgentRef {
-    AgentRef::new("counter.v1.Counter", &format!("c{number}")).expect("the name is valid")
+    AgentRef::new("counter.v1.Counter", &format!("survivor-{number}")).expect("the name is valid")
 }
 
 #[derive(Default)]

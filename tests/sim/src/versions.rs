@@ -1,23 +1,24 @@
 //! The programs of region nodes, and the check that a turn keeps its version.
 
 use crate::{
+    clients::{Board, Stage},
     events::Events,
-    travel::{Agency, Clerk},
-    workload::Workload,
+    plan::{Change, Kind, Plan},
+    travel::Clerk,
 };
 use afdg_agent::{
     AgentType, NativeHost,
     host::{AgentHost, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
 };
-use afdg_tests::checkout::{Ledger, checkouts};
+use afdg_tests::checkout::checkouts;
 use afdg_types::MessageId;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The versions that a program can have of the account, of the meter, or of the desk and the gate.
-pub const PROGRAMS: [&[u32]; 4] = [&[1], &[1, 2], &[1, 2], &[2]];
+const PROGRAMS: [&[u32]; 4] = [FIRST, BOTH, BOTH, &[2]];
+const FIRST: &[u32] = &[1];
+const BOTH: &[u32] = &[1, 2];
 
 /// The id of a turn's message, and the turn's seed. They are the same in all runs of a recorded turn.
 type TurnKey = (MessageId, u64);
@@ -27,47 +28,52 @@ type TurnKey = (MessageId, u64);
 pub struct Versions {
     first: Arc<Mutex<BTreeMap<TurnKey, u32>>>,
     events: Events,
-    ledger: Ledger,
-    agency: Agency,
-    workload: Workload,
+    board: Board,
+    plan: Arc<Plan>,
 }
 
 impl Versions {
-    pub fn new(events: Events, ledger: Ledger, agency: Agency, workload: Workload) -> Self {
-        Self { first: Arc::default(), events, ledger, agency, workload }
+    pub fn new(events: Events, board: Board, plan: Arc<Plan>) -> Self {
+        Self { first: Arc::default(), events, board, plan }
     }
 
-    /// Returns a program with the workload's agent types, and these versions of those in [`PROGRAMS`].
-    pub fn program(&self, hosted: &'static [u32]) -> Arc<dyn AgentHost> {
+    /// Returns a program with the agent types of the seed's clients, for a node that starts now. `random` selects its versions.
+    pub fn program(&self, node: &str, random: u64) -> Arc<dyn AgentHost> {
+        let hosted = match (self.plan.change, self.board.stage()) {
+            (Change::Nothing | Change::Format, _) | (Change::Rollout, Stage::Open) => FIRST,
+            (Change::Versions, Stage::Open | Stage::Load) => PROGRAMS[random as usize % PROGRAMS.len()],
+            (Change::Versions | Change::Rollout, _) => BOTH,
+        };
+        self.board.set_outdated(node, hosted == FIRST);
+        // The counter is always there, for a disaster.
+        let mut types = vec![afdg_example_counter::counter()];
         let versions =
             |new: fn() -> AgentType| hosted.iter().map(move |version| new().with_version(*version));
-        let agents = match self.workload {
-            Workload::General => versions(afdg_example_bank::account)
-                .chain(checkouts(self.ledger.clone(), "charge"))
-                .fold(NativeHost::new(), NativeHost::with)
-                .with(afdg_example_counter::counter())
-                .with(afdg_example_shop::customer())
-                .with(afdg_tests::mail::mail_box())
-                .with(afdg_tests::ticker::ticker())
-                .with(afdg_tests::alarm::alarm()),
-            Workload::Repairs => NativeHost::new().with(afdg_example_counter::counter()),
-            Workload::Subscriptions | Workload::Mirrors => {
-                versions(afdg_tests::meter::meter).fold(NativeHost::new(), NativeHost::with)
-            }
-            Workload::Waits => {
-                let clerk = Clerk::new(self.agency.clone());
-                hosted
-                    .iter()
-                    .flat_map(|version| clerk.types(*version))
-                    .fold(NativeHost::new(), NativeHost::with)
-            }
-        };
+        let has = |kind| self.plan.has(kind);
+        types.extend(has(Kind::Counters).then(afdg_example_shop::customer));
+        types.extend((has(Kind::Letters) || has(Kind::Census)).then(afdg_tests::mail::mail_box));
+        types.extend(has(Kind::Alarms).then(afdg_tests::alarm::alarm));
+        types.extend(has(Kind::Topics).then(afdg_tests::ticker::ticker));
+        if has(Kind::Transfers) {
+            types.extend(versions(afdg_example_bank::account));
+        }
+        if has(Kind::Checkouts) {
+            types.extend(checkouts(self.board.ledger.clone(), "charge"));
+        }
+        if self.plan.has_subscriber() {
+            types.extend(versions(afdg_tests::meter::meter));
+        }
+        if has(Kind::Waits) {
+            let clerk = Clerk::new(self.board.agency.clone());
+            types.extend(hosted.iter().flat_map(|version| clerk.types(*version)));
+        }
+        let agents = types.into_iter().fold(NativeHost::new(), NativeHost::with);
         Arc::new(Program { agents, hosted, versions: self.clone() })
     }
 
     fn check(&self, turn: &Turn, hosted: &[u32]) {
         let version = turn.version.unwrap_or_default();
-        let mut known = self.first.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.first.lock();
         let first = *known.entry((turn.message_id, turn.seed)).or_insert(version);
         if first != version && hosted.contains(&first) {
             let what = format_args!(
@@ -95,7 +101,12 @@ impl AgentHost for Program {
 
     async fn run(&self, turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
         self.versions.check(&turn, self.hosted);
-        self.agents.run(turn, view).await
+        let events = &self.versions.events;
+        let began_ns = events.now_ns();
+        let result = self.agents.run(turn, view).await;
+        // Its calls and actions have taken effect now, and its own changes have not.
+        events.add("handlers returned after a wait", (events.now_ns() > began_ns).into());
+        result
     }
 
     async fn check_promise(

@@ -142,6 +142,7 @@ impl CheckpointScheduler {
                     // Nothing is lost: the rows are in memory, and the log keeps their entries. But both would grow
                     // without limit, so the server stops.
                     Ok(Err(why)) => {
+                        afdg_types::sometimes!("rows: a failed checkpoint stops the server");
                         tracing::error!(group, why, "a checkpoint failed");
                         tasks.fail(format!("a checkpoint of group {group} failed: {why}"));
                     }

@@ -56,16 +56,19 @@ pub(super) async fn recover(disk: &dyn Disk, folder: &Path) -> Result<Recovered,
         let bytes = disk.read(&file).await.map_err(failed("read", &file))?;
         replay.check_sequence(sequence, &file)?;
         let last = at + 1 == sequences.len();
+        afdg_types::sometimes!("log: several segments are read", at > 0);
         match replay.segment(sequence, &bytes, &file, last)? {
             End::Whole => zeros_from = None,
             // If a segment follows, its sequence number shows that no record is missing.
             End::Reserved { keep } => zeros_from = Some(keep),
             End::Torn { keep: Some(offset), found } => {
+                afdg_types::sometimes!("log: a torn end is cut off");
                 tracing::warn!(file = %file.display(), offset, found, "cut off the torn end of the log");
                 disk.truncate(&file, offset).await.map_err(failed("cut", &file))?;
                 zeros_from = None;
             }
             End::Torn { keep: None, found } => {
+                afdg_types::sometimes!("log: an unfinished segment is removed");
                 tracing::warn!(file = %file.display(), offset = 0, found, "removed an unfinished segment");
                 disk.remove(&file).await.map_err(failed("remove", &file))?;
                 zeros_from = zeros_from.filter(|_| !planted(Bug::AppendsBehindZeros));

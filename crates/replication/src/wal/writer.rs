@@ -151,6 +151,7 @@ impl Writer {
     /// has space again.
     async fn fail_all(mut self, error: io::Error, bytes: usize) {
         let reason = format!("an earlier write to the log failed: {error}");
+        afdg_types::sometimes!("log: a failed write stops the server");
         tracing::error!(%error, "the log can't be written; this node has to stop");
         self.active = None;
         self.failure.send_replace(Some(reason.clone()));
@@ -363,6 +364,7 @@ impl Writer {
             // the disk, even to the next process. So the failed write is truncated. If that fails too,
             // recovery handles the remaining bytes.
             if let Err(error) = self.disk.truncate(&active.path, durable).await {
+                afdg_types::sometimes!("log: a failed write stays in the file");
                 tracing::warn!(%error, file = %active.path.display(), "can't cut off a failed write");
             }
         }
@@ -377,8 +379,10 @@ impl Writer {
             let oldest = self.shared.ledger().deletable();
             let Some(oldest) = oldest else { return };
             let path = self.folder.join(file_name(oldest));
+            afdg_types::sometimes!("log: an old segment is deleted");
             match self.disk.remove(&path).await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    afdg_types::sometimes!("log: an old segment is not deleted at once");
                     tracing::warn!(%error, file = %path.display(), "can't delete an old segment");
                     self.sweep = true;
                     return;

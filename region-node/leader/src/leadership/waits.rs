@@ -148,6 +148,7 @@ impl<R> Leadership<R> {
                      again. Call in one order only, or send instead of calling"
                 );
                 if self.refuse_waiting(&agent, call, GridError::new(Reason::CallCycle, text)) {
+                    afdg_types::sometimes!("turn: a cycle of calls is broken");
                     tracing::info!(%agent, id = %call, cycle, "a call is refused to break a cycle of waiting agents");
                 }
             }

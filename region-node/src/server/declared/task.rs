@@ -100,6 +100,7 @@ impl Declaring {
             if format_version > FIRST_FORMAT_VERSION
                 && !std::mem::replace(&mut self.has_asked_for_upgrade, true)
             {
+                afdg_types::sometimes!("node: declarations wait for an upgrade");
                 tracing::warn!(why = error.message, "the program's declarations wait for an upgrade");
             }
             return false;

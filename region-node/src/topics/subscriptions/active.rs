@@ -184,6 +184,7 @@ impl Subscribed {
         if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             *warned_at = Some(Instant::now());
             let (agent_type, topic) = (self.agent_type.as_str(), self.topic.as_str());
+            afdg_types::sometimes!("subscription: does not advance");
             tracing::warn!(agent_type, topic, partition, problem, "a subscription does not advance");
         }
     }

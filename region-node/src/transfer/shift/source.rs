@@ -37,6 +37,7 @@ pub async fn run(here: &NodeContext, handle: &RegionHandle, shift: &Shift, pacer
             true
         }
         Err(error) => {
+            afdg_types::sometimes!("shift: is interrupted");
             tracing::warn!(number, %from, %to, %error, "a shift is interrupted");
             settle(here, handle, shift).await
         }
@@ -100,6 +101,7 @@ async fn expect(target: &Target<'_>, shift: &Shift, attempt: u64) -> Result<(), 
         match target.ask(&step, PATIENCE).await? {
             (true, _) => return Ok(()),
             (false, Some(own)) if own.last_shift >= shift.number => {
+                afdg_types::sometimes!("shift: an earlier leader has begun it");
                 return Err(GridError::new(Reason::NotReady, "an earlier leader has begun this shift"));
             }
             (false, _) => sleep(ASK_AGAIN).await,
@@ -120,6 +122,8 @@ pub async fn settle(here: &NodeContext, handle: &RegionHandle, shift: &Shift) ->
             None => sleep(ASK_AGAIN).await,
         }
     };
+    afdg_types::sometimes!("shift: an interrupted one turns out adopted", decision == Decision::Adopted);
+    afdg_types::sometimes!("shift: an interrupted one turns out refused", decision == Decision::Refused);
     // If a seal with an unknown outcome takes effect after this step, the catalog's decision reopens the slots.
     decision == Decision::Adopted || handle.shift(ShiftStep::Reopen { number }).await.is_some()
 }

@@ -1,10 +1,15 @@
-//! Takes backups while the clients work. Restores the last one, and checks the workload's promises there.
+//! Takes backups while the clients work. Restores the last one, and checks the clients' promises there.
 
-use super::{Board, CLIENTS, Client, LAST_DEPOSIT, Question, Reply, Stage, topics::Published, waits::Trips};
-use crate::{alarms, workload::Workload};
+use super::{
+    Board, Client, Stage,
+    questions::{Question, Reply},
+    topics::Published,
+    waits::Trips,
+};
+use crate::{alarms, invariants::answers::Op, plan::Kind};
 use afdg_backup::{Actor, Error, Grid, Manifest, Repository, RestoreOptions};
 use afdg_runtime::{World, channel_to};
-use afdg_types::Role;
+use afdg_types::{Role, sometimes};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -68,16 +73,8 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
     let actor = Actor { actor: "the simulator".to_owned(), reason: "a test".to_owned() };
     let options = RestoreOptions { actor, allow_missing_types: true, ..RestoreOptions::default() };
     let mut client = Client::new(0, &world, &endpoints, board.clone());
-    match board.workload {
-        Workload::General => {
-            let question =
-                Question { agent: super::account_of(0), op: super::Op::GetBalance, to: None, key: None };
-            client.read(&question).await;
-        }
-        Workload::Subscriptions => client.await_meters().await,
-        Workload::Waits => client.await_desks().await,
-        Workload::Repairs | Workload::Mirrors => return,
-    }
+    let agent = "counter.v1.Counter/ready".to_owned();
+    client.read(&Question { agent, op: Op::Get, to: None, key: None }).await;
     board.set_stage(Stage::Load);
 
     // Each attempt is interrupted a little later than the one before.
@@ -99,25 +96,18 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
             changelog.add_sent_records_of(later);
         }
     }
-    match board.workload {
-        Workload::General => audit_general(client).await,
-        Workload::Subscriptions => client.audit_subscriptions().await,
-        Workload::Waits => client.audit_restored_trips().await,
-        Workload::Repairs | Workload::Mirrors => {}
+    for kind in &board.plan.clients {
+        match kind {
+            Kind::Topics => client.audit_topics().await,
+            Kind::Subscriptions => client.audit_subscriptions().await,
+            Kind::Mirrors => client.audit_mirrors().await,
+            Kind::Waits => client.audit_restored_trips().await,
+            _ => {}
+        }
     }
-    board.events.count("restores");
-    board.lock().done = board.parties();
-}
-
-/// Checks topics, replies, money and schedules.
-async fn audit_general(mut client: Client) {
-    client.audit_topics().await;
-    for number in 0..CLIENTS {
-        Client { number, ..client.clone() }.ask_again().await;
-    }
-    client.deposit_everywhere("close", LAST_DEPOSIT).await;
-    client.audit().await;
-    client.collect_rings().await;
+    client.audit_restored_calls().await;
+    sometimes!("restores");
+    board.set_stage(Stage::Over);
 }
 
 fn connect(world: &World, endpoint: &str) -> Grid {

@@ -20,10 +20,10 @@ use afdg_types::{CallError, Retry, limits::FORMAT_VERSION};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures::future::try_join_all;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 use tokio::time::{sleep, timeout};
@@ -60,22 +60,20 @@ impl Census {
         Self { client, acknowledged: Mutex::default() }
     }
 
-    pub async fn run(self, has_shifts: bool) {
+    pub async fn run(self) {
         let board = &self.client.board;
-        for number in (0..BOXES).filter(|_| has_shifts) {
+        for number in 0..BOXES {
             self.report(self.open(number).await);
         }
         board.finish(Stage::Open).await;
-        if has_shifts {
-            let worked = tokio::try_join!(
-                self.keep_scattering(),
-                self.keep_listing(),
-                self.keep_visiting(),
-                self.keep_clearing(),
-                self.keep_taking_snapshots(),
-            );
-            self.report(worked.map(drop));
-        }
+        let worked = tokio::try_join!(
+            self.keep_scattering(),
+            self.keep_listing(),
+            self.keep_visiting(),
+            self.keep_clearing(),
+            self.keep_taking_snapshots(),
+        );
+        self.report(worked.map(drop));
         while self.client.pause().await {}
         board.finish(Stage::Settle).await;
         board.finish(Stage::Audit).await;
@@ -305,7 +303,7 @@ impl Census {
     }
 
     fn acknowledged(&self) -> MutexGuard<'_, BTreeMap<String, Vec<u64>>> {
-        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.acknowledged.lock()
     }
 
     fn report(&self, result: Result<()>) {

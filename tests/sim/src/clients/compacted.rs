@@ -5,11 +5,9 @@ use super::{
     operator::Operator,
     topics::{TIMEOUT_MS, read_request},
 };
-use crate::{
-    changelog::{COMPACTED, Changelog},
-    records::numbered,
-};
+use crate::{changelog::Changelog, records::numbered};
 use afdg_proto::pb::v1::{Producer, PublishRequest, ReadRequest, ReadResponse, Record, read_request::From};
+use afdg_types::sometimes;
 use anyhow::{Context, Result, ensure};
 
 const TOPIC: &str = "compacted";
@@ -114,7 +112,7 @@ impl Client {
         })
         .context(what)?;
         if (read.records.len() as u64) < next_offset - offset {
-            self.board.events.count(COMPACTED);
+            sometimes!("reads of compacted records");
         }
         Ok(read)
     }

@@ -3,16 +3,13 @@
 use super::{Client, waits::DESKS};
 use crate::travel::v1::{Change, WatchRequest};
 use afdg_proto::status::to_call_error;
-use afdg_types::{CallError, Reason, Retry};
+use afdg_types::{CallError, Reason, Retry, sometimes};
 use anyhow::{Context, Result, bail, ensure};
 use futures::future::try_join_all;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, client::Grpc, codegen::http::uri::PathAndQuery};
 use tonic_prost::ProstCodec;
-
-/// Name in the statistics.
-pub const RESUMED: &str = "streams resumed";
 
 const WATCH: &str = "/travel.v1.Desk/Watch";
 /// Maximum times for which a stream is open. The long one outlasts failovers and shifts.
@@ -45,7 +42,7 @@ impl Client {
             Ok(response) => response.into_inner(),
             Err(status) => return check_transient(&status),
         };
-        self.board.events.add(RESUMED, self.last_cursor(desk).is_some().into());
+        sometimes!("streams resumed", self.last_cursor(desk).is_some());
         loop {
             match stream.message().await {
                 Ok(Some(change)) => self.take_change(desk, change)?,

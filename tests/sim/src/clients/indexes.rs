@@ -11,7 +11,7 @@ use afdg_proto::pb::{
     v1::FindRequest,
 };
 use afdg_tests::meter::TYPE;
-use afdg_types::Feature;
+use afdg_types::{Feature, sometimes};
 use anyhow::{Result, bail, ensure};
 use std::{
     cmp::Ordering::{Equal, Greater, Less},
@@ -19,9 +19,6 @@ use std::{
     time::Duration,
 };
 use tokio::time::sleep;
-
-/// Name in the statistics.
-pub const DROPPED: &str = "indexes dropped";
 
 /// The declared index: a meter's number of records.
 const COUNT: &str = "total.count";
@@ -44,7 +41,7 @@ impl Client {
                 self.board.events.count("indexes created");
             }
             if self.pause_times(1 + self.random(16)).await && self.drop_index().await {
-                self.board.events.count(DROPPED);
+                sometimes!("indexes dropped");
             }
         }
     }

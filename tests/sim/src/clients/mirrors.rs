@@ -7,6 +7,7 @@ use super::{
     operator::{Operator, actor},
     topics::{AUDITS_MAX, TIMEOUT_MS},
 };
+use crate::records::Position;
 use afdg_proto::pb::{
     admin::{
         SeekSubscriptionRequest, seek_subscription_request::To, subscriptions_client::SubscriptionsClient,
@@ -14,15 +15,11 @@ use afdg_proto::pb::{
     v1::{PublishRequest, Record, RecordHeader},
 };
 use afdg_tests::meter::{PARTITIONS, TOPIC, TYPE, v1::Reading};
-use afdg_types::Feature;
+use afdg_types::{Feature, sometimes};
 use anyhow::{Result, bail, ensure};
 use prost::Message;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::sleep;
-
-/// Names in the statistics.
-pub const SOUGHT: &str = "subscriptions rewound";
-pub const SKIPPED: &str = "records compacted before their delivery";
 
 const METERS: u64 = 9;
 /// A few batches fill the smallest segment.
@@ -35,22 +32,28 @@ impl Client {
             sleep(RETRY_PAUSE).await;
         }
         self.board.finish(Stage::Open).await;
+        let finder = operator.clone();
         let compact = async { while !operator.compact(TOPIC).await && self.pause().await {} };
         let overwrite = || async {
             while self.pause().await {
                 self.overwrite().await;
             }
         };
-        let (seeks, ..) =
-            tokio::join!(self.keep_rewinding(), compact, overwrite(), overwrite(), self.keep_pausing());
+        tokio::join!(
+            self.keep_rewinding(),
+            compact,
+            overwrite(),
+            overwrite(),
+            self.keep_pausing(),
+            self.keep_changing_index(),
+            self.keep_finding(finder)
+        );
         while operator.format_version().await < Some(Feature::Definitions.version()) {
             operator.upgrade().await;
             sleep(RETRY_PAUSE).await;
         }
         self.board.finish(Stage::Settle).await;
-        if let Err(error) = self.audit_mirrors(seeks).await {
-            self.board.events.violation("subscriptions", format_args!("{error:#}"));
-        }
+        self.audit_mirrors().await;
         self.board.finish(Stage::Audit).await;
     }
 
@@ -69,11 +72,9 @@ impl Client {
         self.any_topics().publish(limited(request, TIMEOUT_MS)).await.is_ok()
     }
 
-    /// Returns the number of seeks that may have taken effect.
-    async fn keep_rewinding(&self) -> usize {
-        let mut seeks = 0;
+    async fn keep_rewinding(&self) {
         while self.pause_times(4 + self.random(12)).await {
-            seeks += 1;
+            self.board.lock().seeks += 1;
             let request = SeekSubscriptionRequest {
                 r#type: TYPE.to_owned(),
                 partition: (self.random(2) == 0).then(|| self.random(PARTITIONS.into()) as u32),
@@ -84,17 +85,30 @@ impl Client {
             };
             let mut subscriptions = SubscriptionsClient::new(self.any_channel());
             let is_done = subscriptions.seek_subscription(limited(request, TIMEOUT_MS)).await.is_ok();
-            self.board.events.add(SOUGHT, is_done.into());
+            sometimes!("subscriptions rewound", is_done);
         }
-        seeks
     }
 
-    async fn audit_mirrors(&self, seeks: usize) -> Result<()> {
+    /// Checks the meters, and then the indexes.
+    pub(super) async fn audit_mirrors(&self) {
+        // After a restore, these records show that the delivery continues.
+        while !self.overwrite().await {
+            sleep(RETRY_PAUSE).await;
+        }
+        match self.await_mirrors().await {
+            Ok(noted) => self.audit_indexes(&noted).await,
+            Err(error) => self.board.events.violation("subscriptions", format_args!("{error:#}")),
+        }
+    }
+
+    /// Returns the records that each meter has noted, once none is behind.
+    async fn await_mirrors(&self) -> Result<BTreeMap<String, Vec<Position>>> {
         let mut behind = String::new();
         for _ in 0..AUDITS_MAX {
             // Each time, because a pause with an unknown outcome may take effect late.
             self.set_paused(false).await;
-            let Some(missing) = self.check_mirrors(seeks).await? else { return Ok(()) };
+            let mut noted = BTreeMap::new();
+            let Some(missing) = self.check_mirrors(&mut noted).await? else { return Ok(noted) };
             behind = missing;
             sleep(Duration::from_secs(1)).await;
         }
@@ -102,7 +116,8 @@ impl Client {
     }
 
     /// Fails if a promise is broken. Otherwise, describes a meter that is behind, if there is one.
-    async fn check_mirrors(&self, seeks: usize) -> Result<Option<String>> {
+    async fn check_mirrors(&self, all: &mut BTreeMap<String, Vec<Position>>) -> Result<Option<String>> {
+        let seeks = self.board.lock().seeks;
         let stored = self.read_readings().await?;
         let mut delivered = std::collections::BTreeSet::new();
         for meter in (0..METERS).map(|number| format!("m{number}")) {
@@ -119,13 +134,14 @@ impl Client {
             if noted.last() != own.last() || !own.iter().all(|at| noted.contains(at)) {
                 return Ok(Some(format!("{meter} has noted {noted:?}, but the topic has {own:?}")));
             }
-            delivered.extend(noted);
+            delivered.extend(noted.iter().copied());
+            all.insert(meter, noted);
         }
         let ends = (0..PARTITIONS).filter_map(|partition| {
             stored.range(..(partition + 1, 0)).next_back().filter(|(at, _)| at.0 == partition)
         });
         let published: u64 = ends.map(|(at, _)| at.1 + 1).sum();
-        self.board.events.add(SKIPPED, published - delivered.len() as u64);
+        sometimes!("records compacted before their delivery", published > delivered.len() as u64);
         Ok(None)
     }
 }

@@ -1,7 +1,7 @@
 //! An operator who drains nodes, moves replicas, and splits and merges regions while the clients work.
 
 use super::{Board, Stage};
-use crate::cluster::Shifts;
+use crate::plan::{Action, Shifts};
 use afdg_proto::pb::admin::{
     Cleanup, CreateTopicRequest, DeleteTopicRequest, DrainNodesRequest, ForgetNodeRequest, GetStatusRequest,
     ListNodesRequest, ListRegionsRequest, MergeRegionsRequest, MoveReplicaRequest, Node,
@@ -10,10 +10,7 @@ use afdg_proto::pb::admin::{
     topics_client::TopicsClient,
 };
 use afdg_runtime::{World, channel_to};
-use afdg_types::{
-    Role,
-    planted::{Bug, planted},
-};
+use afdg_types::Role;
 use std::time::Duration;
 use tonic::{Code, Request, transport::Channel};
 
@@ -46,12 +43,12 @@ impl Operator {
         from.get(self.random(from.len()))
     }
 
-    pub async fn run(mut self, shifts: Shifts) {
+    pub async fn run(mut self) {
         while !self.replace_early().await {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         self.board.finish(Stage::Open).await;
-        tokio::join!(self.clone().keep_acting(), self.clone().keep_reshaping(shifts));
+        tokio::join!(self.clone().keep_acting(), self.clone().keep_reshaping());
         self.end_drains().await;
         self.board.finish(Stage::Settle).await;
         while !self.check_settled().await {
@@ -62,15 +59,15 @@ impl Operator {
 
     async fn keep_acting(mut self) {
         while self.board.stage() == Stage::Load {
-            // This bug shows only if a region's moves follow each other closely.
-            let pause_ms_max = if planted(Bug::ReplicaCountedEarly) { 60 } else { 1_500 };
+            let pause_ms_max = self.board.plan.between_actions_ms as usize;
             tokio::time::sleep(Duration::from_millis(self.random(pause_ms_max) as u64)).await;
             self.act().await;
             self.upgrade().await;
         }
     }
 
-    pub async fn keep_reshaping(mut self, shifts: Shifts) {
+    pub async fn keep_reshaping(mut self) {
+        let shifts = self.board.plan.shifts;
         if shifts == Shifts::Planned {
             self.drain_any().await;
         }
@@ -214,22 +211,23 @@ impl Operator {
 
     /// Makes one random change. Refusals are expected, for example if too few nodes are left.
     async fn act(&mut self) -> Option<()> {
+        let action = *self.pick(&self.board.plan.actions)?;
         let nodes = self.nodes().await?;
         let node = self.pick(&nodes)?.clone();
         let (actor, reason, dry_run) = (actor(), actor(), false);
-        match self.random(10) {
-            0..=3 => {
+        match action {
+            Action::Drain => {
                 let undrain = node.is_drained;
                 let request = DrainNodesRequest { nodes: vec![node.id], undrain, dry_run, actor, reason };
                 self.cluster.drain_nodes(limited(request)).await.ok()?;
                 self.board.events.count(if undrain { "drains ended" } else { "nodes drained" });
             }
-            4 => {
+            Action::Forget => {
                 let request = ForgetNodeRequest { node: node.id, dry_run, actor, reason };
                 self.cluster.forget_node(limited(request)).await.ok()?;
                 self.board.events.count("nodes forgotten");
             }
-            _ => {
+            Action::Move => {
                 let regions = self.regions().await?;
                 let region = self.pick(&regions)?;
                 let from_node = *self.pick(&region.replicas)?;

@@ -5,6 +5,7 @@ use super::{Client, OTHER_EXTENSION_PERCENT, Stage, limited};
 use crate::{
     alarms::{self, ALARMS},
     letters::{self, BOXES},
+    plan::Kind,
 };
 use afdg_proto::{
     pb::v1::{CallRequest, SendRequest},
@@ -18,9 +19,9 @@ use std::time::Duration;
 /// Maximum number of times that a box or an alarm is read, one second apart, until it is complete.
 const COLLECTIONS_MAX: u32 = 60;
 /// Percentage of letters that their box may refuse, and the percentage of its turns that do. Low enough that
-/// no letter becomes a dead letter.
-const REFUSED_PERCENT: u64 = 30;
-const REFUSED_TURNS_PERCENT: u32 = 20;
+/// only one in a hundred million fails all its eight attempts.
+const REFUSED_PERCENT: u64 = 60;
+const REFUSED_TURNS_PERCENT: u32 = 10;
 /// Percentage of a client's letters whose turn takes time, and the maximum time. Some turns take longer than
 /// a leader waits before it replicates a send separately from its turn, and some don't.
 const SLOW_PERCENT: u64 = 25;
@@ -101,7 +102,7 @@ impl Client {
     /// Reads and checks every box, once it holds all letters or after [`COLLECTIONS_MAX`] attempts.
     pub(super) async fn collect_letters(&mut self) {
         let sent = self.board.lock().letters.clone();
-        for number in 0..BOXES {
+        for number in self.numbers_of(Kind::Letters, BOXES) {
             let to = letters::receiver(number);
             let mut received = Vec::new();
             for _ in 0..COLLECTIONS_MAX {
@@ -182,7 +183,7 @@ impl Client {
     /// Reads and checks every alarm, once it holds all rings or after [`COLLECTIONS_MAX`] attempts.
     pub(super) async fn collect_rings(&mut self) {
         let sets = self.board.lock().alarms.clone();
-        for number in 0..ALARMS {
+        for number in self.numbers_of(Kind::Alarms, ALARMS) {
             let to = alarms::ringing(number);
             let mut rings = Vec::new();
             for _ in 0..COLLECTIONS_MAX {

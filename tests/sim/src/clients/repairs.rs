@@ -3,23 +3,23 @@
 //! Whatever the newest remaining replica of a region had applied must exist afterwards. A counter may begin anew only if
 //! the operator was told that its slot is lost, and only if none of these replicas had it.
 
-use super::{Board, Client, Op, Question, Reply, Sent, Stage, operator::Operator};
+use super::{
+    Board, Client, Stage,
+    operator::Operator,
+    questions::{Question, Reply, Sent},
+};
 use crate::{
-    cluster::Shifts,
     disaster::Aftermath,
-    invariants::answers::Answer,
+    invariants::answers::{Answer, Op},
     survivors::{COUNTERS, counter},
 };
 use afdg_proto::pb::admin::SlotRange;
-use afdg_types::Slot;
+use afdg_types::{Slot, sometimes};
 use anyhow::{Result, ensure};
 use futures::future::join_all;
-use std::{collections::BTreeSet, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
-
-/// Names in the statistics.
-pub const RECOVERED: &str = "regions recovered";
-pub const LOSS_ACCEPTED: &str = "losses of slots accepted";
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Number of times in a row that the status must advise it before the operator accepts a loss. Killed servers return sooner.
@@ -28,6 +28,7 @@ const ADVICE_MIN: u32 = 12;
 impl Board {
     pub fn begin_repair(&self, aftermath: Aftermath) {
         self.lock().aftermath = Some(aftermath);
+        self.agency.retire();
         self.set_stage(Stage::Settle);
     }
 }
@@ -36,13 +37,8 @@ impl Client {
     pub(super) async fn outlive_disaster(self, mut operator: Operator) {
         join_all((0..COUNTERS).map(|number| self.await_count(number, Op::Add(1)))).await;
         self.board.finish(Stage::Open).await;
-        let load = async {
-            tokio::join!(
-                self.keep_adding(),
-                self.keep_adding(),
-                operator.clone().keep_reshaping(Shifts::Requested)
-            )
-        };
+        let load =
+            async { tokio::join!(self.keep_adding(), self.keep_adding(), operator.clone().keep_reshaping()) };
         // An addition that continued after the disaster could hide a loss.
         let aftermath = tokio::select! {
             biased;
@@ -52,7 +48,7 @@ impl Client {
         let lost = Mutex::new(Vec::new());
         let check = async {
             let counts = join_all((0..COUNTERS).map(|number| self.await_count(number, Op::Get))).await;
-            check_counts(&counts, &aftermath, &lost.lock().expect("no holder panics"))?;
+            check_counts(&counts, &aftermath, &lost.lock())?;
             self.check_writable(&counts).await?;
             while aftermath.has_all_nodes && !operator.clone().check_settled().await {
                 sleep(LOOK_EVERY).await;
@@ -68,7 +64,16 @@ impl Client {
         }
         let problems = operator.problems().await;
         self.board.events.note("operator", format_args!("is left with {problems:?}"));
-        self.board.finish(Stage::Settle).await;
+        self.board.set_stage(Stage::Over);
+    }
+
+    /// Runs other clients, whose promises end with a disaster. The repair meets the rows that they leave.
+    pub(super) async fn until_disaster(self, party: impl Future<Output = ()>) {
+        tokio::select! {
+            biased;
+            _ = self.await_disaster(), if self.board.plan.has_disaster => {}
+            () = party => {}
+        }
     }
 
     async fn await_disaster(&self) -> Aftermath {
@@ -119,7 +124,7 @@ impl Client {
                 operator.regions().await.filter(|_| aftermath.has_lost_majority).unwrap_or_default();
             for region in regions.iter().map(|region| region.id) {
                 if !recovered.contains(&region) && operator.recover(Some(region), false).await.is_some() {
-                    self.board.events.count(RECOVERED);
+                    sometimes!("regions recovered");
                     recovered.insert(region);
                 }
             }
@@ -131,8 +136,8 @@ impl Client {
             // First as a dry run, because the answer to the second request may get lost.
             for dry_run in [true, false].into_iter().filter(|_| advised >= ADVICE_MIN) {
                 let Some(answer) = operator.recover(None, dry_run).await else { break };
-                self.board.events.add(LOSS_ACCEPTED, (!dry_run).into());
-                lost.lock().expect("no holder panics").extend(answer.lost_slots);
+                sometimes!("losses of slots accepted", !dry_run);
+                lost.lock().extend(answer.lost_slots);
             }
         }
     }

@@ -10,8 +10,8 @@ use super::{
 use crate::{deliveries::Deliveries, records::Position};
 use afdg_proto::pb::{
     admin::{
-        ListDeadLettersRequest, PauseSubscriptionsRequest, dead_letters_client::DeadLettersClient,
-        subscriptions_client::SubscriptionsClient,
+        DeadLetterFilter, ListDeadLettersRequest, PauseSubscriptionsRequest,
+        dead_letters_client::DeadLettersClient, subscriptions_client::SubscriptionsClient,
     },
     v1::{CallRequest, PublishRequest, ReadRequest, Record, read_request::From},
 };
@@ -19,15 +19,11 @@ use afdg_tests::meter::{
     PARTITIONS, TOPIC, TYPE,
     v1::{AnnounceRequest, Notes, Reading},
 };
-use afdg_types::Feature;
+use afdg_types::{Feature, sometimes};
 use anyhow::{Context, Result, bail};
 use prost::Message;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::sleep;
-
-/// Names in the statistics.
-pub const PAUSED: &str = "subscriptions paused";
-pub const DEAD: &str = "records that became dead letters";
 
 /// Enough that most shifts move some.
 const METERS: u64 = 16;
@@ -64,11 +60,6 @@ impl Client {
         self.board.finish(Stage::Audit).await;
     }
 
-    /// Waits until the grid answers.
-    pub(super) async fn await_meters(&self) {
-        self.read_meter(ANNOUNCER).await;
-    }
-
     /// Checks the effects of all records, and then the indexes.
     pub(super) async fn audit_subscriptions(&self) {
         // After a restore, these records show that the delivery continues.
@@ -80,7 +71,7 @@ impl Client {
                 let events = &self.board.events;
                 events.add("records that took effect", noted.values().flatten().count() as u64);
                 events.add("keyed records", announced);
-                events.add(DEAD, dead.len() as u64);
+                sometimes!("records that became dead letters", !dead.is_empty());
                 self.audit_indexes(&noted).await;
             }
             Err(error) => self.board.events.violation("subscriptions", format_args!("{error:#}")),
@@ -103,7 +94,7 @@ impl Client {
     pub(super) async fn keep_pausing(&self) {
         while self.pause_times(4 + self.random(16)).await {
             if self.set_paused(true).await {
-                self.board.events.count(PAUSED);
+                sometimes!("subscriptions paused");
             }
             self.pause_times(self.random(4)).await;
             while !self.set_paused(false).await && self.pause().await {}
@@ -189,7 +180,9 @@ impl Client {
     }
 
     async fn read_dead_letters(&self) -> Result<Vec<Position>> {
-        let (mut request, mut dead) = (ListDeadLettersRequest::default(), Vec::new());
+        let filter = Some(DeadLetterFilter { r#type: TYPE.to_owned(), ..Default::default() });
+        let mut request = ListDeadLettersRequest { filter, ..Default::default() };
+        let mut dead = Vec::new();
         loop {
             let send = || async {
                 let mut letters = DeadLettersClient::new(self.any_channel());

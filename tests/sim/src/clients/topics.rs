@@ -3,6 +3,7 @@
 use super::{Client, Stage, limited, operator::Operator};
 use crate::{
     changelog::Changelog,
+    plan::Kind,
     records::{Known, numbered},
 };
 use afdg_proto::{
@@ -39,8 +40,6 @@ const LARGE_BYTES: usize = 1_000;
 const GROUP: &str = "readers";
 const TICKERS: [&str; 3] = ["a", "b", "c"];
 pub(super) const TIMEOUT_MS: u64 = 2_000;
-/// Maximum pause between two steps of a client.
-const PAUSE_MS_MAX: u64 = 400;
 /// Maximum number of times that a topic is read, one second apart, until it is complete.
 pub(super) const AUDITS_MAX: u32 = 40;
 
@@ -65,7 +64,7 @@ impl Client {
             sleep(Duration::from_millis(50)).await;
         }
         let mut exist = self.create_topics(&mut operator).await;
-        let compacts = self.random(3) > 0;
+        let compacts = self.board.plan.has(Kind::Compaction);
         if compacts {
             self.create_compacted(&mut operator).await;
         }
@@ -354,7 +353,7 @@ impl Client {
     /// Waits for a random time. Returns `false` once the load has ended.
     pub(super) async fn pause(&self) -> bool {
         if self.board.stage() == Stage::Load {
-            sleep(Duration::from_millis(self.random(PAUSE_MS_MAX))).await;
+            sleep(Duration::from_millis(self.random(self.board.plan.pause_ms))).await;
         }
         self.board.stage() == Stage::Load
     }

@@ -16,17 +16,12 @@ use afdg_proto::{
     pb::v1::{CallRequest, CompleteRequest, SendRequest, complete_request},
     status::to_call_error,
 };
-use afdg_types::{CallError, Feature, Reason};
+use afdg_types::{CallError, Feature, Reason, sometimes};
 use anyhow::{Context, Result, bail, ensure};
 use futures::future::try_join_all;
 use prost::Message;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::watch, time::sleep};
-
-/// Names in the statistics.
-pub const TRIPS_PAID: &str = "trips paid";
-pub const TRIPS_CANCELLED: &str = "trips cancelled";
-pub const SHAPES_REFUSED: &str = "payments of a wrong shape refused";
 
 /// Keys of the desks.
 pub(super) const DESKS: [&str; 3] = ["north", "south", OFFICE];
@@ -78,7 +73,7 @@ impl Client {
     }
 
     /// Waits until the grid answers.
-    pub(super) async fn await_desks(&self) {
+    async fn await_desks(&self) {
         self.read_notes(format!("{DESK}/{OFFICE}")).await;
     }
 
@@ -158,8 +153,8 @@ impl Client {
         };
         events.note("client", format_args!("trip {number} ends with {outcome:?}"));
         ensure!(outcome.is_paid == is_paid, "trip {number} has {outcome:?}; payment acknowledged: {is_paid}");
-        events.add(TRIPS_PAID, is_paid.into());
-        events.add(TRIPS_CANCELLED, outcome.is_cancelled.into());
+        sometimes!("trips paid", is_paid);
+        sometimes!("trips cancelled", outcome.is_cancelled);
         self.board.lock().trips.ended.push(number);
         Ok(())
     }
@@ -203,7 +198,7 @@ impl Client {
         let is_restored = self.board.lock().is_restored;
         if self.random(3) == 0 {
             match self.complete_with(&promise, "\"no number\"".to_owned()).await? {
-                Some(Reason::RequestMalformed) => self.board.events.count(SHAPES_REFUSED),
+                Some(Reason::RequestMalformed) => sometimes!("payments of a wrong shape refused"),
                 Some(Reason::NotFound) => {}
                 Some(Reason::IdReused) if is_restored => {}
                 refusal => bail!("a payment of a wrong shape has got the refusal {refusal:?}"),

@@ -1,7 +1,8 @@
 //! The calls of one process to its host's disk. They take simulated time, and may fail or be interrupted.
 
-use super::{CAPACITY_BYTES, Change, DIED_IN_NEW_FILE, SECTOR_BYTES, SimDisk, part_of};
+use super::{CAPACITY_BYTES, Change, SECTOR_BYTES, SimDisk, part_of};
 use afdg_runtime::{AppendFile, Blocking, Disk, DiskUse, FilledEnd, FolderLock};
+use afdg_types::sometimes;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rand::Rng;
@@ -56,7 +57,7 @@ impl ProcessDisk {
             shared.last_call += 1;
             let number = shared.last_call;
             if matches!(change, Change::Append(_, 0, _)) && std::mem::take(&mut shared.dies_in_new_file) {
-                shared.events.count(DIED_IN_NEW_FILE);
+                sometimes!("deaths at a new segment of the log");
                 shared.fuse = Some(1);
             }
             let blown = match &mut shared.fuse {

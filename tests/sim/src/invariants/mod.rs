@@ -11,6 +11,7 @@ pub mod election_safety;
 pub mod finished_messages;
 pub mod leader_completeness;
 pub mod log_matching;
+pub mod moves;
 pub mod read_costs;
 pub mod second_machine;
 pub mod segment_files;

@@ -14,14 +14,11 @@ use afdg_types::{
     Feature, RegionId, Rows, SlotSet,
     segments::CHUNKS,
     shift::{Ownership, Shift, Transfer},
+    sometimes,
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-
-/// Names in the statistics.
-pub const ADOPTED: &str = "shifts adopted";
-pub const REFUSED: &str = "shifts refused";
 
 type RowMap = BTreeMap<Bytes, Bytes>;
 
@@ -111,7 +108,8 @@ impl SlotOwners {
             let is_adopted = slots.is_subset(&routed_slots(catalog, *to));
             let target = self.regions.get(to);
             events.note("shifts", format_args!("shift {number} ends, adopted: {is_adopted}"));
-            events.count(if is_adopted { ADOPTED } else { REFUSED });
+            sometimes!("shifts adopted", is_adopted);
+            sometimes!("shifts refused", !is_adopted);
             if !target.is_some_and(|it| it.transfer.is_none() && slots.is_subset(&it.slots()) == is_adopted) {
                 let what = format_args!(
                     "shift {number} ends (adopted: {is_adopted}), and its target has {target:?}"

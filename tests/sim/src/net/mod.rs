@@ -21,13 +21,14 @@ use afdg_types::{Remote, Role};
 use async_trait::async_trait;
 use bytes::Bytes;
 use links::Links;
+use parking_lot::{Mutex, MutexGuard};
 use rand::{SeedableRng, rngs::StdRng};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap, VecDeque},
     io,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Poll, Waker},
 };
 use stream::{ConnectionState, Direction, SimStream};
@@ -101,7 +102,7 @@ impl Network {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     pub fn add_host(&self) -> HostId {

@@ -1,11 +1,8 @@
 //! The world outside of the grid, as all runs of all handlers see it. It knows the true time.
 
 use crate::{events::Events, faults::CLOCK_JUMPS};
-use std::{
-    collections::BTreeMap,
-    fmt::Display,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
 /// A host's clock may be one step ahead of the event log's, and deadlines are rounded to milliseconds.
 const TOLERANCE_MS: u64 = 2;
@@ -21,6 +18,7 @@ pub struct Agency {
 #[derive(Default)]
 struct Shared {
     receipts: u64,
+    is_retired: bool,
     /// Ids of the promises for payments.
     promises: BTreeMap<u64, String>,
     /// The first value that any run has seen.
@@ -41,6 +39,11 @@ impl Agency {
         let mut shared = self.lock();
         shared.values.clear();
         shared.completed_ms.clear();
+    }
+
+    /// Ends all checks, because the grid is about to lose committed steps.
+    pub fn retire(&self) {
+        self.lock().is_retired = true;
     }
 
     pub fn promise(&self, trip: u64) -> Option<String> {
@@ -88,7 +91,7 @@ impl Agency {
     }
 
     pub(super) fn expect(&self, trip: u64, holds: bool, otherwise: impl Display) {
-        if !holds {
+        if !holds && !self.lock().is_retired {
             self.events.violation("workflows", format_args!("trip {trip}: {otherwise}"));
         }
     }
@@ -105,7 +108,7 @@ impl Agency {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 }
 

@@ -13,11 +13,8 @@ use afdg_agent::{
     Updates, async_trait,
 };
 use afdg_types::limits::HOLDING_WAIT_MS_MAX;
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const LOG: &str = "log";
 const PAYMENT: &str = "payment";
@@ -152,7 +149,7 @@ impl Clerk {
     }
 
     fn recorded(&self) -> MutexGuard<'_, BTreeSet<(u64, &'static str)>> {
-        self.recorded.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recorded.lock()
     }
 }
 

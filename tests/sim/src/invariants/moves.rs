@@ -1,0 +1,40 @@
+//! The catalog counts a moved replica only after its node has received entries or rows of the region.
+
+use crate::events::Events;
+use afdg_catalog_machine::CatalogState;
+use afdg_types::{NodeId, RegionId};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub struct Moves {
+    /// The receiving node of each move in progress.
+    running: BTreeMap<RegionId, NodeId>,
+    /// The hosts that have ever received something of each group.
+    receivers: BTreeMap<u64, BTreeSet<String>>,
+}
+
+impl Moves {
+    pub fn received(&mut self, host: &str, group: u64) {
+        let hosts = self.receivers.entry(group).or_default();
+        if !hosts.contains(host) {
+            hosts.insert(host.to_owned());
+        }
+    }
+
+    /// Checks the moves that the catalog's latest entry has ended.
+    pub fn catalog_applied(&mut self, catalog: &CatalogState, events: &Events) {
+        let now = catalog.moves.iter().map(|(region, planned)| (*region, planned.to)).collect();
+        for (region, to) in std::mem::replace(&mut self.running, now) {
+            let is_counted = catalog.regions.get(&region).is_some_and(|region| region.replicas.contains(&to));
+            if let Some(node) = catalog.nodes.get(&to).filter(|_| is_counted)
+                && !self.receivers.get(&region.0).is_some_and(|hosts| hosts.contains(&node.name))
+            {
+                let what = format_args!(
+                    "{} counts as a replica of region {region}, and has nothing of it",
+                    node.name
+                );
+                events.violation("moves", what);
+            }
+        }
+    }
+}

@@ -1,0 +1,346 @@
+//! The choices of one seed: its clients, faults, operator's actions and sizes.
+//!
+//! Each seed switches a random part of them off. Two rare faults meet far more often among five than among twenty.
+
+use crate::{disaster::Left, faults::Fault};
+use afdg_types::{Feature, limits::FORMAT_VERSION};
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Format versions of earlier programs: the last one before topics, and all since shifts.
+const EARLIER_FORMAT_VERSIONS: [u32; 5] = [6, 9, 10, 11, FORMAT_VERSION - 1];
+/// Subscribers publish before the upgrade, so their earlier program must have topics with options.
+const SUBSCRIBER_FORMAT_VERSION_MIN: u32 = 10;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Plan {
+    pub clients: Vec<Kind>,
+    /// Number of clients that take turns with counters, transfers, letters and alarms.
+    pub callers: usize,
+    /// Share of their calls without an idempotency key.
+    pub keyless_percent: u64,
+    /// Longest pause between two steps of the other clients. Callers are eight times as fast.
+    pub pause_ms: u64,
+
+    /// A fault that is listed twice is twice as frequent.
+    pub faults: Vec<Fault>,
+    /// Duration of the load before the faults. Without it, few requests succeed during shifts.
+    pub calm_ms: u64,
+    /// Duration of the faults.
+    pub faults_ms: u64,
+    pub between_faults_ms: Span,
+    /// Time for which a killed or frozen process does not run.
+    pub down_ms: Span,
+    /// Time for which the network stays cut or slow.
+    pub cut_ms: Span,
+    pub aims: Vec<Aim>,
+    /// Faults that hit a leader right after it has sealed slots, and less often after other steps of a shift.
+    pub shift_faults: Vec<Fault>,
+    pub shift_fault_percent: u32,
+
+    /// The load ends in a [disaster](crate::disaster) instead of faults.
+    pub has_disaster: bool,
+    /// Its time. The nodes are copied at any time before.
+    pub disaster_ms: Span,
+    pub disaster_leaves: Left,
+    pub loses_catalog: bool,
+    /// Number of shifts between the last copy of a node and the disaster, if they don't take too long.
+    pub shifts_after_copies: u64,
+    /// Additional time for which the node with the newest copy stays down.
+    pub newest_down_ms: u64,
+
+    pub actions: Vec<Action>,
+    /// Longest pause between two actions.
+    pub between_actions_ms: u64,
+    pub shifts: Shifts,
+    pub change: Change,
+    /// The format version of the earlier program.
+    pub earlier_format_version: u32,
+    /// Backups are taken, and the last one is restored into another cluster.
+    pub has_backups: bool,
+
+    /// 1 or 3.
+    pub catalogs: usize,
+    /// 3, or 4 with a spare one.
+    pub nodes: usize,
+    /// 1 or 2.
+    pub extensions: usize,
+    /// Number of regions at the start, unless the catalog plans them.
+    pub regions: u16,
+    /// Changed rows of a group in memory that trigger a checkpoint.
+    pub checkpoint_bytes: usize,
+    pub log_segment_bytes: u64,
+    /// Number of sizes through which the segments double, one for each start. The log then continues in a full one.
+    pub segment_sizes: u64,
+}
+
+/// The shortest and the longest value of a random duration.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Span(u64, u64);
+
+impl Span {
+    pub fn draw(self, random: &mut StdRng) -> u64 {
+        random.random_range(self.0..=self.1.max(self.0))
+    }
+}
+
+/// A fault that hits a server shortly after an event on it. Random faults rarely come at such moments.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Aim(pub String, pub Fault, pub Span);
+
+/// The events at which faults are aimed, by their names in the statistics.
+pub const AIMED_AT: [&str; 10] = [
+    "checkpoints",
+    "handlers returned after a wait",
+    "leader changes",
+    "log truncations",
+    "log: a torn end is cut off",
+    "log: an old segment is deleted",
+    "replicas deleted",
+    "rows rebuilt from a peer",
+    "rows: a snapshot replaces them",
+    "shift: is interrupted",
+];
+
+/// A kind of clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// Calls and reads of counters and customers.
+    Counters,
+    /// Counters that are read while they change.
+    Readers,
+    /// Accounts that call each other.
+    Transfers,
+    /// Sends.
+    Letters,
+    /// Schedules.
+    Alarms,
+    /// Actions and promises.
+    Checkouts,
+    /// Agents and producers that publish, readers and a group.
+    Topics,
+    /// A compacted topic. Needs [`Self::Topics`].
+    Compaction,
+    /// Scatters, listings, stale reads and snapshots.
+    Census,
+    /// A subscription, records with their own key, and indexes.
+    Subscriptions,
+    /// The same subscription to a compacted topic, with seeks. Replaces [`Self::Subscriptions`].
+    Mirrors,
+    /// Waits, retried actions, named sends, final refusals and streams.
+    Waits,
+}
+
+impl Kind {
+    const ALL: [Self; 12] = [
+        Self::Counters,
+        Self::Readers,
+        Self::Transfers,
+        Self::Letters,
+        Self::Alarms,
+        Self::Checkouts,
+        Self::Topics,
+        Self::Compaction,
+        Self::Census,
+        Self::Subscriptions,
+        Self::Mirrors,
+        Self::Waits,
+    ];
+}
+
+/// What the operator does to nodes and replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Action {
+    /// Drains a node, or ends its drain.
+    Drain,
+    Forget,
+    Move,
+}
+
+/// What makes slots shift between regions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Shifts {
+    None,
+    /// The operator splits and merges regions.
+    Requested,
+    /// The cluster has default settings, so the catalog adds and removes regions as nodes join or are drained.
+    Planned,
+}
+
+/// The part of a server's program that may change when the server restarts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Change {
+    Nothing,
+    /// The versions of an agent type, at random.
+    Versions,
+    /// The nodes begin with one version, and have the next one too when they restart.
+    Rollout,
+    /// The format version. The operator upgrades the cluster when no server has the previous one.
+    Format,
+}
+
+impl Plan {
+    /// Draws all choices independently of each other. [`Self::fit`] must follow.
+    pub fn draw(seed: u64) -> Self {
+        let mut dice = Dice(StdRng::seed_from_u64(seed ^ 0x91a4));
+        let client_percent = dice.one_of(&[15, 15, 30, 30, 30, 70]);
+        let fault_percent = dice.one_of(&[15, 40, 40, 100]);
+        Self {
+            clients: dice.some_of(&Kind::ALL, client_percent),
+            callers: dice.one_of(&[2, 3, 6]),
+            keyless_percent: dice.one_of(&[10, 10, 40]),
+            pause_ms: dice.one_of(&[400, 400, 800]),
+            faults: dice.some_of(&Fault::all(), fault_percent),
+            calm_ms: dice.one_of(&[0, 0, 0, 3_000]),
+            faults_ms: 8_000,
+            between_faults_ms: dice.one_of(&[Span(100, 1_400), Span(100, 1_400), Span(20, 500)]),
+            down_ms: dice.one_of(&[Span(20, 3_000), Span(20, 3_000), Span(20, 300)]),
+            cut_ms: dice.one_of(&[Span(100, 5_000), Span(100, 2_000)]),
+            aims: (0..dice.one_of(&[0, 1, 2])).map(|_| dice.aim()).collect(),
+            shift_faults: dice.some_of(&Fault::AT_SHIFTS, 60),
+            shift_fault_percent: dice.one_of(&[0, 30, 30, 60]),
+            has_disaster: dice.one_in(10),
+            disaster_ms: Span(1_000, 7_000),
+            disaster_leaves: dice.one_of(&[
+                Left::All,
+                Left::OldCopies,
+                Left::OldCopies,
+                Left::Survivor,
+                Left::CopyOfOne,
+            ]),
+            loses_catalog: dice.one_in(4),
+            shifts_after_copies: dice.one_of(&[0, 0, 1, 3]),
+            newest_down_ms: dice.one_of(&[0, 0, 4_000, 15_000]),
+            actions: dice.some_of(&[Action::Drain, Action::Forget, Action::Move], 60),
+            between_actions_ms: dice.one_of(&[200, 1_500, 1_500, 5_000]),
+            shifts: dice.one_of(&[Shifts::None, Shifts::Requested, Shifts::Requested, Shifts::Planned]),
+            change: dice.one_of(&[
+                Change::Nothing,
+                Change::Nothing,
+                Change::Versions,
+                Change::Rollout,
+                Change::Format,
+                Change::Format,
+            ]),
+            earlier_format_version: dice.one_of(&EARLIER_FORMAT_VERSIONS),
+            has_backups: dice.one_in(3),
+            catalogs: dice.one_of(&[1, 3]),
+            nodes: dice.one_of(&[3, 4, 4, 4]),
+            extensions: dice.one_of(&[1, 2]),
+            regions: dice.one_of(&[1, 2, 3]),
+            checkpoint_bytes: dice.one_of(&[2_000, 8_000, 40_000]),
+            log_segment_bytes: 2_048 << dice.one_of(&[0, 1, 2, 3, 4, 5]),
+            segment_sizes: dice.one_of(&[1, 1, 5]),
+        }
+    }
+
+    /// Changes the choices that contradict others.
+    pub fn fit(mut self) -> Self {
+        if self.has(Kind::Compaction) && !self.has(Kind::Topics) {
+            self.clients.push(Kind::Topics);
+        }
+        if self.has(Kind::Mirrors) {
+            self.clients.retain(|kind| *kind != Kind::Subscriptions);
+        }
+        if self.has_subscriber() {
+            self.earlier_format_version = self.earlier_format_version.max(SUBSCRIBER_FORMAT_VERSION_MIN);
+        }
+        if self.has_disaster {
+            // With a spare node, a disaster could leave no replica at all of a region.
+            self.nodes = 3;
+            self.shifts = Shifts::Requested;
+            self.has_backups = false;
+            self.loses_catalog |= self.disaster_leaves == Left::All;
+        }
+        // The catalog plans no shifts while the nodes have different programs.
+        if self.shifts == Shifts::Planned || self.has_disaster {
+            self.change = Change::Nothing;
+        }
+        self
+    }
+
+    /// Returns the plan of the grid into which a backup is restored. It has other regions.
+    pub fn for_restore(&self, seed: u64) -> Self {
+        let Self { regions, shifts, .. } = Self::draw(seed);
+        Self { regions, shifts, change: Change::Nothing, ..self.clone() }
+    }
+
+    pub fn has(&self, kind: Kind) -> bool {
+        self.clients.contains(&kind)
+    }
+
+    pub fn has_subscriber(&self) -> bool {
+        self.has(Kind::Subscriptions) || self.has(Kind::Mirrors)
+    }
+
+    /// Returns `true` if some clients can't work before the cluster is upgraded.
+    pub fn needs_upgrade(&self) -> bool {
+        let lacks_topics = self.earlier_format_version < Feature::Topics.version();
+        self.has_subscriber() || self.has(Kind::Waits) || (self.has(Kind::Topics) && lacks_topics)
+    }
+}
+
+/// One line for each choice, as `--set` takes it.
+impl fmt::Display for Plan {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&toml::to_string(self).map_err(|_| fmt::Error)?)
+    }
+}
+
+struct Dice(StdRng);
+
+impl Dice {
+    fn one_in(&mut self, count: u32) -> bool {
+        self.0.random_ratio(1, count)
+    }
+
+    fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
+        *all.choose(&mut self.0).expect("there is a choice")
+    }
+
+    fn aim(&mut self) -> Aim {
+        let fault = self.one_of(&[
+            Fault::KillOne,
+            Fault::KillInWrite,
+            Fault::Freeze,
+            Fault::Isolate,
+            Fault::DiskErrors,
+        ]);
+        Aim(self.one_of(&AIMED_AT).to_owned(), fault, Span(0, self.one_of(&[2, 20, 200])))
+    }
+
+    /// Keeps each item with a probability, and one in any case.
+    fn some_of<T: Copy + PartialEq>(&mut self, all: &[T], percent: u32) -> Vec<T> {
+        let certain = self.one_of(all);
+        all.iter().copied().filter(|item| self.0.random_ratio(percent, 100) || *item == certain).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_clients_meet_each_other_each_fault_backups_and_disasters() {
+        let plans: Vec<_> = (0..1_000).map(|seed| Plan::draw(seed).fit()).collect();
+        for kind in Kind::ALL {
+            let with: Vec<_> = plans.iter().filter(|plan| plan.has(kind)).collect();
+            for other in Kind::ALL {
+                let excluded = [[Kind::Subscriptions, Kind::Mirrors], [Kind::Mirrors, Kind::Subscriptions]];
+                let meets = with.iter().any(|plan| plan.has(other) && plan.shifts != Shifts::None);
+                assert_eq!(meets, !excluded.contains(&[kind, other]), "{kind:?} and {other:?}");
+            }
+            for fault in Fault::all() {
+                assert!(with.iter().any(|plan| plan.faults.contains(&fault)), "{kind:?} and {fault:?}");
+            }
+            assert!(with.iter().any(|plan| plan.has_backups), "{kind:?}");
+            assert!(with.iter().any(|plan| plan.has_disaster), "{kind:?}");
+        }
+    }
+}
