@@ -78,6 +78,11 @@ async fn while_leading(handle: &RegionHandle, work: impl Future<Output = ()>) {
 }
 
 async fn run(here: &NodeContext, handle: &RegionHandle, routes: &Routes, duty: Duty, pacer: &Pacer) {
+    afdg_types::sometimes!("shift: a new leader settles sealed slots", matches!(duty, Duty::Settle(_)));
+    afdg_types::sometimes!(
+        "shift: a leader learns that it has missed one",
+        matches!(duty, Duty::Release { is_late: true, .. } | Duty::Wait)
+    );
     match duty {
         Duty::Follow(step) => drop(handle.shift(step).await),
         Duty::Release { step, slots, is_late: false } => {
@@ -88,12 +93,24 @@ async fn run(here: &NodeContext, handle: &RegionHandle, routes: &Routes, duty: D
         Duty::Release { is_late: true, .. } | Duty::Wait => handle.begin_again().await,
         Duty::Send(shift) => until_ended(here, shift.number, source::run(here, handle, &shift, pacer)).await,
         Duty::Settle(shift) => until_ended(here, shift.number, source::settle(here, handle, &shift)).await,
+        Duty::Watch(number) if number > routes.last_shift => {
+            let is_known = |routes: &Routes| routes.last_shift >= number;
+            until_routes(here, is_known, watch_source(handle, number)).await;
+        }
         Duty::Watch(number) => until_ended(here, number, watch_source(handle, number)).await,
     }
 }
 
 /// Runs `work` until the routes don't list the shift any more. If `work` returns `true`, only waits for that.
-async fn until_ended(here: &NodeContext, number: u64, work: impl Future<Output = bool>) {
+fn until_ended(
+    here: &NodeContext,
+    number: u64,
+    work: impl Future<Output = bool>,
+) -> impl Future<Output = ()> {
+    until_routes(here, move |routes| routes.shifts.iter().all(|shift| shift.number != number), work)
+}
+
+async fn until_routes(here: &NodeContext, holds: impl Fn(&Routes) -> bool, work: impl Future<Output = bool>) {
     let mut routes = here.routes.clone();
     let work = async {
         if work.await {
@@ -102,7 +119,7 @@ async fn until_ended(here: &NodeContext, number: u64, work: impl Future<Output =
     };
     tokio::select! {
         biased;
-        _ = routes.wait_for(|routes| routes.shifts.iter().all(|shift| shift.number != number)) => {}
+        _ = routes.wait_for(|routes| holds(routes)) => {}
         () = work => {}
     }
 }
@@ -121,6 +138,7 @@ async fn watch_source(handle: &RegionHandle, number: u64) -> bool {
             Ok(Ok(())) => {}
             Err(_) if is_awaited => {}
             Err(_) => {
+                afdg_types::sometimes!("shift: the target gives up a silent source");
                 tracing::warn!(region = handle.replica.group(), number, "the source of a shift is silent");
                 return handle.shift(ShiftStep::Refuse { number }).await == Some(true);
             }
