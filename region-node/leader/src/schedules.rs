@@ -22,7 +22,10 @@ use afdg_agent::{
 };
 use afdg_region_machine::{
     op::{FireSchedule, NewSchedule, ScheduleChange},
-    table::schedules::{Progress, Schedule},
+    table::{
+        inbox::AcceptedSend,
+        schedules::{Progress, Schedule},
+    },
 };
 use afdg_types::{
     AgentRef, MessageId, Missed,
@@ -69,6 +72,8 @@ struct State {
     due_ms: Option<u64>,
     /// The messages of the operation in flight.
     firing: Option<Amount>,
+    /// Those of them that go to the schedule's own agent, unless a turn has cancelled them already.
+    firing_to_itself: Vec<AcceptedSend>,
     /// Messages to the schedule's own agent that may have no result yet. More than one only with `Missed::All`.
     sent: Vec<MessageId>,
     /// The last message whose end was awaited.
@@ -348,6 +353,9 @@ impl Schedules {
         let amount = Amount::new(firings.len(), firings.len() * schedule.request.len());
         if let Some(state) = self.state(agent, name) {
             state.firing = Some(amount);
+            let own = firings.iter().filter(|_| schedule.to == *agent);
+            state.firing_to_itself =
+                own.map(|due_ms| schedule.firing(agent, name, *due_ms, now_ms)).collect();
             self.firing += 1;
             self.firing_amount = self.firing_amount.plus(amount);
         }
@@ -355,8 +363,14 @@ impl Schedules {
         Ok(FireSchedule { agent, name, generation, due_ms, firings, next_due_ms, now_ms })
     }
 
+    /// Returns the messages of the operation in flight to the schedule's own agent. Each is returned once.
+    pub fn take_firing_to_itself(&mut self, agent: &AgentRef, name: &str) -> Vec<AcceptedSend> {
+        self.state(agent, name).map(|state| std::mem::take(&mut state.firing_to_itself)).unwrap_or_default()
+    }
+
     /// The operation in flight of this schedule is applied. Its result has to be read.
     pub fn fired(&mut self, agent: &AgentRef, name: &str) {
+        self.take_firing_to_itself(agent, name);
         if let Some(amount) = self.state(agent, name).and_then(|state| state.firing.take()) {
             self.underflow.subtract("firing schedules", &mut self.firing, 1);
             self.firing_amount.subtract(amount, &mut self.underflow);

@@ -321,6 +321,7 @@ impl<R> Leadership<R> {
                 self.inbox.schedule(id, due_ms);
             }
             Next::GiveUp { .. } => {
+                afdg_types::sometimes!("turn: a send becomes a dead letter");
                 tracing::warn!(%agent, %id, "a send is a dead letter");
                 self.inbox.add_dead_letter();
                 self.leave_inbox(agent, &handled, bytes);
@@ -357,26 +358,41 @@ impl<R> Leadership<R> {
         placed: Vec<Placed>,
     ) {
         let mut sent = Vec::new();
+        let uncancelled = self.schedules.take_firing_to_itself(agent, name);
         for Placed { number, due_ms } in placed {
             if schedule.to != *agent {
                 self.outbox.add(lane(agent, schedule.to.clone()), number, schedule.request.len());
                 continue;
             }
             let send: AcceptedSend = schedule.firing(agent, name, due_ms, now_ms);
-            sent.push(send.message_id);
-            self.inbox.add(agent.agent_type(), send.sender.as_ref(), send.request.len());
-            self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
-            if self.schedules.is_uncancelled(agent, name) {
-                self.enqueue_due(agent.clone(), send);
+            if !uncancelled.iter().any(|other| other.message_id == send.message_id) {
+                // Its refusal is in flight.
                 continue;
             }
-            // A turn that has ended cancels the schedule.
-            self.load.add(agent.agent_type(), send.request.len());
-            self.commit_refusal(agent, &Message::of_stored(agent, send), cancelled());
+            sent.push(send.message_id);
+            if self.schedules.is_uncancelled(agent, name) {
+                self.count_firing(agent, &send);
+                self.enqueue_due(agent.clone(), send);
+            } else {
+                // The schedule has fired after the end of a turn that cancels it.
+                self.refuse_firing(agent, send);
+            }
         }
         self.schedules.add_sent(agent, name, sent, |id| self.callers.contains(id));
         self.schedules.fired(agent, name);
         self.read_schedule(agent, name);
+    }
+
+    fn count_firing(&mut self, agent: &AgentRef, send: &AcceptedSend) {
+        self.inbox.add(agent.agent_type(), send.sender.as_ref(), send.request.len());
+        self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
+    }
+
+    /// Cancels a schedule's message to its own agent, which this leader has not counted yet.
+    pub(super) fn refuse_firing(&mut self, agent: &AgentRef, send: AcceptedSend) {
+        self.count_firing(agent, &send);
+        self.load.add(agent.agent_type(), send.request.len());
+        self.commit_refusal(agent, &Message::of_stored(agent, send), cancelled());
     }
 
     /// Reads a schedule that has changed.

@@ -268,6 +268,7 @@ impl<R> Leadership<R> {
         }
         if let Some(missing) = missing_code(&end.result) {
             if self.housekeeping.report(&missing) {
+                afdg_types::sometimes!("turn: sends wait for another program");
                 tracing::error!(missing, "sends wait for a node whose program can run them");
             }
             return Some(WITHOUT_CODE_MS);
@@ -355,6 +356,12 @@ impl<R> Leadership<R> {
     /// timers and suspended messages. Must precede the agent's next turn, which may be that of one of these messages.
     fn cancel_obsolete(&mut self, agent: &AgentRef, by: MessageId, schedules: &[String], is_deletion: bool) {
         for name in schedules {
+            // Together with the turn. Afterwards, a new leader could not know that these messages are cancelled.
+            for send in self.schedules.take_firing_to_itself(agent, name) {
+                if !self.callers.contains(send.message_id) {
+                    self.refuse_firing(agent, send);
+                }
+            }
             for id in self.schedules.messages(agent, name) {
                 if !self.suspensions.contains(id) {
                     self.cancel_send(agent.clone(), id, None, None);

@@ -66,16 +66,32 @@ fn a_named_send_is_replaced_while_it_fires() {
         wait 100
         > propose fire a tick times 1
         end a 2 once:500
-        > propose turn a 2 ok
+        > propose turn a 2 ok; turn a m1 MESSAGE_CANCELLED
         commit
-        > propose turn a m1 MESSAGE_CANCELLED
         commit
         > reply c2 ok
-        commit
         wait 400
         > propose fire a tick times 1
         commit
         > start a m2
+        ",
+    );
+}
+
+#[test]
+fn a_named_send_that_is_cancelled_while_it_fires_does_not_run_under_a_new_leader() {
+    check_after(
+        &[BUSY],
+        "
+        wait 100
+        > propose fire a tick times 1
+        end a 2 unset
+        > propose turn a 2 ok; turn a m1 MESSAGE_CANCELLED
+        commit
+        commit
+        > reply c2 ok
+        lead
+        wait 2000
         ",
     );
 }
