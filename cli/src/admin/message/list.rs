@@ -9,15 +9,17 @@ use crate::{
         check_names,
         dead_letter::shortened,
         gaps::{Gaps, is_unknown_type, response_of_new_service, tell_more},
-        listing::{Listing, limit_of, page_size_for},
+        listing::{limit_of, page_size_for},
     },
     arguments::{EndpointArgs, Format, OutputArgs},
     client::{Client, Purpose},
     output::{Output, Table, counted},
 };
+use afdg_client::internal::Pages;
 use afdg_proto::pb::admin::{ListMessagesRequest, MessageState, MessageSummary};
 use afdg_runtime::{Clock, SystemClock};
 use clap::{Args, ValueEnum};
+use tonic::Response;
 
 /// The limit of `ListMessages`.
 const PAGE_SIZE_MAX: usize = 1_000;
@@ -99,21 +101,29 @@ async fn fetch(
     request: ListMessagesRequest,
     limit: usize,
 ) -> anyhow::Result<(Vec<MessageSummary>, Gaps)> {
-    let mut listing = Listing::new(request.clone());
+    // Not a `Listing`: the service skips silent regions by itself, and fails for the one region of an agent.
+    let mut pages = Pages::new(request.clone());
+    let mut gaps = Gaps::default();
     let send = async |request, wanted| {
         let page_size = page_size_for(wanted, PAGE_SIZE_MAX);
-        client.messages().list_messages(ListMessagesRequest { page_size, ..request }).await
+        client
+            .messages()
+            .list_messages(ListMessagesRequest { page_size, ..request })
+            .await
+            .map(Response::into_inner)
     };
     let mut messages = Vec::new();
     while messages.len() <= limit
-        && let Some(page) = listing.next(|request| send(request, limit - messages.len())).await
+        && let Some(page) = pages.next(|request| send(request, limit - messages.len())).await.transpose()
     {
         if page.as_ref().is_err_and(is_unknown_type) {
             check_names(client, &request.agent, &request.r#type, "").await?;
         }
-        messages.extend(response_of_new_service(page, Purpose::Read, client, "list messages")?.messages);
+        let page = response_of_new_service(page.map(Response::new), Purpose::Read, client, "list messages")?;
+        gaps.add(&page.silent_regions, &[]);
+        messages.extend(page.messages);
     }
-    Ok((messages, listing.gaps))
+    Ok((messages, gaps))
 }
 
 pub fn print(messages: &[MessageSummary], format: Format, output: &mut Output) -> std::io::Result<()> {
