@@ -7,7 +7,7 @@ export AFDG_CI_CACHE=$cache CARGO_TARGET_DIR=${AFDG_CI_TARGET:-$cache/target}
 export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 PYTHONDONTWRITEBYTECODE=1
 # The servers of the tests must not send traces to the machine's collector.
 unset "${!OTEL_@}"
-debug=$CARGO_TARGET_DIR/debug release=$CARGO_TARGET_DIR/release
+debug=$CARGO_TARGET_DIR/debug release=$CARGO_TARGET_DIR/release sim=$CARGO_TARGET_DIR/sim
 
 # shellcheck source=.ci/tools.sh
 source .ci/tools.sh
@@ -22,6 +22,10 @@ build_debug() {
 # Without the workspace's default members, so with the features that ship.
 build_release() {
   cargo build --locked --release -p afdg-cli -p afdg-tests --bins
+}
+
+build_simulators() {
+  cargo build --locked --profile sim -p afdg-sim -p afdg-region-sim
 }
 
 step change format 10 "rustfmt"
@@ -151,28 +155,14 @@ step_old_projects() {
   AFDG_PROGRAM=$debug/afdg tests/e2e/run -m project tests/e2e/compatibility/test_sources.py
 }
 
-background_step change simulation 1200 "50 seeds, determinism, all planted bugs"
+# With the development build: for so few seeds, optimizing costs more than it saves.
+background_step change simulation 600 "50 new seeds; determinism; orders of shifts"
 step_simulation() {
   build_debug
-  cargo build --locked --config .ci/simulator.toml -p afdg-test-features -p afdg-sim -p afdg-region-sim --bins
-  "$debug/afdg-region-sim" --events 1000000 --seed "$RANDOM"
-  local bug
-  for bug in reply-before-commit $(awk '$2 == "afdg-region-sim" { print $1 }' tests/sim/known-seeds.txt); do
-    "$debug/afdg-region-sim" --events 1000000 --bug "$bug"
-  done
-  "$debug/afdg-sim" --seeds 2 --twice
-  "$debug/afdg-sim" --seeds 24 --first 3
-  # These seeds simulate subscriptions and indexes.
-  "$debug/afdg-sim" --seeds 1 --first 1000000003 --twice
-  "$debug/afdg-sim" --seeds 5 --first 1000000004
-  # These seeds simulate waits and streams.
-  "$debug/afdg-sim" --seeds 1 --first 2000000003 --twice
-  "$debug/afdg-sim" --seeds 7 --first 2000000004
-  # These seeds simulate repairs, and a subscription to a compacted topic.
-  "$debug/afdg-sim" --seeds 1 --first 3000000000 --twice
-  "$debug/afdg-sim" --seeds 7 --first 3000000001
-  "$debug/afdg-sim" --seeds 2 --first 4000000000
-  "$debug/afdg-sim" --bugs
+  cargo build --locked -p afdg-test-features -p afdg-sim -p afdg-region-sim --bins
+  "$debug/afdg-region-sim" --events 1000000 --seed "$seed"
+  "$debug/afdg-sim" --seeds 46 --first "$seed"
+  "$debug/afdg-sim" --seeds 4 --first $((seed + 46)) --twice
   "$debug/afdg-stress" shifts
   "$debug/afdg-stress" shifts --fallbacks 1
   "$debug/afdg-stress" shifts --fallbacks 1 --bug missing-slots-served
@@ -187,10 +177,10 @@ step_e2e() {
 step change power 240 "power failures and failing disks"
 step_power() {
   build_debug
-  timeout 900 "$debug/afdg-stress" power --rounds 9 --seed "$RANDOM" --afdg "$debug/afdg"
+  timeout 900 "$debug/afdg-stress" power --rounds 9 --seed "$seed" --afdg "$debug/afdg"
   storage() { timeout 600 "$debug/afdg-stress" storage --rows-mib 6 "$@"; }
   local part
-  for part in rows log segments damage; do storage "$part" --images 20 --seed "$RANDOM"; done
+  for part in rows log segments damage; do storage "$part" --images 20 --seed "$seed"; done
   storage rows --images 300 --bug sled-write-not-synced
   storage damage --images 300 --bug damaged-store-opened
   storage damage --images 300 --bug any-sum-adopted
@@ -200,7 +190,7 @@ step_power() {
 step change small-chaos 150 "faults of processes; frequent checkpoints"
 step_small_chaos() {
   build_debug
-  timeout 900 "$debug/afdg-stress" chaos --small --minutes 2 --seed "$RANDOM" --report "$cache/chaos" --afdg "$debug/afdg"
+  timeout 900 "$debug/afdg-stress" chaos --small --minutes 2 --seed "$seed" --report "$cache/chaos" --afdg "$debug/afdg"
 }
 
 # Succeeds if a program contains the switch of the planted bugs.
@@ -208,7 +198,7 @@ has_planted_bugs() {
   grep --quiet --text planted7PLANTED "$1"
 }
 
-step release release-build 1200 "the program that ships, without planted bugs"
+step release release-build 900 "the program that ships, without planted bugs"
 step_release_build() {
   build_release
   build_debug
@@ -228,7 +218,7 @@ step_ratios() {
 step release chaos 180 "faults of processes; default settings"
 step_chaos() {
   build_release
-  timeout 900 "$release/afdg-stress" chaos --minutes 2 --seed "$RANDOM" --report "$cache/chaos" --afdg "$release/afdg"
+  timeout 900 "$release/afdg-stress" chaos --minutes 2 --seed "$seed" --report "$cache/chaos" --afdg "$release/afdg"
 }
 
 # The limits are loose enough for a machine with other jobs.
@@ -248,73 +238,173 @@ step_soak() {
     --rate-min 0.4 --p99-max 5
 }
 
-step release release-e2e 420 "a new project; checks that need speed"
-step_release_e2e() {
-  build_release
-  # Only the development build has fail points.
-  build_debug
-  AFDG_PROGRAM=$release/afdg tests/e2e/run -m 'release or project' -k 'not compatibility'
+step release sim-build 900 "the optimized simulators"
+step_sim_build() {
+  build_simulators
 }
 
-step release manifests 1800 "each release's project with its own manifest"
+step release bugs 300 "new seeds find each planted bug"
+step_bugs() {
+  build_simulators
+  "$sim/afdg-sim" --bugs --first "$seed"
+  local bug
+  for bug in accept-before-commit accept-out-of-order apply-without-fence recorded-turn-forgotten reply-before-commit; do
+    "$sim/afdg-region-sim" --events 1000000 --seed "$seed" --bug "$bug"
+  done
+}
+
+# Runs one part of the tests with a mark in a folder. The arguments are the part's number, the mark, the folder, and the
+# `-k` expression of each part but the last, which gets all other tests.
+e2e_part() {
+  local part=$1 mark=$2 folder=$3 others expression
+  shift 3
+  others=$(printf '(%s) or ' "$@")
+  if [ "$part" -le $# ]; then expression=${!part}; else expression="not (${others% or })"; fi
+  [ $# -gt 0 ] || expression=
+  tests/e2e/run "tests/e2e/$folder" -m "$mark" -k "$expression" "${e2e_options[@]}"
+}
+
+# The same with the optimized program. Long tests need both cores, so they take turns.
+optimized_part() {
+  build_release
+  local e2e_options=()
+  [ "$2" != long ] || e2e_options=(--numprocesses=0)
+  AFDG_PROGRAM=$release/afdg e2e_part "$@"
+}
+
+step release release-e2e 480 "checks that need speed"
+step_release_e2e() {
+  # Only the development build has fail points.
+  build_debug
+  optimized_part 1 release . 'not authors'
+}
+
+step release new-project 720 "a new project in each language"
+step_new_project() {
+  build_debug
+  optimized_part 1 'release or project' authors
+}
+
+step release manifests 900 "each release's project with its own manifest"
 step_manifests() {
   build_debug
   AFDG_PROGRAM=$debug/afdg tests/e2e/run -m project tests/e2e/compatibility/test_project.py
 }
 
-step release install 1800 "installation from packages and from git"
+step_in_parts 2 release install 900 "installation from git; from packages"
 step_install() {
-  tests/e2e/run -m install
+  e2e_part "$1" 'install and not long' . git_works
 }
 
-step long seeds 1800 "1,250 new seeds; all planted bugs"
+# Runs a command on both cores, with two seeds. The first argument is the lower one.
+with_two_seeds() {
+  printf '%s\n' "$1" $(($1 + 1000000)) | xargs --max-procs=2 --max-args=1 "${@:2}" --seed
+}
+
+step long seeds 900 "1,250 new seeds, which reach every mark"
 step_seeds() {
-  cargo build --locked --profile sim -p afdg-sim -p afdg-region-sim
-  "$CARGO_TARGET_DIR/sim/afdg-region-sim" --events 100000000 --seed "$RANDOM"
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 650 --first $((1000 * (RANDOM + 1)))
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 140 --first $((1000000000 + 1000 * RANDOM))
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 10 --first $((1000000200 + 1000 * RANDOM)) --twice
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 190 --first $((2000000000 + 1000 * RANDOM))
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 10 --first $((2000000200 + 1000 * RANDOM)) --twice
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 200 --first $((3000000000 + 1000 * RANDOM))
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --seeds 50 --first $((4000000000 + 1000 * RANDOM))
-  "$CARGO_TARGET_DIR/sim/afdg-sim" --bugs
+  build_simulators
+  "$sim/afdg-sim" --seeds 1250 --first "$seed"
 }
 
-step long long-power 3600 "5,000 crash images; failures in checkpoints"
-step_long_power() {
+step long region-seeds 900 "100 million events of one region; determinism"
+step_region_seeds() {
+  build_simulators
+  with_two_seeds "$seed" "$sim/afdg-region-sim" --events 50000000
+  "$sim/afdg-sim" --seeds 50 --first "$seed" --twice
+}
+
+step long shift-orders 900 "all orders of shifts, with two losses of data"
+step_shift_orders() {
   build_release
-  "$release/afdg-stress" storage rows --images 5000 --rows-mib 6 --seed "$RANDOM"
-  "$release/afdg-stress" storage rows --images 300 --seed "$RANDOM"
-  "$release/afdg-stress" storage log --images 1000 --seed "$RANDOM"
-  "$release/afdg-stress" storage segments --images 1000 --seed "$RANDOM"
-  "$release/afdg-stress" power --checkpoints --rounds 50 --seed "$RANDOM" --afdg "$release/afdg"
   "$release/afdg-stress" shifts --fallbacks 2
 }
 
-step long long-chaos 2700 "30 minutes of faults; default settings"
-step_long_chaos() {
+step_in_parts 2 long images 900 "2,500 crash images of rows"
+step_images() {
   build_release
-  timeout 3000 "$release/afdg-stress" chaos --minutes 30 --seed "$RANDOM" --report "$cache/chaos" --afdg "$release/afdg"
+  with_two_seeds $((seed + $1)) "$release/afdg-stress" storage rows --images 1250 --rows-mib 6
 }
 
-step long long-e2e 3600 "full Kafka checks; upgrades from releases"
+step long large-images 900 "crash images of large rows, logs, segments"
+step_large_images() {
+  build_release
+  with_two_seeds "$seed" "$release/afdg-stress" storage rows --images 150
+  with_two_seeds "$seed" "$release/afdg-stress" storage log --images 500
+  with_two_seeds "$seed" "$release/afdg-stress" storage segments --images 500
+}
+
+step_in_parts 2 long long-power 900 "25 power failures within checkpoints"
+step_long_power() {
+  build_release
+  "$release/afdg-stress" power --checkpoints --rounds 25 --seed $((seed + $1)) --afdg "$release/afdg"
+}
+
+step_in_parts 3 long long-chaos 900 "10 minutes of faults; default settings"
+step_long_chaos() {
+  build_release
+  timeout 1200 "$release/afdg-stress" chaos --minutes 10 --seed $((seed + $1)) --report "$cache/chaos" \
+    --afdg "$release/afdg"
+}
+
+# The upgrades under load start from these.
+earlier_commits=(596bf1a 7b29d74 141487df 9ed9041c)
+
+step_in_parts "${#earlier_commits[@]}" long earlier 1200 "the optimized program of an earlier commit"
+step_earlier() {
+  tests/e2e/run --python -m support.programs "${earlier_commits[$1 - 1]}"
+}
+
+step_in_parts 4 long kafka 900 "Kafka clients under faults, at full size"
+step_kafka() {
+  optimized_part "$1" long kafka_port failover 'catch_up or overwrites or deposits' 'connect or report'
+}
+
+step_in_parts 2 long streams 900 "subscriptions and SQL, at full size"
+step_streams() {
+  optimized_part "$1" long streams 'purchases or upgrade'
+}
+
+step_in_parts 3 long workers 900 "Python and TypeScript under faults"
+step_workers() {
+  optimized_part "$1" long workers transfers 'purchases or isolation'
+}
+
+step_in_parts 3 long operations 900 "scaling, full disks, upgrades from releases"
+step_operations() {
+  optimized_part "$1" long operations scaling 'merging or space'
+}
+
+step long long-e2e 900 "speed against floors; all other long tests"
 step_long_e2e() {
   build_release
-  AFDG_PROGRAM=$release/afdg tests/e2e/run -m long
+  AFDG_PROGRAM=$release/afdg tests/e2e/run -m 'long and not install' --numprocesses=0 \
+    --ignore=tests/e2e/{kafka_port,streams,workers,operations}
+}
+
+step_in_parts 2 long long-install 900 "authors' projects from git; from packages"
+step_long_install() {
+  e2e_part "$1" 'install and long' . git_works
 }
 
 # Needs root and cgroups v1.
-step long kubernetes 2400 "the chart on a real Kubernetes"
+step_in_parts 4 long kubernetes 900 "the chart on a real Kubernetes"
 step_kubernetes() {
-  build_release
-  AFDG_PROGRAM=$release/afdg tests/e2e/run -m kubernetes
+  optimized_part "$1" kubernetes kubernetes disturbances updates 'installation or jobs'
 }
 
-step long fuzz 1800 "10 minutes of libFuzzer on all decoders"
+step long fuzz-build 900 "the decoders, with libFuzzer"
+step_fuzz_build() {
+  install_cargo_fuzz
+  RUSTC_BOOTSTRAP=1 cargo fuzz build "${fuzz_options[@]}"
+}
+
+fuzz_options=(--fuzz-dir tests/fuzz --target-dir "$CARGO_TARGET_DIR" --sanitizer none decoders)
+
+step long fuzz 660 "10 minutes of libFuzzer on all decoders"
 step_fuzz() {
   install_cargo_fuzz
   mkdir -p "$cache/fuzz/corpus"
-  RUSTC_BOOTSTRAP=1 cargo fuzz run --fuzz-dir tests/fuzz --target-dir "$CARGO_TARGET_DIR" --sanitizer none decoders \
-    "$cache/fuzz/corpus" -- -max_total_time=600 "-artifact_prefix=$cache/fuzz/"
+  RUSTC_BOOTSTRAP=1 cargo fuzz run "${fuzz_options[@]}" "$cache/fuzz/corpus" -- \
+    -max_total_time=600 -seed=$((seed % 2147483647 + 1)) "-artifact_prefix=$cache/fuzz/"
 }
