@@ -86,6 +86,8 @@ def sends_keep_their_order_and_have_the_ids_that_their_sender_gets(case):
         ["identity"], send("a"), named, ["call", other.target()], send("b"), send("c", 300)
     )
     ids = [first, second, late]
+    # The receiver's region knows a send only once it has left the sender's outbox.
+    until(lambda: len(other.items("list")) == len(ids))
     identities = [other.attach(message_id)[1] for message_id in ids]
     assert [received[1] for received in identities] == ids
     assert identities[2][2] >= identity[2] + 300
