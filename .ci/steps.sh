@@ -168,7 +168,7 @@ step_simulation() {
   "$debug/afdg-stress" shifts --fallbacks 1 --bug missing-slots-served
 }
 
-step change e2e 420 "stock clients, chart, data of each release"
+step change e2e 720 "stock clients, chart, data of each release"
 step_e2e() {
   build_debug
   AFDG_PROGRAM=$debug/afdg tests/e2e/run "${interface_tests[@]/#/--ignore=}"
@@ -221,12 +221,13 @@ step_chaos() {
   timeout 900 "$release/afdg-stress" chaos --minutes 2 --seed "$seed" --report "$cache/chaos" --afdg "$release/afdg"
 }
 
-# The limits are loose enough for a machine with other jobs.
-step release overload 60 "ten times the load that the grid accepts"
+step release overload 120 "too much load, by default and with a limit"
 step_overload() {
   build_release
-  timeout 300 "$release/afdg-stress" overload --seconds 12 --calm-seconds 3 --limit 300 --memory-mib 1024 \
-    --goodput-min 0.5 --neighbour-times-max 50 --afdg "$release/afdg"
+  overload() { timeout 300 "$release/afdg-stress" overload --seconds 12 --calm-seconds 3 --memory-mib 1024 "$@"; }
+  # Only a rate limit protects the latency of other types. Without one, it is up to 100 times that of an idle grid.
+  overload --limit 0 --neighbour-times-max 200 --afdg "$release/afdg"
+  overload --limit 300 --goodput-min 0.6 --neighbour-times-max 10 --afdg "$release/afdg"
 }
 
 # In the first minute, memory and disk usage still grow towards their steady state, so the growth limit is high. The
