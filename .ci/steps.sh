@@ -230,13 +230,12 @@ step_overload() {
   overload --limit 300 --goodput-min 0.6 --neighbour-times-max 10 --afdg "$release/afdg"
 }
 
-# In the first minute, memory and disk usage still grow towards their steady state, so the growth limit is high. The
-# parts are short, so their speed varies with the machine's: the limits on it only find a collapse.
-step release soak 90 "a minute at full rate while ids expire"
+# All ids have begun to expire by the third minute, with which the fifth is compared. Memory and disk usage follow the
+# rate, which varies with the machine's speed.
+step release soak 330 "five minutes at full rate while ids expire"
 step_soak() {
   build_release
-  timeout 300 "$release/afdg-stress" soak --minutes 1 --ids-kept 10 --node-memory-mib 8 --growth-max 2.5 \
-    --rate-min 0.4 --p99-max 5
+  timeout 600 "$release/afdg-stress" soak --minutes 5 --ids-kept 10 --node-memory-mib 8 --growth-max 1.3 --rate-min 0.7
 }
 
 step release sim-build 900 "the optimized simulators"
