@@ -87,7 +87,7 @@ pub fn in_parallel(arguments: &Arguments, numbers: Range<u64>, work: impl Fn(u64
 #[derive(Default)]
 struct Total {
     seeds: BTreeSet<u64>,
-    /// How often each event has occurred, and in how many seeds.
+    /// By the name of an event: its total count, and the number of seeds that had it.
     counts: BTreeMap<String, (u64, u64)>,
     /// The first failure of each seed that has one.
     failed: BTreeMap<u64, String>,

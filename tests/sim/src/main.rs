@@ -42,7 +42,7 @@ use std::{io::Write, process::ExitCode};
 #[derive(Parser)]
 #[command(name = "afdg-sim", version)]
 pub struct Arguments {
-    /// How many seeds to simulate. From 1000 on, they must reach every mark
+    /// Number of seeds. A batch of 1000 or more fails unless it reaches every `sometimes!` mark
     #[arg(long, default_value_t = 200)]
     seeds: u64,
     /// The first of them

@@ -151,7 +151,7 @@ impl Kind {
     ];
 }
 
-/// What the operator does to nodes and replicas.
+/// An operator's command that changes nodes or replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Action {
@@ -161,7 +161,7 @@ pub enum Action {
     Move,
 }
 
-/// What makes slots shift between regions.
+/// The cause of splits and merges in a seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Shifts {

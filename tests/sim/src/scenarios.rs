@@ -28,7 +28,7 @@ pub struct Scenario {
     plan: Table,
 }
 
-/// What the command line says about the plans of all seeds.
+/// Command-line options that fix parts of the plan of every seed.
 #[derive(Clone, Default, clap::Args)]
 pub struct Choices {
     /// Simulate this scenario of scenarios.toml [default: each in turn in the even seeds, and none in the odd ones]

@@ -1,4 +1,4 @@
-//! What all clients share: their stage, and everything that the grid has told them.
+//! State shared by all clients: the current stage, and the grid's answers that the audits check.
 
 use super::{
     backups,
