@@ -80,8 +80,6 @@ struct State {
     ended: Option<MessageId>,
     /// Uncommitted changes by turns.
     uncommitted: usize,
-    /// Those of `uncommitted` that cancel the schedule.
-    cancellations: usize,
     /// Whether the schedule exists once they are committed.
     is_expected: bool,
 }
@@ -151,7 +149,6 @@ impl Schedules {
                 self.agents.entry(agent.clone()).or_default().entry(name_of(change).into()).or_default();
             let is_set = matches!(change, ScheduleChange::Set(_));
             state.uncommitted += 1;
-            state.cancellations += usize::from(!is_set);
             if std::mem::replace(&mut state.is_expected, is_set) != is_set {
                 self.count(agent, is_set);
             }
@@ -171,14 +168,9 @@ impl Schedules {
     }
 
     /// A change by a turn is committed. Its result has to be read, because it depends on the schedule that existed before.
-    pub fn committed(&mut self, agent: &AgentRef, name: &str, is_set: bool) {
+    pub fn committed(&mut self, agent: &AgentRef, name: &str) {
         if let Some(state) = self.agents.get_mut(agent).and_then(|states| states.get_mut(name)) {
             self.underflow.subtract("uncommitted changes of a schedule", &mut state.uncommitted, 1);
-            self.underflow.subtract(
-                "cancellations of a schedule",
-                &mut state.cancellations,
-                usize::from(!is_set),
-            );
         }
     }
 
@@ -230,12 +222,6 @@ impl Schedules {
             self.due.remove(&(due_ms, agent.clone(), Arc::clone(name)));
         }
         true
-    }
-
-    /// Returns `false` if an uncommitted turn cancels the schedule, even if it sets another one with the same name.
-    pub fn is_uncancelled(&self, agent: &AgentRef, name: &str) -> bool {
-        let state = self.agents.get(agent).and_then(|states| states.get(name));
-        state.is_some_and(|state| state.is_expected && state.cancellations == 0)
     }
 
     /// Adds messages to the schedule's own agent, and forgets those that are not in flight any more.
@@ -390,7 +376,7 @@ impl Schedules {
     }
 }
 
-fn is_own_named_send(agent: &AgentRef, Schedule { when, missed, to, .. }: &Schedule) -> bool {
+pub(crate) fn is_own_named_send(agent: &AgentRef, Schedule { when, missed, to, .. }: &Schedule) -> bool {
     to == agent && *missed == Missed::Once && when.start_ms.is_some() && when.start_ms == when.until_ms
 }
 

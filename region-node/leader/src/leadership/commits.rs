@@ -11,7 +11,7 @@ use crate::{
     message::Message,
     overlay::TurnNumber,
     pace::Hop,
-    schedules::name_and_state,
+    schedules::{is_own_named_send, name_and_state},
 };
 use afdg_region_machine::{
     Op, OpOutcome,
@@ -277,7 +277,7 @@ impl<R> Leadership<R> {
             if !is_set {
                 self.cancel_messages_of_schedule(&agent, &name);
             }
-            self.schedules.committed(&agent, &name, is_set);
+            self.schedules.committed(&agent, &name);
             self.read_schedule(&agent, &name);
         }
     }
@@ -370,12 +370,11 @@ impl<R> Leadership<R> {
                 continue;
             }
             sent.push(send.message_id);
-            if self.schedules.is_uncancelled(agent, name) {
-                self.count_firing(agent, &send);
-                self.enqueue_due(agent.clone(), send);
-            } else {
-                // The schedule has fired after the end of a turn that cancels it.
-                self.refuse_firing(agent, send);
+            self.count_firing(agent, &send);
+            match is_own_named_send(agent, schedule) {
+                // Never parked, so that a turn which cancels it finds it. There was room when it was proposed.
+                true => self.enqueue_stored(agent, send),
+                false => self.enqueue_due(agent.clone(), send),
             }
         }
         self.schedules.add_sent(agent, name, sent, |id| self.callers.contains(id));

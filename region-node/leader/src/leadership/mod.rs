@@ -414,7 +414,7 @@ impl<R> Leadership<R> {
     /// Takes over the inbox of earlier leaders. Sends whose turn is recorded run again.
     fn take_over_inbox(&mut self, recorded: Vec<(AgentRef, RecordedTurn)>, sends: Vec<UnfinishedSend>) {
         let mut states: BTreeMap<_, _> = recorded.iter().map(|(_, turn)| (turn.message_id, None)).collect();
-        for UnfinishedSend { receiver: agent, send, bytes, suspended } in &sends {
+        for UnfinishedSend { receiver: agent, send, bytes, suspended, .. } in &sends {
             self.inbox.add(agent.agent_type(), send.sender.as_ref(), *bytes);
             self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
             self.callers.set_failures(send.message_id, send.attempts);
@@ -433,10 +433,12 @@ impl<R> Leadership<R> {
         }
         for unfinished in sends.into_iter().filter(|one| !states.contains_key(&one.send.message_id)) {
             let has_request = unfinished.has_request();
-            let UnfinishedSend { receiver: agent, send, .. } = unfinished;
+            let UnfinishedSend { receiver: agent, send, is_named, .. } = unfinished;
             // Delayed sends that are due by now keep the order of their due times.
             let is_delayed = send.attempts == 0 && send.due_ms > send.accepted_ms;
-            if send.due_ms > self.now.wall_ms() || is_delayed {
+            if is_named {
+                self.enqueue_stored(&agent, send);
+            } else if send.due_ms > self.now.wall_ms() || is_delayed {
                 self.inbox.schedule(send.message_id, send.due_ms);
             } else if has_request {
                 self.enqueue_due(agent, send);

@@ -95,3 +95,51 @@ fn a_named_send_that_is_cancelled_while_it_fires_does_not_run_under_a_new_leader
         ",
     );
 }
+
+#[test]
+fn a_named_send_is_cancelled_with_the_turn_although_its_mailbox_is_half_full() {
+    check_after(
+        &[BUSY, "limit mailbox_messages_max 2\ncall a 3 c3"],
+        "
+        wait 100
+        > propose fire a tick times 1
+        commit
+        end a 2 unset
+        > start a 3
+        > propose turn a 2 ok; turn a m1 MESSAGE_CANCELLED
+        ",
+    );
+}
+
+#[test]
+fn a_named_send_is_cancelled_with_the_turn_although_a_new_leader_has_no_room_for_all_requests() {
+    // These requests use all memory.
+    let large = (0..16).map(|id| format!("send a s{id} c1 from:x due:9000 bytes:2097152\ncommit\n"));
+    check_after(
+        &["units 64", &large.collect::<String>(), BUSY, "wait 100\ncommit\nlead"],
+        "
+        end a 2 unset
+        > propose turn a 2 ok; turn a m1 MESSAGE_CANCELLED
+        ",
+    );
+}
+
+#[test]
+fn the_refusal_of_a_message_that_did_not_fire_is_harmless() {
+    check_after(
+        &[BUSY, "call a 3 c3\nend a 2 unset"],
+        "
+        wait 100
+        > propose fire a tick times 1
+        end a 3 unset
+        > propose turn a 3 ok; turn a m1 MESSAGE_CANCELLED
+        commit
+        > reply c2 ok
+        commit
+        commit
+        > reply c3 ok
+        lead
+        wait 2000
+        ",
+    );
+}
