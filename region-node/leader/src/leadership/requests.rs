@@ -170,8 +170,9 @@ impl<R> Leadership<R> {
             // Only a confirmed leader can tell that the message does not exist.
             return self.reads.push(Read::Attach(attach));
         }
-        let text =
-            format!("no message of the id {id} to {agent} is known: it was not sent, or its time is over");
+        let text = format!(
+            "no message of the id {id} to {agent} is known: it was not sent, has not arrived yet, or its time is over"
+        );
         let error =
             GridError::new(Reason::NotFound, text).with("resource_type", "message").with("resource_name", id);
         self.effects.push(refuse(attach.caller.reply_to, error));
