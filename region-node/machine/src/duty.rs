@@ -6,7 +6,7 @@ use crate::op::{ShiftStep, StepEffect};
 use afdg_types::{
     SlotSet,
     planted::{Bug, planted},
-    shift::{Listing, Ownership, Shift},
+    shift::{Listing, Ownership, Shift, Transfer},
 };
 
 #[derive(Clone, Debug, PartialEq)]
@@ -32,16 +32,26 @@ pub enum Duty {
 impl Duty {
     /// `ownership` must include everything that was committed when the catalog had this listing.
     pub fn next(listing: &Listing, ownership: Option<&Ownership>) -> Option<Self> {
-        if let Some(duty) = Self::about_list(listing, ownership) {
-            return Some(duty);
-        }
-        let (shift, own) = (listing.shift.as_ref()?, ownership?);
+        Self::about_list(listing, ownership)
+            .or_else(|| Self::about_shift(listing, ownership?))
+            .or_else(|| Self::about_unlisted_shift(listing, ownership?))
+    }
+
+    fn about_shift(listing: &Listing, own: &Ownership) -> Option<Self> {
+        let shift = listing.shift.as_ref()?;
         let is_current = own.last_shift == shift.number && own.transfer.is_some();
         match (shift.from == listing.region, own.last_shift < shift.number) {
             (true, true) => Some(Self::Send(shift.clone())),
             (true, false) => is_current.then(|| Self::Settle(shift.clone())),
             (false, is_new) => (is_new || is_current).then_some(Self::Watch(shift.number)),
         }
+    }
+
+    /// A catalog that was rebuilt from an older copy may lack the shift that a region receives. It waits for the target's
+    /// decision, and no source continues a shift that the routes lack. So the target has to give it up.
+    fn about_unlisted_shift(listing: &Listing, own: &Ownership) -> Option<Self> {
+        let is_receiving = matches!(own.transfer, Some(Transfer::Receiving { .. }));
+        (is_receiving && own.last_shift > listing.last_shift).then_some(Self::Watch(own.last_shift))
     }
 
     fn about_list(listing: &Listing, ownership: Option<&Ownership>) -> Option<Self> {
@@ -68,5 +78,21 @@ impl Duty {
                 Some(Self::Release { step, is_late: !slots.is_disjoint(&own.slots()), slots })
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_types::{RegionId, Slot};
+
+    #[test]
+    fn a_target_watches_a_shift_that_the_catalog_does_not_know() {
+        let (region, slots, provenance) = (RegionId(2), SlotSet::default(), Default::default());
+        let listing = Listing { region, slots, shift: None, last_shift: 2, provenance };
+        let transfer = Some(Transfer::Receiving { slots: Slot(5).into(), attempt: 1, pieces: 4, bytes: 9 });
+        let receiving = Ownership { last_shift: 3, transfer, ..Ownership::default() };
+        assert_eq!(Duty::next(&listing, Some(&receiving)), Some(Duty::Watch(3)));
+        assert_eq!(Duty::next(&listing, Some(&Ownership { transfer: None, ..receiving })), None);
     }
 }
