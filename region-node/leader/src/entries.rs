@@ -22,11 +22,15 @@ use std::{collections::VecDeque, time::Duration};
 const OP_BYTES: usize = 128;
 /// Estimated size of the rows of a subscription's record, without its request and its names.
 const RECORD_BYTES: usize = 256;
+/// Most operations that share an entry with a group's first one. They are small, and an agent has fewer schedules.
+const ATTACHED_MAX: usize = 4 * limits::AGENT_SCHEDULES_MAX;
 
 pub(crate) struct Entries {
     term: u64,
     next_sequence: u64,
     waiting: FairQueue<Waiting>,
+    /// The operations since [`Entries::begin_group`].
+    group: Option<Vec<(Op, Then)>>,
     /// Number of waiting [`Op::KeepId`].
     waiting_keep_ids: usize,
     /// The follow-ups of each entry in flight, oldest entry first.
@@ -37,6 +41,8 @@ pub(crate) struct Entries {
 struct Waiting {
     op: Op,
     then: Then,
+    /// Operations that follow in the same entry.
+    attached: Vec<(Op, Then)>,
 }
 
 /// The leader's next step after an operation is applied.
@@ -163,6 +169,7 @@ impl Entries {
                 |waiting| agent_type_of(&waiting.op),
                 |waiting| bytes_of(&waiting.op, &waiting.then),
             ),
+            group: None,
             waiting_keep_ids: 0,
             in_flight: VecDeque::new(),
             window: Window::new(now.elapsed()),
@@ -172,7 +179,22 @@ impl Entries {
     /// Adds an operation to one of the next entries. Operations on agents of one type keep their order.
     pub fn push(&mut self, op: Op, then: Then) {
         self.waiting_keep_ids += usize::from(matches!(op, Op::KeepId(_)));
-        self.waiting.push(Waiting { op, then });
+        match &mut self.group {
+            Some(group) => group.push((op, then)),
+            None => self.waiting.push(Waiting { op, then, attached: Vec::new() }),
+        }
+    }
+
+    /// If `is_needed`, the operations until [`Entries::end_group`] go into one entry. They must be on the same agent.
+    pub fn begin_group(&mut self, is_needed: bool) {
+        self.group = is_needed.then(Vec::new);
+    }
+
+    pub fn end_group(&mut self) {
+        let mut ops = self.group.take().into_iter().flatten();
+        while let Some((op, then)) = ops.next() {
+            self.waiting.push(Waiting { op, then, attached: ops.by_ref().take(ATTACHED_MAX).collect() });
+        }
     }
 
     pub fn waiting_keep_ids(&self) -> usize {
@@ -199,12 +221,14 @@ impl Entries {
         let (mut ops, mut follow_ups, mut bytes) = (Vec::with_capacity(most), Vec::with_capacity(most), 0);
         // The last operation may exceed the target. The entry still fits into a frame.
         while ops.len() < room && bytes < limits::ENTRY_BYTES_TARGET {
-            let Some(Waiting { op, then }) = self.waiting.pop() else { break };
-            self.waiting_keep_ids -= usize::from(matches!(op, Op::KeepId(_)));
-            if is_needed(&op) {
-                bytes += bytes_of(&op, &then);
-                ops.push(op);
-                follow_ups.push(then);
+            let Some(Waiting { op, then, attached }) = self.waiting.pop() else { break };
+            for (op, then) in std::iter::once((op, then)).chain(attached) {
+                self.waiting_keep_ids -= usize::from(matches!(op, Op::KeepId(_)));
+                if is_needed(&op) {
+                    bytes += bytes_of(&op, &then);
+                    ops.push(op);
+                    follow_ups.push(then);
+                }
             }
         }
         if ops.is_empty() {
@@ -234,7 +258,10 @@ impl Entries {
 
     /// Returns the follow-ups of all operations that wait or are in flight.
     pub fn follow_ups(&self) -> impl Iterator<Item = &Then> {
-        self.waiting.iter().map(|waiting| &waiting.then).chain(self.in_flight.iter().flatten())
+        let waiting = self.waiting.iter().flat_map(|waiting| {
+            std::iter::once(&waiting.then).chain(waiting.attached.iter().map(|(_, then)| then))
+        });
+        waiting.chain(self.in_flight.iter().flatten())
     }
 
     pub fn validate(&self) -> Result<(), Miscount> {

@@ -248,6 +248,12 @@ impl Schedules {
         state.sent.iter().rev().copied().chain(last).collect()
     }
 
+    /// Returns `true` if the message is among [`Schedules::messages`] of one of the agent's schedules.
+    pub fn has_message(&self, agent: &AgentRef, id: MessageId) -> bool {
+        let mut names = self.agents.get(agent).into_iter().flat_map(BTreeMap::keys);
+        names.any(|name| self.messages(agent, name).contains(&id))
+    }
+
     /// Returns the next schedule that is due. It has to be read, and then either fired or postponed.
     pub fn take_due(&mut self, now: Now) -> Option<(AgentRef, Arc<str>)> {
         self.next_due_ms().filter(|due_ms| *due_ms <= now.wall_ms())?;
@@ -376,7 +382,7 @@ impl Schedules {
     }
 }
 
-pub(crate) fn is_own_named_send(agent: &AgentRef, Schedule { when, missed, to, .. }: &Schedule) -> bool {
+fn is_own_named_send(agent: &AgentRef, Schedule { when, missed, to, .. }: &Schedule) -> bool {
     to == agent && *missed == Missed::Once && when.start_ms.is_some() && when.start_ms == when.until_ms
 }
 

@@ -100,12 +100,11 @@ fn accepted_send(rows: &dyn Rows, id: MessageId) -> Result<Option<AcceptedSend>,
 impl Backlog {
     /// Reads what earlier leaders have left. All of their entries must be applied.
     pub fn read(rows: &dyn Rows) -> Result<Self, RowsError> {
-        let schedules = schedules::all(rows)?;
         let mut backlog = Self {
             recorded_turns: recorded_turns::all(rows)?,
-            inbox: UnfinishedSend::read_all(rows, &schedules)?,
+            inbox: UnfinishedSend::read_all(rows)?,
             outbox: outbox::all(rows)?,
-            schedules,
+            schedules: schedules::all(rows)?,
             partitions: partitions::heads(rows, None, usize::MAX)?,
             dead_letters: dead_letters::count(rows)?,
             ids_forgotten_until_ms: replies::routers_forgotten_until_ms(rows)?,

@@ -8,11 +8,13 @@
 //! any number of due sends. They are added to their agents' queues only while half of the limits are unused: the other
 //! half is for messages that arrive. Sends without room are parked, see [`parked`].
 
+mod fired;
 pub(crate) mod parked;
 pub(crate) mod records;
 pub(crate) mod unfinished;
 
 use crate::{
+    message::Message,
     miscount::{Miscount, Underflow},
     now::Now,
     quota::{Amount, Quota},
@@ -22,6 +24,7 @@ use afdg_types::{
     AgentRef, MessageId, TopicId,
     limits::{self, LimitScale},
 };
+use fired::Fired;
 use parked::Parked;
 use records::{RecordCounts, topic_of};
 use std::{
@@ -53,6 +56,7 @@ pub(crate) struct Inbox {
     /// No due sends are read before this time, because there was no room.
     paused_until_ms: u64,
     parked: Parked,
+    fired: Fired,
     dead_letters: usize,
     dead_letters_max: usize,
     /// Dead letters that an operator is retrying or dropping.
@@ -71,6 +75,7 @@ impl Inbox {
             is_reading: false,
             paused_until_ms: 0,
             parked: Parked::default(),
+            fired: Fired::default(),
             dead_letters,
             dead_letters_max: limits::REGION_DEAD_LETTERS_MAX,
             settling: BTreeSet::new(),
@@ -118,6 +123,10 @@ impl Inbox {
 
     pub fn parked(&mut self) -> &mut Parked {
         &mut self.parked
+    }
+
+    pub fn fired(&mut self) -> &mut Fired {
+        &mut self.fired
     }
 
     pub fn is_parked(&self, agent: &AgentRef) -> bool {
@@ -201,6 +210,24 @@ impl Inbox {
         let expected = self.due.range((due_ms, 0, id)..(due_ms + 1, 0, id)).find(is_it);
         let due = expected.or_else(|| self.due.iter().find(is_it)).copied();
         due.is_some_and(|due| self.due.remove(&due))
+    }
+
+    /// Removes a schedule's message that waits outside its agent's queue. It counts without its request from now on.
+    pub fn withdraw_fired(&mut self, agent: &AgentRef, id: MessageId) -> Option<Message> {
+        let (message, bytes) = self.fired.remove(id)?;
+        if !self.remove_due(agent, id, 0) {
+            self.fired.withdraw(id);
+        }
+        self.remove(agent.agent_type(), message.sender(), bytes);
+        self.add(agent.agent_type(), message.sender(), 0);
+        Some(message)
+    }
+
+    /// Forgets the withdrawn messages, unless a read may still return them.
+    pub fn forget_withdrawn(&mut self) {
+        if !self.is_reading && !self.parked.is_reading() {
+            self.fired.reads_ended();
+        }
     }
 
     /// The sends of [`Inbox::take_due`] have been read.

@@ -81,6 +81,10 @@ impl Parked {
         true
     }
 
+    pub fn is_reading(&self) -> bool {
+        self.is_reading
+    }
+
     /// Returns `true` if the next round may begin.
     pub fn is_due(&self, now: Now) -> bool {
         !self.agents.is_empty() && !self.is_reading && now.wall_ms() >= self.paused_until_ms

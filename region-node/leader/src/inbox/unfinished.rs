@@ -4,13 +4,9 @@
 //! is room for their turns.
 
 use crate::suspensions::Outline;
-use afdg_region_machine::table::{
-    inbox::{self, AcceptedSend},
-    schedules::Progress,
-};
+use afdg_region_machine::table::inbox::{self, AcceptedSend};
 use afdg_types::{AgentRef, Rows, RowsError, limits, planted::simulating};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 
 /// Total size of the requests that are kept: as much as stored sends may have in flight in the smallest region.
 const KEPT_BYTES_MAX: usize = limits::REGION_IN_FLIGHT_BYTES_MAX / 2;
@@ -27,31 +23,21 @@ pub struct UnfinishedSend {
     pub(crate) bytes: usize,
     /// `None` if the message was never suspended.
     pub(crate) suspended: Option<Box<Outline>>,
-    /// A named send to its own agent that has had no turn. It keeps its request, as it did under the earlier leader.
-    pub(crate) is_named: bool,
 }
 
 impl UnfinishedSend {
     /// Returns all sends in the inbox. They are grouped by receiver and ordered by number.
-    pub(crate) fn read_all(
-        rows: &dyn Rows,
-        schedules: &[(AgentRef, String, Progress)],
-    ) -> Result<Vec<Self>, RowsError> {
-        // Only such a send still has the due time of its schedule.
-        let last = schedules.iter().filter_map(|(.., progress)| Some((progress.last?.id, progress.due_ms)));
-        let named: BTreeSet<_> = last.collect();
+    pub(crate) fn read_all(rows: &dyn Rows) -> Result<Vec<Self>, RowsError> {
         let mut room = if simulating() { SIMULATED_BYTES_MAX } else { KEPT_BYTES_MAX };
         let mut all = Vec::new();
         inbox::for_each(rows, |receiver, mut send| {
             let bytes = send.request.len();
             let suspended = Outline::of_stored(&send).map(Box::new);
-            let is_named = named.contains(&(send.message_id, send.due_ms));
             match room.checked_sub(bytes) {
                 Some(rest) => room = rest,
-                None if is_named => {}
                 None => send.request = Bytes::new(),
             }
-            all.push(Self { receiver, send, bytes, suspended, is_named });
+            all.push(Self { receiver, send, bytes, suspended });
         })?;
         Ok(all)
     }

@@ -11,7 +11,7 @@ use crate::{
     message::Message,
     overlay::TurnNumber,
     pace::Hop,
-    schedules::{is_own_named_send, name_and_state},
+    schedules::name_and_state,
 };
 use afdg_region_machine::{
     Op, OpOutcome,
@@ -371,11 +371,8 @@ impl<R> Leadership<R> {
             }
             sent.push(send.message_id);
             self.count_firing(agent, &send);
-            match is_own_named_send(agent, schedule) {
-                // Never parked, so that a turn which cancels it finds it. There was room when it was proposed.
-                true => self.enqueue_stored(agent, send),
-                false => self.enqueue_due(agent.clone(), send),
-            }
+            self.inbox.fired().insert(Message::of_stored(agent, send.clone()), send.request.len());
+            self.enqueue_due(agent.clone(), send);
         }
         self.schedules.add_sent(agent, name, sent, |id| self.callers.contains(id));
         self.schedules.fired(agent, name);

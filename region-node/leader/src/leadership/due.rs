@@ -7,6 +7,7 @@ use crate::{
     inbox::parked::Room,
     input::Delivery,
     lane::LaneKey,
+    message::Message,
     outbox::NextDelivery,
     quota::Amount,
 };
@@ -121,11 +122,23 @@ impl<R> Leadership<R> {
         }
     }
 
+    pub(super) fn due_sends_read(&mut self, sends: Vec<(AgentRef, AcceptedSend)>) {
+        self.inbox.due_read();
+        for (agent, send) in sends {
+            if !self.inbox.fired().is_withdrawn(send.message_id) {
+                self.enqueue_due(agent, send);
+            }
+        }
+        self.inbox.forget_withdrawn();
+    }
+
     pub(super) fn parked_sends_read(&mut self, sends: Vec<(AgentRef, Option<AcceptedSend>)>) {
         let mut without_room = Vec::new();
         for (agent, send) in sends {
             self.inbox.parked().read(&agent);
-            let Some(send) = send else { continue };
+            let Some(send) = send.filter(|send| !self.inbox.fired().is_withdrawn(send.message_id)) else {
+                continue;
+            };
             // Earlier sends of this round may have used up the room.
             let is_first = without_room.iter().all(|(other, _)| *other != agent);
             let has_room =
@@ -137,6 +150,15 @@ impl<R> Leadership<R> {
         }
         for (agent, id) in without_room.into_iter().rev() {
             self.inbox.parked().put_back(self.now, agent, id);
+        }
+        self.inbox.forget_withdrawn();
+    }
+
+    /// Keeps a schedule's message to its own agent cancellable while it waits outside the queue. Ignores other messages.
+    pub(super) fn note_if_fired(&mut self, agent: &AgentRef, message: Message, bytes: usize) {
+        let is_own = message.sender() == Some(agent) && !self.suspensions.contains(message.id);
+        if is_own && self.schedules.has_message(agent, message.id) {
+            self.inbox.fired().insert(message, bytes);
         }
     }
 

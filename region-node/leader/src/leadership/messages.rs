@@ -199,6 +199,7 @@ impl<R> Leadership<R> {
 
     /// The same for a send from the inbox, which counts towards the limits from now on.
     pub(super) fn enqueue_stored(&mut self, agent: &AgentRef, send: AcceptedSend) {
+        self.inbox.fired().remove(send.message_id);
         self.load.add(agent.agent_type(), send.request.len());
         self.enqueue(agent, Message::of_stored(agent, send));
     }

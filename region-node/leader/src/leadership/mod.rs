@@ -190,12 +190,12 @@ impl<R> Leadership<R> {
         this.offers = Offers::new(u128::from(high) << 64 | u128::from(low));
         this.set_cluster(cluster);
         this.admission.set_condition(condition);
+        for (agent, name, progress) in backlog.schedules {
+            this.schedules.update(&agent, &name.into(), Some(progress));
+        }
         this.take_over_inbox(backlog.recorded_turns, backlog.inbox);
         for StoredSend { sender, to, number, bytes } in backlog.outbox {
             this.outbox.add(LaneKey { sender, receiver: to }, number, bytes);
-        }
-        for (agent, name, progress) in backlog.schedules {
-            this.schedules.update(&agent, &name.into(), Some(progress));
         }
         effects.append(&mut this.effects);
         this
@@ -336,10 +336,7 @@ impl<R> Leadership<R> {
             RowsRead::Message { message_id, reply, is_previous_known } => {
                 self.message_looked_up(message_id, reply, is_previous_known);
             }
-            RowsRead::DueSends(sends) => {
-                self.inbox.due_read();
-                sends.into_iter().for_each(|(agent, send)| self.enqueue_due(agent, send));
-            }
+            RowsRead::DueSends(sends) => self.due_sends_read(sends),
             RowsRead::ParkedSends(sends) => self.parked_sends_read(sends),
             RowsRead::Schedule { agent, name, schedule } => self.schedule_read(agent, name, schedule),
             RowsRead::DeadLetter { ticket, op, letter } => self.settle_letter(ticket, op, letter),
@@ -414,7 +411,7 @@ impl<R> Leadership<R> {
     /// Takes over the inbox of earlier leaders. Sends whose turn is recorded run again.
     fn take_over_inbox(&mut self, recorded: Vec<(AgentRef, RecordedTurn)>, sends: Vec<UnfinishedSend>) {
         let mut states: BTreeMap<_, _> = recorded.iter().map(|(_, turn)| (turn.message_id, None)).collect();
-        for UnfinishedSend { receiver: agent, send, bytes, suspended, .. } in &sends {
+        for UnfinishedSend { receiver: agent, send, bytes, suspended } in &sends {
             self.inbox.add(agent.agent_type(), send.sender.as_ref(), *bytes);
             self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
             self.callers.set_failures(send.message_id, send.attempts);
@@ -433,12 +430,13 @@ impl<R> Leadership<R> {
         }
         for unfinished in sends.into_iter().filter(|one| !states.contains_key(&one.send.message_id)) {
             let has_request = unfinished.has_request();
-            let UnfinishedSend { receiver: agent, send, is_named, .. } = unfinished;
+            let UnfinishedSend { receiver: agent, send, bytes, .. } = unfinished;
+            if send.sender.as_ref() == Some(&agent) {
+                self.note_if_fired(&agent, Message::of_stored(&agent, send.clone()), bytes);
+            }
             // Delayed sends that are due by now keep the order of their due times.
             let is_delayed = send.attempts == 0 && send.due_ms > send.accepted_ms;
-            if is_named {
-                self.enqueue_stored(&agent, send);
-            } else if send.due_ms > self.now.wall_ms() || is_delayed {
+            if send.due_ms > self.now.wall_ms() || is_delayed {
                 self.inbox.schedule(send.message_id, send.due_ms);
             } else if has_request {
                 self.enqueue_due(agent, send);

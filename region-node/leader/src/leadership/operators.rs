@@ -225,7 +225,9 @@ impl<R> Leadership<R> {
             return Some(message);
         }
         let message = self.agents.remove_held_send(agent, id).or_else(|| {
-            let send = stored.filter(|send| self.inbox.remove_due(agent, id, send.due_ms))?;
+            let Some(send) = stored else { return self.inbox.withdraw_fired(agent, id) };
+            let send = Some(send).filter(|send| self.inbox.remove_due(agent, id, send.due_ms))?;
+            self.inbox.fired().remove(id);
             Some(Message::of_stored(agent, send))
         })?;
         self.load.add(agent.agent_type(), message.bytes());

@@ -250,6 +250,8 @@ impl<R> Leadership<R> {
                             self.agents.block(agent, sender, turn.message.id);
                         }
                         self.inbox.schedule(turn.message.id, self.now.wall_ms() + pause_ms);
+                        let bytes = turn.message.bytes();
+                        self.note_if_fired(agent, turn.message, bytes);
                     }
                     None => self.finish(agent, turn, end),
                 }
@@ -295,6 +297,7 @@ impl<R> Leadership<R> {
             Decision::Suspend(changes, suspension) => {
                 let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
                 let commit = self.take_over(agent, &turn, changes, turn.message.origin.with_trace(trace));
+                self.entries.begin_group(!cancelled.is_empty());
                 self.suspend(commit, &turn, *suspension, calls, notes.as_deref());
                 self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
             }
@@ -313,6 +316,7 @@ impl<R> Leadership<R> {
         let origin = if has_messages { turn.message.origin.with_trace(trace) } else { Origin::EMPTY };
         let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
         let commit = self.take_over(agent, turn, changes, origin);
+        self.entries.begin_group(!cancelled.is_empty());
         self.commit(commit, &turn.message, Some(turn));
         self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
     }
@@ -356,7 +360,6 @@ impl<R> Leadership<R> {
     /// timers and suspended messages. Must precede the agent's next turn, which may be that of one of these messages.
     fn cancel_obsolete(&mut self, agent: &AgentRef, by: MessageId, schedules: &[String], is_deletion: bool) {
         for name in schedules {
-            // Together with the turn. Afterwards, a new leader could not know that these messages are cancelled.
             for send in self.schedules.take_firing_to_itself(agent, name) {
                 if !self.callers.contains(send.message_id) {
                     self.refuse_firing(agent, send);
@@ -368,6 +371,8 @@ impl<R> Leadership<R> {
                 }
             }
         }
+        // In the turn's entry. Afterwards, a new leader could not know that these messages are cancelled.
+        self.entries.end_group();
         if is_deletion {
             self.end_suspended(agent, by);
             for id in self.agents.own_sends(agent) {

@@ -1,6 +1,7 @@
 //! Schedules with a single due time, whose messages can be cancelled or replaced until their turn.
 
-use crate::script::check_after;
+use crate::script::{check_after, effects_of};
+use afdg_types::limits;
 
 /// A named send is due at 100, and the recorded turn of message 2 runs.
 const BUSY: &str = "
@@ -122,6 +123,46 @@ fn a_named_send_is_cancelled_with_the_turn_although_a_new_leader_has_no_room_for
         > propose turn a 2 ok; turn a m1 MESSAGE_CANCELLED
         ",
     );
+}
+
+#[test]
+fn a_named_send_is_cancelled_while_it_is_being_read() {
+    check_after(
+        &[
+            BUSY,
+            "limit mailbox_messages_max 2\ncall a 3 c3\nwait 100\ncommit\nlimit mailbox_messages_max 9\nslow\nwait 20",
+        ],
+        "
+        end a 2 unset
+        > start a 3
+        > propose turn a 2 ok; turn a m1 MESSAGE_CANCELLED
+        rows
+        end a 3
+        > propose turn a 3 ok
+        wait 2000
+        ",
+    );
+}
+
+#[test]
+fn a_named_send_that_waits_for_another_program_is_cancelled_with_the_turn() {
+    check_after(
+        &["call a 1 c1\nend a 1 once:100\ncommit\nwait 100\ncommit\nend a m1 unknown\ncall a 2 c2"],
+        "
+        end a 2 unset
+        > propose turn a 2 ok; turn a m1 MESSAGE_CANCELLED
+        commit
+        > reply c2 ok
+        wait 2000
+        ",
+    );
+}
+
+#[test]
+fn a_turn_that_fills_an_entry_shares_it_with_the_refusal() {
+    let end = format!("end a 2 unset large={}", "x".repeat(limits::ENTRY_BYTES_TARGET));
+    let effects = effects_of(&format!("{BUSY}\nwait 100\ncommit\n{end}"));
+    assert_eq!(effects.last().unwrap(), "propose turn a 2 ok; turn a m1 MESSAGE_CANCELLED");
 }
 
 #[test]
