@@ -20,6 +20,7 @@ use afdg_replication::WriteError;
 use afdg_types::{
     Epoch, RegionId, RowsError,
     planted::{Bug, planted},
+    shift::Ownership,
 };
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -114,10 +115,8 @@ enum Comparison {
 /// Compares the region's slots with the routes. After a loss of data, its rows may lack slots, or list some that have left.
 async fn compare_slots(here: &NodeContext, replica: &RegionReplica) -> Result<Comparison, BeginError> {
     let routes = Arc::clone(&here.routes.borrow());
-    let duty = || {
-        let own = ownership::get(replica.rows().as_ref())?;
-        Ok::<_, RowsError>(shift::next_duty(&routes, RegionId(replica.group()), own.as_ref()))
-    };
+    let own = || ownership::get(replica.rows().as_ref());
+    let duty = || own().map(|own| shift::next_duty(&routes, RegionId(replica.group()), own.as_ref()));
     if !matches!(duty()?, Some(Duty::Follow(_) | Duty::Release { .. } | Duty::Wait)) {
         return Ok(Comparison::Agrees(None));
     }
@@ -125,10 +124,11 @@ async fn compare_slots(here: &NodeContext, replica: &RegionReplica) -> Result<Co
     replica.linearize().await.map_err(BeginError::Write)?;
     Ok(match duty()? {
         Some(Duty::Follow(step)) => Comparison::Agrees(Some(step)),
-        Some(Duty::Release { step, slots, is_late: true }) => {
+        Some(Duty::Release { step, slots, is_late }) if is_late || reopens_slots(&step, own()?.as_ref()) => {
             match shift::are_held_elsewhere(here, &routes, &slots).await {
                 true => Comparison::Agrees(Some(step)),
-                false => Comparison::Contradicts(routes.epoch),
+                false if is_late => Comparison::Contradicts(routes.epoch),
+                false => Comparison::Agrees(None),
             }
         }
         Some(Duty::Wait) => Comparison::Contradicts(routes.epoch),
@@ -136,6 +136,13 @@ async fn compare_slots(here: &NodeContext, replica: &RegionReplica) -> Result<Co
             Comparison::Agrees(None)
         }
     })
+}
+
+/// Returns `true` if the region serves more slots after the step, which only a leadership's first entry can achieve. A repair
+/// may return some of a region's sealed slots to it, while it has to release the others.
+fn reopens_slots(step: &ShiftStep, own: Option<&Ownership>) -> bool {
+    let served = own.map(Ownership::slots).unwrap_or_default();
+    matches!(step.effect_on(own), StepEffect::Changes(next) if !next.slots().is_subset(&served))
 }
 
 /// Returns the operation that has to follow `first` if the region has just been recovered, or gets back slots whose newest
