@@ -7,8 +7,8 @@ use crate::{
     soft::{Report, Seen, View},
 };
 use afdg_catalog_machine::{
-    CATALOG_ACTOR, CatalogState, Command, Copies, Node, NodeState, RecoverRegion, RegionPhase, RepairSlots,
-    Revival, limits::REPLICAS_MAX,
+    CATALOG_ACTOR, CatalogState, Command, Copies, Node, NodeState, RecoverRegion, Region, RegionPhase,
+    RepairSlots, Revival, limits::REPLICAS_MAX,
 };
 use afdg_types::{Feature, NodeId, RegionId, SlotSet};
 use std::{
@@ -32,7 +32,7 @@ pub(crate) fn next_repair(
     lease: Duration,
     at_ms: u64,
 ) -> Option<Command> {
-    if state.reshaping.last_shift == 0 {
+    if !state.regions.values().any(|region| notices_loss(state, region)) {
         return None;
     }
     let survey = Survey::new(state, view, now, lease);
@@ -42,11 +42,17 @@ pub(crate) fn next_repair(
         return Some(Command::RecoverRegion(RecoverRegion { region, from, actor, reason, at_ms }));
     }
     let may_repair = state.has(Feature::Provenance)
+        && state.reshaping.last_shift > 0
         && survey.waiting().next().is_some()
         && survey.silent().is_empty()
         && survey.find_kept().is_none();
     let repair = may_repair.then(|| survey.plan(at_ms))??;
     repair.lost_slots(state).is_empty().then_some(Command::RepairSlots(repair))
+}
+
+/// Returns `true` if the region can't silently serve slots whose rows it lacks. Before the first shift, it would.
+fn notices_loss(state: &CatalogState, region: &Region) -> bool {
+    state.reshaping.last_shift > 0 || region.slots.is_empty()
 }
 
 impl<'a> Survey<'a> {
@@ -212,6 +218,7 @@ impl<'a> Survey<'a> {
             region.phase == RegionPhase::Ready
                 && !self.leaders.contains_key(id)
                 && !self.state.recoveries.contains_key(id)
+                && notices_loss(self.state, region)
         });
         regions.into_iter().find_map(|(id, region)| {
             let replicas: BTreeMap<NodeId, &Report> = self.replicas(*id).collect();

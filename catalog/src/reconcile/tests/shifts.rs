@@ -5,7 +5,7 @@ use crate::{
     repairs::{Survey, next_repair},
     shifts::unknown_regions,
 };
-use afdg_catalog_machine::{MergeRegion, RequestedBy};
+use afdg_catalog_machine::{MergeRegion, RequestedBy, SplitRegion};
 use afdg_types::{Slot, SlotRange, SlotSet, shift::Ownership};
 
 /// Returns a catalog without a configured number of regions, with two nodes.
@@ -130,6 +130,19 @@ fn an_old_copy_gets_no_slots_of_a_newer_region_that_is_still_electing() {
     catalog.owns(2, 5, &[(9, 4_096, 8_191)]);
     assert_eq!(catalog.go(0), ["assign"]);
     assert_eq!(catalog.state().region_of(Slot(4_096)), Some(RegionId(5)));
+}
+
+#[test]
+fn before_the_first_shift_only_a_region_without_slots_is_recovered_from_blank_replicas() {
+    let mut catalog = two_regions();
+    let requested_by = RequestedBy { actor: "ann".to_owned(), reason: "why".to_owned() };
+    catalog.log.apply(Command::SplitRegion(SplitRegion { region: RegionId(1), requested_by, at_ms: 0 }));
+    catalog.log.apply(Command::RegionReady(RegionReady { region: RegionId(3), at_ms: 0 }));
+    for (node, region) in [1, 2].into_iter().flat_map(|node| [1, 2, 3].map(|region| (node, region))) {
+        *catalog.owns(node, region, &[]) = Report { log_end: Some((0, 0)), ..Report::default() };
+    }
+    let repair = next_repair(&catalog.state(), &catalog.view, catalog.start, PATIENCE.lease, 1);
+    assert!(matches!(repair, Some(Command::RecoverRegion(recover)) if recover.region == RegionId(3)));
 }
 
 /// Returns a catalog whose region 1 was merged into region 2, which has then fallen back and waits. Node 1 has the old rows
