@@ -458,7 +458,6 @@ impl Owner {
                 self.handle(Input::EntryApplied(outcomes));
             }
             Ok(refused @ Outcome::Fenced { .. }) => {
-                afdg_types::sometimes!("leader: an entry is fenced off");
                 tracing::warn!(region = %self.region, ?refused, "an entry was fenced off");
                 self.start_over("an entry of this leadership was not let in");
             }

@@ -5,18 +5,19 @@ use crate::{
     disk::DiskCopy,
     events::Events,
     host::Host,
+    invariants::slot_owners::ADOPTED,
+    net::Network,
     plan::Plan,
     referee::Referee,
     store::StoreCopy,
     survivors::{Counts, Holdings},
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 const MS: u64 = 1_000_000;
-const ADOPTED: &str = "shifts adopted";
 /// Longest time for which the disaster waits for shifts.
 const SHIFTS_MS_MAX: u64 = 15_000;
 
@@ -31,17 +32,13 @@ struct Settings {
 }
 
 impl RepairSettings {
-    fn lock(&self) -> MutexGuard<'_, Settings> {
-        self.0.lock()
-    }
-
     pub fn accepts_older_data(&self) -> bool {
-        self.lock().accepts_older_data
+        self.0.lock().accepts_older_data
     }
 
     /// Returns the nodes without which the catalog is rebuilt, or `None` if it has kept its data.
     pub fn lost_nodes(&self) -> Option<Vec<String>> {
-        self.lock().lost_nodes.clone()
+        self.0.lock().lost_nodes.clone()
     }
 }
 
@@ -105,6 +102,17 @@ impl Disaster {
         });
         let kills = random.random_range(0..3);
         Self { random, events: events.clone(), plan, copies, at_ns, newest: (0, 0), kills }
+    }
+
+    /// Cuts the link between a node that will be copied and a peer, if the plan says so.
+    pub fn let_one_lag(&self, now_ns: u64, network: &Network) {
+        let copied = self.copies.iter().position(|copying| matches!(copying, Copying::At(_)));
+        let Some(node) = copied.filter(|_| self.plan.has_lagging_copy) else { return };
+        let (one, peer) = (CATALOGS + node, CATALOGS + (node + 1) % FIRST_NODES);
+        network.with_links(now_ns, |links| {
+            links.cut(one, peer);
+            links.cut(peer, one);
+        });
     }
 
     /// Drains and copies the nodes whose time has come.
@@ -183,7 +191,7 @@ impl Disaster {
         let aftermath =
             Aftermath { counts, has_lost_majority, has_all_nodes: replaces_lost || !has_lost_majority };
         self.events.note("disaster", format_args!("strikes: {aftermath:?}"));
-        *settings.lock() = Settings {
+        *settings.0.lock() = Settings {
             accepts_older_data: matches!(self.plan.disaster_leaves, Left::OldCopies | Left::CopyOfOne),
             lost_nodes: self.plan.loses_catalog.then_some(lost_nodes),
         };

@@ -47,13 +47,14 @@ pub enum Fault {
     LoseRowsWhilePeerLags,
     LoseDisk,
     ClockJump,
+    CatalogClocksAhead,
     MoveCatalog,
     MoveNodes,
     RollBack,
 }
 
 /// All faults, each with its weight in the random choice and its name in the statistics.
-const FAULTS: [(Fault, u32, &str); 25] = [
+const FAULTS: [(Fault, u32, &str); 26] = [
     (Fault::KillOne, 6, "kills of one"),
     (Fault::Drain, 3, "drains"),
     (Fault::KillInWrite, 5, "kills in the middle of a write"),
@@ -77,6 +78,7 @@ const FAULTS: [(Fault, u32, &str); 25] = [
     (Fault::LoseRowsWhilePeerLags, 0, "rows lost while a peer lags"),
     (Fault::LoseDisk, 2, "disks lost"),
     (Fault::ClockJump, 3, CLOCK_JUMPS),
+    (Fault::CatalogClocksAhead, 1, CLOCK_JUMPS),
     (Fault::MoveCatalog, 1, "catalog servers that listen elsewhere"),
     (Fault::MoveNodes, 2, "region nodes that listen elsewhere"),
     (Fault::RollBack, 2, "rollbacks that the catalog does not see"),
@@ -422,6 +424,11 @@ impl Faults {
                 let offset = self.random.random_range(-most..most);
                 events.note(&hosts[one].name, format_args!("the wall clock is {offset} ms off"));
                 hosts[one].clock.set_wall_offset_ms(offset);
+            }
+            Fault::CatalogClocksAhead => {
+                let offset = self.random.random_range(2_000..20_000);
+                events.note("catalog", format_args!("all wall clocks are {offset} ms ahead"));
+                hosts[..CATALOGS].iter().for_each(|host| host.clock.set_wall_offset_ms(offset));
             }
             Fault::MoveCatalog => {
                 // One catalog server keeps its address. A server that was isolated during the moves can still

@@ -50,6 +50,8 @@ pub struct Plan {
     pub shifts_after_copies: u64,
     /// Additional time for which the node with the newest copy stays down.
     pub newest_down_ms: u64,
+    /// Until the disaster, a node that is copied can't reach one of its peers. So it lags in only some regions.
+    pub has_lagging_copy: bool,
 
     pub actions: Vec<Action>,
     /// Longest pause between two actions.
@@ -181,6 +183,8 @@ pub enum Change {
     Versions,
     /// The nodes begin with one version, and have the next one too when they restart.
     Rollout,
+    /// The program may lack the type that receives letters.
+    Types,
     /// The format version. The operator upgrades the cluster when no server has the previous one.
     Format,
 }
@@ -217,6 +221,7 @@ impl Plan {
             loses_catalog: dice.one_in(4),
             shifts_after_copies: dice.one_of(&[0, 0, 1, 3]),
             newest_down_ms: dice.one_of(&[0, 0, 4_000, 15_000]),
+            has_lagging_copy: dice.one_in(3),
             actions: dice.some_of(&[Action::Drain, Action::Forget, Action::Move], 60),
             between_actions_ms: dice.one_of(&[200, 1_500, 1_500, 5_000]),
             shifts: dice.one_of(&[Shifts::None, Shifts::Requested, Shifts::Requested, Shifts::Planned]),
@@ -225,6 +230,7 @@ impl Plan {
                 Change::Nothing,
                 Change::Versions,
                 Change::Rollout,
+                Change::Types,
                 Change::Format,
                 Change::Format,
             ]),
@@ -257,6 +263,10 @@ impl Plan {
             self.shifts = Shifts::Requested;
             self.has_backups = false;
             self.loses_catalog |= self.disaster_leaves == Left::All;
+        }
+        // A census expects every node to answer.
+        if self.change == Change::Types && self.has(Kind::Census) {
+            self.change = Change::Nothing;
         }
         // The catalog plans no shifts while the nodes have different programs.
         if self.shifts == Shifts::Planned || self.has_disaster {

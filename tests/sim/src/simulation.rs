@@ -9,7 +9,7 @@ use crate::{
     host::{Ended, Host, Main, Phase, Process},
     invariants::answers,
     net::{LATENCY_NS_MIN, Network},
-    plan::{Change, Kind, Plan},
+    plan::{Kind, Plan},
     referee::Referee,
 };
 use afdg_replication::row_store::CheckpointStore;
@@ -104,6 +104,7 @@ impl Simulation {
     /// Lets a disaster end the load. The operator repairs it, while servers are killed.
     fn repair(&mut self) {
         let mut disaster = Disaster::new(self.seed, self.plan.clone(), self.now_ns, &self.events);
+        disaster.let_one_lag(self.now_ns, &self.network);
         loop {
             disaster.take_copies(self.now_ns, &mut self.hosts, &self.referee);
             if disaster.is_due(self.now_ns) || self.events.has_violation() {
@@ -111,6 +112,7 @@ impl Simulation {
             }
             self.step();
         }
+        self.network.with_links(self.now_ns, |links| links.heal_all());
         let aftermath = disaster.strike(self.now_ns, &mut self.hosts, &self.referee, &self.board.settings);
         self.board.begin_repair(aftermath);
         let is_repaired = |simulation: &Self| simulation.board.stage() == Stage::Over;
@@ -161,13 +163,10 @@ impl Simulation {
         self.faults.end(self.now_ns, &mut self.hosts, &self.network, &self.events);
     }
 
-    /// Restarts the nodes that lack the newest version. Until then, a subscription may hold a record for it.
+    /// Restarts the nodes that lack a type or its newest version. Until then, sends and records may wait for it.
     fn finish_deployment(&mut self) {
-        if self.plan.has_subscriber() && matches!(self.plan.change, Change::Versions | Change::Rollout) {
-            for node in CATALOGS..CATALOGS + self.plan.nodes {
-                if !self.board.is_outdated(&self.hosts[node].name) {
-                    continue;
-                }
+        for node in CATALOGS..CATALOGS + self.plan.nodes {
+            if self.board.is_outdated(&self.hosts[node].name) {
                 self.hosts[node].kill(self.now_ns, false);
                 self.hosts[node].start_at = Some(self.now_ns);
                 self.until(DEPLOY_EVERY, |_| false);

@@ -40,18 +40,25 @@ impl Versions {
     /// Returns a program with the agent types of the seed's clients, for a node that starts now. `random` selects its versions.
     pub fn program(&self, node: &str, random: u64) -> Arc<dyn AgentHost> {
         let hosted = match (self.plan.change, self.board.stage()) {
-            (Change::Nothing | Change::Format, _) | (Change::Rollout, Stage::Open) => FIRST,
+            (Change::Nothing | Change::Types | Change::Format, _) | (Change::Rollout, Stage::Open) => FIRST,
             (Change::Versions, Stage::Open | Stage::Load) => PROGRAMS[random as usize % PROGRAMS.len()],
             (Change::Versions | Change::Rollout, _) => BOTH,
         };
-        self.board.set_outdated(node, hosted == FIRST);
+        let lacks_type = self.plan.change == Change::Types
+            && self.board.stage() == Stage::Load
+            && random.is_multiple_of(2);
+        let lacks_version = hosted == FIRST
+            && self.plan.has_subscriber()
+            && matches!(self.plan.change, Change::Versions | Change::Rollout);
+        self.board.set_outdated(node, lacks_type || lacks_version);
         // The counter is always there, for a disaster.
         let mut types = vec![afdg_example_counter::counter()];
         let versions =
             |new: fn() -> AgentType| hosted.iter().map(move |version| new().with_version(*version));
         let has = |kind| self.plan.has(kind);
         types.extend(has(Kind::Counters).then(afdg_example_shop::customer));
-        types.extend((has(Kind::Letters) || has(Kind::Census)).then(afdg_tests::mail::mail_box));
+        let has_mail = (has(Kind::Letters) || has(Kind::Census)) && !lacks_type;
+        types.extend(has_mail.then(afdg_tests::mail::mail_box));
         types.extend(has(Kind::Alarms).then(afdg_tests::alarm::alarm));
         types.extend(has(Kind::Topics).then(afdg_tests::ticker::ticker));
         if has(Kind::Transfers) {

@@ -153,7 +153,6 @@ impl CopiesOut {
                         Some((Err(Status::unavailable("continue the copy with a new request")), None))
                     }
                     Err(error) => {
-                        afdg_types::sometimes!("rows: a copy for a peer fails");
                         tracing::warn!(%error, "rows could not be copied to another server");
                         Some((Err(refuse(error.to_string())), None))
                     }

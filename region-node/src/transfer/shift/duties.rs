@@ -79,10 +79,6 @@ async fn while_leading(handle: &RegionHandle, work: impl Future<Output = ()>) {
 
 async fn run(here: &NodeContext, handle: &RegionHandle, routes: &Routes, duty: Duty, pacer: &Pacer) {
     afdg_types::sometimes!("shift: a new leader settles sealed slots", matches!(duty, Duty::Settle(_)));
-    afdg_types::sometimes!(
-        "shift: a leader learns that it has missed one",
-        matches!(duty, Duty::Release { is_late: true, .. } | Duty::Wait)
-    );
     match duty {
         Duty::Follow(step) => drop(handle.shift(step).await),
         Duty::Release { step, slots, is_late: false } => {

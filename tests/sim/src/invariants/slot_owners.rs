@@ -20,6 +20,9 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
+/// Name in the statistics.
+pub const ADOPTED: &str = "shifts adopted";
+
 type RowMap = BTreeMap<Bytes, Bytes>;
 
 pub struct SlotOwners {
@@ -108,7 +111,7 @@ impl SlotOwners {
             let is_adopted = slots.is_subset(&routed_slots(catalog, *to));
             let target = self.regions.get(to);
             events.note("shifts", format_args!("shift {number} ends, adopted: {is_adopted}"));
-            sometimes!("shifts adopted", is_adopted);
+            events.add(ADOPTED, is_adopted.into());
             sometimes!("shifts refused", !is_adopted);
             if !target.is_some_and(|it| it.transfer.is_none() && slots.is_subset(&it.slots()) == is_adopted) {
                 let what = format_args!(

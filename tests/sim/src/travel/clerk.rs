@@ -13,7 +13,7 @@ use afdg_agent::{
     Updates, async_trait,
 };
 use afdg_types::limits::HOLDING_WAIT_MS_MAX;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const LOG: &str = "log";
@@ -118,7 +118,7 @@ impl Clerk {
                 continue;
             }
             self.agency.expect_same(plan.trip, format!("the result of '{name}'"), result?);
-            self.recorded().insert((plan.trip, name));
+            self.recorded.lock().insert((plan.trip, name));
         }
         Ok(())
     }
@@ -137,7 +137,8 @@ impl Clerk {
         failures: u32,
         attempt: Attempt,
     ) -> Result<u64, AgentError> {
-        let has_ended = self.recorded().contains(&(trip, name)) || (name == HOPELESS && attempt.number() > 1);
+        let has_ended =
+            self.recorded.lock().contains(&(trip, name)) || (name == HOPELESS && attempt.number() > 1);
         self.agency.expect(trip, !has_ended, format!("'{name}' runs again after its result"));
         self.agency.expect_same(trip, format!("the key of '{name}'"), attempt.idempotency_key());
         match name {
@@ -146,10 +147,6 @@ impl Clerk {
             SLOW => std::future::pending().await,
             _ => Err(AgentError::refused("NOT_NOW", "the agency is busy")),
         }
-    }
-
-    fn recorded(&self) -> MutexGuard<'_, BTreeSet<(u64, &'static str)>> {
-        self.recorded.lock()
     }
 }
 
