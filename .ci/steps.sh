@@ -350,7 +350,7 @@ step_long_chaos() {
 # The upgrades under load start from these.
 earlier_commits=(596bf1a 7b29d74 141487df 9ed9041c)
 
-step_in_parts "${#earlier_commits[@]}" long earlier 1200 "the optimized program of an earlier commit"
+step_in_parts "${#earlier_commits[@]}" long earlier 900 "the program of an earlier commit"
 step_earlier() {
   tests/e2e/run --python -m support.programs "${earlier_commits[$1 - 1]}"
 }

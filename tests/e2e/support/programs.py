@@ -12,7 +12,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-from support.tools import ROOT, install_once
+from support.tools import CACHE, ROOT, install_once, lock
+
+# Half as expensive to build as a release, and too slow for comparisons of speed.
+CHEAP_PROFILE = ["debug=false", 'opt-level="z"']
 
 
 def binary_of(earlier: str) -> Path:
@@ -22,13 +25,17 @@ def binary_of(earlier: str) -> Path:
     commit = subprocess.check_output(["git", "rev-parse", "--verify", earlier], cwd=ROOT, text=True).strip()
 
     def build(folder):
-        with tempfile.TemporaryDirectory() as source:
+        # The commits share most outside crates.
+        target = CACHE / "earlier-target"
+        with lock(target.name), tempfile.TemporaryDirectory() as source:
             archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
-            subprocess.run(["tar", "-x"], input=archive, cwd=source, check=True)
-            options = ["--release", "--locked", "--config=profile.release.debug=false", "--target-dir=target"]
-            subprocess.run(["cargo", "build", *options], cwd=source, check=True)
+            # With the commit's times, cargo would take the crates of another commit for up to date.
+            subprocess.run(["tar", "-x", "--touch"], input=archive, cwd=source, check=True)
+            options = ["--release", "--locked", "--package=afdg-cli", f"--target-dir={target}"]
+            profile = [f"--config=profile.release.{setting}" for setting in CHEAP_PROFILE]
+            subprocess.run(["cargo", "build", *options, *profile], cwd=source, check=True)
             folder.mkdir()
-            shutil.copy(f"{source}/target/release/afdg", folder)
+            shutil.copy(target / "release/afdg", folder)
 
     return install_once(f"afdg-{commit}", build) / "afdg"
 
