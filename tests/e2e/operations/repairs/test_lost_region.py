@@ -55,6 +55,8 @@ def check_listings(grid: Grid, survivors: set[str]) -> list[str]:
     assert set(grid.fails("agent", "list", saying=silent).split()) == survivors
     grid.fails("schedule", "list", saying=silent)
     grid.fails("dead-letter", "list", saying=silent)
+    grid.fails("message", "list", saying=silent)
+    grid.fails("message", "list", "--agent", min(set(COUNTERS) - survivors), saying=f"region {LOST}")
     grid.fails("region", "recover", "--all", "--dry-run", saying=f"--without-region {LOST}")
     assert agents_in(grid.output("agent", "export", "--type", COUNTER, WITHOUT)) == survivors
     groups = grid.fails("group", "list", "-ojson", saying=silent)
