@@ -37,6 +37,11 @@ impl Duty {
             .or_else(|| Self::about_unlisted_shift(listing, ownership?))
     }
 
+    /// Returns `true` if the region must answer nothing from its rows until the duty is done.
+    pub fn stops_serving(&self) -> bool {
+        matches!(self, Self::Wait | Self::Release { is_late: true, .. })
+    }
+
     fn about_shift(listing: &Listing, own: &Ownership) -> Option<Self> {
         let shift = listing.shift.as_ref()?;
         let is_current = own.last_shift == shift.number && own.transfer.is_some();

@@ -157,7 +157,11 @@ impl StaleReads {
         })?;
         let is_routed =
             || self.here.routes.borrow().region_of(slot).is_some_and(|route| route.id == self.region);
-        match tenure.ownership().check(self.region, slot) {
+        let own = tenure.ownership();
+        match own
+            .check(self.region, slot)
+            .and_then(|()| owned::check_against_routes(&self.here, self.region, own))
+        {
             Err(_) if planted(Bug::StaleReadByRoutes) && is_routed() => Ok(tenure),
             // The leader may serve the slot by now.
             Err(error) if !self.replica.current_lead().is_mine => {

@@ -4,7 +4,7 @@
 //! is valid only after [`Owned::confirm`].
 
 use super::replica::RegionReplica;
-use crate::region::NodeContext;
+use crate::{region::NodeContext, transfer::shift::next_duty};
 use afdg_region_machine::table::{owned_rows::OwnedRows, ownership};
 use afdg_replication::RowStore;
 use afdg_types::{Feature, GridError, Reason, RegionId, Rows, RowsError, Slot, SlotSet, shift::Ownership};
@@ -27,6 +27,7 @@ impl Owned {
             Some(ownership) => ownership,
             None => by_routes(here, region)?,
         };
+        check_against_routes(here, region, &ownership)?;
         let rows = OwnedRows::new(Arc::clone(&store), ownership.slots());
         Ok(Self { region, store, ownership: Arc::new(ownership), rows })
     }
@@ -64,6 +65,17 @@ impl Owned {
         let now = ownership::get(self.store.as_ref())?;
         Ok(now.is_none_or(|now| now.has_kept(self.slots(), &self.ownership)))
     }
+}
+
+/// Fails if the rows lack a shift that the routes have. After a loss of data, other regions may have newer rows of their slots.
+pub fn check_against_routes(here: &NodeContext, region: RegionId, own: &Ownership) -> Result<(), GridError> {
+    let routes = here.routes.borrow();
+    let text = match next_duty(&routes, region, Some(own)) {
+        _ if routes.cluster_id.is_none() => "this node has no routes yet".to_owned(),
+        Some(duty) if duty.stops_serving() => format!("the data of region {region} lacks a split or merge"),
+        _ => return Ok(()),
+    };
+    Err(GridError::new(Reason::NotReady, text))
 }
 
 /// Returns the ownership of a replica whose rows don't list its slots.
