@@ -204,7 +204,7 @@ pub async fn reconcile(
                 start(&regions, &replica_host, &node_context, route.id).await;
             }
             if are_current {
-                form(&regions, &node_context, route).await;
+                form(&regions, &node_context, &now, route).await;
             }
             if route.recovering && are_current {
                 recover(&regions, &node_context, route).await;
@@ -454,10 +454,11 @@ impl MembershipChanges {
     }
 }
 
-/// Forms the Raft group of a new region. Only the preferred leader does this, and so becomes the first
-/// leader.
-async fn form(regions: &Regions, node_context: &NodeContext, route: &RouteRegion) {
-    if !route.creating || route.replicas.first() != Some(&node_context.node) {
+/// Forms the Raft group of a new region. Only the first live replica does this, and so becomes the first leader. If a second
+/// one does it too, both write the same first entry.
+async fn form(regions: &Regions, node_context: &NodeContext, routes: &Routes, route: &RouteRegion) {
+    let is_live = |id: &&NodeId| routes.nodes.get(id).is_some_and(|node| node.live);
+    if !route.creating || route.replicas.iter().find(is_live) != Some(&node_context.node) {
         return;
     }
     let Some(handle) = regions.get(route.id) else { return };
