@@ -19,6 +19,9 @@ use tokio::{sync::Notify, time::Instant};
 
 /// Maximum number of reported members of a region's Raft group: all replicas, and a new one that is being added.
 const MEMBERS_MAX: usize = REPLICAS_MAX as usize + 1;
+/// A later term is ignored once a leader has outlived its last report by this time. A candidate may have died before any
+/// other replica heard of its term.
+const CANDIDATE_SILENT: Duration = Duration::from_secs(5);
 /// Announcements used to measure a catalog server's clock. The one with the shortest delay counts.
 const CLOCK_SAMPLES: usize = 8;
 
@@ -194,8 +197,10 @@ impl View {
     pub(crate) fn leader_of(&self, region: RegionId) -> Option<(NodeId, Report, Instant)> {
         let reports =
             self.nodes.iter().filter_map(|(id, seen)| Some((*id, seen.replicas.get(&region)?, seen.at)));
-        let latest = reports.max_by_key(|(_, report, _)| (report.term, report.leads));
-        latest.filter(|(_, report, _)| report.leads).map(|(id, report, at)| (id, report.clone(), at))
+        let leaders = reports.clone().filter(|(_, report, _)| report.leads);
+        let (id, leader, led_at) = leaders.max_by_key(|(_, report, _)| report.term)?;
+        let mut later = reports.filter(|(_, report, _)| report.term > leader.term);
+        later.all(|(.., at)| at + CANDIDATE_SILENT < led_at).then(|| (id, leader.clone(), led_at))
     }
 }
 

@@ -366,3 +366,18 @@ async fn the_reconciler_runs_only_where_the_catalog_is_led() {
     timeout(Duration::from_secs(10), formed).await.unwrap().unwrap();
     running.abort();
 }
+
+#[test]
+fn a_dead_candidate_hides_the_leader_only_for_a_while() {
+    let mut catalog = Catalog::new();
+    let leader = |catalog: &Catalog| catalog.view.leader_of(RegionId(1)).map(|(node, ..)| node.0);
+    catalog.hear(1, 0, &[1]);
+    catalog.hear(2, 1_000, &[]);
+    let candidate = Report { term: Term(2), ..Report::default() };
+    catalog.view.nodes.get_mut(&NodeId(2)).unwrap().replicas.insert(RegionId(1), candidate);
+    assert_eq!(leader(&catalog), None);
+    catalog.hear(1, 2_000, &[1]);
+    assert_eq!(leader(&catalog), None);
+    catalog.hear(1, 7_000, &[1]);
+    assert_eq!(leader(&catalog), Some(1));
+}
