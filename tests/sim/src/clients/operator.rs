@@ -281,7 +281,10 @@ impl Operator {
                 && region.followers.len() == REPLICAS - 1
                 && region.followers.iter().all(|follower| follower.silent_ms.is_some_and(|ms| ms < 2_000))
         };
-        regions.iter().all(is_whole)
+        let unsettled = regions.iter().find(|region| !is_whole(region));
+        unsettled
+            .inspect(|region| self.board.events.note("operator", format_args!("waits for {region:?}")))
+            .is_none()
     }
 }
 

@@ -200,6 +200,7 @@ impl Client {
                 if rings.len() >= alarms::count_for(&to, &sets) {
                     break;
                 }
+                self.board.events.note("client", format_args!("waits for rings of {to}"));
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
             alarms::check(&to, &rings, &sets, &self.board.events);
