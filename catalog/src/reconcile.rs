@@ -287,6 +287,8 @@ fn next_progress(state: &CatalogState, view: &View, time_ms: Option<u64>) -> Opt
         return None;
     }
     let changed = view.log_records.iter().filter(|(node, records)| noted.get(node) != Some(records));
+    // The view still has the nodes that were forgotten in this term.
+    let changed = changed.filter(|(node, _)| state.nodes.contains_key(node));
     let log_records = changed.map(|(node, records)| (*node, *records)).collect();
     Some(Command::NoteProgress(NoteProgress { log_records, at_ms }))
 }

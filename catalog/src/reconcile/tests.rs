@@ -288,7 +288,8 @@ fn progress_is_replicated_once_a_minute_and_when_older_data_is_accepted() {
     let mut catalog = Catalog::new();
     catalog.go(0);
     catalog.register("a");
-    let mut noted = Vec::new();
+    let (mut noted, forgotten) = (Vec::new(), NodeId(9));
+    catalog.view.log_records.insert(forgotten, 1);
     let reported =
         [(60_000, 5), (61_000, 9), (120_000, 9), (179_999, 9), (180_000, 10), (180_500, 3), (181_000, 4)];
     for (at_ms, records) in reported {
