@@ -254,6 +254,10 @@ impl Referee {
     pub fn check_removed(&self, host: &str, stored: &[u64]) -> anyhow::Result<()> {
         let shared = self.lock();
         let catalog = shared.catalog().context("there is no catalog")?;
+        // A node that the operator has forgotten gets no orders.
+        if !catalog.nodes.values().any(|node| node.name == host && node.replaced_by.is_none()) {
+            return Ok(());
+        }
         let logs = shared.logs.iter().filter(|((owner, _), log)| owner == host && !log.entries.is_empty());
         for group in logs.map(|((_, group), _)| group).chain(stored) {
             ensure!(
@@ -275,6 +279,7 @@ impl Referee {
         let mut shared = self.lock();
         shared.events.note(host, format_args!("appends to group {group}: {at:?}"));
         shared.append(host, group, at, entry);
+        shared.survivors.iter_mut().for_each(|survivors| survivors.appended(host, group, at.index));
     }
 
     pub fn truncated(&self, host: &str, group: u64, from: u64) {

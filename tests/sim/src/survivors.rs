@@ -24,6 +24,8 @@ pub struct Survivors {
     counts: BTreeMap<(u64, u64), Counts>,
     /// The last applied index, by host and group.
     reached: BTreeMap<(String, u64), u64>,
+    /// The same for the last appended one.
+    appended: BTreeMap<(String, u64), u64>,
 }
 
 impl Survivors {
@@ -37,14 +39,24 @@ impl Survivors {
         }
     }
 
+    pub fn appended(&mut self, host: &str, group: u64, index: u64) {
+        self.appended.insert((host.to_owned(), group), index);
+    }
+
     pub fn deleted(&mut self, host: &str, group: u64) {
         self.reached.remove(&(host.to_owned(), group));
     }
 
+    /// Omits the slots that a later entry in the host's log releases. A recovery applies the whole log, and released rows
+    /// don't count as a copy.
     pub fn holdings(&self, host: &str) -> Holdings {
         let own = self.reached.iter().filter(|((owner, _), _)| owner == host);
         own.filter_map(|(&(_, group), &index)| {
-            Some((group, (index, self.counts.get(&(group, index))?.clone())))
+            let end = self.appended.get(&(host.to_owned(), group)).map_or(index, |end| index.max(*end));
+            let (_, last) = self.counts.range((group, index)..=(group, end)).next_back()?;
+            let mut counts = self.counts.get(&(group, index))?.clone();
+            counts.retain(|number, _| last.contains_key(number));
+            Some((group, (index, counts)))
         })
         .collect()
     }
