@@ -62,8 +62,9 @@ impl Model for Agent {
 /// All operations by agent.
 pub type History = BTreeMap<String, Vec<Operation<Op, Answer>>>;
 
+/// Ends at the seed's first violation, because shrinking a wrong history can take minutes.
 pub fn check(history: &History, events: &Events) {
-    for (agent, operations) in history {
+    for (agent, operations) in history.iter().take_while(|_| !events.has_violation()) {
         match linearizability::check::<Agent>(operations, CHECK_LIMIT) {
             Verdict::Linearizable => {}
             Verdict::Violation => {
