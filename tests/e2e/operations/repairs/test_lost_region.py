@@ -56,7 +56,8 @@ def check_listings(grid: Grid, survivors: set[str]) -> list[str]:
     grid.fails("schedule", "list", saying=silent)
     grid.fails("dead-letter", "list", saying=silent)
     grid.fails("message", "list", saying=silent)
-    grid.fails("message", "list", "--agent", min(set(COUNTERS) - survivors), saying=f"region {LOST}")
+    lost = min(set(COUNTERS) - survivors)
+    grid.fails("message", "list", "--agent", lost, saying=f"silent_region = {LOST}")
     grid.fails("region", "recover", "--all", "--dry-run", saying=f"--without-region {LOST}")
     assert agents_in(grid.output("agent", "export", "--type", COUNTER, WITHOUT)) == survivors
     groups = grid.fails("group", "list", "-ojson", saying=silent)
