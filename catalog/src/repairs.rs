@@ -50,7 +50,8 @@ pub(crate) fn next_repair(
     repair.lost_slots(state).is_empty().then_some(Command::RepairSlots(repair))
 }
 
-/// Returns `true` if the region can't silently serve slots whose rows it lacks. Before the first shift, it would.
+/// Returns `true` if the region may continue from a blank replica. Before the cluster's first shift, a region can't notice
+/// that it lacks rows, and would serve its slots as empty.
 fn notices_loss(state: &CatalogState, region: &Region) -> bool {
     state.reshaping.last_shift > 0 || region.slots.is_empty()
 }

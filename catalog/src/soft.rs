@@ -19,8 +19,8 @@ use tokio::{sync::Notify, time::Instant};
 
 /// Maximum number of reported members of a region's Raft group: all replicas, and a new one that is being added.
 const MEMBERS_MAX: usize = REPLICAS_MAX as usize + 1;
-/// A later term is ignored once a leader has outlived its last report by this time. A candidate may have died before any
-/// other replica heard of its term.
+/// A report of a later term is ignored if it is this much older than the leader's last report. A candidate may have died
+/// before any other replica heard of its term.
 const CANDIDATE_SILENT: Duration = Duration::from_secs(5);
 /// Announcements used to measure a catalog server's clock. The one with the shortest delay counts.
 const CLOCK_SAMPLES: usize = 8;
@@ -194,6 +194,7 @@ impl View {
 
     /// Returns the report of the replica that leads `region`. If another replica has reported a later term, there is no
     /// leader: the last report of a node that has failed would otherwise count again whenever its successor restarts.
+    /// [`CANDIDATE_SILENT`] is the exception.
     pub(crate) fn leader_of(&self, region: RegionId) -> Option<(NodeId, Report, Instant)> {
         let reports =
             self.nodes.iter().filter_map(|(id, seen)| Some((*id, seen.replicas.get(&region)?, seen.at)));

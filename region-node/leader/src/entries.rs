@@ -22,7 +22,8 @@ use std::{collections::VecDeque, time::Duration};
 const OP_BYTES: usize = 128;
 /// Estimated size of the rows of a subscription's record, without its request and its names.
 const RECORD_BYTES: usize = 256;
-/// Most operations that share an entry with a group's first one. They are small, and an agent has fewer schedules.
+/// Maximum number of operations that are attached to another one. Further ones may go into the next entry. Enough for the
+/// refusals of all named sends of an agent.
 const ATTACHED_MAX: usize = 4 * limits::AGENT_SCHEDULES_MAX;
 
 pub(crate) struct Entries {

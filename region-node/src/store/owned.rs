@@ -68,6 +68,7 @@ impl Owned {
 }
 
 /// Fails if the rows lack a shift that the routes have. After a loss of data, other regions may have newer rows of their slots.
+/// A replica that has not applied a recent shift yet fails too, so the error is one that callers retry.
 pub fn check_against_routes(here: &NodeContext, region: RegionId, own: &Ownership) -> Result<(), GridError> {
     let routes = here.routes.borrow();
     let text = match next_duty(&routes, region, Some(own)) {

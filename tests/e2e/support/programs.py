@@ -14,7 +14,7 @@ from pathlib import Path
 
 from support.tools import CACHE, ROOT, install_once, lock
 
-# Half as expensive to build as a release, and too slow for comparisons of speed.
+# Optimizes for size, which builds faster than a release. Don't compare speeds with these programs.
 CHEAP_PROFILE = ["debug=false", 'opt-level="z"']
 
 

@@ -31,7 +31,7 @@ impl Fired {
         self.withdrawn.contains(&id)
     }
 
-    /// No send is being read.
+    /// Forgets the withdrawn messages. Must not be called while a send is being read.
     pub fn reads_ended(&mut self) {
         self.withdrawn.clear();
     }
