@@ -93,6 +93,10 @@ def test_slots_without_a_copy_begin_empty_only_on_request(afdg: Path) -> None:
         )
         lost = [counter for counter in COUNTERS if before[counter] == SOURCE]
         assert not grid.run("call", lost[0], "Get", "--timeout=2s")
+        # The target can't tell which of its rows are outdated, so it answers nothing from them.
+        kept = next(counter for counter in COUNTERS if before[counter] == TARGET)
+        grid.fails("call", kept, "Get", "--max-staleness=1h", "--timeout=2s", saying="lacks a split or merge")
+        assert kept not in grid.fails("agent", "list", saying=f"region {TARGET} did not respond").split()
         plan = grid.output("region", "recover", "--accept-loss", "--dry-run")
         [slots] = re.findall(r"\((\S+)\)\s+begin\s+empty", plan)
         grid.fails("region", "recover", "--accept-loss", REASON, saying="not confirmed")
