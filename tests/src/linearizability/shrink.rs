@@ -108,29 +108,7 @@ fn without_beginning<M: Model>(history: History<M>, give_up: Instant) -> (M::Sta
 /// not taken effect. Returns `None` if there are several possibilities.
 fn only_end<M: Model>(history: &[Operation<M::Op, M::Answer>]) -> Option<(M::State, History<M>)> {
     let mut search = Search::<M>::new(&M::State::default(), history, CHECK_LIMIT);
-    let mut end: Option<(M::State, Vec<u64>)> = None;
-    let mut cursor = search.first();
-    loop {
-        let next = if search.left == 0 {
-            let found = (search.state.clone(), search.placed.clone());
-            if end.as_ref().is_some_and(|known| *known != found) {
-                return None;
-            }
-            end = Some(found);
-            search.go_back()
-        } else {
-            search.go_on(cursor)
-        };
-        if Instant::now() > search.give_up {
-            return None;
-        }
-        match next {
-            Some(next) => cursor = next,
-            None => break,
-        }
-    }
-    let (state, placed) = end?;
-    let is_open = |index: &usize| placed[index / 64] >> (index % 64) & 1 == 0;
-    let open = (0..history.len()).filter(is_open).map(|index| history[index].clone()).collect();
-    Some((state, open))
+    let end = search.next_end().ok()??;
+    let is_only = matches!(search.next_end(), Ok(None));
+    is_only.then(|| (end.state.clone(), search.unused(&end).cloned().collect()))
 }

@@ -140,6 +140,51 @@ fn many_unknown_outcomes_of_one_kind_are_decided_quickly() {
     is_wrong::<Counter>(&history);
 }
 
+/// A balance that refuses to become negative. A refusal fits many orders, so the search has dead ends.
+struct Account;
+
+impl Model for Account {
+    type State = i64;
+    type Op = i64;
+    type Answer = Option<i64>;
+
+    fn step(balance: &i64, delta: &i64) -> (i64, Option<i64>) {
+        let after = Some(balance + delta).filter(|after| *after >= 0);
+        (after.unwrap_or(*balance), after)
+    }
+
+    fn is_read(delta: &i64) -> bool {
+        *delta == 0
+    }
+}
+
+/// Returns 400 operations. A quarter of the changes have an unknown outcome. Half of those take effect, some long
+/// after their call.
+fn with_many_unknown_outcomes(random: &mut StdRng) -> History<Account> {
+    let mut balance = 0;
+    let operation = |number: u64| {
+        let at = 1_000 + number * 15;
+        let delay_max = if random.random_bool(0.08) { 500 } else { 40 };
+        let (called, answered) = (at - random.random_range(0..delay_max), at + random.random_range(0..30));
+        let op = if random.random_bool(0.15) { 0 } else { random.random_range(-300..=200) };
+        let is_known = op == 0 || random.random_bool(0.75);
+        let (after, answer) = Account::step(&balance, &op);
+        if is_known || random.random_bool(0.5) {
+            balance = after;
+        }
+        Operation { client: 0, op, called, answered: is_known.then_some((answered, answer)) }
+    };
+    (0..400).map(operation).collect()
+}
+
+#[test]
+fn an_order_is_found_among_many_different_unknown_outcomes() {
+    let mut random = StdRng::seed_from_u64(5);
+    for _ in 0..10 {
+        is_right::<Account>(&with_many_unknown_outcomes(&mut random));
+    }
+}
+
 /// The history of concurrent clients whose additions take effect at some time between call and answer.
 fn recorded(operations: u64) -> CounterHistory {
     let mut value = 0;
