@@ -30,6 +30,7 @@ use super::{
     inventory::TreeVersion,
     large_values::{LargeValue, LargeValues},
     redo::{Batch, Redo},
+    sled_cache::hasten_eviction,
     sled_store::Shared,
     sum::BlockSum,
 };
@@ -339,7 +340,11 @@ impl SledTree {
         let tree = self.reader()?;
         let mut blocks = tree.range(first.as_slice()..BLOCKS_END).peekable();
         while let Some(block) = blocks.next() {
-            let (_, block) = block.map_err(self.reading())?;
+            let (bound, block) = block.map_err(self.reading())?;
+            // Not for the first block, because most scans of a turn end in it.
+            if bound != first {
+                hasten_eviction(&tree, &bound).map_err(self.reading())?;
+            }
             // Bound of the next block. If that block can't be read, the next iteration returns the error.
             let end = blocks.peek().and_then(|next| next.as_ref().ok()).map(|(bound, _)| bound[1..].to_vec());
             for row in BlockRows::new(bytes(&block)).before(end.as_deref()) {

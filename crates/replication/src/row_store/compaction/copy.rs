@@ -8,6 +8,7 @@ use super::{Compaction, Cursor};
 use crate::row_store::{
     StoreError,
     database::{Database, UNWRITTEN_BYTES_MAX},
+    sled_cache::hasten_eviction,
     sled_files::{self, SledFiles},
 };
 use std::{sync::Arc, time::Duration};
@@ -55,6 +56,8 @@ impl Copying {
         for row in tree.range(self.cursor.from.clone()..) {
             let (key, value) = row.map_err(&reading)?;
             bytes += key.len() + value.len();
+            hasten_eviction(&tree, &key).map_err(&reading)?;
+            hasten_eviction(&copied, &key).map_err(&writing)?;
             copied.insert(&key, value).map_err(&writing)?;
             if bytes >= CHUNK_BYTES {
                 self.cursor.pass(&key);

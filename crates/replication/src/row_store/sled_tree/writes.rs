@@ -5,7 +5,7 @@
 //! with any other sum has lost a block or has an old one, whether or not the batch touches that block.
 
 use super::{SledTree, block_key};
-use crate::row_store::{StoreError, blocks::Block, sum::BlockSum};
+use crate::row_store::{StoreError, blocks::Block, sled_cache::hasten_eviction, sum::BlockSum};
 
 /// Key of the list of sums.
 pub(super) const PROGRESS: &[u8] = b"\0progress";
@@ -69,15 +69,18 @@ impl<'a> BlockWrites<'a> {
         tree.tree
             .insert(PROGRESS, sums.flat_map(BlockSum::encode).collect::<Vec<u8>>())
             .map_err(tree.writing())?;
-        for Write { bound, block, sum } in self.waiting.drain(..) {
+        for Write { bound, block, sum } in &self.waiting {
             let changed = match block {
-                Some(block) => tree.tree.insert(block_key(&bound), block),
-                None => tree.tree.remove(block_key(&bound)),
+                Some(block) => tree.tree.insert(block_key(bound), block),
+                None => tree.tree.remove(block_key(bound)),
             };
             changed.map_err(tree.writing())?;
-            *tree.sum() = sum;
+            *tree.sum() = *sum;
         }
-        Ok(())
+        // After all writes, because they have split off new pages.
+        let reader = tree.reader()?;
+        let hasten = |write: Write| hasten_eviction(&reader, &block_key(&write.bound));
+        self.waiting.drain(..).try_for_each(hasten).map_err(tree.reading())
     }
 }
 
