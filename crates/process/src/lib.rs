@@ -3,12 +3,8 @@
 //! This crate has what all three kinds of servers share. The settings of each kind are in the module `process` of its
 //! crate.
 
-/// Servers need many small allocations, which are often freed by another thread. With glibc's allocator, they keep several
-/// times the memory that they use.
 #[cfg(feature = "mimalloc")]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
+mod allocator;
 mod end;
 pub mod environment;
 mod error;

@@ -76,8 +76,10 @@ impl ProcessSettings {
         })
     }
 
-    /// Returns the environment of a server with these settings. Must be called within a tokio runtime.
+    /// Prepares the allocator for a server, and returns the server's environment. Must be called within a tokio runtime.
     pub fn world(&self, role: Role) -> Result<World, SettingsError> {
+        #[cfg(feature = "mimalloc")]
+        crate::allocator::return_memory_sooner();
         Ok(World { metrics_token: self.metrics_token.clone(), ..self.protection.world(role)? })
     }
 
