@@ -16,8 +16,8 @@ use std::{
 const TRIED_MAX: usize = 4_000_000;
 /// Added to the score for each answered operation.
 const ANSWER_GAIN: i64 = 6;
-/// Subtracted for each unknown outcome that takes effect, with one more for each doubling of the unused ones that
-/// were called after it.
+/// Subtracted for each unknown outcome that takes effect. Older ones cost more: the binary logarithm of their rank
+/// among the unused ones, counted from the newest, is subtracted too.
 const UNKNOWN_COST: i64 = 4;
 
 type OperationOf<M> = Operation<<M as Model>::Op, <M as Model>::Answer>;
@@ -58,7 +58,7 @@ pub(super) struct Search<'a, M: Model> {
     answered: Vec<&'a OperationOf<M>>,
     unknown: Vec<&'a OperationOf<M>>,
     tried: HashSet<Rc<Configuration<M::State>>>,
-    /// The same in the order of discovery.
+    /// The configurations of `tried`, in the order of discovery.
     found: Vec<Rc<Configuration<M::State>>>,
     /// Score and index in `found` of the configurations that have not been continued.
     open: BinaryHeap<(i64, usize)>,
@@ -153,7 +153,7 @@ impl<'a, M: Model> Search<'a, M> {
         let unused: Vec<usize> = from.unknown.missing(called).collect();
         for (nth, &index) in unused.iter().enumerate() {
             let op = &self.unknown[index].op;
-            // Of equal operations, trying the earliest is enough.
+            // Skip this operation if an equal one was called earlier and is unused: that one has the same effect.
             if unused[..nth].iter().any(|&other| self.unknown[other].op == *op) {
                 continue;
             }
