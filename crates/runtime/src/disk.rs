@@ -3,6 +3,7 @@
 //! When a method returns, its changes are durable: the file and its folder are synced. The only exception is
 //! [`Disk::write_at`]. [`RealDisk`] does its work on tokio's blocking threads.
 
+use crate::folders;
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
@@ -10,13 +11,13 @@ use std::{
     io::{self, Read, Seek},
     ops::Range,
     os::unix::fs::FileExt,
-    path::{Path, PathBuf},
+    path::Path,
     sync::Arc,
 };
 
 #[async_trait]
 pub trait Disk: Send + Sync + 'static {
-    /// Creates the folder and its missing parents.
+    /// Creates the folder and its missing parents. Also completes a call that was interrupted.
     async fn create_folder(&self, folder: &Path) -> io::Result<()>;
     /// Locks the folder against use by other servers until the returned lock is dropped. Fails with
     /// `WouldBlock` if a server of this or another process holds the lock.
@@ -96,13 +97,7 @@ impl Disk for RealDisk {
 
     async fn create_folder(&self, folder: &Path) -> io::Result<()> {
         let folder = folder.to_owned();
-        blocking(move || {
-            let missing: Vec<PathBuf> =
-                folder.ancestors().take_while(|part| !part.exists()).map(Path::to_owned).collect();
-            fs::create_dir_all(&folder)?;
-            missing.iter().try_for_each(|made| sync_parent(made))
-        })
-        .await
+        blocking(move || folders::create(&folder, sync_folder)).await
     }
 
     async fn lock_folder(&self, folder: &Path) -> io::Result<Arc<dyn FolderLock>> {

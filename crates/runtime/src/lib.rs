@@ -11,6 +11,7 @@ mod cluster_clock;
 mod disk;
 mod entropy;
 mod episodes;
+mod folders;
 mod from_files;
 mod gather;
 pub mod handler_log;
