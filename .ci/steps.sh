@@ -399,7 +399,7 @@ step_fuzz_build() {
   RUSTC_BOOTSTRAP=1 cargo fuzz build "${fuzz_options[@]}"
 }
 
-fuzz_options=(--fuzz-dir tests/fuzz --target-dir "$CARGO_TARGET_DIR" --sanitizer none decoders)
+fuzz_options=(--fuzz-dir tests/fuzz --target-dir "$CARGO_TARGET_DIR/fuzz" --sanitizer none decoders)
 
 step long fuzz 660 "10 minutes of libFuzzer on all decoders"
 step_fuzz() {
