@@ -4,7 +4,7 @@ use crate::table::{
     dead_letters, entities, inbox, indexes, owned_rows::OwnedRows, ownership, partitions, recorded_turns,
     replies, restore, schedules, steps,
 };
-use afdg_types::{Rows, RowsError, Slot, SlotSet, limits::STUCK_ERROR_BYTES_MAX};
+use afdg_types::{Rows, RowsError, SlotSet, limits::STUCK_ERROR_BYTES_MAX};
 
 /// A violated invariant. The message contains the values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,9 +86,7 @@ fn validate_served(rows: &dyn Rows) -> Result<(), Violation> {
         partitions::unmatched(rows)?.map_or(Ok(()), |what| Err(Violation::UnmatchedSegments(what)))?;
     }
     for (key, _) in rows.scan(entities::START, Some(entities::END), usize::MAX)? {
-        let in_slot = entities::parse(&key)
-            .is_some_and(|(agent, _)| key.starts_with(&entities::slot_prefix(Slot::of(&agent))));
-        if !in_slot {
+        if entities::parse(&key).is_none() {
             return Err(Violation::EntityKey(format!("{key:?}")));
         }
     }

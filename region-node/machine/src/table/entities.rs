@@ -21,10 +21,10 @@ pub fn key(agent: &AgentRef, row_key: &[u8]) -> Bytes {
     Bytes::from(key)
 }
 
-/// Splits a stored key into the agent and the host's key.
+/// Splits a stored key into the agent and the host's key. Returns `None` for bytes that [`key`] never returns.
 pub fn parse(key: &[u8]) -> Option<(AgentRef, &[u8])> {
     let (agent, end) = take_agent(key)?;
-    Some((agent, &key[end..]))
+    key.starts_with(START).then(|| (agent, &key[end..]))
 }
 
 /// The parts of a stored key, as bytes.

@@ -106,7 +106,8 @@ fn agent_bytes(agent: &AgentRef) -> usize {
     6 + agent.agent_type().len() + agent.key().len()
 }
 
-/// Decodes the prefix that [`put_agent`] wrote. Returns the agent and the length of the prefix.
+/// Decodes the prefix that [`put_agent`] wrote. Returns the agent and the length of the prefix. The slot must be
+/// the agent's, because callers derive the row's key from the agent again.
 fn take_agent(key: &[u8]) -> Option<(AgentRef, usize)> {
     let type_bytes = usize::from(*key.get(3)?);
     let key_at = 4 + type_bytes;
@@ -114,7 +115,8 @@ fn take_agent(key: &[u8]) -> Option<(AgentRef, usize)> {
     let key_bytes = usize::from(u16::from_be_bytes(key.get(key_at..key_at + 2)?.try_into().ok()?));
     let end = key_at + 2 + key_bytes;
     let agent_key = std::str::from_utf8(key.get(key_at + 2..end)?).ok()?;
-    Some((AgentRef::new(agent_type, agent_key).ok()?, end))
+    let agent = AgentRef::new(agent_type, agent_key).ok()?;
+    (key[1..3] == Slot::of(&agent).0.to_be_bytes()).then_some((agent, end))
 }
 
 /// Returns a key of an agent's prefix and a number (u64 BE). An agent's rows are ordered by their numbers.

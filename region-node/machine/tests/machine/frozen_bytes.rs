@@ -319,6 +319,22 @@ fn what_was_stored_is_read() {
 }
 
 #[test]
+fn a_key_with_a_wrong_table_or_slot_is_of_no_agent() {
+    assert_eq!(entities::parse(&unhex(ENTITY_KEY)).map(|(agent, _)| agent), Some(alice()));
+    for changed in 0..3 {
+        let mut key = unhex(ENTITY_KEY);
+        key[changed] ^= 1;
+        assert_eq!(entities::parse(&key), None, "byte {changed}");
+    }
+
+    let mut key = unhex(RECORDED_TURN_KEY);
+    key[2] ^= 1;
+    let rows = Table::from([(key.into(), unhex(RECORDED_TURN_VALUE).into())]);
+    let error = validate(&rows).unwrap_err().to_string();
+    assert!(error.contains("the key of a recorded turn can't be read"), "{error}");
+}
+
+#[test]
 fn the_digest_of_a_request() {
     let digest = replies::digest(&alice(), "Deposit", b"req");
     assert_eq!(format!("{digest:032x}"), "b7881ca9f8a3bb918ba9e7631933261f");

@@ -403,8 +403,7 @@ fn show(region: &Region) -> Vec<String> {
                 format!("{} recorded {} seed {}{stuck}", agent.key(), render_id(turn.message_id), turn.seed)
             }
             0x21 => {
-                let (agent, _) = entities::parse(key).unwrap();
-                let place = inbox::Place { number: number(&key[key.len() - 8..]), agent };
+                let place = inbox::Place { number: number(&key[key.len() - 8..]), agent: agent_of(key) };
                 format!(
                     "{} inbox {}: {}",
                     place.agent.key(),
@@ -473,7 +472,7 @@ fn render_send(send: &AcceptedSend) -> String {
 
 /// Decodes the agent in a key. All tables encode it in the same way.
 fn agent_of(key: &[u8]) -> AgentRef {
-    entities::parse(key).unwrap().0
+    entities::parse(&[entities::START, &key[1..]].concat()).unwrap().0
 }
 
 fn number(bytes: &[u8]) -> u64 {
