@@ -366,6 +366,28 @@ mod tests {
     }
 
     #[test]
+    fn the_recorder_sees_syncs_of_its_root_but_not_of_a_folder_with_a_longer_name() {
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().canonicalize().unwrap();
+        let (root, log, image) = (folder.join("root"), folder.join("recorded"), folder.join("image"));
+        fs::create_dir(&root).unwrap();
+        let source = include_str!("recorder.c");
+        let library = afdg_tests::preload::compile(source, "recorder", &folder, Path::new("cc")).unwrap();
+        let mut disk = Disk::of(&root, |_| true).unwrap();
+
+        let script =
+            r#"R=$POWER_ROOT; mkdir "$R/synced" && sync "$R" && mkdir "$R/lost" "$R-2" && sync "$R-2""#;
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", script]).env("LD_PRELOAD", library).env("POWER_LOG", &log).env("POWER_ROOT", &root);
+        assert!(shell.status().unwrap().success());
+
+        disk.replay(&fs::read(log).unwrap()).unwrap();
+        disk.write_image(&image, Loss::Everything).unwrap();
+        let names: Vec<_> = fs::read_dir(image).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(names, ["synced"]);
+    }
+
+    #[test]
     fn what_is_not_synced_may_be_lost_and_what_is_synced_is_not() {
         let (file, other) = (u64::MAX, u64::MAX - 1);
         let mut log = vec![record(CREATED, file, 0, b"a"), record(WRITTEN, file, 0, b"one")];

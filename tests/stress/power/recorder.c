@@ -64,7 +64,7 @@ __attribute__((constructor)) static void attach(void) {
     }
 }
 
-/* Returns the path relative to the root, or NULL if the file is not below the root. */
+/* Returns the path relative to the root, or NULL if the file is neither the root nor below it. */
 static const char *below_root(int folder, const char *path, char *buffer) {
     if (record_file < 0 || !path) return NULL;
     if (path[0] != '/') {
@@ -83,8 +83,9 @@ static const char *below_root(int folder, const char *path, char *buffer) {
         strcpy(buffer + length + 1, path);
         path = buffer;
     }
-    if (strncmp(path, root, root_length) != 0 || path[root_length] != '/') return NULL;
-    return path + root_length + 1;
+    if (strncmp(path, root, root_length) != 0) return NULL;
+    if (path[root_length] == '\0') return ".";
+    return path[root_length] == '/' ? path + root_length + 1 : NULL;
 }
 
 static void record(char kind, uint64_t inode, uint64_t number, const struct iovec *parts, int count, size_t bytes) {

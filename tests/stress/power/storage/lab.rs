@@ -12,7 +12,7 @@ use std::{
 
 /// Names the folder of the process that runs under the recorder.
 const VARIABLE: &str = "AFDG_STRESS_LAB";
-/// The recorder does not see syncs of its root, so the data is in this folder below it.
+/// The folder below the recorder's root that is replaced with images.
 const DATA: &str = "data";
 /// Syncs cost nothing in this folder. It is used if it has enough space for the largest recordings.
 const IN_MEMORY: &str = "/dev/shm";
