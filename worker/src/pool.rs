@@ -45,6 +45,9 @@ pub(crate) struct Pool {
     /// Wakes the turns that have found no worker.
     has_changed: Notify,
     has_work: Notify,
+    /// Orders the turns that wait for spare workers. Otherwise, faulty turns could take and end one new spare after
+    /// another, while an innocent turn waits.
+    spare_line: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -55,43 +58,80 @@ struct State {
     is_retired: bool,
 }
 
+impl State {
+    fn usable(&self, is_spare: bool) -> impl Iterator<Item = &Arc<Worker>> {
+        self.workers.iter().filter(move |worker| worker.is_spare == is_spare && worker.is_usable())
+    }
+}
+
 impl Pool {
     /// Creates a pool from its first worker.
     pub fn start(file: PathBuf, api: Api, first: Started, shared: Arc<Shared>) -> Arc<Self> {
-        let (stop, tasks, state, has_changed, has_work) = Default::default();
-        let pool =
-            Arc::new(Self { file, api: Arc::new(api), shared, stop, tasks, state, has_changed, has_work });
+        let pool = Self::new(file, api, shared);
         pool.add(first, false);
         let (managed, stop) = (Arc::clone(&pool), pool.stop.clone());
         pool.tasks.spawn(async move { stop.run_until_cancelled(managed.manage()).await });
         pool
     }
 
+    fn new(file: PathBuf, api: Api, shared: Arc<Shared>) -> Arc<Self> {
+        let (stop, tasks, state, has_changed, has_work, spare_line) = Default::default();
+        let api = Arc::new(api);
+        Arc::new(Self { file, api, shared, stop, tasks, state, has_changed, has_work, spare_line })
+    }
+
     /// Waits for a seat on a shared worker, or on a spare one. Returns `None` if other code has replaced this pool's.
     pub async fn seat(&self, is_alone: bool, view: Option<&dyn TurnView>) -> Option<Seat> {
-        if let Some(seat) = self.emptiest(is_alone).and_then(|worker| worker.try_seat()) {
+        if !is_alone && let Some(seat) = self.emptiest().and_then(|worker| worker.try_seat()) {
             return Some(seat);
         }
-        let (_queued, since) = (Queued::begin(view, &self.shared.counters), Instant::now());
+        let _queued = Queued::begin(view, &self.shared.counters);
+        // Boxed, because few turns run alone.
+        if is_alone { Box::pin(self.spare_seat()).await } else { self.shared_seat().await }
+    }
+
+    async fn shared_seat(&self) -> Option<Seat> {
         loop {
             let changed = self.has_changed.notified();
             if self.state().is_retired {
                 return None;
             }
-            let worker = self.emptiest(is_alone);
-            let is_occupied =
-                |worker: &Arc<Worker>| worker.free_seats() == 0 && since.elapsed() >= SPARE_PATIENCE;
-            if is_alone && worker.as_ref().is_none_or(is_occupied) {
-                self.state().wants_spare = true;
-                self.has_work.notify_one();
-            }
-            match worker {
+            match self.emptiest() {
                 Some(worker) => {
                     if let Some(seat) = worker.seat().await.filter(|_| worker.is_usable()) {
                         return Some(seat);
                     }
                 }
                 None => changed.await,
+            }
+        }
+    }
+
+    async fn spare_seat(&self) -> Option<Seat> {
+        let since = Instant::now();
+        let _first_in_line = self.spare_line.lock().await;
+        loop {
+            let changed = self.has_changed.notified();
+            let spares: Vec<Arc<Worker>> = {
+                let mut state = self.state();
+                if state.is_retired {
+                    return None;
+                }
+                let spares: Vec<_> = state.usable(true).cloned().collect();
+                let is_impatient = since.elapsed() >= SPARE_PATIENCE;
+                if spares.iter().all(|worker| is_impatient && worker.free_seats() == 0) {
+                    state.wants_spare = true;
+                    self.has_work.notify_one();
+                }
+                spares
+            };
+            let mut seats: FuturesUnordered<_> = spares
+                .iter()
+                .map(|worker| async { worker.seat().await.filter(|_| worker.is_usable()) })
+                .collect();
+            tokio::select! {
+                Some(seat) = seats.next() => if seat.is_some() { return seat },
+                () = changed => {}
             }
         }
     }
@@ -111,10 +151,8 @@ impl Pool {
         self.tasks.wait().await;
     }
 
-    fn emptiest(&self, is_spare: bool) -> Option<Arc<Worker>> {
-        let state = self.state();
-        let usable = state.workers.iter().filter(|worker| worker.is_spare == is_spare && worker.is_usable());
-        usable.max_by_key(|worker| worker.free_seats()).cloned()
+    fn emptiest(&self) -> Option<Arc<Worker>> {
+        self.state().usable(false).max_by_key(|worker| worker.free_seats()).cloned()
     }
 
     /// Starts the workers that are missing, until the pool is retired.
@@ -158,9 +196,9 @@ impl Pool {
     fn missing(&self, [starting, starting_spares]: [usize; 2]) -> Option<bool> {
         let (state, count) = (self.state(), self.shared.options.count.max(1));
         let shared = || state.workers.iter().filter(|worker| !worker.is_spare);
-        let usable = shared().filter(|worker| worker.is_usable()).count();
+        let usable = state.usable(false).count();
         // The oldest ones stay, because they have loaded what their handlers import late.
-        shared().filter(|worker| worker.is_usable()).skip(count).for_each(|worker| worker.drain());
+        state.usable(false).skip(count).for_each(|worker| worker.drain());
         if usable + starting < count && shared().count() + starting < 2 * count + UNUSABLE_MAX {
             return (!state.is_retired).then_some(false);
         }
@@ -181,7 +219,8 @@ impl Pool {
         Ok(started)
     }
 
-    fn add(self: &Arc<Self>, started: Started, is_spare: bool) {
+    /// Offers a new worker to the turns.
+    fn admit(&self, is_spare: bool) -> Arc<Worker> {
         let worker =
             Worker::new(Arc::default(), Arc::clone(&self.api), is_spare, Arc::clone(&self.shared.counters));
         {
@@ -193,7 +232,11 @@ impl Pool {
             state.workers.push(Arc::clone(&worker));
         }
         self.notify();
-        let pool = Arc::clone(self);
+        worker
+    }
+
+    fn add(self: &Arc<Self>, started: Started, is_spare: bool) {
+        let (worker, pool) = (self.admit(is_spare), Arc::clone(self));
         self.tasks.spawn(async move {
             let Shared { options, counters, .. } = &*pool.shared;
             let supervisor = Supervisor { worker: &worker, options, counters, on_change: &|| pool.notify() };
@@ -228,3 +271,6 @@ pub(crate) async fn start_within_limit(
     }
     Ok(started)
 }
+
+#[cfg(test)]
+mod tests;

@@ -20,7 +20,6 @@ SMALL_LOSSES = [
     ("fork-and-exit", "handler", "", EXITED),
     ("exit-process", "thread", "", EXITED),
     ("loop", "handler", "", HUNG),
-    ("take-mib", "rounds", HOG_MIB // ROUNDS, TOO_LARGE),
 ]
 FULL_LOSSES = [
     *SMALL_LOSSES,
@@ -34,9 +33,10 @@ FULL_LOSSES = [
 EXIT_FATAL = 3
 
 
-def check_lost_workers(rogue: Rogue, full: bool) -> None:
+def check_lost_workers(rogue: Rogue, full: bool, limit_mib: int) -> None:
     """Each act ends several workers."""
-    for act, place, argument, text in FULL_LOSSES if full else SMALL_LOSSES:
+    hog = ("take-mib", "rounds", 4 * limit_mib // ROUNDS, TOO_LARGE)
+    for act, place, argument, text in [*(FULL_LOSSES if full else SMALL_LOSSES), hog]:
         if place in ["handler", "rounds"]:
             expect(rogue.fail(act, place, argument), PANICKED, text)
         elif place == "action" or rogue.language == "python":

@@ -33,8 +33,9 @@ def test_bad_handlers_harm_no_other_call(afdg: Path, full: bool, scratch: Path) 
             assert (found := client.call(counter, "Add").value) == number, f"{counter} has {found}"
 
         def misbehave(rogue: Rogue) -> None:
-            supervision.check_lost_workers(rogue, full)
-            supervision.check_leak(rogue, MEMORY_MIB if full else SMALL_MEMORY_MIB)
+            limit_mib = MEMORY_MIB if full else SMALL_MEMORY_MIB
+            supervision.check_lost_workers(rogue, full, limit_mib)
+            supervision.check_leak(rogue, limit_mib)
 
         bystanders = Load(2 * len(rogues), count, pause_seconds=0.1)
         with bystanders.running():
