@@ -11,7 +11,7 @@ use afdg_proto::pb::admin::{
 };
 use afdg_runtime::{World, channel_to};
 use afdg_types::Role;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use tonic::{Code, Request, transport::Channel};
 
 const REPLICAS: usize = 3;
@@ -222,6 +222,8 @@ impl Operator {
                 self.cluster.drain_nodes(limited(request)).await.ok()?;
                 self.board.events.count(if undrain { "drains ended" } else { "nodes drained" });
             }
+            // A new cluster waits for its nodes, and nobody would replace this one.
+            Action::Forget if is_needed_for_first_regions(&node, &nodes) => {}
             Action::Forget => {
                 let request = ForgetNodeRequest { node: node.id, dry_run, actor, reason };
                 self.cluster.forget_node(limited(request)).await.ok()?;
@@ -286,6 +288,12 @@ impl Operator {
             .inspect(|region| self.board.events.note("operator", format_args!("waits for {region:?}")))
             .is_none()
     }
+}
+
+fn is_needed_for_first_regions(node: &Node, nodes: &[Node]) -> bool {
+    let others: BTreeSet<&str> =
+        nodes.iter().map(|other| other.name.as_str()).filter(|name| *name != node.name).collect();
+    nodes.iter().all(|node| node.replicas == 0) && others.len() < REPLICAS
 }
 
 pub fn actor() -> String {
