@@ -26,7 +26,8 @@ pub(crate) fn next_shift_step(
         return None;
     }
     if state.reshaping.is_unverified {
-        return next_verification(state, view, now, lease, at_ms);
+        let adoption = shift_ends(state, view, at_ms).find(|end| end.needs_no_verification(state));
+        return adoption.map(Command::EndShift).or_else(|| next_verification(state, view, now, lease, at_ms));
     }
     let has_later_region = unknown_regions(state, view).keys().any(|id| id.0 > state.last_region());
     if has_later_region || last_reported_shift(view) > state.reshaping.last_shift {
@@ -35,7 +36,9 @@ pub(crate) fn next_shift_step(
     // A new leader knows the condition of the regions only after their heartbeats.
     let is_informed =
         now.saturating_duration_since(view.since) > lease || have_all_nodes_reported(state, view);
-    next_shift_end(state, view, at_ms)
+    shift_ends(state, view, at_ms)
+        .next()
+        .map(Command::EndShift)
         .or_else(|| next_repair(state, view, now, lease, at_ms))
         .or_else(|| is_informed.then(|| state.next_reshaping(&conditions(state, view, now, lease, at_ms)))?)
 }
@@ -56,16 +59,16 @@ pub(crate) fn is_unknown(state: &CatalogState, region: RegionId) -> bool {
     region.0 > 0 && !state.regions.contains_key(&region) && !state.was_removed(region)
 }
 
-/// Returns a command that ends a shift. The target's decision is committed and final, so any of its replicas may report it.
-fn next_shift_end(state: &CatalogState, view: &View, at_ms: u64) -> Option<Command> {
-    state.shifts.iter().find_map(|shift| {
+/// Returns the ends of decided shifts. The target's decision is committed and final, so any of its replicas may report it.
+fn shift_ends(state: &CatalogState, view: &View, at_ms: u64) -> impl Iterator<Item = EndShift> {
+    state.shifts.iter().filter_map(move |shift| {
         // A recovery may have lost what a former replica knew.
         let mut replicas = view.nodes.iter().filter(|(node, _)| state.has_replica(shift.to, **node));
         let decision = replicas.find_map(|(_, seen)| {
             seen.replicas.get(&shift.to)?.ownership.as_ref()?.decision_on(shift.number)
         })?;
         let is_adopted = decision == Decision::Adopted;
-        Some(Command::EndShift(EndShift { number: shift.number, is_adopted, at_ms }))
+        Some(EndShift { number: shift.number, is_adopted, at_ms })
     })
 }
 

@@ -13,9 +13,17 @@ pub struct EndShift {
 }
 
 impl EndShift {
+    /// Returns `true` if even a catalog that is older than its regions records this end. The verification of its slots
+    /// needs leaders, and a source that leads with data from before its seal would serve outdated rows meanwhile.
+    pub fn needs_no_verification(&self, state: &CatalogState) -> bool {
+        self.is_adopted && state.has(Feature::Provenance)
+    }
+
     pub(crate) fn apply(self, state: &mut CatalogState) -> Result<Reply, Refusal> {
+        if !self.needs_no_verification(state) {
+            state.check_shifts()?;
+        }
         let Self { number, is_adopted, at_ms } = self;
-        state.check_shifts()?;
         let position = state.shifts.iter().position(|shift| shift.number == number);
         let shift = state.shifts.remove(position.ok_or(Refusal::Outdated)?);
         for (id, region) in state.regions.iter_mut().filter(|(id, _)| shift.involves(**id)) {

@@ -5,8 +5,8 @@ use crate::{
     repairs::{Survey, next_repair},
     shifts::unknown_regions,
 };
-use afdg_catalog_machine::{MergeRegion, RequestedBy, SplitRegion};
-use afdg_types::{Slot, SlotRange, SlotSet, shift::Ownership};
+use afdg_catalog_machine::{FindRegions, MergeRegion, RequestedBy, SplitRegion};
+use afdg_types::{Feature, Slot, SlotRange, SlotSet, shift::Ownership};
 
 /// Returns a catalog without a configured number of regions, with two nodes.
 fn default_cluster() -> Catalog {
@@ -20,11 +20,15 @@ fn default_cluster() -> Catalog {
 
 /// Returns a catalog with two fixed regions, of which each node leads one.
 fn two_regions() -> Catalog {
+    two_regions_of(FORMAT_VERSION)
+}
+
+fn two_regions_of(version: u32) -> Catalog {
     let mut catalog = Catalog::new();
     catalog.go(0);
     catalog.register("a");
     catalog.register("b");
-    catalog.raise(FORMAT_VERSION);
+    catalog.raise(version);
     catalog.go(0);
     catalog.owns(1, 1, &[(0, 0, 8_191)]);
     catalog.owns(2, 2, &[(0, 8_192, 16_383)]);
@@ -113,6 +117,26 @@ fn a_catalog_that_is_older_than_its_regions_learns_their_slots() {
     catalog.view.nodes.get_mut(&NodeId(1)).unwrap().unknown_regions.insert(RegionId(4), 8);
     assert!(catalog.go(0).is_empty());
     assert_eq!(unknown_regions(&state, &catalog.view), [(RegionId(4), [NodeId(1)].into())].into());
+}
+
+#[test]
+fn an_older_catalog_takes_adopted_slots_from_their_source_before_any_region_has_a_leader() {
+    for (version, owner) in [(FORMAT_VERSION, 2), (Feature::Provenance.version() - 1, 1)] {
+        let mut catalog = two_regions_of(version);
+        let requested_by = RequestedBy { actor: "ann".to_owned(), reason: "why".to_owned() };
+        let merge = MergeRegion { region: RegionId(1), into: None, requested_by, at_ms: 0 };
+        catalog.log.apply(Command::MergeRegion(merge));
+        assert_eq!(catalog.go(0), ["shift 1: 1 -> 2"]);
+        catalog.log.apply(Command::FindRegions(FindRegions { regions: Default::default(), at_ms: 0 }));
+
+        // A recovery from this replica, which lacks the seal, would serve outdated rows.
+        catalog.owns(1, 1, &[(0, 0, 8_191)]).leads = false;
+        catalog.owns(2, 2, &[(0, 8_192, 16_383), (1, 0, 8_191)]).leads = false;
+        catalog.go(0);
+        let state = catalog.state();
+        assert_eq!(state.region_of(Slot(0)), Some(RegionId(owner)));
+        assert!(state.reshaping.is_unverified && !state.was_removed(RegionId(1)));
+    }
 }
 
 #[test]
