@@ -1,6 +1,7 @@
 """A local grid whose nodes run the programs of a project."""
 
 import contextlib
+from collections.abc import Callable
 import http.client
 import json
 import random
@@ -77,6 +78,14 @@ def workers_of(grid: Grid, node: str) -> list[psutil.Process]:
             if files.intersection(child.cmdline()):
                 found.append(child)
     return found
+
+
+def send_to_all(processes: list[psutil.Process], signal: Callable[[psutil.Process], None]) -> None:
+    assert processes, "the fault has no victim"
+    for process in processes:
+        # The node ends spare and hung workers by itself.
+        with contextlib.suppress(psutil.NoSuchProcess):
+            signal(process)
 
 
 def wait_for_exits(grid: Grid, what: str, processes: list[psutil.Process]) -> None:

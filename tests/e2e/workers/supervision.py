@@ -1,6 +1,7 @@
 """The steps of test_isolation.py in which processes end."""
 
 import concurrent.futures
+import contextlib
 
 import psutil
 
@@ -96,8 +97,9 @@ def check_failed_starts(grid: Grid, project: Project) -> None:
     processes, file = descendants(grid, node), project.files[0]
     file.write_text('raise RuntimeError("the licence has expired")\n')
     for worker in workers_of(grid, node):
-        if str(file) in worker.cmdline():
-            worker.kill()
+        with contextlib.suppress(psutil.NoSuchProcess):
+            if str(file) in worker.cmdline():
+                worker.kill()
     assert grid.running[node].wait(SECONDS_MAX) == EXIT_FATAL
     del grid.running[node]
     assert "the licence has expired" in grid.log(node)

@@ -6,13 +6,23 @@ import itertools
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
+
+import psutil
 from typing import Any
 
 from support.agents import last_items
 from support.grid import NODES, Grid
 from support.ledger import Ledger, Purchase, Totals, assert_equal, by_customer, totals_of
 from workers.client import Client
-from workers.grid import check_nothing_is_left, create_grid, metric, some_leader, wait_until_ready, workers_of
+from workers.grid import (
+    check_nothing_is_left,
+    create_grid,
+    metric,
+    send_to_all,
+    some_leader,
+    wait_until_ready,
+    workers_of,
+)
 from workers.project import LANGUAGES, Project
 
 PROGRAMS = ["bank.py", "bank.ts"]
@@ -96,11 +106,9 @@ def kill_workers(grid: Grid, shop: Shop, batch: list[Purchase]) -> None:
 
     with shop.selling(batch, with_retries=False):
         # A worker is idle most of the time. A stopped one collects turns.
-        for worker in workers:
-            worker.suspend()
+        send_to_all(workers, psutil.Process.suspend)
         grid.wait("the calls wait for the stopped workers", has_stalled)
-        for worker in workers:
-            worker.kill()
+        send_to_all(workers, psutil.Process.kill)
 
 
 def kill_leader(grid: Grid, shop: Shop, batch: list[Purchase]) -> None:

@@ -5,7 +5,6 @@ import contextlib
 import random
 import threading
 import time
-from collections.abc import Callable
 from http import HTTPStatus
 from pathlib import Path
 
@@ -16,7 +15,14 @@ from support.grid import Grid
 from support.ledger import assert_equal
 from support.servers import QuietHandler, serve
 from workers.client import Client, Load
-from workers.grid import check_nothing_is_left, create_grid, some_leader, wait_until_ready, workers_of
+from workers.grid import (
+    check_nothing_is_left,
+    create_grid,
+    send_to_all,
+    some_leader,
+    wait_until_ready,
+    workers_of,
+)
 from workers.project import LANGUAGES, Project
 
 PROGRAMS = ["bank.py", "bank.ts"]
@@ -141,14 +147,6 @@ def stop(processes: list[psutil.Process], seconds: float) -> None:
         time.sleep(seconds)
     finally:
         send_to_all(processes, psutil.Process.resume)
-
-
-def send_to_all(processes: list[psutil.Process], signal: Callable[[psutil.Process], None]) -> None:
-    assert processes, "the fault has no victim"
-    for process in processes:
-        # The node ends spare and hung workers by itself.
-        with contextlib.suppress(psutil.NoSuchProcess):
-            signal(process)
 
 
 FAULTS = [kill_workers, stop_workers, kill_node, stop_node]
