@@ -75,8 +75,9 @@ impl Ledger {
         match change {
             SegmentChange::Write { id, position, chunk } => {
                 self.strays.remove(&id);
-                if self.deleted.contains_key(&id) {
-                    self.forget(id);
+                if self.deleted.contains_key(&id) && self.forget(id) {
+                    // No bytes are missing any more, but only a repair removes the file that records the damage.
+                    self.note_damage(id, 0..0);
                 }
                 let (file, end) = (self.files.entry(id).or_default(), position + chunk.len() as u64);
                 if end > file.applied {

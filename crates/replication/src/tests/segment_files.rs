@@ -123,6 +123,24 @@ async fn a_segment_that_is_created_again_survives_its_earlier_deletion() {
 }
 
 #[tokio::test]
+async fn a_damaged_segment_that_is_created_again_is_readable_and_leaves_no_file() {
+    let stored = Stored::new().await;
+    stored.append(1, "abcd");
+    stored.checkpoint().await.unwrap();
+    stored.disk.content().files.remove(&path(1));
+    let stored = stored.restart().await;
+    stored.apply(|rows| segments::delete(rows, segment(1)));
+    stored.append(1, "abcd");
+    assert_eq!(stored.read(0, 4).await.unwrap(), "abcd");
+
+    stored.apply(|rows| segments::delete(rows, segment(1)));
+    for _ in 0..3 {
+        stored.checkpoint().await.unwrap();
+    }
+    assert_eq!(stored.disk.content().files.keys().next(), None);
+}
+
+#[tokio::test]
 async fn appends_and_restarts_do_not_hide_lost_bytes() {
     let stored = Stored::new().await;
     stored.append(1, "abcd");
