@@ -119,6 +119,7 @@ impl Pool {
                 }
                 let spares: Vec<_> = state.usable(true).cloned().collect();
                 let is_impatient = since.elapsed() >= SPARE_PATIENCE;
+                // Without any spare, one is started at once.
                 if spares.iter().all(|worker| is_impatient && worker.free_seats() == 0) {
                     state.wants_spare = true;
                     self.has_work.notify_one();
@@ -151,6 +152,7 @@ impl Pool {
         self.tasks.wait().await;
     }
 
+    /// Returns the usable shared worker with the most free seats.
     fn emptiest(&self) -> Option<Arc<Worker>> {
         self.state().usable(false).max_by_key(|worker| worker.free_seats()).cloned()
     }

@@ -36,7 +36,7 @@ pub struct Reshaping {
     pub refusals: BTreeMap<RegionId, Refusals>,
     /// When slots last changed their region.
     pub(crate) shifted_ms: u64,
-    /// The state may be older than the regions' own records, after a rebuild. No shift starts or ends until they are compared.
+    /// The state may be older than the regions' own records. Until they are compared, no shift starts, and only adopted ones end.
     pub is_unverified: bool,
     /// Region ids that a lost catalog may have assigned. Replicas with such ids are never deleted.
     pub(crate) unknown_ids: Vec<RangeInclusive<u64>>,
