@@ -34,6 +34,7 @@ mod port;
 pub mod process;
 #[doc(hidden)]
 pub mod request_json;
+mod request_rest;
 mod response_json;
 mod scatter;
 mod server;

@@ -17,12 +17,13 @@ mod json;
 use crate::{
     budget::{Budget, Share, holding},
     grpc::gateway::Gateway,
+    request_rest,
 };
 use afdg_proto::status::{of_grid_error, to_call_error};
 use afdg_runtime::{Blocking, blocking};
 use afdg_types::{CallError, GridError, Reason, Retry};
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body_util::{BodyExt, Full};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
@@ -60,13 +61,15 @@ impl Console {
             let text = "this port serves the web console: use the port for clients, 7400 by default";
             return Status::unimplemented(text).into_http();
         }
-        let mut response = self.route(gateway, request).await.unwrap_or_else(|status| failure(&status));
+        let (head, mut body) = request.into_parts();
+        let mut response =
+            self.route(gateway, head, &mut body).await.unwrap_or_else(|status| failure(&status));
+        request_rest::discard(body);
         guard::add_policies(response.headers_mut());
         response
     }
 
-    async fn route(&self, gateway: Gateway, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let (head, body) = request.into_parts();
+    async fn route(&self, gateway: Gateway, head: Parts, body: &mut Body) -> Result<Response<Body>, Status> {
         guard::check_host(&head, &self.hosts)?;
         let not_found = || error(Reason::NotFound, "the console has nothing at this path");
         if matches!(head.method, Method::GET | Method::HEAD) {
@@ -102,7 +105,7 @@ impl Console {
         Ok(response(JSON, json))
     }
 
-    async fn receive(&self, mut body: Body) -> Result<Bytes, Status> {
+    async fn receive(&self, body: &mut Body) -> Result<Bytes, Status> {
         let (mut bytes, mut share) = (Vec::new(), self.buffered.share());
         while let Some(frame) = body.frame().await {
             let Ok(chunk) = frame?.into_data() else { continue };

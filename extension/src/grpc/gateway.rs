@@ -21,6 +21,7 @@ use crate::{
         intake::Intake,
         reflection::Reflection,
     },
+    request_rest,
     subscriptions::SubscriptionsService,
     topics::{TopicDirectory, TopicsService, Unread},
 };
@@ -353,7 +354,10 @@ where
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let answer = match not_grpc(request.version(), request.method(), request.headers()) {
-            Some(answer) => std::future::ready(Ok(answer)).boxed(),
+            Some(answer) => {
+                request_rest::discard(request.into_body());
+                std::future::ready(Ok(answer)).boxed()
+            }
             None => {
                 let mut request = self.0.intake(request);
                 encodings::choose_for_answer(request.headers_mut());

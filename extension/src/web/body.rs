@@ -3,19 +3,18 @@
 use super::{Exchange, failure::Failure};
 use crate::{
     budget::{Budget, Share},
-    config::{HTTP_INLINE_BYTES_MAX, HTTP_JSON_BYTES_MAX, RECEIVE_TIME_MAX},
+    config::{HTTP_INLINE_BYTES_MAX, RECEIVE_TIME_MAX},
+    request_rest,
 };
 use afdg_types::{GridError, Reason};
 use flate2::read::MultiGzDecoder;
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use http_body::Body as _;
 use http_body_util::BodyExt;
-use std::{io::Read, time::Duration};
-use tokio::time::{Instant, timeout, timeout_at};
+use std::io::Read;
+use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
-/// Time limit for reading the rest of a refused request.
-const DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 const FULL_RETRY_AFTER_MS: u64 = 200;
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
@@ -47,22 +46,9 @@ impl<'a> RequestBody<'a> {
         if is_gzip { content.decompress(exchange, bytes_max).await } else { Ok(content) }
     }
 
-    /// Reads what is left. HTTP/1 would otherwise close the connection, and a client that is still sending would see a
-    /// reset instead of the response.
-    pub(super) async fn discard(&mut self) {
-        if self.body.is_end_stream() {
-            return;
-        }
-        let read_rest = async {
-            let mut bytes = 0;
-            while bytes <= HTTP_JSON_BYTES_MAX
-                && let Some(Ok(frame)) = self.body.frame().await
-            {
-                bytes += frame.data_ref().map_or(0, |chunk| chunk.len());
-            }
-        };
-        // After the time limit, the connection is closed.
-        let _ = timeout(DISCARD_TIME_MAX, read_rest).await;
+    /// Disposes of what has not been received.
+    pub(super) fn discard(self) {
+        request_rest::discard(self.body);
     }
 
     async fn collect(&mut self, bytes_max: usize) -> Result<Content, Failure> {

@@ -118,9 +118,7 @@ impl Web {
             Ok(cors) => (self.route(&connection, &mut head, &mut body).await, cors),
             Err(error) => (Err(error.into()), guard::Cors::NoOrigin),
         };
-        if head.version < Version::HTTP_2 {
-            body.discard().await;
-        }
+        body.discard();
         let mut response = result.unwrap_or_else(Failure::into_response);
         cors.add_headers(response.headers_mut());
         response

@@ -6,6 +6,8 @@ import time
 
 import hpack
 
+from support.waiting import SECONDS_MAX
+
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(10)
 END_STREAM, END_HEADERS, ACK = 0x1, 0x4, 0x1
@@ -150,7 +152,8 @@ class Connection:
 
     def answer(self, seconds=5.0, settle=0.2):
         """Reads the response and returns its description, or `silent` if there is none within `seconds`."""
-        received, closed, until = b"", False, time.monotonic() + seconds
+        began = time.monotonic()
+        received, closed, until = b"", False, began + seconds
         while time.monotonic() < until and not closed:
             self.socket.settimeout(max(0.01, min(settle, until - time.monotonic())))
             try:
@@ -158,7 +161,10 @@ class Connection:
                 closed = not part
                 received += part
             except TimeoutError:
-                if describe(received):
+                if received.startswith(b"HTTP/"):
+                    # The server closes the connection once it has given up on the rest of the request.
+                    until = began + SECONDS_MAX
+                elif describe(received):
                     break
             except (ConnectionResetError, BrokenPipeError):
                 closed = True

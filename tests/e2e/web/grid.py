@@ -38,11 +38,12 @@ class Response:
         return self.status, error["code"], error["details"][0]["debug"]["reason"]
 
 
-def create_grid(afdg: Path, tls: bool = False, servers: list[str] = SERVERS) -> Grid:
+def create_grid(afdg: Path, tls: bool = False, servers: list[str] = SERVERS, console: bool = False) -> Grid:
     return Grid(
         afdg,
         servers,
         tls=tls,
+        console=console,
         regions=1,
         http_origins=[ORIGIN],
         node_flags=["--example=tickets"],

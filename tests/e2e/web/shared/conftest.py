@@ -11,7 +11,7 @@ from web.grid import create_grid, running
 
 @pytest.fixture(scope="package")
 def shared_grid(afdg: Path) -> Iterator[Grid]:
-    with running(create_grid(afdg)) as grid:
+    with running(create_grid(afdg, console=True)) as grid:
         yield grid
 
 
