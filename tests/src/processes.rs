@@ -92,6 +92,11 @@ impl Processes {
             .collect()
     }
 
+    /// Returns the process ids of [`Processes::names_that_run`].
+    pub fn running_ids(&self) -> Vec<u32> {
+        self.grid.processes().values().filter_map(Process::id).collect()
+    }
+
     /// Sets the environment of a process, from its next start on.
     pub fn set_environment(
         &mut self,

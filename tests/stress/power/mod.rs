@@ -16,6 +16,7 @@
 mod ballast;
 mod clients;
 mod disk;
+mod halt;
 mod records;
 pub mod storage;
 
@@ -249,8 +250,7 @@ impl Run {
             self.grid.set_environment(name, self.environment.clone())?;
             self.totals.failed += 1;
         }
-        let running = self.grid.names_that_run();
-        self.grid.kill_together(&running)?;
+        self.kill_servers()?;
         let shifts = shifter.stop();
         self.clients.stop().await?;
 
@@ -271,14 +271,19 @@ impl Run {
             failed = self.ballast.as_mut().context("there is no ballast")?.import_forever() => match failed? {},
             during = checkpoint => during.context("the nodes have written no checkpoint at the same time")??,
         };
-        let running = self.grid.names_that_run();
-        self.grid.kill_together(&running)?;
+        self.kill_servers()?;
         self.clients.stop().await?;
 
         let recorded = fs::read(&self.log)?;
         let byte = self.random.random_range(during);
         let upto = disk::records(&recorded).map(|record| record.end).find(|end| *end >= byte);
         self.lose_power(before, &recorded, upto.context("the recording ends before the checkpoint")?)
+    }
+
+    fn kill_servers(&mut self) -> anyhow::Result<()> {
+        halt::halt(&self.grid.running_ids())?;
+        let running = self.grid.names_that_run();
+        self.grid.kill_together(&running)
     }
 
     /// Returns the disk with which the recording begins.

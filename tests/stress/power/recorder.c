@@ -32,6 +32,7 @@
 enum { CREATED = 1, FOLDER, WRITTEN, CUT, SYNC_BEGINS, SYNCED, RENAMED, REMOVED };
 
 #define FILES_MAX 65536
+#define WRITE_LOCKS 251
 
 static const char *root, *gate;
 static size_t root_length;
@@ -46,6 +47,8 @@ static int fail_errno;
 /* Held from a change of a name until its record. Otherwise, a thread that lists a folder could sync a new file
  * before the recording knows the file. */
 static pthread_mutex_t names = PTHREAD_MUTEX_INITIALIZER;
+/* By inode: held from a write until its record, so that a kill leaves at most one write of a file unrecorded. */
+static pthread_mutex_t writes[WRITE_LOCKS] = {[0 ... WRITE_LOCKS - 1] = PTHREAD_MUTEX_INITIALIZER};
 
 __attribute__((constructor)) static void attach(void) {
     const char *path = getenv("POWER_LOG");
@@ -177,18 +180,27 @@ DIR *fdopendir(int folder) {
     return ((DIR * (*)(int)) dlsym(RTLD_NEXT, "fdopendir"))(folder);
 }
 
-static void wrote(int file, uint64_t at, const struct iovec *parts, int count, ssize_t bytes) {
+/* Returns the file's inode, for `end_write`. */
+static uint64_t begin_write(int file) {
+    uint64_t inode = inode_of(file);
+    pthread_mutex_lock(&writes[inode % WRITE_LOCKS]);
+    return inode;
+}
+
+static void end_write(uint64_t inode, uint64_t at, const struct iovec *parts, int count, ssize_t bytes) {
     int saved = errno;
-    if (bytes > 0) record(WRITTEN, inode_of(file), at, parts, count, (size_t)bytes);
+    if (bytes > 0) record(WRITTEN, inode, at, parts, count, (size_t)bytes);
+    pthread_mutex_unlock(&writes[inode % WRITE_LOCKS]);
     errno = saved;
 }
 
 ssize_t pwrite64(int file, const void *bytes, size_t length, off64_t at) {
     if (!is_watched(file)) return syscall(SYS_pwrite64, file, bytes, length, at);
     if (fails()) return -1;
+    uint64_t inode = begin_write(file);
     ssize_t written = syscall(SYS_pwrite64, file, bytes, length, at);
     struct iovec part = {(void *)bytes, length};
-    wrote(file, (uint64_t)at, &part, 1, written);
+    end_write(inode, (uint64_t)at, &part, 1, written);
     return written;
 }
 
@@ -197,11 +209,12 @@ ssize_t pwrite(int file, const void *bytes, size_t length, off_t at) { return pw
 ssize_t writev(int file, const struct iovec *parts, int count) {
     if (!is_watched(file)) return syscall(SYS_writev, file, parts, count);
     if (fails()) return -1;
+    uint64_t inode = begin_write(file);
     struct stat found;
     int appends = (fcntl(file, F_GETFL) & O_APPEND) != 0;
     off_t at = appends && fstat(file, &found) == 0 ? found.st_size : lseek(file, 0, SEEK_CUR);
     ssize_t written = syscall(SYS_writev, file, parts, count);
-    wrote(file, (uint64_t)at, parts, count, written);
+    end_write(inode, (uint64_t)at, parts, count, written);
     return written;
 }
 
