@@ -143,9 +143,12 @@ impl Run {
             // After a restart, sled has a snapshot, and erased segments that it uses again.
             let all = Amount::All { rows_bytes: usize::from(arguments.rows_mib) << 20 };
             for amount in [all, Amount::Little] {
-                let storage = S::open(&self.lab.data()).await?;
-                storage.work(amount, &history, &mut self.random).await?;
-                storage.close().await;
+                as_one_process(async {
+                    let storage = S::open(&self.lab.data()).await?;
+                    storage.work(amount, &history, &mut self.random).await?;
+                    storage.close().await;
+                    Ok(())
+                })?;
             }
             let recorded = self.lab.read_recording()?;
             let crashes = self.list_crashes(disk.clone(), &recorded)?;
@@ -194,10 +197,13 @@ impl Run {
         // A loss of nothing is a kill. The second crash can still take what the killed process has not synced.
         let mut disk = if loss == Loss::Nothing { disk.clone() } else { self.lab.disk()? };
         disk.continue_in(&self.lab.root())?;
-        let storage = self.open::<S>(&history).await?;
-        let opened = history.now()?;
-        storage.work(Amount::Little, &history, &mut self.random).await?;
-        storage.close().await;
+        let opened = as_one_process(async {
+            let storage = self.open::<S>(&history).await?;
+            let opened = history.now()?;
+            storage.work(Amount::Little, &history, &mut self.random).await?;
+            storage.close().await;
+            Ok(opened)
+        })?;
 
         let recorded = self.lab.read_recording()?;
         let end = if self.random.random() { opened } else { recorded.len() };
@@ -209,13 +215,43 @@ impl Run {
         self.losses.add(self.lab.install(&disk, loss)?);
         let place =
             || format!("second crash, {loss:?} lost at byte {point}; the recovery had ended at {opened}");
-        self.open::<S>(&history.after_crash(point)).await.with_context(place)?.close().await;
-        Ok(())
+        as_one_process(async {
+            self.open::<S>(&history.after_crash(point)).await.with_context(place)?.close().await;
+            Ok(())
+        })
     }
 
     async fn open<S: Storage>(&self, history: &History<S::Value>) -> anyhow::Result<S> {
         let storage = S::open(&self.lab.data()).await?;
         history.check(storage.read().await?)?;
         Ok(storage)
+    }
+}
+
+/// Runs `work` on its own runtime, and waits for the calls of the disk that its cancelled tasks have left behind. They
+/// would end with a real process, but here they could change the next image.
+fn as_one_process<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    tokio::task::block_in_place(|| tokio::runtime::Runtime::new()?.block_on(work))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{sync::mpsc, time::Duration};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_blocking_call_outlives_its_process() {
+        let (steps, taken) = mpsc::channel();
+        as_one_process(async {
+            tokio::task::spawn_blocking(move || {
+                steps.send("began").unwrap();
+                std::thread::sleep(Duration::from_millis(100));
+                steps.send("ended").unwrap();
+            });
+            assert_eq!(taken.recv()?, "began");
+            Ok(())
+        })
+        .unwrap();
+        assert_eq!(taken.try_recv(), Ok("ended"));
     }
 }
