@@ -41,6 +41,7 @@ def test_an_installation_from_the_packaged_crates_works(run, scratch, dependenci
 @each_version
 def test_an_installation_from_git_works(run, scratch, dependencies):
     url, commit = commit_checkout(run, scratch)
+    clean_own_crates(run)
     afdg = install(run, scratch, dependencies, "--git", url, "afdg-cli")
     assert use(run, afdg) == {"git": url, "rev": commit}
 
@@ -73,12 +74,24 @@ def commit_checkout(run, scratch):
     return repository.as_uri(), commit
 
 
+def clean_own_crates(run):
+    """Deletes their builds, because `cargo install --git` takes those of any other commit for up to date.
+
+    See https://github.com/rust-lang/cargo/issues/13259.
+    """
+    own = [package for package in read_toml(ROOT / "Cargo.lock")["package"] if "source" not in package]
+    run("cargo", "clean", "--locked", *(f"--package={package['name']}" for package in own), cwd=ROOT)
+
+
 def install(run, scratch, dependencies, *source):
     """Returns the program, as installed with the `locked` or the `newest` dependencies."""
     root = scratch / dependencies
     options = ["--locked"] if dependencies == "locked" else []
     options += ["--root", root, "--debug", "--message-format=json-render-diagnostics"]
-    manifests = built_manifests(run("cargo", "install", *source, *options, *author_profile()))
+    artifacts = read_artifacts(run("cargo", "install", *source, *options, *author_profile()))
+    reused = [one["target"]["name"] for one in artifacts if one["fresh"]]
+    assert not [name for name in reused if name.startswith("afdg")], "an earlier build was installed"
+    manifests = {Path(one["manifest_path"]) for one in artifacts}
     assert manifests and not any(manifest.is_relative_to(ROOT) for manifest in manifests), manifests
     if dependencies == "locked":
         tested = {
@@ -101,9 +114,9 @@ def author_profile():
     return [f"--config=profile.dev.{setting}" for setting in settings]
 
 
-def built_manifests(output):
+def read_artifacts(output):
     messages = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
-    return {Path(one["manifest_path"]) for one in messages if one["reason"] == "compiler-artifact"}
+    return [one for one in messages if one["reason"] == "compiler-artifact"]
 
 
 def use(run, afdg):
