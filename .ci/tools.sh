@@ -18,6 +18,17 @@ prepare_cache() {
     echo "deleting $CARGO_TARGET_DIR with $mib MiB of build output"
     rm -rf "$CARGO_TARGET_DIR"
   fi
+  forget_builds_of_other_checkouts
+}
+
+# Cargo compares only the times of files, so it would take a later build of another checkout for up to date. The builds
+# of outside crates stay valid.
+forget_builds_of_other_checkouts() {
+  local record=$CARGO_TARGET_DIR/checkout
+  mkdir -p "$CARGO_TARGET_DIR"
+  [ "$(cat "$record" 2>/dev/null)" != "$PWD" ] || return 0
+  find "$CARGO_TARGET_DIR" -path '*/.fingerprint/afdg-*' -prune -exec rm -r {} +
+  echo "$PWD" >"$record"
 }
 
 run_conda_tool() {
