@@ -26,17 +26,19 @@ async fn page(address: SocketAddr) -> Result<String> {
     Ok(body.to_owned())
 }
 
-/// Returns the sum of a gauge over all regions and nodes.
+/// Returns the sum of a gauge over all regions and nodes. A node that leads no region may lack the gauge, and so may
+/// all nodes during an election.
 async fn sum(mail: &Mail, name: &str) -> Result<u64> {
-    let mut sum = 0;
+    let mut values = Vec::new();
     for address in mail.grid.health_addresses().into_values() {
         let body = page(address).await?;
-        ensure!(body.contains(&format!("# TYPE {name} gauge\n")), "{name}: {body}");
         for line in body.lines().filter(|line| line.starts_with(&format!("{name}{{region=\""))) {
-            sum += line.rsplit(' ').next().context("a line has a value")?.parse::<u64>()?;
+            ensure!(body.contains(&format!("# TYPE {name} gauge\n")), "{name}: {body}");
+            values.push(line.rsplit(' ').next().context("a line has a value")?.parse::<u64>()?);
         }
     }
-    Ok(sum)
+    ensure!(!values.is_empty(), "no node reports {name}");
+    Ok(values.iter().sum())
 }
 
 async fn until_metric(mail: &Mail, name: &str, wanted: u64) -> Result<()> {
@@ -61,14 +63,28 @@ async fn settle(mail: &Mail, letter: &DeadLetter, action: Action) -> Result<u32>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn followers_add_nothing_to_the_gauges_of_a_region() -> Result<()> {
+    let mail = Mail::open(1).await?;
+    mail.send("later", letter(1), "", 3_600_000).await?;
+    until_metric(&mail, "afdg_region_leads", 1).await?;
+    until_metric(&mail, "afdg_region_inbox_messages", 1).await?;
+    mail.grid.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_and_what_is_under_way_are_counted_across_a_change_of_leaders() -> Result<()> {
     let mut mail = Mail::open(3).await?;
     until_metric(&mail, "afdg_region_leads", 3).await?;
-    assert_eq!(sum(&mail, "afdg_region_dead_letters").await?, 0);
-    let later = mail.send("later", letter(1), "", 3_600_000).await?;
+    until_metric(&mail, "afdg_region_dead_letters", 0).await?;
+    mail.send("later", letter(1), "", 3_600_000).await?;
     until_metric(&mail, "afdg_region_due_messages", 1).await?;
-    assert_eq!(sum(&mail, "afdg_region_inbox_messages").await?, 1, "{later}");
-    assert!(sum(&mail, "afdg_region_inbox_bytes").await? > 0);
+    until_metric(&mail, "afdg_region_inbox_messages", 1).await?;
+    eventually(async || {
+        ensure!(sum(&mail, "afdg_region_inbox_bytes").await? > 0, "the inbox has no size");
+        Ok(())
+    })
+    .await?;
 
     let refused = |number| Letter { refused_until_ms: u64::MAX, ..letter(number) };
     for number in 0..4 {
