@@ -21,8 +21,8 @@ prepare_cache() {
   forget_builds_of_other_checkouts
 }
 
-# Cargo compares only the times of files, so it would take a later build of another checkout for up to date. The builds
-# of outside crates stay valid.
+# Makes cargo rebuild the workspace's crates if another checkout used the target directory last. Cargo compares only
+# modification times, so it would reuse that checkout's newer builds. The builds of outside crates stay valid.
 forget_builds_of_other_checkouts() {
   local record=$CARGO_TARGET_DIR/checkout
   mkdir -p "$CARGO_TARGET_DIR"

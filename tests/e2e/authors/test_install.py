@@ -75,9 +75,10 @@ def commit_checkout(run, scratch):
 
 
 def clean_own_crates(run):
-    """Deletes their builds, because `cargo install --git` takes those of any other commit for up to date.
+    """Deletes the builds of the workspace's crates from the shared target directory.
 
-    See https://github.com/rust-lang/cargo/issues/13259.
+    `cargo install --git` would reuse the builds of another commit:
+    https://github.com/rust-lang/cargo/issues/13259.
     """
     own = [package for package in read_toml(ROOT / "Cargo.lock")["package"] if "source" not in package]
     run("cargo", "clean", "--locked", *(f"--package={package['name']}" for package in own), cwd=ROOT)

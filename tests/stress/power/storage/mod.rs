@@ -228,8 +228,8 @@ impl Run {
     }
 }
 
-/// Runs `work` on its own runtime, and waits for the calls of the disk that its cancelled tasks have left behind. They
-/// would end with a real process, but here they could change the next image.
+/// Runs `work` on its own runtime, and waits for the blocking file operations of its cancelled tasks. These
+/// operations would end with a real process, but here they could change the next crash image.
 fn as_one_process<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     tokio::task::block_in_place(|| tokio::runtime::Runtime::new()?.block_on(work))
 }
