@@ -1,10 +1,5 @@
 //! The sled database of a store. All writes pass through here, so that a copy can replace the database while it is in
 //! use.
-//!
-//! Writes don't run far ahead of the disk. sled 0.34 writes its log with a pool of seven threads, which grows only when
-//! further writes arrive. Before sled makes its file longer, it holds a lock while it waits until the pool has completed an
-//! earlier truncation. If all threads of the pool wait for the same lock, sled hangs forever. So if many bytes have not
-//! reached the disk, the next write waits for them.
 
 use super::{
     SledOptions, StoreError, compaction,
@@ -16,13 +11,10 @@ use std::{
     ops::Deref,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
-/// Maximum number of bytes in writes that have not reached the disk. Two of sled's segments, each of which is written by one
-/// thread. Pages that sled rewrites come on top.
-pub(super) const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 /// sled's name of the tree that every database has.
 pub(super) const DEFAULT_TREE: &str = "__sled__default";
 
@@ -33,9 +25,6 @@ pub(super) struct Database {
     copy: RwLock<Option<Arc<SledFiles>>>,
     /// Number of writes that have ended.
     writes: AtomicU64,
-    /// Size of the writes since the last flush.
-    unwritten_bytes: AtomicUsize,
-    flushing: Mutex<()>,
     /// Number of writes that are durable. `None` until the first sync. Locked by the running sync.
     durable: Mutex<Option<u64>>,
     /// The trees that the next watermark names.
@@ -67,8 +56,6 @@ impl Database {
             current: RwLock::new(Arc::new(SledFiles::open(&options.folder, number, options.cache_bytes)?)),
             copy: RwLock::default(),
             writes: AtomicU64::new(0),
-            unwritten_bytes: AtomicUsize::new(0),
-            flushing: Mutex::default(),
             durable: Mutex::default(),
             versions: Mutex::default(),
             is_tight: AtomicBool::new(false),
@@ -85,8 +72,7 @@ impl Database {
     }
 
     pub fn drop_tree(&self, name: &[u8]) -> Result<(), sled::Error> {
-        // Counts as a full write, which forces a flush: sled may truncate its file after freeing the tree's pages.
-        self.write(UNWRITTEN_BYTES_MAX, |db| db.drop_tree(name)).map(|_| ())
+        self.write(|db| db.drop_tree(name)).map(|_| ())
     }
 
     /// Changes the trees that the next watermark names. All their writes must have ended.
@@ -127,32 +113,19 @@ impl Database {
         std::mem::replace(&mut self.current.write(), files)
     }
 
-    /// Makes a change of about `bytes` in the current files, and in a copy. A failure of the copy only fails the copy.
-    fn write<T>(
-        &self,
-        bytes: usize,
-        change: impl Fn(&sled::Db) -> Result<T, sled::Error>,
-    ) -> Result<T, sled::Error> {
+    /// Makes a change in the current files, and in a copy. A failure of the copy only fails the copy.
+    fn write<T>(&self, change: impl Fn(&sled::Db) -> Result<T, sled::Error>) -> Result<T, sled::Error> {
         let copy = self.copy.read();
         let files = self.files();
-        let repeat = |change: &dyn Fn(&sled::Db) -> bool| {
-            if let Some(copy) = copy.as_ref().filter(|copy| !copy.has_failed() && !change(&copy.db)) {
-                copy.note_failure();
-            }
-        };
         let result = change(&files.db).inspect_err(|_| files.note_failure())?;
-        repeat(&|db| change(db).is_ok());
+        if let Some(copy) = copy.as_ref().filter(|copy| !copy.has_failed())
+            && change(&copy.db).and_then(|_| copy.limit_backlog()).is_err()
+        {
+            copy.note_failure();
+        }
         // After the write: whoever sees the new number then flushes this write too.
         self.writes.fetch_add(1, Ordering::Release);
-        if self.unwritten_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= UNWRITTEN_BYTES_MAX {
-            let _one = self.flushing.lock();
-            // Another thread may have flushed in the meantime.
-            if self.unwritten_bytes.load(Ordering::Relaxed) >= UNWRITTEN_BYTES_MAX {
-                self.unwritten_bytes.store(0, Ordering::Relaxed);
-                files.db.flush().inspect_err(|_| files.note_failure())?;
-                repeat(&|db| db.flush().is_ok());
-            }
-        }
+        files.limit_backlog().inspect_err(|_| files.note_failure())?;
         Ok(result)
     }
 }
@@ -182,7 +155,7 @@ impl DatabaseTree {
 
     fn set(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), sled::Error> {
         let size = |value: Option<&[u8]>| value.map_or(0, |value| key.len() + value.len());
-        let old = self.database.write(size(value).max(key.len()), |db| {
+        let old = self.database.write(|db| {
             let tree = db.open_tree(&*self.name)?;
             value.map_or_else(|| tree.remove(key), |value| tree.insert(key, value))
         })?;
@@ -190,7 +163,7 @@ impl DatabaseTree {
         let resize = |bytes: u64| Some((bytes + new).saturating_sub(old));
         let _always_ok = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resize);
         if new < old && self.database.is_tight.load(Ordering::Relaxed) {
-            self.database.write(compaction::PAGE_BYTES_MAX, compaction::clean_one_page)?;
+            self.database.write(compaction::clean_one_page)?;
         }
         Ok(())
     }

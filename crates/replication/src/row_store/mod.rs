@@ -29,6 +29,7 @@ mod merge;
 mod opening;
 mod redo;
 mod rows;
+mod sled_backlog;
 mod sled_cache;
 mod sled_files;
 mod sled_log;

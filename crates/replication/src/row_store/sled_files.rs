@@ -11,6 +11,7 @@ use super::{
     StoreError,
     inventory::{Inventory, TreeVersions},
     redo,
+    sled_backlog::Backlog,
     sled_log::{self, BLOBS, MAIN_FILE, SETTINGS_FILE, SNAPSHOT_PREFIX, SledLog, UnusedSegments},
     sled_store::io_error,
     sled_syncs::Syncs,
@@ -47,6 +48,7 @@ pub(super) struct SledFiles {
     folder: PathBuf,
     /// After `db`, because sled writes when it is dropped.
     syncs: Arc<Syncs>,
+    backlog: Backlog,
     unused_segments: Mutex<UnusedSegments>,
     /// Set after sled has returned an error.
     failed: AtomicBool,
@@ -79,7 +81,8 @@ impl SledFiles {
             Err(_) => return Err(unreadable("sled panicked".into())),
         };
         let unused_segments = Mutex::new(UnusedSegments::find(&folder).map_err(io_error("read", &folder))?);
-        let files = Self { db, number, folder, syncs, unused_segments, failed: AtomicBool::new(false) };
+        let (backlog, failed) = Default::default();
+        let files = Self { db, number, folder, syncs, backlog, unused_segments, failed };
         // Before any write, because sled has erased segments and blobs whose positions it will use again.
         let opened = files.sync()?;
         if opened < end.saturating_sub(sled_log::SEGMENT_BYTES) {
@@ -88,6 +91,16 @@ impl SledFiles {
             )));
         }
         Ok(files)
+    }
+
+    /// Must follow each change. See [`Backlog`].
+    pub fn limit_backlog(&self) -> Result<(), sled::Error> {
+        self.backlog.limit(&self.db)
+    }
+
+    #[cfg(test)]
+    pub fn slow_down(&self, by: Duration) -> Arc<super::sled_syncs::SlowDisk> {
+        self.syncs.slow_down(by)
     }
 
     pub fn note_failure(&self) {

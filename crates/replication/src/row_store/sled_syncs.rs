@@ -24,6 +24,8 @@ pub(super) struct Syncs {
     main_file: File,
     blobs: PathBuf,
     state: Mutex<State>,
+    #[cfg(test)]
+    slow: Mutex<Option<Arc<SlowDisk>>>,
 }
 
 #[derive(Default)]
@@ -37,7 +39,13 @@ struct State {
 impl Syncs {
     /// Starts to sync the writes to `main_file`, of the database in `folder`.
     pub fn begin(folder: &Path, main_file: File) -> io::Result<Arc<Self>> {
-        let syncs = Arc::new(Self { main_file, blobs: folder.join(BLOBS), state: Mutex::default() });
+        let syncs = Arc::new(Self {
+            main_file,
+            blobs: folder.join(BLOBS),
+            state: Mutex::default(),
+            #[cfg(test)]
+            slow: Mutex::default(),
+        });
         #[cfg(target_os = "linux")]
         linux::register(&syncs)?;
         Ok(syncs)
@@ -55,6 +63,8 @@ impl Syncs {
 
     /// Makes the writes to the main file durable, with the blobs that they refer to.
     pub fn sync(&self) -> io::Result<()> {
+        #[cfg(test)]
+        SlowDisk::delay(&self.slow);
         // The system reports a failure only to one of several concurrent syncs.
         let mut state = self.state.lock();
         if state.has_failed {
@@ -83,6 +93,36 @@ impl Syncs {
             }
             if has_new { sync(&self.blobs) } else { Ok(()) }
         }))
+    }
+}
+
+/// Delays each sync, and counts the threads that wait.
+#[cfg(test)]
+pub(super) struct SlowDisk {
+    delay: std::time::Duration,
+    /// The number of threads in a sync now, and the greatest so far.
+    threads: Mutex<(usize, usize)>,
+}
+
+#[cfg(test)]
+impl Syncs {
+    pub fn slow_down(&self, delay: std::time::Duration) -> Arc<SlowDisk> {
+        Arc::clone(self.slow.lock().insert(Arc::new(SlowDisk { delay, threads: Mutex::default() })))
+    }
+}
+
+#[cfg(test)]
+impl SlowDisk {
+    fn delay(slow: &Mutex<Option<Arc<Self>>>) {
+        let Some(slow) = slow.lock().clone() else { return };
+        let mut threads = slow.threads.lock();
+        *threads = (threads.0 + 1, threads.1.max(threads.0 + 1));
+        parking_lot::MutexGuard::unlocked(&mut threads, || std::thread::sleep(slow.delay));
+        threads.0 -= 1;
+    }
+
+    pub fn most_at_once(&self) -> usize {
+        self.threads.lock().1
     }
 }
 

@@ -7,14 +7,14 @@
 use super::{Compaction, Cursor};
 use crate::row_store::{
     StoreError,
-    database::{Database, UNWRITTEN_BYTES_MAX},
+    database::Database,
     sled_cache::hasten_eviction,
     sled_files::{self, SledFiles},
 };
 use std::{sync::Arc, time::Duration};
 
 /// Size of the keys and values that are copied between two flushes. sled writes several times as much.
-const CHUNK_BYTES: usize = UNWRITTEN_BYTES_MAX / 4;
+const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_PER_STEP: usize = 4;
 /// Pause between two checks whether the old database still has readers.
 const READERS_WAIT: Duration = Duration::from_millis(10);
@@ -58,7 +58,7 @@ impl Copying {
             bytes += key.len() + value.len();
             hasten_eviction(&tree, &key).map_err(&reading)?;
             hasten_eviction(&copied, &key).map_err(&writing)?;
-            copied.insert(&key, value).map_err(&writing)?;
+            copied.insert(&key, value).and_then(|_| copy.limit_backlog()).map_err(&writing)?;
             if bytes >= CHUNK_BYTES {
                 self.cursor.pass(&key);
                 return Ok(true);

@@ -14,8 +14,6 @@ use super::{Compaction, Cursor, SCRATCH_TREE};
 use crate::row_store::{StoreError, database::Database, sled_log::SEGMENT_BYTES};
 use std::sync::Arc;
 
-/// Upper bound of the size of a leaf.
-pub(in crate::row_store) const PAGE_BYTES_MAX: usize = 128 << 10;
 const CHANGES_PER_REWRITE: usize = 10;
 /// Distance between the keys whose leaves a pass rewrites. More than the number of keys in a leaf.
 const STRIDE: usize = 18;

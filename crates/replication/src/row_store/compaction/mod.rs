@@ -8,7 +8,7 @@ mod in_place;
 #[cfg(test)]
 mod tests;
 
-pub(super) use in_place::{PAGE_BYTES_MAX, clean_one_page};
+pub(super) use in_place::clean_one_page;
 
 use super::{StoreError, database::Database};
 use std::sync::Arc;
