@@ -10,8 +10,9 @@ use afdg_types::Role;
 const LOG_DEFAULT: &str = "info";
 /// Default log level of openraft. It logs every vote at INFO, and at WARN every attempt to reach a peer that
 /// is down: some 50 lines per second for four regions. The link to the peer logs the start and the end of
-/// such an outage. While a server stops, openraft logs an error for each late request.
-const QUIET: (&str, &str) = ("openraft", "openraft=error,openraft::raft::raft_inner=off");
+/// such an outage. It logs errors when a leader changes during a change of members, and while a replica stops. An error
+/// that ends a replica is logged by the server.
+const QUIET: (&str, &str) = ("openraft", "openraft=off");
 
 /// The process settings in a server's configuration file.
 #[derive(Debug, Default)]
@@ -105,7 +106,7 @@ mod tests {
 
     #[test]
     fn openraft_is_quiet_unless_the_filter_names_it() {
-        assert_eq!(with_quiet("info"), "openraft=error,openraft::raft::raft_inner=off,info");
+        assert_eq!(with_quiet("info"), "openraft=off,info");
         assert_eq!(with_quiet("info,openraft=debug"), "info,openraft=debug");
     }
 }
