@@ -41,7 +41,12 @@ const WARN_AGAIN: Duration = Duration::from_secs(60);
 
 pub(crate) fn disk_report(space: &DiskSpace) -> DiskReport {
     let (free_bytes, total_bytes) = (space.free_bytes(), space.total_bytes());
-    DiskReport { free_bytes, total_bytes, is_short: space.is_short() }
+    DiskReport {
+        free_bytes,
+        total_bytes,
+        reserved_bytes: Some(space.reserved_bytes()),
+        is_short: space.is_short(),
+    }
 }
 
 pub(crate) struct Announcer {

@@ -13,7 +13,8 @@
 //! - leader hints (`hints`): the last known leader of each region. Every server has them, and they can be
 //!   outdated;
 //! - the reconciler (`reconcile`): runs on the leader only, compares the replicated state with the soft
-//!   state, and proposes the next change, including moves of replicas (`moves`) and of slots (`shifts`);
+//!   state, and proposes the next change, including moves of replicas (`moves`) and of slots (`shifts`). It
+//!   gives up those that make no progress (`hindrances`);
 //! - the rebuild of a lost catalog (`rebuild`), from the copies of its state that region nodes store (`copy`).
 
 mod announce;
@@ -25,6 +26,7 @@ mod claims;
 mod config;
 mod confirmation;
 mod copy;
+mod hindrances;
 mod hints;
 mod initialize;
 mod log;

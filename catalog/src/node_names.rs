@@ -7,13 +7,15 @@ use afdg_catalog_machine::{AuditRecord, CATALOG_ACTOR, CatalogState};
 use afdg_types::NodeId;
 
 /// Beginnings of the audit actions that contain ids of nodes. Other actions quote clients, and stay as they are.
-const ACTIONS_ON_NODES: [&str; 9] = [
+const ACTIONS_ON_NODES: [&str; 11] = [
     "add a replica ",
+    "cancel the move ",
     "drain ",
     "end the drain ",
     "forget ",
     "give up the move ",
     "give up the new region ",
+    "interrupt the shift ",
     "move region ",
     "recover region ",
     "transfer the lead ",

@@ -10,18 +10,19 @@
 
 use crate::{
     config::Bootstrap,
+    hindrances::Hindrance,
     log::CatalogLog,
-    moves::{next_move, next_move_end, next_recovery_end},
+    moves::{find_failure, next_move, next_move_end, next_recovery_end, next_repair_move},
     reach::data_of,
     services::{all_servers, has_room_for},
-    shifts::next_shift_step,
+    shifts::{next_shift_step, received_bytes},
     soft::{Soft, View},
     time::TimeKeeper,
 };
 use afdg_catalog_machine::{
-    CatalogState, Command, FIRST_FORMAT_VERSION, ForgetNode, FormCluster, Node, NodeState, NoteProgress,
-    Outcome, PlacePerNode, PlaceRegions, PreferLeaders, PutServer, RaiseFormat, RegionPhase, RegionReady,
-    Reply, SetNodeState,
+    CatalogState, Command, EndMove, FIRST_FORMAT_VERSION, ForgetNode, FormCluster, Node, NodeState,
+    NoteProgress, Outcome, PlacePerNode, PlaceRegions, PreferLeaders, PutServer, RaiseFormat, RegionPhase,
+    RegionReady, Reply, SetNodeState,
 };
 use afdg_runtime::World;
 use afdg_types::{ClusterId, Feature};
@@ -121,15 +122,40 @@ impl Reconciler {
             let state = Arc::clone(&self.state.borrow());
             self.time.set_servers(all_servers(&self.first_servers, &state).len());
             self.time.keep(&self.soft, &view, state.progress.time_ms, now);
+            self.observe_moves(&state, &view, now);
             let at_ms = self.world.clock.now_ms();
             let next = next_command(&state, &view, now, self.patience, self.bootstrap, cluster, at_ms);
             let next = next.or_else(|| next_address(&state, &view, &self.own, at_ms));
             let next = next.or_else(|| next_format(&state, &view, self.format_version, at_ms));
             let next = next.or_else(|| next_progress(&state, &view, self.time.now_ms()));
             let Some(command) = next else { return };
+            self.note_failure(&command, &state, &view, now);
             if !self.propose(&command).await {
                 return;
             }
+        }
+    }
+
+    fn observe_moves(&self, state: &CatalogState, view: &View, now: Instant) {
+        let moves = state.moves.iter().map(|(region, planned)| (*region, planned));
+        let hindered =
+            moves.filter(|moved| Hindrance::of_move(*moved, state, view, now, self.patience.lease).is_some());
+        self.soft.change_hindrances(|hindrances| hindrances.observe(hindered, now));
+    }
+
+    /// Remembers a move or shift that `command` gives up, so that the same one is not planned again at once.
+    fn note_failure(&self, command: &Command, state: &CatalogState, view: &View, now: Instant) {
+        if let Command::EndMove(EndMove { region, to, given_up: Some(_), .. }) = command
+            && let Some(planned) = state.moves.get(region)
+            && let Some((_, true)) = find_failure((*region, planned), state, view, now, self.patience)
+        {
+            let pause = self.patience.dead_after;
+            self.soft.change_hindrances(|hindrances| hindrances.note_failed_move(*region, *to, pause, now));
+        } else if let Command::InterruptShift(interrupt) = command
+            && let Some(shift) = state.shifts.iter().find(|shift| shift.number == interrupt.number)
+        {
+            let bytes = received_bytes(view, shift);
+            self.soft.change_hindrances(|hindrances| hindrances.note_large_shift(shift.from, bytes, now));
         }
     }
 
@@ -195,7 +221,8 @@ fn next_command(
     }
     let leaders = || Some(Command::PreferLeaders(PreferLeaders { leaders: state.next_leaders()?, at_ms }));
     let next = next_recovery_end(state, view, now, patience.lease, at_ms)
-        .or_else(|| next_move_end(state, view, now, patience.lease, at_ms))
+        .or_else(|| next_move_end(state, view, now, patience, at_ms))
+        .or_else(|| next_repair_move(state, view, now, patience.lease, at_ms))
         .or_else(leaders)
         .or_else(|| next_shift_step(state, view, now, patience.lease, at_ms))
         .or_else(|| next_move(state, view, now, patience.lease, at_ms))

@@ -40,6 +40,7 @@ pub(crate) fn of_refusal(refusal: &Refusal, state: &CatalogState) -> GridError {
         | Refusal::HasLeader { .. }
         | Refusal::NoSurvivor { .. }
         | Refusal::NoMove { .. }
+        | Refusal::NothingToCancel { .. }
         | Refusal::TakesNoReplicas { .. }
         | Refusal::TooFewNodes { .. }
         | Refusal::NodeRuns { .. }

@@ -2,11 +2,19 @@
 //!
 //! The plans are made by `afdg_catalog_machine`. This module adds what the regions report about their slots.
 
-use crate::{moves::conditions, repairs::next_repair, soft::View};
-use afdg_catalog_machine::{AssignSlots, CatalogState, Command, EndShift, FindRegions, NodeState};
+use crate::{
+    moves::{conditions, is_out_of_space},
+    repairs::next_repair,
+    soft::View,
+};
+use afdg_catalog_machine::{
+    AssignSlots, CatalogState, Command, EndShift, FindRegions, Fit, InterruptShift, NodeState,
+};
+use afdg_replication::TERMS_SKIPPED;
 use afdg_types::{
     Feature, NodeId, RegionId, SlotSet,
-    shift::{Decision, Ownership, Transfer},
+    planted::{Bug, planted},
+    shift::{Decision, Ownership, Shift, Transfer},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,7 +46,9 @@ pub(crate) fn next_shift_step(
         now.saturating_duration_since(view.since) > lease || have_all_nodes_reported(state, view);
     shift_ends(state, view, at_ms)
         .next()
+        .or_else(|| next_abandoned(state, view, now, lease, at_ms))
         .map(Command::EndShift)
+        .or_else(|| next_interruption(state, view, at_ms))
         .or_else(|| next_repair(state, view, now, lease, at_ms))
         .or_else(|| is_informed.then(|| state.next_reshaping(&conditions(state, view, now, lease, at_ms)))?)
 }
@@ -70,6 +80,67 @@ fn shift_ends(state: &CatalogState, view: &View, at_ms: u64) -> impl Iterator<It
         let is_adopted = decision == Decision::Adopted;
         Some(EndShift { number: shift.number, is_adopted, at_ms })
     })
+}
+
+/// Returns `true` if the region has no leader, and too few of its nodes are left to elect one.
+pub(crate) fn is_lost(
+    state: &CatalogState,
+    view: &View,
+    region: RegionId,
+    now: Instant,
+    lease: Duration,
+) -> bool {
+    let Some(replicas) = state.regions.get(&region).map(|region| &region.replicas) else { return false };
+    let is_dead = |id: &&NodeId| state.nodes.get(*id).is_none_or(|node| node.state == NodeState::Dead);
+    2 * replicas.iter().filter(is_dead).count() >= replicas.len()
+        && view.recent_leader_of(region, now, lease).is_none()
+}
+
+/// Returns the end of a shift whose target is lost, and whose source has committed that it will not seal the slots. The
+/// target can't have adopted them, unless the source has lost an earlier seal.
+fn next_abandoned(
+    state: &CatalogState,
+    view: &View,
+    now: Instant,
+    lease: Duration,
+    at_ms: u64,
+) -> Option<EndShift> {
+    let is_abandoned = |shift: &&Shift| {
+        let Some((_, source)) = view.recent_leader_of(shift.from, now, lease) else { return false };
+        let may_lack_seal =
+            source.term.0 >= TERMS_SKIPPED || view.nodes.values().any(|seen| seen.accepts_older_data);
+        source.ownership.is_some_and(|own| own.has_withdrawn_from(shift))
+            && !may_lack_seal
+            && is_lost(state, view, shift.to, now, lease)
+    };
+    let shift = state.shifts.iter().find(is_abandoned).filter(|_| !planted(Bug::LostTargetAwaited))?;
+    afdg_types::sometimes!("shift: ends without its lost target");
+    Some(EndShift { number: shift.number, is_adopted: false, at_ms })
+}
+
+/// Returns a command that stops a shift before one of its target's nodes has to refuse writes.
+fn next_interruption(state: &CatalogState, view: &View, at_ms: u64) -> Option<Command> {
+    let running = state.shifts.iter().filter(|shift| !state.interrupted.contains(&shift.number));
+    running.filter(|_| state.has(Feature::Cancellations)).find_map(|shift| {
+        let mut nodes =
+            state.nodes_live().map(|(id, _)| id).filter(|node| state.has_replica(shift.to, *node));
+        let reason = format!(
+            "the disk of node {} is too full",
+            nodes.find(|node| is_out_of_space(view, *node, Fit::Ample))?
+        );
+        afdg_types::sometimes!("shift: is stopped for lack of space");
+        Some(Command::InterruptShift(InterruptShift { number: shift.number, reason, at_ms }))
+    })
+}
+
+/// Returns the size of the data that the target of an undecided shift has received.
+pub(crate) fn received_bytes(view: &View, shift: &Shift) -> u64 {
+    let reports = view.nodes.values().filter_map(|seen| seen.replicas.get(&shift.to)?.ownership.as_deref());
+    let received = reports.filter(|own| own.last_shift == shift.number).map(|own| match own.transfer {
+        Some(Transfer::Receiving { bytes, .. }) => bytes,
+        Some(Transfer::Sealed { .. }) | None => 0,
+    });
+    received.max().unwrap_or(0)
 }
 
 /// Returns a command that brings a rebuilt catalog closer to what the regions report.

@@ -5,9 +5,10 @@
 //! lease from the start of its leadership. So no node is suspected because of heartbeats that went to the
 //! previous leader.
 
-use crate::{busy::Busy, services::reloads::ReloadReports};
-use afdg_catalog_machine::limits::REPLICAS_MAX;
+use crate::{busy::Busy, hindrances::Hindrances, services::reloads::ReloadReports};
+use afdg_catalog_machine::{DataSize, Space, limits::REPLICAS_MAX};
 use afdg_proto::{pb::internal, shifts::ownership_from_wire};
+use afdg_replication::DiskSpace;
 use afdg_types::{Epoch, NodeId, RegionId, Term, shift::Ownership};
 use parking_lot::Mutex;
 use std::{
@@ -40,6 +41,8 @@ pub(crate) struct Report {
     /// `None` until the replica's rows list its slots.
     pub(crate) ownership: Option<Arc<Ownership>>,
     pub(crate) stored_bytes: u64,
+    /// The size of a copy of this replica.
+    pub(crate) size: DataSize,
     pub(crate) busy_percent: u32,
     /// Term and index of the last entry in the log. `None` if the replica does not run, or its program is earlier.
     pub(crate) log_end: Option<(u64, u64)>,
@@ -72,6 +75,10 @@ impl From<&internal::ReplicaReport> for Report {
             // A record that this program can't read must not cost the node its lease.
             ownership: ownership_from_wire(&wire.ownership).ok().flatten().map(Arc::new),
             stored_bytes: wire.stored_bytes,
+            size: DataSize {
+                row_bytes: wire.stored_bytes.saturating_add(wire.dirty_bytes),
+                segment_bytes: wire.segment_bytes,
+            },
             busy_percent: wire.busy_percent,
             log_end: wire.is_started.then_some((wire.log_term, wire.log_index)),
             waiting_epoch: (wire.waiting_epoch > 0).then_some(Epoch(wire.waiting_epoch)),
@@ -84,9 +91,13 @@ impl From<&internal::ReplicaReport> for Report {
 pub(crate) struct Seen {
     pub(crate) at: Instant,
     pub(crate) wal_bytes: u64,
+    /// Empty unless the log is so long that the node refuses writes.
+    pub(crate) regions_filling_log: Vec<RegionId>,
     pub(crate) memory_bytes: u64,
     pub(crate) disk: internal::DiskReport,
     pub(crate) clock_ahead_ms: i64,
+    /// The node may run on an old copy of its data.
+    pub(crate) accepts_older_data: bool,
     pub(crate) replicas: BTreeMap<RegionId, Report>,
     /// Replicas that have moved away, and those of removed regions. After a loss, they may be the last copies.
     pub(crate) unlisted: BTreeMap<RegionId, Report>,
@@ -94,6 +105,15 @@ pub(crate) struct Seen {
     pub(crate) old_replicas: Option<BTreeSet<RegionId>>,
     /// Reported regions that only a lost catalog knew, each with the number of its last shift.
     pub(crate) unknown_regions: BTreeMap<RegionId, u64>,
+}
+
+impl Seen {
+    /// Returns `None` if the disk does not report its size. An earlier program is assumed to have the default reserve.
+    pub(crate) fn space(&self) -> Option<Space> {
+        let internal::DiskReport { free_bytes, total_bytes, reserved_bytes, .. } = self.disk;
+        let reserved_bytes = reserved_bytes.unwrap_or_else(|| DiskSpace::default_reserve(total_bytes));
+        (total_bytes > 0).then_some(Space { free_bytes, reserved_bytes })
+    }
 }
 
 /// The last announcement of another catalog server.
@@ -172,12 +192,13 @@ pub(crate) struct View {
     /// Results of reachability checks, by data name.
     pub(crate) reached: BTreeMap<String, Reached>,
     pub(crate) busy: BTreeMap<RegionId, Busy>,
+    pub(crate) hindrances: Hindrances,
 }
 
 impl View {
     pub(crate) fn new(since: Instant) -> Self {
-        let (nodes, log_records, servers, reached, busy) = Default::default();
-        Self { since, nodes, log_records, servers, reached, busy }
+        let (nodes, log_records, servers, reached, busy, hindrances) = Default::default();
+        Self { since, nodes, log_records, servers, reached, busy, hindrances }
     }
 
     /// Returns `true` if the server with the data name `data` is reachable at `address`.
@@ -190,6 +211,17 @@ impl View {
     pub(crate) fn unreachable(&self, data: &str, address: &str) -> Option<&str> {
         let reached = self.reached.get(data).filter(|reached| reached.address == address)?;
         reached.result.as_ref().err().map(String::as_str)
+    }
+
+    /// Like [`Self::leader_of`], if the report is not older than `lease`.
+    pub(crate) fn recent_leader_of(
+        &self,
+        region: RegionId,
+        now: Instant,
+        lease: Duration,
+    ) -> Option<(NodeId, Report)> {
+        let (id, report, at) = self.leader_of(region)?;
+        (now.saturating_duration_since(at) <= lease).then_some((id, report))
     }
 
     /// Returns the report of the replica that leads `region`. If another replica has reported a later term, there is no
@@ -240,8 +272,10 @@ impl Soft {
         let seen = Seen {
             at: now,
             wal_bytes: 0,
+            regions_filling_log: Vec::new(),
             memory_bytes: 0,
             clock_ahead_ms: 0,
+            accepts_older_data: false,
             disk,
             replicas,
             unlisted: BTreeMap::new(),
@@ -355,6 +389,12 @@ impl Soft {
     pub(crate) fn log_replaced(&self, term: u64, node: NodeId, records: u64) {
         if let Some((_, view)) = self.lead.lock().as_mut().filter(|(held, _)| *held == term) {
             view.log_records.insert(node, records);
+        }
+    }
+
+    pub(crate) fn change_hindrances(&self, change: impl FnOnce(&mut Hindrances)) {
+        if let Some((_, view)) = &mut *self.lead.lock() {
+            change(&mut view.hindrances);
         }
     }
 

@@ -158,6 +158,7 @@ fn table(state: &CatalogState, hints: &Hints) -> RoutingTable {
         is_unconfirmed: false,
         is_of_removed_server: false,
         shifts: state.shifts.iter().map(shift_to_wire).collect(),
+        interrupted_shifts: state.interrupted.iter().copied().collect(),
         last_shift: state.reshaping.last_shift,
         limit_units: state.cluster.as_ref().map_or(0, |cluster| cluster.regions_wanted.into()),
     }

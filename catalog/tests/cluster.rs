@@ -231,6 +231,7 @@ fn report(node: NodeId, routes: &Routes) -> NodeReport {
         node,
         replicas,
         wal_bytes: 9,
+        regions_filling_log: Vec::new(),
         memory_bytes: 0,
         clock_ahead_ms: 0,
         disk,

@@ -65,6 +65,7 @@ requests! {
     recover_region = recover_region(RecoverRegionRequest) -> RecoverRegionResponse;
     move_replica = move_replica(MoveReplicaRequest) -> MoveReplicaResponse;
     split_region = split_region(SplitRegionRequest) -> SplitRegionResponse;
+    cancel_region_changes = cancel_region_changes(CancelRegionChangesRequest) -> CancelRegionChangesResponse;
     merge_regions = merge_regions(MergeRegionsRequest) -> MergeRegionsResponse;
 }
 

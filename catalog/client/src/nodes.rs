@@ -50,6 +50,8 @@ pub struct NodeReport {
     pub replicas: Vec<ReplicaReport>,
     /// Bytes in the write-ahead log that wait for a checkpoint.
     pub wal_bytes: u64,
+    /// The regions that keep the log from becoming shorter, if it is so long that the node refuses writes.
+    pub regions_filling_log: Vec<RegionId>,
     /// Resident memory of the node's process. 0 if unknown.
     pub memory_bytes: u64,
     /// How far the node's wall clock is ahead of cluster time.
@@ -84,6 +86,7 @@ pub struct Heartbeat {
 pub struct DiskReport {
     pub free_bytes: u64,
     pub total_bytes: u64,
+    pub reserved_bytes: u64,
     /// Space is short: the node refuses messages that need more of it.
     pub is_short: bool,
 }
@@ -108,6 +111,9 @@ pub struct ReplicaReport {
     pub ownership: Option<Ownership>,
     /// Size of the replica's rows on disk, without the segments of topics.
     pub stored_bytes: u64,
+    /// Size of the rows that wait for a checkpoint.
+    pub dirty_bytes: u64,
+    pub segment_bytes: u64,
     /// Share of the last second in which the region's owner was working.
     pub busy_percent: u32,
     /// Term and index of the last entry in the log. `None` if the replica does not run.
@@ -194,6 +200,8 @@ impl CatalogClient {
                 // Encoding numbers into memory can't fail.
                 ownership: ownership_to_wire(replica.ownership.as_ref()).unwrap_or_default(),
                 stored_bytes: replica.stored_bytes,
+                dirty_bytes: replica.dirty_bytes,
+                segment_bytes: replica.segment_bytes,
                 busy_percent: replica.busy_percent,
                 is_started: replica.log_end.is_some(),
                 log_term: replica.log_end.map_or(0, |(term, _)| term.0),
@@ -204,11 +212,13 @@ impl CatalogClient {
                 node_id: report.node.0,
                 replicas: replicas.collect(),
                 wal_bytes: report.wal_bytes,
+                regions_filling_log: report.regions_filling_log.iter().map(|region| region.0).collect(),
                 memory_bytes: report.memory_bytes,
                 disk: Some(internal::DiskReport {
                     free_bytes: report.disk.free_bytes,
                     total_bytes: report.disk.total_bytes,
                     is_short: report.disk.is_short,
+                    reserved_bytes: Some(report.disk.reserved_bytes),
                 }),
                 clock_ahead_ms: report.clock_ahead_ms,
                 log_records: report.log_records,

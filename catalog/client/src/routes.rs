@@ -49,6 +49,8 @@ pub struct Routes {
     pub format_version: u32,
     /// The shifts in progress. Until a shift ends, its slots are listed with its source.
     pub shifts: Vec<Shift>,
+    /// Numbers of the `shifts` that their sources have to stop.
+    pub interrupted_shifts: Vec<u64>,
     /// Number of the last shift that was started.
     pub last_shift: u64,
     /// Limits per region apply to each of this many equal parts of the slots. 0: to each region.
@@ -130,6 +132,13 @@ impl Routes {
         self.shifts.iter().find(|shift| shift.involves(region))
     }
 
+    /// Returns a region that receives a replica in place of a missing one. Other work in the background waits for that.
+    pub fn region_in_repair(&self) -> Option<RegionId> {
+        let is_live = |node: NodeId| self.nodes.get(&node).is_some_and(|node| node.live);
+        let mut moving = self.regions.values().filter(|route| route.joining.is_some_and(is_live));
+        moving.find(|route| !route.leaving.is_some_and(is_live)).map(|route| route.id)
+    }
+
     pub fn listing(&self, region: RegionId) -> Option<Listing> {
         let route = self.regions.get(&region)?;
         Some(Listing {
@@ -206,6 +215,7 @@ impl Routes {
             holds: self.share_holds(&table.holds)?,
             format_version: table.format_version,
             shifts: table.shifts.iter().map(shift_from_wire).collect(),
+            interrupted_shifts: table.interrupted_shifts,
             last_shift: table.last_shift,
             limit_units: table.limit_units,
             slots,

@@ -189,6 +189,7 @@ fn report() -> NodeReport {
         node: NodeId(7),
         replicas: Vec::new(),
         wal_bytes: 0,
+        regions_filling_log: Vec::new(),
         memory_bytes: 0,
         clock_ahead_ms: 0,
         disk: Default::default(),

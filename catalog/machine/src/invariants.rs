@@ -42,6 +42,7 @@ impl CatalogState {
             && self.moves == before.moves
             && self.recoveries == before.recoveries
             && self.shifts == before.shifts
+            && self.interrupted == before.interrupted
             && self.provenance == before.provenance
             && self.reshaping.last_shift == before.reshaping.last_shift;
         let same_settings = self.settings == before.settings

@@ -22,26 +22,28 @@ mod outcome;
 mod placement;
 mod planning;
 mod reshaping;
+mod room;
 mod rows;
 mod state;
 mod topic_additions;
 
 pub use command::{
-    AddRegions, AdminAction, AssignSlots, BackedUp, ChangeDefinitions, ChangePause, ChangeRules,
-    ChangeTopics, Command, DissolveRegions, DrainNode, EndMove, EndRecovery, EndShift, FIRST_FORMAT_VERSION,
-    FindRegions, ForgetNode, FormCluster, KeepRegions, ManyAction, MergeRegion, NoteCrash, NoteProgress,
-    OptionsChange, PauseChange, PlacePerNode, PlaceRegions, PreferLeaders, PutServer, RaiseFormat, Rebuild,
-    RecordAction, RecoverRegion, RegionReady, RegisterNode, RemoveRegion, RemoveServer, RemoveType,
-    RepairSlots, RequestedBy, RestoreDefinitions, Revival, RuleChange, SetClusterSettings, SetNodeState,
-    SetNodeVersions, SetTypeLimits, SplitRegion, StartMove, StartShift, TopicChange, TopicChanged,
-    UpgradeCluster,
+    AddRegions, AdminAction, AssignSlots, BackedUp, CancelChanges, ChangeDefinitions, ChangePause,
+    ChangeRules, ChangeTopics, Command, DissolveRegions, DrainNode, EndMove, EndRecovery, EndShift,
+    FIRST_FORMAT_VERSION, FindRegions, ForgetNode, FormCluster, InterruptShift, KeepRegions, ManyAction,
+    MergeRegion, NoteCrash, NoteProgress, OptionsChange, PauseChange, PlacePerNode, PlaceRegions,
+    PreferLeaders, PutServer, RaiseFormat, Rebuild, RecordAction, RecoverRegion, RegionReady, RegisterNode,
+    RemoveRegion, RemoveServer, RemoveType, RepairSlots, RequestedBy, RestoreDefinitions, Revival,
+    RuleChange, SetClusterSettings, SetNodeState, SetNodeVersions, SetTypeLimits, SplitRegion, StartMove,
+    StartShift, TopicChange, TopicChanged, UpgradeCluster,
 };
 pub use invariants::InvariantBroken;
 pub use machine::CatalogMachine;
 pub use outcome::{Outcome, Refusal, Reply};
 pub use placement::place;
-pub use planning::{Conditions, PlannedMove, RegionReport};
+pub use planning::{Conditions, PlannedMove, RegionReport, Setback};
 pub use reshaping::{Copies, Goal, Intent, Obstacle, PlannedShift, Refusals, Reshaping};
+pub use room::{DataSize, Fit, Space};
 pub use state::{
     AgentType, AuditRecord, CATALOG_ACTOR, CatalogState, Cluster, MUST_REGISTER, Method, Move, MoveCause,
     Node, NodeState, Progress, Region, RegionPhase,

@@ -104,7 +104,10 @@ impl CatalogState {
             Command::RepairSlots(command) => command.apply(&mut next, index),
             Command::ChangeDefinitions(command) => command.apply(&mut next, index),
             Command::RestoreDefinitions(command) => command.apply(&mut next, index),
+            Command::InterruptShift(command) => command.apply(&mut next, index),
+            Command::CancelChanges(command) => command.apply(&mut next, index),
         }?;
+        next.interrupted.retain(|number| next.shifts.iter().any(|shift| shift.number == *number));
         let new_types =
             next.types != self.types || next.limits != self.limits || next.versions != self.versions;
         let new_places = next.nodes != self.nodes
@@ -112,6 +115,7 @@ impl CatalogState {
             || next.moves != self.moves
             || next.recoveries != self.recoveries
             || next.shifts != self.shifts
+            || next.interrupted != self.interrupted
             || next.provenance != self.provenance
             || next.reshaping.last_shift != self.reshaping.last_shift;
         let new_format = self.format_version() != next.format_version();

@@ -78,7 +78,9 @@ pub enum Refusal {
     LastServer { server: u64 },
     #[error("node {node} has a replica of region {region} already")]
     HasReplica { node: NodeId, region: RegionId },
-    #[error("a replica of region {region} is being moved to node {to}; try again when that is done")]
+    #[error(
+        "a replica of region {region} is being moved to node {to}; try again when that is done, or run 'afdg region cancel {region}'"
+    )]
     MoveInProgress { region: RegionId, to: NodeId },
     #[error("region {region} is being recovered; try again when that is done")]
     Recovering { region: RegionId },
@@ -88,6 +90,8 @@ pub enum Refusal {
     NoSurvivor { region: RegionId, node: NodeId },
     #[error("no replica of region {region} is being moved to node {to}")]
     NoMove { region: RegionId, to: NodeId },
+    #[error("region {region} is not being moved, split or merged, so there is nothing to cancel")]
+    NothingToCancel { region: RegionId },
     #[error("node {node} takes no replicas, because it is not live or is drained")]
     TakesNoReplicas { node: NodeId },
     #[error(

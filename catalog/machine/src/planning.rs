@@ -1,4 +1,4 @@
-//! Decides which replicas move, and which replicas are preferred as leaders.
+//! Decides which replicas move.
 //!
 //! Each function returns the next step towards a better placement, or `None` if there is none. Every step
 //! improves the placement, so the steps end. From the most to the least urgent, the goals are:
@@ -9,11 +9,13 @@
 //! 4. All nodes have the same number of replicas, as far as the zones allow.
 //!
 //! Regions without a leader can't change their replicas, so they are skipped. Regions that are about to be merged
-//! into others count only for the first goal.
+//! into others count only for the first goal. A replica goes only to a node with [room](crate::room) for it.
 
-use crate::{CatalogState, MoveCause, Node, NodeState, RegionPhase};
+mod leaders;
+
+use crate::{CatalogState, DataSize, Fit, Move, MoveCause, Node, NodeState, RegionPhase, Space};
 use afdg_types::{ClusterSetting, ClusterSettings, NodeId, RegionId};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of replicas that one node receives at the same time.
 const MOVES_TO_NODE_MAX: usize = 2;
@@ -29,6 +31,13 @@ pub struct Conditions {
     pub old_replicas: BTreeSet<(NodeId, RegionId)>,
     /// Nodes whose disks are nearly full.
     pub short: BTreeSet<NodeId>,
+    /// The disks whose size is known.
+    pub space: BTreeMap<NodeId, Space>,
+    pub sizes: BTreeMap<RegionId, DataSize>,
+    /// The least space that a shift from a region takes, as an attempt has shown.
+    pub shift_bytes_min: BTreeMap<RegionId, u64>,
+    /// Nodes to which a move of a region was given up.
+    pub setbacks: BTreeMap<(NodeId, RegionId), Setback>,
     /// The regions whose leaders have reported their slots.
     pub reports: BTreeMap<RegionId, RegionReport>,
     /// Regions with a replica that does not follow its leader closely.
@@ -36,6 +45,15 @@ pub struct Conditions {
     /// A backup is being restored into some region.
     pub is_restoring: bool,
     pub now_ms: u64,
+}
+
+/// The age of a move that was given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Setback {
+    /// Only a repair without another place tries the node again.
+    Recent,
+    /// No move tries the node again.
+    Fresh,
 }
 
 /// The load of a region, as its leaders have reported it.
@@ -58,16 +76,86 @@ pub struct PlannedMove {
 }
 
 impl CatalogState {
-    /// Returns the next move, unless the maximum number of moves is in progress.
+    /// Returns the next move. Repairs have a limit of their own, and no other move starts during one.
     pub fn next_move(&self, conditions: &Conditions) -> Option<PlannedMove> {
-        let running = self.moves.keys().filter(|region| conditions.led.contains(region)).count();
-        let moves_max = ClusterSettings::of(&self.settings).get(ClusterSetting::MovesMax);
-        if running as u64 >= moves_max {
+        self.next_repair_move(conditions).or_else(|| {
+            let running = self.moves.keys().filter(|region| conditions.led.contains(region)).count();
+            if running as u64 >= self.moves_max() || self.region_in_repair().is_some() {
+                return None;
+            }
+            let plan = Plan::new(self, conditions, |_| true);
+            let balance = || plan.balance().filter(|_| !self.is_growing(conditions));
+            plan.drain().or_else(|| plan.spread()).or_else(balance)
+        })
+    }
+
+    /// Returns the next move that replaces a missing or lost replica.
+    pub fn next_repair_move(&self, conditions: &Conditions) -> Option<PlannedMove> {
+        self.may_start_repair(conditions).then(|| Plan::new(self, conditions, |_| true).repair())?
+    }
+
+    /// Returns `true` if the move gives its region a further replica on a node that runs.
+    pub fn is_repair(&self, planned: &Move) -> bool {
+        planned.from.is_none_or(|from| self.nodes.get(&from).is_none_or(|node| node.state == NodeState::Dead))
+    }
+
+    /// Returns a region whose move is a repair.
+    pub fn region_in_repair(&self) -> Option<RegionId> {
+        self.moves.iter().find(|(_, planned)| self.is_repair(planned)).map(|(region, _)| *region)
+    }
+
+    /// Returns the region of a move that has to be given up, and the region whose repair it is in the way of.
+    ///
+    /// A move is in the way if a repair needs its region or its receiver. Those that only improve the placement also yield
+    /// the network and the disks.
+    pub fn displaced_move(&self, conditions: &Conditions) -> Option<(RegionId, RegionId)> {
+        let others = || self.moves.iter().filter(|(_, planned)| !self.is_repair(planned));
+        others().next()?;
+        let is_optional = |planned: &Move| matches!(planned.cause, MoveCause::Balance | MoveCause::Zones);
+        if let Some(repaired) = self.region_in_repair()
+            && let Some((region, _)) = others().find(|(_, planned)| is_optional(planned))
+        {
+            return Some((*region, repaired));
+        }
+        if !self.may_start_repair(conditions) || self.next_repair_move(conditions).is_some() {
             return None;
         }
-        let plan = Plan::new(self, conditions);
-        let balance = || plan.balance().filter(|_| !self.is_growing(conditions));
-        plan.repair().or_else(|| plan.spread()).or_else(balance)
+        let repair = Plan::new(self, conditions, |planned| self.is_repair(planned)).repair()?;
+        let same_region = others().find(|(region, _)| **region == repair.region);
+        let (region, _) = same_region.or_else(|| others().find(|(_, planned)| planned.to == repair.to))?;
+        Some((*region, repair.region))
+    }
+
+    /// Returns the regions that need a repair or a drain for which only space is lacking, each with the bytes that it needs.
+    pub fn moves_without_room(&self, conditions: &Conditions) -> Vec<(RegionId, u64)> {
+        let plan = Plan::new(self, conditions, |_| false);
+        let regions = plan.movable().filter(|region| !self.moves.contains_key(region));
+        let lacking = regions.filter_map(|region| {
+            let fit = match plan.lost_replica(region) {
+                Some(_) => Fit::Tight,
+                None => plan
+                    .drained_replica(region)
+                    .filter(|_| !plan.vanishing.contains(&region))
+                    .map(|_| Fit::Ample)?,
+            };
+            let mut nodes = plan.usable.keys().filter(|node| !plan.has(region, **node)).peekable();
+            let is_full = |node: &NodeId| conditions.short.contains(node) || !plan.fits(region, *node, fit);
+            (nodes.peek().is_some() && nodes.all(is_full))
+                .then(|| (region, conditions.replica_bytes(region, fit)))
+        });
+        lacking.collect()
+    }
+
+    fn may_start_repair(&self, conditions: &Conditions) -> bool {
+        let running = self
+            .moves
+            .iter()
+            .filter(|(region, planned)| conditions.led.contains(region) && self.is_repair(planned));
+        (running.count() as u64) < self.moves_max()
+    }
+
+    pub(crate) fn moves_max(&self) -> u64 {
+        ClusterSettings::of(&self.settings).get(ClusterSetting::MovesMax)
     }
 
     /// Returns all moves that would empty `node`, as far as they can be planned now.
@@ -75,9 +163,10 @@ impl CatalogState {
         let mut state = self.clone();
         state.drains.insert(node, 0);
         let mut planned = Vec::new();
-        let mut plan = Plan::new(&state, conditions);
+        let mut plan = Plan::new(&state, conditions, |_| true);
         for region in self.regions.keys() {
-            if let Some(to) = plan.best_target(*region, Some(node)).filter(|_| plan.has(*region, node)) {
+            let to = plan.best_target(*region, Some(node), |to| plan.may_receive(*region, to));
+            if let Some(to) = to.filter(|_| plan.has(*region, node)) {
                 plan.count(Some(node), to);
                 planned.push(PlannedMove {
                     region: *region,
@@ -89,68 +178,6 @@ impl CatalogState {
         }
         planned
     }
-
-    /// Returns changes of preferred leaders, as for [`crate::PreferLeaders`], after which the leaders are better
-    /// balanced, or no longer on a drained node.
-    pub fn next_leaders(&self) -> Option<Vec<(RegionId, NodeId)>> {
-        let is_usable = |id: &NodeId| self.nodes.get(id).is_some_and(|node| self.takes_replicas(*id, node));
-        let usable = self.nodes.keys().filter(|id| is_usable(id));
-        let mut leads: BTreeMap<NodeId, usize> = usable.map(|id| (*id, 0)).collect();
-        let is_still = |region: &RegionId| !self.moves.contains_key(region);
-        for (_, region) in self.staying() {
-            if let Some(leads) = region.replicas.first().and_then(|first| leads.get_mut(first)) {
-                *leads += 1;
-            }
-        }
-        let drained = self.regions.iter().filter(|(id, region)| {
-            is_still(id) && region.replicas.first().is_some_and(|first| self.drains.contains_key(first))
-        });
-        let handed_over = drained.filter_map(|(id, region)| {
-            let others = region.replicas.iter().filter(|node| leads.contains_key(node));
-            Some((*id, *others.min_by_key(|node| leads.get(node))?))
-        });
-        if let Some(change) = handed_over.into_iter().next() {
-            return Some(vec![change]);
-        }
-        self.lead_path(&leads)
-    }
-
-    /// Finds the shortest chain of changes that moves one lead from the node with the most leads to a node with at
-    /// least two fewer. Breadth-first search over the nodes; a region connects its preferred leader with its other
-    /// replicas.
-    fn lead_path(&self, leads: &BTreeMap<NodeId, usize>) -> Option<Vec<(RegionId, NodeId)>> {
-        let (most, count) = leads.iter().max_by_key(|(_, leads)| **leads)?;
-        if leads.values().all(|other| other + 1 >= *count) {
-            return None;
-        }
-        let mut reached_by: BTreeMap<NodeId, (RegionId, NodeId)> = BTreeMap::new();
-        let mut queue = VecDeque::from([*most]);
-        while let Some(from) = queue.pop_front() {
-            if leads.get(&from).is_some_and(|leads| leads + 1 < *count) {
-                let mut changes = Vec::new();
-                let mut node = from;
-                while let Some((region, before)) = reached_by.get(&node).filter(|_| node != *most) {
-                    changes.push((*region, node));
-                    node = *before;
-                }
-                return Some(changes);
-            }
-            for (id, region) in &self.regions {
-                // A shift fails if its source gets another leader.
-                let is_source = || self.is_merging(*id) || self.shifts.iter().any(|shift| shift.from == *id);
-                if region.replicas.first() != Some(&from) || self.moves.contains_key(id) || is_source() {
-                    continue;
-                }
-                for to in region.replicas.iter().skip(1).filter(|to| leads.contains_key(to) && *to != most) {
-                    reached_by.entry(*to).or_insert_with(|| {
-                        queue.push_back(*to);
-                        (*id, from)
-                    });
-                }
-            }
-        }
-        None
-    }
 }
 
 /// The placement as it will be after the moves in progress.
@@ -159,20 +186,21 @@ struct Plan<'a> {
     conditions: &'a Conditions,
     /// Nodes that may get replicas, each with its number of replicas.
     usable: BTreeMap<NodeId, usize>,
-    /// Number of replicas that each node is receiving.
-    receiving: BTreeMap<NodeId, usize>,
+    /// The receiver of each move in progress.
+    moves: BTreeMap<RegionId, NodeId>,
     /// Regions that are about to be merged into others.
     vanishing: BTreeSet<RegionId>,
 }
 
 impl<'a> Plan<'a> {
-    fn new(state: &'a CatalogState, conditions: &'a Conditions) -> Self {
+    /// Plans as if only the moves that `counts` accepts were in progress.
+    fn new(state: &'a CatalogState, conditions: &'a Conditions, counts: impl Fn(&Move) -> bool) -> Self {
         let usable = state.nodes.iter().filter(|(id, node)| state.takes_replicas(**id, node));
         let mut plan = Self {
             state,
             conditions,
             usable: usable.map(|(id, _)| (*id, 0)).collect(),
-            receiving: BTreeMap::new(),
+            moves: BTreeMap::new(),
             vanishing: state.vanishing(conditions),
         };
         for node in state
@@ -185,11 +213,11 @@ impl<'a> Plan<'a> {
                 *replicas += 1;
             }
         }
-        for (region, planned) in &state.moves {
+        for (region, planned) in state.moves.iter().filter(|(_, planned)| counts(planned)) {
             if !plan.vanishing.contains(region) {
                 plan.count(planned.from, planned.to);
             }
-            *plan.receiving.entry(planned.to).or_default() += 1;
+            plan.moves.insert(*region, planned.to);
         }
         plan
     }
@@ -212,8 +240,7 @@ impl<'a> Plan<'a> {
     fn movable(&self) -> impl Iterator<Item = RegionId> {
         let regions = self.state.regions.iter();
         let ready = regions.filter(|(_, region)| region.phase == RegionPhase::Ready).map(|(id, _)| *id);
-        let is_busy =
-            |id: &RegionId| self.state.moves.contains_key(id) || self.state.recoveries.contains_key(id);
+        let is_busy = |id: &RegionId| self.moves.contains_key(id) || self.state.recoveries.contains_key(id);
         ready.filter(move |id| self.conditions.led.contains(id) && !is_busy(id))
     }
 
@@ -232,21 +259,41 @@ impl<'a> Plan<'a> {
         replicas.filter(|node| Some(**node) != without).map(|node| self.zone_of(*node)).collect()
     }
 
-    /// Returns the best node for a new replica of the region if it takes the place of the one on `from`: in the zone
-    /// with the fewest of the region's other replicas, and there the node with the fewest replicas.
-    fn best_target(&self, region: RegionId, from: Option<NodeId>) -> Option<NodeId> {
+    /// Returns the best node for a new replica of the region if it takes the place of the one on `from`: one that has not
+    /// failed at this before, in the zone with the fewest of the region's other replicas, with the fewest replicas.
+    fn best_target(
+        &self,
+        region: RegionId,
+        from: Option<NodeId>,
+        may_take: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
         let zones = self.zones_of(region, from);
-        let targets = self.usable.iter().filter(|(node, _)| self.may_receive(region, **node));
+        let targets = self.usable.iter().filter(|(node, _)| may_take(**node));
         let in_zone = |node: &NodeId| zones.iter().filter(|zone| **zone == self.zone_of(*node)).count();
-        targets.min_by_key(|(node, replicas)| (in_zone(node), **replicas, **node)).map(|(node, _)| *node)
+        let setback = |node: &NodeId| self.conditions.setbacks.get(&(*node, region));
+        let best = targets.min_by_key(|(node, replicas)| (setback(node), in_zone(node), **replicas, **node));
+        best.map(|(node, _)| *node)
     }
 
     fn may_receive(&self, region: RegionId, node: NodeId) -> bool {
-        let receiving = self.receiving.get(&node).copied().unwrap_or(0);
+        self.may_repair(region, node, Fit::Ample) && !self.conditions.setbacks.contains_key(&(node, region))
+    }
+
+    fn may_repair(&self, region: RegionId, node: NodeId, fit: Fit) -> bool {
         !self.has(region, node)
             && !self.conditions.closed.contains(&node)
             && !self.conditions.old_replicas.contains(&(node, region))
-            && receiving < MOVES_TO_NODE_MAX
+            && self.conditions.setbacks.get(&(node, region)) != Some(&Setback::Fresh)
+            && self.moves.values().filter(|to| **to == node).count() < MOVES_TO_NODE_MAX
+            && self.fits(region, node, fit)
+    }
+
+    fn fits(&self, region: RegionId, node: NodeId, fit: Fit) -> bool {
+        let moving = self.moves.iter().filter(|(_, to)| **to == node).map(|(region, _)| *region);
+        let replicas = moving.chain([region]).map(|region| self.conditions.replica_bytes(region, fit));
+        // Shifts yield to a repair.
+        let shifting = if fit == Fit::Ample { self.state.shifting_bytes(node, self.conditions) } else { 0 };
+        self.conditions.fits(node, replicas.fold(shifting, u64::saturating_add), fit)
     }
 
     fn is_lost(&self, node: &Node) -> bool {
@@ -255,30 +302,41 @@ impl<'a> Plan<'a> {
         node.state == NodeState::Dead && (node.replaced_by.is_some() || dead_ms >= replace_after_s * 1_000)
     }
 
-    /// Replaces missing and lost replicas, then those on drained nodes.
+    /// Returns what a repair of the region replaces, if it needs one.
+    fn lost_replica(&self, region: RegionId) -> Option<(Option<NodeId>, MoveCause)> {
+        let replicas = &self.state.regions.get(&region)?.replicas;
+        match replicas.iter().find(|id| self.state.nodes.get(id).is_none_or(|node| self.is_lost(node))) {
+            Some(from) => Some((Some(*from), MoveCause::Lost)),
+            None => (replicas.len() < usize::from(self.state.replicas_wanted()))
+                .then_some((None, MoveCause::Missing)),
+        }
+    }
+
+    fn drained_replica(&self, region: RegionId) -> Option<NodeId> {
+        self.state
+            .regions
+            .get(&region)?
+            .replicas
+            .iter()
+            .copied()
+            .find(|id| self.state.drains.contains_key(id))
+    }
+
     fn repair(&self) -> Option<PlannedMove> {
-        let wanted = usize::from(self.state.replicas_wanted());
-        let lost_on = |id: &NodeId| self.state.nodes.get(id).is_none_or(|node| self.is_lost(node));
-        let drained_on = |id: &NodeId| self.state.drains.contains_key(id);
-        let replicas = |id: RegionId| self.state.regions.get(&id).map_or(&[][..], |region| &region.replicas);
-        let moved = |region: RegionId, from: Option<NodeId>, cause: MoveCause| {
-            let to = self.best_target(region, from)?;
+        self.movable().find_map(|region| {
+            let (from, cause) = self.lost_replica(region)?;
+            let target = |fit| self.best_target(region, from, |node| self.may_repair(region, node, fit));
+            let to = target(Fit::Ample).or_else(|| target(Fit::Tight))?;
             Some(PlannedMove { region, to, from, cause })
-        };
-        let missing = |region: RegionId| {
-            let is_missing = replicas(region).len() < wanted;
-            is_missing.then(|| moved(region, None, MoveCause::Missing)).flatten()
-        };
-        let lost = |region: RegionId| {
-            let from = replicas(region).iter().find(|node| lost_on(node))?;
-            moved(region, Some(*from), MoveCause::Lost)
-        };
-        let drained = |region: RegionId| {
-            let from = replicas(region).iter().find(|node| drained_on(node))?;
-            moved(region, Some(*from), MoveCause::Drained)
-        };
-        let urgent = self.movable().find_map(|region| lost(region).or_else(|| missing(region)));
-        urgent.or_else(|| self.lasting().find_map(drained))
+        })
+    }
+
+    fn drain(&self) -> Option<PlannedMove> {
+        self.lasting().find_map(|region| {
+            let from = Some(self.drained_replica(region)?);
+            let to = self.best_target(region, from, |node| self.may_receive(region, node))?;
+            Some(PlannedMove { region, to, from, cause: MoveCause::Drained })
+        })
     }
 
     /// Moves a replica that shares its zone with another one of its region to a zone without one.
@@ -287,7 +345,7 @@ impl<'a> Plan<'a> {
             let mut seen = BTreeSet::new();
             let replicas = &self.state.regions.get(&region)?.replicas;
             let from = *replicas.iter().find(|node| !seen.insert(self.zone_of(**node)))?;
-            let to = self.best_target(region, Some(from))?;
+            let to = self.best_target(region, Some(from), |node| self.may_receive(region, node))?;
             let is_better = !self.zones_of(region, None).contains(&self.zone_of(to));
             is_better.then_some(PlannedMove { region, to, from: Some(from), cause: MoveCause::Zones })
         })

@@ -9,6 +9,7 @@
 //! | `moves` | the replicas that are being moved; absent until the first move |
 //! | `recoveries` | the regions that are being recovered; absent until the first recovery |
 //! | `shifts` | the shifts in progress; absent until the first shift |
+//! | `interrupted` | the numbers of the interrupted shifts; absent until the first one |
 //! | `reshaping` | unfinished splits and merges, and their counters; absent until the first one |
 //! | `provenance` | how the regions have got their slots; absent until the first shift in format version 13 |
 //! | `drains` | the drained nodes; absent until the first drain |
@@ -42,6 +43,7 @@ const PROGRESS: &[u8] = b"progress";
 const MOVES: &[u8] = b"moves";
 const RECOVERIES: &[u8] = b"recoveries";
 const SHIFTS: &[u8] = b"shifts";
+const INTERRUPTED: &[u8] = b"interrupted";
 const RESHAPING: &[u8] = b"reshaping";
 const PROVENANCE: &[u8] = b"provenance";
 const DRAINS: &[u8] = b"drains";
@@ -80,6 +82,9 @@ pub(crate) fn store(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsM
     }
     if old.shifts != new.shifts {
         rows.put(Bytes::from_static(SHIFTS), encode(&new.shifts)?);
+    }
+    if old.interrupted != new.interrupted {
+        rows.put(Bytes::from_static(INTERRUPTED), encode(&new.interrupted)?);
     }
     if old.reshaping != new.reshaping {
         rows.put(Bytes::from_static(RESHAPING), encode(&new.reshaping)?);
@@ -174,6 +179,9 @@ pub(crate) fn load(rows: &dyn Rows) -> Result<CatalogState, RowsError> {
     }
     if let Some(row) = rows.get(SHIFTS)? {
         state.shifts = decode(SHIFTS, &row)?;
+    }
+    if let Some(row) = rows.get(INTERRUPTED)? {
+        state.interrupted = decode(INTERRUPTED, &row)?;
     }
     if let Some(row) = rows.get(RESHAPING)? {
         state.reshaping = decode(RESHAPING, &row)?;

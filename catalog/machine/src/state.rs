@@ -49,6 +49,9 @@ pub struct CatalogState {
     /// The shifts in progress, oldest first. Until a shift ends, its slots are listed with its source.
     #[serde(skip)]
     pub shifts: Vec<Shift>,
+    /// The numbers of those `shifts` that their regions have to end as soon as they can.
+    #[serde(skip)]
+    pub interrupted: BTreeSet<u64>,
     #[serde(skip)]
     pub reshaping: Reshaping,
     /// Empty before format version 13. A region without an entry has the default.

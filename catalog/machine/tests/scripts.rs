@@ -623,7 +623,7 @@ fn a_replica_moves_in_two_steps() {
     assert!(s.machine.state().has_replica(RegionId(1), NodeId(4)));
     assert_eq!(
         s.run(start_move(1, None, 4)),
-        "REFUSED a replica of region 1 is being moved to node 4; try again when that is done"
+        "REFUSED a replica of region 1 is being moved to node 4; try again when that is done, or run 'afdg region cancel 1'"
     );
     assert_eq!(s.run(end_move(1, 3, None)), "REFUSED no replica of region 1 is being moved to node 3");
     assert_eq!(s.run(end_move(1, 4, None)), "recorded at 10");

@@ -60,6 +60,8 @@ impl Catalog {
             Seen {
                 at,
                 wal_bytes: 0,
+                regions_filling_log: Vec::new(),
+                accepts_older_data: false,
                 memory_bytes: 0,
                 clock_ahead_ms: 0,
                 disk,

@@ -4,27 +4,29 @@
 
 use super::{Core, problems::ServerState, regions::slots_to_wire};
 use crate::{
+    hindrances::Hindrance,
     node_names::{name_in_record, name_nodes, name_peers},
     soft::{Report, SeenServer, View},
 };
 use afdg_catalog_machine::{
-    AgentType, CatalogState, ChangeRules, Command, NodeState, RemoveType, RuleChange, SetClusterSettings,
-    SetTypeLimits,
+    AgentType, CatalogState, ChangeRules, Command, Conditions, NodeState, RemoveType, RuleChange,
+    SetClusterSettings, SetTypeLimits,
 };
 use afdg_proto::{
     holds::{pause_to_wire, quarantine_to_wire},
     limits::{cluster_settings, type_limits},
     pb::admin::{
-        self, ChangePauseRequest, ChangePauseResponse, ChangeRulesRequest, ChangeRulesResponse,
-        DrainNodesRequest, DrainNodesResponse, ForgetNodeRequest, ForgetNodeResponse, GetStatusRequest,
-        GetStatusResponse, ListAuditRequest, ListAuditResponse, ListNodesRequest, ListNodesResponse,
-        ListRegionsRequest, ListRegionsResponse, ListRulesRequest, ListRulesResponse, ListSettingsRequest,
-        ListSettingsResponse, ListTypesRequest, ListTypesResponse, MergeRegionsRequest, MergeRegionsResponse,
-        MoveReplicaRequest, MoveReplicaResponse, RecoverRegionRequest, RecoverRegionResponse,
-        RemoveCatalogServerRequest, RemoveCatalogServerResponse, RemoveTypeRequest, RemoveTypeResponse,
-        SetSettingsRequest, SetSettingsResponse, SetTypeLimitsRequest, SetTypeLimitsResponse,
-        SplitRegionRequest, SplitRegionResponse, TransferLeaderRequest, TransferLeaderResponse,
-        UpgradeClusterRequest, UpgradeClusterResponse, change_rules_request, cluster_server::Cluster,
+        self, CancelRegionChangesRequest, CancelRegionChangesResponse, ChangePauseRequest,
+        ChangePauseResponse, ChangeRulesRequest, ChangeRulesResponse, DrainNodesRequest, DrainNodesResponse,
+        ForgetNodeRequest, ForgetNodeResponse, GetStatusRequest, GetStatusResponse, ListAuditRequest,
+        ListAuditResponse, ListNodesRequest, ListNodesResponse, ListRegionsRequest, ListRegionsResponse,
+        ListRulesRequest, ListRulesResponse, ListSettingsRequest, ListSettingsResponse, ListTypesRequest,
+        ListTypesResponse, MergeRegionsRequest, MergeRegionsResponse, MoveReplicaRequest,
+        MoveReplicaResponse, RecoverRegionRequest, RecoverRegionResponse, RemoveCatalogServerRequest,
+        RemoveCatalogServerResponse, RemoveTypeRequest, RemoveTypeResponse, SetSettingsRequest,
+        SetSettingsResponse, SetTypeLimitsRequest, SetTypeLimitsResponse, SplitRegionRequest,
+        SplitRegionResponse, TransferLeaderRequest, TransferLeaderResponse, UpgradeClusterRequest,
+        UpgradeClusterResponse, change_rules_request, cluster_server::Cluster,
     },
     pb::internal::FollowerReport,
     rules::{rule_from_wire, rules_to_wire},
@@ -70,8 +72,7 @@ impl ClusterView {
 
     /// Returns the replica that leads `region`, if it has reported so within the lease.
     pub(super) fn leader_of(&self, region: RegionId) -> Option<(NodeId, Report)> {
-        let (id, report, at) = self.soft.leader_of(region)?;
-        (self.since(at) <= self.lease).then_some((id, report))
+        self.soft.recent_leader_of(region, self.now, self.lease)
     }
 
     /// Returns the number of regions whose leaders report that a backup is being restored.
@@ -110,6 +111,7 @@ impl ClusterService {
         let catalog = servers.into_iter().map(|id| self.server(cluster, id));
         let (applied_routes, lags) = self.core.applied_routes.list(self.core.lead().term, state);
         let regions_per_node = ClusterSettings::of(&state.settings).get(ClusterSetting::RegionsPerNode);
+        let conditions = cluster.conditions(self.core.world.clock.now_ms());
         GetStatusResponse {
             cluster_id: state.cluster.as_ref().map(|cluster| cluster.id.0.clone()).unwrap_or_default(),
             routing_epoch: state.epoch.0,
@@ -126,13 +128,13 @@ impl ClusterService {
             replicas_wanted: state.replicas_wanted().into(),
             nodes_short_of_disk: count(disks.clone().filter(|disk| disk.is_short).count()),
             disk_free_bytes_min: disks.map(|disk| disk.free_bytes).min().unwrap_or_default(),
-            troubles: self.core.problems(cluster, lags),
+            troubles: self.core.problems(cluster, &conditions, lags),
             format_version: state.format_version(),
             format_version_available: self.core.format_version,
             applied_routes,
             regions_restoring: count(cluster.regions_restoring()),
-            shifts: state.shifts.iter().map(|shift| cluster.shift_to_wire(shift)).collect(),
-            region_changes: self.core.region_changes(state),
+            shifts: state.shifts.iter().map(|shift| cluster.shift_to_wire(shift, &conditions)).collect(),
+            region_changes: cluster.region_changes(&conditions),
             regions_per_node: u32::try_from(regions_per_node).unwrap_or(u32::MAX),
         }
     }
@@ -201,7 +203,7 @@ fn nodes(cluster: &ClusterView) -> Vec<admin::Node> {
     nodes.collect()
 }
 
-fn regions(cluster: &ClusterView, now_ms: u64) -> Vec<admin::Region> {
+fn regions(cluster: &ClusterView, conditions: &Conditions) -> Vec<admin::Region> {
     let regions = cluster.state.regions.iter().map(|(id, region)| {
         let leader = cluster.leader_of(*id);
         let follower = |report| follower(report, &cluster.state);
@@ -218,12 +220,21 @@ fn regions(cluster: &ClusterView, now_ms: u64) -> Vec<admin::Region> {
             state: region.phase.to_string(),
             followers: followers.unwrap_or_default(),
             stored_bytes: leader.map_or(0, |(_, report)| report.stored_bytes),
-            shift: cluster.state.shift_of(*id).map(|shift| cluster.shift_to_wire(shift)),
+            shift: cluster.state.shift_of(*id).map(|shift| cluster.shift_to_wire(shift, conditions)),
             r#move: cluster.state.moves.get(id).map(|planned| admin::ReplicaMove {
                 to_node: planned.to.0,
                 from_node: planned.from.map_or(0, |from| from.0),
                 reason: name_nodes(&cluster.state, &planned.cause.reason(planned.from)),
-                started_ms_ago: now_ms.saturating_sub(planned.started_ms),
+                started_ms_ago: conditions.now_ms.saturating_sub(planned.started_ms),
+                obstacle: Hindrance::of_move(
+                    (*id, planned),
+                    &cluster.state,
+                    &cluster.soft,
+                    cluster.now,
+                    cluster.lease,
+                )
+                .map(|hindrance| name_nodes(&cluster.state, &hindrance.to_string()))
+                .unwrap_or_default(),
             }),
         }
     });
@@ -364,8 +375,9 @@ impl Cluster for ClusterService {
         _request: Request<ListRegionsRequest>,
     ) -> Result<Response<ListRegionsResponse>, Status> {
         let cluster = self.view().await?;
-        let regions = regions(&cluster, self.core.world.clock.now_ms());
-        Ok(Response::new(ListRegionsResponse { regions, changes: self.core.region_changes(&cluster.state) }))
+        let conditions = cluster.conditions(self.core.world.clock.now_ms());
+        let regions = regions(&cluster, &conditions);
+        Ok(Response::new(ListRegionsResponse { regions, changes: cluster.region_changes(&conditions) }))
     }
 
     async fn list_types(
@@ -444,6 +456,14 @@ impl Cluster for ClusterService {
         request: Request<MergeRegionsRequest>,
     ) -> Result<Response<MergeRegionsResponse>, Status> {
         let result = self.core.merge_regions(request.into_inner()).await;
+        result.map(Response::new).map_err(|error| of_grid_error(&error))
+    }
+
+    async fn cancel_region_changes(
+        &self,
+        request: Request<CancelRegionChangesRequest>,
+    ) -> Result<Response<CancelRegionChangesResponse>, Status> {
+        let result = self.core.cancel_region_changes(request.into_inner()).await;
         result.map(Response::new).map_err(|error| of_grid_error(&error))
     }
 

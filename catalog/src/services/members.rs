@@ -4,8 +4,8 @@
 use super::Core;
 use crate::{moves::conditions, node_names::label, time::SERVER_SILENT};
 use afdg_catalog_machine::{
-    CatalogState, Command, Conditions, DrainNode, ForgetNode, MoveCause, Refusal, RemoveServer, RequestedBy,
-    StartMove, limits::REASON_BYTES_MAX,
+    CatalogState, Command, Conditions, DrainNode, Fit, ForgetNode, Move, MoveCause, Refusal, RemoveServer,
+    RequestedBy, StartMove, limits::REASON_BYTES_MAX,
 };
 use afdg_proto::pb::admin::{
     DrainNodesRequest, DrainNodesResponse, ForgetNodeRequest, ForgetNodeResponse, MoveReplicaRequest,
@@ -111,6 +111,31 @@ impl Core {
         Err(GridError::new(Reason::InvalidRequest, text))
     }
 
+    /// Refuses a move whose data does not fit on the receiver.
+    fn check_room(&self, start: &StartMove) -> Result<(), GridError> {
+        let state = self.state();
+        let conditions = self.conditions(&state);
+        let is_repair =
+            state.is_repair(&Move { to: start.to, from: start.from, cause: start.cause, started_ms: 0 });
+        let fit = if is_repair { Fit::Tight } else { Fit::Ample };
+        let bytes = conditions.replica_bytes(start.region, fit);
+        let fits = if is_repair {
+            conditions.fits(start.to, bytes, fit)
+        } else {
+            state.has_room(start.to, bytes, &conditions)
+        };
+        if fits {
+            return Ok(());
+        }
+        let text = format!(
+            "{} has no room for the {} MiB of region {} beside its reserve: see 'afdg node list'",
+            label(&state, start.to),
+            bytes.div_ceil(1024 * 1024),
+            start.region
+        );
+        Err(GridError::new(Reason::InvalidRequest, text))
+    }
+
     pub(super) async fn move_replica(&self, request: MoveReplicaRequest) -> Result<(), GridError> {
         let MoveReplicaRequest { region, from_node, to_node, dry_run, actor, reason } = request;
         self.confirm_lead().await?;
@@ -133,6 +158,7 @@ impl Core {
             );
             return Err(GridError::new(Reason::NotReady, text));
         }
+        self.check_room(&start)?;
         if dry_run {
             return Ok(());
         }

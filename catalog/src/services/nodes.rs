@@ -135,8 +135,16 @@ impl NodesService {
             Seen {
                 at,
                 wal_bytes,
+                regions_filling_log: request
+                    .regions_filling_log
+                    .iter()
+                    .take(REGIONS_MAX.into())
+                    .copied()
+                    .map(RegionId)
+                    .collect(),
                 memory_bytes: request.memory_bytes,
                 clock_ahead_ms,
+                accepts_older_data: request.accept_older_data,
                 disk,
                 replicas,
                 unlisted: unlisted.into_iter().take(REGIONS_MAX.into()).collect(),

@@ -8,12 +8,13 @@ use crate::{
     reach::data_of,
     time::SERVER_SILENT,
 };
-use afdg_catalog_machine::Node;
+use afdg_catalog_machine::{Conditions, Node, NodeState};
 use afdg_proto::pb::internal::{DiskReport, FollowerReport};
 use afdg_runtime::{Apart, CLOCK_OFF_MS_MAX};
-use afdg_types::{NodeId, RegionId};
+use afdg_types::{Feature, NodeId, RegionId};
 use std::time::Duration;
 
+const MIB: u64 = 1024 * 1024;
 /// Maximum number of reported problems.
 const PROBLEMS_MAX: usize = 100;
 /// A replica that has not followed its leader for this long is reported.
@@ -67,7 +68,12 @@ impl ClusterView {
 impl Core {
     /// Describes the cluster's problems: first a restore and shifts, then those of catalog servers, the `lags` of routing
     /// tables, and those of region nodes and of replicas. Returns at most [`PROBLEMS_MAX`] descriptions.
-    pub(super) fn problems(&self, cluster: &ClusterView, lags: Vec<String>) -> Vec<String> {
+    pub(super) fn problems(
+        &self,
+        cluster: &ClusterView,
+        conditions: &Conditions,
+        lags: Vec<String>,
+    ) -> Vec<String> {
         let other_servers = self.servers().into_iter().filter(|server| *server != self.id);
         let server_problems = other_servers.flat_map(|server| self.problems_of_server(cluster, server));
         let own_clock = clock_problem(self.clock.ahead_ms().unwrap_or(0));
@@ -89,6 +95,7 @@ impl Core {
             .chain(lags)
             .chain(node_problems)
             .chain(replica_problems)
+            .chain(problems_of_room(cluster, conditions))
             .chain(super::holds::problems(&cluster.state));
         first_of(problems, PROBLEMS_MAX, "more problems; see 'afdg node list' and 'afdg region list'")
     }
@@ -133,13 +140,36 @@ fn restore_problem(cluster: &ClusterView) -> Option<String> {
     })
 }
 
-/// Describes the problems of a region node: an unreachable address and a wrong clock.
+/// Describes the problems of a region node: an unreachable address, a wrong clock and a full log.
 fn problems_of_node(cluster: &ClusterView, id: NodeId, node: &Node) -> Vec<String> {
     let name = label(&cluster.state, id);
     let address = cluster.address_problem(id, node).map(|why| format!("{name} is {}: {why}", node.state));
     let clock_ahead_ms = cluster.soft.nodes.get(&id).map_or(0, |seen| seen.clock_ahead_ms);
     let clock = clock_problem(clock_ahead_ms).map(|problem| format!("the clock of {name} is {problem}"));
-    address.into_iter().chain(clock).collect()
+    let seen = cluster.soft.nodes.get(&id).filter(|_| node.state == NodeState::Live);
+    let log = seen.and_then(|seen| {
+        let region = *seen.regions_filling_log.first()?;
+        let why = match cluster.leader_of(region) {
+            Some(_) => "its checkpoints are behind, or its rows are being copied",
+            None => "it has no leader",
+        };
+        let advice = if cluster.state.has(Feature::CarriedEntries) { "" } else { "; after 'afdg cluster upgrade', that does no harm" };
+        Some(format!(
+            "{name} refuses writes, because its log has {} MiB. Region {region} keeps the oldest entries: {why}{advice}",
+            seen.wal_bytes / MIB
+        ))
+    });
+    address.into_iter().chain(clock).chain(log).collect()
+}
+
+/// Describes the repairs and drains that wait for disk space.
+fn problems_of_room(cluster: &ClusterView, conditions: &Conditions) -> impl Iterator<Item = String> {
+    cluster.state.moves_without_room(conditions).into_iter().map(|(region, bytes)| {
+        format!(
+            "region {region} needs a new replica, but no node has room for its {} MiB: enlarge a disk, or add a node",
+            bytes.div_ceil(MIB)
+        )
+    })
 }
 
 /// Describes the replicas of a region that don't follow its leader.
@@ -177,7 +207,7 @@ fn not_followed(follower: &FollowerReport) -> Option<String> {
 
 /// Describes a lack of disk space on a catalog server. For region nodes, the status contains a count instead.
 fn disk_problem(server: u64, disk: &DiskReport) -> Option<String> {
-    let free_mib = disk.free_bytes / (1024 * 1024);
+    let free_mib = disk.free_bytes / MIB;
     disk.is_short.then(|| {
         format!("the disk of catalog server {server} is nearly full: {free_mib} MiB are free. Make room, or it stops")
     })

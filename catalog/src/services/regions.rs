@@ -2,19 +2,24 @@
 //! the regions' leaders carry them out.
 
 use super::{Core, cluster::ClusterView};
-use crate::{node_names::name_nodes, repairs::Survey};
+use crate::{moves::conditions, node_names::name_nodes, repairs::Survey, shifts::is_lost};
 use afdg_catalog_machine::{
-    CatalogState, Command, Conditions, Goal, MergeRegion, Obstacle, PlannedShift, Reply, RequestedBy,
+    CancelChanges, Command, Conditions, Goal, MergeRegion, Obstacle, PlannedShift, Reply, RequestedBy,
     SplitRegion,
 };
 use afdg_proto::pb::admin::{
-    self, MergeRegionsRequest, MergeRegionsResponse, SplitRegionRequest, SplitRegionResponse,
+    self, CancelRegionChangesRequest, CancelRegionChangesResponse, MergeRegionsRequest, MergeRegionsResponse,
+    SplitRegionRequest, SplitRegionResponse,
 };
 use afdg_types::{
     GridError, Reason, RegionId, SlotRange,
     shift::{Decision, Ownership, Shift, Transfer},
 };
+use std::time::Duration;
+use tokio::time::Instant;
 
+/// Time for which no repair goes to the receiver of a cancelled move. Other moves avoid it for at least twice as long.
+const CANCELLED_PAUSE: Duration = Duration::from_secs(60);
 /// A split or merge is reported as a problem after this many refused shifts in a row.
 const REFUSALS_REPORTED: u32 = 5;
 
@@ -51,6 +56,29 @@ impl Core {
         Ok(MergeRegionsResponse { shifts: planned_to_wire(&planned) })
     }
 
+    pub(super) async fn cancel_region_changes(
+        &self,
+        request: CancelRegionChangesRequest,
+    ) -> Result<CancelRegionChangesResponse, GridError> {
+        let CancelRegionChangesRequest { region, dry_run, actor, reason } = request;
+        self.confirm_lead().await?;
+        let (state, region) = (self.state(), RegionId(region));
+        let cancelled = state.cancellable(region).map_err(|refusal| self.refused(&refusal))?;
+        if !dry_run {
+            // First, because the reconciler plans again as soon as the command is applied.
+            if let Some(to) = state.moves.get(&region).map(|planned| planned.to) {
+                self.soft.change_hindrances(|known| {
+                    known.note_failed_move(region, to, CANCELLED_PAUSE, Instant::now())
+                });
+            }
+            let (requested_by, at_ms) = (RequestedBy { actor, reason }, self.world.clock.now_ms());
+            self.propose(&Command::CancelChanges(CancelChanges { region, requested_by, at_ms })).await?;
+        }
+        Ok(CancelRegionChangesResponse {
+            cancelled: cancelled.iter().map(|what| name_nodes(&state, what)).collect(),
+        })
+    }
+
     /// Returns the plan of the committed command. Another command may have outdated the proposer's own.
     async fn propose_plan(&self, command: &Command) -> Result<PlannedShift, GridError> {
         match self.propose(command).await? {
@@ -58,24 +86,10 @@ impl Core {
             reply => Err(GridError::new(Reason::Internal, format!("a split or merge ended as {reply:?}"))),
         }
     }
-
-    /// Returns the splits and merges that are not complete.
-    pub(super) fn region_changes(&self, state: &CatalogState) -> Vec<admin::RegionChange> {
-        let conditions = self.conditions(state);
-        let changes = state.reshaping.intents.iter().map(|(region, intent)| admin::RegionChange {
-            kind: kind(intent.goal).to_owned(),
-            region: region.0,
-            other_region: intent.goal.partner().map_or(0, |other| other.0),
-            obstacle: obstacle(state, *region, intent.goal, &conditions)
-                .map(|obstacle| name_nodes(state, &obstacle.to_string()))
-                .unwrap_or_default(),
-        });
-        changes.collect()
-    }
 }
 
 impl ClusterView {
-    pub(super) fn shift_to_wire(&self, shift: &Shift) -> admin::Shift {
+    pub(super) fn shift_to_wire(&self, shift: &Shift, conditions: &Conditions) -> admin::Shift {
         let (phase, received_bytes) = self.progress(shift);
         admin::Shift {
             number: shift.number,
@@ -84,20 +98,52 @@ impl ClusterView {
             slots: slots_to_wire(shift.slots.ranges()),
             phase: phase.name().to_owned(),
             received_bytes,
+            obstacle: self.describe(self.obstacle_to(shift, conditions)),
         }
+    }
+
+    pub(super) fn conditions(&self, now_ms: u64) -> Conditions {
+        conditions(&self.state, &self.soft, self.now, self.lease, now_ms)
+    }
+
+    /// Returns the splits and merges that are not complete.
+    pub(super) fn region_changes(&self, conditions: &Conditions) -> Vec<admin::RegionChange> {
+        let changes = self.state.reshaping.intents.iter().map(|(region, intent)| admin::RegionChange {
+            kind: kind(intent.goal).to_owned(),
+            region: region.0,
+            other_region: intent.goal.partner().map_or(0, |other| other.0),
+            obstacle: self.describe(self.obstacle_to_change(*region, intent.goal, conditions)),
+        });
+        changes.collect()
+    }
+
+    /// Returns why the shift of a split or merge waits, or why the next one does not start.
+    fn obstacle_to_change(&self, region: RegionId, goal: Goal, conditions: &Conditions) -> Option<Obstacle> {
+        let state = &self.state;
+        if let Some(shift) = state.shift_of(region) {
+            return self.obstacle_to(shift, conditions);
+        }
+        let (from, to) = match goal {
+            Goal::SplitFrom(from) => (from, region),
+            Goal::MergeInto(to) => (region, to),
+            Goal::Fill | Goal::Dissolve => return state.obstacle_to_own(region, conditions),
+        };
+        let planned =
+            state.requested_shifts().into_iter().find(|shift| (shift.from, shift.to) == (from, to))?;
+        state.obstacle_to(&planned, conditions)
+    }
+
+    fn obstacle_to(&self, shift: &Shift, conditions: &Conditions) -> Option<Obstacle> {
+        self.state.obstacle_to_running(shift, self.progress(shift).0 >= Phase::Sealed, conditions)
+    }
+
+    fn describe(&self, obstacle: Option<Obstacle>) -> String {
+        obstacle.map(|obstacle| name_nodes(&self.state, &obstacle.to_string())).unwrap_or_default()
     }
 
     /// Describes stuck shifts, and splits and merges that fail repeatedly. A shift that makes progress is no problem.
     pub(super) fn shift_problems(&self) -> Vec<String> {
-        let is_stuck =
-            |shift: &&Shift| self.progress(shift).0 == Phase::Sealed && self.leader_of(shift.to).is_none();
-        let stuck = self.state.shifts.iter().filter(is_stuck).map(|Shift { from, to, slots, .. }| {
-            format!(
-                "the shift of {} slots from region {from} to region {to} is stuck: their agents don't respond until \
-                 region {to} has a leader",
-                slots.len()
-            )
-        });
+        let stuck = self.state.shifts.iter().filter_map(|shift| self.describe_stuck(shift));
         let reshaping = &self.state.reshaping;
         let failing = reshaping.intents.iter().filter_map(|(region, intent)| {
             let (kind, count) = (kind(intent.goal), reshaping.refusals.get(region)?.count);
@@ -118,6 +164,26 @@ impl ClusterView {
         });
         let waiting = Survey::new(&self.state, &self.soft, self.now, self.lease).problems();
         waiting.into_iter().chain(stuck).chain(failing).chain(unverified).chain(unknown).collect()
+    }
+
+    fn describe_stuck(&self, shift: &Shift) -> Option<String> {
+        let Shift { from, to, slots, .. } = shift;
+        let is_lost = is_lost(&self.state, &self.soft, *to, self.now, self.lease);
+        let effect = match self.progress(shift).0 {
+            Phase::Sealed if self.leader_of(*to).is_none() => "their agents don't respond",
+            _ if is_lost => "it can't end",
+            _ => return None,
+        };
+        let advice = match is_lost {
+            true => format!(
+                ". If its nodes are lost, run 'afdg region recover {to}', or without any replica 'afdg region recover --accept-loss'"
+            ),
+            false => String::new(),
+        };
+        Some(format!(
+            "the shift of {} slots from region {from} to region {to} is stuck: {effect} until region {to} has a leader{advice}",
+            slots.len()
+        ))
     }
 
     fn progress(&self, shift: &Shift) -> (Phase, u64) {
@@ -177,16 +243,6 @@ fn kind(goal: Goal) -> &'static str {
     if goal.is_merge() { "merge" } else { "split" }
 }
 
-/// Returns why the next shift of a split or merge does not start.
-fn obstacle(state: &CatalogState, region: RegionId, goal: Goal, conditions: &Conditions) -> Option<Obstacle> {
-    match goal {
-        _ if state.shift_of(region).is_some() => None,
-        Goal::SplitFrom(from) => state.obstacle_to_shift(from, region, conditions),
-        Goal::MergeInto(to) => state.obstacle_to_shift(region, to, conditions),
-        Goal::Fill | Goal::Dissolve => state.obstacle_to_planning(conditions),
-    }
-}
-
 pub(super) fn slots_to_wire(slots: &[SlotRange]) -> Vec<admin::SlotRange> {
     slots
         .iter()
@@ -210,9 +266,9 @@ fn planned_to_wire(PlannedShift { from, to, slots }: &PlannedShift) -> Vec<admin
 mod tests {
     use super::*;
     use crate::soft::{Report, Soft};
+    use afdg_catalog_machine::CatalogState;
     use afdg_types::{NodeId, SlotSet};
-    use std::{sync::Arc, time::Duration};
-    use tokio::time::Instant;
+    use std::sync::Arc;
 
     #[test]
     fn a_shift_is_stuck_only_if_sealed_slots_wait_for_a_target_without_a_leader() {

@@ -7,6 +7,7 @@ pub mod agent;
 pub mod agent_type;
 pub mod audit;
 pub mod backup;
+mod cancel;
 pub mod catalog;
 pub mod cluster;
 pub mod dead_letter;

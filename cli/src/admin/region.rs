@@ -1,6 +1,7 @@
 //! `afdg region`: regions, the Raft groups that store agents.
 
 use super::{
+    cancel::{self, CancelArgs},
     members::{self, MoveArgs},
     node_names::{find, label, name},
     recover::{self, RecoverArgs},
@@ -72,6 +73,14 @@ Agents keep responding. If the cluster setting regions_per_node is above 0, the
 catalog splits and merges regions by itself, and may undo this. To merge many
 regions, set regions_per_node to 1.")]
     Merge(MergeArgs),
+    /// Cancel the move, split or merge of a region
+    #[command(after_help = "Examples:
+  afdg region cancel 3 --dry-run
+  afdg region cancel 3 --reason 'node-4 is too slow'
+
+No data is lost. A change that is nearly complete may still take effect. The
+catalog plans its own changes again, unless the cluster setting moves_max is 0.")]
+    Cancel(CancelArgs),
     /// Rebuild regions from one surviving replica each, and lose what only the other replicas had
     #[command(after_help = "Examples:
   afdg region recover --all --dry-run
@@ -128,6 +137,7 @@ pub async fn run(args: RegionArgs, output: &mut Output) -> anyhow::Result<u8> {
         RegionCommand::Move(args) => members::move_replica(args, output).await?,
         RegionCommand::Split(args) => reshape::split(args, output).await?,
         RegionCommand::Merge(args) => reshape::merge(args, output).await?,
+        RegionCommand::Cancel(args) => cancel::run(args, output).await?,
         RegionCommand::Recover(args) => recover::run(args, output).await?,
     }
     Ok(process::EXIT_OK)
@@ -295,6 +305,7 @@ fn as_json(region: &Region, nodes: &[Node]) -> serde_json::Value {
             "to_node": planned.to_node, "from_node": (planned.from_node != 0).then_some(planned.from_node),
             "to_node_name": name(nodes, planned.to_node), "from_node_name": name(nodes, planned.from_node),
             "reason": planned.reason, "started_ms_ago": planned.started_ms_ago,
+            "obstacle": (!planned.obstacle.is_empty()).then_some(&planned.obstacle),
         })),
     })
 }

@@ -32,7 +32,12 @@ pub fn describe(shift: &Shift) -> String {
         1 => "1 slot".to_owned(),
         slots => format!("{} slots", grouped(slots)),
     };
-    format!("{slots} from region {from} to {to}: {phase}{received}")
+    with_obstacle(format!("{slots} from region {from} to {to}: {phase}{received}"), &shift.obstacle)
+}
+
+/// Adds the reason for which something waits, unless it is empty.
+pub fn with_obstacle(what: String, obstacle: &str) -> String {
+    if obstacle.is_empty() { what } else { format!("{what}; this waits because {obstacle}") }
 }
 
 pub fn describe_change(change: &RegionChange) -> String {
@@ -43,7 +48,7 @@ pub fn describe_change(change: &RegionChange) -> String {
         (_, 0) => format!("region {region} is being merged into the others"),
         (_, _) => format!("region {region} is being merged into region {other}"),
     };
-    if obstacle.is_empty() { what } else { format!("{what}; this waits because {obstacle}") }
+    with_obstacle(what, obstacle)
 }
 
 /// Describes a fixed number of regions that is much higher than the nodes need, if the regions can be merged.
@@ -62,7 +67,7 @@ pub fn as_json(shift: &Shift) -> Value {
     json!({
         "number": (shift.number != 0).then_some(shift.number), "from_region": shift.from_region,
         "to_region": shift.to_region, "slots": slots_as_json(&shift.slots), "phase": shift.phase,
-        "received_bytes": shift.received_bytes,
+        "received_bytes": shift.received_bytes, "obstacle": (!shift.obstacle.is_empty()).then_some(&shift.obstacle),
     })
 }
 
@@ -81,8 +86,18 @@ mod tests {
         let slots = vec![SlotRange { first: 0, last: 1_023 }, SlotRange { first: 2_048, last: 2_048 }];
         assert_eq!(ranges(&slots), "0-1023, 2048-2048");
         let phase = "copying".to_owned();
-        let shift = Shift { number: 7, from_region: 1, to_region: 4, slots, phase, received_bytes: 1_536 };
+        let shift = Shift {
+            number: 7,
+            from_region: 1,
+            to_region: 4,
+            slots,
+            phase,
+            received_bytes: 1_536,
+            ..Shift::default()
+        };
         assert_eq!(describe(&shift), "1,025 slots from region 1 to 4: copying, 1.5 KiB so far");
+        let waiting = Shift { obstacle: "region 4 has no leader".to_owned(), ..shift };
+        assert!(describe(&waiting).ends_with("so far; this waits because region 4 has no leader"));
     }
 
     #[test]

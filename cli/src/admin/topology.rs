@@ -62,5 +62,9 @@ pub fn describe_move(region: &Region, nodes: &[Node]) -> String {
         _ => "copying data".to_owned(),
     };
     let to = label(nodes, planned.to_node);
-    format!("a replica moves{from} to {to} for {since} s, because {}: {copied}", planned.reason)
+    let what = format!("a replica moves{from} to {to} for {since} s, because {}", planned.reason);
+    match planned.obstacle.as_str() {
+        "" => format!("{what}: {copied}"),
+        obstacle => super::shifts::with_obstacle(what, obstacle),
+    }
 }

@@ -376,13 +376,14 @@ impl AnyReplica {
     /// Returns `true` if checkpoints don't keep up with the applied entries, so that memory and the log would
     /// grow.
     pub fn storage_is_behind(&self) -> bool {
-        self.host.is_behind(self.rows.dirty_bytes())
+        self.host.is_behind(self.rows.dirty_bytes(), self.log.bytes())
     }
 
     /// Returns `true` if writes that can wait should do so, long before [`Self::storage_is_behind`] refuses all others.
     pub fn storage_is_busy(&self) -> bool {
         const EARLIER: usize = 3;
-        self.host.is_behind(EARLIER * self.rows.dirty_bytes()) || self.host.is_memory_full()
+        self.host.is_behind(EARLIER * self.rows.dirty_bytes(), EARLIER * self.log.bytes())
+            || self.host.is_memory_full()
     }
 
     /// Returns `true` if a majority of the group's members have disk space for more entries, as last
@@ -393,9 +394,15 @@ impl AnyReplica {
         members.is_empty() || 2 * with_space > members.len()
     }
 
-    /// Returns `true` if `server`, a member of the group, has disk space for more entries, as last reported.
-    pub fn has_disk_space(&self, server: u64) -> bool {
-        self.host.has_disk_space(server)
+    /// Returns `true` if the disk and the log of `server`, another member of the group, let it take writes as the leader,
+    /// as last reported.
+    pub fn has_room_to_lead(&self, server: u64) -> bool {
+        self.host.has_disk_space(server) && !self.host.peers().links.has_full_log(server)
+    }
+
+    /// Returns the size of the segments of topics.
+    pub fn segment_bytes(&self) -> u64 {
+        self.segments.bytes()
     }
 
     /// Asks `to` to take over leadership. Returns before the transfer is complete.

@@ -94,8 +94,12 @@ impl DiskSpace {
     }
 
     pub fn reserved_bytes(&self) -> u64 {
-        let default = || RESERVE_BYTES_DEFAULT.min(self.total_bytes() / RESERVE_PART);
-        self.0.reserve_bytes.unwrap_or_else(default)
+        self.0.reserve_bytes.unwrap_or_else(|| Self::default_reserve(self.total_bytes()))
+    }
+
+    /// Returns the reserve of a disk of this size, if none is configured.
+    pub fn default_reserve(total_bytes: u64) -> u64 {
+        RESERVE_BYTES_DEFAULT.min(total_bytes / RESERVE_PART)
     }
 
     /// Returns the free space that temporary files may take without making the disk [`DiskLevel::Exhausted`].

@@ -8,6 +8,7 @@
 //! | `peers` | the links to peers, and the service for them |
 //! | `checkpoint_scheduler` | when each group is checkpointed |
 //! | `compaction_plan`, `compactor` | when and how the checkpoint store gives disk space back |
+//! | `log_cleaner` | when entries that can't be purged leave the log's oldest segment |
 //! | `heartbeat_timer` | one timer for the heartbeats of all groups |
 
 mod checkpoint_scheduler;
@@ -16,6 +17,7 @@ mod compactor;
 mod config;
 mod group_logs;
 mod heartbeat_timer;
+mod log_cleaner;
 mod peers;
 mod row_storage;
 
@@ -44,6 +46,7 @@ use config::{raft_config, wal_options};
 use futures::{FutureExt, future::BoxFuture};
 use group_logs::{GroupLogs, OpenedLog};
 use heartbeat_timer::HeartbeatTimer;
+use log_cleaner::LogCleaner;
 use openraft::Config;
 use peers::Peers;
 use prometheus_client::registry::Registry;
@@ -101,6 +104,7 @@ struct Shared {
     compaction: Arc<CompactionStatus>,
     heartbeats: HeartbeatTimer,
     expects_old_copies: AtomicBool,
+    may_carry: AtomicBool,
 }
 
 impl ReplicaHost {
@@ -140,6 +144,7 @@ impl ReplicaHost {
                 compaction: Arc::default(),
                 heartbeats: HeartbeatTimer::default(),
                 expects_old_copies: AtomicBool::new(false),
+                may_carry: AtomicBool::new(false),
                 config,
             };
             let host = Self { shared: Arc::new(shared) };
@@ -160,8 +165,24 @@ impl ReplicaHost {
             // An abandoned copy would keep the log of its group from being purged.
             let discard_copies = || shared.peers.copies.discard_idle();
             let (disk, status) = (shared.config.disk_space.clone(), Arc::clone(&shared.compaction));
+            let cleaner =
+                LogCleaner::new(&shared.logs, shared.storage.store().1, disk.clone(), &shared.may_carry);
             let compactor = Compactor::new(shared.storage.store(), disk, status);
-            shared.checkpoints.run(shared.logs.wal(), &shared.tasks, compactor, discard_copies).await;
+            shared
+                .checkpoints
+                .run(shared.logs.wal(), &shared.tasks, (cleaner, compactor), discard_copies)
+                .await;
+        });
+        // Not in the rounds of checkpoints, because the log grows most while one of them takes long.
+        let shared = Arc::clone(&self.shared);
+        self.tasks().spawn("measure-wal", OnEnd::StopServer, async move {
+            loop {
+                tokio::time::sleep(Duration::from_millis(shared.config.checkpoints.look_every_ms)).await;
+                shared
+                    .peers
+                    .service
+                    .set_log_full(shared.checkpoints.is_log_full(shared.logs.wal().status().bytes));
+            }
         });
         let shared = Arc::clone(&self.shared);
         self.tasks().spawn("heartbeats", OnEnd::StopServer, async move {
@@ -244,6 +265,21 @@ impl ReplicaHost {
         self.shared.compaction.may_copy.store(true, Relaxed);
     }
 
+    /// Lets the log write old entries again, in a form that programs before format version 14 can't read.
+    pub fn allow_carried_entries(&self) {
+        self.shared.may_carry.store(true, Relaxed);
+    }
+
+    /// Returns `true` if the log is so long that the groups which this server leads take no writes.
+    pub fn is_log_full(&self) -> bool {
+        self.shared.checkpoints.is_log_full(self.wal_bytes())
+    }
+
+    /// Returns the groups that keep a [full](Self::is_log_full) log from becoming shorter.
+    pub fn groups_filling_log(&self) -> Vec<u64> {
+        if self.is_log_full() { self.shared.logs.wal().oldest_groups() } else { Vec::new() }
+    }
+
     /// Returns the memory used by all groups in bytes: by rows that wait for a checkpoint, and by log
     /// entries. [`CheckpointPolicy::memory_bytes`] limits the sum of both.
     pub fn memory_use(&self) -> (usize, usize) {
@@ -270,10 +306,10 @@ impl ReplicaHost {
         put_gauge(registry, "afdg_checkpoint_age_seconds", help, age.as_secs());
     }
 
-    /// Returns `true` if `dirty_bytes` of one group, or the log, are so far above the checkpoint thresholds
-    /// that no more work should be admitted.
-    pub(crate) fn is_behind(&self, dirty_bytes: usize) -> bool {
-        self.shared.checkpoints.is_behind(dirty_bytes, self.wal_bytes())
+    /// Returns `true` if the changed rows or the entries of one group, or the log, are so far above the checkpoint
+    /// thresholds that no more work should be admitted.
+    pub(crate) fn is_behind(&self, dirty_bytes: usize, log_bytes: usize) -> bool {
+        self.shared.checkpoints.is_behind(dirty_bytes, log_bytes) || self.is_log_full()
     }
 
     /// Returns `true` if the changed rows of all groups together exceed the limit of memory.

@@ -71,6 +71,11 @@ fn next_step(own: u64, wanted: &BTreeSet<u64>, members: &Members, up_to_date: &B
         let known: BTreeSet<u64> = wanted.iter().copied().filter(known).collect();
         return if known.is_empty() { Step::None } else { Step::ChangeVoters(known) };
     }
+    // Before a new one is added, whose copy may take long. Those of a move that was given up still receive data.
+    let unwanted: BTreeSet<u64> = members.learners.difference(wanted).copied().collect();
+    if !unwanted.is_empty() {
+        return Step::RemoveLearners(unwanted);
+    }
     if let Some(new) = wanted.iter().find(|server| !known(server)) {
         return Step::AddLearner(*new);
     }
@@ -85,7 +90,7 @@ fn next_step(own: u64, wanted: &BTreeSet<u64>, members: &Members, up_to_date: &B
             None => Step::ChangeVoters(wanted.clone()),
         };
     }
-    if members.learners.is_empty() { Step::None } else { Step::RemoveLearners(members.learners.clone()) }
+    Step::None
 }
 
 impl AnyReplica {
@@ -184,5 +189,7 @@ mod tests {
     fn a_learner_that_is_no_longer_wanted_is_removed() {
         let left_over = members(&[1, 2, 3], &[4]);
         assert_eq!(next_step(1, &set(&[1, 2, 3]), &left_over, &set(&[])), Step::RemoveLearners(set(&[4])));
+        let replaced = members(&[1, 2, 3], &[4, 5]);
+        assert_eq!(next_step(1, &set(&[1, 2, 5]), &replaced, &set(&[])), Step::RemoveLearners(set(&[4])));
     }
 }

@@ -8,6 +8,8 @@ use tokio::time::Instant;
 const COPY_FAILS_FOR: Duration = Duration::from_secs(15);
 /// A copy that has begun again this many times is reported.
 const COPY_RESTARTS_MAX: u32 = 2;
+/// A peer is reported if it has fallen behind again after this many complete copies.
+const COPIES_IN_VAIN_MAX: u32 = 3;
 
 /// The problems of all peers to which this server sends requests.
 #[derive(Clone, Default)]
@@ -47,6 +49,8 @@ struct CopyProblem {
     /// Number of failures after progress. After each of them, the copy begins again.
     restarts: u32,
     is_logged: bool,
+    /// Number of complete copies since the peer was last in step.
+    completed: u32,
 }
 
 impl CopyProblem {
@@ -69,7 +73,17 @@ impl PeerProblems {
         copy.failing_since = None;
     }
 
-    /// Forgets the problems of earlier copies. Called when a copy is complete, and when a new leadership begins.
+    pub(crate) fn note_complete_copy(&self) {
+        let mut copy = self.copy.lock();
+        *copy = CopyProblem { completed: copy.completed.saturating_add(1), ..CopyProblem::default() };
+    }
+
+    /// Records that the peer has nearly all entries.
+    pub(crate) fn note_in_step(&self) {
+        self.copy.lock().completed = 0;
+    }
+
+    /// Forgets the problems of earlier copies. Called when a new leadership begins.
     pub(crate) fn forget_copies(&self) {
         *self.copy.lock() = CopyProblem::default();
     }
@@ -94,7 +108,13 @@ impl PeerProblems {
     /// Returns why the peer can't copy the group's rows, if that fails again and again. Otherwise empty.
     pub(crate) fn copy(&self) -> String {
         let copy = self.copy.lock();
-        if copy.is_lasting() { copy.why.clone() } else { String::new() }
+        match copy.completed {
+            _ if copy.is_lasting() => copy.why.clone(),
+            copies @ COPIES_IN_VAIN_MAX.. => {
+                format!("it is too slow: it has fallen behind after each of {copies} copies")
+            }
+            _ => String::new(),
+        }
     }
 }
 
@@ -109,6 +129,17 @@ mod tests {
         (2..100).for_each(|server| drop(problems.of(1, server)));
         assert_eq!(problems.0.lock().len(), 2);
         assert!(Arc::ptr_eq(&stays, &problems.of(1, 1)));
+    }
+
+    #[test]
+    fn a_peer_that_never_catches_up_after_its_copies_is_reported() {
+        let problems = PeerProblems::default();
+        (1..COPIES_IN_VAIN_MAX).for_each(|_| problems.note_complete_copy());
+        assert_eq!(problems.copy(), "");
+        problems.note_complete_copy();
+        assert_eq!(problems.copy(), "it is too slow: it has fallen behind after each of 3 copies");
+        problems.note_in_step();
+        assert_eq!(problems.copy(), "");
     }
 
     #[tokio::test(start_paused = true)]

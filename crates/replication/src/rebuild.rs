@@ -25,16 +25,44 @@ use std::{
 /// Pause between two rounds over all peers.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
+/// The beginning of the refusal of a server whose attempts have failed.
+const CANNOT_COPY: &str = "it can't copy the group's rows";
+/// After this many copies that have failed half-way, progress no longer hides the last failure.
+const RESTARTS_MAX: u32 = 2;
+
 /// Tells peers why this server has no replica of a group yet, until it is dropped.
 struct Absence<'a> {
     service: &'a PeerService,
     group: u64,
+    /// Part of the rows has arrived since the last failure.
+    has_progress: bool,
+    restarts: u32,
 }
 
-impl Absence<'_> {
-    fn explain(&self, why: String) {
-        self.service.explain_absence(self.group, Some(why));
+impl<'a> Absence<'a> {
+    fn new(service: &'a PeerService, group: u64) -> Self {
+        service.explain_absence(group, Some(COPIES_ROWS.to_owned()));
+        Self { service, group, has_progress: false, restarts: 0 }
     }
+
+    fn note_progress(&mut self) {
+        self.has_progress = true;
+        if self.restarts < RESTARTS_MAX {
+            self.service.explain_absence(self.group, Some(COPIES_ROWS.to_owned()));
+        }
+    }
+
+    /// Records that no peer has provided the rows. `peer` was the last one.
+    fn note_failure(&mut self, peer: u64, why: &str) {
+        self.restarts += u32::from(std::mem::take(&mut self.has_progress));
+        self.service.explain_absence(self.group, Some(format!("{CANNOT_COPY} from server {peer}: {why}")));
+    }
+}
+
+/// Shortens the refusal of a peer that fetches the rows itself. It may quote this server's own last refusal.
+fn without_quote(why: String) -> String {
+    let is_fetching = why.contains(CANNOT_COPY) || why.contains(COPIES_ROWS);
+    if is_fetching { "that server lacks them too".to_owned() } else { why }
 }
 
 impl Drop for Absence<'_> {
@@ -67,11 +95,10 @@ impl ReplicaHost {
         found.map_err(StartError::of_group(group))?;
         // Each peer's refusal is logged once, and again when its reason changes.
         let mut told = BTreeMap::new();
-        let absence = Absence { service: &self.peers().service, group };
+        let mut absence = Absence::new(&self.peers().service, group);
         loop {
-            absence.explain(COPIES_ROWS.to_owned());
             for peer in peers() {
-                match self.copy_from(group, peer).await? {
+                match self.copy_from(group, peer, &mut absence).await?.map_err(without_quote) {
                     Ok(()) => {
                         afdg_types::sometimes!("rows: lost ones are fetched from a peer");
                         tracing::info!(group, peer, "the rows were rebuilt from a peer's");
@@ -92,7 +119,7 @@ impl ReplicaHost {
                 }
             }
             if let Some((peer, why)) = told.last_key_value() {
-                absence.explain(format!("it can't copy the group's rows from server {peer}: {why}"));
+                absence.note_failure(*peer, why);
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }
@@ -100,11 +127,16 @@ impl ReplicaHost {
 
     /// Replaces the group's rows with a copy of a peer's rows. The inner error is the reason why the peer's rows can't be
     /// used.
-    fn copy_from(&self, group: u64, peer: u64) -> BoxFuture<'_, Result<Result<(), String>, StartError>> {
+    fn copy_from<'a>(
+        &'a self,
+        group: u64,
+        peer: u64,
+        absence: &'a mut Absence<'_>,
+    ) -> BoxFuture<'a, Result<Result<(), String>, StartError>> {
         async move {
             let (rows, _) = self.stored_rows(group)?;
             let copy = match CopyIn::new(&self.receiving(), group, peer, &rows) {
-                Ok(copy) => copy.run().await,
+                Ok(copy) => copy.run(|| absence.note_progress()).await,
                 Err(error) => Err(error),
             };
             let checked = copy.map_err(|error| error.to_string()).and_then(|(meta, replacement)| {

@@ -100,6 +100,11 @@ impl AnyReplica {
         in_step.map(|follower| follower.server).collect()
     }
 
+    /// Returns `true` if a follower votes, but is not [in step](Self::followers_in_step).
+    pub fn has_voter_behind(&self) -> bool {
+        self.followers().iter().filter(|follower| follower.is_voter).count() > self.followers_in_step().len()
+    }
+
     /// Returns the group's other members. Empty if this replica does not lead.
     pub fn followers(&self) -> Vec<Follower> {
         let metrics = self.metrics();
@@ -113,11 +118,15 @@ impl AnyReplica {
             let problems = self.problems().of(self.group(), *server);
             let problem = problems.append();
             let is_copying = problem.ends_with(COPIES_ROWS);
+            let lag_entries = last.saturating_sub(matched.as_ref().map_or(0, |id| id.index()));
+            if lag_entries <= BEHIND_ENTRIES_MAX {
+                problems.note_in_step();
+            }
             Follower {
                 server: *server,
                 is_voter: voters.contains(server),
                 has_matched: matched.is_some(),
-                lag_entries: last.saturating_sub(matched.as_ref().map_or(0, |id| id.index())),
+                lag_entries,
                 silent: heard.map(|at| at.elapsed()),
                 problem: if is_copying { String::new() } else { problem },
                 is_copying,

@@ -41,6 +41,10 @@ pub enum Feature {
     Workflows,
     /// The catalog records each region's [`Provenance`](crate::shift::Provenance), and repairs slots.
     Provenance,
+    /// Entries that a node's log carries to a newer segment, which an older program can't read.
+    CarriedEntries,
+    /// Cancelling moves, splits and merges, and interrupting their shifts.
+    Cancellations,
 }
 
 impl Feature {
@@ -63,6 +67,7 @@ impl Feature {
             Self::Definitions => 11,
             Self::Workflows => 12,
             Self::Provenance => 13,
+            Self::CarriedEntries | Self::Cancellations => 14,
         }
     }
 

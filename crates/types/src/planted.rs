@@ -176,6 +176,18 @@ bugs! {
     WaitForFirstNotWoken = "wait-for-first-not-woken";
     /// A stream ignores the cursor in its header, and repeats changes after a reconnection.
     CursorHeaderIgnored = "cursor-header-ignored";
+    /// The entries of a region without a majority keep all later segments of its nodes' logs.
+    LogStaysPinned = "log-stays-pinned";
+    /// A node reports a replica for ever if it has deleted it before its first entry.
+    EmptyPromiseReported = "empty-promise-reported";
+    /// A move that makes no progress is never given up, not even for a repair.
+    MoveNeverGivenUp = "move-never-given-up";
+    /// Moves and shifts start although their data does not fit on the receiving nodes.
+    SizesIgnored = "sizes-ignored";
+    /// A shift whose target is lost never ends.
+    LostTargetAwaited = "lost-target-awaited";
+    /// Shifts start while a replica is being replaced.
+    ShiftBeforeRepair = "shift-before-repair";
 }
 
 /// Whether this build supports planted bugs.

@@ -149,6 +149,11 @@ impl Ownership {
             .then(|| if self.held.contains_key(&number) { Decision::Adopted } else { Decision::Refused })
     }
 
+    /// Returns `true` if this region, the source of `shift`, still serves its slots and will not seal them any more.
+    pub fn has_withdrawn_from(&self, shift: &Shift) -> bool {
+        self.last_shift == shift.number && self.transfer.is_none() && shift.slots.is_subset(&self.slots())
+    }
+
     /// Fails if `region`, which has this ownership, does not serve the slot.
     ///
     /// # Errors

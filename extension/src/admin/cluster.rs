@@ -10,16 +10,17 @@ use crate::{
 use afdg_catalog_client::{CatalogClient, Routes};
 use afdg_proto::{
     pb::admin::{
-        AgentType, ChangePauseRequest, ChangePauseResponse, ChangeRulesRequest, ChangeRulesResponse,
-        DrainNodesRequest, DrainNodesResponse, ForgetNodeRequest, ForgetNodeResponse, GetStatusRequest,
-        GetStatusResponse, ListAuditRequest, ListAuditResponse, ListNodesRequest, ListNodesResponse,
-        ListRegionsRequest, ListRegionsResponse, ListRulesRequest, ListRulesResponse, ListSettingsRequest,
-        ListSettingsResponse, ListTypesRequest, ListTypesResponse, MergeRegionsRequest, MergeRegionsResponse,
-        MoveReplicaRequest, MoveReplicaResponse, RecoverRegionRequest, RecoverRegionResponse,
-        RemoveCatalogServerRequest, RemoveCatalogServerResponse, RemoveTypeRequest, RemoveTypeResponse,
-        SetSettingsRequest, SetSettingsResponse, SetTypeLimitsRequest, SetTypeLimitsResponse,
-        SplitRegionRequest, SplitRegionResponse, TransferLeaderRequest, TransferLeaderResponse,
-        UpgradeClusterRequest, UpgradeClusterResponse, cluster_server::Cluster,
+        AgentType, CancelRegionChangesRequest, CancelRegionChangesResponse, ChangePauseRequest,
+        ChangePauseResponse, ChangeRulesRequest, ChangeRulesResponse, DrainNodesRequest, DrainNodesResponse,
+        ForgetNodeRequest, ForgetNodeResponse, GetStatusRequest, GetStatusResponse, ListAuditRequest,
+        ListAuditResponse, ListNodesRequest, ListNodesResponse, ListRegionsRequest, ListRegionsResponse,
+        ListRulesRequest, ListRulesResponse, ListSettingsRequest, ListSettingsResponse, ListTypesRequest,
+        ListTypesResponse, MergeRegionsRequest, MergeRegionsResponse, MoveReplicaRequest,
+        MoveReplicaResponse, RecoverRegionRequest, RecoverRegionResponse, RemoveCatalogServerRequest,
+        RemoveCatalogServerResponse, RemoveTypeRequest, RemoveTypeResponse, SetSettingsRequest,
+        SetSettingsResponse, SetTypeLimitsRequest, SetTypeLimitsResponse, SplitRegionRequest,
+        SplitRegionResponse, TransferLeaderRequest, TransferLeaderResponse, UpgradeClusterRequest,
+        UpgradeClusterResponse, cluster_server::Cluster,
     },
     status::of_grid_error,
 };
@@ -209,6 +210,7 @@ pass_on! {
     move_replica(MoveReplicaRequest) -> MoveReplicaResponse = catalog.move_replica;
     split_region(SplitRegionRequest) -> SplitRegionResponse = catalog.split_region;
     merge_regions(MergeRegionsRequest) -> MergeRegionsResponse = catalog.merge_regions;
+    cancel_region_changes(CancelRegionChangesRequest) -> CancelRegionChangesResponse = catalog.cancel_region_changes;
     set_type_limits(SetTypeLimitsRequest) -> SetTypeLimitsResponse = catalog.set_type_limits;
     change_pause(ChangePauseRequest) -> ChangePauseResponse = catalog.change_pause;
     remove_type(RemoveTypeRequest) -> RemoveTypeResponse = catalog.remove_type;

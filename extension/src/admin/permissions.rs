@@ -28,6 +28,7 @@ const METHODS: &[(&str, &[(&str, Permission)])] = &[
         ("MoveReplica", Administer),
         ("SplitRegion", Administer),
         ("MergeRegions", Administer),
+        ("CancelRegionChanges", Administer),
         ("RecoverRegion", Administer),
         ("RemoveCatalogServer", Administer),
         ("SetTypeLimits", Administer),

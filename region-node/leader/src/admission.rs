@@ -120,6 +120,11 @@ impl Admission {
         self.condition.is_paused
     }
 
+    /// See [`Condition::is_repairing`].
+    pub fn is_repairing(&self) -> bool {
+        self.condition.is_repairing
+    }
+
     /// See [`Condition::is_storage_behind`].
     pub fn is_storage_behind(&self) -> bool {
         self.condition.is_storage_behind

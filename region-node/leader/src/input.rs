@@ -444,6 +444,8 @@ pub struct Condition {
     pub is_paused: bool,
     /// Checkpoints are behind, so rows accumulate in memory.
     pub is_storage_behind: bool,
+    /// A lost replica is being replaced somewhere in the cluster, so other work in the background slows down.
+    pub is_repairing: bool,
     /// Disks are nearly full. Contains the error for messages that would add data.
     pub disk_full: Option<GridError>,
 }

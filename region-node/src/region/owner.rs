@@ -54,6 +54,8 @@ struct Owner {
     cluster: Cluster,
     condition: Condition,
     is_draining: bool,
+    /// See [`Condition::is_repairing`].
+    is_repairing: bool,
     is_restoring: IsRestoring,
     ownership: PublishedOwnership,
     /// See [`RegionStatus::waiting_epoch`].
@@ -133,6 +135,7 @@ pub fn start(
         cluster: Cluster::default(),
         condition: Condition::default(),
         is_draining: false,
+        is_repairing: false,
         is_restoring: published.is_restoring,
         ownership: published.ownership,
         waiting_epoch: None,
@@ -491,6 +494,7 @@ impl Owner {
             is_handing_over: self.holds.contains(&Hold::Admission),
             is_paused: self.holds.contains(&Hold::Proposals),
             is_storage_behind: self.replica.storage_is_behind(),
+            is_repairing: self.is_repairing,
             disk_full: is_short.then(|| disk_space::refusal(&self.here.storage.disk_space)),
         };
         if condition != self.condition {
@@ -518,6 +522,7 @@ impl Owner {
             self.cluster.definitions = Arc::clone(&routes.definitions);
             self.cluster.holds = Arc::clone(&routes.holds);
             self.cluster.limit_units = routes.limit_units;
+            self.is_repairing = routes.region_in_repair().is_some();
             let limited = routes.types.iter().filter(|(_, known)| known.limits != TypeLimits::default());
             self.cluster.limits = limited.map(|(name, known)| (name.clone(), known.limits)).collect();
         }

@@ -191,6 +191,9 @@ pub async fn reconcile(
         if Feature::RowCopies.is_in(now.format_version) {
             replica_host.allow_copies_of_rows();
         }
+        if now.has(Feature::CarriedEntries) {
+            replica_host.allow_carried_entries();
+        }
         delete_removed(&regions, &replica_host, &node_context, &snapshots, &now).await;
         let is_needed =
             |route: &&RouteRegion| route.joining != Some(node_context.node) && !route.slots.is_empty();
@@ -199,6 +202,7 @@ pub async fn reconcile(
         // Outdated routes would undo a move, or form a group that exists already.
         let are_current = regions.orders_for(&now).is_some();
         let is_heard = are_current && heard.is_recent();
+        let lacks_room = node_context.storage.disk_space.is_short() || replica_host.is_log_full();
         for route in now.regions.values().filter(is_here) {
             if !node_context.tasks.is_failing() && !regions.has(route.id) {
                 start(&regions, &replica_host, &node_context, route.id).await;
@@ -216,7 +220,10 @@ pub async fn reconcile(
             // A shift fails if its source changes its leader.
             let is_source = now.shift_of(route.id).is_some_and(|shift| shift.from == route.id);
             let may_lead = is_heard && !is_source && route.replicas.first().is_some_and(is_live);
-            if !give_away_lead(&regions, &node_context, route, is_heard, is_live).await {
+            let is_cut_off = is_heard && !is_live(&node_context.node);
+            if is_cut_off || lacks_room {
+                give_away_lead(&regions, route, is_cut_off, is_live).await;
+            } else {
                 hand_back_lead(&regions, &node_context, route, may_lead, &mut in_step_since).await;
             }
         }
@@ -471,25 +478,17 @@ async fn form(regions: &Regions, node_context: &NodeContext, routes: &Routes, ro
     }
 }
 
-/// Transfers leadership of a region to another replica if this node's disk is nearly full, or if the catalog
-/// can't connect to this node, because then clients may not be able to either. Returns `true` if this node
-/// should not lead.
+/// Transfers leadership of a region to another replica. Called if this node's disk or log is nearly full, or if the catalog
+/// can't connect to this node, because then clients may not be able to either.
 async fn give_away_lead(
     regions: &Regions,
-    node_context: &NodeContext,
     route: &RouteRegion,
-    catalog_is_heard: bool,
+    is_cut_off: bool,
     is_live: impl Fn(&NodeId) -> bool,
-) -> bool {
-    let is_cut_off = catalog_is_heard && !is_live(&node_context.node);
-    if !is_cut_off && !node_context.storage.disk_space.is_short() {
-        return false;
-    }
-    let Some(handle) = regions.get(route.id).filter(|handle| handle.status().lead.is_mine) else {
-        return true;
-    };
+) {
+    let Some(handle) = regions.get(route.id).filter(|handle| handle.status().lead.is_mine) else { return };
     let in_step = handle.replica.followers_in_step();
-    let better = |node: &&u64| is_live(&NodeId(**node)) && handle.replica.has_disk_space(**node);
+    let better = |node: &&u64| is_live(&NodeId(**node)) && handle.replica.has_room_to_lead(**node);
     if let Some(to) = in_step.iter().find(better) {
         afdg_types::sometimes!("leader: hands over to a node of more use");
         tracing::info!(region = %route.id, to, is_cut_off, "this node hands its lead to a node of more use");
@@ -497,7 +496,6 @@ async fn give_away_lead(
             tracing::debug!(region = %route.id, %error, "the lead could not be handed over");
         }
     }
-    true
 }
 
 /// Transfers leadership of a region back to its preferred leader, the first replica in the routes. The
@@ -522,7 +520,7 @@ async fn hand_back_lead(
     let leads = handle.status().lead.is_mine && handle.status().ready && route.joining.is_none();
     let is_fit = || {
         let replica = &handle.replica;
-        replica.followers_in_step().contains(&preferred.0) && replica.has_disk_space(preferred.0)
+        replica.followers_in_step().contains(&preferred.0) && replica.has_room_to_lead(preferred.0)
     };
     if !leads || !may_lead || !is_fit() {
         in_step_since.remove(&route.id);

@@ -17,7 +17,7 @@ const PAGE_BYTES: usize = 4 * 1024;
 /// Returns the state of the disk, for the catalog (which `afdg status` shows) and for the metrics.
 pub fn report(space: &DiskSpace) -> DiskReport {
     let (free_bytes, total_bytes) = (space.free_bytes(), space.total_bytes());
-    DiskReport { free_bytes, total_bytes, is_short: space.is_short() }
+    DiskReport { free_bytes, total_bytes, reserved_bytes: space.reserved_bytes(), is_short: space.is_short() }
 }
 
 /// Returns the error for a message that would add data. `space` describes this node's disk. If this disk has

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from operations.disks import mount_disks
 from support.grid import NODES, Grid
 from support.waiting import wait_until
 
@@ -51,18 +52,12 @@ def test_large_disks_regain_the_space_of_deleted_agents(afdg: Path, pytestconfig
 
 @contextlib.contextmanager
 def small_disks(afdg: Path, regions: int | None, disk_mib: int) -> Iterator["Disks"]:
-    """Runs a grid whose nodes each have a small file system. These exist only in a mount namespace."""
+    """Runs a grid whose nodes each have a small file system."""
     grid = Grid(afdg, tls=False, regions=regions)
-    script = [f"mkdir {node} && mount -t tmpfs -o size={disk_mib}m none {node}" for node in NODES]
-    script += ["echo mounted", "exec sleep infinity"]
-    owner = grid.spawn("mounts", ["unshare", "--map-root-user", "--mount", "sh", "-c", " && ".join(script)])
-    grid.wait("the disks are mounted", lambda: "mounted\n" in grid.log("mounts"))
-    enter = ["nsenter", f"--target={owner.pid}", "--user", "--mount", "--preserve-credentials"]
-    for node in NODES:
-        grid.commands[node][:0] = [*enter, "env", f"--chdir={grid.folder}"]
+    folder = mount_disks(grid, dict.fromkeys(NODES, disk_mib))
     with grid:
         try:
-            yield Disks(grid, Path(f"/proc/{owner.pid}/root{grid.folder}"))
+            yield Disks(grid, folder)
         finally:
             print(*(line for line in grid.log(NODES[0]).splitlines() if "compact" in line), sep="\n")
 

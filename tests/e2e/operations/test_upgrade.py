@@ -16,7 +16,9 @@ from support.waiting import wait_until
 COMMITS = ["7b29d74", "141487df", "9ed9041c"]
 # The first rule must keep the caller an administrator.
 FIRST_RULE = ["rule", "add", "cert:admin", "admin", "--reason=test"]
-# Needs the newest format version, 13.
+# Needs the newest format version, 14.
+CANCEL = ["region", "cancel", "1", "--reason=test"]
+# Needs format version 13.
 ACCEPT_LOSS = ["region", "recover", "--accept-loss", "--dry-run"]
 # Needs format version 12.
 SUBJECT_RULE = ["rule", "add", "token:*", "call", "bank.v1.Account/{subject}", "--reason=test"]
@@ -37,9 +39,10 @@ def change_versions(grid, earlier, current, same_format):
         return
     wait_until("an upgrade is offered", lambda: "afdg cluster upgrade" in grid.execute("status").stdout)
     grid.output("backup", "create", grid.folder / "backups")
-    refused = grid.execute(*ACCEPT_LOSS)
+    refused = grid.execute(*CANCEL)
     assert refused.returncode != 0 and "cluster upgrade" in " ".join(refused.stderr.split()), refused
     print(grid.output(*UPGRADE), end="")
+    wait_until("cancelling is known", lambda: "nothing to" in " ".join(grid.execute(*CANCEL).stderr.split()))
     wait_until(
         "the repair is known", lambda: "no loss" in " ".join(grid.execute(*ACCEPT_LOSS).stderr.split())
     )

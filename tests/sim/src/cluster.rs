@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 /// The hosts of each role. A seed may leave the last ones absent.
 pub const CATALOGS: usize = 3;
-pub const NODES: usize = 4;
+pub const NODES: usize = 5;
 /// Number of nodes with which the regions are placed. The others join later.
 pub const FIRST_NODES: usize = 3;
 pub const EXTENSIONS: usize = 2;
@@ -111,6 +111,9 @@ pub fn hosts(
         host.log_segment_bytes = Some(plan.log_segment_bytes);
         host.segment_sizes = plan.segment_sizes;
     }
+    if plan.lasting.has_late_nodes() {
+        hosts[CATALOGS + FIRST_NODES..CATALOGS + NODES].iter_mut().for_each(|host| host.is_absent = true);
+    }
     if plan.change == Change::Format {
         hosts.iter_mut().for_each(|host| host.earlier_percent = 15);
         hosts[CATALOGS].is_rolled_back = true;
@@ -122,6 +125,11 @@ pub fn hosts(
 pub fn endpoints(plan: &Plan) -> Vec<String> {
     let host = |number: usize| CATALOGS + NODES + number % plan.extensions;
     (0..EXTENSIONS).map(|number| format!("10.0.0.{}:{PORT}", host(number) + 1)).collect()
+}
+
+/// Returns the size of a node's log at which it frees the oldest segment.
+pub fn log_bytes(plan: &Plan) -> u64 {
+    LOG_SEGMENTS * plan.log_segment_bytes * plan.segment_sizes
 }
 
 fn token() -> PeerToken {
@@ -193,7 +201,7 @@ fn region_node(
             timing: Timing::default(),
             checkpoints: CheckpointPolicy {
                 group_dirty_bytes: plan.checkpoint_bytes,
-                wal_bytes: LOG_SEGMENTS * plan.log_segment_bytes * plan.segment_sizes,
+                wal_bytes: log_bytes(&plan),
                 look_every_ms: 200,
                 ..CheckpointPolicy::default()
             },

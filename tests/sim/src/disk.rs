@@ -12,7 +12,7 @@ mod process;
 pub use process::SimThreads;
 
 use crate::events::Events;
-use afdg_runtime::Disk;
+use afdg_runtime::{Disk, DiskUse};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use process::ProcessDisk;
@@ -29,6 +29,8 @@ use std::{
 /// Maximum duration of a call while no fault slows the disk down.
 const LATENCY: Duration = Duration::from_micros(800);
 const CAPACITY_BYTES: u64 = 4 << 30;
+/// Space that sled takes for 100 bytes of rows.
+const ROW_PERCENT: u64 = 160;
 const SECTOR_BYTES: usize = 512;
 
 /// The disk of one host. Survives the host's processes. Cheap to clone.
@@ -63,6 +65,9 @@ struct Shared {
     fuse: Option<u64>,
     /// The host dies in the first append to its next new file.
     dies_in_new_file: bool,
+    capacity_bytes: u64,
+    /// Size of the rows in the host's store.
+    row_bytes: u64,
     /// Space that other programs take.
     foreign_bytes: u64,
     /// Wakes the scheduler of the host's process when `fuse` reaches 0.
@@ -129,6 +134,8 @@ impl SimDisk {
             failing: None,
             fuse: None,
             dies_in_new_file: false,
+            capacity_bytes: CAPACITY_BYTES,
+            row_bytes: 0,
             foreign_bytes: 0,
             blown_waker: None,
         };
@@ -189,6 +196,29 @@ impl SimDisk {
         shared.foreign_bytes += shared.free_bytes().saturating_sub(free_bytes);
     }
 
+    pub fn set_capacity(&self, bytes: u64) {
+        self.lock().capacity_bytes = bytes;
+    }
+
+    pub fn set_row_bytes(&self, bytes: u64) {
+        self.lock().row_bytes = bytes;
+    }
+
+    pub fn space(&self) -> DiskUse {
+        let shared = self.lock();
+        DiskUse { free_bytes: shared.free_bytes(), total_bytes: shared.capacity_bytes }
+    }
+
+    /// Returns the size of the files in a folder.
+    pub fn bytes_in(&self, folder: &Path) -> u64 {
+        self.lock()
+            .files
+            .iter()
+            .filter(|(path, _)| path.starts_with(folder))
+            .map(|(_, file)| file.len() as u64)
+            .sum()
+    }
+
     /// Sets the maximum duration of a call.
     pub fn set_latency(&self, latency: Duration) {
         self.lock().latency = latency;
@@ -199,12 +229,14 @@ impl SimDisk {
         self.lock().failing = Some((calls, kind));
     }
 
-    /// Restores the normal latency, and ends the effects of [`fail`](Self::fail) and [`fill`](Self::fill).
+    /// Restores the normal latency, and ends the effects of [`fail`](Self::fail), [`fill`](Self::fill) and
+    /// [`set_capacity`](Self::set_capacity).
     pub fn heal(&self) {
         let mut shared = self.lock();
         shared.latency = LATENCY;
         shared.failing = None;
         shared.foreign_bytes = 0;
+        shared.capacity_bytes = CAPACITY_BYTES;
     }
 
     /// Kills the host while it begins its next segment of the log.
@@ -238,7 +270,8 @@ impl SimDisk {
 impl Shared {
     fn free_bytes(&self) -> u64 {
         let used: usize = self.files.values().map(Vec::len).sum();
-        CAPACITY_BYTES.saturating_sub(self.foreign_bytes + used as u64)
+        self.capacity_bytes
+            .saturating_sub(self.foreign_bytes + used as u64 + self.row_bytes * ROW_PERCENT / 100)
     }
 
     fn has_room_for(&self, change: &Change) -> bool {

@@ -93,6 +93,10 @@ impl Fault {
         FAULTS.map(|(fault, ..)| fault)
     }
 
+    pub fn loses_data(self) -> bool {
+        matches!(self, Self::LoseRows | Self::LoseRowsWhilePeerLags | Self::LoseDisk)
+    }
+
     fn weight_and_name(self) -> (u32, &'static str) {
         let (_, weight, name) = FAULTS.into_iter().find(|(fault, ..)| *fault == self).expect("it is listed");
         (weight, name)

@@ -86,7 +86,7 @@ pub struct Host {
     pub store: SimStore,
     pub clock: HostClock,
     pub port: Port,
-    /// The seed has fewer servers of this role, so the host never starts a process.
+    /// The seed has fewer servers of this role, or this one joins later. The host starts no process.
     pub is_absent: bool,
     program: Program,
     witness: Arc<HostWitness>,
@@ -137,8 +137,8 @@ impl Host {
         Self {
             name: name.to_owned(),
             id: network.add_host(),
+            store: SimStore::new(name, seed ^ STORE_SEED, events.clone(), disk.clone()),
             disk,
-            store: SimStore::new(name, seed ^ STORE_SEED, events.clone()),
             clock: HostClock::new(origin),
             port,
             is_absent: false,

@@ -19,6 +19,7 @@ mod events;
 mod faults;
 mod host;
 mod invariants;
+mod lasting;
 mod letters;
 mod net;
 mod plan;

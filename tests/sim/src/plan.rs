@@ -2,7 +2,7 @@
 //!
 //! Each seed switches a random part of them off. Two rare faults meet far more often among five than among twenty.
 
-use crate::{disaster::Left, faults::Fault};
+use crate::{disaster::Left, faults::Fault, lasting::Lasting};
 use afdg_types::{Feature, limits::FORMAT_VERSION};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,7 @@ use std::fmt;
 const EARLIER_FORMAT_VERSIONS: [u32; 5] = [6, 9, 10, 11, FORMAT_VERSION - 1];
 /// Subscribers publish before the upgrade, so their earlier program must have topics with options.
 const SUBSCRIBER_FORMAT_VERSION_MIN: u32 = 10;
+const LASTING_CLIENTS_MAX: usize = 2;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -40,6 +41,9 @@ pub struct Plan {
     pub shift_faults: Vec<Fault>,
     pub shift_fault_percent: u32,
 
+    /// The fault that follows the others, and stays while the grid has to make progress.
+    pub lasting: Lasting,
+
     /// The load ends in a [disaster](crate::disaster) instead of faults.
     pub has_disaster: bool,
     /// Its time. The nodes are copied at any time before.
@@ -65,7 +69,7 @@ pub struct Plan {
 
     /// 1 or 3.
     pub catalogs: usize,
-    /// 3, or 4 with a spare one.
+    /// 3, or up to 5 with spare ones.
     pub nodes: usize,
     /// 1 or 2.
     pub extensions: usize,
@@ -161,6 +165,8 @@ pub enum Action {
     Drain,
     Forget,
     Move,
+    /// Cancels the changes of a region.
+    Cancel,
 }
 
 /// The cause of splits and merges in a seed.
@@ -209,6 +215,7 @@ impl Plan {
             aims: (0..dice.one_of(&[0, 1, 2])).map(|_| dice.aim()).collect(),
             shift_faults: dice.some_of(&Fault::AT_SHIFTS, 60),
             shift_fault_percent: dice.one_of(&[0, 30, 30, 60]),
+            lasting: if dice.one_in(10) { dice.one_of(&Lasting::FAULTS) } else { Lasting::None },
             has_disaster: dice.one_in(10),
             disaster_ms: Span(1_000, 7_000),
             disaster_leaves: dice.one_of(&[
@@ -222,7 +229,7 @@ impl Plan {
             shifts_after_copies: dice.one_of(&[0, 0, 1, 3]),
             newest_down_ms: dice.one_of(&[0, 0, 4_000, 15_000]),
             has_lagging_copy: dice.one_in(3),
-            actions: dice.some_of(&[Action::Drain, Action::Forget, Action::Move], 60),
+            actions: dice.some_of(&[Action::Drain, Action::Forget, Action::Move, Action::Cancel], 60),
             between_actions_ms: dice.one_of(&[200, 1_500, 1_500, 5_000]),
             shifts: dice.one_of(&[Shifts::None, Shifts::Requested, Shifts::Requested, Shifts::Planned]),
             change: dice.one_of(&[
@@ -237,7 +244,7 @@ impl Plan {
             earlier_format_version: dice.one_of(&EARLIER_FORMAT_VERSIONS),
             has_backups: dice.one_in(3),
             catalogs: dice.one_of(&[1, 3]),
-            nodes: dice.one_of(&[3, 4, 4, 4]),
+            nodes: dice.one_of(&[3, 3, 4, 4, 4, 5]),
             extensions: dice.one_of(&[1, 2]),
             regions: dice.one_of(&[1, 2, 3]),
             checkpoint_bytes: dice.one_of(&[2_000, 8_000, 40_000]),
@@ -248,6 +255,7 @@ impl Plan {
 
     /// Changes the choices that contradict others.
     pub fn fit(mut self) -> Self {
+        self.fit_lasting();
         if self.has(Kind::Compaction) && !self.has(Kind::Topics) {
             self.clients.push(Kind::Topics);
         }
@@ -275,10 +283,41 @@ impl Plan {
         self
     }
 
+    fn fit_lasting(&mut self) {
+        if self.has_disaster {
+            self.lasting = Lasting::None;
+        }
+        match self.lasting {
+            Lasting::None => return,
+            Lasting::DeadNode => {}
+            Lasting::LostMajority => self.nodes = self.nodes.max(4),
+            Lasting::LostTarget => (self.nodes, self.shifts) = (self.nodes.max(4), Shifts::Requested),
+            Lasting::InterruptedCopy => {
+                self.nodes = 3;
+                self.faults.retain(|fault| !fault.loses_data());
+            }
+            Lasting::DeafReceiver => self.nodes = 5,
+            Lasting::SmallReceiver => (self.nodes, self.shifts) = (5, Shifts::None),
+            Lasting::FullCluster => (self.nodes, self.shifts) = (4, Shifts::Planned),
+        }
+        // Before the upgrade, a log can't free the segments of a region without a majority.
+        self.change = Change::Nothing;
+        // Such a seed runs three times as long, so it keeps only a few of its clients, beginning with any.
+        let first = self.faults.len() % self.clients.len().max(1);
+        self.clients.rotate_left(first);
+        self.clients.truncate(LASTING_CLIENTS_MAX);
+        self.callers = self.callers.min(LASTING_CLIENTS_MAX);
+        if self.lasting.has_small_disks() {
+            // Other clients would fill the disks by themselves, and so would a long log.
+            self.clients.clear();
+            (self.log_segment_bytes, self.segment_sizes, self.has_backups) = (2_048, 1, false);
+        }
+    }
+
     /// Returns the plan of the grid into which a backup is restored. It has other regions.
     pub fn for_restore(&self, seed: u64) -> Self {
         let Self { regions, shifts, .. } = Self::draw(seed);
-        Self { regions, shifts, change: Change::Nothing, ..self.clone() }
+        Self { regions, shifts, change: Change::Nothing, lasting: Lasting::None, ..self.clone() }
     }
 
     pub fn has(&self, kind: Kind) -> bool {

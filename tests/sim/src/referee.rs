@@ -21,11 +21,12 @@ use crate::{
     survivors::{Holdings, Survivors},
 };
 use afdg_catalog_machine::CatalogState;
+use afdg_region_machine::table::ownership;
 use afdg_replication::{Position, RowStore};
 use afdg_types::{
     RegionId, Rows,
     segments::{self, SegmentId},
-    shift::Shift,
+    shift::{Shift, Transfer},
 };
 use anyhow::{Context, ensure};
 use bytes::Bytes;
@@ -62,6 +63,7 @@ struct Shared {
     /// Follows the counters until a disaster. `None` in other seeds.
     survivors: Option<Survivors>,
     is_retired: bool,
+    dirty_bytes_max: usize,
 }
 
 /// A copy of one host's log.
@@ -105,6 +107,7 @@ impl Referee {
             shift_step: None,
             survivors: None,
             is_retired: false,
+            dirty_bytes_max: 0,
         };
         Self { shared: Arc::new(Mutex::new(shared)) }
     }
@@ -308,6 +311,23 @@ impl Referee {
         self.lock().catalog().map_or(0, CatalogState::format_version)
     }
 
+    /// Returns the catalog's state, as far as any catalog server has applied its log.
+    pub fn catalog(&self) -> CatalogState {
+        self.lock().catalog().cloned().unwrap_or_default()
+    }
+
+    /// Returns `true` if the region has sealed slots, as far as any of its replicas has applied its log.
+    pub fn is_sealed(&self, region: RegionId) -> bool {
+        let shared = self.lock();
+        let own = shared.groups.get(&region.0).and_then(|known| ownership::get(known.machine.rows()).ok()?);
+        own.is_some_and(|own| matches!(own.transfer, Some(Transfer::Sealed { .. })))
+    }
+
+    /// Returns the most memory that a replica has used for rows that wait for a checkpoint, since the last call.
+    pub fn take_dirty_bytes_max(&self) -> usize {
+        std::mem::take(&mut self.lock().dirty_bytes_max)
+    }
+
     /// Returns the last known leader of each region.
     pub fn leaders(&self) -> Vec<String> {
         let shared = self.lock();
@@ -343,6 +363,9 @@ impl Referee {
             && let Some(step) = shared.owners.region_applied(RegionId(group), &known.machine, &shared.events)
         {
             shared.shift_step = Some(step);
+        }
+        if group > 0 {
+            shared.dirty_bytes_max = shared.dirty_bytes_max.max(rows.dirty_bytes());
         }
         read_costs::check(host, group, at.index, rows, &shared.events);
     }

@@ -7,11 +7,16 @@ use crate::{
     events::Events,
     faults::Faults,
     host::{Ended, Host, Main, Phase, Process},
-    invariants::answers,
+    invariants::{
+        answers,
+        progress::{Progress, Scene},
+    },
+    lasting::{Lasting, Onset},
     net::{LATENCY_NS_MIN, Network},
     plan::{Kind, Plan},
     referee::Referee,
 };
+use afdg_catalog_machine::CatalogState;
 use afdg_replication::row_store::CheckpointStore;
 use afdg_types::limits::FORMAT_VERSION;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -23,6 +28,9 @@ const SECOND: u64 = 1_000 * MS;
 /// Simulated time limits for the start of the grid, and for its recovery after the last fault.
 const START_LIMIT: u64 = 60 * SECOND;
 const SETTLE_LIMIT: u64 = 120 * SECOND;
+/// Pause between the random faults and a lasting one, and the least duration of that one.
+const BEFORE_LASTING: u64 = 5 * SECOND;
+const LASTING_MIN: u64 = 25 * SECOND;
 /// Interval at which a rolling deployment replaces one earlier program.
 const DEPLOY_EVERY: u64 = SECOND;
 
@@ -83,6 +91,9 @@ impl Simulation {
         }
         self.until(self.plan.calm_ms * MS, |_| false);
         self.inject_faults();
+        if self.plan.lasting != Lasting::None {
+            self.endure();
+        }
         self.board.set_stage(Stage::Settle);
         self.finish_deployment();
         if !self.until(SETTLE_LIMIT, Self::stage_is_done) {
@@ -99,6 +110,50 @@ impl Simulation {
         if self.board.has_backup() && !self.events.has_violation() {
             self.restore();
         }
+    }
+
+    /// Continues the load under a lasting fault, until the grid has healed as far as it can.
+    fn endure(&mut self) {
+        self.until(BEFORE_LASTING, |_| false);
+        let mut onset = Onset::begin(
+            self.plan.lasting,
+            self.seed,
+            self.now_ns,
+            &mut self.hosts,
+            &self.network,
+            &self.events,
+        );
+        while !self.events.has_violation()
+            && !onset.step(self.now_ns, &self.referee.catalog(), &mut self.hosts, &self.network)
+        {
+            self.until(5 * MS, |_| false);
+        }
+        let began_ns = self.now_ns;
+        let mut progress = Progress::new(&self.scene(&self.referee.catalog(), &onset));
+        self.referee.take_dirty_bytes_max();
+        while !self.events.has_violation() {
+            self.until(SECOND / 4, |_| false);
+            let (catalog, lasted_ns) = (self.referee.catalog(), self.now_ns - began_ns);
+            let scene = self.scene(&catalog, &onset);
+            progress.note_doomed(&scene);
+            let healed = progress.check_healed(&scene, |region| self.referee.is_sealed(region));
+            let is_over = lasted_ns >= if healed.is_ok() { LASTING_MIN } else { SETTLE_LIMIT };
+            let checked = progress
+                .check_writes(&scene, &self.board.last_writes())
+                .and_then(|()| progress.check_limits(&scene, &self.plan, self.referee.take_dirty_bytes_max()))
+                .and(if is_over { healed } else { Ok(()) });
+            match checked {
+                Err(error) => self.events.violation("progress while a fault lasts", format_args!("{error}")),
+                Ok(()) if is_over => break,
+                Ok(()) => {}
+            }
+        }
+        onset.end(self.now_ns, &mut self.hosts);
+        self.faults.end(self.now_ns, &mut self.hosts, &self.network, &self.events);
+    }
+
+    fn scene<'a>(&'a self, catalog: &'a CatalogState, onset: &'a Onset) -> Scene<'a> {
+        Scene { catalog, hosts: &self.hosts, onset, events: &self.events, now_ns: self.now_ns }
     }
 
     /// Lets a disaster end the load. The operator repairs it, while servers are killed.

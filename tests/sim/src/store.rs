@@ -1,7 +1,7 @@
 //! A simulated store of checkpoints. When the host dies, changes that were not made durable may be lost, the
 //! newest first, as with a log.
 
-use crate::events::Events;
+use crate::{disk::SimDisk, events::Events};
 use afdg_replication::row_store::{
     Change, CheckpointStore, CheckpointTree, CopiedRange, StoreError, TreeReplacement,
 };
@@ -20,6 +20,8 @@ pub struct SimStore {
 struct Shared {
     host: String,
     events: Events,
+    /// The rows take space there, but never fail for lack of it.
+    disk: SimDisk,
     random: StdRng,
     /// The current content, as readers see it.
     now: BTreeMap<u64, Content>,
@@ -36,6 +38,18 @@ pub struct StoreCopy(BTreeMap<u64, Content>);
 struct Content {
     rows: BTreeMap<Bytes, Bytes>,
     mark: Option<Bytes>,
+    /// Size of the keys and values.
+    bytes: u64,
+}
+
+impl Shared {
+    fn measure(&self) {
+        self.disk.set_row_bytes(self.now.values().map(|content| content.bytes).sum());
+    }
+}
+
+fn size_of(key: &Bytes, value: Option<&Bytes>) -> u64 {
+    value.map_or(0, |value| key.len() + value.len()) as u64
 }
 
 #[derive(Clone)]
@@ -51,10 +65,11 @@ impl Step {
             Self::Batch(batch, mark) => {
                 let content = trees.entry(group).or_default();
                 for (key, value) in batch.iter() {
-                    match value {
+                    let old = match value {
                         Some(value) => content.rows.insert(key.clone(), value.clone()),
                         None => content.rows.remove(key),
                     };
+                    content.bytes = content.bytes + size_of(key, value.as_ref()) - size_of(key, old.as_ref());
                 }
                 content.mark = Some(mark.clone());
             }
@@ -69,10 +84,11 @@ impl Step {
 }
 
 impl SimStore {
-    pub fn new(host: &str, seed: u64, events: Events) -> Self {
+    pub fn new(host: &str, seed: u64, events: Events, disk: SimDisk) -> Self {
         let shared = Shared {
             host: host.to_owned(),
             events,
+            disk,
             random: StdRng::seed_from_u64(seed),
             now: BTreeMap::new(),
             durable: BTreeMap::new(),
@@ -102,6 +118,7 @@ impl SimStore {
         }
         shared.now = durable.clone();
         shared.durable = durable;
+        shared.measure();
     }
 
     /// Deletes all rows, as if an operator had moved the folder away.
@@ -117,12 +134,14 @@ impl SimStore {
         let mut shared = self.lock();
         (shared.now, shared.durable) = (trees.clone(), trees);
         shared.unsynced.clear();
+        shared.measure();
     }
 
     fn step(&self, group: u64, step: Step) {
         let mut shared = self.lock();
         step.apply(group, &mut shared.now);
         shared.unsynced.push((group, step));
+        shared.measure();
     }
 
     fn read<T>(&self, group: u64, read: impl FnOnce(&Content) -> T) -> T {
@@ -192,6 +211,10 @@ impl CheckpointTree for SimTree {
         Ok(self.store.read(self.group, |content| content.mark.clone()))
     }
 
+    fn stored_bytes(&self) -> u64 {
+        self.store.read(self.group, |content| content.bytes)
+    }
+
     fn begin_replacement(&self) -> Result<Box<dyn TreeReplacement>, StoreError> {
         Ok(Box::new(SimReplacement { store: self.store.clone(), group: self.group, rows: BTreeMap::new() }))
     }
@@ -210,7 +233,8 @@ impl TreeReplacement for SimReplacement {
     }
 
     fn finish(self: Box<Self>, mark: Bytes) -> Result<Arc<dyn CheckpointTree>, StoreError> {
-        self.store.step(self.group, Step::Replace(Content { rows: self.rows, mark: Some(mark) }));
+        let bytes = self.rows.iter().map(|(key, value)| size_of(key, Some(value))).sum();
+        self.store.step(self.group, Step::Replace(Content { rows: self.rows, mark: Some(mark), bytes }));
         // The trait requires the replacement to be durable when this function returns.
         self.store.make_durable()?;
         self.store.tree(self.group)

@@ -3,6 +3,7 @@
 use crate::{
     clients::{Board, Stage},
     events::Events,
+    lasting::Lasting,
     plan::{Change, Kind, Plan},
     travel::Clerk,
 };
@@ -57,6 +58,7 @@ impl Versions {
             |new: fn() -> AgentType| hosted.iter().map(move |version| new().with_version(*version));
         let has = |kind| self.plan.has(kind);
         types.extend(has(Kind::Counters).then(afdg_example_shop::customer));
+        types.extend((self.plan.lasting != Lasting::None).then(afdg_tests::register::register));
         let has_mail = (has(Kind::Letters) || has(Kind::Census)) && !lacks_type;
         types.extend(has_mail.then(afdg_tests::mail::mail_box));
         types.extend(has(Kind::Alarms).then(afdg_tests::alarm::alarm));

@@ -182,6 +182,7 @@ impl Sender {
         let (source, target) = (index_of(from), index_of(to));
         let expect = |attempt| (target, ShiftStep::Expect { number, attempt, slots: slots.clone() });
         let mut steps = vec![expect(attempt), expect(FORMER_ATTEMPT), (target, ShiftStep::Refuse { number })];
+        steps.push((source, ShiftStep::Refuse { number }));
         if self.phase != Phase::Started {
             steps.push((source, ShiftStep::Seal { number, slots, to }));
         }
@@ -254,9 +255,13 @@ impl State {
         let repair = rules.repair(self.catalog, self.regions.map(|region| region.own));
         let mut actions: Vec<_> =
             repair.map(|(catalog, lost)| Action::Repair { catalog, lost }).into_iter().collect();
-        for Shift { number, to, .. } in &catalog.shifts {
-            let own = self.regions[index_of(*to)].own;
-            if let Some(decision) = own.and_then(|own| rules.ownerships[own].decision_on(*number)) {
+        for shift @ Shift { number, from, to, .. } in &catalog.shifts {
+            let [source, target] = [from, to].map(|id| self.regions[index_of(*id)].own);
+            // The catalog does not trust a source that may have lost its seal.
+            let has_withdrawn = source
+                .is_some_and(|own| !self.has_fallen_back && rules.ownerships[own].has_withdrawn_from(shift));
+            let decision = has_withdrawn.then_some(Decision::Refused);
+            if let Some(decision) = decision.or_else(|| rules.ownerships[target?].decision_on(*number)) {
                 let end = EndShift { number: *number, is_adopted: decision == Decision::Adopted, at_ms };
                 actions.extend(rules.apply(self.catalog, Command::EndShift(end)).map(Action::End));
             }
@@ -380,7 +385,9 @@ impl State {
                     sender.phase = Phase::Filled(sent);
                 }
             }
-            (ShiftStep::Refuse { .. }, Some(sender)) => sender.is_refused = true,
+            (ShiftStep::Refuse { .. }, Some(sender)) if index_of(sender.shift(rules).to) == region => {
+                sender.is_refused = true
+            }
             (ShiftStep::Adopt { number, .. }, _) => {
                 let newest = self.newest(rules);
                 for half in halves(&gained) {

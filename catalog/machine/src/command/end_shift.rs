@@ -1,4 +1,5 @@
-//! Ends a shift as its target has decided it. Nothing else ends a shift, because the target may serve the slots already.
+//! Ends a shift as its target has decided it. Otherwise, the target may serve the slots already. The only exception is a
+//! source that has withdrawn before its seal, without which the target adopts nothing.
 
 use crate::{CatalogState, Refusal, Reply};
 use afdg_types::Feature;

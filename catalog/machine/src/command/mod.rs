@@ -2,6 +2,7 @@
 
 mod add_regions;
 mod assign_slots;
+mod cancel_changes;
 mod change_definitions;
 mod change_pause;
 mod change_rules;
@@ -14,6 +15,7 @@ mod end_shift;
 mod find_regions;
 mod forget_node;
 mod form_cluster;
+mod interrupt_shift;
 mod keep_regions;
 mod merge_region;
 mod note_crash;
@@ -44,6 +46,7 @@ mod upgrade_cluster;
 
 pub use add_regions::AddRegions;
 pub use assign_slots::AssignSlots;
+pub use cancel_changes::CancelChanges;
 pub use change_definitions::ChangeDefinitions;
 pub use change_pause::{ChangePause, PauseChange};
 pub use change_rules::{ChangeRules, RuleChange};
@@ -56,6 +59,7 @@ pub use end_shift::EndShift;
 pub use find_regions::FindRegions;
 pub use forget_node::ForgetNode;
 pub use form_cluster::{FIRST_FORMAT_VERSION, FormCluster};
+pub use interrupt_shift::InterruptShift;
 pub use keep_regions::KeepRegions;
 pub use merge_region::MergeRegion;
 pub use note_crash::NoteCrash;
@@ -141,6 +145,8 @@ pub enum Command {
     ChangeDefinitions(ChangeDefinitions),
     RestoreDefinitions(RestoreDefinitions),
     RepairSlots(RepairSlots),
+    InterruptShift(InterruptShift),
+    CancelChanges(CancelChanges),
 }
 
 impl Command {
@@ -180,6 +186,7 @@ impl Command {
             | Command::FindRegions(_)
             | Command::AssignSlots(_) => Feature::Shifts.version(),
             Command::RepairSlots(_) => Feature::Provenance.version(),
+            Command::InterruptShift(_) | Command::CancelChanges(_) => Feature::Cancellations.version(),
             Command::ChangeTopics(command) => command.format_version(),
             Command::ChangeDefinitions(_) | Command::RestoreDefinitions(_) => Feature::Definitions.version(),
             Command::ChangePause(_) | Command::NoteCrash(_) => Feature::Holds.version(),

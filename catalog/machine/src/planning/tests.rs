@@ -178,6 +178,109 @@ fn the_number_of_moves_is_limited() {
     assert_eq!(begun, [4, 5, 6, 7]);
 }
 
+impl Grid {
+    fn start(&mut self, region: u64, from: u64, to: u64, cause: MoveCause) {
+        let planned = Move { to: NodeId(to), from: Some(NodeId(from)), cause, started_ms: 0 };
+        self.state.moves.insert(RegionId(region), planned);
+    }
+
+    fn lose(&mut self, node: u64) {
+        self.kill(node);
+        self.conditions.now_ms = 300_000;
+    }
+
+    /// Leaves only the first region, with this many bytes of rows.
+    fn keep_one(&mut self, row_bytes: u64) {
+        self.state.regions.split_off(&RegionId(2));
+        self.conditions.sizes.insert(RegionId(1), DataSize { row_bytes, segment_bytes: 100 });
+    }
+
+    fn set_free(&mut self, node: u64, free_bytes: u64) {
+        self.conditions.space.insert(NodeId(node), Space { free_bytes, reserved_bytes: 1_000 });
+    }
+
+    fn next(&self) -> Option<(u64, MoveCause)> {
+        self.state.next_move(&self.conditions).map(|planned| (planned.to.0, planned.cause))
+    }
+}
+
+#[test]
+fn a_repair_starts_although_other_moves_have_reached_the_limit_and_none_starts_beside_it() {
+    let mut grid = Grid::new(&[(1, ""), (2, ""), (3, "")], 3);
+    (4..=8).for_each(|id| grid.join(id, ""));
+    (1..=4).for_each(|region| grid.start(region, 1, 3 + region, MoveCause::Requested));
+    assert_eq!(grid.next(), None);
+    grid.lose(2);
+    assert_eq!(grid.next(), Some((8, MoveCause::Lost)));
+    assert_eq!(grid.state.displaced_move(&grid.conditions), None, "other regions can be repaired first");
+
+    grid.state.moves.clear();
+    grid.start(1, 2, 4, MoveCause::Lost);
+    grid.conditions.now_ms = 0;
+    assert_eq!(grid.next(), None);
+    grid.start(2, 1, 5, MoveCause::Drained);
+    assert_eq!(grid.state.displaced_move(&grid.conditions), None);
+    grid.start(3, 1, 6, MoveCause::Balance);
+    assert_eq!(grid.state.displaced_move(&grid.conditions), Some((RegionId(3), RegionId(1))));
+}
+
+#[test]
+fn a_move_yields_its_region_to_a_repair_unless_no_repair_can_start() {
+    let mut grid = Grid::new(&[(1, ""), (2, ""), (3, "")], 3);
+    grid.keep_one(0);
+    grid.join(4, "");
+    grid.start(1, 1, 4, MoveCause::Requested);
+    grid.lose(2);
+    assert_eq!(grid.state.displaced_move(&grid.conditions), Some((RegionId(1), RegionId(1))));
+    grid.state.settings.insert(ClusterSetting::MovesMax, 0);
+    assert_eq!(grid.state.displaced_move(&grid.conditions), None);
+}
+
+#[test]
+fn a_replica_moves_only_where_it_fits_and_only_a_repair_uses_the_reserve() {
+    let mut grid = Grid::new(&[(1, ""), (2, ""), (3, "")], 3);
+    grid.keep_one(2_000);
+    grid.join(4, "");
+    grid.join(5, "");
+    grid.state.drains.insert(NodeId(1), 0);
+    grid.set_free(4, 5_600);
+    grid.set_free(5, 5_601);
+    assert_eq!(grid.next(), Some((5, MoveCause::Drained)));
+    grid.set_free(5, 0);
+    assert_eq!(
+        (grid.next(), grid.state.moves_without_room(&grid.conditions)),
+        (None, vec![(RegionId(1), 4_100)])
+    );
+
+    grid.lose(2);
+    assert_eq!(grid.next(), Some((4, MoveCause::Lost)));
+    grid.set_free(5, 5_601);
+    assert_eq!(grid.next(), Some((5, MoveCause::Lost)));
+    grid.set_free(4, 3_600);
+    grid.set_free(5, 3_600);
+    assert_eq!(
+        (grid.next(), grid.state.moves_without_room(&grid.conditions)),
+        (None, vec![(RegionId(1), 3_100)])
+    );
+}
+
+#[test]
+fn a_node_where_a_move_has_failed_is_the_last_choice_of_a_repair() {
+    let mut grid = Grid::new(&[(1, ""), (2, ""), (3, "")], 3);
+    grid.keep_one(0);
+    grid.join(4, "");
+    grid.state.drains.insert(NodeId(1), 0);
+    grid.conditions.setbacks.insert((NodeId(4), RegionId(1)), Setback::Recent);
+    assert_eq!(grid.next(), None);
+    grid.lose(2);
+    assert_eq!(grid.next(), Some((4, MoveCause::Lost)));
+    grid.join(5, "");
+    assert_eq!(grid.next(), Some((5, MoveCause::Lost)));
+    grid.kill(5);
+    grid.conditions.setbacks.insert((NodeId(4), RegionId(1)), Setback::Fresh);
+    assert_eq!(grid.next(), None);
+}
+
 #[test]
 fn replicas_use_a_new_zone() {
     let mut grid = Grid::new(&[(1, "a"), (2, "a"), (3, "b")], 3);

@@ -5,8 +5,8 @@
 
 use super::Goal;
 use crate::{
-    AddRegions, CatalogState, Command, Conditions, DissolveRegions, KeepRegions, NodeState, RegionReport,
-    limits::REGIONS_MAX,
+    AddRegions, CatalogState, Command, Conditions, DissolveRegions, Fit, KeepRegions, NodeState,
+    RegionReport, limits::REGIONS_MAX,
 };
 use afdg_types::{ClusterSetting, ClusterSettings, NodeId, RegionId};
 use std::cmp::Reverse;
@@ -51,7 +51,7 @@ impl CatalogState {
     pub(crate) fn is_growing(&self, conditions: &Conditions) -> bool {
         self.regions_missing() > 0
             && self.obstacle_to_planning(conditions).is_none()
-            && self.add_regions(1, String::new(), conditions).is_some()
+            && self.add_regions(self.regions_missing(), String::new(), conditions).is_some()
     }
 
     /// Returns `true` if a node has joined so recently that others may follow.
@@ -81,14 +81,29 @@ impl CatalogState {
 
     fn add_regions(&self, count: usize, reason: String, conditions: &Conditions) -> Option<Command> {
         let count = count.min(usize::from(REGIONS_MAX).saturating_sub(self.regions.len())) as u16;
-        let avoid: Vec<NodeId> = conditions.short.iter().copied().collect();
-        let is_possible = count > 0 && self.place_further(1, &avoid).is_ok();
-        is_possible.then_some(Command::AddRegions(AddRegions {
-            count,
-            avoid,
-            reason,
-            at_ms: conditions.now_ms,
-        }))
+        let avoid = self.find_places(count, conditions)?;
+        Some(Command::AddRegions(AddRegions { count, avoid, reason, at_ms: conditions.now_ms }))
+    }
+
+    /// Returns the nodes that `count` new regions must avoid so that their data fits, or `None` if too few are left.
+    fn find_places(&self, count: u16, conditions: &Conditions) -> Option<Vec<NodeId>> {
+        let share = self.share_bytes(count.into(), conditions);
+        let mut avoid: Vec<NodeId> = conditions.short.iter().copied().collect();
+        loop {
+            let places = self.place_further(count, &avoid).ok().filter(|_| count > 0)?.concat();
+            let bytes_on =
+                |node: &NodeId| share.saturating_mul(places.iter().filter(|id| *id == node).count() as u64);
+            match places.iter().find(|node| !self.has_room(**node, bytes_on(node), conditions)) {
+                Some(node) => avoid.push(*node),
+                None => return Some(avoid),
+            }
+        }
+    }
+
+    /// Returns the space that an average region takes once `added` regions have got their slots.
+    pub(super) fn share_bytes(&self, added: usize, conditions: &Conditions) -> u64 {
+        let all = self.regions.keys().map(|id| conditions.replica_bytes(*id, Fit::Ample));
+        all.fold(0, u64::saturating_add) / (self.staying().count() + added).max(1) as u64
     }
 
     fn next_dissolving(&self, conditions: &Conditions) -> Option<Command> {

@@ -2,9 +2,14 @@
 
 use super::{Goal, PlannedShift, Refusals, layout::Layout};
 use crate::{
-    CatalogState, Command, Conditions, KeepRegions, NodeState, Region, RegionPhase, RemoveRegion, StartShift,
+    CatalogState, Command, Conditions, Fit, KeepRegions, NodeState, Region, RegionPhase, RemoveRegion,
+    StartShift,
 };
-use afdg_types::{ClusterSetting, ClusterSettings, NodeId, RegionId, SlotSet};
+use afdg_types::{
+    NodeId, RegionId, SlotSet,
+    planted::{Bug, planted},
+    shift::Shift,
+};
 use std::collections::BTreeSet;
 
 /// Refusals that cause no backoff. One is normal, for example after a change of the source's leader.
@@ -40,6 +45,12 @@ pub enum Obstacle {
     DiskShort(NodeId),
     #[error("region {0} lacks a replica, or has one that does not follow")]
     Incomplete(RegionId),
+    #[error("the repair of region {0} comes first")]
+    Repair(RegionId),
+    #[error("it is being cancelled")]
+    Interrupted,
+    #[error("node {node} has no room for {} MiB", bytes.div_ceil(1 << 20))]
+    NoRoom { node: NodeId, bytes: u64 },
 }
 
 impl CatalogState {
@@ -53,8 +64,7 @@ impl CatalogState {
         if let Some(command) = self.next_removal(conditions).or_else(|| self.next_withdrawal(at_ms)) {
             return Some(command);
         }
-        let may_start =
-            |shift: &PlannedShift| self.obstacle_to_shift(shift.from, shift.to, conditions).is_none();
+        let may_start = |shift: &PlannedShift| self.obstacle_to(shift, conditions).is_none();
         if let Some(requested) = self.requested_shifts().into_iter().find(may_start) {
             return Some(start(requested));
         }
@@ -73,15 +83,67 @@ impl CatalogState {
                 && self.obstacle_to_shift(from, to, conditions).is_none()
         };
         let layout = self.layout();
-        if let Some(shift) = layout.next_balancing(may_shift) {
+        if let Some(shift) = self.next_fitting(&layout, may_shift, conditions) {
             return Some(start(shift));
         }
         let is_settled = self.shifts.is_empty()
             && self.reshaping.intents.is_empty()
             && layout.next_balancing(|_, _| true).is_none();
         is_settled.then(|| {
-            layout.next_tidying(may_shift).map(start).or_else(|| self.next_split_for_load(conditions))
+            layout
+                .next_tidying(may_shift)
+                .filter(may_start)
+                .map(start)
+                .or_else(|| self.next_split_for_load(conditions))
         })?
+    }
+
+    /// Returns the next balancing shift whose data fits on the target's nodes.
+    fn next_fitting(
+        &self,
+        layout: &Layout,
+        may_shift: impl Fn(RegionId, RegionId) -> bool,
+        conditions: &Conditions,
+    ) -> Option<PlannedShift> {
+        let mut full = BTreeSet::new();
+        loop {
+            let shift = layout.next_balancing(|from, to| !full.contains(&to) && may_shift(from, to))?;
+            if self.obstacle_to(&shift, conditions).is_none() {
+                return Some(shift);
+            }
+            full.insert(shift.to);
+        }
+    }
+
+    /// Returns why the shift can't start now, even on request.
+    pub fn obstacle_to(&self, shift: &PlannedShift, conditions: &Conditions) -> Option<Obstacle> {
+        self.obstacle_to_shift(shift.from, shift.to, conditions).or_else(|| {
+            let bytes = self.shifted_bytes(shift.from, &shift.slots, conditions);
+            Some(Obstacle::NoRoom { node: self.node_without_room(shift.to, bytes, conditions)?, bytes })
+        })
+    }
+
+    /// Returns why a shift in progress waits.
+    pub fn obstacle_to_running(
+        &self,
+        shift: &Shift,
+        is_sealed: bool,
+        conditions: &Conditions,
+    ) -> Option<Obstacle> {
+        let unled = [shift.to, shift.from].into_iter().find(|id| !conditions.led.contains(id));
+        let lags = conditions.lagging.contains(&shift.to);
+        let of_copy =
+            self.region_in_repair().map(Obstacle::Repair).or(lags.then_some(Obstacle::Incomplete(shift.to)));
+        let interrupted = self.interrupted.contains(&shift.number).then_some(Obstacle::Interrupted);
+        unled.map(Obstacle::NoLeader).or(interrupted.or(of_copy).filter(|_| !is_sealed))
+    }
+
+    /// Returns why the next shift of the catalog's own plan for a region can't start now.
+    pub fn obstacle_to_own(&self, region: RegionId, conditions: &Conditions) -> Option<Obstacle> {
+        self.obstacle_to_planning(conditions).or_else(|| {
+            let shift = self.layout().next_balancing(|from, to| from == region || to == region)?;
+            self.obstacle_to(&shift, conditions)
+        })
     }
 
     /// Returns why no shift from `from` to `to` can start now, even on request.
@@ -96,6 +158,9 @@ impl CatalogState {
         }
         if conditions.is_restoring {
             return Some(Obstacle::Restoring);
+        }
+        if let Some(region) = self.region_in_repair().filter(|_| !planted(Bug::ShiftBeforeRepair)) {
+            return Some(Obstacle::Repair(region));
         }
         let of_region = |id: RegionId| {
             let is_formed = self.regions.get(&id).is_some_and(|region| region.phase == RegionPhase::Ready);
@@ -148,12 +213,17 @@ impl CatalogState {
     /// Returns the regions that are about to disappear, so that moving their replicas would be wasted. Returns none while
     /// anything holds up a merge, so that a drain never waits for one indefinitely.
     pub(crate) fn vanishing(&self, conditions: &Conditions) -> BTreeSet<RegionId> {
-        let progresses = self.obstacle_to_all(conditions).is_none()
+        let merging = || self.reshaping.intents.keys().copied().filter(|id| self.is_merging(*id));
+        let bytes = merging().map(|id| conditions.replica_bytes(id, Fit::Ample)).fold(0, u64::saturating_add);
+        let fits = |node: &NodeId| conditions.fits(*node, bytes, Fit::Ample);
+        let progresses = merging().next().is_some()
+            && self.obstacle_to_all(conditions).is_none()
+            && self.staying().all(|(_, region)| region.replicas.iter().all(fits))
             && self.have_all_reported(conditions)
             && conditions.short.is_empty()
             && self.staying().all(|(id, _)| self.is_complete(id, conditions))
             && self.reshaping.refusals.values().all(|refusals| refusals.count <= REFUSALS_TOLERATED);
-        self.reshaping.intents.keys().copied().filter(|id| progresses && self.is_merging(*id)).collect()
+        merging().filter(|_| progresses).collect()
     }
 
     /// Returns `true` if all regions with slots have a leader that has reported.
@@ -203,6 +273,13 @@ impl CatalogState {
                 intent.goal.partner().and_then(|from| Some((from, self.regions.get(&from)?.slot_set())));
             let reason = if let Some(node) = dead {
                 format!("node {node} is dead")
+            } else if intent.goal == Goal::Fill
+                && self.shifts.is_empty()
+                && self.moves.is_empty()
+                && at_ms.abs_diff(intent.since_ms) > FORMING_MS_MAX
+                && let Some(node) = self.node_without_room(*id, self.share_bytes(0, conditions), conditions)
+            {
+                format!("node {node} has no room for it")
             } else if region.phase == RegionPhase::Creating
                 && at_ms.abs_diff(intent.since_ms) > FORMING_MS_MAX
             {
@@ -230,10 +307,6 @@ impl CatalogState {
         let all = self.regions.keys().map(|id| (*id, self.slots_after_shifts(*id)));
         let (merging, staying) = all.partition(|(id, _)| self.is_merging(*id));
         Layout::new(staying, merging)
-    }
-
-    fn moves_max(&self) -> u64 {
-        ClusterSettings::of(&self.settings).get(ClusterSetting::MovesMax)
     }
 }
 

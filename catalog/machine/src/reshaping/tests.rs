@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::{
-    CatalogMachine, Command, Conditions, DrainNode, EndMove, EndShift, FormCluster, NodeState, Outcome,
-    PlacePerNode, PlaceRegions, PlannedMove, PreferLeaders, RaiseFormat, RegionPhase, RegionReady,
-    RegionReport, RegisterNode, RequestedBy, SetClusterSettings, SetNodeState, SplitRegion, StartMove,
+    CancelChanges, CatalogMachine, Command, Conditions, DataSize, DrainNode, EndMove, EndShift, FormCluster,
+    Move, MoveCause, NodeState, Outcome, PlacePerNode, PlaceRegions, PlannedMove, PreferLeaders, RaiseFormat,
+    RegionPhase, RegionReady, RegionReport, RegisterNode, RequestedBy, SetClusterSettings, SetNodeState,
+    Space, SplitRegion, StartMove,
 };
 use afdg_types::{ClusterId, ClusterSetting, Feature, NodeId};
 use bytes::Bytes;
@@ -369,4 +370,57 @@ fn load_adds_a_bounded_number_of_regions_which_stay_while_it_lasts() {
     assert_eq!(regions_with(|slots| spread(slots, 120)), 8);
     assert_eq!(regions_with(|slots| spread(slots, 70)), 8);
     assert_eq!(regions_with(|slots| spread(slots, 36)), 5);
+}
+
+#[test]
+fn a_region_is_added_only_once_its_data_fits_on_its_nodes() {
+    let mut grid = Grid::new(3, 0);
+    let size = DataSize { row_bytes: 2 * GIB, segment_bytes: 0 };
+    grid.conditions.sizes = (1..=4).map(|id| (RegionId(id), size)).collect();
+    let space = |free_gib| Space { free_bytes: free_gib * GIB, reserved_bytes: GIB };
+    grid.conditions.space = (1..=3).map(|node| (NodeId(node), space(4))).collect();
+    grid.join(1);
+    let work = grid.settle();
+    assert_eq!((grid.state().regions.len(), work.shifts, work.moves), (3, 0, 2), "replicas move instead");
+
+    grid.conditions.space = [(NodeId(1), space(8)), (NodeId(2), space(4)), (NodeId(3), space(8))].into();
+    grid.settle();
+    let added = &grid.state().regions[&RegionId(4)];
+    assert!(!added.slots.is_empty() && !added.replicas.contains(&NodeId(2)), "{added:?}");
+}
+
+#[test]
+fn a_requested_shift_waits_for_room_and_for_repairs_and_can_be_cancelled() {
+    let mut grid = Grid::new(3, 2);
+    grid.conditions.sizes.insert(RegionId(1), DataSize { row_bytes: GIB, segment_bytes: 0 });
+    grid.conditions.space.insert(NodeId(2), Space { free_bytes: GIB, reserved_bytes: 0 });
+    grid.split(1);
+    grid.run(Command::RegionReady(RegionReady { region: RegionId(3), at_ms: 0 }));
+    let reports = grid.state().regions.keys().map(|id| (*id, RegionReport::default())).collect();
+    let mut conditions = Conditions { reports, ..grid.conditions.clone() };
+    let (mut state, planned) = (grid.state().clone(), grid.state().requested_shifts().remove(0));
+    assert_eq!(
+        state.obstacle_to(&planned, &conditions),
+        Some(Obstacle::NoRoom { node: NodeId(2), bytes: GIB })
+    );
+    conditions.space.clear();
+    state
+        .moves
+        .insert(RegionId(2), Move { to: NodeId(1), from: None, cause: MoveCause::Missing, started_ms: 0 });
+    assert_eq!(state.obstacle_to(&planned, &conditions), Some(Obstacle::Repair(RegionId(2))));
+
+    grid.run(grid.state().next_reshaping(&conditions).unwrap());
+    let requested_by = RequestedBy { actor: "ann".to_owned(), reason: "why".to_owned() };
+    grid.run(Command::CancelChanges(CancelChanges { region: RegionId(1), requested_by, at_ms: 0 }));
+    let action = "cancel the split that fills region 3, and the shift from region 1 to region 3";
+    assert_eq!(
+        (&grid.state().interrupted, grid.state().audit.back().unwrap().action.as_str()),
+        (&[1].into(), action)
+    );
+    let mut restored = CatalogMachine::default();
+    restored.restore(&grid.rows).unwrap();
+    assert_eq!(**restored.state(), *grid.state());
+    grid.run(Command::EndShift(EndShift { number: 1, is_adopted: false, at_ms: 0 }));
+    assert_eq!((grid.settle().shifts, grid.state().regions.len(), grid.state().interrupted.len()), (0, 2, 0));
+    assert_eq!(grid.state().cancellable(RegionId(1)), Err(Refusal::NothingToCancel { region: RegionId(1) }));
 }

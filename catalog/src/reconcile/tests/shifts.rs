@@ -6,7 +6,10 @@ use crate::{
     shifts::unknown_regions,
 };
 use afdg_catalog_machine::{FindRegions, MergeRegion, RequestedBy, SplitRegion};
-use afdg_types::{Feature, Slot, SlotRange, SlotSet, shift::Ownership};
+use afdg_types::{
+    Feature, Slot, SlotRange, SlotSet,
+    shift::{Ownership, Transfer},
+};
 
 /// Returns a catalog without a configured number of regions, with two nodes.
 fn default_cluster() -> Catalog {
@@ -99,6 +102,38 @@ fn only_the_target_ends_a_shift_and_a_merge_survives_a_refusal() {
     catalog.owns(2, 2, &[(0, 8_192, 16_383), (2, 0, 8_191)]).leads = false;
     assert_eq!(catalog.go(0), ["end 2, adopted: true", "remove 1"]);
     assert!(catalog.state().was_removed(RegionId(1)) && catalog.state().is_ready());
+}
+
+#[test]
+fn a_shift_ends_without_its_lost_target_only_if_the_source_can_never_have_sealed() {
+    let ends = |change: fn(&mut Seen)| {
+        let mut catalog = two_regions();
+        let requested_by = RequestedBy { actor: "ann".to_owned(), reason: "why".to_owned() };
+        catalog.log.apply(Command::MergeRegion(MergeRegion {
+            region: RegionId(1),
+            into: None,
+            requested_by,
+            at_ms: 0,
+        }));
+        assert_eq!(catalog.go(0), ["shift 1: 1 -> 2"]);
+        catalog.view.nodes.remove(&NodeId(2));
+        let (node, from, to) = (NodeId(2), NodeState::Live, NodeState::Dead);
+        catalog.log.apply(Command::SetNodeState(SetNodeState { node, from, to, at_ms: 0 }));
+        assert!(catalog.go(0).is_empty());
+        catalog.owns(1, 1, &[(0, 0, 8_191)]).ownership.as_mut().map(Arc::make_mut).unwrap().last_shift = 1;
+        change(catalog.view.nodes.get_mut(&NodeId(1)).unwrap());
+        catalog.go(0) == ["end 1, adopted: false"]
+    };
+    fn source(seen: &mut Seen) -> &mut Report {
+        seen.replicas.get_mut(&RegionId(1)).unwrap()
+    }
+    assert!(ends(|_| {}));
+    assert!(!ends(|seen| seen.accepts_older_data = true));
+    assert!(!ends(|seen| source(seen).term = Term(afdg_replication::TERMS_SKIPPED + 3)));
+    assert!(!ends(|seen| {
+        let own = source(seen).ownership.as_mut().map(Arc::make_mut).unwrap();
+        own.transfer = Some(Transfer::Sealed { slots: own.slots(), to: RegionId(2) });
+    }));
 }
 
 #[test]

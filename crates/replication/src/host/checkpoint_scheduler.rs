@@ -1,6 +1,6 @@
 //! Decides when each group of a server is checkpointed. [`crate::checkpoint`] makes the checkpoints.
 
-use super::{CheckpointPolicy, compactor::Compactor};
+use super::{CheckpointPolicy, compactor::Compactor, log_cleaner::LogCleaner};
 use crate::{DiskSpace, wal::Wal};
 use afdg_runtime::Tasks;
 use futures::future::BoxFuture;
@@ -18,6 +18,8 @@ const IDLE_BYTES_MIN: usize = 256 * 1024;
 const IDLE_GROWTH_MAX: usize = 32 * 1024;
 /// Checkpoints are behind at this multiple of the sizes that start one.
 const BEHIND_FACTOR: usize = 6;
+/// A group whose own entries reach this multiple of the log's size takes no writes, before it stops all others.
+const GROUP_LOG_FACTOR: u64 = 3;
 /// On a small disk, the limits of memory and of the log are at most these parts of the disk. Otherwise, the next checkpoints
 /// could need more space than the disk's reserve.
 const MEMORY_DISK_PART: u64 = 16;
@@ -84,10 +86,15 @@ impl CheckpointScheduler {
         changed.map(|group| group.checkpointed_at.elapsed()).max().unwrap_or_default()
     }
 
-    /// Returns `true` if the changed rows of one group, or the log, are far above the thresholds.
-    pub fn is_behind(&self, dirty_bytes: usize, wal_bytes: u64) -> bool {
+    /// Returns `true` if the changed rows or the entries of one group are far above the thresholds.
+    pub fn is_behind(&self, dirty_bytes: usize, log_bytes: usize) -> bool {
         dirty_bytes > BEHIND_FACTOR * self.policy.group_dirty_bytes
-            || wal_bytes > BEHIND_FACTOR as u64 * self.policy.wal_bytes
+            || log_bytes as u64 > GROUP_LOG_FACTOR * self.policy.wal_bytes
+    }
+
+    /// Returns `true` if the log of all groups is far above its threshold.
+    pub fn is_log_full(&self, wal_bytes: u64) -> bool {
+        wal_bytes > BEHIND_FACTOR as u64 * self.policy.wal_bytes
     }
 
     /// Returns `true` if the changed rows of all groups together exceed the limit of memory.
@@ -113,10 +120,16 @@ impl CheckpointScheduler {
     }
 
     /// Checkpoints the groups that are due, in rounds. Calls `before_round` at the start of each, and lets
-    /// `compactor` work at the end. Never returns.
+    /// `cleaner` and `compactor` work at the end. Never returns.
     ///
     /// A checkpoint that fails or takes too long is reported to `tasks`, which stops the server.
-    pub async fn run(&self, wal: &Wal, tasks: &Tasks, mut compactor: Compactor, before_round: impl Fn()) {
+    pub async fn run(
+        &self,
+        wal: &Wal,
+        tasks: &Tasks,
+        (mut cleaner, mut compactor): (LogCleaner<'_>, Compactor),
+        before_round: impl Fn(),
+    ) {
         let time_max = Duration::from_millis(self.policy.time_max_ms);
         let look_every = Duration::from_millis(self.policy.look_every_ms);
         let mut look = interval(look_every);
@@ -130,8 +143,14 @@ impl CheckpointScheduler {
             let mut due = self.due_for_memory(!is_compacting);
             let log_bytes = wal.status().bytes;
             let log_idle_time = log_idle.measure(log_bytes);
-            if log_bytes >= self.disk.at_most_part(self.policy.wal_bytes, LOG_DISK_PART) {
+            let log_bytes_max = self.disk.at_most_part(self.policy.wal_bytes, LOG_DISK_PART);
+            let mut log_bytes_wanted = None;
+            if log_bytes >= log_bytes_max {
                 due.extend(groups_that_keep_log(wal));
+                log_bytes_wanted = Some(log_bytes_max);
+            }
+            if self.shortens_log(wal, log_idle_time) {
+                log_bytes_wanted = Some(log_bytes_max.min(LOG_BYTES_MIN));
             }
             if due.is_empty() && !is_compacting {
                 due.extend(self.due_for_disk(wal, log_idle_time));
@@ -151,6 +170,9 @@ impl CheckpointScheduler {
                     }
                 }
             }
+            if let Some(bytes) = log_bytes_wanted {
+                cleaner.work(bytes, |group| self.log_bytes_of(group)).await;
+            }
             match timeout(time_max, compactor.work(look_every * 4 / 5)).await {
                 Ok(is_unfinished) => is_compacting = is_unfinished,
                 Err(_) => tasks.fail(format!("a step of a compaction has taken more than {time_max:?}")),
@@ -158,13 +180,23 @@ impl CheckpointScheduler {
         }
     }
 
+    fn log_bytes_of(&self, group: u64) -> usize {
+        self.groups.lock().get(&group).map_or(0, |group| group.replica.log_bytes())
+    }
+
+    /// Returns `true` if the log should become as short as it can.
+    fn shortens_log(&self, wal: &Wal, log_idle_time: Duration) -> bool {
+        let is_idle = log_idle_time >= Duration::from_millis(self.policy.idle_ms);
+        (self.disk.is_short() || is_idle) && wal.status().bytes >= LOG_BYTES_MIN
+    }
+
     /// Returns a group whose checkpoint may free disk space, in its rows or in the log.
     fn due_for_disk(&self, wal: &Wal, log_idle_time: Duration) -> Option<u64> {
         let idle = Duration::from_millis(self.policy.idle_ms);
         let is_short = self.disk.is_short();
         let wait_max = if is_short { idle / SHORT_IDLE_PART } else { idle.saturating_mul(IDLE_TIMES_MAX) };
-        let shortens_log = (is_short || log_idle_time >= idle) && wal.status().bytes >= LOG_BYTES_MIN;
-        let keep_log = if shortens_log { groups_that_keep_log(wal) } else { Vec::new() };
+        let keep_log =
+            if self.shortens_log(wal, log_idle_time) { groups_that_keep_log(wal) } else { Vec::new() };
         let groups = self.groups.lock();
         let due =
             groups.iter().filter(|(id, group)| keep_log.contains(id) || group.may_delete_rows(wait_max));
@@ -178,7 +210,9 @@ impl CheckpointScheduler {
         due.extend(self.overflowing());
         let mut idle = None;
         for (id, group) in self.groups.lock().iter_mut() {
-            if group.replica.dirty_bytes() >= self.policy.group_dirty_bytes {
+            if group.replica.dirty_bytes() >= self.policy.group_dirty_bytes
+                || group.replica.log_bytes() as u64 >= self.policy.wal_bytes
+            {
                 due.insert(*id);
             }
             group.note_growth();

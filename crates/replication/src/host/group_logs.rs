@@ -8,6 +8,7 @@ use crate::{
     substitutes::Witness,
     wal::{RecoveredGroup, Wal},
 };
+use afdg_types::planted::{Bug, planted};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 use std::{
@@ -98,7 +99,16 @@ impl GroupLogs {
     pub fn keeps_promise_only(&self, group: u64) -> bool {
         let recovered = self.recovered.lock();
         let kept = recovered.get(&group).filter(|recovered| recovered.entries.is_empty());
-        kept.is_some_and(|kept| promised_by(kept).is_ok_and(|last| last.is_some() || kept.purged.is_none()))
+        let is_blank = |kept: &RecoveredGroup| kept.purged.is_none() && !planted(Bug::EmptyPromiseReported);
+        kept.is_some_and(|kept| promised_by(kept).is_ok_and(|last| last.is_some() || is_blank(kept)))
+    }
+
+    /// Returns the size of the entries of a group that was not opened.
+    pub(super) fn unopened_bytes(&self, group: u64) -> usize {
+        self.recovered
+            .lock()
+            .get(&group)
+            .map_or(0, |kept| kept.entries.iter().map(|(_, entry)| entry.len()).sum())
     }
 
     /// Returns the last entry that this server had when it left the group. See [`crate::leave`].

@@ -91,9 +91,14 @@ impl CopyIn {
         })
     }
 
-    /// Receives everything. See [`Self::complete`].
-    pub async fn run(mut self) -> Result<(SnapshotMeta, Replacement), CopyFailed> {
-        while !self.prepare(Instant::now() + STEP).await? {}
+    /// Receives everything, and calls `note_progress` after each step of a long copy. See [`Self::complete`].
+    pub async fn run(
+        mut self,
+        mut note_progress: impl FnMut(),
+    ) -> Result<(SnapshotMeta, Replacement), CopyFailed> {
+        while !self.prepare(Instant::now() + STEP).await? {
+            note_progress();
+        }
         self.complete().await
     }
 

@@ -115,7 +115,13 @@ impl Links {
     /// Returns `true` if the server has reported on the current connection that its disk is nearly full.
     pub fn is_short_of_disk(&self, server: u64) -> bool {
         let links = self.links.lock();
-        links.get(&server).is_some_and(|link| link.disk_is_short.load(Ordering::Relaxed))
+        links.get(&server).is_some_and(|link| link.room.disk_is_short.load(Ordering::Relaxed))
+    }
+
+    /// Returns `true` if the server has reported on the current connection that its log is full.
+    pub fn has_full_log(&self, server: u64) -> bool {
+        let links = self.links.lock();
+        links.get(&server).is_some_and(|link| link.room.log_is_full.load(Ordering::Relaxed))
     }
 
     /// Asks a follower to copy this leader's rows. Returns its vote. The vote is empty if only the
@@ -197,7 +203,7 @@ struct Link {
     /// Set after the server has responded.
     connected: Arc<AtomicBool>,
     /// Reported by the server's last response.
-    disk_is_short: Arc<AtomicBool>,
+    room: Arc<PeerRoom>,
     /// The connection has ended. The transport may keep the queue open for longer.
     ended: Arc<AtomicBool>,
     /// Requests that wait for a frame.
@@ -207,12 +213,18 @@ struct Link {
     next_id: Arc<AtomicU64>,
 }
 
+#[derive(Default)]
+struct PeerRoom {
+    disk_is_short: AtomicBool,
+    log_is_full: AtomicBool,
+}
+
 /// The state that a link shares with the task that runs its connection.
 struct Connection {
     address: Arc<str>,
     connected: Arc<AtomicBool>,
     ended: Arc<AtomicBool>,
-    disk_is_short: Arc<AtomicBool>,
+    room: Arc<PeerRoom>,
     pending: Pending,
     unreachable: Arc<Episodes>,
 }
@@ -225,7 +237,7 @@ impl Link {
             address: address.into(),
             address_index,
             connected: Arc::default(),
-            disk_is_short: Arc::default(),
+            room: Arc::default(),
             ended: Arc::default(),
             queue,
             pending: Pending::default(),
@@ -239,7 +251,7 @@ impl Link {
             address: Arc::clone(&self.address),
             connected: Arc::clone(&self.connected),
             ended: Arc::clone(&self.ended),
-            disk_is_short: Arc::clone(&self.disk_is_short),
+            room: Arc::clone(&self.room),
             pending: Arc::clone(&self.pending),
             unreachable,
         }
@@ -325,7 +337,7 @@ async fn exchange(
     queued: mpsc::Receiver<PeerMessage>,
     connection: &Connection,
 ) -> String {
-    let Connection { address, connected, disk_is_short, pending, unreachable, .. } = connection;
+    let Connection { address, connected, room, pending, unreachable, .. } = connection;
     let mut request = Request::new(frames(queued));
     request.metadata_mut().insert(MEANT_FOR, server.into());
     match client.exchange(request).await {
@@ -340,7 +352,8 @@ async fn exchange(
                 match answers.message().await {
                     Ok(Some(frame)) => {
                         if let Some(last) = frame.messages.last() {
-                            disk_is_short.store(last.disk_is_short, Ordering::Relaxed);
+                            room.disk_is_short.store(last.disk_is_short, Ordering::Relaxed);
+                            room.log_is_full.store(last.log_is_full, Ordering::Relaxed);
                         }
                         deliver(address, frame.messages, pending);
                     }

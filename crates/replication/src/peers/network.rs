@@ -413,7 +413,7 @@ impl RaftNetworkV2<Types> for PeerNetwork {
             result = self.links.install_snapshot(request) => {
                 match &result {
                     Ok(body) if body.is_empty() => self.problems.note_copied_part(),
-                    Ok(_) => self.problems.forget_copies(),
+                    Ok(_) => self.problems.note_complete_copy(),
                     Err(error) => {
                         self.problems.note_failed_copy(self.group, self.target, error.to_string());
                     }

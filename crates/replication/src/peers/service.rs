@@ -17,7 +17,14 @@ use afdg_types::{GridError, Reason, Role, limits::FRAME_BYTES_MAX};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use parking_lot::RwLock;
-use std::{collections::HashMap, pin::Pin, sync::Arc};
+use std::{
+    collections::HashMap,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -54,6 +61,7 @@ pub struct PeerService {
     /// Why the replicas of groups have not started yet, as far as known.
     not_started: Arc<RwLock<HashMap<u64, String>>>,
     disk_space: DiskSpace,
+    is_log_full: Arc<AtomicBool>,
     copies: CopiesOut,
 }
 
@@ -71,7 +79,18 @@ pub type PeerEndpoint = PeersOnly<PeerServer<Receiver>>;
 
 impl PeerService {
     pub fn new(disk_space: DiskSpace, copies: CopiesOut) -> Self {
-        Self { groups: Arc::default(), not_started: Arc::default(), disk_space, copies }
+        Self {
+            groups: Arc::default(),
+            not_started: Arc::default(),
+            disk_space,
+            is_log_full: Arc::default(),
+            copies,
+        }
+    }
+
+    /// Sets what responses say about this server's log.
+    pub fn set_log_full(&self, is_full: bool) {
+        self.is_log_full.store(is_full, Relaxed);
     }
 
     pub fn add(&self, group: u64, handler: Arc<dyn GroupHandler>) {
@@ -134,7 +153,16 @@ impl Receiver {
     fn handle(&self, request: PeerMessage) -> BoxFuture<'static, PeerMessage> {
         let PeerMessage { request_id, group, kind, stream, body, to, acknowledged, .. } = request;
         let disk_is_short = self.groups.disk_space.is_short();
-        let answer = PeerMessage { request_id, group, kind, stream, disk_is_short, ..PeerMessage::default() };
+        let log_is_full = self.groups.is_log_full.load(Relaxed);
+        let answer = PeerMessage {
+            request_id,
+            group,
+            kind,
+            stream,
+            disk_is_short,
+            log_is_full,
+            ..PeerMessage::default()
+        };
         let handler = match (self.group(to, group), PeerKind::try_from(kind)) {
             (Ok(handler), Ok(kind)) if kind != PeerKind::Unspecified => {
                 handler.handle(kind, body, acknowledged)

@@ -353,6 +353,11 @@ impl SegmentFiles {
         Ok(())
     }
 
+    /// Returns the size of all segments that are not deleted.
+    pub fn bytes(&self) -> u64 {
+        self.ledger().bytes()
+    }
+
     pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock()
     }

@@ -127,6 +127,11 @@ impl Ledger {
         self.files.get(&id).map_or(0, |file| file.applied)
     }
 
+    pub fn bytes(&self) -> u64 {
+        let present = self.files.iter().filter(|(id, _)| !self.deleted.contains_key(id));
+        present.map(|(_, file)| file.applied).sum()
+    }
+
     pub fn unwritten_bytes(&self) -> usize {
         self.unwritten_bytes
     }

@@ -2,7 +2,7 @@
 
 use super::{
     record::{Body, Record, State},
-    segment::{HEADER_BYTES, Header},
+    segment::{FORMAT_VERSION, HEADER_BYTES, Header},
 };
 use bytes::{Bytes, BytesMut};
 
@@ -30,7 +30,7 @@ pub fn header(data: &[u8]) {
 
 pub fn segments() -> Vec<Vec<u8>> {
     let mut bytes = BytesMut::new();
-    Header { states: 1, first_sequence: 3 }.encode(&mut bytes);
+    Header { version: FORMAT_VERSION, states: 1, first_sequence: 3 }.encode(&mut bytes);
     let some = || Bytes::from("some bytes");
     let state = State { vote: Some(some()), purged: Some((3, some())), range: Some((4, 9)), committed: None };
     let bodies = [
@@ -42,6 +42,7 @@ pub fn segments() -> Vec<Vec<u8>> {
         Body::Truncate { from: 4 },
         Body::Purge { upto: 5, mark: some() },
         Body::Remove,
+        Body::Carried { index: 4, entry: some() },
     ];
     for body in bodies {
         Record::new(5, body).encode(&mut bytes);

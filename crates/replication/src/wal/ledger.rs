@@ -6,7 +6,10 @@
 
 use super::record::{Body, State};
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::Range,
+};
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
@@ -30,17 +33,17 @@ pub(super) struct Group {
     pub vote: Option<Bytes>,
     pub committed: Option<Bytes>,
     pub purged: Option<(u64, Bytes)>,
-    /// Locations of the entries, in ascending order of indexes and segments.
+    /// Locations of the entries, in ascending order of indexes.
     spans: VecDeque<Span>,
     /// Index of the next entry. `None` if the first entry may have any index.
     next: Option<u64>,
 }
 
 /// Entries `first..end`, all in one segment.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Span {
     /// First sequence number of the segment. `None` if the segment was deleted before recovery. A later
-    /// record must then remove these entries.
+    /// record must then remove or carry these entries.
     segment: Option<u64>,
     first: u64,
     end: u64,
@@ -52,19 +55,28 @@ impl Ledger {
         self.segments.back().map_or(0, |segment| segment.first_sequence + segment.records)
     }
 
+    /// Returns the oldest segment, unless it is the last one.
+    pub fn oldest(&self) -> Option<&Segment> {
+        self.segments.front().filter(|_| self.segments.len() > 1)
+    }
+
+    /// Returns the groups with entries in the [oldest](Self::oldest) segment.
     pub fn oldest_groups(&self) -> Vec<u64> {
-        if self.segments.len() < 2 {
-            return Vec::new();
-        }
-        let oldest = self.segments.front().map(|segment| segment.first_sequence);
-        self.groups.iter().filter(|(_, group)| group.starts_in() == oldest).map(|(&id, _)| id).collect()
+        let Some(oldest) = self.oldest() else { return Vec::new() };
+        let is_there = |group: &Group| group.entries_in(oldest.first_sequence).next().is_some();
+        self.groups.iter().filter(|(_, group)| is_there(group)).map(|(&id, _)| id).collect()
     }
 
     /// Returns the oldest segment if no group has entries in it and it is not the last one.
     pub fn deletable(&self) -> Option<u64> {
-        let oldest = self.segments.front().filter(|_| self.segments.len() > 1)?.first_sequence;
-        let pinned = self.groups.values().any(|group| group.starts_in() == Some(oldest));
-        (!pinned).then_some(oldest)
+        self.oldest().map(|oldest| oldest.first_sequence).filter(|_| self.oldest_groups().is_empty())
+    }
+
+    /// Returns `true` if the group has this entry, and its newest record is in `segment`.
+    pub fn is_in(&self, segment: u64, group: u64, index: u64) -> bool {
+        self.groups
+            .get(&group)
+            .is_some_and(|group| group.entries_in(segment).any(|span| span.contains(&index)))
     }
 
     /// Enters a record that is stored in `segment`.
@@ -93,6 +105,13 @@ impl Ledger {
             Body::State(state) => {
                 let oldest = self.segments.front().is_none_or(|oldest| oldest.first_sequence == segment);
                 return self.enter_state(group, state, oldest);
+            }
+            Body::Carried { index, .. } => {
+                let is_known =
+                    self.groups.get_mut(&group).is_some_and(|known| known.relocate(segment, *index));
+                if !is_known {
+                    return Err(format!("entry {index} of group {group} is carried, but does not exist"));
+                }
             }
             Body::Begin { .. } => {}
         }
@@ -144,10 +163,6 @@ impl Group {
         Some((self.spans.front().map_or(next, |span| span.first), next))
     }
 
-    pub fn entries(&self) -> u64 {
-        self.range().map_or(0, |(first, next)| next - first)
-    }
-
     /// Returns a range of entries that no record has removed although their segment was deleted.
     pub fn missing(&self) -> Option<(u64, u64)> {
         self.spans.iter().find(|span| span.segment.is_none()).map(|span| (span.first, span.end))
@@ -167,8 +182,28 @@ impl Group {
         self.next.is_some_and(|next| from < next)
     }
 
-    fn starts_in(&self) -> Option<u64> {
-        self.spans.front()?.segment
+    fn entries_in(&self, segment: u64) -> impl Iterator<Item = Range<u64>> {
+        self.spans.iter().filter(move |span| span.segment == Some(segment)).map(|span| span.first..span.end)
+    }
+
+    /// Records that an entry is in `segment` from now on. Returns `false` if there is no such entry.
+    fn relocate(&mut self, segment: u64, index: u64) -> bool {
+        let at = self.spans.partition_point(|span| span.end <= index);
+        let Some(old) = self.spans.get(at).copied().filter(|span| span.first <= index) else { return false };
+        self.spans.remove(at);
+        let moved = Span { segment: Some(segment), first: index, end: index + 1 };
+        let parts = [Span { end: index, ..old }, moved, Span { first: moved.end, ..old }];
+        let mut at = at;
+        for part in parts.into_iter().filter(|part| part.first < part.end) {
+            match at.checked_sub(1).map(|before| &mut self.spans[before]) {
+                Some(before) if before.segment == part.segment => before.end = part.end,
+                _ => {
+                    self.spans.insert(at, part);
+                    at += 1;
+                }
+            }
+        }
+        true
     }
 
     fn append(&mut self, segment: u64, index: u64) -> Result<(), String> {

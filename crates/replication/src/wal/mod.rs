@@ -5,12 +5,14 @@
 //!
 //! The [`writer`] combines all waiting operations into one append and one fsync. On disk, the log is a
 //! sequence of segments ([`segment`]) that contain checksummed records ([`record`]). The [`ledger`] tracks
-//! which records are still needed. The writer and [`recovery`] apply the same ledger rules.
+//! which records are still needed. The writer and [`recovery`] apply the same ledger rules. [`carry`] moves
+//! entries that stay for long to the newest segment.
 //!
 //! The log does not interpret its content: entries, votes and marks are bytes, and a group is a number. It
 //! does not serve reads. Callers keep the entries that they need, and get them back from [`Wal::open`] after
 //! a restart.
 
+mod carry;
 pub(crate) mod decoders;
 mod ledger;
 mod record;
@@ -118,6 +120,8 @@ pub struct Wal {
 /// State shared by the writer and the handles. The writer locks the ledger while it enters one batch, never
 /// during a write.
 struct Shared {
+    disk: Arc<dyn Disk>,
+    folder: PathBuf,
     ledger: Mutex<Ledger>,
     queued_bytes: AtomicUsize,
     durable_records: AtomicU64,
@@ -143,6 +147,8 @@ impl Wal {
     ) -> Result<(Wal, BTreeMap<u64, RecoveredGroup>), WalError> {
         let recovery::Recovered { ledger, groups, active } = recovery::recover(&*disk, &folder).await?;
         let shared = Arc::new(Shared {
+            disk,
+            folder,
             durable_records: AtomicU64::new(ledger.next_sequence()),
             ledger: Mutex::new(ledger),
             queued_bytes: AtomicUsize::new(0),
@@ -150,7 +156,7 @@ impl Wal {
         });
         let (ops, receiver) = mpsc::unbounded_channel();
         let (failure, failed) = watch::channel(None);
-        let writer = Writer::new(disk, folder, options, shared.clone(), receiver, failure, active);
+        let writer = Writer::new(options, shared.clone(), receiver, failure, active);
         tokio::spawn(writer.run());
         Ok((Wal { ops, shared, failed }, groups))
     }
@@ -217,6 +223,11 @@ impl Wal {
     /// checkpointed next. Empty while there is only one segment, since the writer still appends to it.
     pub fn oldest_groups(&self) -> Vec<u64> {
         self.shared.ledger().oldest_groups()
+    }
+
+    /// Returns the index of the group's first entry that is not purged.
+    pub fn first_index(&self, group: u64) -> Option<u64> {
+        Some(self.shared.ledger().groups.get(&group)?.range()?.0)
     }
 
     /// Waits until the log can't be written anymore, and returns the reason.

@@ -13,6 +13,7 @@
 //! | 6 remove | empty: removes the group |
 //! | 7 begin (group 0) | sequence u64, offset u64 of this record: the first record of one append |
 //! | 8 state | a group's state at the start of a segment, see [`State`] |
+//! | 9 carried (version 2) | index u64, the bytes of an entry that an older segment contains |
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -40,6 +41,7 @@ pub(super) enum Body {
     Remove,
     Begin { sequence: u64, offset: u64 },
     State(State),
+    Carried { index: u64, entry: Bytes },
 }
 
 /// A group's state without its entries.
@@ -64,7 +66,9 @@ impl Record {
     /// Size of the encoded payload. An upper bound for state records, exact for all others.
     fn payload_bytes(&self) -> usize {
         match &self.body {
-            Body::Entry { entry: bytes, .. } | Body::Purge { mark: bytes, .. } => 8 + bytes.len(),
+            Body::Entry { entry: bytes, .. }
+            | Body::Carried { entry: bytes, .. }
+            | Body::Purge { mark: bytes, .. } => 8 + bytes.len(),
             Body::Vote(bytes) | Body::Committed(bytes) => bytes.len(),
             Body::Truncate { .. } => 8,
             Body::Remove => 0,
@@ -93,7 +97,9 @@ impl Record {
         out.put_u8(self.kind());
         out.put_u64_le(self.group);
         match &self.body {
-            Body::Entry { index, entry: bytes } | Body::Purge { upto: index, mark: bytes } => {
+            Body::Entry { index, entry: bytes }
+            | Body::Carried { index, entry: bytes }
+            | Body::Purge { upto: index, mark: bytes } => {
                 out.put_u64_le(*index);
                 out.put_slice(bytes);
             }
@@ -124,6 +130,7 @@ impl Record {
             Body::Remove => 6,
             Body::Begin { .. } => BEGIN_KIND,
             Body::State(_) => 8,
+            Body::Carried { .. } => 9,
         }
     }
 
@@ -164,6 +171,7 @@ impl Record {
             6 => Body::Remove,
             BEGIN_KIND => Body::Begin { sequence: number(&mut framed)?, offset: number(&mut framed)? },
             8 => Body::State(State::decode(&mut framed)?),
+            9 => Body::Carried { index: number(&mut framed)?, entry: std::mem::take(&mut framed) },
             unknown => return Err(format!("no record has kind {unknown}")),
         };
         if !framed.is_empty() {

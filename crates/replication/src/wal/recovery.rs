@@ -18,7 +18,7 @@ use afdg_runtime::Disk;
 use afdg_types::planted::{Bug, planted};
 use bytes::Bytes;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
 };
@@ -107,8 +107,8 @@ enum End {
 #[derive(Default)]
 struct Replay {
     ledger: Ledger,
-    /// The entries of each group, up to its last one. Those of deleted segments are missing.
-    entries: BTreeMap<u64, VecDeque<Bytes>>,
+    /// The entries of each group by index. Those of deleted segments are missing.
+    entries: BTreeMap<u64, BTreeMap<u64, Bytes>>,
 }
 
 impl Replay {
@@ -261,6 +261,7 @@ impl Replay {
         // Copied, so that a small entry does not keep its whole segment in memory.
         let body = match body {
             Body::Entry { index, entry } => Body::Entry { index, entry: copy(&entry) },
+            Body::Carried { index, entry } => Body::Carried { index, entry: copy(&entry) },
             Body::Vote(vote) => Body::Vote(copy(&vote)),
             Body::Committed(bytes) => Body::Committed(copy(&bytes)),
             Body::Purge { upto, mark } => Body::Purge { upto, mark: copy(&mark) },
@@ -279,27 +280,19 @@ impl Replay {
             }
             body @ (Body::Truncate { .. } | Body::Remove) => body,
         };
-        let before = self.ledger.groups.get(&group).and_then(|group| group.range());
         self.ledger.enter(sequence, group, &body)?;
-        self.keep_entries(group, before, body);
+        self.keep_entries(group, body);
         Ok(())
     }
 
-    fn keep_entries(&mut self, group: u64, before: Option<(u64, u64)>, body: Body) {
+    fn keep_entries(&mut self, group: u64, body: Body) {
         let entries = self.entries.entry(group).or_default();
-        let now = self.ledger.groups.get(&group);
         match body {
-            Body::Entry { entry, .. } => entries.push_back(entry),
-            Body::Truncate { .. } => {
-                let next = |range: Option<(u64, u64)>| range.map_or(0, |(_, next)| next);
-                let removed = next(before) - next(now.and_then(|group| group.range()));
-                entries.truncate(entries.len().saturating_sub(removed as usize));
+            Body::Entry { index, entry } | Body::Carried { index, entry } => {
+                drop(entries.insert(index, entry))
             }
-            Body::Purge { .. } => {
-                let left = now.map_or(0, |group| group.entries() as usize);
-                let gone = entries.len().saturating_sub(left);
-                entries.drain(..gone);
-            }
+            Body::Truncate { from } => drop(entries.split_off(&from)),
+            Body::Purge { upto, .. } => *entries = entries.split_off(&upto.saturating_add(1)),
             Body::Remove => {
                 self.entries.remove(&group);
             }
@@ -322,12 +315,11 @@ impl Replay {
     fn groups(&mut self) -> BTreeMap<u64, RecoveredGroup> {
         let groups = self.ledger.groups.iter().map(|(&id, group)| {
             let entries = self.entries.remove(&id).unwrap_or_default();
-            let first = group.range().map_or(0, |(first, _)| first);
             let recovered = RecoveredGroup {
                 vote: group.vote.clone(),
                 committed: group.committed.clone(),
                 purged: group.purged.clone(),
-                entries: (first..).zip(entries).collect(),
+                entries: entries.into_iter().collect(),
             };
             (id, recovered)
         });

@@ -13,12 +13,15 @@
 use super::record::{number, number_u32};
 use bytes::{BufMut, Bytes, BytesMut};
 
-pub(super) const FORMAT_VERSION: u32 = 1;
+/// The version of a segment without carried entries.
+pub(super) const FIRST_VERSION: u32 = 1;
+pub(super) const FORMAT_VERSION: u32 = 2;
 pub(super) const HEADER_BYTES: usize = 28;
 const MAGIC: &[u8; 8] = b"AFDG-WAL";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
+    pub version: u32,
     /// Number of state records that follow. A segment with fewer was not written completely.
     pub states: u32,
     pub first_sequence: u64,
@@ -36,7 +39,7 @@ impl Header {
     pub fn encode(&self, out: &mut BytesMut) {
         let start = out.len();
         out.put_slice(MAGIC);
-        out.put_u32_le(FORMAT_VERSION);
+        out.put_u32_le(self.version);
         out.put_u32_le(self.states);
         out.put_u64_le(self.first_sequence);
         let checksum = crc32c::crc32c(&out[start..]);
@@ -58,10 +61,10 @@ impl Header {
         if crc32c::crc32c(&segment[..HEADER_BYTES - 4]) != checksum {
             return Err(BadHeader::Damaged("the checksum of the header does not match".into()));
         }
-        if version != FORMAT_VERSION {
+        if !(FIRST_VERSION..=FORMAT_VERSION).contains(&version) {
             return Err(BadHeader::UnknownVersion(version));
         }
-        Ok(Header { states, first_sequence })
+        Ok(Header { version, states, first_sequence })
     }
 }
 

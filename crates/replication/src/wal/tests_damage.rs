@@ -210,11 +210,11 @@ async fn a_newer_format_refuses() {
     let disk = filled(1000, 1).await;
     let file = disk.last_file();
     let mut header = disk.content().files[&file][..24].to_vec();
-    header[8] = 2;
+    header[8] = 3;
     let checksum = crc32c::crc32c(&header).to_le_bytes();
     disk.content().files.get_mut(&file).unwrap()[..24].copy_from_slice(&header);
     disk.content().files.get_mut(&file).unwrap()[24..28].copy_from_slice(&checksum);
-    assert!(matches!(open(&disk, 1000).await, Err(WalError::UnknownVersion { version: 2, .. })));
+    assert!(matches!(open(&disk, 1000).await, Err(WalError::UnknownVersion { version: 3, .. })));
 }
 
 #[tokio::test]

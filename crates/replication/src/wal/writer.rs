@@ -2,11 +2,12 @@
 
 use super::{
     Done, Shared, WRITER_GONE, WalOptions,
+    carry::OldEntry,
     ledger::{Group, Ledger, Segment},
     record::{Body, Record},
-    segment::{HEADER_BYTES, Header, file_name},
+    segment::{FIRST_VERSION, FORMAT_VERSION, HEADER_BYTES, Header, file_name},
 };
-use afdg_runtime::{AppendFile, Disk};
+use afdg_runtime::AppendFile;
 use afdg_types::planted::{Bug, planted};
 use bytes::{Bytes, BytesMut};
 use std::{
@@ -27,6 +28,7 @@ pub(super) enum Op {
     Committed { group: u64, committed: Bytes },
     Purge { group: u64, upto: u64, mark: Bytes },
     Remove { group: u64 },
+    Carry { segment: u64, entries: Vec<OldEntry>, done: Done },
     EndSegment,
     Close { closed: oneshot::Sender<()> },
 }
@@ -39,6 +41,9 @@ impl Op {
             Op::Append { entries, .. } => {
                 EACH + entries.iter().map(|(_, entry)| EACH + entry.len()).sum::<usize>()
             }
+            Op::Carry { entries, .. } => {
+                EACH + entries.iter().map(|old| EACH + old.entry.len()).sum::<usize>()
+            }
             Op::Vote { vote: bytes, .. } | Op::Committed { committed: bytes, .. } => EACH + bytes.len(),
             Op::Purge { mark, .. } => EACH + mark.len(),
             Op::Truncate { .. } | Op::Remove { .. } | Op::EndSegment | Op::Close { .. } => EACH,
@@ -47,7 +52,10 @@ impl Op {
 
     pub fn fail(self, error: impl Fn() -> io::Error) {
         match self {
-            Op::Append { done, .. } | Op::Vote { done, .. } | Op::Truncate { done, .. } => done(Err(error())),
+            Op::Append { done, .. }
+            | Op::Vote { done, .. }
+            | Op::Truncate { done, .. }
+            | Op::Carry { done, .. } => done(Err(error())),
             Op::Committed { .. } | Op::Purge { .. } | Op::Remove { .. } | Op::EndSegment => {}
             Op::Close { closed } => drop(closed),
         }
@@ -61,8 +69,6 @@ pub(super) struct Active {
 }
 
 pub(super) struct Writer {
-    disk: Arc<dyn Disk>,
-    folder: PathBuf,
     options: WalOptions,
     shared: Arc<Shared>,
     ops: mpsc::UnboundedReceiver<Op>,
@@ -73,6 +79,8 @@ pub(super) struct Writer {
     committed: BTreeSet<u64>,
     /// Set when an old segment may have become deletable.
     sweep: bool,
+    /// Format version of new segments. Raised by the first carried entry, so that earlier programs can read the log until then.
+    version: u32,
 }
 
 /// One batch, ready to be written.
@@ -90,8 +98,6 @@ struct Batch {
 
 impl Writer {
     pub fn new(
-        disk: Arc<dyn Disk>,
-        folder: PathBuf,
         options: WalOptions,
         shared: Arc<Shared>,
         ops: mpsc::UnboundedReceiver<Op>,
@@ -99,7 +105,7 @@ impl Writer {
         active: Option<Active>,
     ) -> Self {
         let (buffer, committed) = (BytesMut::new(), BTreeSet::new());
-        Self { disk, folder, options, shared, ops, failure, active, buffer, committed, sweep: true }
+        Self { options, shared, ops, failure, active, buffer, committed, sweep: true, version: FIRST_VERSION }
     }
 
     /// Runs until all handles are dropped or one of them is closed. Writes everything that was queued before.
@@ -199,7 +205,10 @@ impl Writer {
             }
             return batch;
         }
-        let ends_segment = ops.iter().any(|op| matches!(op, Op::EndSegment));
+        let mut ends_segment = ops.iter().any(|op| matches!(op, Op::EndSegment));
+        if self.version < FORMAT_VERSION && ops.iter().any(|op| matches!(op, Op::Carry { .. })) {
+            (self.version, ends_segment) = (FORMAT_VERSION, true);
+        }
         batch.starts = self.start_segment(&mut ledger, ends_segment);
         let sequence = ledger.next_sequence();
         let (segment, offset) =
@@ -244,7 +253,7 @@ impl Writer {
         }
         let first_sequence = ledger.next_sequence();
         let states = ledger.groups.len() as u32;
-        Header { states, first_sequence }.encode(&mut self.buffer);
+        Header { version: self.version, states, first_sequence }.encode(&mut self.buffer);
         debug_assert_eq!(self.buffer.len(), HEADER_BYTES);
         for (&group, state) in &ledger.groups {
             Record::new(group, Body::State(state.state())).encode(&mut self.buffer);
@@ -293,6 +302,10 @@ impl Writer {
                 self.sweep = true;
                 (self.put(ledger, segment, Record::new(group, Body::Remove)), None)
             }
+            Op::Carry { segment: from, entries, done } => {
+                self.sweep = true;
+                (self.carry(ledger, from, segment, entries), Some(done))
+            }
             Op::EndSegment => (Ok(0), None),
             Op::Close { closed } => {
                 drop(closed);
@@ -338,6 +351,21 @@ impl Writer {
         Ok(count)
     }
 
+    /// Omits the entries that were purged or replaced since they were read.
+    fn carry(
+        &mut self,
+        ledger: &mut Ledger,
+        from: u64,
+        to: u64,
+        mut entries: Vec<OldEntry>,
+    ) -> Result<u64, String> {
+        entries.retain(|old| ledger.is_in(from, old.group, old.index));
+        let records = entries
+            .into_iter()
+            .map(|OldEntry { group, index, entry }| Record::new(group, Body::Carried { index, entry }));
+        records.map(|record| self.put(ledger, to, record)).sum()
+    }
+
     fn put(&mut self, ledger: &mut Ledger, segment: u64, record: Record) -> Result<u64, String> {
         record.check_length()?;
         ledger.enter(segment, record.group, &record.body)?;
@@ -350,8 +378,8 @@ impl Writer {
             return Ok(());
         }
         if let Some(sequence) = starts {
-            let path = self.folder.join(file_name(sequence));
-            self.active = Some(Active { file: self.disk.open_append(&path).await?, path });
+            let path = self.shared.folder.join(file_name(sequence));
+            self.active = Some(Active { file: self.shared.disk.open_append(&path).await?, path });
         }
         let Some(active) = &mut self.active else {
             return Err(io::Error::other("the log has no segment to write to"));
@@ -363,7 +391,7 @@ impl Writer {
             // After a failed fsync, the operating system may return bytes from its cache that never reached
             // the disk, even to the next process. So the failed write is truncated. If that fails too,
             // recovery handles the remaining bytes.
-            if let Err(error) = self.disk.truncate(&active.path, durable).await {
+            if let Err(error) = self.shared.disk.truncate(&active.path, durable).await {
                 afdg_types::sometimes!("log: a failed write stays in the file");
                 tracing::warn!(%error, file = %active.path.display(), "can't cut off a failed write");
             }
@@ -372,15 +400,15 @@ impl Writer {
     }
 
     /// Deletes the segments that are not needed, oldest first. Everything that replaces them is already
-    /// durable: the state records of a newer segment, and the purges.
+    /// durable: the state records of a newer segment, the purges and the carried entries.
     async fn delete_old(&mut self) {
         self.sweep = false;
         loop {
             let oldest = self.shared.ledger().deletable();
             let Some(oldest) = oldest else { return };
-            let path = self.folder.join(file_name(oldest));
+            let path = self.shared.folder.join(file_name(oldest));
             afdg_types::sometimes!("log: an old segment is deleted");
-            match self.disk.remove(&path).await {
+            match self.shared.disk.remove(&path).await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     afdg_types::sometimes!("log: an old segment is not deleted at once");
                     tracing::warn!(%error, file = %path.display(), "can't delete an old segment");

@@ -62,11 +62,12 @@ impl<R> Leadership<R> {
         }
     }
 
-    /// Proposes the next step at once, unless the storage is in trouble. Then the housekeeping continues with one step per
-    /// second, because a step may just as well free space as use it.
+    /// Proposes the next step at once, unless the storage is in trouble or a repair runs. Then the housekeeping continues with
+    /// one step per second, because a step may just as well free space as use it.
     pub(super) fn upkeep_done(&mut self, has_more: bool) {
         self.copy.is_in_upkeep = false;
-        if has_more && self.admission.disk_full().is_none() && !self.admission.is_storage_behind() {
+        let is_in_trouble = self.admission.disk_full().is_some() || self.admission.is_storage_behind();
+        if has_more && !is_in_trouble && !self.admission.is_repairing() {
             self.start_upkeep();
         }
     }

@@ -41,7 +41,7 @@ pub enum ShiftStep {
     Seal { number: u64, slots: SlotSet, to: RegionId },
     /// The target begins to serve the slots, if it has all `pieces`.
     Adopt { number: u64, attempt: u64, pieces: u64, counters: Counters },
-    /// The target decides against the shift, unless it has adopted the slots.
+    /// The target decides against the shift, unless it has adopted the slots. The source withdraws, unless it has sealed them.
     Refuse { number: u64 },
     /// The source serves the slots again, because the target has refused them.
     Reopen { number: u64 },

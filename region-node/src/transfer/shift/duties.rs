@@ -55,7 +55,7 @@ pub async fn attend(regions: Regions, here: NodeContext, snapshots: Snapshots) {
                     let _token = token;
                     match duty {
                         Some(duty) => while_leading(&handle, run(&here, &handle, &now, duty, &pacer)).await,
-                        None => while_leading(&handle, purge(&handle, &snapshots)).await,
+                        None => while_leading(&handle, purge(&here, &handle, &snapshots)).await,
                     }
                 });
             }
@@ -143,11 +143,13 @@ async fn watch_source(handle: &RegionHandle, number: u64) -> bool {
     }
 }
 
-/// Deletes leftover rows, in at most half of the time of the region's log.
-async fn purge(handle: &RegionHandle, snapshots: &Snapshots) {
+/// Deletes leftover rows, in at most half of the time of the region's log. Pauses for repairs.
+async fn purge(here: &NodeContext, handle: &RegionHandle, snapshots: &Snapshots) {
     let has_leftover = || handle.ownership().borrow().as_ref().is_some_and(|own| !own.leftover.is_empty());
     let region = RegionId(handle.replica.group());
-    while has_leftover() && !handle.replica.storage_is_busy() && !snapshots.has_any(region) {
+    let is_repairing = || here.routes.borrow().region_in_repair().is_some();
+    while has_leftover() && !handle.replica.storage_is_busy() && !is_repairing() && !snapshots.has_any(region)
+    {
         let began = Instant::now();
         if handle.shift(ShiftStep::Purge).await != Some(true) {
             return;

@@ -29,7 +29,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Maximum number of rows that are read at once.
 const READ_ROWS_MAX: usize = 4_096;
@@ -40,6 +40,8 @@ const SHORT_ROUND: Duration = Duration::from_millis(50);
 const ROUNDS_MAX: usize = 16;
 /// The shift fails if the last round takes longer, because the sealed slots would wait for as long.
 const LONG_ROUND: Duration = Duration::from_secs(2);
+/// Time for which the first round pauses for a repair. Then the shift is given up, before the target does that.
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Bytes of a segment after which the first round sends the changes of other rows.
 const SEGMENT_BYTES_AT_ONCE: u64 = 4 * 1024 * 1024;
 
@@ -48,12 +50,18 @@ fn chunk_bytes() -> u64 {
     if simulating() { piece_bytes() as u64 } else { 1024 * 1024 }
 }
 
-/// Limits the rate at which all shifts of a node send their rows for the first time. Cheap to clone.
+/// Limits the rate at which all shifts of a node send their rows for the first time, and lets repairs go first. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Pacer(Arc<Mutex<Option<Instant>>>);
 
 impl Pacer {
-    async fn wait(&self, here: &NodeContext, bytes: usize) {
+    async fn wait(&self, here: &NodeContext, bytes: usize) -> Result<(), GridError> {
+        let mut routes = here.routes.clone();
+        afdg_types::sometimes!("shift: pauses for a repair", routes.borrow().region_in_repair().is_some());
+        let repaired = async { drop(routes.wait_for(|routes| routes.region_in_repair().is_none()).await) };
+        if timeout(REPAIR_WAIT_MAX, repaired).await.is_err() {
+            return Err(GridError::new(Reason::NotReady, "the repair of a replica comes first"));
+        }
         let per_second = here.routes.borrow().settings.get(ClusterSetting::MoveRate).max(1) * 1024 * 1024;
         let due = {
             let mut free = self.0.lock();
@@ -62,6 +70,7 @@ impl Pacer {
             due
         };
         sleep_until(due).await;
+        Ok(())
     }
 }
 
@@ -119,7 +128,7 @@ impl<'a> Pieces<'a> {
             next = walked.next;
             let (segments, rows): (Vec<_>, Vec<_>) =
                 walked.rows.into_iter().partition(|(key, _)| segment_of(key).is_some());
-            pacer.wait(self.here, rows.iter().map(|(key, value)| key.len() + value.len()).sum()).await;
+            pacer.wait(self.here, rows.iter().map(|(key, value)| key.len() + value.len()).sum()).await?;
             for (key, value) in rows {
                 self.add((key, Some(value)), Cause::FirstRound).await?;
             }
@@ -196,7 +205,7 @@ impl<'a> Pieces<'a> {
                 if position >= pause_at {
                     return Ok(false);
                 }
-                pacer.wait(self.here, length).await;
+                pacer.wait(self.here, length).await?;
             }
             let chunk = match self.replica.read_segment(id, position, length).await {
                 Ok(chunk) => chunk,

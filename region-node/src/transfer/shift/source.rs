@@ -1,7 +1,8 @@
 //! The course of a shift, as the source's leader drives it.
 //!
 //! Whatever fails, the target's log decides: the leader asks it to refuse the shift, and learns that it has, or that it has
-//! adopted the slots before. Sealed slots are never reopened without this answer.
+//! adopted the slots before. Sealed slots are never reopened without this answer. Before the seal, the source can also
+//! withdraw by itself, so that the catalog can end a shift whose target is lost.
 
 use super::{
     pieces::{Pacer, Pieces},
@@ -30,7 +31,15 @@ const SEALED_PATIENCE: Duration = Duration::from_secs(2);
 /// Carries out a shift. Returns `true` if nothing is left to do.
 pub async fn run(here: &NodeContext, handle: &RegionHandle, shift: &Shift, pacer: &Pacer) -> bool {
     let (Shift { number, from, to, slots }, began) = (shift, Instant::now());
-    match transfer(here, handle, shift, pacer).await {
+    let mut routes = here.routes.clone();
+    let interrupted =
+        async { routes.wait_for(|routes| routes.interrupted_shifts.contains(number)).await.is_ok() };
+    let transferred = tokio::select! {
+        biased;
+        true = interrupted => Err(GridError::new(Reason::NotReady, "the catalog has stopped it")),
+        transferred = transfer(here, handle, shift, pacer) => transferred,
+    };
+    match transferred {
         Ok(sealed) => {
             let (took_ms, sealed_ms) = (began.elapsed().as_millis(), sealed.as_millis());
             tracing::info!(number, %from, %to, %slots, took_ms, sealed_ms, "slots have been shifted");
@@ -112,7 +121,13 @@ async fn expect(target: &Target<'_>, shift: &Shift, attempt: u64) -> Result<(), 
 /// Makes the target decide, and reopens the slots if it has refused them. Returns `true` if nothing is left to do.
 pub async fn settle(here: &NodeContext, handle: &RegionHandle, shift: &Shift) -> bool {
     let (target, number) = (Target::new(here, shift.to), shift.number);
+    let mut withdraw_at = Some(Instant::now() + PATIENCE);
     let decision = loop {
+        if withdraw_at.is_some_and(|at| at <= Instant::now()) {
+            // Has no effect after a seal.
+            let is_answered = handle.shift(ShiftStep::Refuse { number }).await.is_some();
+            withdraw_at = withdraw_at.filter(|_| !is_answered);
+        }
         if planted(Bug::ReopenOnTimeout) {
             let _ = handle.shift(ShiftStep::Reopen { number }).await;
         }

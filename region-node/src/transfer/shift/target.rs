@@ -79,6 +79,9 @@ pub async fn receive(
         ShiftStep::Fill { .. } if request.can_wait && handle.replica.storage_is_busy() => {
             return Err(GridError::new(Reason::Overloaded, "the target waits for a checkpoint"));
         }
+        ShiftStep::Fill { .. } if request.can_wait && handle.replica.has_voter_behind() => {
+            return Err(GridError::new(Reason::Overloaded, "the target waits until all its replicas follow"));
+        }
         ShiftStep::Expect { .. } | ShiftStep::Fill { .. } => check_room(handle, here)?,
         ShiftStep::Adopt { .. } | ShiftStep::Refuse { .. } => {}
         ShiftStep::Follow { .. } | ShiftStep::Seal { .. } | ShiftStep::Reopen { .. } | ShiftStep::Purge => {

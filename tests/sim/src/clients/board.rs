@@ -15,8 +15,13 @@ use crate::{
     travel::Agency,
 };
 use afdg_tests::checkout::Ledger;
+use afdg_types::Slot;
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -55,6 +60,8 @@ pub(super) struct Shared {
     pub is_restored: bool,
     /// Set when the disaster of a seed with repairs has struck.
     pub aftermath: Option<Aftermath>,
+    /// The time of the last successful write to each probed slot, in nanoseconds.
+    pub written: BTreeMap<Slot, u64>,
 }
 
 /// The task that all clients currently have.
@@ -121,6 +128,14 @@ impl Board {
 
     pub fn is_outdated(&self, node: &str) -> bool {
         self.lock().outdated.contains(node)
+    }
+
+    pub(super) fn note_write(&self, slot: Slot) {
+        self.lock().written.insert(slot, self.events.now_ns());
+    }
+
+    pub fn last_writes(&self) -> BTreeMap<Slot, u64> {
+        self.lock().written.clone()
     }
 
     pub fn is_restored(&self) -> bool {

@@ -10,6 +10,7 @@ mod indexes;
 mod mirrors;
 mod operator;
 mod posting;
+mod probes;
 mod questions;
 mod repairs;
 mod shopping;
@@ -19,7 +20,7 @@ mod waits;
 
 pub use board::{Board, Stage};
 
-use crate::plan::Kind;
+use crate::{lasting::Lasting, plan::Kind};
 use afdg_proto::pb::v1::{grid_client::GridClient, topics_client::TopicsClient};
 use afdg_runtime::{Net, World, channel_to};
 use afdg_types::Role;
@@ -58,6 +59,9 @@ pub async fn run(world: World, endpoints: Vec<String>, board: Board) {
     }
     for number in (0..plan.callers).filter(|_| !calls::shares(plan).is_empty()) {
         parties.push(Client::new(number, &world, &endpoints, board.clone()).keep_calling().boxed());
+    }
+    if plan.lasting != Lasting::None {
+        parties.push(client.clone().probe().boxed());
     }
     if plan.has_backups {
         tokio::spawn(backups::take(world.clone(), endpoints.clone(), board.clone()));

@@ -3,11 +3,11 @@
 use super::{Board, Stage};
 use crate::plan::{Action, Shifts};
 use afdg_proto::pb::admin::{
-    Cleanup, CreateTopicRequest, DeleteTopicRequest, DrainNodesRequest, ForgetNodeRequest, GetStatusRequest,
-    ListNodesRequest, ListRegionsRequest, MergeRegionsRequest, MoveReplicaRequest, Node,
-    RecoverRegionRequest, RecoverRegionResponse, Region, SetSettingsRequest, SplitRegionRequest, TopicLimits,
-    TopicOptions, UpdateTopicRequest, UpgradeClusterRequest, cluster_client::ClusterClient,
-    topics_client::TopicsClient,
+    CancelRegionChangesRequest, Cleanup, CreateTopicRequest, DeleteTopicRequest, DrainNodesRequest,
+    ForgetNodeRequest, GetStatusRequest, ListNodesRequest, ListRegionsRequest, MergeRegionsRequest,
+    MoveReplicaRequest, Node, RecoverRegionRequest, RecoverRegionResponse, Region, SetSettingsRequest,
+    SplitRegionRequest, TopicLimits, TopicOptions, UpdateTopicRequest, UpgradeClusterRequest,
+    cluster_client::ClusterClient, topics_client::TopicsClient,
 };
 use afdg_runtime::{World, channel_to};
 use afdg_types::Role;
@@ -51,7 +51,7 @@ impl Operator {
         tokio::join!(self.clone().keep_acting(), self.clone().keep_reshaping());
         self.end_drains().await;
         self.board.finish(Stage::Settle).await;
-        while !self.check_settled().await {
+        while !self.check_settled().await || self.has_old_replica().await != Some(false) {
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
         self.board.finish(Stage::Audit).await;
@@ -238,6 +238,14 @@ impl Operator {
                 self.cluster.move_replica(limited(request)).await.ok()?;
                 self.board.events.count("replicas moved by the operator");
             }
+            Action::Cancel => {
+                let mut regions = self.regions().await?;
+                regions.retain(|region| region.r#move.is_some() || region.shift.is_some());
+                let request =
+                    CancelRegionChangesRequest { region: self.pick(&regions)?.id, dry_run, actor, reason };
+                self.cluster.cancel_region_changes(limited(request)).await.ok()?;
+                self.board.events.count("changes cancelled");
+            }
         }
         Some(())
     }
@@ -270,6 +278,32 @@ impl Operator {
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
+    }
+
+    /// Returns `true` if a live node reports a replica that the catalog does not list. No replica could move there.
+    async fn has_old_replica(&mut self) -> Option<bool> {
+        let (nodes, regions) = (self.nodes().await?, self.regions().await?);
+        let pairs: Vec<_> =
+            nodes.iter().flat_map(|node| regions.iter().map(move |region| (node, region))).collect();
+        for (node, region) in pairs {
+            if node.state != "live" || region.replicas.contains(&node.id) {
+                continue;
+            }
+            let (region, from_node, to_node) = (region.id, *region.replicas.first()?, node.id);
+            let request = MoveReplicaRequest {
+                region,
+                from_node,
+                to_node,
+                dry_run: true,
+                actor: actor(),
+                reason: actor(),
+            };
+            if let Err(status) = self.cluster.move_replica(limited(request)).await {
+                self.board.events.note("operator", format_args!("waits because {}", status.message()));
+                return Some(true);
+            }
+        }
+        Some(false)
     }
 
     /// Returns `true` if each region has all replicas, on live nodes that follow their leader, and none is being moved.

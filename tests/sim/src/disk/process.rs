@@ -1,6 +1,6 @@
 //! The calls of one process to its host's disk. They take simulated time, and may fail or be interrupted.
 
-use super::{CAPACITY_BYTES, Change, SECTOR_BYTES, SimDisk, part_of};
+use super::{Change, SECTOR_BYTES, SimDisk, part_of};
 use afdg_runtime::{AppendFile, Blocking, Disk, DiskUse, FilledEnd, FolderLock};
 use afdg_types::sometimes;
 use async_trait::async_trait;
@@ -187,7 +187,7 @@ impl Disk for ProcessDisk {
     }
 
     async fn space(&self, _: &Path) -> io::Result<Option<DiskUse>> {
-        Ok(Some(DiskUse { free_bytes: self.disk.lock().free_bytes(), total_bytes: CAPACITY_BYTES }))
+        Ok(Some(self.disk.space()))
     }
 }
 

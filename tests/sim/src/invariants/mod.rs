@@ -12,6 +12,7 @@ pub mod finished_messages;
 pub mod leader_completeness;
 pub mod log_matching;
 pub mod moves;
+pub mod progress;
 pub mod read_costs;
 pub mod second_machine;
 pub mod segment_files;

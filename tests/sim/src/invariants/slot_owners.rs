@@ -100,20 +100,27 @@ impl SlotOwners {
         Some((step, self.shifts.iter().find(|shift| shift.number == now.last_shift)?.clone()))
     }
 
-    /// Checks the catalog after its latest entry: it must end each shift as the target has decided.
+    /// Checks the catalog after its latest entry: it must end each shift as the target has decided, or as refused if the
+    /// source has withdrawn and the target holds none of the slots.
     pub fn catalog_applied(&mut self, catalog: &CatalogState, events: &Events) {
         let running = &catalog.shifts;
         for shift in running.iter().filter(|shift| !self.shifts.contains(shift)) {
             let Shift { number, from, to, slots } = shift;
             events.note("shifts", format_args!("shift {number} starts: {slots} from region {from} to {to}"));
         }
-        for Shift { number, to, slots, .. } in self.shifts.iter().filter(|shift| !running.contains(shift)) {
+        for shift @ Shift { number, from, to, slots } in
+            self.shifts.iter().filter(|shift| !running.contains(shift))
+        {
             let is_adopted = slots.is_subset(&routed_slots(catalog, *to));
             let target = self.regions.get(to);
             events.note("shifts", format_args!("shift {number} ends, adopted: {is_adopted}"));
             events.add(ADOPTED, is_adopted.into());
             sometimes!("shifts refused", !is_adopted);
-            if !target.is_some_and(|it| it.transfer.is_none() && slots.is_subset(&it.slots()) == is_adopted) {
+            let is_decided =
+                target.is_some_and(|it| it.transfer.is_none() && slots.is_subset(&it.slots()) == is_adopted);
+            let is_withdrawn = self.regions.get(from).is_some_and(|source| source.has_withdrawn_from(shift))
+                && target.is_none_or(|it| slots.is_disjoint(&it.held_slots()));
+            if !is_decided && (is_adopted || !is_withdrawn) {
                 let what = format_args!(
                     "shift {number} ends (adopted: {is_adopted}), and its target has {target:?}"
                 );

@@ -1,0 +1,103 @@
+"""Moves end, yield to repairs, and can be cancelled."""
+
+from pathlib import Path
+
+import pytest
+
+from operations.disks import mount_disks
+from operations.healing.grid import add_agents, audit, check_agents, region, replace_disk, set_cluster
+from support.grid import NODES, REASON, Grid
+
+# At the slowest rate, a copy of these takes 20 s.
+AGENTS = range(400)
+MOVE = ["region", "move", "1", "--from=node-1", "--to=node-4", REASON]
+
+
+def start_spare(grid: Grid, *names: str) -> None:
+    grid.start(*names)
+    wanted = set(names)
+    grid.answer("node", "list", until=lambda nodes: wanted <= {n["name"] for n in nodes if n["state"] == "live"})
+
+
+def has_replicas(grid: Grid, names: set[str]) -> bool:
+    return bool(grid.run("status") and set(region(grid, 1)["replica_names"]) == names)
+
+
+def test_an_operator_cancels_a_move_and_a_split(afdg: Path) -> None:
+    with Grid(afdg, spare=["node-4"], tls=False, regions=1) as grid:
+        grid.wait_for_newest_format()
+        grid.fails("region", "cancel", "1", REASON, saying="there is nothing to cancel")
+        add_agents(grid, AGENTS)
+        set_cluster(grid, "move_mib_per_s=1")
+        start_spare(grid, "node-4")
+
+        grid.repeat(*MOVE)
+        assert "move of region 1 to node-4 would be cancelled" in grid.output("region", "cancel", "1", "--dry-run")
+        assert region(grid, 1)["move"]
+        assert grid.json("region", "cancel", "1", REASON)["cancelled"] == ["the move of region 1 to node-4"]
+        grid.answer("region", "describe", "1", until=lambda one: not one["move"] and len(one["followers"]) == 2)
+        assert has_replicas(grid, set(NODES)) and "cancel the move of region 1 to node-4" in audit(grid)
+
+        grid.output("region", "split", "1", REASON)
+        grid.answer("region", "describe", "1", until=lambda one: (one["shift"] or {}).get("received_bytes"))
+        grid.output("region", "cancel", "1", REASON)
+        grid.answer("region", "list", until=lambda regions: len(regions) == 1 and not regions[0]["shift"])
+        check_agents(grid, AGENTS)
+
+
+@pytest.mark.release
+def test_a_move_yields_to_the_repair_of_its_region(afdg: Path) -> None:
+    grid = Grid(afdg, spare=["node-4", "node-5"], tls=False, regions=1)
+    grid.configure("catalog", dead_after_ms=3_000)
+    with grid:
+        add_agents(grid, AGENTS)
+        set_cluster(grid, "move_mib_per_s=1", "replace_after_s=0")
+        start_spare(grid, "node-4", "node-5")
+        grid.repeat(*MOVE)
+        grid.kill("node-2")
+        grid.wait("the move is given up", lambda: "the repair of region 1 comes first" in audit(grid))
+        set_cluster(grid, "move_mib_per_s=32")
+        grid.wait("node-2 is replaced", lambda: "node-2" not in region(grid, 1)["replica_names"])
+        assert "node-1" in region(grid, 1)["replica_names"]
+        check_agents(grid, AGENTS)
+
+
+@pytest.mark.release
+def test_no_replica_goes_to_a_disk_that_is_too_small(afdg: Path) -> None:
+    grid = Grid(afdg, spare=["node-4", "node-5"], tls=False, regions=1)
+    grid.configure("catalog", dead_after_ms=3_000)
+    mount_disks(grid, {"node-4": 24})
+    with grid:
+        add_agents(grid, AGENTS)
+        set_cluster(grid, "replace_after_s=0")
+        start_spare(grid, "node-4")
+        grid.wait("the move is refused", lambda: "has no room" in grid.execute(*MOVE).stderr)
+        grid.kill("node-2")
+        grid.wait("the status names the cause", lambda: "no node has room" in str(grid.status()))
+        start_spare(grid, "node-5")
+        grid.wait("the region is whole", lambda: set(region(grid, 1)["replica_names"]) == {"node-1", "node-3", "node-5"})
+        assert "give up" not in audit(grid)
+
+
+@pytest.mark.release
+def test_a_node_whose_first_copy_was_given_up_gets_its_replica_later(afdg: Path) -> None:
+    grid = Grid(afdg, tls=False, regions=1)
+    grid.configure("catalog", dead_after_ms=3_000)
+    # Leaves no entries from which the new node could begin.
+    grid.configure(*NODES, checkpoints={"wal_bytes": 4 << 20})
+    with grid:
+        add_agents(grid, AGENTS)
+        set_cluster(grid, "move_mib_per_s=1")
+        replace_disk(grid, "node-3")
+
+        def is_copying(one: dict) -> bool:
+            receiver = (one["move"] or {}).get("to_node")
+            return any(node["node"] == receiver and node["silent_ms"] is not None for node in one["followers"])
+
+        grid.answer("region", "describe", "1", until=is_copying)
+        grid.kill("node-3")
+        grid.wait("the move is given up", lambda: "give up the move" in audit(grid))
+        set_cluster(grid, "move_mib_per_s=32")
+        grid.start("node-3")
+        grid.wait("the region is whole", lambda: has_replicas(grid, set(NODES)))
+        check_agents(grid, AGENTS)
