@@ -28,6 +28,9 @@ pub struct ExtensionConfig {
     /// How long the server continues to serve normally after it is told to stop. Load balancers and
     /// Kubernetes services send new connections until they notice that the server is stopping.
     pub drain_delay: Duration,
+    /// Memory that the process may use. The pools for requests and responses get half of it. At least
+    /// [`crate::MEMORY_BYTES_MIN`].
+    pub memory_bytes: u64,
 }
 
 /// The configuration of the web console.
@@ -88,18 +91,8 @@ pub(crate) const HTTP_JSON_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(crate) const HTTP_INLINE_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of larger messages that are converted at the same time. Each can need many times its size.
 pub(crate) const HTTP_CONVERSIONS_MAX: usize = 2;
-/// Maximum size of large unread responses to calls, over all connections of the HTTP port.
-pub(crate) const HTTP_UNREAD_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// A large response can be evicted once its client has read nothing for this time.
-pub(crate) const HTTP_STALL_TIME_MAX: Duration = Duration::from_secs(10);
-/// A large response can be evicted after this time even if its client still reads.
-pub(crate) const HTTP_READ_TIME_MAX: Duration = Duration::from_secs(60);
 /// Interval of comments in an idle stream of server-sent events. They keep proxies from closing it.
 pub(crate) const HTTP_HEARTBEAT_EVERY: Duration = Duration::from_secs(15);
-/// Maximum size of incomplete requests, over all connections.
-pub(crate) const RECEIVING_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Maximum size of unread results, over all `Pipe` streams.
-pub(crate) const PIPE_UNREAD_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Time limit for receiving a request, unless its deadline is earlier.
 pub(crate) const RECEIVE_TIME_MAX: Duration = Duration::from_secs(60);
 /// Maximum size of the fields around a request in messages of the built-in services.
@@ -116,8 +109,6 @@ pub(crate) const SCATTER_PARALLEL_DEFAULT: u32 = 256;
 pub const SCATTER_PARALLEL_MAX: u32 = 4_096;
 /// Maximum number of regions that one scatter queries at the same time.
 pub(crate) const SCATTER_REGIONS_MAX: usize = 16;
-/// Maximum size of unread results, over all scatters.
-pub(crate) const SCATTER_UNREAD_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Time limit for calls in flight during a drain.
 pub(crate) const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
 /// A drain closes all connections once no call has been in flight for this time.

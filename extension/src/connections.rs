@@ -8,6 +8,7 @@ use crate::{
     greeting::Greeted,
     grpc::gathered_writes::GatheredWrites,
     kafka::{self, KafkaPort},
+    memory::Pool,
     port::Port,
 };
 use afdg_runtime::{BoxIo, Http2Limits, Incoming, Listener};
@@ -43,10 +44,18 @@ impl Connections {
 
     /// Accepts connections until the drain begins. Then connections accept no new requests, and close after
     /// the last response.
-    pub(crate) async fn serve(self, listener: Box<dyn Listener>, port: Port, draining: CancellationToken) {
-        let serve = |connection: BoxIo, closing| {
-            let port = port.clone().of_connection(connection.remote(), &closing);
-            serve_one(connection, port, closing, self.cut.clone())
+    pub(crate) async fn serve(
+        self,
+        listener: Box<dyn Listener>,
+        port: Port,
+        pool: Arc<Pool>,
+        draining: CancellationToken,
+    ) {
+        let serve = |connection: BoxIo, closing: CancellationToken| {
+            let cut = self.cut.child_token();
+            let account = pool.open_account(closing.clone(), cut.clone());
+            let port = port.clone().of_connection(connection.remote(), &closing, account);
+            serve_one(connection, port, closing, cut)
         };
         self.accept(listener, draining, serve).await;
     }

@@ -18,7 +18,6 @@
 
 mod access;
 mod admin;
-mod budget;
 mod caller;
 mod config;
 mod connections;
@@ -29,6 +28,7 @@ mod greeting;
 mod groups;
 mod grpc;
 mod kafka;
+mod memory;
 mod metrics;
 mod port;
 pub mod process;
@@ -47,6 +47,7 @@ mod web;
 pub use config::{
     ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, HttpConfig, KafkaConfig, SCATTER_PARALLEL_MAX,
 };
+pub use memory::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN};
 pub use server::{ExtensionServer, Running, StartError};
 pub use tokens::{JwtSettings, KeySource, KeyUrl, TokenFileError, TokenFiles, token_line};
 pub use web::HttpOrigin;

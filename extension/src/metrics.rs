@@ -1,8 +1,8 @@
 //! The metrics of an extension for Prometheus.
 
-use crate::{groups::RefusedCommits, kafka::KafkaMetrics, streams::StreamMetrics};
+use crate::{groups::RefusedCommits, kafka::KafkaMetrics, memory::PoolName, streams::StreamMetrics};
 use afdg_router::Router;
-use afdg_runtime::{Measure, World, durations, put_gauge, put_security};
+use afdg_runtime::{Measure, World, durations, put_gauge, put_gauges, put_security};
 use afdg_types::{CallError, Reason};
 use parking_lot::RwLock;
 use prometheus_client::{
@@ -12,6 +12,13 @@ use prometheus_client::{
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 type Labels = Vec<(&'static str, String)>;
+
+/// A pool of memory, as the metrics show it.
+pub(crate) struct MeasuredPool {
+    pub(crate) name: PoolName,
+    pub(crate) bytes_max: usize,
+    pub(crate) used_bytes: Box<dyn Fn() -> usize + Send + Sync>,
+}
 
 /// Counts messages to agents and refused requests. Cheap to clone: all clones share the counts.
 #[derive(Clone)]
@@ -69,6 +76,7 @@ impl Metrics {
         self,
         router: Router,
         world: World,
+        pools: Vec<MeasuredPool>,
         connections: impl Fn() -> usize + Send + Sync + 'static,
     ) -> Measure {
         Arc::new(move || {
@@ -96,6 +104,12 @@ impl Metrics {
                 "Connections of clients",
                 connections() as u64,
             );
+            let used = pools.iter().map(|pool| (pool.name.as_str(), (pool.used_bytes)() as u64));
+            let help = "Memory that requests and unread responses have reserved in a pool";
+            put_gauges(&mut registry, "afdg_extension_pool_bytes", help, "pool", used);
+            let limits = pools.iter().map(|pool| (pool.name.as_str(), pool.bytes_max as u64));
+            let help = "Size of a pool of memory";
+            put_gauges(&mut registry, "afdg_extension_pool_limit_bytes", help, "pool", limits);
             Box::pin(std::future::ready(registry))
         })
     }

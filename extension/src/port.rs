@@ -4,6 +4,7 @@ use crate::{
     config::{CONSOLE_CONNECTION_AGE_MAX, GREETING_TIME_MAX, HTTP_IDLE_TIME_MAX},
     console::Console,
     grpc::gateway::Gateway,
+    memory::Account,
     web::{Admission, Connection, Web},
 };
 use afdg_types::Remote;
@@ -51,14 +52,19 @@ impl Port {
     }
 
     /// Returns the service for one connection.
-    pub(crate) fn of_connection(self, remote: &Remote, closing: &CancellationToken) -> Self {
+    pub(crate) fn of_connection(
+        self,
+        remote: &Remote,
+        closing: &CancellationToken,
+        account: Arc<Account>,
+    ) -> Self {
         let front = match self.front {
             Front::Web(web, admission) => {
                 Front::Web(web, Arc::new(admission.of_connection(&remote.standing)))
             }
             front @ (Front::Gateway | Front::Console(_)) => front,
         };
-        Self { gateway: self.gateway.of_connection(remote, closing), front }
+        Self { gateway: self.gateway.of_connection(remote, closing, account), front }
     }
 
     pub(crate) fn serves_http1(&self) -> bool {

@@ -5,7 +5,7 @@ use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use std::io::{self, Write};
 
 /// Maximum size of a message as JSON. Fields with default values take no space before the conversion.
-const JSON_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const JSON_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum nesting of objects. Protobuf's own limit restarts in each `Any`, so it does not protect the stack.
 const DEPTH_MAX: usize = 64;
 /// Initial size of the output, which is enough for most responses.

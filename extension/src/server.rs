@@ -3,18 +3,15 @@
 use crate::{
     access::Access,
     admin::{cluster::ClusterAdmin, page_tokens::PageTokens},
-    budget::Budget,
     caller::Caller,
-    config::{
-        ConsoleConfig, DRAIN_QUIET_TIME, DRAIN_TIME_MAX, ExtensionConfig, HttpConfig, KafkaConfig,
-        RECEIVING_BYTES_MAX,
-    },
+    config::{ConsoleConfig, DRAIN_QUIET_TIME, DRAIN_TIME_MAX, ExtensionConfig, HttpConfig, KafkaConfig},
     connections::Connections,
     console::Console,
     groups::measure_lag,
     grpc::{gateway::Gateway, grid::Grid, health::Health},
     kafka::{Brokers, KafkaPort},
-    metrics::Metrics,
+    memory::{Account, MEMORY_BYTES_MIN, Pool, PoolName, Sizes},
+    metrics::{MeasuredPool, Metrics},
     port::Port,
     streams::Streams,
     tokens::{TokenFileError, Tokens},
@@ -49,6 +46,7 @@ pub struct Running {
     health: Health,
     connections: Connections,
     drain_delay: Duration,
+    sizes: Sizes,
     /// Tasks that serve clients. Drained first.
     serving: Tasks,
     /// Tasks that calls in flight depend on: connections to nodes and updates of the routes.
@@ -69,6 +67,7 @@ pub enum StartError {
     Catalog(InvalidAddresses),
     Tokens(TokenFileError),
     Listen { address: String, error: io::Error },
+    TooLittleMemory { memory_bytes: u64 },
 }
 
 impl fmt::Display for StartError {
@@ -78,6 +77,9 @@ impl fmt::Display for StartError {
             Self::Tokens(error) => error.fmt(f),
             Self::Listen { address, error } => {
                 write!(f, "can't listen on '{}': {error}", address.escape_debug())
+            }
+            Self::TooLittleMemory { memory_bytes } => {
+                write!(f, "'memory_bytes' is {memory_bytes}, but must be at least {MEMORY_BYTES_MIN}")
             }
         }
     }
@@ -91,6 +93,8 @@ impl ExtensionServer {
     pub fn start(config: ExtensionConfig, world: World) -> BoxFuture<'static, Result<Running, StartError>> {
         // Boxed, so that programs which start a server don't compile its code again.
         Box::pin(async move {
+            let sizes = Sizes::of(&config)
+                .ok_or(StartError::TooLittleMemory { memory_bytes: config.memory_bytes })?;
             let tasks = Tasks::new();
             let tokens = Tokens::open(config.tokens.clone(), &world.reloads).map_err(StartError::Tokens)?;
             let tokens = (tokens, PageTokens::new(&config.peer_token));
@@ -115,7 +119,7 @@ impl ExtensionServer {
             let reporter = RoutesReporter { instance, name: config.name.clone(), extension_port };
             catalog.report_routes(&tasks, reporter, routes.clone());
             let clients = RegionClients::new(Arc::clone(&world.net), token, tasks.clone());
-            let router = Router::new(routes, clients, &world);
+            let router = Router::with_limit(routes, clients, &world, sizes.in_flight());
             let running = Running {
                 local_address,
                 health_address: health_listener.as_ref().map(|(_, address)| *address),
@@ -126,6 +130,7 @@ impl ExtensionServer {
                 router,
                 connections: Connections::new(),
                 drain_delay: config.drain_delay,
+                sizes,
                 serving: Tasks::new(),
                 tasks,
             };
@@ -252,43 +257,51 @@ impl Running {
         tokens: (Tokens, PageTokens),
         world: World,
     ) {
-        let receiving = Budget::new(RECEIVING_BYTES_MAX);
         let metrics = Metrics::new();
         let access = Arc::new(Access::new(self.router.clone(), tokens.0, tokens.1, metrics.clone()));
         let directory = TopicDirectory::new(catalog.clone(), self.router.clone(), Arc::clone(&access));
-        let streams = Streams::new(self.router.clone(), self.serving.clone(), metrics.clone());
+        let streams =
+            Streams::new(self.router.clone(), self.serving.clone(), metrics.clone(), &self.sizes.streams());
+        let mut pools = vec![self.measured(PoolName::Streams, streams.clone(), Streams::used_bytes)];
         let caller = Caller::new(self.router.clone(), access, world.tracer.clone(), streams);
         if let Some(((listener, config), address)) = listeners.kafka.zip(self.kafka_address) {
             let (brokers, threads) = (Brokers::new(&config, address), Arc::clone(&world.threads));
             brokers.spawn_probes(&self.serving);
-            let port = KafkaPort::new(brokers, config.create_topics, &caller, directory.clone(), threads);
-            let task =
-                self.connections.clone().serve_kafka(listener, Arc::new(port), self.serving.draining());
+            let (creates_topics, sizes) = (config.create_topics, self.sizes.kafka());
+            let port = Arc::new(KafkaPort::new(
+                brokers,
+                creates_topics,
+                &caller,
+                directory.clone(),
+                threads,
+                &sizes,
+            ));
+            pools.push(self.measured(PoolName::Kafka, Arc::clone(&port), |port| port.used_bytes()));
+            let task = self.connections.clone().serve_kafka(listener, port, self.serving.draining());
             self.serving.spawn_until_done("accept Kafka clients", OnEnd::StopServer, task);
         }
         let topics =
             TopicsService::new(directory.clone(), Arc::clone(&world.threads), self.serving.draining());
         let grid = Grid::new(caller.clone(), self.serving.clone());
         let cluster = ClusterAdmin { catalog, router: self.router.clone(), clock, caller: caller.clone() };
-        let gateway = Gateway::new(caller, grid, cluster, topics, self.health.service(), receiving);
-        let accept = |name, listener, port| {
-            let task = self.connections.clone().serve(listener, port, self.serving.draining());
-            self.serving.spawn_until_done(name, OnEnd::StopServer, task);
-        };
+        // Each connection replaces this account.
+        let account = Account::new(Pool::new(PoolName::Grpc, 0));
+        let gateway = Gateway::new(caller, grid, cluster, topics, self.health.service(), account);
         if let Some((listener, config)) = listeners.console {
             let console = Console::new(config.hosts, Arc::clone(&world.threads));
-            accept("accept browsers", listener, Port::for_console(gateway.clone(), console));
+            let port = Port::for_console(gateway.clone(), console);
+            pools.push(self.accept("accept browsers", listener, port, PoolName::Console));
         }
         if let Some(((listener, config), address)) = listeners.http.zip(self.http_address) {
             let web =
                 Web::new(config, address, self.router.clone(), Arc::clone(&world.threads), metrics.clone());
             let port = Port::for_http(gateway.clone(), web, Admission::of_port(&*world.net));
-            accept("accept HTTP clients", listener, port);
+            pools.push(self.accept("accept HTTP clients", listener, port, PoolName::Http));
         }
-        accept("accept", listeners.clients, Port::for_clients(gateway));
+        pools.push(self.accept("accept", listeners.clients, Port::for_clients(gateway), PoolName::Grpc));
         if let Some(listener) = listeners.health {
             let (connections, token) = (self.connections.clone(), world.metrics_token.clone());
-            let measure = metrics.measure(self.router.clone(), world, move || connections.count());
+            let measure = metrics.measure(self.router.clone(), world, pools, move || connections.count());
             let measure = measure_lag(measure, directory.groups(), &self.serving);
             // Prometheus uses HTTP/1.1.
             let mut server = Http2Limits::PEERS.server().accept_http1(true);
@@ -301,5 +314,34 @@ impl Running {
                 }
             });
         }
+    }
+
+    /// Serves a port that speaks HTTP, with a pool of its own.
+    fn accept(
+        &self,
+        task: &'static str,
+        listener: Box<dyn Listener>,
+        port: Port,
+        name: PoolName,
+    ) -> MeasuredPool {
+        let pool = Pool::new(name, self.sizes.pool(name));
+        self.tasks.spawn(
+            "evict slow connections",
+            OnEnd::StopServer,
+            Arc::clone(&pool).evict_slow_connections(),
+        );
+        let serving =
+            self.connections.clone().serve(listener, port, Arc::clone(&pool), self.serving.draining());
+        self.serving.spawn_until_done(task, OnEnd::StopServer, serving);
+        self.measured(name, pool, |pool| pool.budget().used())
+    }
+
+    fn measured<T: Send + Sync + 'static>(
+        &self,
+        name: PoolName,
+        owner: T,
+        used: fn(&T) -> usize,
+    ) -> MeasuredPool {
+        MeasuredPool { name, bytes_max: self.sizes.pool(name), used_bytes: Box::new(move || used(&owner)) }
     }
 }

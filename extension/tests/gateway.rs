@@ -228,6 +228,8 @@ async fn grid() -> Grid {
         peer_token: PeerToken::new("secret").unwrap(),
         tokens: Default::default(),
         drain_delay: DRAIN_DELAY,
+        // So all tests show that the smallest pools are enough.
+        memory_bytes: afdg_extension::MEMORY_BYTES_MIN,
     };
     let running = ExtensionServer::start(config, World::real()).await.unwrap();
     assert!(running.ready(Instant::now() + Duration::from_secs(10)).await);

@@ -104,6 +104,7 @@ impl Servers<'_> {
     fn extension(&self) -> ExtensionConfig {
         ExtensionConfig {
             drain_delay: Duration::ZERO,
+            memory_bytes: afdg_extension::MEMORY_BYTES_DEFAULT,
             name: "extension-1".to_owned(),
             listen: "127.0.0.1:0".to_owned(),
             health_listen: None,

@@ -19,6 +19,8 @@ pub const HTTP_LISTEN: &str = "AFDG_HTTP_LISTEN";
 pub const KAFKA_LISTEN: &str = "AFDG_KAFKA_LISTEN";
 /// `host:port` at which Kafka clients reach an extension.
 pub const KAFKA_ADVERTISE: &str = "AFDG_KAFKA_ADVERTISE";
+/// Memory that an extension may use, in bytes.
+pub const MEMORY_BYTES: &str = "AFDG_MEMORY_BYTES";
 /// The server's data folder, which no other server may use.
 pub const DATA: &str = "AFDG_DATA";
 /// The secret that the servers of a cluster share: 1 to 256 visible ASCII characters.
@@ -73,7 +75,7 @@ pub const CARGO_MANIFEST_DIR: &str = "CARGO_MANIFEST_DIR";
 const PREFIX: &str = "AFDG_";
 /// The variables above, those that commands read (`cli/src/environment.rs`), and those that name programs for workers and
 /// for the SDKs' tests.
-const KNOWN: [&str; 40] = [
+const KNOWN: [&str; 41] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
@@ -83,6 +85,7 @@ const KNOWN: [&str; 40] = [
     HTTP_LISTEN,
     KAFKA_LISTEN,
     KAFKA_ADVERTISE,
+    MEMORY_BYTES,
     DATA,
     PEER_TOKEN,
     PEER_TOKEN_ACCEPTED,

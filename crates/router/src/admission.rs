@@ -1,9 +1,6 @@
 //! Limits the messages that one router has in flight.
 
-use afdg_types::{
-    GridError, Reason,
-    limits::{ROUTER_IN_FLIGHT_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
-};
+use afdg_types::{GridError, Reason};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Retry hint for a caller if the router is full.
@@ -16,12 +13,6 @@ pub(crate) struct Admission {
     bytes: AtomicUsize,
     messages_max: usize,
     bytes_max: usize,
-}
-
-impl Default for Admission {
-    fn default() -> Self {
-        Self::new(ROUTER_IN_FLIGHT_MESSAGES_MAX, ROUTER_IN_FLIGHT_BYTES_MAX)
-    }
 }
 
 /// The share of one message. Released when dropped.

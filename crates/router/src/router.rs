@@ -16,7 +16,7 @@ use afdg_runtime::{Clock, Entropy, World};
 use afdg_types::{
     AgentRef, CallError, GridError, MessageId, NodeId, Purpose, Reason, RegionId, RequestDigest, Slot,
     is_built_in,
-    limits::MESSAGE_BYTES_MAX,
+    limits::{MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
     topics::{check_format_version, is_system_type},
 };
 use bytes::Bytes;
@@ -56,6 +56,16 @@ pub(crate) struct Inner {
 
 impl Router {
     pub fn new(routes: watch::Receiver<Arc<Routes>>, clients: RegionClients, world: &World) -> Self {
+        Self::with_limit(routes, clients, world, ROUTER_IN_FLIGHT_BYTES_MAX)
+    }
+
+    /// Returns a router with another limit on the request bytes in flight.
+    pub fn with_limit(
+        routes: watch::Receiver<Arc<Routes>>,
+        clients: RegionClients,
+        world: &World,
+        in_flight_bytes_max: usize,
+    ) -> Self {
         let first = Arc::clone(&routes.borrow());
         let table = RwLock::new(Arc::new(Table::new(first, &clients, None)));
         let inner = Inner {
@@ -64,7 +74,7 @@ impl Router {
             clients,
             clock: Arc::clone(&world.clock),
             entropy: Arc::clone(&world.entropy),
-            admission: Admission::default(),
+            admission: Admission::new(ROUTER_IN_FLIGHT_MESSAGES_MAX, in_flight_bytes_max),
             budget: RetryBudget::default(),
             rates: Rates::default(),
             searches: Semaphore::new(SEARCHES_MAX),

@@ -50,7 +50,7 @@ pub const REGION_IN_FLIGHT_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const NODE_IN_FLIGHT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Messages that one extension has in flight.
 pub const ROUTER_IN_FLIGHT_MESSAGES_MAX: usize = 65_536;
-/// Request bytes that one extension has in flight.
+/// Request bytes that one region node has in flight to others. For an extension, a quarter of `memory_bytes`.
 pub const ROUTER_IN_FLIGHT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Calls in flight on one `Pipe` stream.
 pub const PIPE_IN_FLIGHT_CALLS_MAX: usize = 4_096;

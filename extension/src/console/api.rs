@@ -56,6 +56,8 @@ pub(super) async fn call(
     }
     let length = u32::try_from(message.len()).map_err(internal)?.to_be_bytes();
     let framed = Bytes::from([&[0][..], &length, &message].concat());
+    // The gateway counts the copy.
+    drop(message);
     let Ok(response) = gateway.call(request.body(Body::new(Full::new(framed))).map_err(internal)?).await;
     let (head, body) = response.into_parts();
     let body = body.collect().await?;

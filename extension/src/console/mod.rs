@@ -15,8 +15,8 @@ mod guard;
 mod json;
 
 use crate::{
-    budget::{Budget, Share, holding},
     grpc::gateway::Gateway,
+    memory::{Account, Purpose, REQUEST_OVERHEAD_BYTES, holding, pool_is_full},
     request_rest,
 };
 use afdg_proto::status::{of_grid_error, to_call_error};
@@ -33,8 +33,6 @@ use tonic::{Code, Status, body::Body};
 const REQUEST_BYTES_MAX: usize = 512 * 1024;
 /// Time limit for receiving a request's body.
 const RECEIVE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Maximum size of the requests in progress and the unread responses, over all connections.
-const BUFFERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum number of conversions from or to JSON at the same time. Leaves the other cores to clients.
 const CONVERSIONS_MAX: usize = 1;
 const JSON: &str = "application/json";
@@ -43,7 +41,6 @@ const JSON: &str = "application/json";
 pub(crate) struct Console {
     /// See [`crate::ConsoleConfig::hosts`].
     hosts: Vec<String>,
-    buffered: Budget,
     conversions: Arc<Semaphore>,
     threads: Arc<dyn Blocking>,
 }
@@ -51,7 +48,7 @@ pub(crate) struct Console {
 impl Console {
     pub(crate) fn new(hosts: Vec<String>, threads: Arc<dyn Blocking>) -> Self {
         let conversions = Arc::new(Semaphore::new(CONVERSIONS_MAX));
-        Self { hosts, buffered: Budget::new(BUFFERED_BYTES_MAX), conversions, threads }
+        Self { hosts, conversions, threads }
     }
 
     /// Responds to a browser. `gateway` belongs to the request's connection.
@@ -77,52 +74,37 @@ impl Console {
             return Ok(response(media_type, Bytes::from_static(text.as_bytes())));
         }
         guard::check_sender(&head)?;
-        // Before the body is read, so that strangers can't use up the buffers of operators.
+        // Before the body is read, so that strangers can't fill the pool.
         gateway.check_console(&head.headers).await.map_err(|error| of_grid_error(&error))?;
-        let body = tokio::time::timeout(RECEIVE_TIME_MAX, self.receive(body)).await;
+        let account = &Arc::clone(gateway.account());
+        let body = tokio::time::timeout(RECEIVE_TIME_MAX, receive(account, body)).await;
         let body =
             body.map_err(|_| error(Reason::DeadlineExceeded, "the request was not received in time"))??;
         let json = match head.uri.path().split('/').collect::<Vec<_>>()[..] {
             ["", "api", service, method] => {
                 let method = api::find_method(service, method).ok_or_else(not_found)?;
                 let (input, output) = (method.input(), method.output());
-                let request = self.convert(move || json::encode(input, &body)).await?;
+                let request = self.convert(account, move || json::encode(input, &body)).await?;
                 let response = api::call(gateway, &method, &head.headers, request).await?;
-                let converted = async {
-                    let response = self.buffer(response)?;
-                    self.convert(move || json::decode(output, response)).await
-                };
+                // The response keeps the reservation that the gateway has made for it.
+                let converted = self.convert(account, move || json::decode(output, response));
                 // The gateway has carried out the request, so the error must not invite a new one.
                 converted.await.map_err(|status| error(Reason::OutcomeUnknown, status.message()))?
             }
             ["", "types", name, operation] => {
                 let operation = agent_messages::find_operation(operation).ok_or_else(not_found)?;
                 let info = gateway.agent_type(&head.headers, name).await?;
-                self.convert(move || operation(&info, &body)).await?
+                self.convert(account, move || operation(&info, &body)).await?
             }
             _ => return Err(not_found()),
         };
         Ok(response(JSON, json))
     }
 
-    async fn receive(&self, body: &mut Body) -> Result<Bytes, Status> {
-        let (mut bytes, mut share) = (Vec::new(), self.buffered.share());
-        while let Some(frame) = body.frame().await {
-            let Ok(chunk) = frame?.into_data() else { continue };
-            if bytes.len() + chunk.len() > REQUEST_BYTES_MAX {
-                let text =
-                    format!("the console accepts at most {REQUEST_BYTES_MAX} bytes: use the program 'afdg'");
-                return Err(error(Reason::MessageTooLarge, text));
-            }
-            reserve(&mut share, chunk.len())?;
-            bytes.extend_from_slice(&chunk);
-        }
-        Ok(holding(bytes.into(), share))
-    }
-
     /// Runs a conversion outside the threads that serve clients.
     async fn convert(
         &self,
+        account: &Arc<Account>,
         work: impl FnOnce() -> Result<Vec<u8>, Status> + Send + 'static,
     ) -> Result<Bytes, Status> {
         let permit = Arc::clone(&self.conversions).acquire_owned().await.map_err(internal)?;
@@ -131,19 +113,31 @@ impl Console {
             let _permit = permit;
             work()
         });
-        self.buffer(converted.await.map_err(internal)??.into())
-    }
-
-    fn buffer(&self, bytes: Bytes) -> Result<Bytes, Status> {
-        let mut share = self.buffered.share();
-        reserve(&mut share, bytes.len())?;
-        Ok(holding(bytes, share))
+        account.hold(converted.await.map_err(internal)??.into()).ok_or_else(full)
     }
 }
 
-fn reserve(share: &mut Share, bytes: usize) -> Result<(), Status> {
-    let full = || error(Reason::Overloaded, "the console has too many requests in progress; try again later");
-    share.grow(bytes).then_some(()).ok_or_else(full)
+async fn receive(account: &Arc<Account>, body: &mut Body) -> Result<Bytes, Status> {
+    let mut reservation = account.reserve(Purpose::Receiving, REQUEST_OVERHEAD_BYTES).ok_or_else(full)?;
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let Ok(chunk) = frame?.into_data() else { continue };
+        if bytes.len() + chunk.len() > REQUEST_BYTES_MAX {
+            let text =
+                format!("the console accepts at most {REQUEST_BYTES_MAX} bytes: use the program 'afdg'");
+            return Err(error(Reason::MessageTooLarge, text));
+        }
+        if !reservation.grow(chunk.len()) {
+            return Err(full());
+        }
+        bytes.extend_from_slice(&chunk);
+    }
+    reservation.start_running();
+    Ok(holding(bytes.into(), reservation))
+}
+
+fn full() -> Status {
+    of_grid_error(&pool_is_full())
 }
 
 fn error(reason: Reason, text: impl Into<String>) -> Status {

@@ -8,7 +8,6 @@ use crate::{
         dead_letters::DeadLettersAdmin, indexes::IndexesService, messages::MessagesAdmin,
         schedules::SchedulesAdmin,
     },
-    budget::Budget,
     caller::Caller,
     config::{ADMIN_TIME_DEFAULT, ENVELOPE_BYTES_MAX},
     groups::GroupsAdmin,
@@ -18,9 +17,11 @@ use crate::{
         grid::Grid,
         headers::GRPC_STATUS,
         health::HealthService,
-        intake::Intake,
+        intake::{Intake, Received},
+        outflow::Outflow,
         reflection::Reflection,
     },
+    memory::{Account, Purpose, REQUEST_OVERHEAD_BYTES, pool_is_full},
     request_rest,
     subscriptions::SubscriptionsService,
     topics::{TopicDirectory, TopicsService, Unread},
@@ -45,15 +46,13 @@ use afdg_types::{
     topics::BATCH_BYTES_MAX,
 };
 use bytes::{Buf, Bytes};
-use futures::{
-    FutureExt, TryFutureExt,
-    future::{BoxFuture, MapOk},
-};
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use http::{HeaderValue, Method, StatusCode, Version, header};
 use std::{
     convert::Infallible,
+    pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -92,8 +91,7 @@ pub(crate) struct Gateway(Arc<OfConnection>);
 struct OfConnection {
     health: HealthService,
     main: Arc<MainServices>,
-    /// Limits the memory of requests that are being received.
-    receiving: Budget,
+    account: Arc<Account>,
     /// The client, as far as its connection proves who it is.
     who: Who,
     closing: Closing,
@@ -133,7 +131,7 @@ impl Gateway {
         cluster: ClusterAdmin,
         topics: TopicsService,
         health: HealthService,
-        receiving: Budget,
+        account: Arc<Account>,
     ) -> Self {
         let router = caller.router.clone();
         let access = Arc::clone(&caller.access);
@@ -177,7 +175,7 @@ impl Gateway {
         Self(Arc::new(OfConnection {
             health,
             main: Arc::new(main),
-            receiving,
+            account,
             who: Who::nobody(),
             closing: Closing::default(),
             unread: Unread::new(),
@@ -185,14 +183,19 @@ impl Gateway {
     }
 
     /// Returns the services for one connection.
-    pub(crate) fn of_connection(&self, remote: &Remote, closing: &CancellationToken) -> Self {
+    pub(crate) fn of_connection(
+        &self,
+        remote: &Remote,
+        closing: &CancellationToken,
+        account: Arc<Account>,
+    ) -> Self {
         Self(Arc::new(OfConnection {
             health: self.0.health.clone(),
             main: Arc::clone(&self.0.main),
-            receiving: self.0.receiving.clone(),
+            account,
             who: Who::of_connection(remote),
             closing: Closing(Arc::new(closing.clone())),
-            unread: self.0.unread.of_connection(),
+            unread: Unread::new(),
         }))
     }
 
@@ -211,9 +214,9 @@ impl Gateway {
         Ok(caller.for_client(who))
     }
 
-    /// Returns the limit on the memory of requests that are being received.
-    pub(crate) fn receiving(&self) -> &Budget {
-        &self.0.receiving
+    /// Returns the connection's account in the pool of its port.
+    pub(crate) fn account(&self) -> &Arc<Account> {
+        &self.0.account
     }
 
     /// Checks whether the client that sends `headers` may use the console.
@@ -241,43 +244,49 @@ impl Gateway {
 }
 
 impl OfConnection {
-    /// Wraps the request's body in an [`Intake`], which limits memory and time while the body is received.
-    fn intake<B>(&self, mut request: http::Request<B>) -> http::Request<Body>
+    /// Serves a gRPC request within the limits of memory and time.
+    fn serve<B>(&self, mut request: http::Request<B>) -> Responding
     where
         B: http_body::Body + Send + Unpin + 'static,
         B::Data: Buf,
         B::Error: Into<tonic::codegen::StdError>,
     {
-        let is_stream = is_stream(request.uri().path());
-        if is_stream {
-            request.extensions_mut().insert(self.closing.clone());
+        encodings::choose_for_answer(request.headers_mut());
+        // Needs no permission, so strangers could fill the pool with it. Its messages are small.
+        if service_and_method(&request).0 == "grpc.health.v1.Health" {
+            let request = request.map(|body| Body::new(Intake::of_message(body, None, Received::default())));
+            return Responding::uncounted(self.health.clone().call(request));
         }
         if request.uri().path().ends_with("afdg.v1.Topics/Read") {
             request.extensions_mut().insert(self.unread.clone());
         }
-        let share = self.receiving.share();
-        request.map(|body| {
-            Body::new(if is_stream {
-                Intake::of_stream(body, share)
-            } else {
-                Intake::of_message(body, share)
-            })
-        })
+        let mut reservation = self.account.reservation(Purpose::Receiving);
+        let (request, received) = if is_stream(request.uri().path()) {
+            request.extensions_mut().insert(self.closing.clone());
+            (request.map(|body| Body::new(Intake::of_stream(body, reservation))), None)
+        } else if reservation.grow(REQUEST_OVERHEAD_BYTES) {
+            let received = Received::default();
+            let intake = |body| Body::new(Intake::of_message(body, Some(reservation), Arc::clone(&received)));
+            (request.map(intake), Some(received))
+        } else {
+            return Responding::uncounted(
+                std::future::ready(Ok(of_grid_error(&pool_is_full()).into_http())).boxed(),
+            );
+        };
+        Responding { answer: self.call_service(request), account: Some(Arc::clone(&self.account)), received }
     }
 
     /// Passes the request to the service that its path names, if the client may call it.
     fn call_service(&self, request: http::Request<Body>) -> Answer {
-        if service_and_method(&request).0 == "grpc.health.v1.Health" {
-            return self.health.clone().call(request);
-        }
         if self.main.access.is_ready() && !self.main.access.lacks_key(request.headers()) {
-            return self.main.call(&self.who, &self.closing, request);
+            return self.main.call(&self.who, &self.closing, &self.account, request);
         }
         let (main, who, closing) = (Arc::clone(&self.main), self.who.clone(), self.closing.clone());
+        let account = Arc::clone(&self.account);
         Box::pin(async move {
             let fetched = main.access.fetch_key(request.headers()).await;
             match main.access.ready().await.and(fetched) {
-                Ok(()) => main.call(&who, &closing, request).await,
+                Ok(()) => main.call(&who, &closing, &account, request).await,
                 Err(error) => Ok(of_grid_error(&error).into_http()),
             }
         })
@@ -285,14 +294,20 @@ impl OfConnection {
 }
 
 /// Splits the path `/SERVICE/METHOD` of a request.
-fn service_and_method(request: &http::Request<Body>) -> (&str, &str) {
+fn service_and_method<B>(request: &http::Request<B>) -> (&str, &str) {
     let path = request.uri().path().trim_start_matches('/');
     path.split_once('/').unwrap_or((path, ""))
 }
 
 impl MainServices {
     /// Every name other than those of the built-in services is taken as an agent type.
-    fn call(&self, of_connection: &Who, closing: &Closing, mut request: http::Request<Body>) -> Answer {
+    fn call(
+        &self,
+        of_connection: &Who,
+        closing: &Closing,
+        account: &Arc<Account>,
+        mut request: http::Request<Body>,
+    ) -> Answer {
         let identified = self.access.identify(of_connection, request.headers());
         let (service, method) = service_and_method(&request);
         let checked =
@@ -307,6 +322,7 @@ impl MainServices {
         }
         let service = service.to_owned();
         request.extensions_mut().insert(who.clone());
+        request.extensions_mut().insert(Arc::clone(account));
         match service.as_str() {
             "afdg.v1.Grid" => self.grid.clone().call(request),
             "afdg.v1.Topics" => self.topics.clone().call(request).and_then(Unread::encode).boxed(),
@@ -332,11 +348,44 @@ impl MainServices {
     }
 }
 
+/// Returns the account of the connection on which a request for a built-in service has arrived.
+pub(crate) fn account_of<T>(request: &tonic::Request<T>) -> Result<Arc<Account>, Status> {
+    let missing = || of_grid_error(&GridError::new(Reason::Internal, "the request has no connection"));
+    request.extensions().get().cloned().ok_or_else(missing)
+}
+
 fn is_stream(path: &str) -> bool {
     path == "/afdg.v1.Grid/Pipe" || path.starts_with("/grpc.reflection.")
 }
 
 pub(crate) type Answer = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+
+/// A request in progress. It counts against the pool until its response does.
+pub(crate) struct Responding {
+    answer: Answer,
+    /// `None` if the response is not counted.
+    account: Option<Arc<Account>>,
+    received: Option<Received>,
+}
+
+impl Responding {
+    fn uncounted(answer: Answer) -> Self {
+        Self { answer, account: None, received: None }
+    }
+}
+
+impl Future for Responding {
+    type Output = Result<http::Response<Body>, Infallible>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let response = explained(ready!(self.answer.poll_unpin(cx))?);
+        self.received = None;
+        Poll::Ready(Ok(match self.account.take() {
+            Some(account) => response.map(|body| Outflow::wrap(body, account)),
+            None => response,
+        }))
+    }
+}
 
 impl<B> Service<http::Request<B>> for Gateway
 where
@@ -346,25 +395,18 @@ where
 {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = MapOk<Answer, fn(http::Response<Body>) -> http::Response<Body>>;
+    type Future = Responding;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        let answer = match not_grpc(request.version(), request.method(), request.headers()) {
-            Some(answer) => {
-                request_rest::discard(request.into_body());
-                std::future::ready(Ok(answer)).boxed()
-            }
-            None => {
-                let mut request = self.0.intake(request);
-                encodings::choose_for_answer(request.headers_mut());
-                self.0.call_service(request)
-            }
+        let Some(answer) = not_grpc(request.version(), request.method(), request.headers()) else {
+            return self.0.serve(request);
         };
-        answer.map_ok(explained)
+        request_rest::discard(request.into_body());
+        Responding::uncounted(std::future::ready(Ok(answer)).boxed())
     }
 }
 
@@ -408,7 +450,7 @@ impl http_body::Body for OneChunk {
     type Error = Infallible;
 
     fn poll_frame(
-        mut self: std::pin::Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<http_body::Frame<Bytes>, Infallible>>> {
         Poll::Ready(self.0.take().map(|chunk| Ok(http_body::Frame::data(chunk))))

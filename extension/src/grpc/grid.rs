@@ -2,13 +2,12 @@
 
 use crate::{
     admin::region_questions::bounded,
-    budget::Budget,
     caller::{Caller, deadline_of},
-    config::{CALL_MANY_PARALLEL_DEFAULT, CALL_MANY_PARALLEL_MAX, PIPE_UNREAD_BYTES_MAX},
+    config::{CALL_MANY_PARALLEL_DEFAULT, CALL_MANY_PARALLEL_MAX},
     grpc::{
         complete::complete,
         find::{Finds, check_conditions},
-        gateway::Closing,
+        gateway::{Closing, account_of},
         headers,
         pipe::{self, PipeStream},
     },
@@ -36,15 +35,13 @@ use tonic_types::pb::Status as StatusMessage;
 pub(crate) struct Grid {
     caller: Caller,
     tasks: Tasks,
-    pipe_unread: Budget,
     scatters: Scatters,
     finds: Finds,
 }
 
 impl Grid {
     pub(crate) fn new(caller: Caller, tasks: Tasks) -> Self {
-        let pipe_unread = Budget::new(PIPE_UNREAD_BYTES_MAX);
-        Self { caller, tasks, pipe_unread, scatters: Scatters::new(), finds: Finds::new() }
+        Self { caller, tasks, scatters: Scatters::new(), finds: Finds::new() }
     }
 
     fn caller_of<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
@@ -150,9 +147,9 @@ impl grid_server::Grid for Grid {
     ) -> Result<Response<Self::ScatterStream>, Status> {
         let deadline = transport_deadline(request.metadata())?;
         let caller = self.caller_of(&request)?;
-        let request = request.into_inner();
+        let (account, request) = (account_of(&request)?, request.into_inner());
         Self::check_scattered(&caller, &request)?;
-        let started = self.scatters.start(&caller, &self.tasks, request, Vec::new(), deadline).await;
+        let started = self.scatters.start(&caller, &self.tasks, account, request, Vec::new(), deadline).await;
         started.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }
 
@@ -164,11 +161,12 @@ impl grid_server::Grid for Grid {
     ) -> Result<Response<Self::ScatterWhereStream>, Status> {
         let deadline = transport_deadline(request.metadata())?;
         let caller = self.caller_of(&request)?;
+        let account = account_of(&request)?;
         let ScatterWhereRequest { scatter, conditions } = request.into_inner();
         check_conditions(&conditions).map_err(|error| of_grid_error(&error))?;
         let request = scatter.unwrap_or_default();
         Self::check_scattered(&caller, &request)?;
-        let started = self.scatters.start(&caller, &self.tasks, request, conditions, deadline).await;
+        let started = self.scatters.start(&caller, &self.tasks, account, request, conditions, deadline).await;
         started.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }
 
@@ -185,8 +183,8 @@ impl grid_server::Grid for Grid {
         let deadline = transport_deadline(request.metadata())?;
         let caller = self.caller_of(&request)?.with_separate_traces();
         let closing = request.extensions().get::<Closing>().cloned().unwrap_or_default();
-        let results =
-            pipe::start(&self.tasks, caller, request.into_inner(), deadline, &self.pipe_unread, closing);
+        let account = account_of(&request)?;
+        let results = pipe::start(&self.tasks, caller, request.into_inner(), deadline, account, closing);
         Ok(Response::new(results))
     }
 }

@@ -1,9 +1,12 @@
-//! Limits request bodies while they are received: their total size over all connections, and their duration.
+//! Counts request bodies against the port's pool, and limits the time for receiving them.
 //!
 //! HTTP/2 windows limit the unread bytes of one connection, but a gRPC message is buffered completely before
 //! it is decoded. Without a total limit, many connections with half a message each could exhaust the memory.
 
-use crate::{budget::Share, config::RECEIVE_TIME_MAX};
+use crate::{
+    config::RECEIVE_TIME_MAX,
+    memory::{Reservation, pool_is_full},
+};
 use afdg_proto::status::of_grid_error;
 use afdg_types::{GridError, Reason};
 use bytes::{Buf, Bytes};
@@ -11,37 +14,64 @@ use http_body::{Body, Frame, SizeHint};
 use std::{
     future::Future,
     pin::Pin,
+    sync::{Arc, OnceLock},
     task::{Context, Poll, ready},
 };
 use tonic::Status;
 
-const FULL_RETRY_AFTER_MS: u64 = 200;
+/// Keeps the reservation of a request after its body has been dropped.
+pub(crate) type Received = Arc<OnceLock<Reservation>>;
 
 pub(crate) struct Intake<B> {
     body: B,
-    framing: Framing,
-    /// Bytes of the incomplete message.
-    share: Share,
-    limit: Limit,
+    /// `None` if the body is not counted.
+    reservation: Option<Reservation>,
+    kind: Kind,
 }
 
-enum Limit {
-    /// For streams, which can stay open for long.
-    None,
-    /// Starts when the body first has to be waited for, so a message that arrives at once needs no timer.
-    FromFirstWait,
-    At(Pin<Box<tokio::time::Sleep>>),
+enum Kind {
+    /// The whole body counts.
+    Message {
+        received: Received,
+        /// Starts when the body first has to be waited for, so a message that arrives at once needs no timer.
+        time_limit: Option<Pin<Box<tokio::time::Sleep>>>,
+    },
+    /// Only an incomplete message counts. A complete one belongs to its reader.
+    Stream(Framing),
 }
 
 impl<B> Intake<B> {
     /// Wraps the body of a request with a single message, and limits the time for receiving it.
-    pub(crate) fn of_message(body: B, share: Share) -> Self {
-        Self { body, framing: Framing::default(), share, limit: Limit::FromFirstWait }
+    pub(crate) fn of_message(body: B, reservation: Option<Reservation>, received: Received) -> Self {
+        Self { body, reservation, kind: Kind::Message { received, time_limit: None } }
     }
 
-    /// Wraps the body of a stream of messages.
-    pub(crate) fn of_stream(body: B, share: Share) -> Self {
-        Self { body, framing: Framing::default(), share, limit: Limit::None }
+    /// Wraps the body of a stream of messages, which can stay open for long.
+    pub(crate) fn of_stream(body: B, reservation: Reservation) -> Self {
+        Self { body, reservation: Some(reservation), kind: Kind::Stream(Framing::default()) }
+    }
+
+    /// Counts a chunk. Returns `false` if the pool is too full.
+    fn count(&mut self, chunk: &[u8]) -> bool {
+        let Some(reservation) = &mut self.reservation else { return true };
+        if let Kind::Stream(framing) = &mut self.kind
+            && let partial = framing.take(chunk)
+            && partial <= chunk.len()
+        {
+            reservation.clear();
+            return reservation.grow(partial);
+        }
+        reservation.grow(chunk.len())
+    }
+}
+
+impl<B> Drop for Intake<B> {
+    fn drop(&mut self) {
+        if let (Kind::Message { received, .. }, Some(mut reservation)) = (&self.kind, self.reservation.take())
+        {
+            reservation.start_running();
+            let _ = received.set(reservation);
+        }
     }
 }
 
@@ -100,10 +130,8 @@ where
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(cx) else {
-            if matches!(this.limit, Limit::FromFirstWait) {
-                this.limit = Limit::At(Box::pin(tokio::time::sleep(RECEIVE_TIME_MAX)));
-            }
-            let Limit::At(sleep) = &mut this.limit else { return Poll::Pending };
+            let Kind::Message { time_limit, .. } = &mut this.kind else { return Poll::Pending };
+            let sleep = time_limit.get_or_insert_with(|| Box::pin(tokio::time::sleep(RECEIVE_TIME_MAX)));
             ready!(sleep.as_mut().poll(cx));
             return Poll::Ready(Some(Err(of_grid_error(&too_slow()))));
         };
@@ -111,10 +139,7 @@ where
             let frame = frame.map_err(|error| Status::from_error(error.into()))?;
             let frame = frame.map_data(|mut data| data.copy_to_bytes(data.remaining()));
             let Some(chunk) = frame.data_ref() else { return Ok(frame) };
-            // Only incomplete messages count. A complete one belongs to its reader.
-            let partial = this.framing.take(chunk);
-            this.share.clear();
-            if this.share.grow(partial) { Ok(frame) } else { Err(of_grid_error(&full())) }
+            if this.count(chunk) { Ok(frame) } else { Err(of_grid_error(&pool_is_full())) }
         }))
     }
 
@@ -125,14 +150,6 @@ where
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }
-}
-
-fn full() -> GridError {
-    GridError::new(
-        Reason::Overloaded,
-        "as many requests are being received as this server takes; try again later",
-    )
-    .retry_after_ms(FULL_RETRY_AFTER_MS)
 }
 
 fn too_slow() -> GridError {

@@ -15,6 +15,7 @@ pub(crate) mod health;
 pub(crate) mod intake;
 pub(crate) mod key_field;
 pub(crate) mod one_message;
+pub(crate) mod outflow;
 pub(crate) mod pipe;
 pub(crate) mod reflection;
 pub(crate) mod room;

@@ -10,17 +10,18 @@
 //! time from others.
 
 use crate::{
-    budget::{Budget, Share},
     caller::Caller,
     grpc::{gateway::Closing, grid::result_of},
+    memory::{Account, Purpose, Reservation, pool_is_full},
 };
 use afdg_proto::{
-    pb::v1::{CallResponse, PipeRequest, PipeResponse, call_result, pipe_request},
+    pb::v1::{CallResponse, PipeRequest, PipeResponse, pipe_request},
     status::{of_grid_error, to_call_error},
 };
 use afdg_runtime::{OnEnd, Tasks, next_of};
 use afdg_types::{CallError, GridError, Reason, limits::PIPE_IN_FLIGHT_CALLS_MAX};
 use futures::{FutureExt, Stream, stream::FuturesUnordered};
+use prost::Message;
 use std::{
     pin::Pin,
     sync::Arc,
@@ -38,8 +39,9 @@ const UNREAD_RETRY_AFTER_MS: u64 = 1_000;
 const REFUSAL_PAUSE: Duration = Duration::from_micros(250);
 /// Reads are paused only once the accumulated delays exceed this value.
 const REFUSAL_PAUSES_MIN: Duration = Duration::from_millis(4);
-/// Size of a result without its response.
-const RESULT_BYTES: usize = 64;
+/// Estimated memory of a call or a result in addition to its encoded size. For a stream that has stopped reading, the
+/// sum also covers the requests in its flow-control window.
+const CALL_OVERHEAD_BYTES: usize = 1024;
 
 /// Results in the order in which the calls end.
 pub(crate) struct PipeStream {
@@ -50,8 +52,8 @@ struct Queued {
     result: Result<PipeResponse, Status>,
     /// The call was refused as an overload.
     refused: bool,
-    /// The call's permit and its share of the buffer. Released when the transport takes the result.
-    _held: Option<(OwnedSemaphorePermit, Share)>,
+    /// The call's permit and the memory of its result. Released when the transport takes the result.
+    _held: Option<(OwnedSemaphorePermit, Reservation)>,
 }
 
 /// Returns `true` for an overload of the grid, but not for an agent's refusal with the same code.
@@ -77,12 +79,12 @@ pub(crate) fn start(
     caller: Caller,
     requests: Streaming<PipeRequest>,
     deadline: Option<Instant>,
-    unread: &Budget,
+    account: Arc<Account>,
     closing: Closing,
 ) -> PipeStream {
     // One more than there can be calls, for the status that ends the stream.
     let (sender, results) = mpsc::channel(PIPE_IN_FLIGHT_CALLS_MAX + 1);
-    let pipe = Pipe { caller, deadline, results: sender, unread: unread.clone(), closing };
+    let pipe = Pipe { caller, deadline, results: sender, account, closing };
     tasks.spawn_until_done("pipe", OnEnd::Finish, pipe.run(requests));
     PipeStream { results }
 }
@@ -91,7 +93,7 @@ struct Pipe {
     caller: Caller,
     deadline: Option<Instant>,
     results: mpsc::Sender<Queued>,
-    unread: Budget,
+    account: Arc<Account>,
     closing: Closing,
 }
 
@@ -159,9 +161,11 @@ impl Pipe {
         request: PipeRequest,
         permit: OwnedSemaphorePermit,
     ) -> impl Future<Output = Queued> + Send + 'static {
-        let (caller, deadline, mut share) = (self.caller.clone(), self.deadline, self.unread.share());
+        let (caller, deadline, account) = (self.caller.clone(), self.deadline, Arc::clone(&self.account));
+        let running = account.reserve(Purpose::Running, request.encoded_len() + CALL_OVERHEAD_BYTES);
         async move {
             let result = match request.message {
+                _ if running.is_none() => Err(of_grid_error(&pool_is_full())),
                 Some(pipe_request::Message::Call(call)) => caller.grid_call(call, deadline).await,
                 Some(pipe_request::Message::Send(send)) => {
                     let sent = caller.grid_send(send, deadline).await;
@@ -172,24 +176,22 @@ impl Pipe {
                         .with("field", "call"),
                 )),
             };
+            drop(running);
             let refused = result.as_ref().is_err_and(is_overload);
             let result = result_of(result);
-            let response = match &result.result {
-                Some(call_result::Result::Response(response)) => response.response.len(),
-                _ => 0,
-            };
-            if !share.grow(response + RESULT_BYTES) {
+            let Some(held) = account.reserve(Purpose::Unread, result.encoded_len() + CALL_OVERHEAD_BYTES)
+            else {
                 return Queued { result: Err(unread()), refused: false, _held: None };
-            }
+            };
             let response = PipeResponse { id: request.id, result: Some(result) };
-            Queued { result: Ok(response), refused, _held: Some((permit, share)) }
+            Queued { result: Ok(response), refused, _held: Some((permit, held)) }
         }
     }
 }
 
 fn draining() -> Status {
-    let what = "this server is stopping, or your certificate is no longer valid; all calls that it took are answered, \
-                send further ones on a new stream";
+    let what = "this server is stopping, your certificate is no longer valid, or your connection is too slow; all calls \
+                that it took are answered, send further ones on a new stream";
     of_grid_error(&GridError::new(Reason::Draining, what))
 }
 

@@ -24,15 +24,7 @@ pub(super) const CONTENDED_TRANSFER_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time for a client to read the last response of a connection that the server closes.
 pub(super) const LINGER_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum size of incomplete requests and of records that are not stored yet, over all connections.
-pub(super) const INCOMING_BYTES_MAX: usize = 64 * MIB;
-/// Maximum size of fetched records that clients have not read, over all connections.
-pub(super) const OUTGOING_BYTES_MAX: usize = 128 * MIB;
-/// Maximum size of decoded requests and of responses, without their records, over all connections.
-pub(super) const WORKING_BYTES_MAX: usize = 128 * MIB;
-/// A separate limit for requests that may wait for long, so that they can't block the others.
-pub(super) const WAITING_BYTES_MAX: usize = 128 * MIB;
-/// Smaller messages don't count towards these two limits, so that large ones can't block them.
+/// Smaller decoded requests and responses don't count against the port's pool, so that large ones can't block them.
 pub(super) const UNCOUNTED_BYTES_MAX: usize = 64 * KIB;
 /// Estimate of the memory for handling one array element of a request.
 pub(super) const ELEMENT_BYTES: usize = 256;
@@ -67,4 +59,12 @@ pub(super) fn duration(ms: i32) -> Duration {
 /// Returns the deadline of a request with its own timeout.
 pub(super) fn deadline(timeout_ms: i32) -> tokio::time::Instant {
     tokio::time::Instant::now() + duration(timeout_ms).clamp(ANSWER_TIMEOUT, REQUEST_TIMEOUT_MAX)
+}
+
+/// A request that exceeds its part of the pool would wait for ever, or always lose its connection.
+#[cfg(test)]
+pub(crate) fn assert_largest_requests_fit(sizes: &crate::memory::KafkaSizes) {
+    let decoded = OTHER_FRAME_BYTES_MAX + afdg_kafka_wire::ELEMENTS_MAX * ELEMENT_BYTES;
+    assert!(sizes.incoming >= FRAME_BYTES_MAX && sizes.outgoing >= FETCH_BYTES_MAX);
+    assert!(sizes.working >= decoded && sizes.waiting >= decoded);
 }

@@ -37,6 +37,10 @@ impl Memory {
         Some(Reservation(Some((permit, Arc::clone(&self.contended)))))
     }
 
+    pub(super) fn used(&self) -> usize {
+        self.bytes_max - self.bytes.available_permits()
+    }
+
     /// Returns the size that one consumer may take now.
     pub(super) fn share(&self) -> usize {
         self.bytes.available_permits().saturating_sub(self.bytes_max / 2) / SHARE_DIVISOR
@@ -97,8 +101,10 @@ impl Reservation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::limits::{CATCH_UP_READ_BYTES, OUTGOING_BYTES_MAX};
+    use crate::kafka::limits::CATCH_UP_READ_BYTES;
     use futures::FutureExt;
+
+    const OUTGOING_BYTES_MAX: usize = 128 * 1024 * 1024;
 
     #[tokio::test(start_paused = true)]
     async fn stalled_consumers_leave_room_for_others_and_are_evicted_although_nobody_waits() {

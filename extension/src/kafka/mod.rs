@@ -30,5 +30,7 @@ mod topics;
 
 pub(crate) use brokers::Brokers;
 pub(crate) use connection::serve;
+#[cfg(test)]
+pub(crate) use limits::assert_largest_requests_fit;
 pub(crate) use metrics::KafkaMetrics;
 pub(crate) use port::KafkaPort;

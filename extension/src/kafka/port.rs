@@ -8,9 +8,9 @@ use super::{
 };
 use crate::{
     access::Access,
-    budget::{Budget, Share},
     caller::Caller,
     groups::Groups,
+    memory::{Budget, KafkaSizes, Share},
     topics::TopicDirectory,
 };
 use afdg_kafka_wire::ErrorCode;
@@ -49,6 +49,7 @@ impl KafkaPort {
         caller: &Caller,
         directory: TopicDirectory,
         threads: Arc<dyn Blocking>,
+        sizes: &KafkaSizes,
     ) -> Self {
         Self {
             router: caller.router.clone(),
@@ -58,14 +59,19 @@ impl KafkaPort {
             brokers,
             creates_topics,
             metrics: caller.access.metrics.kafka.clone(),
-            incoming: Memory::new(INCOMING_BYTES_MAX),
-            outgoing: Memory::new(OUTGOING_BYTES_MAX),
-            working: Budget::new(WORKING_BYTES_MAX),
-            waiting: Budget::new(WAITING_BYTES_MAX),
+            incoming: Memory::new(sizes.incoming),
+            outgoing: Memory::new(sizes.outgoing),
+            working: Budget::new(sizes.working),
+            waiting: Budget::new(sizes.waiting),
             threads,
             decompressions: Arc::new(Semaphore::new(DECOMPRESSIONS_MAX)),
             problems: LogLimiter::default(),
         }
+    }
+
+    /// Returns the use of the port's pool.
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.incoming.used() + self.outgoing.used() + self.working.used() + self.waiting.used()
     }
 
     /// Accounts for a decoded request or a response.

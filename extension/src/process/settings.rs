@@ -2,7 +2,7 @@
 
 use crate::{
     ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, HttpConfig, JwtSettings, KafkaConfig, KeySource,
-    KeyUrl, TokenFiles,
+    KeyUrl, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, TokenFiles,
 };
 use afdg_process::{
     ProcessFile, ProcessSettings, Protection, ProtectionFile, Settings, SettingsError, TracesFile,
@@ -52,6 +52,8 @@ pub struct File {
     jwt: JwtFile,
     /// Time to keep serving after SIGTERM, until load balancers notice. At most 1 minute.
     drain_delay_ms: Option<u64>,
+    /// Memory that the process may use, at least 512 MiB. Its [pools](limits.md#memory-of-an-extension) get half.
+    memory_bytes: Option<u64>,
     traces: TracesFile,
     log: Option<String>,
     log_format: Option<String>,
@@ -207,6 +209,13 @@ pub fn resolve(
         return settings
             .invalid("drain_delay_ms", format!("must be at most {DRAIN_DELAY_MS_MAX} (1 minute)"));
     }
+    let (variable, default) = (Some(environment::MEMORY_BYTES), Some(MEMORY_BYTES_DEFAULT));
+    let memory_bytes = settings.value("memory_bytes", file.memory_bytes, variable, default)?;
+    if memory_bytes < MEMORY_BYTES_MIN {
+        let problem =
+            format!("must be at least {MEMORY_BYTES_MIN} (512 MiB), so that the largest requests fit");
+        return settings.invalid("memory_bytes", problem);
+    }
     let config = ExtensionConfig {
         name: settings.value("name", file.name, Some(environment::NAME), Some("extension".to_owned()))?,
         listen,
@@ -225,6 +234,7 @@ pub fn resolve(
         tokens: tokens(file.tokens, file.jwt, &process.protection, settings)?,
         peer_token: peer_token(file.peer_token, file.peer_token_accepted, settings)?,
         drain_delay: Duration::from_millis(drain_delay_ms),
+        memory_bytes,
     };
     settings.check_address("listen", &config.listen)?;
     settings.check_addresses("catalog", &config.catalog_addresses)?;

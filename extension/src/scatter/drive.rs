@@ -2,8 +2,8 @@
 
 use super::{Page, part::Part, plan::Plan};
 use crate::{
-    budget::{Budget, Share},
     grpc::grid::message_of,
+    memory::{Account, Purpose, Reservation},
 };
 use afdg_proto::{
     pb::v1::{ScatterResponse, ScatterResult, scatter_result},
@@ -14,7 +14,7 @@ use afdg_router::Router;
 use afdg_types::{CallError, GridError, Reason};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use prost::Message;
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -31,7 +31,7 @@ pub(super) struct Drive {
     router: Router,
     plan: Plan,
     check_access: CheckAccess,
-    unread: Budget,
+    account: Arc<Account>,
     draining: CancellationToken,
     /// Parts that wait for their next page.
     asked: FuturesUnordered<Asked>,
@@ -44,7 +44,7 @@ pub(super) struct Drive {
 struct Ready {
     part: Part,
     results: Vec<ScatterResult>,
-    share: Share,
+    held: Reservation,
 }
 
 impl Drive {
@@ -52,11 +52,11 @@ impl Drive {
         router: Router,
         plan: Plan,
         check_access: CheckAccess,
-        unread: Budget,
+        account: Arc<Account>,
         draining: CancellationToken,
     ) -> Self {
         let (asked, ready) = (FuturesUnordered::new(), VecDeque::new());
-        Self { router, plan, check_access, unread, draining, asked, ready, given: 0 }
+        Self { router, plan, check_access, account, draining, asked, ready, given: 0 }
     }
 
     /// Runs until all agents are done, the deadline passes, the client disconnects or a permanent error
@@ -125,11 +125,9 @@ impl Drive {
             Some(Ok(ScatterPage { outcomes, .. })) => {
                 let results = outcomes.into_iter().map(|(key, result)| result_of(agent_type, &key, result));
                 let results: Vec<_> = results.collect();
-                let mut share = self.unread.share();
-                if !share.grow(results.iter().map(Message::encoded_len).sum()) {
-                    return Err(unread());
-                }
-                self.ready.push_back(Ready { part, results, share });
+                let bytes = results.iter().map(Message::encoded_len).sum();
+                let held = self.account.reserve(Purpose::Unread, bytes).ok_or_else(unread)?;
+                self.ready.push_back(Ready { part, results, held });
             }
         }
         Ok(())
@@ -137,11 +135,11 @@ impl Drive {
 
     /// Returns a page for the client, and the part from which it came.
     fn give(&mut self, ready: Ready) -> (Page, Part) {
-        let Ready { part, results, share } = ready;
+        let Ready { part, results, held } = ready;
         self.plan.progress.advance(part.number, part.position());
         self.given += results.len() as u64;
         let response = ScatterResponse { results, resume_token: self.plan.progress.token() };
-        (Page { response, _held: share }, part)
+        (Page { response, _held: held }, part)
     }
 
     fn time_is_over(&self) -> Status {

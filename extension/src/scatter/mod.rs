@@ -9,8 +9,8 @@
 //! | `drive` | runs all parts in parallel and sends their results to the client |
 //!
 //! The next page of a part is requested once the client's stream has taken the previous one. So if a client
-//! does not read, the work stops with one buffered page per part. The total size of buffered pages is
-//! limited over all clients.
+//! does not read, the work stops with one buffered page per part. Buffered pages count against the
+//! port's pool.
 
 mod drive;
 mod part;
@@ -20,9 +20,9 @@ mod progress;
 pub(crate) use plan::check_prefix;
 
 use crate::{
-    budget::{Budget, Share},
     caller::Caller,
-    config::{SCATTER_UNREAD_BYTES_MAX, SCATTERS_MAX},
+    config::SCATTERS_MAX,
+    memory::{Account, Reservation},
 };
 use afdg_proto::{
     pb::v1::{ScatterRequest, ScatterResponse},
@@ -49,7 +49,6 @@ const FULL_RETRY_AFTER_MS: u64 = 500;
 /// The running scatters of one extension.
 pub(crate) struct Scatters {
     permits: Arc<Semaphore>,
-    unread: Budget,
 }
 
 /// The results of one scatter, page by page.
@@ -59,10 +58,10 @@ pub(crate) struct ScatterStream {
     has_ended: bool,
 }
 
-/// A page and its share of the buffer, which is released when the transport takes the page.
+/// A page and its memory, which is released when the transport takes the page.
 struct Page {
     response: ScatterResponse,
-    _held: Share,
+    _held: Reservation,
 }
 
 /// How a scatter ended. Stored separately from the queue of pages, so that a client that does not read
@@ -94,8 +93,7 @@ fn end(ended: &Ended) -> Option<Status> {
 
 impl Scatters {
     pub(crate) fn new() -> Self {
-        let permits = Arc::new(Semaphore::new(SCATTERS_MAX));
-        Self { permits, unread: Budget::new(SCATTER_UNREAD_BYTES_MAX) }
+        Self { permits: Arc::new(Semaphore::new(SCATTERS_MAX)) }
     }
 
     /// Starts a scatter. `conditions` must be valid, and are empty for all agents.
@@ -103,6 +101,7 @@ impl Scatters {
         &self,
         caller: &Caller,
         tasks: &Tasks,
+        account: Arc<Account>,
         request: ScatterRequest,
         conditions: Vec<String>,
         transport_deadline: Option<Instant>,
@@ -122,8 +121,7 @@ impl Scatters {
         plan.start.origin = afdg_proto::origin::to_wire(&origin);
         // One page is queued while the next one is prepared.
         let (sender, pages) = mpsc::channel(1);
-        let drive =
-            Drive::new(caller.router.clone(), plan, check_access, self.unread.clone(), tasks.draining());
+        let drive = Drive::new(caller.router.clone(), plan, check_access, account, tasks.draining());
         let ended = Ended::default();
         let end = Arc::clone(&ended);
         tasks.spawn_until_done("scatter", OnEnd::Finish, async move {

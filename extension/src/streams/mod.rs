@@ -29,7 +29,10 @@ pub(crate) use metrics::StreamMetrics;
 pub(crate) use pages::Pushed;
 pub(crate) use subscription::{CheckAccess, Subscription};
 
-use crate::{budget::Budget, metrics::Metrics};
+use crate::{
+    memory::{Budget, StreamSizes},
+    metrics::Metrics,
+};
 use afdg_router::Router;
 use afdg_runtime::{OnEnd, Tasks};
 use afdg_types::{
@@ -55,10 +58,6 @@ use tokio::sync::{Semaphore, mpsc};
 
 /// Maximum number of open streams of one extension.
 const STREAMS_MAX: usize = 50_000;
-/// Maximum size of the requests of all open streams.
-const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Maximum size of the pages that clients have not taken yet.
-const PAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum number of runs of one agent type at the same time. So a slow handler does not delay other types.
 const TYPE_RUNS_MAX: usize = 256;
 const FULL_RETRY_AFTER_MS: u64 = 1_000;
@@ -93,8 +92,8 @@ struct Hub {
 
 impl Streams {
     /// All streams end when `tasks` drain.
-    pub(crate) fn new(router: Router, tasks: Tasks, metrics: Metrics) -> Self {
-        Self::with_limits(Box::new(router), tasks, metrics.streams, STREAMS_MAX, PAGE_BYTES_MAX)
+    pub(crate) fn new(router: Router, tasks: Tasks, metrics: Metrics, sizes: &StreamSizes) -> Self {
+        Self::with_limits(Box::new(router), tasks, metrics.streams, STREAMS_MAX, sizes)
     }
 
     fn with_limits(
@@ -102,19 +101,24 @@ impl Streams {
         tasks: Tasks,
         metrics: StreamMetrics,
         streams_max: usize,
-        page_bytes_max: usize,
+        sizes: &StreamSizes,
     ) -> Self {
         Self(Arc::new(Hub {
             source,
             tasks,
             metrics,
             permits: Arc::new(Semaphore::new(streams_max)),
-            requests: Budget::new(REQUEST_BYTES_MAX),
-            pages: Pages::new(page_bytes_max),
+            requests: Budget::new(sizes.requests),
+            pages: Pages::new(sizes.pages),
             feeds: Mutex::default(),
             runs: Mutex::default(),
             last_subscription: AtomicU64::new(0),
         }))
+    }
+
+    /// Returns the use of the pool `streams`.
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.0.requests.used() + self.0.pages.bytes()
     }
 
     /// Opens a stream, and waits until its first run has succeeded. Handlers see `origin`.

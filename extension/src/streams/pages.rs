@@ -84,7 +84,6 @@ impl Pages {
         }
     }
 
-    #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         self.held.lock().bytes
     }

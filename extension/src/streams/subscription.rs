@@ -6,7 +6,7 @@ use super::{
     groups::{Identity, Key, Member, Reply},
     pages::{Page, Pushed},
 };
-use crate::budget::Share;
+use crate::memory::Share;
 use afdg_proto::status::of_call_error;
 use afdg_types::{AgentRef, CallError, GridError, Reason};
 use futures::{FutureExt, Stream};

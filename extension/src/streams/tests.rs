@@ -94,7 +94,8 @@ impl Extension {
         let list = Arc::new(List::default());
         list.length.send_replace(length);
         let (source, metrics) = (Box::new(Arc::clone(&list)), StreamMetrics::default());
-        let streams = Streams::with_limits(source, Tasks::new(), metrics, streams_max, PAGE_BYTES);
+        let sizes = crate::memory::StreamSizes { requests: usize::MAX, pages: PAGE_BYTES };
+        let streams = Streams::with_limits(source, Tasks::new(), metrics, streams_max, &sizes);
         Self { list, streams, is_revoked: Arc::default() }
     }
 

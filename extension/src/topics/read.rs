@@ -8,7 +8,7 @@ use super::{
     entity::EntitySource,
     page::Page,
     partition::{Decoder, PartitionSource},
-    read_ahead::ReadAhead,
+    read_ahead::{ReadAhead, load_permits},
 };
 use crate::{access::Who, admin::region_questions::bounded, caller::deadline_of};
 use afdg_proto::pb::v1::{
@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 const BYTES_DEFAULT: u32 = 1024 * 1024;
 /// Largest `bytes_max`. Responses stay slightly below it.
 const BYTES_MAX: u32 = 4 * 1024 * 1024;
-/// Maximum number of reads that load records at the same time.
+/// Permits for the reads that load records at the same time: see [`load_permits`].
 const LOADING_MAX: usize = 64;
 /// A region gets an equal share of these, but at least this many. So one without a leader leaves permits for the others.
 const REGION_LOADING_MIN: usize = 8;
@@ -163,7 +163,8 @@ impl Readers {
     async fn load(&self, source: &mut impl Source, limits: &Limits) -> Result<Page, GridError> {
         source.prepare(limits.deadline).await?;
         let of_region = self.permits_of(source.slot());
-        let permits = async { (of_region.acquire().await, self.loading.acquire().await) };
+        let count = load_permits(limits.empty.bytes_max);
+        let permits = async { (of_region.acquire_many(count).await, self.loading.acquire_many(count).await) };
         let _permits = timeout_at(limits.deadline, permits).await.map_err(|_| overloaded())?;
         source.load(&limits.empty, limits.deadline).await
     }

@@ -12,8 +12,10 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// Maximum number of loads that are in progress or wait for their readers.
-const LOADS_MAX: usize = 16;
+/// Permits for the loads that are in progress or wait for their readers: see [`load_permits`].
+const LOADS_MAX: usize = 32;
+/// The size of a load that needs one permit.
+const PERMIT_BYTES: u32 = 1024 * 1024;
 /// Time after which a load is dropped if its reader has not returned.
 const KEEP_TIME: Duration = Duration::from_secs(1);
 
@@ -41,7 +43,9 @@ impl ReadAhead {
 
     /// Starts to load the batches at a position, unless too many loads exist.
     pub(super) fn start(&self, router: &Router, position: Position) {
-        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else { return };
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_many_owned(load_permits(position.2)) else {
+            return;
+        };
         let ((loaded, data), (mut wanted, _is_wanted)) = (oneshot::channel(), oneshot::channel());
         self.loads.lock().insert(position, Load { data, _is_wanted });
         let (this, router, end) = (self.clone(), router.clone(), Instant::now() + KEEP_TIME);
@@ -64,4 +68,9 @@ impl ReadAhead {
         let mut load = self.loads.lock().remove(&position)?;
         (&mut load.data).await.ok()
     }
+}
+
+/// Returns the number of permits for a load, so that permits limit the memory of loads.
+pub(super) fn load_permits(bytes_max: u32) -> u32 {
+    bytes_max.div_ceil(PERMIT_BYTES).max(1)
 }

@@ -5,7 +5,7 @@ use crate::{
     access::Who,
     admin::cluster::reply,
     caller::deadline_of,
-    grpc::{grid::transport_deadline, headers::IDEMPOTENCY_KEY},
+    grpc::{gateway::account_of, grid::transport_deadline, headers::IDEMPOTENCY_KEY},
 };
 use afdg_groups::{Committed, Offsets, limits::OFFSETS_MAX};
 use afdg_proto::{
@@ -44,12 +44,13 @@ impl Topics for TopicsService {
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<ReadResponse>, Status> {
         let (who, deadline) =
             (Who::of_request(request.extensions()), transport_deadline(request.metadata())?);
+        let account = account_of(&request)?;
         let unread = request.extensions_mut().remove().unwrap_or_else(Unread::new);
         let response = self.readers.read(&who, request.into_inner(), deadline).await;
         // The token may have been revoked during a wait.
         let response =
             response.and_then(|response| self.directory.access.check_token(&who).map(|()| response));
-        response.and_then(|response| unread.admit(response)).map_err(|error| of_grid_error(&error))
+        response.and_then(|response| unread.admit(response, &account)).map_err(|error| of_grid_error(&error))
     }
 
     async fn commit(&self, request: Request<CommitRequest>) -> Result<Response<CommitResponse>, Status> {

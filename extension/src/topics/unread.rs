@@ -2,7 +2,7 @@
 //!
 //! At the limit, responses become small instead of failing, so that clients which never read don't stop the others.
 
-use crate::budget::{Budget, Share, holding};
+use crate::memory::{Account, Budget, Purpose, REQUEST_OVERHEAD_BYTES, Share, holding};
 use afdg_proto::pb::v1::ReadResponse;
 use afdg_types::{GridError, Reason};
 use http_body_util::BodyExt;
@@ -10,39 +10,32 @@ use prost::Message;
 use std::{convert::Infallible, sync::Arc};
 use tonic::{Response, body::Body};
 
-/// Maximum size of unread responses, over all connections.
-const UNREAD_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Maximum size of the unread responses of one connection.
 const CONNECTION_UNREAD_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Maximum size of a response's records at either limit. Comparable to the other memory of a stream.
+/// Maximum size of a response's records if that limit or the port's pool is reached. Comparable to the other memory of a stream.
 const SMALL_BYTES_MAX: usize = 16 * 1024;
 const FULL_RETRY_AFTER_MS: u64 = 200;
 
-/// The budgets of one connection. Cheap to clone.
+/// The budget of one connection. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Unread {
-    total: Budget,
-    own: Budget,
-}
-
-type Shares = Arc<[Share; 2]>;
+pub(crate) struct Unread(Budget);
 
 impl Unread {
     pub(crate) fn new() -> Self {
-        Self { total: Budget::new(UNREAD_BYTES_MAX), own: Budget::new(CONNECTION_UNREAD_BYTES_MAX) }
-    }
-
-    /// Returns the budgets of another connection.
-    pub(crate) fn of_connection(&self) -> Self {
-        Self { total: self.total.clone(), ..Self::new() }
+        Self(Budget::new(CONNECTION_UNREAD_BYTES_MAX))
     }
 
     /// Reserves memory for a response, or shortens it.
-    pub(super) fn admit(&self, mut message: ReadResponse) -> Result<Response<ReadResponse>, GridError> {
-        let (mut shares, bytes) = ([self.own.share(), self.total.share()], message.encoded_len());
-        if shares.iter_mut().all(|share| share.grow(bytes)) {
+    pub(super) fn admit(
+        &self,
+        mut message: ReadResponse,
+        account: &Arc<Account>,
+    ) -> Result<Response<ReadResponse>, GridError> {
+        let (mut share, bytes) = (self.0.share(), message.encoded_len());
+        // Only tests the pool, which counts the response once it is encoded.
+        if share.grow(bytes) && account.reserve(Purpose::Unread, bytes + REQUEST_OVERHEAD_BYTES).is_some() {
             let mut response = Response::new(message);
-            response.extensions_mut().insert(Shares::new(shares));
+            response.extensions_mut().insert(Arc::new(share));
             return Ok(response);
         }
         let mut bytes = 0;
@@ -68,8 +61,8 @@ impl Unread {
             return Ok(response);
         }
         let (mut head, body) = response.into_parts();
-        let shares = head.extensions.remove::<Shares>();
-        let body = body.map_frame(move |frame| frame.map_data(|bytes| holding(bytes, shares.clone())));
+        let share = head.extensions.remove::<Arc<Share>>();
+        let body = body.map_frame(move |frame| frame.map_data(|bytes| holding(bytes, share.clone())));
         Ok(match body.collect().await {
             Ok(encoded) => http::Response::from_parts(head, Body::new(encoded)),
             Err(status) => status.into_http(),

@@ -2,8 +2,8 @@
 
 use super::{Exchange, failure::Failure};
 use crate::{
-    budget::{Budget, Share},
-    config::{HTTP_INLINE_BYTES_MAX, RECEIVE_TIME_MAX},
+    config::RECEIVE_TIME_MAX,
+    memory::{Purpose, Reservation, pool_is_full},
     request_rest,
 };
 use afdg_types::{GridError, Reason};
@@ -15,23 +15,21 @@ use std::io::Read;
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
-const FULL_RETRY_AFTER_MS: u64 = 200;
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-pub(super) struct RequestBody<'a> {
+pub(super) struct RequestBody {
     body: Body,
-    receiving: &'a Budget,
 }
 
-/// A complete body. If it is large, it counts against the budget for receiving until it is dropped.
+/// A complete body.
 pub(super) struct Content {
     pub(super) bytes: Vec<u8>,
-    share: Share,
+    pub(super) reservation: Reservation,
 }
 
-impl<'a> RequestBody<'a> {
-    pub(super) fn new(body: Body, receiving: &'a Budget) -> Self {
-        Self { body, receiving }
+impl RequestBody {
+    pub(super) fn new(body: Body) -> Self {
+        Self { body }
     }
 
     /// Receives and decompresses the body. `bytes_max` applies before and after the decompression.
@@ -42,7 +40,9 @@ impl<'a> RequestBody<'a> {
     ) -> Result<Content, Failure> {
         let is_gzip = is_gzip(exchange.headers, header::CONTENT_ENCODING)?;
         let deadline = exchange.deadline.min(Instant::now() + RECEIVE_TIME_MAX);
-        let content = timeout_at(deadline, self.collect(bytes_max)).await.map_err(|_| too_slow())??;
+        let reservation = exchange.account.reservation(Purpose::Receiving);
+        let content =
+            timeout_at(deadline, self.collect(bytes_max, reservation)).await.map_err(|_| too_slow())??;
         if is_gzip { content.decompress(exchange, bytes_max).await } else { Ok(content) }
     }
 
@@ -51,11 +51,11 @@ impl<'a> RequestBody<'a> {
         request_rest::discard(self.body);
     }
 
-    async fn collect(&mut self, bytes_max: usize) -> Result<Content, Failure> {
+    async fn collect(&mut self, bytes_max: usize, reservation: Reservation) -> Result<Content, Failure> {
         if self.body.size_hint().lower() > bytes_max as u64 {
             return Err(too_large(bytes_max));
         }
-        let mut content = Content { bytes: Vec::new(), share: self.receiving.share() };
+        let mut content = Content { bytes: Vec::new(), reservation };
         while let Some(frame) = self.body.frame().await {
             let broken =
                 |_| GridError::malformed("request", "the body is incomplete; the request has had no effect");
@@ -63,13 +63,11 @@ impl<'a> RequestBody<'a> {
             if content.bytes.len() + chunk.len() > bytes_max {
                 return Err(too_large(bytes_max));
             }
-            // As on the gRPC port, small requests that arrive at once are served even if the budget is exhausted.
-            if chunk.len() > HTTP_INLINE_BYTES_MAX || !self.body.is_end_stream() {
-                content.reserve(chunk.len())?;
-            }
+            content.reserve(chunk.len())?;
             content.bytes.extend_from_slice(&chunk);
         }
         self.body = Body::empty();
+        content.reservation.start_running();
         Ok(content)
     }
 }
@@ -113,11 +111,7 @@ impl Content {
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<(), GridError> {
-        if self.share.grow(bytes) {
-            return Ok(());
-        }
-        let text = "as many requests are being received as this server takes; try again later";
-        Err(GridError::new(Reason::Overloaded, text).retry_after_ms(FULL_RETRY_AFTER_MS))
+        self.reservation.grow(bytes).then_some(()).ok_or_else(pool_is_full)
     }
 }
 

@@ -6,7 +6,7 @@ use super::{
     failure::Failure,
     media::{self, Format},
     methods::AgentMethod,
-    response, response_with_body,
+    response,
 };
 use crate::{
     caller::Call,
@@ -38,9 +38,9 @@ struct Attach {
 pub(super) async fn call(
     exchange: &Exchange<'_>,
     method: &AgentMethod,
-    body: &mut RequestBody<'_>,
+    body: &mut RequestBody,
 ) -> Result<Response<Body>, Failure> {
-    let Exchange { web, caller, headers, deadline } = exchange;
+    let Exchange { web, caller, headers, deadline, .. } = exchange;
     let format = Format::of_call(headers)?;
     let idempotency_key = headers::idempotency_key(headers)?;
     let purpose = headers::purpose(headers, || caller.router.now_ms())?;
@@ -62,7 +62,7 @@ pub(super) async fn call(
 pub(super) async fn attach(
     exchange: &Exchange<'_>,
     method: &AgentMethod,
-    body: &mut RequestBody<'_>,
+    body: &mut RequestBody,
 ) -> Result<Response<Body>, Failure> {
     media::check_no_form_of_page(exchange.headers)?;
     let content = body.receive(exchange, ENVELOPE_BYTES_MAX).await?;
@@ -81,12 +81,12 @@ async fn respond(
     id: MessageId,
 ) -> Result<Response<Body>, Failure> {
     let content = exchange.web.converter.response(&method.response, format, encoded).await;
-    let body = content.and_then(|content| exchange.web.unread.hold(content)).map_err(|error| {
-        let mut status = of_grid_error(&error);
-        headers::put_message_id(status.metadata_mut().as_mut(), id);
-        status
-    })?;
-    let mut response = response_with_body(format.media_type(), body);
+    let mut response =
+        content.and_then(|content| exchange.response(format.media_type(), content)).map_err(|error| {
+            let mut status = of_grid_error(&error);
+            headers::put_message_id(status.metadata_mut().as_mut(), id);
+            status
+        })?;
     headers::put_message_id(response.headers_mut(), id);
     Ok(response)
 }

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     config::{HTTP_CONVERSIONS_MAX, HTTP_INLINE_BYTES_MAX},
+    memory::holding,
     request_json,
     response_json::{self, Names},
 };
@@ -27,7 +28,7 @@ impl Converter {
         Self { permits: Arc::new(Semaphore::new(HTTP_CONVERSIONS_MAX)), threads }
     }
 
-    /// Returns a request in the binary format.
+    /// Returns a request in the binary format. It keeps the content's reservation.
     pub(super) async fn request(
         &self,
         descriptor: &MessageDescriptor,
@@ -35,10 +36,14 @@ impl Converter {
         content: Content,
     ) -> Result<Bytes, Failure> {
         let encoded = match format {
-            Format::Proto => Bytes::from(content.bytes),
+            Format::Proto => holding(content.bytes.into(), content.reservation),
             Format::Json => {
-                let descriptor = descriptor.clone();
-                self.run(content.bytes.len(), move || from_json(descriptor, content.json_object()?)).await??
+                let (descriptor, bytes) = (descriptor.clone(), content.bytes.len());
+                let convert = move || {
+                    let encoded = from_json(descriptor, content.json_object()?);
+                    encoded.map(|encoded| holding(encoded, content.reservation))
+                };
+                self.run(bytes, convert).await??
             }
         };
         if encoded.len() > MESSAGE_BYTES_MAX { Err(too_large(MESSAGE_BYTES_MAX)) } else { Ok(encoded) }

@@ -29,19 +29,20 @@ mod promises;
 mod query;
 mod route;
 mod streaming;
-mod unread;
 
 pub(crate) use admission::Admission;
 pub use origin::HttpOrigin;
 
 use crate::{
     caller::Caller,
-    config::{HTTP_UNREAD_BYTES_MAX, HttpConfig},
+    config::HttpConfig,
     grpc::{gateway::Gateway, headers},
+    memory::{Account, Purpose, REQUEST_OVERHEAD_BYTES, pool_is_full, response_dropped},
     metrics::Metrics,
 };
 use afdg_router::Router;
 use afdg_runtime::Blocking;
+use afdg_types::GridError;
 use body::RequestBody;
 use bytes::Bytes;
 use converter::Converter;
@@ -56,7 +57,6 @@ use route::Route;
 use std::{net::SocketAddr, sync::Arc};
 use tokio::time::Instant;
 use tonic::{Status, body::Body};
-use unread::Unread;
 
 const JSON: &str = "application/json";
 
@@ -65,7 +65,6 @@ pub(crate) struct Web {
     guard: Guard,
     methods: Methods,
     converter: Converter,
-    unread: Unread,
 }
 
 /// What the requests of one connection share.
@@ -78,6 +77,7 @@ pub(crate) struct Connection {
 struct Exchange<'a> {
     web: &'a Arc<Web>,
     caller: Caller,
+    account: &'a Arc<Account>,
     /// With the names of the gRPC port.
     headers: &'a HeaderMap,
     deadline: Instant,
@@ -96,7 +96,6 @@ impl Web {
             guard: Guard::new(config, address, metrics),
             methods: Methods::new(router),
             converter: Converter::new(threads),
-            unread: Unread::new(HTTP_UNREAD_BYTES_MAX),
         }
     }
 
@@ -112,7 +111,7 @@ impl Web {
                 "this port serves JSON and the Connect protocol: for gRPC, use the port 7400 by default";
             return Status::unimplemented(text).into_http();
         }
-        let mut body = RequestBody::new(body, connection.gateway.receiving());
+        let mut body = RequestBody::new(body);
         let (result, cors) = match self.guard.admit(&head) {
             Ok(cors) if guard::is_preflight(&head) => (Ok(guard::preflight(&head.headers)), cors),
             Ok(cors) => (self.route(&connection, &mut head, &mut body).await, cors),
@@ -129,7 +128,7 @@ impl Web {
         self: &Arc<Self>,
         connection: &Connection,
         head: &mut Parts,
-        body: &mut RequestBody<'_>,
+        body: &mut RequestBody,
     ) -> Result<Response<Body>, Failure> {
         let Parts { method, uri, headers, .. } = head;
         let route = Route::of(method, uri.path())?;
@@ -159,14 +158,16 @@ impl Web {
         verb: &Method,
         query: Query,
         headers: &HeaderMap,
-        body: &mut RequestBody<'_>,
+        body: &mut RequestBody,
     ) -> Result<Response<Body>, Failure> {
         let deadline = headers::deadline_after(headers::timeout(headers)?);
-        // Before the body is read, so that strangers can't use up the budget for receiving.
+        // Before the body is read, so that strangers can't fill the pool.
         let caller = connection.gateway.caller_for(headers).await?;
         connection.admission.admit().inspect_err(|error| caller.access.metrics.refused(error.reason))?;
         let caller = caller.with_origin(headers)?;
-        let exchange = Exchange { web: self, caller, headers, deadline };
+        let account = connection.gateway.account();
+        let _running = account.reserve(Purpose::Running, REQUEST_OVERHEAD_BYTES).ok_or_else(pool_is_full)?;
+        let exchange = Exchange { web: self, caller, account, headers, deadline };
         // The rarer routes are boxed, so that the future of a call stays small.
         let (Route::Method(name) | Route::Send(name) | Route::Attach(name)) = route else {
             return match route {
@@ -186,12 +187,16 @@ impl Web {
     }
 }
 
-fn response(media_type: &'static str, content: Bytes) -> Response<Body> {
-    response_with_body(media_type, Body::new(Full::new(content)))
+impl Exchange<'_> {
+    /// Returns a response that counts against the pool until the client has read it.
+    fn response(&self, media_type: &'static str, content: Bytes) -> Result<Response<Body>, GridError> {
+        let content = self.account.hold(content).ok_or_else(response_dropped)?;
+        Ok(response(media_type, content))
+    }
 }
 
-fn response_with_body(media_type: &'static str, body: Body) -> Response<Body> {
-    let mut response = Response::new(body);
+fn response(media_type: &'static str, content: Bytes) -> Response<Body> {
+    let mut response = Response::new(Body::new(Full::new(content)));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     response
 }

@@ -20,7 +20,7 @@ pub(super) async fn complete(
     exchange: &Exchange<'_>,
     id: &str,
     is_rejection: bool,
-    body: &mut RequestBody<'_>,
+    body: &mut RequestBody,
 ) -> Result<Response<Body>, Failure> {
     media::check_no_form_of_page(exchange.headers)?;
     let result = {

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     config::{HTTP_HEARTBEAT_EVERY, HTTP_INLINE_BYTES_MAX, HTTP_JSON_BYTES_MAX},
     grpc::headers,
+    memory::{Account, pool_is_full},
     streams::{Pushed, StreamRequest, Subscription},
 };
 use afdg_types::{GridError, Reason};
@@ -31,6 +32,7 @@ const ENCODING: HeaderName = HeaderName::from_static("connect-content-encoding")
 /// The state of one client's stream. It is small, because an extension holds thousands.
 struct Watcher {
     web: Arc<Web>,
+    account: Arc<Account>,
     method: Arc<AgentMethod>,
     framing: Framing,
     subscription: Subscription,
@@ -43,9 +45,9 @@ pub(super) async fn open(
     method: Arc<AgentMethod>,
     verb: &Method,
     query: Query,
-    body: &mut RequestBody<'_>,
+    body: &mut RequestBody,
 ) -> Result<Response<Body>, Failure> {
-    let Exchange { web, caller, headers, .. } = exchange;
+    let Exchange { web, caller, account, headers, .. } = exchange;
     let framing = Framing::of(verb, headers).ok_or_else(media::not_a_stream)?;
     let deadline = headers::timeout(headers)?.map(|timeout| Instant::now() + timeout);
     let cursor = metadata::cursor(headers)?;
@@ -56,7 +58,14 @@ pub(super) async fn open(
     let agent = method.agent(&request, headers)?;
     let opening = caller.open_stream(StreamRequest { agent, method: method.name.clone(), request, cursor });
     let subscription = timeout_at(exchange.deadline, opening).await.map_err(|_| timed_out())??;
-    let watcher = Watcher { web: Arc::clone(web), method, framing, subscription, deadline };
+    let watcher = Watcher {
+        web: Arc::clone(web),
+        account: Arc::clone(account),
+        method,
+        framing,
+        subscription,
+        deadline,
+    };
     Ok(framing.response(watcher.into_body()))
 }
 
@@ -65,7 +74,7 @@ async fn receive(
     exchange: &Exchange<'_>,
     method: &AgentMethod,
     format: Format,
-    body: &mut RequestBody<'_>,
+    body: &mut RequestBody,
 ) -> Result<Bytes, Failure> {
     let is_gzip = body::is_gzip(exchange.headers, ENCODING)?;
     let mut content = body.receive(exchange, HTTP_JSON_BYTES_MAX).await?;
@@ -86,7 +95,9 @@ async fn receive(
     if flags == COMPRESSED {
         content = content.decompress(exchange, HTTP_JSON_BYTES_MAX).await?;
     }
-    exchange.web.converter.request(&method.request, format, content).await
+    let request = exchange.web.converter.request(&method.request, format, content).await?;
+    // The copy releases the reservation. The pool of streams counts the request from now on.
+    Ok(Bytes::copy_from_slice(&request))
 }
 
 impl Watcher {
@@ -124,8 +135,12 @@ impl Watcher {
             Format::Proto => Ok(pushed.response.clone()),
             Format::Json => shared_json(&self.web, &self.method, &pushed).await,
         };
-        match content {
-            Ok(content) => ControlFlow::Continue(self.framing.message(&pushed.cursor, content)),
+        let held = content.and_then(|content| {
+            let chunks = self.framing.message(&pushed.cursor, content).into_iter();
+            chunks.map(|chunk| self.account.hold_shared(chunk).ok_or_else(pool_is_full)).collect()
+        });
+        match held {
+            Ok(chunks) => ControlFlow::Continue(chunks),
             Err(error) => ControlFlow::Break(Some(error.into())),
         }
     }

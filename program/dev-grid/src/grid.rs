@@ -135,6 +135,7 @@ impl DevGrid {
             let config = ExtensionConfig {
                 // There is no load balancer that has to notice the drain.
                 drain_delay: Duration::ZERO,
+                memory_bytes: afdg_extension::MEMORY_BYTES_DEFAULT,
                 name: "extension-1".to_owned(),
                 listen: options.listen.clone(),
                 health_listen: None,

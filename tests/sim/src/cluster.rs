@@ -228,6 +228,7 @@ fn extension(name: String, number: usize, directory: Directory, plan: Arc<Plan>)
     Box::new(move |Process { world, phase, stop, .. }| -> Main {
         let config = ExtensionConfig {
             drain_delay: std::time::Duration::ZERO,
+            memory_bytes: afdg_extension::MEMORY_BYTES_DEFAULT,
             name: name.clone(),
             listen: directory.address(number),
             health_listen: None,

@@ -3,7 +3,7 @@
 mod operations;
 mod schemas;
 
-use super::{Exchange, JSON, failure::Failure, methods::AgentMethod, response_with_body};
+use super::{Exchange, JSON, failure::Failure, methods::AgentMethod};
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
 use schemas::Schemas;
@@ -28,7 +28,7 @@ pub(super) async fn respond(exchange: &Exchange<'_>) -> Result<Response<Body>, F
         Bytes::from(document(&types).to_string())
     };
     let document = web.converter.on_thread(work).await?;
-    let mut response = response_with_body(JSON, web.unread.hold(document)?);
+    let mut response = exchange.response(JSON, document)?;
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
 }

@@ -20,6 +20,25 @@ impl Budget {
     pub(crate) fn share(&self) -> Share {
         Share { budget: self.clone(), bytes: 0 }
     }
+
+    pub(crate) fn used(&self) -> usize {
+        self.used.load(Relaxed)
+    }
+
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Counts `bytes`, unless more than `level` would then be used.
+    pub(super) fn add(&self, bytes: usize, level: usize) -> bool {
+        // A failure must not count even briefly, or a large request would make a small one fail.
+        let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= level);
+        self.used.fetch_update(Relaxed, Relaxed, add).is_ok()
+    }
+
+    pub(super) fn remove(&self, bytes: usize) {
+        self.used.fetch_sub(bytes, Relaxed);
+    }
 }
 
 /// The bytes that one holder has reserved. Released when dropped.
@@ -31,30 +50,24 @@ pub(crate) struct Share {
 impl Share {
     /// Reserves more bytes. If the budget is exhausted, returns `false` and reserves nothing.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
-        // Most requests arrive whole and reserve nothing. They don't touch the counter, which all threads share.
-        if bytes == 0 {
-            return true;
-        }
-        let before = self.budget.used.fetch_add(bytes, Relaxed);
-        if before.saturating_add(bytes) > self.budget.bytes_max {
-            self.budget.used.fetch_sub(bytes, Relaxed);
-            return false;
-        }
-        self.bytes += bytes;
-        true
+        self.grow_up_to(bytes, self.budget.bytes_max)
     }
 
-    /// Releases all reserved bytes.
-    pub(crate) fn clear(&mut self) {
-        if self.bytes > 0 {
-            self.budget.used.fetch_sub(std::mem::take(&mut self.bytes), Relaxed);
+    /// Like [`Share::grow`], with a lower limit.
+    pub(super) fn grow_up_to(&mut self, bytes: usize, level: usize) -> bool {
+        let fits = self.budget.add(bytes, level);
+        if fits {
+            self.bytes += bytes;
         }
+        fits
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.clear();
+        if self.bytes > 0 {
+            self.budget.remove(self.bytes);
+        }
     }
 }
 
@@ -85,7 +98,7 @@ mod tests {
         assert!(one.grow(6) && !two.grow(5) && two.grow(4));
         drop(one);
         assert!(two.grow(6) && !two.grow(1));
-        two.clear();
+        drop(two);
         assert!(budget.share().grow(10));
     }
 }
