@@ -68,6 +68,8 @@ mod indexes;
 mod large_results;
 #[path = "gateway/listing.rs"]
 mod listing;
+#[path = "gateway/memory.rs"]
+mod memory;
 #[path = "gateway/revocations.rs"]
 mod revocations;
 #[path = "gateway/scatter.rs"]

@@ -10,8 +10,9 @@ use super::{
 };
 use crate::{
     caller::Call,
-    config::{ENVELOPE_BYTES_MAX, HTTP_JSON_BYTES_MAX},
+    config::{ENVELOPE_BYTES_MAX, HTTP_INLINE_BYTES_MAX, HTTP_JSON_BYTES_MAX},
     grpc::{headers, key_field},
+    memory::{self, response_dropped},
 };
 use afdg_proto::{
     pb::v1::{AttachRequest, attach_request},
@@ -80,13 +81,21 @@ async fn respond(
     encoded: Bytes,
     id: MessageId,
 ) -> Result<Response<Body>, Failure> {
-    let content = exchange.web.converter.response(&method.response, format, encoded).await;
-    let mut response =
-        content.and_then(|content| exchange.response(format.media_type(), content)).map_err(|error| {
-            let mut status = of_grid_error(&error);
-            headers::put_message_id(status.metadata_mut().as_mut(), id);
-            status
-        })?;
+    let converted = async {
+        // Large responses queue for their conversion. They count as requests, which leaves room for the JSON.
+        let queued_bytes =
+            if format == Format::Json && encoded.len() > HTTP_INLINE_BYTES_MAX { encoded.len() } else { 0 };
+        let queued =
+            exchange.account.reserve(memory::Purpose::Running, queued_bytes).ok_or_else(response_dropped)?;
+        let content = exchange.web.converter.response(&method.response, format, encoded).await?;
+        drop(queued);
+        exchange.response(format.media_type(), content)
+    };
+    let mut response = converted.await.map_err(|error| {
+        let mut status = of_grid_error(&error);
+        headers::put_message_id(status.metadata_mut().as_mut(), id);
+        status
+    })?;
     headers::put_message_id(response.headers_mut(), id);
     Ok(response)
 }

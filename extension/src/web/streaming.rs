@@ -133,7 +133,7 @@ impl Watcher {
         };
         let content = match self.framing.format() {
             Format::Proto => Ok(pushed.response.clone()),
-            Format::Json => shared_json(&self.web, &self.method, &pushed).await,
+            Format::Json => shared_json(&self.web, &self.account, &self.method, &pushed).await,
         };
         let held = content.and_then(|content| {
             let chunks = self.framing.message(&pushed.cursor, content).into_iter();
@@ -154,8 +154,15 @@ fn timed_out() -> GridError {
 }
 
 /// Returns a message as JSON. Only the first of its watchers converts it.
-async fn shared_json(web: &Web, method: &AgentMethod, pushed: &Arc<Pushed>) -> Result<Bytes, GridError> {
+async fn shared_json(
+    web: &Web,
+    account: &Arc<Account>,
+    method: &AgentMethod,
+    pushed: &Arc<Pushed>,
+) -> Result<Bytes, GridError> {
     if pushed.json.get().is_none() && pushed.response.len() > HTTP_INLINE_BYTES_MAX {
+        // The message can outlive its page while it queues for the conversion.
+        let _queued = account.hold_shared(pushed.response.clone()).ok_or_else(pool_is_full)?;
         Box::pin(convert_on_thread(web, method, Arc::clone(pushed))).await?;
     }
     let json =
