@@ -181,6 +181,7 @@ extension:
     host: ""
     # Name of a secret with a certificate. Many controllers serve gRPC only with TLS.
     tlsSecret: ""
+  # The memory limit is the default of the setting `memory_bytes`. Below 512Mi, the pools don't shrink further.
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {cpu: "2", memory: 1Gi}

@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from support.chart import CHART, EVERYTHING, RELEASES, render
-from support.manifests import Manifests, role_of
+from support.manifests import Manifests, pod_spec, role_of
 
 # Values of the fields that a pod's variables refer to.
 FIELDS = {
@@ -57,16 +57,54 @@ def test_afdg_accepts_the_configurations_of_the_chart(afdg, helm, scratch, relea
     manifests = Manifests(render(release, RELEASES[release]))
     servers = list(manifests.servers())
     assert {role_of(workload) for workload, _, _ in servers} >= VALUES_OF_ROLES.keys()
-    for workload, name, container in servers:
-        role = role_of(workload)
-        text = manifests.config_maps[workload["metadata"]["name"]]["data"][f"{role}.toml"]
-        file = scratch / f"{role}.toml"
-        file.write_text(text)
-        command = [afdg, "config", "show", "--role", role, "--config", file, "--output", "json"]
-        done = subprocess.run(command, env=environment(container), capture_output=True, text=True)
-        assert done.returncode == 0, f"{name}: {done.stderr.strip()}\n{text}"
+    for workload, _, container in servers:
+        settings = show(afdg, scratch, manifests, workload, container)
         if RELEASES[release] is EVERYTHING:
-            check_settings(role, json.loads(done.stdout))
+            check_settings(role_of(workload), settings)
+
+
+def limited(memory):
+    return {"resources": {"limits": {"memory": memory}}}
+
+
+@pytest.mark.parametrize(
+    ("values", "memory_bytes", "variable"),
+    [
+        ({}, 2**30, True),
+        (limited("2.5Gi"), 5 * 2**29, True),
+        (limited("3G"), 3 * 10**9, True),
+        (limited(2**32), 2**32, True),
+        (limited("256Mi"), 2**29, True),
+        ({"podTemplate": {"spec": {"containers": [{"name": "extension"} | limited("2Gi")]}}}, 2**31, True),
+        ({"podTemplate": {"spec": {"containers": [{"name": "proxy"} | limited("2Gi")]}}}, 2**30, True),
+        (limited("4Gi") | {"settings": {"memory_bytes": 2**31}}, 2**31, False),
+        (limited(None), 2**30, False),
+        (limited("2147483648000m"), 2**30, False),
+        ({"resources": None}, 2**30, False),
+    ],
+)
+def test_the_memory_of_an_extension_follows_its_limit(afdg, helm, scratch, values, memory_bytes, variable):
+    manifests = Manifests(render(values={"tls": {"mode": "secrets"}, "extension": values}))
+    [workload] = manifests.of_kind("Deployment")
+    container = pod_spec(workload)["containers"][0]
+    settings = show(afdg, scratch, manifests, workload, container)
+    [setting] = [setting for setting in settings if setting["name"] == "memory_bytes"]
+    assert int(setting["value"]) == memory_bytes
+    assert ("AFDG_MEMORY_BYTES" in environment(container)) == variable
+    # The image of an earlier program would refuse the key.
+    assert ("memory_bytes" in (scratch / "extension.toml").read_text()) == ("settings" in values)
+
+
+def show(afdg, scratch, manifests, workload, container):
+    """Returns the settings that the program has in the container."""
+    role = role_of(workload)
+    text = manifests.config_maps[workload["metadata"]["name"]]["data"][f"{role}.toml"]
+    file = scratch / f"{role}.toml"
+    file.write_text(text)
+    command = [afdg, "config", "show", "--role", role, "--config", file, "--output", "json"]
+    done = subprocess.run(command, env=environment(container), capture_output=True, text=True)
+    assert done.returncode == 0, f"{workload['metadata']['name']}: {done.stderr.strip()}\n{text}"
+    return json.loads(done.stdout)
 
 
 def check_settings(role, settings):

@@ -29,3 +29,14 @@ changed configuration restarts the pods. Servers skip addresses that don't exist
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* Converts a quantity of Kubernetes, such as 1.5Gi, to bytes. Returns nothing for an unusual spelling. */}}
+{{- define "afdg.bytes" -}}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $text := toString . }}
+{{- $number := regexFind `^[0-9]+(\.[0-9]+)?(e\+?[0-9]+)?` $text }}
+{{- $unit := get $units (trimPrefix $number $text) }}
+{{- if and $number $unit }}
+{{- mulf $number $unit | ceil | int64 }}
+{{- end }}
+{{- end }}

@@ -53,12 +53,9 @@ of the workers is added to that of the node. Each file has one more worker while
 
 {{/* Converts a quantity of Kubernetes, such as 1.5Gi, to whole MiB. */}}
 {{- define "afdg.mebibytes" -}}
-{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
-{{- $text := toString . }}
-{{- $number := regexFind `^[0-9]+(\.[0-9]+)?(e\+?[0-9]+)?` $text }}
-{{- $unit := get $units (trimPrefix $number $text) }}
-{{- if not (and $number $unit) }}
-{{- fail (printf "regionNode.resources has the memory %q, to which that of the workers can't be added: write it like 4Gi" $text) }}
+{{- $bytes := include "afdg.bytes" . }}
+{{- if not $bytes }}
+{{- fail (printf "regionNode.resources has the memory %q, to which that of the workers can't be added: write it like 4Gi" (toString .)) }}
 {{- end }}
-{{- divf (mulf $number $unit) 1048576 | ceil | int64 }}
+{{- divf $bytes 1048576 | ceil | int64 }}
 {{- end }}

@@ -166,6 +166,20 @@ catalog = [
 {{- include "afdg.settings" .Values.extension.settings }}
 {{- end }}
 
+{{/* The setting `memory_bytes` for the container's memory limit, which `podTemplate` may have changed. At least the
+program's minimum, so that an extension with a lower limit still starts. Nothing if the values have the setting. */}}
+{{- define "afdg.extensionMemory" -}}
+{{- $values := .Values.extension }}
+{{- $base := dict "spec" (dict "containers" (list (dict "name" "extension" "resources" $values.resources))) }}
+{{- $pod := (include "afdg.merge" (dict "base" $base "over" ($values.podTemplate | default dict)) | fromJson).merged }}
+{{- range ($pod.spec).containers }}
+{{- $bytes := include "afdg.bytes" ((.resources).limits).memory }}
+{{- if and (eq .name "extension") $bytes (not ($values.settings).memory_bytes) }}
+{{- max (int64 $bytes) 536870912 }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "afdg.pod.extension" -}}
 {{- $role := dict "root" . "role" "extension" }}
 metadata:
@@ -190,6 +204,11 @@ spec:
               fieldPath: metadata.name
         {{- include "afdg.tokenVariables" . | nindent 8 }}
         {{- include "afdg.tlsVariables" $role | nindent 8 }}
+        {{- with include "afdg.extensionMemory" . }}
+        # The container's limit. A variable, because earlier programs refuse unknown keys in their file.
+        - name: AFDG_MEMORY_BYTES
+          value: {{ quote . }}
+        {{- end }}
       ports:
         - name: grpc
           containerPort: 7400
