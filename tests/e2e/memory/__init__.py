@@ -1,0 +1,1 @@
+"""The memory of an extension whose clients are slow."""
