@@ -17,7 +17,8 @@ use std::sync::{
     atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
-/// Estimated memory of a request in addition to its messages: its headers, its stream and its task.
+/// Counted for each request in addition to its messages: about half of its headers, its stream and its task. More would
+/// let waiting reads keep out large requests.
 pub(crate) const REQUEST_OVERHEAD_BYTES: usize = 4 * 1024;
 /// The same for a further chunk of a response.
 const CHUNK_OVERHEAD_BYTES: usize = 256;

@@ -18,7 +18,7 @@ use std::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A connection is slow if it needs longer to transfer the requests and responses that wait for it.
+/// A connection is slow if it takes longer to transfer the requests and responses that wait for it.
 pub(super) const TRANSFER_TIME_MAX: Duration = Duration::from_secs(10);
 /// Interval of the search for slow connections.
 pub(super) const SWEEP_EVERY: Duration = Duration::from_secs(1);

@@ -11,6 +11,7 @@ CATALOG = "catalog/machine/src/limits.rs"
 EXTENSION = "extension/src/config.rs"
 GROUPS = "crates/groups/src/limits.rs"
 KAFKA = "extension/src/kafka/limits.rs"
+MEMORY = "extension/src/memory"
 OPEN_FILES = "crates/runtime/src/open_files/mod.rs"
 READS = "extension/src/topics/read.rs"
 SNAPSHOTS = "region-node/src/transfer/snapshots/mod.rs"
@@ -108,6 +109,24 @@ SECTIONS = [
         "metadata need up to 2.2 KiB more.",
     ),
     Section(
+        "Memory of an extension",
+        of(f"{MEMORY}/sizes.rs", "MEMORY_BYTES_DEFAULT MEMORY_BYTES_MIN")
+        + of(
+            f"{MEMORY}/account.rs",
+            "SMALL_BYTES_MAX",
+            REQUEST_OVERHEAD_BYTES="Counted for each request in addition to its messages.",
+        )
+        + of(f"{MEMORY}/pool.rs", "TRANSFER_TIME_MAX"),
+        "Half of [`memory_bytes`](settings.md#extensions) is divided between pools for requests and unread "
+        "responses: `grpc`, `streams`, and `http`, `kafka` and `console` if their ports are open. The "
+        "[metrics](metrics.md#extensions) show each pool's size and use. The other half is for the program "
+        "and its connections, of which each needs about 25 KiB. Add that for connections beyond 10,000.\n\n"
+        "In `grpc`, `http` and `console`, large requests may fill half of the pool, and large responses "
+        "three quarters. Further requests get `OVERLOADED`, and further responses are replaced by "
+        "`OUTCOME_UNKNOWN`. A pool that is more than half full, or has refused something, closes slow "
+        "connections until they hold an eighth of it.",
+    ),
+    Section(
         "Schedules",
         of(
             LIMITS,
@@ -139,9 +158,7 @@ SECTIONS = [
         + of("agent/src/stream/updates.rs", "PAGE_ITEMS_MAX PAGE_BYTES_TARGET")
         + of(
             STREAMS,
-            "STREAMS_MAX REQUEST_BYTES_MAX",
-            PAGE_BYTES_MAX="Memory of an extension for messages that clients have not taken yet. Beyond it, "
-            "the oldest are dropped, and read again when their clients are ready.",
+            "STREAMS_MAX",
             TYPE_RUNS_MAX="Runs of one type's streaming methods that an extension has in progress.",
         )
         + of("extension/src/streams/run.rs", AGENT_RUNS_MAX="The same for one agent.")
@@ -152,7 +169,10 @@ SECTIONS = [
             "agents are polled.",
         ),
         "The messages of one run have at most {MESSAGE_BYTES_MAX}. Each run counts as a read-only call "
-        "towards the [limits of its type](#limits-of-an-agent-type).",
+        "towards the [limits of its type](#limits-of-an-agent-type).\n\n"
+        "A quarter of the [pool](#memory-of-an-extension) `streams` is for the requests of open streams, and "
+        "the rest for messages that clients have not taken yet. Beyond that, the oldest messages are "
+        "dropped, and read again when their clients are ready.",
     ),
     Section(
         "HTTP clients",
@@ -164,8 +184,7 @@ SECTIONS = [
         )
         + of(
             EXTENSION,
-            "HTTP_INLINE_BYTES_MAX HTTP_CONVERSIONS_MAX HTTP_UNREAD_BYTES_MAX HTTP_STALL_TIME_MAX "
-            "HTTP_READ_TIME_MAX HTTP_IDLE_TIME_MAX HTTP_HEARTBEAT_EVERY",
+            "HTTP_INLINE_BYTES_MAX HTTP_CONVERSIONS_MAX HTTP_IDLE_TIME_MAX HTTP_HEARTBEAT_EVERY",
         ),
         "The limits of [requests](#requests) apply to the converted message. Requests may be compressed "
         "with gzip; responses never are. The port accepts up to 18,000 connections, and at most 9/16 of the "
@@ -260,14 +279,13 @@ SECTIONS = [
             STRANGER_TIME_MAX="Maximum age of the connection of such a client.",
             FETCH_BYTES_MAX="Maximum size of the records that one fetch returns.",
             UNCOUNTED_BYTES_MAX="Most bytes for which a fetch waits.",
-            INCOMING_BYTES_MAX="Memory of an extension for the records of producers. Further clients wait.",
-            OUTGOING_BYTES_MAX="The same for consumers. A fetch can briefly hold one more batch for each "
-            "region.",
         )
         + of(KAFKA, "TRANSFER_TIME_MAX CONTENDED_TRANSFER_TIME_MAX IDLE_TIME_MAX CREATED_TOPICS_MAX"),
         "The limits of [topics](#topics) apply too, also to batches and to the wait of a fetch.\n\n"
-        "The memory is shared, without a quota for each client. So a client with any permission can delay "
-        "the large requests of others by stalling connections.",
+        "Producers and consumers have separate parts of the [pool](#memory-of-an-extension) `kafka`, and "
+        "wait if theirs is full. A fetch can briefly hold one more batch for each region. There is no quota "
+        "for each client, so one with any permission can delay the large requests of others by stalling "
+        "connections.",
     ),
     Section(
         "Connections",

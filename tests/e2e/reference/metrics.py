@@ -56,6 +56,8 @@ NOTES = {
     "afdg_apply_seconds": "Many values above 25 ms mean that the server needs more CPU.",
     "afdg_catalog_nodes": "`state` is `live`, `joining`, `suspect` or `dead`.",
     "afdg_checkpoint_age_seconds": "Hours are normal if few rows change.",
+    "afdg_extension_pool_bytes": "`pool` is `grpc`, `http`, `kafka`, `console` or `streams`: see the "
+    "[limits](limits.md#memory-of-an-extension).",
     "afdg_group_lag_records": "Every extension reports it, for the groups with the "
     "[largest lag](limits.md#consumer-groups).",
     "afdg_node_turn_seconds": "Clients' read-only calls are not included.",
