@@ -260,11 +260,11 @@ impl OfConnection {
         if request.uri().path().ends_with("afdg.v1.Topics/Read") {
             request.extensions_mut().insert(self.unread.clone());
         }
-        let mut reservation = self.account.reservation(Purpose::Receiving);
         let (request, received) = if is_stream(request.uri().path()) {
             request.extensions_mut().insert(self.closing.clone());
+            let reservation = self.account.reservation(Purpose::ReceivingStream);
             (request.map(|body| Body::new(Intake::of_stream(body, reservation))), None)
-        } else if reservation.grow(REQUEST_OVERHEAD_BYTES) {
+        } else if let Some(reservation) = self.account.reserve(Purpose::Receiving, REQUEST_OVERHEAD_BYTES) {
             let received = Received::default();
             let intake = |body| Body::new(Intake::of_message(body, Some(reservation), Arc::clone(&received)));
             (request.map(intake), Some(received))

@@ -42,6 +42,9 @@ pub(crate) struct Account {
 pub(crate) enum Purpose {
     /// A request that the client is still sending.
     Receiving,
+    /// An incomplete message of a stream of requests. It has the level of a response, because its refusal ends the
+    /// stream. So a `Pipe` whose own calls fill the pool gets a refusal for each further call instead.
+    ReceivingStream,
     /// A request that waits for the grid. It does not make its connection slow.
     Running,
     /// A response that the client has not read.
@@ -114,9 +117,9 @@ impl Account {
         let is_small = bytes <= SMALL_BYTES_MAX && self.waiting() <= bytes_max / CONNECTION_DIVISOR;
         let eighths = match (purpose, is_small) {
             (Purpose::Receiving | Purpose::Running, false) => 4,
-            (Purpose::Unread, false) => 6,
+            (Purpose::Unread | Purpose::ReceivingStream, false) => 6,
             (Purpose::Receiving | Purpose::Running, true) => 7,
-            (Purpose::Unread, true) => 8,
+            (Purpose::Unread | Purpose::ReceivingStream, true) => 8,
         };
         bytes_max / 8 * eighths
     }

@@ -4,9 +4,10 @@ use super::{
     Grid, code_and_reason, deposit,
     http_client::{ADD, JSON, send, shop},
 };
-use afdg_proto::pb::v1::CallRequest;
+use afdg_proto::pb::v1::{CallRequest, PipeRequest, call_result, grid_client::GridClient, pipe_request};
 use afdg_test_waiting::until;
 use afdg_types::{Reason, limits::MESSAGE_BYTES_MAX};
+use futures::{StreamExt, stream};
 use tonic::{Code, Request, Status, Streaming, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
@@ -65,4 +66,19 @@ async fn a_response_that_does_not_fit_has_an_unknown_outcome() {
     };
     assert!(dropped.metadata().contains_key("afdg-message-id"));
     assert_eq!(code_and_reason(dropped), (Code::Unavailable, Reason::OutcomeUnknown));
+}
+
+#[tokio::test]
+async fn a_pipe_whose_calls_fill_the_pool_stays_open() {
+    let grid = super::grid().await;
+    grid.node.answer(|_| None);
+    let call = CallRequest { timeout_ms: 60_000, ..super::call("ann", large().get_ref()) };
+    let request = PipeRequest { id: 1, message: Some(pipe_request::Message::Call(call)) };
+    let requests = stream::repeat(request).take(UNREAD_MAX);
+    let mut results = GridClient::new(grid.channel.clone()).pipe(requests).await.unwrap().into_inner();
+    for _ in 0..3 {
+        let result = results.message().await.unwrap().unwrap().result.unwrap().result;
+        let Some(call_result::Result::Error(error)) = result else { panic!("the node has answered") };
+        assert_eq!(error.code, Code::ResourceExhausted as i32, "{}", error.message);
+    }
 }
