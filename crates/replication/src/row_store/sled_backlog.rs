@@ -3,7 +3,7 @@
 //! sled 0.34 writes each full segment of its log with a pool of seven threads. The pool does not grow while most of them are
 //! busy, because its count of waiting threads then wraps below zero. Before sled makes its file longer, it holds a lock while it
 //! waits for the pool to complete an earlier truncation. Each write needs the same lock at its end. So seven writes in
-//! progress can keep the truncation from ever starting.
+//! progress can keep the truncation from ever starting (<https://github.com/spacejam/sled/pull/1269>).
 //!
 //! The size of the callers' values does not bound these writes. A change of a few bytes can make sled write its whole page
 //! again, and move another one. So the backlog is measured in sled's own log.
