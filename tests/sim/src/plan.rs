@@ -13,6 +13,7 @@ const EARLIER_FORMAT_VERSIONS: [u32; 5] = [6, 9, 10, 11, FORMAT_VERSION - 1];
 /// Subscribers publish before the upgrade, so their earlier program must have topics with options.
 const SUBSCRIBER_FORMAT_VERSION_MIN: u32 = 10;
 const LASTING_CLIENTS_MAX: usize = 2;
+const LASTING_CHECKPOINT_BYTES_MIN: usize = 40_000;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -307,6 +308,8 @@ impl Plan {
         self.clients.rotate_left(first);
         self.clients.truncate(LASTING_CLIENTS_MAX);
         self.callers = self.callers.min(LASTING_CLIENTS_MAX);
+        // A shift copies about this much per round of checkpoints, and has to outrun the probes.
+        self.checkpoint_bytes = self.checkpoint_bytes.max(LASTING_CHECKPOINT_BYTES_MIN);
         if self.lasting.has_small_disks() {
             // Other clients would fill the disks by themselves, and so would a long log.
             self.clients.clear();

@@ -20,8 +20,9 @@ const SECOND: u64 = 1_000_000_000;
 const REFUSING_NS_MAX: u64 = 15 * SECOND;
 /// Multiple of the thresholds of checkpoints at which a node refuses writes.
 const BEHIND_FACTOR: u64 = 6;
-/// Rows that one round of the clients' writes can add before that.
-const BURST_BYTES: u64 = 256 * 1024;
+/// Excess over that. One round of the probes, or one purge of rows, adds up to 256 KiB. A log can hold one and a half of
+/// them for a stalled group, and another one that has arrived since the last checkpoints.
+const BURST_BYTES: u64 = 640 * 1024;
 const REPLICAS: usize = 3;
 const SHORT_OF_SPACE: &str = "disk: only the reserve is left";
 
