@@ -289,11 +289,9 @@ impl Processes {
     }
 }
 
-/// Returns `true` if a line of a log reports an error or a panic. Ignores openraft, which reports an error
-/// when a replica is stopped.
+/// Returns `true` if a line of a log reports an error or a panic.
 fn is_error(line: &str) -> bool {
-    let is_told = line.contains(" ERROR ") && !line.contains(" ERROR openraft::");
-    is_told || line.contains("panicked at")
+    line.contains(" ERROR ") || line.contains("panicked at")
 }
 
 impl Drop for Processes {

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 /// The token with which the servers authenticate each other.
 pub const PEER_TOKEN: &str = "of-a-local-grid";
-/// openraft logs every vote at INFO.
-const LOG: &str = "info,openraft=warn";
+const LOG: &str = "info";
 
 /// Returns the minimal configuration of a server as TOML. It doesn't end with a table, so that keys can be
 /// appended. The server's data is in `NAME/`, next to the file.
