@@ -37,7 +37,8 @@ step_format() {
 step change scripts 50 "shellcheck, actionlint, ruff, mypy, biome"
 step_scripts() {
   local scripts typescript options=(--no-cache --line-length=110)
-  local folders=(.ci cli/template cli/template-python deploy/connect examples sdk/package sdk/python tests/conformance tests/e2e)
+  local folders=(.ci cli/template cli/template-python deploy/connect examples sdk/package sdk/python tests/conformance tests/e2e
+    tests/stress)
   mapfile -t scripts < <(git ls-files '*.sh' '*.bash')
   run_python_tool shellcheck --external-sources .ci/run deploy/connect/run tests/e2e/run "${scripts[@]}"
   run_conda_tool actionlint -shellcheck "$cache/python-lint/bin/shellcheck" .github/workflows/*.yml
@@ -186,11 +187,19 @@ step_power() {
   storage damage --images 300 --bug any-sum-adopted
 }
 
+# Runs a tool of afdg-stress with the agents in Python. The arguments are a time limit, the folder of the programs, and
+# those of the tool. With --python, the tool fails instead of leaving these agents out.
+stress_with_python() {
+  local python
+  python=$(tests/e2e/run --python -c 'from support import sdks; print(sdks.python_sdk())')
+  timeout "$1" "$2/afdg-stress" "${@:3}" --afdg "$2/afdg" --python "$python"
+}
+
 # Faults for which the machine lacks permissions or tools are skipped and reported.
 step change small-chaos 150 "faults of processes; frequent checkpoints"
 step_small_chaos() {
   build_debug
-  timeout 900 "$debug/afdg-stress" chaos --small --minutes 2 --seed "$seed" --report "$cache/chaos" --afdg "$debug/afdg"
+  stress_with_python 900 "$debug" chaos --small --minutes 2 --seed "$seed" --report "$cache/chaos"
 }
 
 # Succeeds if a program contains the switch of the planted bugs.
@@ -218,7 +227,7 @@ step_ratios() {
 step release chaos 180 "faults of processes; default settings"
 step_chaos() {
   build_release
-  timeout 900 "$release/afdg-stress" chaos --minutes 2 --seed "$seed" --report "$cache/chaos" --afdg "$release/afdg"
+  stress_with_python 900 "$release" chaos --minutes 2 --seed "$seed" --report "$cache/chaos"
 }
 
 step release overload 120 "too much load, by default and with a limit"
@@ -343,8 +352,7 @@ step_long_power() {
 step_in_parts 3 long long-chaos 900 "10 minutes of faults; default settings"
 step_long_chaos() {
   build_release
-  timeout 1200 "$release/afdg-stress" chaos --minutes 10 --seed $((seed + $1)) --report "$cache/chaos" \
-    --afdg "$release/afdg"
+  stress_with_python 1200 "$release" chaos --minutes 10 --seed $((seed + $1)) --report "$cache/chaos"
 }
 
 # The upgrades under load start from these.

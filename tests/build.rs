@@ -14,6 +14,7 @@ fn main() -> Result<(), afdg_agent_build::Error> {
             "proto/hazard/v1/hazard.proto",
             "proto/checkout/v1/checkout.proto",
             "proto/meter/v1/meter.proto",
+            "proto/errand/v1/errand.proto",
             "proto/tally/v1/tally.proto",
             "conformance/proto/conformance/v1/conformance.proto",
         ],

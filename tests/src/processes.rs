@@ -7,6 +7,7 @@
 
 pub use afdg_dev_grid::processes::{Options, Place, READY_LIMIT, Server};
 
+use crate::{stacks, usage};
 use afdg_dev_grid::processes::{Process, ProcessGrid};
 use anyhow::{Context, bail};
 use rustix::process::Signal;
@@ -95,6 +96,30 @@ impl Processes {
     /// Returns the process ids of [`Processes::names_that_run`].
     pub fn running_ids(&self) -> Vec<u32> {
         self.grid.processes().values().filter_map(Process::id).collect()
+    }
+
+    /// Returns the process id of a running server.
+    pub fn id_of(&self, name: &str) -> Option<u32> {
+        self.grid.processes().get(name)?.id()
+    }
+
+    /// Returns the process ids of a region node's Python workers.
+    pub fn workers_of(&self, name: &str) -> Vec<u32> {
+        self.id_of(name).map(usage::workers_of).unwrap_or_default()
+    }
+
+    /// Writes the stacks of each running server and of its workers to `NAME.txt` in `folder`.
+    pub async fn save_stacks(&self, folder: &Path) -> anyhow::Result<()> {
+        std::fs::create_dir_all(folder)?;
+        for name in self.names_that_run() {
+            let mut text = String::new();
+            for pid in self.id_of(&name).into_iter().chain(self.workers_of(&name)) {
+                text += &stacks::of(pid).await;
+            }
+            std::fs::write(folder.join(format!("{name}.txt")), text)?;
+        }
+        self.tell(format_args!("the stacks of all servers are in {}", folder.display()));
+        Ok(())
     }
 
     /// Sets the environment of a process, from its next start on.
@@ -212,6 +237,13 @@ impl Processes {
     /// exits.
     pub async fn wait_until_ready(&mut self) -> anyhow::Result<()> {
         self.grid.wait_until_ready().await?;
+        self.tell("the grid is ready");
+        self.check_all_run()
+    }
+
+    /// [`Processes::wait_until_ready`] for a grid whose declarations exist. Confirming them would take seconds.
+    pub async fn wait_until_recovered(&mut self) -> anyhow::Result<()> {
+        self.grid.wait_until_serving().await?;
         self.tell("the grid is ready");
         self.check_all_run()
     }

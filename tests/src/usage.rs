@@ -23,3 +23,17 @@ pub fn disk_bytes(folder: &Path) -> u64 {
     });
     sizes.sum()
 }
+
+/// Returns the number of a process's open files, including sockets.
+pub fn open_files(pid: u32) -> u64 {
+    std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, |files| files.count() as u64)
+}
+
+/// Returns the ids of the Python workers that are children of a process.
+pub fn workers_of(parent: u32) -> Vec<u32> {
+    let read = |pid: u32, name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let children = pids.filter(|pid| read(*pid, "status").contains(&format!("\nPPid:\t{parent}\n")));
+    children.filter(|pid| read(*pid, "cmdline").contains("afdg._worker")).collect()
+}

@@ -2,9 +2,11 @@
 
 mod chaos;
 mod console_node;
+mod node;
 mod overload;
 mod planted;
 mod power;
+mod python;
 mod shifts;
 mod soak;
 
@@ -29,8 +31,8 @@ async fn main() -> ExitCode {
     if console_node::is_selected() {
         return console_node::run().await;
     }
-    if chaos::node::is_region_node() {
-        return chaos::node::run().await;
+    if node::is_region_node() {
+        return node::run().await;
     }
     match Tool::parse() {
         Tool::Chaos(arguments) => chaos::main(arguments).await,

@@ -57,6 +57,18 @@ pub async fn wait_until_ready(
     probe: Probe<'_>,
     limit: Duration,
 ) -> Result<usize, DevGridError> {
+    let (channel, regions) = wait_until_serving(endpoint, wanted, probe, limit).await?;
+    wait_for_declarations(&channel, wanted).boxed().await;
+    Ok(regions)
+}
+
+/// [`wait_until_ready`] without the declarations. Also returns its connection.
+pub(crate) async fn wait_until_serving(
+    endpoint: &str,
+    wanted: Wanted,
+    probe: Probe<'_>,
+    limit: Duration,
+) -> Result<(Channel, usize), DevGridError> {
     let not_ready = |why: String| DevGridError::NotReady { limit, why };
     let endpoint =
         Endpoint::from_shared(endpoint.to_owned()).map_err(|error| not_ready(error.to_string()))?;
@@ -65,10 +77,7 @@ pub async fn wait_until_ready(
     let mut last = "no attempt ended".to_owned();
     loop {
         match tokio::time::timeout_at(give_up, check_ready(&channel, wanted, probe)).await {
-            Ok(Ok(regions)) => {
-                wait_for_declarations(&channel, wanted).boxed().await;
-                return Ok(regions);
-            }
+            Ok(Ok(regions)) => return Ok((channel, regions)),
             Ok(Err(why)) => last = why,
             Err(_) => return Err(not_ready(last)),
         }

@@ -29,6 +29,10 @@ pub struct Arguments {
     /// The program `afdg`. By default, the one in this program's folder, which is built if necessary.
     #[arg(long)]
     pub afdg: Option<PathBuf>,
+    /// An interpreter with the package `afdg`. By default `python3`, and if that lacks it, the agents in Python are left
+    /// out and reported.
+    #[arg(long)]
+    pub python: Option<PathBuf>,
 }
 
 impl Arguments {

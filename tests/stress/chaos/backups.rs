@@ -1,12 +1,14 @@
 //! Takes backups during the faults, and restores the last one into a cluster of another size.
 
-use crate::chaos::{
-    node::program,
-    workload::{Acknowledged, Workloads},
+use crate::{
+    chaos::workload::{Acknowledged, Workloads},
+    node::{ACCOUNT_VERSIONS, Programs},
 };
 use afdg_backup::{Actor, Grid, Manifest, Repository, RestoreOptions, Retention};
-use afdg_dev_grid::Size;
-use afdg_tests::client::Client;
+use afdg_tests::{
+    client::Client,
+    processes::{Options, Processes},
+};
 use anyhow::Context;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -29,7 +31,7 @@ impl Backups {
         let (grid, repository, mut count, mut last) =
             (Grid::new(client.channel(), None), Repository::in_memory(), 0, None);
         while tokio::time::timeout(INTERVAL, stop.changed()).await.is_err() {
-            let acknowledged = Acknowledged::of(&workloads.bank).await;
+            let acknowledged = Acknowledged::of(&workloads).await;
             if let Ok(manifest) = afdg_backup::create(&grid, &repository, false).await {
                 count += 1;
                 if let Some((Manifest { id, .. }, _)) = last.replace((manifest, acknowledged)) {
@@ -44,22 +46,23 @@ impl Backups {
         self.count
     }
 
-    pub async fn check_last(self) -> anyhow::Result<()> {
+    pub async fn check_last(self, programs: Programs<'_>) -> anyhow::Result<()> {
         let (manifest, acknowledged) = self.last.context("no backup has succeeded")?;
-        let (grid, _folder) = afdg_tests::grid(|options| {
-            options.agents = Arc::new(program("12"));
-            options.size = Size { catalogs: Some(1), nodes: Some(1), regions: Some(2) };
-        })
-        .await?;
-        let client = Client::connect(&grid.endpoint()).await?;
+        let size = Options { regions: 2, ..Options::smallest() };
+        let (places, _ports) = programs.places(&size).await?;
+        let mut grid = Processes::new(programs.afdg.to_owned(), size, tempfile::tempdir()?, &places)?;
+        grid.set_variable("node-1", ACCOUNT_VERSIONS, "12")?;
+        grid.start_all()?;
+        grid.wait_until_ready().await?;
+        let client = Client::connect(&grid.endpoint()?).await?;
         let options = RestoreOptions {
             actor: Actor { actor: "chaos".into(), reason: "a test".into() },
             ..Default::default()
         };
         afdg_backup::restore(&Grid::new(client.channel(), None), &self.repository, &manifest, &options)
             .await?;
-        let checked = acknowledged.check(&client).await;
-        grid.stop().await;
-        checked
+        acknowledged.check_restored(&grid.endpoint()?).await?;
+        grid.end();
+        Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use afdg_proto::status::to_call_error;
 use afdg_tests::client::{Client, with_key};
 use afdg_types::{CallError, GridError, Reason, Retry};
+use anyhow::{Context, bail};
 use parking_lot::Mutex;
 use prost::Message;
 use std::{collections::BTreeMap, time::Duration};
@@ -14,7 +15,7 @@ const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
 /// Additional time that the client waits for a response after the deadline.
 const ANSWER_GRACE: Duration = Duration::from_millis(500);
 /// How long a call is repeated before the client abandons it.
-const CALL_LIMIT: Duration = Duration::from_secs(90);
+pub const CALL_LIMIT: Duration = Duration::from_secs(90);
 /// Pause after a failed attempt.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -102,6 +103,50 @@ impl Caller {
         self.repeat(first, path, request, None).await
     }
 
+    /// Repeats a request that is safe to repeat. Fails if it is not answered within [`CALL_LIMIT`].
+    pub async fn surely<Q, A>(&self, first: usize, path: &str, request: Q) -> anyhow::Result<A>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        self.surely_unless(&[], first, path, request).await?.context("no reason is a refusal")
+    }
+
+    /// Like [`Self::surely`], but returns `None` as soon as the grid gives one of these reasons.
+    pub async fn surely_unless<Q, A>(
+        &self,
+        refusals: &[Reason],
+        first: usize,
+        path: &str,
+        request: Q,
+    ) -> anyhow::Result<Option<A>>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        let (called, begin, mut attempts) = (self.now(), Instant::now(), 0);
+        loop {
+            let result = self.try_once(first + attempts, path, request.clone(), None).await;
+            attempts += 1;
+            let count = |outcome| self.called::<()>(called, attempts as u64, outcome);
+            match result {
+                Err(CallError::Grid(error)) if refusals.contains(&error.reason) => {
+                    count(Outcome::NoEffect);
+                    return Ok(None);
+                }
+                Err(error) if begin.elapsed() > CALL_LIMIT => {
+                    count(Outcome::Unknown);
+                    bail!("{path} was not answered within {CALL_LIMIT:?}: {error}");
+                }
+                Err(_) => tokio::time::sleep(PAUSE).await,
+                Ok(answer) => {
+                    count(Outcome::Answered(()));
+                    return Ok(Some(answer));
+                }
+            }
+        }
+    }
+
     /// Repeats a call under an idempotency key until it is answered, for at most [`CALL_LIMIT`].
     pub async fn with_key<Q, A>(&self, first: usize, path: &str, request: Q, key: &str) -> Called<A>
     where
@@ -184,30 +229,53 @@ impl Caller {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
+        match self.try_once(extension, path, request, key).await {
+            Ok(answer) => Outcome::Answered(answer),
+            Err(CallError::Grid(error)) if !may_have_happened(&error) => Outcome::NoEffect,
+            Err(_) => Outcome::Unknown,
+        }
+    }
+
+    /// Makes one attempt. Counts its error, and records one that no client may get.
+    async fn try_once<Q, A>(
+        &self,
+        extension: usize,
+        path: &str,
+        request: Q,
+        key: Option<&str>,
+    ) -> Result<A, CallError>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
         let request = match key {
             Some(key) => with_key(request, key),
             None => Ok(Request::new(request)),
         };
-        let error = match request {
-            Ok(request) => match self.ask(extension, path, request).await {
-                Ok(answer) => return Outcome::Answered(answer),
-                Err(status) => to_call_error(&status),
-            },
+        let error = match async { self.ask(extension, path, request?).await }.await {
+            Ok(answer) => return Ok(answer),
             Err(status) => to_call_error(&status),
         };
-        let error = match error {
-            CallError::Grid(error) => error,
+        match &error {
             // No workload makes calls that an agent may refuse.
             CallError::Agent(refusal) => {
-                self.tell_wrong(format!("{path} was refused by the agent: {refusal:?}"));
-                return Outcome::Unknown;
+                self.tell_wrong(format!("{path} was refused by the agent: {refusal:?}"))
             }
-        };
-        *self.counts.lock().reasons.entry(error.reason.as_str()).or_default() += 1;
-        if error.reason == Reason::IdReused {
-            self.tell_wrong(format!("{path}, key {key:?}: told to be another request's: {error:?}"));
+            CallError::Grid(error) => {
+                *self.counts.lock().reasons.entry(error.reason.as_str()).or_default() += 1;
+                match error.reason {
+                    Reason::IdReused => {
+                        self.tell_wrong(format!(
+                            "{path}, key {key:?}: told to be another request's: {error:?}"
+                        ));
+                    }
+                    // No fault may be blamed on a handler of the workloads.
+                    Reason::HandlerPanicked => self.tell_wrong(format!("{path}, key {key:?}: {error:?}")),
+                    _ => {}
+                }
+            }
         }
-        if may_have_happened(&error) { Outcome::Unknown } else { Outcome::NoEffect }
+        Err(error)
     }
 
     async fn ask<Q, A>(&self, extension: usize, path: &str, mut request: Request<Q>) -> Result<A, Status>

@@ -1,7 +1,7 @@
 //! Chaos test: clients call a grid of real processes (three catalog servers, four region nodes and two
 //! extensions) while processes are killed and frozen, networks cut, clocks changed, disks filled and lost, and
 //! replicas moved. Meanwhile, regions are split and merged. Every call is recorded. At the end, the history of each
-//! agent must be linearizable.
+//! agent must be linearizable, records and workflows must have taken effect once, and an index must match the data.
 //!
 //! ```text
 //! cargo run --release -p afdg-tests -- chaos --minutes 10 --seed 1
@@ -9,7 +9,7 @@
 //!
 //! If this program runs as root, or users may create namespaces, the whole run takes place in separate
 //! namespaces ([`enclosure`]). Otherwise, faults that need namespaces are left out and reported. So are those that need
-//! a missing `ip`, `iptables` or `cc`.
+//! a missing `ip`, `iptables` or `cc`, and the agents in Python if no interpreter has the SDK.
 //!
 //! Exit codes: 0 without a violation, 1 with one, and 2 if the run has no result.
 
@@ -21,8 +21,8 @@ mod enclosure;
 mod history;
 mod nemesis;
 mod network;
-pub mod node;
 mod probes;
+mod progress;
 mod report;
 mod rights;
 mod run;

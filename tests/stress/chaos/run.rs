@@ -11,6 +11,10 @@ use crate::chaos::{
     report::Report,
     workload::Workloads,
 };
+use crate::{
+    node::{Programs, Tool},
+    python::Python,
+};
 use afdg_tests::{
     client::Client,
     cluster::Cluster,
@@ -26,6 +30,8 @@ use tokio::{sync::watch, time::Instant};
 const CLIENTS_END_LIMIT: Duration = Duration::from_secs(120);
 /// A run of this duration fails if it completes no shift.
 const SHIFT_WITHIN: Duration = Duration::from_secs(300);
+/// The folder for the servers' stacks, within that of the report.
+const STACKS: &str = "stacks";
 
 pub async fn run(arguments: &Arguments, afdg: &Path, place: &Place) -> anyhow::Result<Report> {
     std::fs::create_dir_all(&arguments.report)?;
@@ -35,21 +41,37 @@ pub async fn run(arguments: &Arguments, afdg: &Path, place: &Place) -> anyhow::R
     rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
         .with_context(|| format!("another run reports to {}", folder.display()))?;
     forget_earlier_runs(&folder)?;
+    // There may be none.
+    let _ = std::fs::remove_dir_all(folder.join(STACKS));
     let unenclosed = match place {
         Place::Unenclosed { why } => Some(why.as_str()),
         _ => None,
     };
+    let python = match &arguments.python {
+        Some(interpreter) => Ok(Python::prepare(interpreter, afdg)?),
+        None => Python::prepare("python3".as_ref(), afdg).map_err(|error| format!("{error:#}; see --python")),
+    };
+    let without_python = python.as_ref().err().cloned();
+    if let Some(why) = &without_python {
+        eprintln!("LEFT OUT: the agents in Python: {why}");
+    }
+    let programs = Programs { tool: Tool::Chaos, afdg, python: python.as_ref().ok() };
     let options = TestbedOptions {
-        afdg,
+        programs,
         folder: &folder,
         small: arguments.small,
         duration: arguments.duration(),
         unenclosed,
+        without_python: without_python.as_deref(),
     };
     let mut testbed = Testbed::build(options).await?;
     testbed.grid.start_all()?;
-    testbed.grid.wait_until_ready().await?;
-    let report = with_grid(arguments, &mut testbed).await?;
+    if let Err(error) = testbed.grid.wait_until_ready().await {
+        testbed.grid.save_stacks(&folder.join(STACKS)).await?;
+        keep_logs(&testbed.grid, &folder)?;
+        return Err(error);
+    }
+    let report = Report { without_python, ..with_grid(arguments, &mut testbed, programs, &folder).await? };
     if !report.is_clean() {
         keep_logs(&testbed.grid, &folder)?;
     }
@@ -58,7 +80,12 @@ pub async fn run(arguments: &Arguments, afdg: &Path, place: &Place) -> anyhow::R
 }
 
 /// Calls the running grid while faults occur, and checks the results.
-async fn with_grid(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<Report> {
+async fn with_grid(
+    arguments: &Arguments,
+    testbed: &mut Testbed,
+    programs: Programs<'_>,
+    folder: &Path,
+) -> anyhow::Result<Report> {
     let mut kinds = testbed.possible();
     if !arguments.nemesis.is_empty() {
         for kind in &arguments.nemesis {
@@ -70,7 +97,7 @@ async fn with_grid(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resu
     let (endpoints, began) = (testbed.grid.endpoints(), Instant::now());
     let stalls = Stalls::watch();
     let (stop, stopped) = watch::channel(false);
-    let workloads = Arc::new(Workloads::new(Caller::new(&endpoints, began)?));
+    let workloads = Arc::new(Workloads::new(Caller::new(&endpoints, began)?, programs.python.is_some()));
     let probes = Probes::start(&endpoints, began, &stopped)?;
     let clock = move || u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
     let shifter =
@@ -80,6 +107,7 @@ async fn with_grid(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resu
         tokio::spawn(Backups::take(Client::lazy(&endpoints[0])?, workloads.clone(), stopped.clone()));
     let mut schedule = Schedule::new(kinds, arguments.seed, began);
     let faults = schedule.run(testbed, arguments.duration()).await;
+    let stopped_workloads = workloads.progress.missing(0..clock());
 
     let shifts = shifter.map(Shifter::stop).unwrap_or_default();
     let ended = async {
@@ -88,6 +116,11 @@ async fn with_grid(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resu
     };
     let mut wrong: Vec<String> = ended.await.err().map(|error| format!("{error:#}")).into_iter().collect();
     stop.send_replace(true);
+    // A server that has not become ready, or has not ended, may yet do so while the clients finish.
+    let has_stacks = !wrong.is_empty();
+    if has_stacks {
+        wrong.extend(save_stacks(&testbed.grid, folder).await);
+    }
     let all_end = async { while clients.join_next().await.is_some() {} };
     if tokio::time::timeout(CLIENTS_END_LIMIT, all_end).await.is_err() {
         wrong.push(format!("clients still wait {CLIENTS_END_LIMIT:?} after the last fault"));
@@ -100,25 +133,32 @@ async fn with_grid(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resu
         }
         Err(_) => wrong.push("a region does not answer after the last fault".to_owned()),
     }
+    if !wrong.is_empty() && !has_stacks {
+        wrong.extend(save_stacks(&testbed.grid, folder).await);
+    }
     if wrong.is_empty() {
         testbed.grid.tell("last repeats and reads");
         workloads.finish().await;
         let backups = backups.await??;
         testbed.grid.tell(format_args!("restoring the last of {} backups", backups.count()));
-        wrong.extend(backups.check_last().await.err().map(|error| format!("after a restore: {error:#}")));
+        let restored = backups.check_last(programs).await;
+        wrong.extend(restored.err().map(|error| format!("after a restore: {error:#}")));
     }
+    wrong.extend(stopped_workloads);
     wrong.extend(workloads.caller.wrong());
     wrong.extend(panics(&testbed.grid));
     wrong.extend(testbed.grid.check_all_run().err().map(|error| format!("{error:#}")));
     testbed.grid.tell("checking");
     let lasted = began.elapsed();
-    let counts = workloads.caller.counts();
+    let (counts, successes) = (workloads.caller.counts(), workloads.progress.counts());
     let checked = tokio::task::spawn_blocking(move || check_all(&workloads)).await?;
     Ok(Report {
         seed: arguments.seed,
         lasted,
         left_out: testbed.missing.clone(),
+        without_python: None,
         counts,
+        successes,
         checked,
         wrong,
         events: schedule.events,
@@ -146,13 +186,16 @@ async fn check_shifts(arguments: &Arguments, shifts: &Shifts, endpoint: &str) ->
 }
 
 fn check_all(workloads: &Workloads) -> Vec<Checked> {
-    vec![
+    [
         check_book(&workloads.registers),
         check_book(&workloads.counters),
         check_book(&workloads.lists),
         check_book(&workloads.bank.book),
         check_book(&workloads.retries.book),
     ]
+    .into_iter()
+    .chain(Some(check_book(&workloads.python.book)).filter(|python| python.agents > 0))
+    .collect()
 }
 
 /// Returns the servers' panics. A panic is a bug under any fault, whereas faults may cause logged errors.
@@ -163,6 +206,11 @@ fn panics(grid: &Processes) -> Vec<String> {
         Some(format!("{name} panicked: {line}"))
     };
     grid.names().into_iter().filter_map(panicked).collect()
+}
+
+/// Returns the error, if there is one. It must not replace the report.
+async fn save_stacks(grid: &Processes, folder: &Path) -> Option<String> {
+    grid.save_stacks(&folder.join(STACKS)).await.err().map(|error| format!("no stacks: {error:#}"))
 }
 
 /// Saves the servers' logs, for the investigation of a violation.

@@ -1,7 +1,7 @@
 //! A grid with a process for each server. Its costs are those of a deployment, without the network.
 
 use super::{Options, Process, Server};
-use crate::{PortClaims, Probe, Wanted, free_addresses, wait_until_ready};
+use crate::{PortClaims, Probe, Wanted, free_addresses, readiness::wait_until_serving, wait_until_ready};
 use afdg_runtime::World;
 use std::{collections::BTreeMap, ffi::OsString, io, path::Path, time::Duration};
 use tempfile::TempDir;
@@ -123,6 +123,12 @@ impl ProcessGrid {
             .await
             .map(drop)
             .map_err(io::Error::other)
+    }
+
+    /// [`Self::wait_until_ready`] without the seconds in which all servers confirm the declared topics and indexes.
+    pub async fn wait_until_serving(&self) -> io::Result<()> {
+        let serving = wait_until_serving(self.endpoint()?, self.wanted, Probe::COUNTER, READY_LIMIT);
+        serving.await.map(drop).map_err(io::Error::other)
     }
 
     /// Returns the last `count` lines of each process's log, for an error.

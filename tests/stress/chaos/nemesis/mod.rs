@@ -6,6 +6,7 @@ mod poison;
 mod programs;
 mod schedule;
 mod testbed;
+mod workers;
 
 pub use schedule::{Event, LeaderDeath, Schedule};
 pub use testbed::{Testbed, TestbedOptions, forget_earlier_runs};
@@ -37,6 +38,10 @@ pub enum Kind {
     Poison,
     /// SIGSTOP of any process, then SIGCONT
     Freeze,
+    /// SIGKILL of the Python workers of region nodes
+    KillWorkers,
+    /// SIGSTOP of the Python workers of region nodes, then SIGCONT
+    FreezeWorkers,
     /// Two groups of servers can't reach each other
     Partition,
     /// A group of servers can't send to the others, but receives from them
@@ -80,6 +85,9 @@ pub enum Fault {
     /// The key of the agent, and how its handler ends the process.
     Poison(u32, Ending),
     Freeze(String),
+    /// The nodes whose workers are killed.
+    KillWorkers(Vec<String>),
+    FreezeWorkers(Vec<String>),
     /// Senders, each with the receivers that its packets don't reach.
     Cut(Vec<(String, Vec<String>)>),
     /// The catalog servers, in the order in which they are cut off.
@@ -161,6 +169,8 @@ impl Fault {
                 Self::Poison(random.random(), poison::ENDINGS[random.random_range(0..poison::ENDINGS.len())])
             }
             Kind::Freeze => Self::Freeze(one(&servers.all, random)),
+            Kind::KillWorkers => Self::KillWorkers(some(random, &servers.nodes)),
+            Kind::FreezeWorkers => Self::FreezeWorkers(some(random, &servers.nodes)),
             Kind::Partition => {
                 let (part, rest) = servers.parts(random);
                 let out = part.iter().map(|server| (server.clone(), rest.clone()));
@@ -207,6 +217,8 @@ impl fmt::Display for Fault {
             Self::KillCatalogLeader => write!(f, "the catalog's leader killed"),
             Self::Poison(_, ending) => write!(f, "a handler crashes its node: {ending:?}"),
             Self::Freeze(name) => write!(f, "{name} frozen"),
+            Self::KillWorkers(nodes) => write!(f, "the workers of {} killed", nodes.join(", ")),
+            Self::FreezeWorkers(nodes) => write!(f, "the workers of {} frozen", nodes.join(", ")),
             Self::Cut(cuts) => {
                 let mut senders: BTreeMap<String, Vec<&str>> = BTreeMap::new();
                 for (from, to) in cuts {

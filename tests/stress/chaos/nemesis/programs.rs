@@ -3,7 +3,7 @@
 //! Until the cluster is upgraded, servers have the current or the previous format version. Region nodes host one or both
 //! versions of the account.
 
-use crate::chaos::node::ACCOUNT_VERSIONS;
+use crate::node::ACCOUNT_VERSIONS;
 use afdg_proto::pb::admin::{UpgradeClusterRequest, cluster_client::ClusterClient};
 use afdg_tests::{PATIENCE, client::Client, processes::Processes};
 use afdg_types::limits::FORMAT_VERSION;
@@ -44,7 +44,7 @@ pub async fn upgrade(grid: &mut Processes, random: &mut StdRng) -> anyhow::Resul
         grid.terminate(&name)?;
         grid.ended(&name, PATIENCE).await?;
         grid.restart(&name)?;
-        grid.wait_until_ready().await?;
+        grid.wait_until_recovered().await?;
     }
     let mut cluster = ClusterClient::new(Client::lazy(&grid.endpoint()?)?.channel());
     let request =

@@ -66,7 +66,7 @@ impl Schedule {
         while Instant::now() < end {
             let pause = self.random.random_range(PAUSE_MS);
             tokio::time::sleep(Duration::from_millis(pause)).await;
-            testbed.grid.wait_until_ready().await.context("the grid is not ready for the next fault")?;
+            testbed.grid.wait_until_recovered().await.context("the grid is not ready for the next fault")?;
             let Some(kind) = self.next_kind() else {
                 // Without any kind of fault, the run consists of calls and shifts only.
                 programs::upgrade(&mut testbed.grid, &mut self.random).await?;
@@ -83,7 +83,7 @@ impl Schedule {
             }
             self.inject(kind, testbed).await?;
         }
-        testbed.grid.wait_until_ready().await.context("the grid is not ready after the last fault")
+        testbed.grid.wait_until_recovered().await.context("the grid is not ready after the last fault")
     }
 
     /// Injects a fault of this kind, and sometimes a second one at the same time. Ends them after a random

@@ -1,26 +1,23 @@
 //! The grid under test, and the tools that inject faults, as far as permissions and programs are available.
 
-use super::{Fault, Kind, LeaderDeath, Servers, lone_catalog, programs};
-use crate::chaos::{network::Network, probes, rights, shim::Shim, small_disk::SmallDisk};
-use afdg_dev_grid::{PortClaims, free_addresses};
+use super::{Fault, Kind, LeaderDeath, Servers, lone_catalog, programs, workers};
+use crate::{
+    chaos::{network::Network, probes, rights, shim::Shim, small_disk::SmallDisk},
+    node::Programs,
+};
+use afdg_dev_grid::PortClaims;
 use afdg_proto::pb::admin::{GetStatusRequest, cluster_client::ClusterClient};
-use afdg_runtime::{World, process::EXIT_SERVER_FAILED};
+use afdg_runtime::process::EXIT_SERVER_FAILED;
 use afdg_tests::{
     client::Client,
     cluster::Cluster,
     eventually,
-    processes::{Options, Place, Processes, Server},
+    processes::{Options, Place, Processes},
     register::v1::{WriteRequest, WriteResponse},
 };
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use clap::ValueEnum;
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    ffi::OsString,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{collections::BTreeMap, convert::Infallible, path::Path, time::Duration};
 use tonic::transport::Endpoint;
 
 const REPLICAS: usize = 3;
@@ -54,8 +51,7 @@ pub struct Testbed {
 }
 
 pub struct TestbedOptions<'a> {
-    /// The program `afdg`.
-    pub afdg: &'a Path,
+    pub programs: Programs<'a>,
     /// The folder in which the grid's folder is created.
     pub folder: &'a Path,
     /// Frequent checkpoints, and regions that change only on request, instead of default settings.
@@ -64,13 +60,15 @@ pub struct TestbedOptions<'a> {
     pub duration: Duration,
     /// Why the run has no separate namespaces, or `None` if it has.
     pub unenclosed: Option<&'a str>,
+    /// Why the nodes have no workers, or `None` if they have.
+    pub without_python: Option<&'a str>,
 }
 
 impl Testbed {
     /// Creates the grid's configuration and the fault tools. Starts no server.
-    pub async fn build(
-        TestbedOptions { afdg, folder: parent, small, duration, unenclosed }: TestbedOptions<'_>,
-    ) -> anyhow::Result<Self> {
+    pub async fn build(options: TestbedOptions<'_>) -> anyhow::Result<Self> {
+        let TestbedOptions { programs, folder: parent, small, duration, unenclosed, without_python } =
+            options;
         let options = match small {
             true => {
                 Options { nodes: NODES, region_dirty_bytes: Some(REGION_DIRTY_BYTES), ..Options::small() }
@@ -82,6 +80,9 @@ impl Testbed {
         let mut lack = |kinds: &[Kind], why: &str| {
             missing.extend(kinds.iter().map(|kind| (*kind, why.to_owned())));
         };
+        if let Some(why) = without_python {
+            lack(&[Kind::KillWorkers, Kind::FreezeWorkers], why);
+        }
         let names: Vec<String> = all.iter().map(|server| server.name.clone()).collect();
         let network = match unenclosed {
             Some(why) => Err(why.to_owned()),
@@ -115,10 +116,11 @@ impl Testbed {
         if let Err(why) = &small_disk {
             lack(&[Kind::FullDisk], why);
         }
-        let world = World::real();
-        let (loopback, ports) = free_addresses(all.len(), &*world.net, &*world.entropy).await?;
-        let places = places(&all, afdg, loopback, network.as_ref(), shim.as_ref())?;
-        let mut grid = Processes::new(afdg.to_owned(), options, folder, &places)?;
+        let (mut places, ports) = programs.places(&options).await?;
+        for (name, place) in &mut places {
+            expose(name, place, network.as_ref(), shim.as_ref())?;
+        }
+        let mut grid = Processes::new(programs.afdg.to_owned(), options, folder, &places)?;
         programs::mix_formats(&mut grid)?;
         lone_catalog::prepare(&mut grid)?;
         let servers =
@@ -153,6 +155,8 @@ impl Testbed {
             Fault::Kill(names) => self.grid.kill_together(names)?,
             Fault::Poison(key, ending) => super::poison::call(&mut self.grid, *key, *ending).await?,
             Fault::Freeze(name) => self.grid.freeze(name)?,
+            Fault::KillWorkers(nodes) => workers::kill(&self.grid, nodes).await?,
+            Fault::FreezeWorkers(nodes) => workers::freeze(&self.grid, nodes)?,
             Fault::Cut(cuts) => {
                 let network = self.network()?;
                 cuts.iter().try_for_each(|(from, to)| network.cut(from, to))?;
@@ -201,11 +205,13 @@ impl Testbed {
             Fault::Kill(_)
             | Fault::KillLeader(_)
             | Fault::KillCatalogLeader
+            | Fault::KillWorkers(_)
             | Fault::Poison(..)
             | Fault::LoseDisk(_)
             | Fault::Move(_) => {}
             Fault::Drain(name) => Cluster::new(&self.grid.endpoint()?)?.drain(name, true).await?,
             Fault::Freeze(name) => self.grid.thaw(name)?,
+            Fault::FreezeWorkers(nodes) => workers::thaw(&self.grid, nodes)?,
             Fault::Cut(_) | Fault::LoneCatalog(_) => self.network()?.heal()?,
             Fault::Loss { servers, .. } => {
                 servers.iter().try_for_each(|server| self.network()?.lose_nothing(server))?;
@@ -316,36 +322,19 @@ fn small_disk(grid: &Path, folder: &Path, duration: Duration) -> anyhow::Result<
     Ok((NODE.to_owned(), disk))
 }
 
-/// Returns the place of each server. Without a separate network, servers listen on `loopback`.
-fn places(
-    servers: &[Server],
-    afdg: &Path,
-    loopback: Vec<String>,
+/// Moves a server into its network, and preloads the shim.
+fn expose(
+    name: &str,
+    place: &mut Place,
     network: Option<&Network>,
     shim: Option<&Shim>,
-) -> anyhow::Result<BTreeMap<String, Place>> {
-    let this: PathBuf = std::env::current_exe()?;
-    let mut places = BTreeMap::new();
-    for (server, loopback) in servers.iter().zip(loopback) {
-        let mut command = network.map(|network| network.enter(&server.name)).unwrap_or_default();
-        let program: Vec<OsString> = match server.role {
-            // This program, because it hosts a register in addition to the example agents.
-            "region-node" => vec![this.clone().into()],
-            role => vec![afdg.into(), "server".into(), role.into()],
-        };
-        command.extend(program);
-        let listen = match network {
-            Some(network) => network.listen(&server.name)?,
-            None => loopback,
-        };
-        let environment = match shim {
-            Some(shim) => shim.environment(&server.name)?,
-            None => Vec::new(),
-        };
-        let place = Place { listen, command, environment };
-        if places.insert(server.name.clone(), place).is_some() {
-            bail!("there are two servers '{}'", server.name);
-        }
+) -> anyhow::Result<()> {
+    if let Some(network) = network {
+        place.command.splice(..0, network.enter(name));
+        place.listen = network.listen(name)?;
     }
-    Ok(places)
+    if let Some(shim) = shim {
+        place.environment.extend(shim.environment(name)?);
+    }
+    Ok(())
 }

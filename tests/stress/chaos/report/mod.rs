@@ -23,7 +23,11 @@ pub struct Report {
     pub lasted: Duration,
     /// Faults that were left out because they are impossible here, and why.
     pub left_out: BTreeMap<Kind, String>,
+    /// Why the run had no agents in Python.
+    pub without_python: Option<String>,
     pub counts: Counts,
+    /// The numbers of the successes that show progress.
+    pub successes: BTreeMap<&'static str, u64>,
     pub checked: Vec<Checked>,
     /// Wrong answers, processes that exited unexpectedly, and failures to recover.
     pub wrong: Vec<String>,

@@ -45,6 +45,8 @@ fn report(findings: Vec<Finding>) -> Report {
         },
         answers: [(1, answers(5_001, 6_500)), (2, answers(5_001, 7_000))].into(),
         left_out: [(Kind::Delay, "no netem".to_owned())].into(),
+        without_python: Some("no SDK".to_owned()),
+        successes: [("completed workflows", 3)].into(),
         checked: vec![Checked { name: "counter", agents: 8, operations: 90, unknown: 2, findings }],
         ..Report::default()
     }
@@ -59,6 +61,8 @@ fn a_run_without_violation_says_what_was_done_and_how_long_slots_were_gone() {
         "faults: 1: kill-leader 1",
         "kill-leader: node-1 killed",
         "left out: delay: no netem",
+        "LEFT OUT: the agents in Python: no SDK",
+        "progress: 3 completed workflows",
         "counter: 8 agents, 90 operations, 2 unknown: all linearizable",
         "shifts: 2 completed; faults during a shift: 1",
         "2 slots: median 2.00 s, worst 2.00 s (1.50 2.00)",

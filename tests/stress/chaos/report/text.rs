@@ -27,6 +27,12 @@ impl fmt::Display for Report {
             };
             writeln!(f, "{name}: {agents} agents, {operations} operations, {unknown} unknown: {wrong}")?;
         }
+        let successes: Vec<String> =
+            self.successes.iter().map(|(what, count)| format!("{count} {what}")).collect();
+        writeln!(f, "progress: {}", or_none(&successes.join(", ")))?;
+        if let Some(why) = &self.without_python {
+            writeln!(f, "LEFT OUT: the agents in Python: {why}")?;
+        }
         for finding in self.checked.iter().flat_map(|checked| &checked.findings) {
             show(f, finding, &self.events)?;
         }

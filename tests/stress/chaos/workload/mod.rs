@@ -1,27 +1,32 @@
-//! The clients' calls: five workloads, each with a few clients that make one call at a time.
+//! The clients' calls: each workload has a few clients that make one call at a time.
 
+mod acknowledged;
 mod bank;
 mod counter;
 mod list;
+mod python;
+mod records;
 mod register;
 mod retry;
+mod search;
+mod workflows;
 
-pub use bank::Acknowledged;
+pub use acknowledged::Acknowledged;
 
-use crate::chaos::{caller::Caller, history::Book};
+use crate::chaos::{caller::Caller, history::Book, progress::Progress};
 use afdg_tests::linearizability::{Counter, List, Register};
 use bank::Bank;
 use rand::{Rng, SeedableRng, rngs::StdRng};
+use records::Records;
 use retry::Retries;
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, watch},
     task::JoinSet,
 };
+use workflows::Workflows;
 
-/// Number of clients per workload.
-const CLIENTS: u32 = 4;
-/// Pause of a client between two calls, in milliseconds.
+/// Pause of the fastest clients between two calls, in milliseconds.
 const THINK_MS: std::ops::Range<u64> = 10..60;
 /// Maximum number of concurrent calls when the clients have stopped.
 const LAST_CALLS: usize = 24;
@@ -36,16 +41,38 @@ pub struct Workloads {
     pub lists: Book<List>,
     pub bank: Bank,
     pub retries: Retries,
+    pub python: python::Counters,
+    pub progress: Progress,
+    records: Records,
+    workflows: Workflows,
+    has_python: bool,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Register,
     Counter,
     List,
     Bank,
     Retry,
+    Python,
+    Records,
+    Search,
+    Workflows,
 }
+
+/// Each workload, its number of clients, and their pauses as a multiple of [`THINK_MS`].
+const CLIENTS: [(Kind, usize, u64); 9] = [
+    (Kind::Register, 4, 1),
+    (Kind::Counter, 4, 1),
+    (Kind::List, 4, 1),
+    (Kind::Bank, 4, 1),
+    (Kind::Retry, 4, 1),
+    (Kind::Python, 3, 2),
+    (Kind::Records, 2, 5),
+    (Kind::Search, 1, 10),
+    (Kind::Workflows, 3, 8),
+];
 
 /// One client.
 struct Client {
@@ -61,6 +88,11 @@ impl Client {
         format!("client-{}-{}", self.number, self.calls)
     }
 
+    fn unique_number(&mut self) -> u64 {
+        self.calls += 1;
+        u64::from(self.number) * 1_000_000_000 + self.calls
+    }
+
     /// Returns a random number that selects an extension, modulo their number.
     fn extension(&mut self) -> usize {
         self.random.random_range(0..64)
@@ -72,7 +104,8 @@ impl Client {
 }
 
 impl Workloads {
-    pub fn new(caller: Caller) -> Self {
+    pub fn new(caller: Caller, has_python: bool) -> Self {
+        let successes = [records::BATCHES, search::SEARCHES, workflows::COMPLETED, workflows::TIMED_OUT];
         Self {
             caller,
             registers: Book::new(register::LIMITS),
@@ -80,22 +113,34 @@ impl Workloads {
             lists: Book::new(list::LIMITS),
             bank: Bank::new(),
             retries: Retries::new(),
+            python: python::Counters::new(),
+            progress: Progress::new(successes.into_iter().chain(has_python.then_some(python::ADDITIONS))),
+            records: Records::new(),
+            workflows: Workflows::new(),
+            has_python,
         }
     }
 
     /// Starts all clients. They run until `stop` contains `true`.
     pub fn start(self: &Arc<Self>, seed: u64, stop: &watch::Receiver<bool>) -> JoinSet<()> {
         let mut clients = JoinSet::new();
-        let kinds = [Kind::Register, Kind::Counter, Kind::List, Kind::Bank, Kind::Retry];
-        for (number, kind) in (0..).zip(kinds.into_iter().flat_map(|kind| [kind; CLIENTS as usize])) {
+        let kinds = CLIENTS.into_iter().filter(|(kind, ..)| *kind != Kind::Python || self.has_python);
+        let each = kinds.flat_map(|(kind, count, slowness)| std::iter::repeat_n((kind, slowness), count));
+        for (number, (kind, slowness)) in (0..).zip(each) {
             let random = StdRng::seed_from_u64(seed.wrapping_mul(1_000).wrapping_add(u64::from(number)));
             let client = Client { number, calls: 0, random };
-            clients.spawn(self.clone().run(kind, client, stop.clone()));
+            clients.spawn(self.clone().run(kind, slowness, client, stop.clone()));
         }
         clients
     }
 
-    async fn run(self: Arc<Self>, kind: Kind, mut client: Client, stop: watch::Receiver<bool>) {
+    async fn run(
+        self: Arc<Self>,
+        kind: Kind,
+        slowness: u64,
+        mut client: Client,
+        stop: watch::Receiver<bool>,
+    ) {
         while !*stop.borrow() {
             match kind {
                 Kind::Register => register::call(&self, &mut client).await,
@@ -103,8 +148,12 @@ impl Workloads {
                 Kind::List => list::call(&self, &mut client).await,
                 Kind::Bank => bank::call(&self, &mut client).await,
                 Kind::Retry => retry::call(&self, &mut client).await,
+                Kind::Python => python::call(&self, &mut client).await,
+                Kind::Records => records::call(&self, &mut client).await,
+                Kind::Search => search::call(&self, &mut client).await,
+                Kind::Workflows => workflows::call(&self, &mut client).await,
             }
-            let think = client.random.random_range(THINK_MS);
+            let think = slowness * client.random.random_range(THINK_MS);
             tokio::time::sleep(Duration::from_millis(think)).await;
         }
     }
@@ -132,8 +181,18 @@ impl Workloads {
         for agent in self.bank.book.agents() {
             calls.spawn(bank::read(self.clone(), agent));
         }
+        for agent in self.python.book.agents() {
+            calls.spawn(python::read(self.clone(), agent));
+        }
         calls.all().await;
         bank::check_totals(self);
+        if let Err(error) = Acknowledged::of(self).await.audit(&self.caller).await {
+            self.caller.tell_wrong(format!("{error:#}"));
+        }
+    }
+
+    fn succeed(&self, what: &'static str) {
+        self.progress.count(what, self.caller.now());
     }
 }
 
