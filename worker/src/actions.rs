@@ -49,11 +49,7 @@ pub(crate) async fn run_all(
     wanted: Vec<Wanted>,
 ) -> Result<Vec<StepResult>, Stop> {
     let Runs { run, view, .. } = runs;
-    run.sit(Some(&**view)).await?;
-    // A spare worker runs nothing else meanwhile, so that its end has only one explanation.
-    if !run.worker.is_spare {
-        run.stand();
-    }
+    run.begin_actions(&**view).await?;
     let is_lost = Arc::new(AtomicBool::new(false));
     let kinds: Vec<bool> = wanted.iter().map(|wanted| wanted.is_recorded).collect();
     let (mut recorded, mut unrecorded) = (Vec::new(), Vec::new());

@@ -39,6 +39,10 @@ pub(crate) enum Interruption {
     Unavailable,
     /// The worker is silent, and owes the run an answer.
     Stalled,
+    /// The run would have kept a spare worker for long, and others do so already.
+    Displaced,
+    /// The run has reached an action on a spare worker without blocking it. The action has not begun.
+    Cleared,
     /// The worker has ended while it owed the run an answer, or ran one of its actions.
     Lost(Cause),
 }
@@ -48,20 +52,38 @@ pub(crate) enum Interruption {
 pub(crate) struct Losses {
     count: u32,
     is_alone: bool,
+    was_cleared: bool,
 }
 
 impl Losses {
     /// The state of a message that has failed in this way before. It need not end shared workers again.
-    pub const BLAMED: Self = Self { count: SHARED_LOSSES_MAX, is_alone: true };
+    pub const BLAMED: Self = Self { count: SHARED_LOSSES_MAX, is_alone: true, was_cleared: false };
 
     pub fn is_alone(self) -> bool {
         self.is_alone
     }
 
+    /// Returns `true` if the turn returns to a shared worker for its actions. Most turns of a silent worker are innocent, and
+    /// their actions would keep the spares from each other.
+    pub fn is_on_trial(self) -> bool {
+        self.is_alone && !self.was_cleared && self.count < SHARED_LOSSES_MAX
+    }
+
+    /// Lets the turn run alone without a loss, unless it has had its trial.
+    pub fn suspect(&mut self) {
+        self.is_alone |= !self.was_cleared;
+    }
+
     /// Counts an interruption. Fails if the turn has caused it.
     pub fn add(&mut self, interruption: &Interruption) -> Result<(), TurnFailure> {
         let cause = match interruption {
-            Interruption::Unavailable | Interruption::Lost(Cause::Retired) => return Ok(()),
+            Interruption::Unavailable | Interruption::Displaced | Interruption::Lost(Cause::Retired) => {
+                return Ok(());
+            }
+            Interruption::Cleared => {
+                (self.is_alone, self.was_cleared) = (false, true);
+                return Ok(());
+            }
             // On another shared worker, the turn that blocks this one would delay everybody again.
             Interruption::Stalled => {
                 (self.count, self.is_alone) = (self.count + 1, true);
@@ -95,19 +117,28 @@ mod tests {
             let step = |letter| {
                 let interruption = match letter {
                     'u' => Interruption::Unavailable,
+                    'd' => Interruption::Displaced,
+                    'c' => Interruption::Cleared,
                     's' => Interruption::Stalled,
                     'r' => Interruption::Lost(Cause::Retired),
                     'h' => Interruption::Lost(Cause::Hang(Duration::ZERO)),
                     _ => Interruption::Lost(Cause::Exit(String::new())),
                 };
-                losses.add(&interruption).map_or('F', |()| if losses.is_alone() { 'A' } else { '.' })
+                match losses.add(&interruption) {
+                    Err(_) => 'F',
+                    Ok(()) if losses.is_on_trial() => 'T',
+                    Ok(()) if losses.is_alone() => 'A',
+                    Ok(()) => '.',
+                }
             };
             script.chars().map(step).collect()
         };
         assert_eq!(course("xxx"), ".AF");
         assert_eq!(course("uuurrrx"), ".......");
-        assert_eq!(course("shh"), "AAF");
-        assert_eq!(course("sxux"), "AAAF");
+        assert_eq!(course("shh"), "TAF");
+        assert_eq!(course("sdddhh"), "TTTTAF");
+        assert_eq!(course("scsh"), "T.AF");
+        assert_eq!(course("sxux"), "TAAF");
         assert_eq!(course("hhh"), ".AF");
     }
 }

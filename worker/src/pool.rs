@@ -6,7 +6,8 @@ use crate::{
     process::{self, Started},
     stats::Counters,
     supervisor::Supervisor,
-    worker::{Queued, SPARE_PATIENCE, Seat, Worker},
+    suspects::{self, Suspect, Suspects},
+    worker::{Queued, SPARE_PATIENCE, Seat, Worker, await_permit},
 };
 use afdg_agent::host::TurnView;
 use afdg_types::Backoff;
@@ -20,7 +21,8 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-const SPARES_MAX: usize = 4;
+/// One more than turns may keep for long.
+const SPARES_MAX: usize = suspects::PERMITS + 1;
 /// Besides one replacement for each shared worker, there may be this many silent or draining ones.
 const UNUSABLE_MAX: usize = 4;
 const FAILED_STARTS_MAX: u32 = 5;
@@ -37,6 +39,7 @@ pub(crate) struct Shared {
 pub(crate) struct Pool {
     file: PathBuf,
     pub api: Arc<Api>,
+    pub suspects: Arc<Suspects>,
     shared: Arc<Shared>,
     /// Kills all workers.
     stop: CancellationToken,
@@ -48,6 +51,8 @@ pub(crate) struct Pool {
     /// Orders the turns that wait for spare workers. Otherwise, faulty turns could take and end one new spare after
     /// another, while an innocent turn waits.
     spare_line: tokio::sync::Mutex<()>,
+    /// Lets the turns of faulty methods into that line one at a time, so that other turns wait for only one of them.
+    slow_line: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -75,19 +80,34 @@ impl Pool {
     }
 
     fn new(file: PathBuf, api: Api, shared: Arc<Shared>) -> Arc<Self> {
-        let (stop, tasks, state, has_changed, has_work, spare_line) = Default::default();
+        let (suspects, stop, tasks, state, has_changed, has_work, spare_line, slow_line) = Default::default();
         let api = Arc::new(api);
-        Arc::new(Self { file, api, shared, stop, tasks, state, has_changed, has_work, spare_line })
+        Arc::new(Self {
+            file,
+            api,
+            suspects,
+            shared,
+            stop,
+            tasks,
+            state,
+            has_changed,
+            has_work,
+            spare_line,
+            slow_line,
+        })
     }
 
-    /// Waits for a seat on a shared worker, or on a spare one. Returns `None` if other code has replaced this pool's.
-    pub async fn seat(&self, is_alone: bool, view: Option<&dyn TurnView>) -> Option<Seat> {
-        if !is_alone && let Some(seat) = self.emptiest().and_then(|worker| worker.try_seat()) {
+    /// Waits for a seat on a shared worker, or for a suspect on a spare one. Returns `None` if other code has replaced this pool's.
+    pub async fn seat(&self, suspect: Option<&Suspect>, view: Option<&dyn TurnView>) -> Option<Seat> {
+        if let Some(suspect) = suspect {
+            // Boxed, because few turns run alone.
+            return Box::pin(self.spare_seat(suspect, view)).await;
+        }
+        if let Some(seat) = self.emptiest().and_then(|worker| worker.try_seat()) {
             return Some(seat);
         }
         let _queued = Queued::begin(view, &self.shared.counters);
-        // Boxed, because few turns run alone.
-        if is_alone { Box::pin(self.spare_seat()).await } else { self.shared_seat().await }
+        self.shared_seat().await
     }
 
     async fn shared_seat(&self) -> Option<Seat> {
@@ -107,10 +127,16 @@ impl Pool {
         }
     }
 
-    async fn spare_seat(&self) -> Option<Seat> {
-        let since = Instant::now();
-        let _first_in_line = self.spare_line.lock().await;
+    async fn spare_seat(&self, suspect: &Suspect, view: Option<&dyn TurnView>) -> Option<Seat> {
+        await_permit(suspect, view, &self.shared.counters).await;
+        let (_queued, since) = (Queued::begin(view, &self.shared.counters), Instant::now());
+        let (mut first_in_line, mut first_of_slow) = (self.spare_line.lock().await, None);
         loop {
+            if first_of_slow.is_none() && suspect.has_faulty_method() {
+                drop(first_in_line);
+                first_of_slow = Some(self.slow_line.lock().await);
+                first_in_line = self.spare_line.lock().await;
+            }
             let changed = self.has_changed.notified();
             let spares: Vec<Arc<Worker>> = {
                 let mut state = self.state();
@@ -201,8 +227,13 @@ impl Pool {
         let usable = state.usable(false).count();
         // The oldest ones stay, because they have loaded what their handlers import late.
         state.usable(false).skip(count).for_each(|worker| worker.drain());
-        if usable + starting < count && shared().count() + starting < 2 * count + UNUSABLE_MAX {
-            return (!state.is_retired).then_some(false);
+        if usable + starting < count {
+            if shared().count() + starting < 2 * count + UNUSABLE_MAX {
+                return (!state.is_retired).then_some(false);
+            }
+            // Makes room, because the turns would otherwise wait until a silent worker reaches its time limit.
+            let mut idle = shared().filter(|worker| worker.link.is_stalled() && !worker.link.has_attempts());
+            idle.next_back().inspect(|newest| newest.drain());
         }
         let spares = state.workers.len() - shared().count();
         (state.wants_spare && starting_spares == 0 && spares < SPARES_MAX && !state.is_retired)

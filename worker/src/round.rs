@@ -71,10 +71,14 @@ impl<'a> Rounds<'a> {
                 _ => results[position] = answered(self.ask(context, name, input).await)?,
             }
         }
+        if !deferred.calls.is_empty() {
+            runs.run.begin_wait();
+        }
         self.call_all(context, deferred.calls, &mut results).await?;
         self.run_all(context, runs, deferred.actions, &mut results).await?;
         let clock = (context.now_ms(), context.seed());
         for (position, name, input) in deferred.waits {
+            runs.run.begin_wait();
             results[position] = answered(self.ask(context, name, input).await)?;
         }
         let mut out = Writer::default();

@@ -112,10 +112,9 @@ impl Supervisor<'_> {
             if worker.is_spare && TICK * idle_ticks > SPARE_IDLE_TIMEOUT {
                 worker.drain();
             }
-            if worker
-                .draining_for()
-                .is_some_and(|time| !worker.is_busy() && (!has_runs || time > DRAIN_TIMEOUT))
-            {
+            // The runs that wait on a silent worker can't continue there anyway.
+            let is_needed = |time| has_runs && time <= DRAIN_TIMEOUT && !worker.link.is_stalled();
+            if worker.draining_for().is_some_and(|time| !worker.is_busy() && !is_needed(time)) {
                 return Cause::Retired;
             }
             if std::mem::replace(&mut was_usable, worker.is_usable()) != was_usable {

@@ -5,6 +5,7 @@ use crate::{
     log,
     losses::Interruption,
     stats::Counters,
+    suspects::Suspect,
 };
 use afdg_agent::host::TurnView;
 use afdg_worker_api::{Api, wire::Writer};
@@ -155,6 +156,14 @@ impl Drop for Queued<'_> {
     }
 }
 
+/// Waits for a permit if the turn needs one before its code runs.
+pub(crate) async fn await_permit(suspect: &Suspect, view: Option<&dyn TurnView>, counters: &Counters) {
+    if suspect.lacks_permit() {
+        let _queued = Queued::begin(view, counters);
+        suspect.wait_for_permit().await;
+    }
+}
+
 /// A worker's answer: the elements of its message after the run's number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
@@ -168,6 +177,12 @@ pub(crate) struct Run {
     pub number: u64,
     events: mpsc::UnboundedReceiver<Event>,
     permit: Option<OwnedSemaphorePermit>,
+    /// Set if the run is alone.
+    suspect: Option<Arc<Suspect>>,
+    /// See [`crate::losses::Losses::is_on_trial`].
+    is_on_trial: bool,
+    /// The worker may be executing the run's code.
+    is_executing: bool,
     /// Its lines are not logged.
     pub is_muted: bool,
 }
@@ -175,12 +190,47 @@ pub(crate) struct Run {
 impl Run {
     pub fn open(Seat { worker, permit }: Seat) -> Self {
         let (number, events) = worker.link.open_run();
-        Self { worker, number, events, permit: Some(permit), is_muted: false }
+        let (suspect, is_on_trial, is_executing, is_muted) = Default::default();
+        Self { worker, number, events, permit: Some(permit), suspect, is_on_trial, is_executing, is_muted }
+    }
+
+    /// Opens a run on a spare worker.
+    pub fn open_alone(seat: Seat, suspect: Arc<Suspect>, is_on_trial: bool) -> Self {
+        let mut run = Self::open(seat);
+        (run.suspect, run.is_on_trial) = (Some(suspect), is_on_trial);
+        run
+    }
+
+    /// Prepares for the run's actions. Fails if they can't begin on this worker.
+    pub async fn begin_actions(&mut self, view: &dyn TurnView) -> Result<(), Interruption> {
+        if let Some(suspect) = &self.suspect {
+            if self.is_on_trial && !suspect.is_slow() {
+                return Err(Interruption::Cleared);
+            }
+            // Nothing runs yet, so a run without a permit can wait for one where it is.
+            let _ = suspect.take_permit();
+        }
+        self.sit(Some(view)).await?;
+        self.is_executing = true;
+        // A spare worker runs nothing else meanwhile, so that its end has only one explanation.
+        if !self.worker.is_spare {
+            self.stand();
+        }
+        Ok(())
+    }
+
+    /// Prepares for a wait for other turns, which may need the run's permit.
+    pub fn begin_wait(&mut self) {
+        self.stand();
+        self.suspect.iter().for_each(|suspect| suspect.return_permit());
     }
 
     /// Takes a seat again, unless the run has one.
-    pub async fn sit(&mut self, view: Option<&dyn TurnView>) -> Result<(), Interruption> {
+    async fn sit(&mut self, view: Option<&dyn TurnView>) -> Result<(), Interruption> {
         if self.permit.is_none() {
+            if let Some(suspect) = &self.suspect {
+                await_permit(suspect, view, &self.worker.counters).await;
+            }
             let seat = match self.worker.try_seat() {
                 Some(seat) => Some(seat),
                 None => {
@@ -195,7 +245,7 @@ impl Run {
     }
 
     /// Frees the seat, because the run waits for something other than its worker.
-    pub fn stand(&mut self) {
+    fn stand(&mut self) {
         self.permit = None;
     }
 
@@ -206,6 +256,7 @@ impl Run {
         write: &(dyn Fn(&mut Writer, u64) + Sync),
     ) -> Result<Answer, Interruption> {
         self.sit(view).await?;
+        self.is_executing = true;
         let ticket = self.worker.backlog.enter();
         self.worker.link.send(|out| write(out, self.number));
         let answer = loop {
@@ -225,13 +276,19 @@ impl Run {
                 Some(Event::Round(bytes)) => break Answer { is_end: false, bytes },
                 Some(Event::End(bytes)) => break Answer { is_end: true, bytes },
                 Some(Event::Log(line)) => self.log(&line),
-                // On a spare worker, this run is the cause, and may yet end in time.
-                Some(Event::Stalled) if self.worker.is_spare || !self.worker.link.is_stalled() => {}
-                Some(Event::Stalled) => return Err(Interruption::Stalled),
+                Some(Event::Stalled) if !self.worker.link.is_stalled() => {}
+                Some(Event::Stalled) => {
+                    let Some(suspect) = &self.suspect else { return Err(Interruption::Stalled) };
+                    // This run is the cause, and may yet end in time.
+                    suspect.set_faulty(true);
+                    suspect.take_permit()?;
+                }
                 None => return Err(self.loss()),
             }
         };
         drop(ticket);
+        self.is_executing = false;
+        self.suspect.iter().for_each(|suspect| suspect.set_faulty(false));
         self.stand();
         Ok(answer)
     }
@@ -259,6 +316,10 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
+        // The next run on this spare would wait for the abandoned code, and be blamed for it.
+        if self.worker.is_spare && self.is_executing {
+            self.worker.drain();
+        }
         self.worker.link.close_run(self.number);
     }
 }

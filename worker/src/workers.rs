@@ -5,10 +5,10 @@ use crate::{
     errors::WorkerError,
     losses::Losses,
     options::WorkerOptions,
+    placement::Placement,
     pool::Shared,
     program::Program,
     stats::WorkerStats,
-    worker::Run,
 };
 use afdg_agent::{
     MessageId,
@@ -103,17 +103,19 @@ impl Workers {
     async fn run_on_worker(&self, turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
         let (name, blamed) = (turn.agent.agent_type(), &self.inner.blamed);
         let is_blamed = blamed.read().contains(&turn.message_id);
-        let mut losses = if is_blamed { Losses::BLAMED } else { Losses::default() };
+        let mut placement = Placement::new(if is_blamed { Losses::BLAMED } else { Losses::default() });
         loop {
             let program = self.program();
             let pooled =
                 program.find(name, turn.version).ok_or_else(|| TurnFailure::UnknownType(name.to_owned()))?;
-            let Some(seat) = pooled.pool.seat(losses.is_alone(), Some(&*view)).await else { continue };
-            let interruption = match pooled.remote.run(Run::open(seat), None, turn.clone(), &view).await {
+            let Some(run) = placement.open(&pooled.pool, (name, &turn.method), Some(&*view)).await else {
+                continue;
+            };
+            let interruption = match pooled.remote.run(run, None, turn.clone(), &view).await {
                 Ok(result) => return result,
                 Err(interruption) => interruption,
             };
-            if let Err(failure) = losses.add(&interruption) {
+            if let Err(failure) = placement.add(&interruption) {
                 tracing::error!(target: "handler", "{failure}");
                 self.blame(turn.message_id);
                 return Err(failure);
@@ -132,15 +134,15 @@ impl Workers {
 
     /// Lets a worker decode a value. A decoder is the author's code, so it can end workers as a handler can.
     async fn check(&self, agent_type: &str, version: Option<u32>, question: Question<'_>) -> Option<Checked> {
-        let mut losses = Losses::default();
+        let mut placement = Placement::new(Losses::default());
         loop {
             let program = self.program();
             let pooled = program.find(agent_type, version)?;
-            let Some(seat) = pooled.pool.seat(losses.is_alone(), None).await else { continue };
-            match checks::ask(Run::open(seat), pooled.remote.index, question).await {
+            let Some(run) = placement.open(&pooled.pool, (agent_type, ""), None).await else { continue };
+            match checks::ask(run, pooled.remote.index, question).await {
                 Ok(checked) => return Some(checked),
                 Err(interruption) => {
-                    if let Err(failure) = losses.add(&interruption) {
+                    if let Err(failure) = placement.add(&interruption) {
                         return Some(Checked::unreadable(failure.to_string()));
                     }
                 }

@@ -33,6 +33,10 @@ class Counter(afdg.Agent):
         self.count.set(count)
         return count
 
+    @afdg.method
+    async def worker(self) -> int:
+        return os.getpid()
+
 
 @afdg.agent("python.v1.Rogue", send_attempts_max=1)
 class Rogue(afdg.Agent):
