@@ -27,6 +27,7 @@ mod pool;
 mod process;
 mod program;
 mod round;
+mod seats;
 mod stats;
 mod supervisor;
 mod suspects;

@@ -29,15 +29,17 @@ impl Placement {
         method: Method<'_>,
         view: Option<&dyn TurnView>,
     ) -> Option<Run> {
-        if pool.suspects.is_notorious(method) {
-            self.losses.suspect();
-        }
-        if !self.losses.is_alone() {
-            return pool.seat(None, view).await.map(Run::open);
+        if !self.runs_alone(pool, method) {
+            let seat = pool.shared_seat(method.0, view).await?;
+            // The method may have become notorious during the wait.
+            if !self.runs_alone(pool, method) {
+                return Some(Run::open(seat));
+            }
         }
         self.suspect.take_if(|suspect| !suspect.belongs_to(&pool.suspects));
         let suspect = self.suspect.get_or_insert_with(|| pool.suspects.add(method));
-        let seat = pool.seat(Some(suspect), view).await?;
+        // Boxed, because few turns run alone.
+        let seat = Box::pin(pool.spare_seat(suspect, view)).await?;
         Some(Run::open_alone(seat, Arc::clone(suspect), self.losses.is_on_trial()))
     }
 
@@ -56,5 +58,12 @@ impl Placement {
                 drop(suspect);
             });
         })
+    }
+
+    fn runs_alone(&mut self, pool: &Pool, method: Method<'_>) -> bool {
+        if pool.suspects.is_notorious(method) {
+            self.losses.suspect();
+        }
+        self.losses.is_alone()
     }
 }

@@ -12,11 +12,11 @@ use crate::{
 use afdg_agent::host::TurnView;
 use afdg_types::Backoff;
 use afdg_worker_api::Api;
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, future::OptionFuture, stream::FuturesUnordered};
 use parking_lot::{Mutex, MutexGuard};
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, Semaphore, watch},
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -25,6 +25,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 const SPARES_MAX: usize = suspects::PERMITS + 1;
 /// Besides one replacement for each shared worker, there may be this many silent or draining ones.
 const UNUSABLE_MAX: usize = 4;
+/// Number of turns of one agent type that wait at the shared workers. Those of other types pass all its further ones.
+const WAITING_PER_TYPE: usize = 8;
 const FAILED_STARTS_MAX: u32 = 5;
 const START_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
@@ -48,6 +50,8 @@ pub(crate) struct Pool {
     /// Wakes the turns that have found no worker.
     has_changed: Notify,
     has_work: Notify,
+    /// For each agent type, the permits to wait at a shared worker.
+    type_lines: BTreeMap<String, Semaphore>,
     /// Orders the turns that wait for spare workers. Otherwise, faulty turns could take and end one new spare after
     /// another, while an innocent turn waits.
     spare_line: tokio::sync::Mutex<()>,
@@ -81,6 +85,8 @@ impl Pool {
 
     fn new(file: PathBuf, api: Api, shared: Arc<Shared>) -> Arc<Self> {
         let (suspects, stop, tasks, state, has_changed, has_work, spare_line, slow_line) = Default::default();
+        let names = api.hosted().iter().map(|hosted| hosted.description.name.clone());
+        let type_lines = names.map(|name| (name, Semaphore::new(WAITING_PER_TYPE))).collect();
         let api = Arc::new(api);
         Arc::new(Self {
             file,
@@ -92,25 +98,21 @@ impl Pool {
             state,
             has_changed,
             has_work,
+            type_lines,
             spare_line,
             slow_line,
         })
     }
 
-    /// Waits for a seat on a shared worker, or for a suspect on a spare one. Returns `None` if other code has replaced this pool's.
-    pub async fn seat(&self, suspect: Option<&Suspect>, view: Option<&dyn TurnView>) -> Option<Seat> {
-        if let Some(suspect) = suspect {
-            // Boxed, because few turns run alone.
-            return Box::pin(self.spare_seat(suspect, view)).await;
-        }
-        if let Some(seat) = self.emptiest().and_then(|worker| worker.try_seat()) {
+    /// Waits for a seat on a shared worker. Returns `None` if other code has replaced this pool's.
+    pub async fn shared_seat(&self, agent_type: &str, view: Option<&dyn TurnView>) -> Option<Seat> {
+        let line = self.type_lines.get(agent_type);
+        let is_first = line.is_none_or(|line| line.available_permits() == WAITING_PER_TYPE);
+        if is_first && let Some(seat) = self.emptiest().and_then(|worker| worker.try_seat()) {
             return Some(seat);
         }
         let _queued = Queued::begin(view, &self.shared.counters);
-        self.shared_seat().await
-    }
-
-    async fn shared_seat(&self) -> Option<Seat> {
+        let _in_front = OptionFuture::from(line.map(Semaphore::acquire)).await;
         loop {
             let changed = self.has_changed.notified();
             if self.state().is_retired {
@@ -127,7 +129,8 @@ impl Pool {
         }
     }
 
-    async fn spare_seat(&self, suspect: &Suspect, view: Option<&dyn TurnView>) -> Option<Seat> {
+    /// Like [`Pool::shared_seat`], on a spare worker.
+    pub async fn spare_seat(&self, suspect: &Suspect, view: Option<&dyn TurnView>) -> Option<Seat> {
         await_permit(suspect, view, &self.shared.counters).await;
         let (_queued, since) = (Queued::begin(view, &self.shared.counters), Instant::now());
         let (mut first_in_line, mut first_of_slow) = (self.spare_line.lock().await, None);

@@ -88,6 +88,7 @@ impl Supervisor<'_> {
             }
             silent_ticks = if worker.link.take_heard() { 0 } else { silent_ticks.saturating_add(1) };
             worker.link.ping();
+            worker.seats.adjust();
             let silence = TICK * silent_ticks;
             if silence > *hang {
                 return Cause::Hang(*hang);

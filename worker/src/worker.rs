@@ -4,6 +4,7 @@ use crate::{
     link::{Event, Link},
     log,
     losses::Interruption,
+    seats::{self, Seats, Taken},
     stats::Counters,
     suspects::Suspect,
 };
@@ -18,14 +19,8 @@ use std::{
     },
     time::Duration,
 };
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::Instant,
-};
+use tokio::{sync::mpsc, time::Instant};
 
-/// Maximum number of runs to which a shared worker owes an answer. Runs that wait for calls, actions or promises don't
-/// count, because call chains would deadlock.
-const RUNNABLE_MAX: usize = 256;
 /// Interval at which a turn's time limit begins again, while its worker still has to answer earlier messages.
 const BACKLOG_CHECK: Duration = Duration::from_millis(50);
 /// After this time, a turn stops waiting for a spare worker that another turn occupies.
@@ -36,7 +31,7 @@ pub(crate) struct Worker {
     pub api: Arc<Api>,
     /// Executes the code of one run at a time, including its actions.
     pub is_spare: bool,
-    permits: Arc<Semaphore>,
+    pub seats: Arc<Seats>,
     /// Since when it gets no new runs.
     draining: OnceLock<Instant>,
     backlog: Backlog,
@@ -74,17 +69,17 @@ impl Drop for Ticket<'_> {
 /// The right to let a worker execute a run's code.
 pub(crate) struct Seat {
     worker: Arc<Worker>,
-    permit: OwnedSemaphorePermit,
+    taken: Taken,
 }
 
 impl Worker {
     pub fn new(link: Arc<Link>, api: Arc<Api>, is_spare: bool, counters: Arc<Counters>) -> Arc<Self> {
-        let permits = Arc::new(Semaphore::new(if is_spare { 1 } else { RUNNABLE_MAX }));
+        let seats = Seats::new(if is_spare { 1 } else { seats::SHARED_MAX });
         Arc::new(Self {
             link,
             api,
             is_spare,
-            permits,
+            seats,
             draining: OnceLock::new(),
             backlog: Backlog::default(),
             counters,
@@ -93,16 +88,16 @@ impl Worker {
 
     /// Returns `true` if new runs may begin here.
     pub fn is_usable(&self) -> bool {
-        self.draining.get().is_none() && !self.link.is_stalled() && !self.permits.is_closed()
+        self.draining.get().is_none() && !self.link.is_stalled() && !self.seats.is_closed()
     }
 
     pub fn free_seats(&self) -> usize {
-        self.permits.available_permits()
+        self.seats.free()
     }
 
     /// Returns `true` if the worker executes code of any run.
     pub fn is_busy(&self) -> bool {
-        self.free_seats() < if self.is_spare { 1 } else { RUNNABLE_MAX } || self.link.has_attempts()
+        self.seats.is_any_taken() || self.link.has_attempts()
     }
 
     /// Lets the worker end once its runs have.
@@ -116,25 +111,21 @@ impl Worker {
 
     /// Gives out no further seats, because the worker is about to end.
     pub fn close(&self) {
-        self.permits.close();
+        self.seats.close();
     }
 
     pub fn try_seat(self: &Arc<Self>) -> Option<Seat> {
-        let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
-        (!self.link.is_stalled()).then(|| Seat { worker: Arc::clone(self), permit })
+        let taken = self.seats.try_take()?;
+        (!self.link.is_stalled()).then(|| Seat { worker: Arc::clone(self), taken })
     }
 
     /// Waits for a seat. Returns `None` if the run should go to another worker.
     pub async fn seat(self: &Arc<Self>) -> Option<Seat> {
-        let permit = Arc::clone(&self.permits).acquire_owned();
-        let permit = match self.is_spare {
-            true => tokio::time::timeout(SPARE_PATIENCE, permit).await.ok()?,
-            false => permit.await,
+        let taken = match self.is_spare {
+            true => tokio::time::timeout(SPARE_PATIENCE, self.seats.take()).await.ok()??,
+            false => self.seats.take().await?,
         };
-        permit
-            .ok()
-            .filter(|_| !self.link.is_stalled())
-            .map(|permit| Seat { worker: Arc::clone(self), permit })
+        (!self.link.is_stalled()).then(|| Seat { worker: Arc::clone(self), taken })
     }
 }
 
@@ -176,7 +167,7 @@ pub(crate) struct Run {
     pub worker: Arc<Worker>,
     pub number: u64,
     events: mpsc::UnboundedReceiver<Event>,
-    permit: Option<OwnedSemaphorePermit>,
+    seat: Option<Taken>,
     /// Set if the run is alone.
     suspect: Option<Arc<Suspect>>,
     /// See [`crate::losses::Losses::is_on_trial`].
@@ -188,10 +179,10 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub fn open(Seat { worker, permit }: Seat) -> Self {
+    pub fn open(Seat { worker, taken }: Seat) -> Self {
         let (number, events) = worker.link.open_run();
         let (suspect, is_on_trial, is_executing, is_muted) = Default::default();
-        Self { worker, number, events, permit: Some(permit), suspect, is_on_trial, is_executing, is_muted }
+        Self { worker, number, events, seat: Some(taken), suspect, is_on_trial, is_executing, is_muted }
     }
 
     /// Opens a run on a spare worker.
@@ -227,7 +218,7 @@ impl Run {
 
     /// Takes a seat again, unless the run has one.
     async fn sit(&mut self, view: Option<&dyn TurnView>) -> Result<(), Interruption> {
-        if self.permit.is_none() {
+        if self.seat.is_none() {
             if let Some(suspect) = &self.suspect {
                 await_permit(suspect, view, &self.worker.counters).await;
             }
@@ -238,15 +229,15 @@ impl Run {
                     self.worker.seat().await
                 }
             };
-            self.permit = seat.map(|seat| seat.permit);
+            self.seat = seat.map(|seat| seat.taken);
         }
-        let is_usable = self.permit.is_some() && !self.events.is_closed() && !self.worker.link.is_stalled();
+        let is_usable = self.seat.is_some() && !self.events.is_closed() && !self.worker.link.is_stalled();
         if is_usable { Ok(()) } else { Err(Interruption::Unavailable) }
     }
 
     /// Frees the seat, because the run waits for something other than its worker.
     fn stand(&mut self) {
-        self.permit = None;
+        self.seat = None;
     }
 
     /// Sends the message that `write` writes for this run's number, and waits for the answer.

@@ -83,7 +83,7 @@ pub use now::Now;
 pub use offers::{Offer, OfferedRecord};
 pub use outbox::{UndeliveredSend, maybe_accepted};
 pub use overlay::{Overlay, TurnNumber};
-pub use pace::{RunningHandler, RunningHandlers};
+pub use pace::{QueuedHandler, RunningHandler, RunningHandlers};
 pub use partitions::requested_partition;
 pub use program::Program;
 pub use review::{Review, Reviewed};

@@ -7,7 +7,7 @@
 //! the Queuing Formula", 1961). While the waits are short again, the limit grows until it is no longer needed.
 //!
 //! Messages that wait for their own agent count towards the limit. Turns whose handlers run don't, so handlers that
-//! wait long for other agents don't use it up.
+//! wait long for other agents don't use it up. A handler that waits for a worker process does not run.
 
 use std::{
     sync::{
@@ -21,6 +21,10 @@ use std::{
 const PER_SECOND_MIN: u64 = 20_000;
 /// Minimum of the limit, in messages.
 const MESSAGES_MIN: usize = 64;
+/// Workers can be far slower than any machine. While handlers wait for them, the minimum is what they complete in this many
+/// times the allowed wait, but at least [`HOSTED_MESSAGES_MIN`]. Otherwise, the admitted calls would outlast their deadlines.
+const HOSTED_WAITS: f64 = 50.0;
+const HOSTED_MESSAGES_MIN: usize = 256;
 /// Interval over which waits are measured.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 /// The limit grows by this fraction per interval with short waits.
@@ -62,7 +66,18 @@ pub(crate) struct PaceLimit {
 
 /// Counts the running handlers of one agent type. Shared with the threads that run them.
 #[derive(Clone, Debug, Default)]
-pub struct RunningHandlers(Arc<AtomicUsize>);
+pub struct RunningHandlers(Arc<HandlerCounts>);
+
+#[derive(Debug, Default)]
+struct HandlerCounts {
+    started: AtomicUsize,
+    /// The started ones that wait for their host.
+    queued: AtomicUsize,
+}
+
+/// A started handler that waits for its host. Does not count as running until this is dropped.
+#[derive(Debug)]
+pub struct QueuedHandler(RunningHandlers);
 
 /// A running handler. Counted until it is dropped.
 #[derive(Debug)]
@@ -70,14 +85,40 @@ pub struct RunningHandler(RunningHandlers);
 
 impl RunningHandlers {
     pub fn start(&self) -> RunningHandler {
-        self.0.fetch_add(1, Relaxed);
+        self.0.started.fetch_add(1, Relaxed);
         RunningHandler(self.clone())
+    }
+
+    pub fn queue(&self) -> QueuedHandler {
+        self.0.queued.fetch_add(1, Relaxed);
+        QueuedHandler(self.clone())
+    }
+
+    fn queued(&self) -> usize {
+        self.0.queued.load(Relaxed)
+    }
+
+    fn running(&self) -> usize {
+        self.0.started.load(Relaxed).saturating_sub(self.queued())
+    }
+}
+
+impl RunningHandler {
+    /// Returns the handlers of its type.
+    pub fn handlers(&self) -> &RunningHandlers {
+        &self.0
+    }
+}
+
+impl Drop for QueuedHandler {
+    fn drop(&mut self) {
+        self.0.0.queued.fetch_sub(1, Relaxed);
     }
 }
 
 impl Drop for RunningHandler {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Relaxed);
+        self.0.0.started.fetch_sub(1, Relaxed);
     }
 }
 
@@ -102,15 +143,22 @@ impl Pace {
         let mean = |(total, messages): (Duration, u32)| total.checked_div(messages).unwrap_or_default();
         let wait = std::mem::take(&mut self.waits).into_iter().map(mean).sum::<Duration>();
         let per_second = std::mem::take(&mut self.completed) as f64 / elapsed.as_secs_f64();
+        let (mut least, is_host_busy) = (messages_min(wait_max), self.handlers.queued() > 0);
+        if is_host_busy {
+            let completed = (per_second * HOSTED_WAITS * wait_max.as_secs_f64()) as usize;
+            least = least.min(completed.max(HOSTED_MESSAGES_MIN));
+        }
+        // A busy host that has completed nothing has not shown that its waits are short.
+        let is_unmeasured = is_host_busy && per_second == 0.0;
         if wait_max.is_zero() {
             self.limit = None;
-        } else if wait > wait_max && self.waiting(in_flight) > messages_min(wait_max) {
+        } else if wait > wait_max && self.waiting(in_flight) > least {
             let messages = (per_second * wait_max.as_secs_f64()) as usize;
             // With the minimum limit, the measured throughput is less than the region's capacity.
             let per_second = u64::max(per_second as u64, PER_SECOND_MIN);
-            let messages = messages.max(messages_min(wait_max));
+            let messages = messages.max(least);
             self.limit = Some(PaceLimit { messages, wait, wait_max, per_second });
-        } else if let Some(limit) = &mut self.limit {
+        } else if !is_unmeasured && let Some(limit) = &mut self.limit {
             for _ in 0..(elapsed.as_millis() / INTERVAL.as_millis()).min(GROWTH_STEPS_MAX) {
                 limit.messages += limit.messages / GROWTH_DIVISOR;
                 limit.per_second += limit.per_second / GROWTH_DIVISOR as u64;
@@ -152,7 +200,7 @@ impl Pace {
     }
 
     fn waiting(&self, in_flight: usize) -> usize {
-        in_flight.saturating_sub(self.handlers.0.load(Relaxed))
+        in_flight.saturating_sub(self.handlers.running())
     }
 }
 
@@ -218,6 +266,21 @@ mod tests {
         assert_eq!(pace.check(MANY), Ok(()), "without a limit on the wait");
         assert!(!pace.is_half_used(MANY, Duration::ZERO));
         assert!(pace.is_half_used(FEW * 3 / 4, WAIT_MAX) && !pace.is_half_used(FEW * 3 / 4 - 1, WAIT_MAX));
+    }
+
+    #[test]
+    fn handlers_that_wait_for_a_slow_host_count_and_lower_the_minimum() {
+        let mut pace = Pace::default();
+        let _started: Vec<_> = (0..600).map(|_| pace.handlers().start()).collect();
+        let queued: Vec<_> = (0..590).map(|_| pace.handlers().queue()).collect();
+        // 200 per second, for 50 times the allowed wait.
+        interval(&mut pace, 20, 10 * WAIT_MAX);
+        assert_eq!((pace.check(509), pace.check(510).unwrap_err().messages), (Ok(()), 500));
+        interval(&mut pace, 1, 10 * WAIT_MAX);
+        interval(&mut pace, 0, Duration::ZERO);
+        assert_eq!(pace.check(600).unwrap_err().messages, HOSTED_MESSAGES_MIN);
+        drop(queued);
+        assert_eq!(pace.check(600), Ok(()));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use afdg_agent::{
     host::{AgentHost, Turn, TurnFailure, TurnOutput, delete_agent},
     import::import_as_declared,
 };
+use afdg_region_leader::RunningHandler;
 use afdg_runtime::handler_log::HandlerLog;
 use afdg_types::MessageKind;
 use futures::FutureExt;
@@ -31,19 +32,20 @@ pub type RunResult = Result<TurnOutput, RunFailure>;
 
 /// Runs one turn. `begins` is called once its handler has a thread; what it returns is kept for as long as the
 /// handler runs. `limited` says whether the time limit holds: not while the handler waits for a recorded call.
-pub async fn run<G: Send + 'static>(
+pub async fn run(
     threads: &HandlerThreads,
     (host, watch, log): (Arc<dyn AgentHost>, Watch, &HandlerLog),
     turn: Turn,
     view: Arc<View>,
     limit_ms: u64,
-    begins: impl FnOnce() -> G + Send + 'static,
+    begins: impl FnOnce() -> RunningHandler + Send + 'static,
     limited: impl Fn() -> bool,
 ) -> RunResult {
     let (agent, scope) = (turn.agent.clone(), handler_log::scope(log, &turn));
     // The future is dropped after a panic, and what it wrote with it: nothing half done is seen.
     let handler = Box::pin(async move {
-        let _runs = begins();
+        let running = begins();
+        view.calls().count_queueing_in(running.handlers());
         let handled = async {
             match MessageKind::of(&turn.agent, &turn.method) {
                 MessageKind::Import => import_as_declared(host.as_ref(), turn, view).await,

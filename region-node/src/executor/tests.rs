@@ -75,6 +75,10 @@ fn threads() -> HandlerThreads {
     HandlerThreads::new(Arc::new(afdg_runtime::ServingThreads::here()), ["t.T"].into_iter())
 }
 
+fn begin() -> RunningHandler {
+    afdg_region_leader::RunningHandlers::default().start()
+}
+
 fn log() -> HandlerLog {
     HandlerLog::new(Arc::new(afdg_runtime::SystemClock))
 }
@@ -83,7 +87,7 @@ async fn panicked(method: &str) -> String {
     let host = Arc::new(Host::default());
     let ended = Arc::clone(&host.ended);
     let failure =
-        run(&threads(), (host, Watch::default(), &log()), turn(method), view(), TURN_MS_MAX, || (), || true)
+        run(&threads(), (host, Watch::default(), &log()), turn(method), view(), TURN_MS_MAX, begin, || true)
             .await
             .unwrap_err();
     assert!(ended.load(Ordering::Relaxed), "nothing of the turn is left");
@@ -106,7 +110,7 @@ async fn a_panic_ends_its_turn_only() {
             turn(0),
             view(),
             TURN_MS_MAX,
-            || (),
+            begin,
             || true
         )
         .await
@@ -122,7 +126,7 @@ async fn a_failure_of_the_host_is_passed_on() {
         turn("fail"),
         view(),
         TURN_MS_MAX,
-        || (),
+        begin,
         || true,
     )
     .await
@@ -136,7 +140,7 @@ async fn run_for(ms: u64, limited: impl Fn() -> bool) -> (Option<RunFailure>, u6
     let ended = Arc::clone(&host.ended);
     let start = Instant::now();
     let failure =
-        run(&threads(), (host, Watch::default(), &log()), turn(ms), view(), TURN_MS_MAX, || (), limited)
+        run(&threads(), (host, Watch::default(), &log()), turn(ms), view(), TURN_MS_MAX, begin, limited)
             .await
             .map(drop)
             .err();

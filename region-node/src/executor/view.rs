@@ -120,6 +120,10 @@ impl View {
         Self { rows, overlay, calls, reads: None, reentry: None, version: 0, last_row: Mutex::default() }
     }
 
+    pub(super) fn calls(&self) -> &Calls {
+        &self.calls
+    }
+
     /// Isolates the turn from its inner turns.
     pub fn with_reentry(self, reentry: Option<Arc<Reentry>>) -> Self {
         Self { reentry, ..self }

@@ -25,7 +25,7 @@ async fn waiting(pool: &Arc<Pool>) -> JoinHandle<Option<Seat>> {
 
 async fn waiting_in(pool: &Arc<Pool>, method: &str) -> JoinHandle<Option<Seat>> {
     let (suspect, pool) = (pool.suspects.add(("t.T", method)), Arc::clone(pool));
-    let turn = tokio::spawn(async move { pool.seat(Some(&suspect), None).await });
+    let turn = tokio::spawn(async move { pool.spare_seat(&suspect, None).await });
     sleep(MOMENT).await;
     turn
 }
@@ -40,7 +40,7 @@ async fn a_new_spare_goes_to_the_turn_that_has_waited_longest() {
     let (first, second) = (waiting(&pool).await, waiting(&pool).await);
     pool.admit(true);
     let later = pool.suspects.add(("t.T", "Add"));
-    assert!(pool.seat(Some(&later), None).now_or_never().is_none(), "a later turn has taken the spare");
+    assert!(pool.spare_seat(&later, None).now_or_never().is_none(), "a later turn has taken the spare");
     let _seat = seat_of(first).await.unwrap();
 
     sleep(SPARE_PATIENCE + MOMENT).await;
