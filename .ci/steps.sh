@@ -230,13 +230,19 @@ step_chaos() {
   stress_with_python 900 "$release" chaos --minutes 2 --seed "$seed" --report "$cache/chaos"
 }
 
-step release overload 120 "too much load, by default and with a limit"
+step release overload 200 "too much load: default, limited, in Python"
 step_overload() {
   build_release
   overload() { timeout 300 "$release/afdg-stress" overload --seconds 12 --calm-seconds 3 --memory-mib 1024 "$@"; }
   # Only a rate limit protects the latency of other types. Without one, it is up to 100 times that of an idle grid.
   overload --limit 0 --neighbour-times-max 200 --afdg "$release/afdg"
   overload --limit 300 --goodput-min 0.6 --neighbour-times-max 10 --afdg "$release/afdg"
+  # A call of another type also waits for the turns that its worker has already, which take a tenth of a second.
+  local work_us
+  for work_us in 500 5000; do
+    stress_with_python 300 "$release" overload --seconds 12 --calm-seconds 3 --memory-mib 1024 --limit 0 \
+      --neighbour-times-max 500 --work-us "$work_us"
+  done
 }
 
 # All ids have begun to expire by the third minute, with which the fifth is compared. Memory and disk usage follow the
@@ -353,6 +359,13 @@ step_in_parts 3 long long-chaos 900 "10 minutes of faults; default settings"
 step_long_chaos() {
   build_release
   stress_with_python 1200 "$release" chaos --minutes 10 --seed $((seed + $1)) --report "$cache/chaos"
+}
+
+# Ids begin to expire after 15 minutes, and two parts after that are compared. So it can't be shorter, or have parts.
+step long long-soak 1900 "30 minutes of a default cluster with workers"
+step_long_soak() {
+  build_release
+  stress_with_python 2400 "$release" soak --cluster --minutes 30
 }
 
 # The upgrades under load start from these.

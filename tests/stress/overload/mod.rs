@@ -11,17 +11,20 @@
 //! the measured rate, without waiting for answers. The clients in this program run on the same machine, so it
 //! also reports its own processor time.
 //!
+//! With `--python`, both agent types are in Python, and share their workers. No worker may be lost or added.
+//!
 //! Exit codes: 0 if all checks passed, 1 if one failed, and 2 if the run has no result.
 
 mod grid;
 mod sender;
 
+use crate::python::{self, Python};
 use afdg_tests::{afdg, cluster::Cluster};
 use afdg_types::limits::REGIONS_DEFAULT;
 use anyhow::{Context, ensure};
 use clap::Args;
 use grid::Grid;
-use sender::{Counts, Sender};
+use sender::{Counts, Sender, Target};
 use std::{
     io::Write,
     path::PathBuf,
@@ -71,6 +74,12 @@ pub struct Arguments {
     /// The program `afdg`. By default, the one in this program's folder, which is built if necessary.
     #[arg(long)]
     afdg: Option<PathBuf>,
+    /// Overload agents in Python. The value is an interpreter with the package `afdg`.
+    #[arg(long)]
+    python: Option<PathBuf>,
+    /// Processor time of each handler in Python, in microseconds.
+    #[arg(long, default_value_t = 500, requires = "python")]
+    work_us: u32,
 }
 
 pub async fn main(arguments: Arguments) -> ExitCode {
@@ -90,16 +99,23 @@ fn say(line: std::fmt::Arguments<'_>) {
 }
 
 async fn run(arguments: Arguments) -> anyhow::Result<bool> {
-    let grid = Grid::start(&afdg::find(arguments.afdg.as_deref())?).await?;
+    let afdg = afdg::find(arguments.afdg.as_deref())?;
+    let python = arguments.python.as_ref().map(|python| Python::prepare(python, &afdg)).transpose()?;
+    let target = match python {
+        Some(_) => Target { agent_type: python::COUNTER, method: "Work", argument: arguments.work_us.into() },
+        None => Target::COUNTER,
+    };
+    let grid = Grid::start(&afdg, python).await?;
     // The type's limit applies to each unit of slots, and a region has many units.
     let regions = Cluster::new(&grid.endpoint)?.regions().await?.len() as u64;
     let per_unit = (arguments.limit * regions).div_ceil(REGIONS_DEFAULT.into());
     let rate = (per_unit > 0).then_some(("turns_per_second_max", per_unit));
     let wait = arguments.wait_ms.map(|wait_ms| ("wait_ms_max", wait_ms));
-    grid.limit(rate.into_iter().chain(wait)).await?;
-    let sender = Sender::connect(&grid.endpoint).await?;
+    grid.limit(target.agent_type, rate.into_iter().chain(wait)).await?;
+    let sender = Sender::connect(&grid.endpoint, target).await?;
     let calm = Duration::from_secs(arguments.calm_seconds);
     let (alone, _) = measure_neighbour(&grid, tokio::time::sleep(calm)).await?;
+    let workers = grid.workers();
     let capacity = sender.measure_capacity(calm).await?.done as f64 / calm.as_secs_f64();
     ensure!(capacity > 0.0, "the grid answered no call");
     // The neighbour's latency while the other type sends as much as the grid can handle, and no more.
@@ -149,7 +165,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<bool> {
     ));
     say(format_args!(
         "processors  {:.2} used by the grid, {:.2} by the clients",
-        (after.grid - before.grid).as_secs_f64() / took,
+        after.grid.saturating_sub(before.grid).as_secs_f64() / took,
         (after.here - before.here).as_secs_f64() / took
     ));
     say(format_args!("memory      {} MiB at most, of {} MiB allowed", memory >> 20, arguments.memory_mib));
@@ -157,6 +173,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<bool> {
         Some(at) => say(format_args!("recovered   after {:.1} s", at.duration_since(began).as_secs_f64())),
         None => say(format_args!("recovered   not within {} s", RECOVERY_MAX.as_secs())),
     }
+    let has_same_workers = grid.workers() == workers;
     grid.stop().await?;
     let checks = [
         ("goodput", goodput >= arguments.goodput_min * capacity),
@@ -165,6 +182,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<bool> {
         ("recovery", recovery.is_some()),
         ("no other failure than refusals", counts.failed == 0),
         ("an answer for each call", counts.unanswered == 0),
+        ("no worker is taken for a faulty one", has_same_workers),
     ];
     for (check, _) in checks.iter().filter(|(_, passed)| !passed) {
         say(format_args!("FAILED: {check}"));

@@ -17,7 +17,6 @@ use tokio::{sync::mpsc, task::JoinSet};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming, transport::Channel};
 
-pub const TYPE: &str = "counter.v1.Counter";
 const STREAMS: u64 = 8;
 /// Maximum number of requests per stream that wait to be written.
 const WRITES_WAITING_MAX: usize = 1_024;
@@ -32,6 +31,19 @@ const PAUSE: Duration = Duration::from_millis(2);
 
 pub struct Sender {
     channel: Channel,
+    target: Target,
+}
+
+/// The method under load. Its request has the encoding of [`AddRequest`].
+#[derive(Clone, Copy)]
+pub struct Target {
+    pub agent_type: &'static str,
+    pub method: &'static str,
+    pub argument: i64,
+}
+
+impl Target {
+    pub const COUNTER: Self = Self { agent_type: "counter.v1.Counter", method: "Add", argument: 1 };
 }
 
 /// The number of calls by result.
@@ -91,8 +103,8 @@ impl Counters {
 }
 
 impl Sender {
-    pub async fn connect(endpoint: &str) -> anyhow::Result<Self> {
-        Ok(Self { channel: Channel::from_shared(endpoint.to_owned())?.connect().await? })
+    pub async fn connect(endpoint: &str, target: Target) -> anyhow::Result<Self> {
+        Ok(Self { channel: Channel::from_shared(endpoint.to_owned())?.connect().await?, target })
     }
 
     async fn stream(&self) -> anyhow::Result<(mpsc::Sender<PipeRequest>, Streaming<PipeResponse>)> {
@@ -109,12 +121,12 @@ impl Sender {
         let mut streams = JoinSet::new();
         for number in 0..STREAMS {
             let (requests, mut responses) = self.stream().await?;
-            let counters = Arc::clone(&counters);
+            let (counters, target) = (Arc::clone(&counters), self.target);
             streams.spawn(async move {
                 let mut id = number;
                 for _ in 0..CALLS_IN_FLIGHT {
                     id += STREAMS;
-                    requests.send(add(id)).await?;
+                    requests.send(add(target, id)).await?;
                 }
                 // Ends in time even if the answers stop.
                 while let Ok(response) = tokio::time::timeout_at(end.into(), responses.message()).await {
@@ -130,7 +142,7 @@ impl Sender {
                         tokio::time::sleep(PAUSE).await;
                     }
                     id += STREAMS;
-                    requests.send(add(id)).await?;
+                    requests.send(add(target, id)).await?;
                 }
                 anyhow::Ok(())
             });
@@ -149,13 +161,14 @@ impl Sender {
         for number in 0..STREAMS {
             let (requests, mut responses) = self.stream().await?;
             let (sending, reading) = (Arc::clone(&counters), Arc::clone(&counters));
+            let target = self.target;
             senders.spawn(async move {
                 let began = Instant::now();
                 let mut planned = 0;
                 while began.elapsed() < duration {
                     let due = (began.elapsed().as_secs_f64() * per_second as f64) as u64 / STREAMS;
                     for id in planned..due {
-                        if requests.try_send(add(id * STREAMS + number)).is_ok() {
+                        if requests.try_send(add(target, id * STREAMS + number)).is_ok() {
                             sending.sent.fetch_add(1, Relaxed);
                         }
                     }
@@ -189,12 +202,12 @@ impl Sender {
     }
 }
 
-fn add(id: u64) -> PipeRequest {
+fn add(Target { agent_type, method, argument }: Target, id: u64) -> PipeRequest {
     let counter = format!("c-{}", id % COUNTERS);
-    let request = AddRequest { counter: String::new(), delta: 1 };
+    let request = AddRequest { counter: String::new(), delta: argument };
     let call = CallRequest {
-        agent: format!("{TYPE}/{counter}"),
-        method: "Add".to_owned(),
+        agent: format!("{agent_type}/{counter}"),
+        method: method.to_owned(),
         request: request.encode_to_vec().into(),
         ..CallRequest::default()
     };

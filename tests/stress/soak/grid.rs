@@ -95,19 +95,6 @@ impl Grid {
         folders.flatten().map(|folder| folder.path()).collect()
     }
 
-    /// Sets for how many seconds the grid stores message ids.
-    pub async fn keep_ids(&self, seconds: u64) -> anyhow::Result<()> {
-        let set = [("router_ids_kept_s", seconds), ("ids_kept_s", seconds.max(LASTING_IDS_KEPT_S_MIN))];
-        let request = SetSettingsRequest {
-            set: set.map(|(name, value)| (name.to_owned(), value)).into(),
-            reset: Vec::new(),
-            actor: "soak".to_owned(),
-            reason: "to see ids expire".to_owned(),
-        };
-        ClusterClient::connect(self.endpoint.clone()).await?.set_settings(request).await?;
-        Ok(())
-    }
-
     /// Returns the sum for all region nodes.
     pub async fn apply_times(&self) -> anyhow::Result<ApplyTimes> {
         let (mut count, mut quick) = (0, 0);
@@ -126,6 +113,19 @@ impl Grid {
         ensure!(status.success(), "the grid ended with {status}");
         Ok(())
     }
+}
+
+/// Sets for how many seconds the grid stores message ids.
+pub async fn keep_ids(endpoint: &str, seconds: u64) -> anyhow::Result<()> {
+    let set = [("router_ids_kept_s", seconds), ("ids_kept_s", seconds.max(LASTING_IDS_KEPT_S_MIN))];
+    let request = SetSettingsRequest {
+        set: set.map(|(name, value)| (name.to_owned(), value)).into(),
+        reset: Vec::new(),
+        actor: "soak".to_owned(),
+        reason: "to see ids expire".to_owned(),
+    };
+    ClusterClient::connect(endpoint.to_owned()).await?.set_settings(request).await?;
+    Ok(())
 }
 
 fn metric(page: &str, name: &str) -> anyhow::Result<u64> {

@@ -1,5 +1,6 @@
 //! The load: updates at full rate, and fewer operations of each kind that creates temporary data.
 
+use super::features::Feature;
 use afdg_example_counter::v1::AddRequest;
 use afdg_proto::pb::{
     admin::{
@@ -39,6 +40,8 @@ const RING_EVERY_MS: u64 = 1_000;
 const CLEAR_EVERY: Duration = Duration::from_secs(5);
 /// In one of this many rounds, the receiver refuses the letter until it is a dead letter.
 const REFUSED_EVERY: u64 = 20;
+/// Number of clients of each [`Feature`].
+const LANES: u64 = 8;
 
 pub struct Load {
     shared: Arc<Shared>,
@@ -54,6 +57,7 @@ struct Shared {
     sends: AtomicU64,
     rings: AtomicU64,
     letters: AtomicU64,
+    steps: [AtomicU64; Feature::ALL.len()],
 }
 
 /// The number of operations in addition to the updates.
@@ -91,6 +95,29 @@ impl Load {
         load.spawn(send(client.clone(), Arc::clone(&load.shared), stopped.clone()));
         load.spawn(clear(client, Arc::clone(&load.shared), stopped));
         Ok(load)
+    }
+
+    /// Adds calls to agents in Python, records for a subscription, and workflows. Their clients don't pause, so a
+    /// slower step shows in [`Self::take_counts`].
+    pub async fn add_features(&mut self, endpoint: &str) -> anyhow::Result<()> {
+        let client = Client::connect(endpoint).await?;
+        for (feature, lane) in Feature::ALL.into_iter().flat_map(|it| (0..LANES).map(move |lane| (it, lane)))
+        {
+            let (client, shared, stopped) = (client.clone(), Arc::clone(&self.shared), self.stop.subscribe());
+            self.spawn(async move {
+                for step in (1..).take_while(|_| !*stopped.borrow()) {
+                    feature.step(&client, lane, step).await.with_context(|| feature.name())?;
+                    shared.steps[feature as usize].fetch_add(1, Relaxed);
+                }
+                Ok(())
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns the steps of each of [`Feature::ALL`] since the last call.
+    pub fn take_counts(&self) -> [u64; Feature::ALL.len()] {
+        self.shared.steps.each_ref().map(|steps| steps.swap(0, Relaxed))
     }
 
     /// Spawns a task. If it fails, [`check`](Self::check) returns its error from then on, which ends the run.

@@ -10,9 +10,15 @@
 //! peak of memory or disk usage is more than 10 % above that of the third part, or if too many entries are
 //! slow to apply. The first part is not compared, because it includes the time before the first ids expire.
 //!
+//! With `--cluster`, each server has its own process and default settings, and the load includes Python workers, a
+//! subscription and workflows: see [`cluster`].
+//!
 //! Exit codes: 0 if all checks passed, 1 if one failed, and 2 if the run has no result.
 
+mod cluster;
+mod features;
 mod grid;
+mod levels;
 mod load;
 
 use afdg_runtime::resident_bytes;
@@ -23,6 +29,7 @@ use load::Load;
 use std::{
     collections::BTreeMap,
     io::Write,
+    path::PathBuf,
     process::ExitCode,
     time::{Duration, Instant},
 };
@@ -30,6 +37,7 @@ use std::{
 const EXIT_CHECK_FAILED: u8 = 1;
 /// The run could not start or finish.
 const EXIT_NO_RESULT: u8 = 2;
+const IDS_KEPT_S: u64 = 60;
 /// Number of parts that are compared with each other.
 const PARTS: u32 = 5;
 /// Interval at which memory and disk usage are measured.
@@ -45,14 +53,14 @@ pub struct Arguments {
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     minutes: u64,
     /// How long the grid remembers message ids, in seconds. Idempotency keys and ids of sends are remembered
-    /// for at least 60 s.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(10..=86_400))]
-    ids_kept: u64,
+    /// for at least 60 s. [default: 60; with --cluster, the settings are not changed]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(10..=86_400))]
+    ids_kept: Option<u64>,
     /// Number of updates in flight.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(8..=4_096))]
     in_flight: u64,
     /// Memory of each region node for changed rows and log entries, in MiB.
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(8..))]
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(8..), conflicts_with = "cluster")]
     node_memory_mib: u64,
     /// Maximum peak of memory and disk usage in the last part, as a multiple of the third part's. A run of a
     /// few minutes needs more than the default, because it ends before the first idempotency keys expire.
@@ -65,6 +73,16 @@ pub struct Arguments {
     /// Maximum p99 latency of the last part. 2 means twice the second part's.
     #[arg(long, default_value_t = 2.0)]
     p99_max: f64,
+    /// Run a process for each server, with default settings, Python workers, a subscription and workflows. The last part is
+    /// compared with the first one that begins after ids have begun to expire, so the run needs at least 27 minutes.
+    #[arg(long, requires = "python")]
+    cluster: bool,
+    /// An interpreter with the package `afdg`.
+    #[arg(long, requires = "cluster")]
+    python: Option<PathBuf>,
+    /// The program `afdg`. By default, the one in this program's folder, which is built if necessary.
+    #[arg(long, requires = "cluster")]
+    afdg: Option<PathBuf>,
     /// Runs the grid in this process. Used by the program itself.
     #[arg(long, hide = true)]
     serve: bool,
@@ -80,9 +98,10 @@ struct Part {
 }
 
 pub async fn main(arguments: Arguments) -> ExitCode {
-    let result = match arguments.serve {
-        true => grid::serve(arguments.node_memory_mib).await.map(|()| true),
-        false => run(&arguments).await,
+    let result = match (arguments.serve, &arguments.python) {
+        (true, _) => grid::serve(arguments.node_memory_mib).await.map(|()| true),
+        (false, Some(python)) => cluster::run(&arguments, python).await,
+        (false, None) => run(&arguments).await,
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -101,7 +120,7 @@ fn say(line: std::fmt::Arguments<'_>) {
 
 async fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let grid = Grid::start(arguments.node_memory_mib).await?;
-    grid.keep_ids(arguments.ids_kept).await?;
+    grid::keep_ids(&grid.endpoint, arguments.ids_kept.unwrap_or(IDS_KEPT_S)).await?;
     let load = Load::start(&grid.endpoint, arguments.in_flight).await?;
     let duration = Duration::from_secs(60 * arguments.minutes) / PARTS;
     say(format_args!("part  updates/s  p50 ms  p99 ms  memory MiB  disk MiB"));
@@ -156,10 +175,15 @@ async fn run(arguments: &Arguments) -> anyhow::Result<bool> {
             done.sends > 0 && done.rings > 0 && done.letters > 0,
         ),
     ];
-    for (check, passed) in &checks {
+    Ok(report(&checks))
+}
+
+/// Prints the checks, and returns `true` if all have passed.
+fn report(checks: &[(String, bool)]) -> bool {
+    for (check, passed) in checks {
         say(format_args!("{} {check}", if *passed { "ok    " } else { "FAILED" }));
     }
-    Ok(checks.iter().all(|(_, passed)| *passed))
+    checks.iter().all(|(_, passed)| *passed)
 }
 
 /// Measures the load for `duration`.
