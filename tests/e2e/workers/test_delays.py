@@ -1,4 +1,4 @@
-"""No call waits until the worker of a faulty handler is killed, however many such handlers there are."""
+"""Other calls wait neither for the time limits of faulty handlers, nor for the backlog of slow ones."""
 
 import concurrent.futures
 import itertools
@@ -26,9 +26,9 @@ class Scene:
     def __init__(self, rogue: Rogue, pool: concurrent.futures.Executor) -> None:
         self.rogue, self._pool, self._numbers = rogue, pool, itertools.count()
 
-    def begin(self, act: str = BLOCK) -> None:
-        """Begins a faulty call."""
-        self._pool.submit(self.rogue.do, act, argument=FOREVER_MS)
+    def begin(self, act: str = BLOCK, milliseconds: int = FOREVER_MS) -> concurrent.futures.Future[str]:
+        """Begins a faulty or slow call."""
+        return self._pool.submit(self.rogue.do, act, argument=milliseconds)
 
     def until_blocked(self) -> None:
         """Waits until a call of another type is left unanswered."""
@@ -91,3 +91,11 @@ def test_the_long_actions_of_a_silent_workers_turns_keep_no_spare(scene: Scene) 
     took = time.monotonic() - began
     print(f"the actions took {took:.1f} s")
     assert set(actions) == {"done"} and took < HANG_SECONDS
+
+
+def test_a_backlog_of_slow_turns_lets_another_type_pass(scene: Scene) -> None:
+    calls = [scene.begin(milliseconds=200) for _ in range(150)]
+    scene.rogue.grid.wait("all calls have arrived", lambda: sum(call.done() for call in calls) >= 10)
+    took = scene.count()
+    print(f"the other call took {took:.1f} s")
+    assert sum(call.done() for call in calls) < len(calls) / 2
