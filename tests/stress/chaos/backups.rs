@@ -10,7 +10,7 @@ use afdg_tests::{
     processes::{Options, Processes},
 };
 use anyhow::Context;
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -46,22 +46,28 @@ impl Backups {
         self.count
     }
 
-    pub async fn check_last(self, programs: Programs<'_>) -> anyhow::Result<()> {
+    /// Restores the last backup and checks it. After a failure, the stacks of the new servers are in the folder `stacks`.
+    pub async fn check_last(self, programs: Programs<'_>, stacks: &Path) -> anyhow::Result<()> {
         let (manifest, acknowledged) = self.last.context("no backup has succeeded")?;
         let size = Options { regions: 2, ..Options::smallest() };
         let (places, _ports) = programs.places(&size).await?;
         let mut grid = Processes::new(programs.afdg.to_owned(), size, tempfile::tempdir()?, &places)?;
         grid.set_variable("node-1", ACCOUNT_VERSIONS, "12")?;
         grid.start_all()?;
-        grid.wait_until_ready().await?;
-        let client = Client::connect(&grid.endpoint()?).await?;
-        let options = RestoreOptions {
-            actor: Actor { actor: "chaos".into(), reason: "a test".into() },
-            ..Default::default()
+        let checked = async {
+            grid.wait_until_ready().await?;
+            let client = Client::connect(&grid.endpoint()?).await?;
+            let actor = Actor { actor: "chaos".into(), reason: "a test".into() };
+            let options = RestoreOptions { actor, ..Default::default() };
+            afdg_backup::restore(&Grid::new(client.channel(), None), &self.repository, &manifest, &options)
+                .await?;
+            acknowledged.check_restored(&grid.endpoint()?).await
         };
-        afdg_backup::restore(&Grid::new(client.channel(), None), &self.repository, &manifest, &options)
-            .await?;
-        acknowledged.check_restored(&grid.endpoint()?).await?;
+        if let Err(error) = checked.await {
+            // Its failure must not replace this one.
+            let _ = grid.save_stacks(stacks).await;
+            return Err(error);
+        }
         grid.end();
         Ok(())
     }

@@ -141,7 +141,7 @@ async fn with_grid(
         workloads.finish().await;
         let backups = backups.await??;
         testbed.grid.tell(format_args!("restoring the last of {} backups", backups.count()));
-        let restored = backups.check_last(programs).await;
+        let restored = backups.check_last(programs, &folder.join(STACKS).join("restored")).await;
         wrong.extend(restored.err().map(|error| format!("after a restore: {error:#}")));
     }
     wrong.extend(stopped_workloads);

@@ -13,7 +13,7 @@ use std::{
 /// Base size. The server's log has segments of 64 MiB and may need several. The rest is for rows.
 const SIZE_MIB: u64 = 640;
 /// Additional size per minute of a run. Rows accumulate, because message ids are stored for a day.
-const GROWTH_MIB_A_MINUTE: u64 = 25;
+const GROWTH_MIB_A_MINUTE: u64 = 30;
 const CHUNK_BYTES: usize = 64 * 1024;
 
 pub struct SmallDisk {
