@@ -126,7 +126,7 @@ async fn measure(
         (load.take_latencies(), load.take_counts(), began.elapsed().as_secs_f64());
     latencies_us.sort_unstable();
     let p99_ms = latencies_us.get(latencies_us.len() * 99 / 100).map_or(0.0, |us| f64::from(*us) / 1e3);
-    let (rate, size) = (Bound::AtLeast(arguments.rate_min), Bound::AtMost(arguments.growth_max));
+    let (rate, size) = (Bound::AtLeast(arguments.rate_min), Bound::Level(arguments.growth_max));
     let mut measured = vec![
         ("updates/s".to_owned(), rate, latencies_us.len() as f64 / seconds),
         ("p99 ms of updates".to_owned(), Bound::AtMost(arguments.p99_max), p99_ms),

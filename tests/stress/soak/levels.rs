@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Ids are deleted in batches, so the work of their expiry is steady only a moment after it has begun.
 const SETTLING: Duration = Duration::from_secs(60);
+/// Less growth in the last part counts as none.
+const GROWTH_NEGLIGIBLE: f64 = 1.02;
 
 /// One measurement, with a value for each part of the run.
 pub struct Series {
@@ -17,6 +19,8 @@ pub struct Series {
 pub enum Bound {
     AtLeast(f64),
     AtMost(f64),
+    /// Like `AtMost`, and the value must not grow steadily. Beside a large constant share, that would stay below the limit.
+    Level(f64),
     /// The value is only shown.
     None,
 }
@@ -32,13 +36,24 @@ impl Series {
     /// Returns the description and the result of its check. A value of 0 means that nothing was measured, and fails.
     pub fn check(&self, reference: usize) -> Option<(String, bool)> {
         let times = self.values.last()? / self.values[reference];
+        let grows = matches!(self.bound, Bound::Level(_)) && self.grows_steadily();
         let is_within = match self.bound {
             Bound::AtLeast(least) => times >= least,
-            Bound::AtMost(most) => times <= most,
+            Bound::AtMost(most) | Bound::Level(most) => times <= most && !grows,
             Bound::None => return None,
         };
-        let text = format!("{}: {times:.2} times that of part {}", self.name, reference + 1);
+        let trend = if grows { ", and it grows steadily" } else { "" };
+        let text = format!("{}: {times:.2} times that of part {}{trend}", self.name, reference + 1);
         Some((text, is_within && times.is_normal()))
+    }
+
+    /// Returns `true` if each part has added something, and the last one at least half as much as the others on average.
+    fn grows_steadily(&self) -> bool {
+        let [first, .., before, last] = self.values[..] else { return false };
+        let usual = (before - first) / (self.values.len() - 2) as f64;
+        self.values.is_sorted_by(|earlier, later| earlier < later)
+            && last > before * GROWTH_NEGLIGIBLE
+            && last - before >= usual / 2.0
     }
 }
 
@@ -57,8 +72,11 @@ mod tests {
         let passes = |bound, values: [f64; 5]| {
             Series { name: String::new(), bound, values: values.into() }.check(3).unwrap().1
         };
-        let (size, rate) = (Bound::AtMost(1.1), Bound::AtLeast(0.8));
+        let (size, rate) = (Bound::Level(1.1), Bound::AtLeast(0.8));
         assert!(passes(size, [1.0, 2.0, 3.0, 3.0, 3.1]) && !passes(size, [1.0, 2.0, 3.0, 4.0, 5.0]));
+        assert!(
+            !passes(size, [34.0, 38.0, 42.0, 45.0, 48.0]) && passes(size, [20.0, 32.0, 42.0, 45.0, 47.0])
+        );
         assert!(passes(rate, [9.0, 9.0, 8.0, 7.0, 7.0]) && !passes(rate, [9.0, 8.0, 7.0, 6.0, 4.0]));
         assert!(!passes(size, [0.0; 5]) && !passes(size, [1.0, 1.0, 1.0, 1.0, 0.0]));
         assert!(!passes(rate, [0.0, 0.0, 0.0, 0.0, 1.0]));
