@@ -11,7 +11,7 @@ use afdg_types::planted::Bug;
 use anyhow::{Context, Result, bail};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Number of seeds within which every planted bug has to be found.
+/// Number of seeds within which a planted bug has to be found, unless its scenario says otherwise.
 const TRIES_MAX: u64 = 5;
 
 pub fn named(name: &str) -> Result<Bug> {
@@ -47,12 +47,13 @@ pub fn find_all(arguments: &Arguments) -> Result<bool> {
 /// Describes the first seed that fails with the bug. It counts only if it passes without it.
 fn find(bug: Bug, choices: &Choices, first: u64) -> Result<String> {
     let scenario = choices.scenario_of(first).unwrap_or_default();
-    for (seed, tries) in (first..).zip(1..=TRIES_MAX) {
+    let tries_max = KNOWN.scenarios.get(scenario).and_then(|known| known.tries).unwrap_or(TRIES_MAX);
+    for (seed, tries) in (first..).zip(1..=tries_max) {
         let Some(failure) = run_seed(seed, choices, Some(bug)).failures.into_iter().next() else { continue };
         if let Some(other) = run_seed(seed, choices, None).failures.first() {
             bail!("seed {seed} of '{scenario}' fails without it: {other}");
         }
         return Ok(format!("try {tries}: {failure:.110}"));
     }
-    bail!("{TRIES_MAX} seeds of '{scenario}' from {first} on miss it; sharpen the scenario")
+    bail!("{tries_max} seeds of '{scenario}' from {first} on miss it; sharpen the scenario")
 }

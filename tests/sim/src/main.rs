@@ -57,7 +57,7 @@ pub struct Arguments {
     /// Simulate each seed twice and compare what happened
     #[arg(long)]
     twice: bool,
-    /// Plant each bug, and look for it with five seeds of its scenario
+    /// Plant each bug, and look for it with a few seeds of its scenario
     #[arg(long, conflicts_with_all = ["twice", "seeds"])]
     bugs: bool,
     /// Plant this bug

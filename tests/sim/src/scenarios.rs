@@ -25,6 +25,8 @@ pub struct Scenario {
     pub about: String,
     /// The names of planted bugs.
     pub finds: Vec<String>,
+    /// Number of seeds within which each of them has to be found, if the usual one is too few.
+    pub tries: Option<u64>,
     plan: Table,
 }
 
