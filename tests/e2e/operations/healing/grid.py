@@ -24,7 +24,9 @@ def check_agents(grid: Grid, numbers: range) -> None:
 
 
 def exported(number: int) -> dict[str, Any]:
-    texts = (hashlib.shake_128(f"{number} {item}".encode()).hexdigest(AGENT_BYTES // 100) for item in range(50))
+    texts = (
+        hashlib.shake_128(f"{number} {item}".encode()).hexdigest(AGENT_BYTES // 100) for item in range(50)
+    )
     purchases = [{"date": text, "amount_cents": number + 1} for text in texts]
     return {"agent": f"{TYPE}/c{number}", "entities": {"purchases": purchases}}
 

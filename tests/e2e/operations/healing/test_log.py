@@ -17,11 +17,15 @@ pytestmark = pytest.mark.release
 
 
 def lose_majority(grid: Grid) -> tuple[str, int, int]:
-    """Returns the only node left of one region, that region, and the partition of a healthy one that it leads."""
-    grid.answer("region", "list", until=lambda regions: sum("node-4" in one["replica_names"] for one in regions) == 3)
+    """Returns the last node of a region, that region, and a partition of a healthy one that it leads."""
+    grid.answer(
+        "region", "list", until=lambda regions: sum("node-4" in one["replica_names"] for one in regions) == 3
+    )
     set_cluster(grid, "moves_max=0")
     grid.repeat("topic", "create", "t", "--partitions=8", REASON)
-    partitions = {one["region"]: number for number, one in enumerate(grid.json("topic", "describe", "t")["partitions"])}
+    partitions = {
+        one["region"]: number for number, one in enumerate(grid.json("topic", "describe", "t")["partitions"])
+    }
     on = {number: region(grid, number)["replica_names"] for number in partitions}
     healthy, lost = next((a, b) for a in on for b in on if on[a][0] in on[b] and set(on[a]) != set(on[b]))
     survivor = on[healthy][0]
@@ -58,10 +62,15 @@ def test_the_log_stays_short_and_the_region_returns_whole(afdg: Path) -> None:
         assert "the last entry" in grid.output("topic", "read", "t", "-ojson")
 
 
-def test_before_the_upgrade_the_node_hands_over_and_the_status_names_the_cause(afdg: Path, scratch: Path) -> None:
+def test_before_the_upgrade_the_node_hands_over_and_the_status_names_the_cause(
+    afdg: Path, scratch: Path
+) -> None:
     with create_grid(programs.imitate_earlier(afdg, scratch)) as grid:
         survivor, lost, partition = lose_majority(grid)
         for _ in range(ROUNDS):
             publish(grid, partition)
         cause = f"Region {lost} keeps the oldest entries: it has no leader"
-        grid.wait("the status names the cause", lambda: f"{survivor} refuses" in (text := str(grid.status())) and cause in text)
+        grid.wait(
+            "the status names the cause",
+            lambda: f"{survivor} refuses" in (text := str(grid.status())) and cause in text,
+        )

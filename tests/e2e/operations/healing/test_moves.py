@@ -16,7 +16,9 @@ MOVE = ["region", "move", "1", "--from=node-1", "--to=node-4", REASON]
 def start_spare(grid: Grid, *names: str) -> None:
     grid.start(*names)
     wanted = set(names)
-    grid.answer("node", "list", until=lambda nodes: wanted <= {n["name"] for n in nodes if n["state"] == "live"})
+    grid.answer(
+        "node", "list", until=lambda nodes: wanted <= {n["name"] for n in nodes if n["state"] == "live"}
+    )
 
 
 def has_replicas(grid: Grid, names: set[str]) -> bool:
@@ -32,10 +34,14 @@ def test_an_operator_cancels_a_move_and_a_split(afdg: Path) -> None:
         start_spare(grid, "node-4")
 
         grid.repeat(*MOVE)
-        assert "move of region 1 to node-4 would be cancelled" in grid.output("region", "cancel", "1", "--dry-run")
+        assert "move of region 1 to node-4 would be cancelled" in grid.output(
+            "region", "cancel", "1", "--dry-run"
+        )
         assert region(grid, 1)["move"]
         assert grid.json("region", "cancel", "1", REASON)["cancelled"] == ["the move of region 1 to node-4"]
-        grid.answer("region", "describe", "1", until=lambda one: not one["move"] and len(one["followers"]) == 2)
+        grid.answer(
+            "region", "describe", "1", until=lambda one: not one["move"] and len(one["followers"]) == 2
+        )
         assert has_replicas(grid, set(NODES)) and "cancel the move of region 1 to node-4" in audit(grid)
 
         grid.output("region", "split", "1", REASON)
@@ -75,7 +81,10 @@ def test_no_replica_goes_to_a_disk_that_is_too_small(afdg: Path) -> None:
         grid.kill("node-2")
         grid.wait("the status names the cause", lambda: "no node has room" in str(grid.status()))
         start_spare(grid, "node-5")
-        grid.wait("the region is whole", lambda: set(region(grid, 1)["replica_names"]) == {"node-1", "node-3", "node-5"})
+        grid.wait(
+            "the region is whole",
+            lambda: set(region(grid, 1)["replica_names"]) == {"node-1", "node-3", "node-5"},
+        )
         assert "give up" not in audit(grid)
 
 
@@ -92,7 +101,9 @@ def test_a_node_whose_first_copy_was_given_up_gets_its_replica_later(afdg: Path)
 
         def is_copying(one: dict) -> bool:
             receiver = (one["move"] or {}).get("to_node")
-            return any(node["node"] == receiver and node["silent_ms"] is not None for node in one["followers"])
+            return any(
+                node["node"] == receiver and node["silent_ms"] is not None for node in one["followers"]
+            )
 
         grid.answer("region", "describe", "1", until=is_copying)
         grid.kill("node-3")

@@ -68,7 +68,9 @@ def test_a_nearly_full_cluster_accepts_writes_while_it_grows(afdg: Path) -> None
         for first in agents[::100]:
             add_agents(grid, range(first, first + 100))
         stored = 0.95 * len(agents) * 50_000
-        grid.answer("region", "list", until=lambda regions: sum(one["stored_bytes"] for one in regions) > stored)
+        grid.answer(
+            "region", "list", until=lambda regions: sum(one["stored_bytes"] for one in regions) > stored
+        )
         for node in NODES:
             # A quarter of the data takes about 40 MiB.
             foreign = shutil.disk_usage(folder / node).free - (reserve_mib + 20) * MIB
