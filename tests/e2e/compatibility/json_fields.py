@@ -236,6 +236,9 @@ def cluster(c: Collector) -> None:
     for verb in ["split", "merge"]:
         # The catalog refuses a split while a node is suspect.
         c.run_until_accepted("region", verb, str(region["id"]), "--dry-run")
+    c.run("cluster", "set", "moves_max=0", REASON)
+    c.run_until_accepted("region", "split", str(region["id"]), REASON)
+    c.run("region", "cancel", str(region["id"]), REASON)
     c.run("cluster", "set", "moves_max=2", REASON)
     c.run("cluster", "upgrade", "--dry-run")
     c.run("type", "describe", "bank.v1.Account")
