@@ -141,7 +141,9 @@ impl Progress {
         let has_room = |id: NodeId| {
             host_of(catalog, scene.hosts, id).is_some_and(|host| !scene.onset.full.contains(&host))
         };
-        for (id, region) in catalog.regions.iter().filter(|(id, _)| !self.doomed.contains(id)) {
+        // A region without slots has nothing to lose.
+        let at_risk = catalog.regions.iter().filter(|(_, region)| !region.slots.is_empty());
+        for (id, region) in at_risk.filter(|(id, _)| !self.doomed.contains(id)) {
             let healthy = region.replicas.iter().filter(|node| scene.is_healthy(**node)).count();
             let mut spare = catalog
                 .nodes
