@@ -127,9 +127,7 @@ fn a_damaged_store_is_refused_and_set_aside_without_a_change() {
     assert!(check_damage(|file| file.iter_mut().skip(1_000).step_by(SEGMENT).for_each(|byte| *byte ^= 1)));
     // Some segments have no live page, so their loss is harmless.
     assert!((1..5).any(|segments| check_damage(|file| file.truncate(file.len() - segments * SEGMENT))));
-    assert!(
-        (1..5).any(|segment| check_damage(|file| file.chunks_mut(SEGMENT).nth(segment).unwrap().fill(0)))
-    );
+    assert!(check_each_lost_segment(&Folder::new()) > 0);
 }
 
 #[test]
