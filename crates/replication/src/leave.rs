@@ -9,7 +9,7 @@ use crate::{
     AnyReplica, codec,
     host::{ReplicaHost, StartError},
     log_store::{LogStore, TERMS_SKIPPED},
-    raft_types::LogId,
+    raft_types::{LogId, StoredMembership},
 };
 use afdg_proto::pb::internal::PeerKind;
 use bytes::Bytes;
@@ -32,7 +32,7 @@ impl AnyReplica {
     ///
     /// Only then may the replica be deleted. Until the change is committed, the group may need this replica for a majority.
     pub fn removal<'a>(&'a self, peers: &'a BTreeSet<u64>) -> BoxFuture<'a, Option<Removal>> {
-        let last_change = *self.metrics().borrow_watched().membership_config.log_id();
+        let last_change = StoredMembership::clone(&self.metrics().borrow_watched().membership_config);
         self.host().find_removal(self.group(), peers, last_change).boxed()
     }
 }
@@ -43,19 +43,19 @@ impl ReplicaHost {
         self.find_removal(group, peers, self.logs().last_change(group)).boxed()
     }
 
-    /// Returns a removal if the members that one of `peers` has applied lack this server, and are not older than `last_change`.
+    /// Returns a removal if one of `peers` confirms it. `last_change` is the last change of the members that this server knows.
     async fn find_removal(
         &self,
         group: u64,
         peers: &BTreeSet<u64>,
-        last_change: Option<LogId>,
+        last_change: StoredMembership,
     ) -> Option<Removal> {
         let ask = async |peer: u64| {
             let mark = self.peers().links.request(peer, group, PeerKind::Members, Bytes::new()).await.ok()?;
-            let (_, members) = codec::decode_mark(&mark).ok()?;
-            let is_member = members.membership().get_node(&self.server_id()).is_some();
+            let (applied, members) = codec::decode_mark(&mark).ok()?;
             let follows_recovery = members.log_id().is_some_and(|id| id.leader_id.term >= TERMS_SKIPPED);
-            (!is_member && *members.log_id() >= last_change).then_some(Removal { follows_recovery })
+            is_removed(self.server_id(), &last_change, applied, &members)
+                .then_some(Removal { follows_recovery })
         };
         let others = peers.iter().filter(|peer| **peer != self.server_id());
         let answers: FuturesUnordered<_> = others.map(|peer| ask(*peer)).collect();
@@ -89,5 +89,47 @@ impl ReplicaHost {
         afdg_types::sometimes!("replica: a removed one is deleted");
         tracing::info!(group, "the data of a removed replica is deleted");
         Ok(())
+    }
+}
+
+/// Returns `true` if a peer that has applied the entry `applied` with these `members` confirms the removal of `server`.
+///
+/// A new leader can overwrite the entry that has added a learner, and then never contacts it. So for a learner, it suffices
+/// that the peer has passed this entry. A voter waits for a newer change, because the peer may have started from an old copy.
+fn is_removed(
+    server: u64,
+    last_change: &StoredMembership,
+    applied: Option<LogId>,
+    members: &StoredMembership,
+) -> bool {
+    let is_learner = last_change.membership().learner_ids().any(|learner| learner == server);
+    let known = if is_learner { applied } else { *members.log_id() };
+    members.membership().get_node(&server).is_none() && known >= *last_change.log_id()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft_types::Membership;
+
+    fn id(term: u64, index: u64) -> Option<LogId> {
+        Some(LogId::new_term_index(term, index))
+    }
+
+    fn members(at: Option<LogId>, voters: &[u64], learners: &[u64]) -> StoredMembership {
+        let voters = vec![voters.iter().copied().collect()];
+        StoredMembership::new(at, Membership::new_with_defaults(voters, learners.iter().copied()))
+    }
+
+    #[test]
+    fn a_learner_whose_addition_was_overwritten_is_removed() {
+        let (first, added) = (members(id(0, 0), &[1, 2, 3], &[]), members(id(2, 25), &[1, 2, 3], &[4]));
+        assert!(!is_removed(4, &added, id(2, 24), &first), "the peer may only lag");
+        assert!(!is_removed(4, &added, id(3, 26), &added));
+        assert!(is_removed(4, &added, id(3, 25), &first));
+
+        let promoted = members(id(2, 27), &[1, 2, 4], &[]);
+        assert!(!is_removed(4, &promoted, id(3, 30), &first));
+        assert!(is_removed(4, &promoted, id(3, 30), &members(id(3, 30), &[1, 2, 3], &[])));
     }
 }

@@ -4,7 +4,7 @@ use super::StartError;
 use crate::{
     codec,
     log_store::{LogStore, promised_by},
-    raft_types::LogId,
+    raft_types::{LogId, Membership, StoredMembership},
     substitutes::Witness,
     wal::{RecoveredGroup, Wal},
 };
@@ -121,16 +121,18 @@ impl GroupLogs {
         self.recovered.lock().get(&group).and_then(purged_by)
     }
 
-    /// Returns the last change of the members that the server knows, or a later entry.
-    pub fn last_change(&self, group: u64) -> Option<LogId> {
+    /// Returns the last change of the members that the server knows. If that is purged, returns a later entry without members.
+    pub fn last_change(&self, group: u64) -> StoredMembership {
         let recovered = self.recovered.lock();
-        let recovered = recovered.get(&group)?;
+        let Some(recovered) = recovered.get(&group) else { return StoredMembership::default() };
         let change = recovered.entries.iter().rev().find_map(|(_, entry)| {
             let entry = codec::decode_entry(entry).ok()?;
-            matches!(entry.payload, EntryPayload::Membership(_)).then_some(entry.log_id)
+            let EntryPayload::Membership(members) = entry.payload else { return None };
+            Some(StoredMembership::new(Some(entry.log_id), members))
         });
         let purged = recovered.purged.as_ref().and_then(|(_, mark)| codec::decode_log_id(mark).ok()?);
-        change.max(purged)
+        let change = change.filter(|change| *change.log_id() >= purged);
+        change.unwrap_or_else(|| StoredMembership::new(purged, Membership::default()))
     }
 
     /// Truncates the log from the index of `committed` on if it contains another entry there.
