@@ -496,7 +496,9 @@ impl Checkpointed for AnyReplica {
             let (applied, _) = codec::decode_mark(&mark).map_err(|error| error.to_string())?;
             // openraft purges only up to the last snapshot that it knows.
             self.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
-            if let Some(upto) = previous.filter(|_| !self.host.peers().copies.need_log(self.group)) {
+            // A receiver of rows gets the following entries from the leader. Nothing would limit a follower's log.
+            let is_needed = self.current_lead().is_mine && self.host.peers().copies.need_log(self.group);
+            if let Some(upto) = previous.filter(|_| !is_needed) {
                 self.raft.trigger().purge_log(upto).await.map_err(|error| error.to_string())?;
                 let lead = self.current_lead();
                 if lead.is_mine {
