@@ -21,15 +21,28 @@ def start_spare(grid: Grid, *names: str) -> None:
     )
 
 
+def with_short_logs(grid: Grid) -> Grid:
+    grid.configure(*NODES, checkpoints={"wal_bytes": 4 << 20})
+    return grid
+
+
+def add_agents_to_copy(grid: Grid) -> None:
+    """Waits until they have left the logs, whose replication has no limit of its rate."""
+    add_agents(grid, AGENTS)
+    grid.wait(
+        "the logs are short", lambda: all(grid.metrics(node)["afdg_log_bytes"] < 8 << 20 for node in NODES)
+    )
+
+
 def has_replicas(grid: Grid, names: set[str]) -> bool:
     return bool(grid.run("status") and set(region(grid, 1)["replica_names"]) == names)
 
 
 def test_an_operator_cancels_a_move_and_a_split(afdg: Path) -> None:
-    with Grid(afdg, spare=["node-4"], tls=False, regions=1) as grid:
+    with with_short_logs(Grid(afdg, spare=["node-4"], tls=False, regions=1)) as grid:
         grid.wait_for_newest_format()
         grid.fails("region", "cancel", "1", REASON, saying="there is nothing to cancel")
-        add_agents(grid, AGENTS)
+        add_agents_to_copy(grid)
         set_cluster(grid, "move_mib_per_s=1")
         start_spare(grid, "node-4")
 
@@ -55,8 +68,8 @@ def test_an_operator_cancels_a_move_and_a_split(afdg: Path) -> None:
 def test_a_move_yields_to_the_repair_of_its_region(afdg: Path) -> None:
     grid = Grid(afdg, spare=["node-4", "node-5"], tls=False, regions=1)
     grid.configure("catalog", dead_after_ms=3_000)
-    with grid:
-        add_agents(grid, AGENTS)
+    with with_short_logs(grid):
+        add_agents_to_copy(grid)
         set_cluster(grid, "move_mib_per_s=1", "replace_after_s=0")
         start_spare(grid, "node-4", "node-5")
         grid.repeat(*MOVE)
@@ -92,10 +105,8 @@ def test_no_replica_goes_to_a_disk_that_is_too_small(afdg: Path) -> None:
 def test_a_node_whose_first_copy_was_given_up_gets_its_replica_later(afdg: Path) -> None:
     grid = Grid(afdg, tls=False, regions=1)
     grid.configure("catalog", dead_after_ms=3_000)
-    # Leaves no entries from which the new node could begin.
-    grid.configure(*NODES, checkpoints={"wal_bytes": 4 << 20})
-    with grid:
-        add_agents(grid, AGENTS)
+    with with_short_logs(grid):
+        add_agents_to_copy(grid)
         set_cluster(grid, "move_mib_per_s=1")
         replace_disk(grid, "node-3")
 
