@@ -126,8 +126,7 @@ pub(crate) fn next_repair_move(
     lease: Duration,
     at_ms: u64,
 ) -> Option<Command> {
-    // A new leader knows the condition of the nodes only after their heartbeats.
-    if now.saturating_duration_since(view.since) <= lease {
+    if is_new_leader(view, now, lease) {
         return None;
     }
     let planned = find_completed(state, view, now, lease)
@@ -155,6 +154,11 @@ fn find_completed(state: &CatalogState, view: &View, now: Instant, lease: Durati
     })
 }
 
+/// Returns `true` if this leader of the catalog may not have had a heartbeat of each node yet.
+fn is_new_leader(view: &View, now: Instant, lease: Duration) -> bool {
+    now.saturating_duration_since(view.since) <= lease
+}
+
 fn start(PlannedMove { region, to, from, cause }: PlannedMove, at_ms: u64) -> Command {
     Command::StartMove(StartMove { region, to, from, cause, requested_by: None, at_ms })
 }
@@ -167,8 +171,7 @@ pub(crate) fn next_move(
     lease: Duration,
     at_ms: u64,
 ) -> Option<Command> {
-    // A new leader knows the condition of the nodes only after their heartbeats.
-    if now.saturating_duration_since(view.since) <= lease {
+    if is_new_leader(view, now, lease) {
         return None;
     }
     Some(start(state.next_move(&conditions(state, view, now, lease, at_ms))?, at_ms))

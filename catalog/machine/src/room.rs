@@ -21,7 +21,7 @@ pub struct DataSize {
     pub segment_bytes: u64,
 }
 
-/// How much space a node has to keep beside new data.
+/// Selects the margin of free disk space that a node needs in addition to the data that it receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fit {
     /// The node goes on accepting writes, even if the rows take more space than usual.

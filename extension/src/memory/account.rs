@@ -1,4 +1,4 @@
-//! What one connection has reserved in its port's pool.
+//! Counts the bytes that one connection has reserved in its port's pool of memory.
 //!
 //! A reservation fails if it would fill the pool beyond a level:
 //!

@@ -281,6 +281,8 @@ impl Operator {
     }
 
     /// Returns `true` if a live node reports a replica that the catalog does not list. No replica could move there.
+    ///
+    /// Asks with dry runs of moves, which change nothing.
     async fn has_old_replica(&mut self) -> Option<bool> {
         let (nodes, regions) = (self.nodes().await?, self.regions().await?);
         let pairs: Vec<_> =

@@ -1,4 +1,5 @@
-//! What a grid has to achieve while a [fault lasts](crate::lasting), as in TigerBeetle's liveness mode.
+//! Checks that a grid accepts writes, limits its logs and replaces lost replicas while a [fault lasts](crate::lasting).
+//! The idea is from TigerBeetle's liveness mode.
 
 use crate::{
     cluster::{self, CATALOGS, NODES},
@@ -33,7 +34,7 @@ pub struct Progress {
     /// The moves, by their region and start, and the number of the last shift, when the fault had begun.
     moves: BTreeSet<(RegionId, u64)>,
     last_shift: u64,
-    /// How often a node had been short of space by then.
+    /// Number of times that a node had run short of disk space before the fault.
     shortages: u64,
 }
 

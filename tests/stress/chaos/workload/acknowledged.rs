@@ -1,4 +1,4 @@
-//! What the grid has acknowledged up to one moment. The grid at the end must have it, and so must a later backup.
+//! Records the writes that the grid has acknowledged so far. The final grid and each later backup must contain them.
 
 use super::{Workloads, bank, python::Highest, records::Published, search, workflows::Known};
 use crate::chaos::caller::Caller;
