@@ -13,7 +13,9 @@ use crate::{
     failure::{tell_prose, usage},
     output::{Output, Table},
 };
-use afdg_proto::pb::admin::{DrainNodesRequest, ForgetNodeRequest, MoveReplicaRequest, Node, PlannedMove};
+use afdg_proto::pb::admin::{
+    DrainNodesRequest, ForgetNodeRequest, MoveReplicaRequest, Node, PlannedMove, Region,
+};
 use anyhow::bail;
 use clap::Args;
 use std::{fmt, future::Future, time::Duration};
@@ -21,6 +23,8 @@ use tokio::time::{Instant, sleep};
 
 /// Interval between two checks of a change.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// In the first moments of a move, it is normal that the receiver does not follow yet.
+const MOVE_BEGINS_MS: u64 = 5_000;
 
 #[derive(Args, Debug)]
 pub struct WaitArgs {
@@ -184,8 +188,8 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
         return Ok(output.prose("see 'afdg node list' for the progress")?);
     }
     let look = || async {
-        let mut left = Vec::new();
-        for node in topology::nodes(&client).await?.iter().filter(|node| nodes.contains(&node.id)) {
+        let (known, mut left) = (topology::nodes(&client).await?, Vec::new());
+        for node in known.iter().filter(|node| nodes.contains(&node.id)) {
             if !node.is_drained && node.replicas > 0 {
                 let why = format!("the drain of {} was ended; see 'afdg audit list'", node.name);
                 return Ok(Progress::Failed(why));
@@ -194,10 +198,36 @@ pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
                 left.push(format!("{}: {} replicas left", node.name, node.replicas));
             }
         }
-        Ok(if left.is_empty() { Progress::Done } else { Progress::GoesOn(left.join(", ")) })
+        if left.is_empty() {
+            return Ok(Progress::Done);
+        }
+        let obstacle = obstacle_to_drain(&client, &known, &nodes).await?.map(|why| format!("; {why}"));
+        Ok(Progress::GoesOn(left.join(", ") + &obstacle.unwrap_or_default()))
     };
     wait("the drain", args.wait.timeout(), output, look).await?;
     Ok(output.prose(format_args!("{} can be stopped: no replicas are left there", names(&drained)))?)
+}
+
+/// Returns why a replica stays on one of the `drained` nodes, if a reason is known.
+async fn obstacle_to_drain(
+    client: &Client,
+    nodes: &[Node],
+    drained: &[u64],
+) -> anyhow::Result<Option<String>> {
+    let (regions, troubles) = (topology::regions(client).await?, topology::status(client).await?.troubles);
+    let mut staying =
+        regions.iter().filter(|region| region.replicas.iter().any(|node| drained.contains(node)));
+    Ok(staying.find_map(|Region { id, replicas, leader, r#move, .. }| {
+        let may_receive =
+            |node: &Node| node.state == "live" && !node.is_drained && !replicas.contains(&node.id);
+        match r#move {
+            Some(planned) if planned.obstacle.is_empty() || planned.started_ms_ago < MOVE_BEGINS_MS => None,
+            Some(planned) => Some(format!("the move of region {id} waits: {}", planned.obstacle)),
+            None if *leader == 0 => Some(format!("region {id} has no leader")),
+            None if !nodes.iter().any(may_receive) => Some(format!("no live node can take region {id}")),
+            None => troubles.iter().find(|trouble| trouble.starts_with(&format!("region {id} "))).cloned(),
+        }
+    }))
 }
 
 fn warn(warning: Option<String>) {
