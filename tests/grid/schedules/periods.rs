@@ -16,17 +16,27 @@ async fn all_rung(alarms: &Alarms, alarm: &str, count: usize) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_rings_once_for_each_due_time_and_is_gone_after_the_last() -> Result<()> {
     let alarms = Alarms::open(3).await?;
-    let start_ms = now_ms() + 500;
-    let times = SetRequest { start_ms, until_ms: start_ms + 2_000, missed: "all".to_owned(), ..every(200) };
-    alarms.set("own", times.clone()).await?;
-    alarms.set("from", SetRequest { to: "to".to_owned(), ..times }).await?;
-    for alarm in ["own", "to"] {
+    // A schedule has no due times from before it was set, so a slow machine needs a later start.
+    let mut ahead_ms = 500;
+    let (start_ms, [own, from, to]) = loop {
+        let (start_ms, names) =
+            (now_ms() + ahead_ms, ["own", "from", "to"].map(|name| format!("{name}-{ahead_ms}")));
+        let times =
+            SetRequest { start_ms, until_ms: start_ms + 2_000, missed: "all".to_owned(), ..every(200) };
+        alarms.set(&names[0], times.clone()).await?;
+        alarms.set(&names[1], SetRequest { to: names[2].clone(), ..times }).await?;
+        if now_ms() < start_ms {
+            break (start_ms, names);
+        }
+        ahead_ms *= 2;
+    };
+    for alarm in [&own, &to] {
         all_rung(&alarms, alarm, 11).await?;
         for (rung, due_ms) in alarms.rings(alarm).await?.iter().zip((start_ms..).step_by(200)) {
             assert!(rung.at_ms >= due_ms, "{rung:?} rang {} ms early", due_ms - rung.at_ms);
         }
     }
-    assert!(alarms.rings("from").await?.is_empty());
+    assert!(alarms.rings(&from).await?.is_empty());
     alarms.grid.stop().await;
     Ok(())
 }
