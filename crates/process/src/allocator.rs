@@ -6,7 +6,11 @@
 
 #![allow(unsafe_code)]
 
-use std::ffi::{c_int, c_long};
+use std::{
+    ffi::{c_int, c_long},
+    sync::Once,
+    time::Duration,
+};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -14,9 +18,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Numbers in `mi_option_t` of mimalloc 3, for which its crates have no names.
 const PURGE_DELAY: c_int = 15;
 const GENERIC_COLLECT: c_int = 34;
+const PURGE_EVERY: Duration = Duration::from_secs(1);
 
 unsafe extern "C" {
     safe fn mi_version() -> c_int;
+    safe fn mi_thread_init();
+    safe fn mi_collect(force: bool);
     fn mi_option_set_default(option: c_int, value: c_long);
 }
 
@@ -32,5 +39,40 @@ pub(crate) fn return_memory_sooner() {
         mi_option_set_default(PURGE_DELAY, 100);
         // Slow allocations of a thread between its collections.
         mi_option_set_default(GENERIC_COLLECT, 1_000);
+    }
+    static PURGER: Once = Once::new();
+    // The server works without this thread.
+    PURGER.call_once(|| drop(std::thread::Builder::new().name("purger".to_owned()).spawn(purge_regularly)));
+}
+
+/// Returns free pages to the system. Never returns.
+///
+/// mimalloc 3.3 does that only while other threads use it, and can stop for good: a thread that finds nothing to purge clears
+/// the timer of the whole process, even if another thread has just set that of an arena. A forced purge resets the arena's.
+fn purge_regularly() {
+    mi_thread_init();
+    loop {
+        std::thread::sleep(PURGE_EVERY);
+        mi_collect(true);
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use afdg_runtime::resident_bytes;
+
+    #[test]
+    fn freed_memory_returns_although_no_thread_triggers_a_purge() {
+        const BYTES: usize = 256 << 20;
+        return_memory_sooner();
+        let block = std::hint::black_box(vec![1_u8; BYTES]);
+        let wanted = resident_bytes("self") - BYTES as u64 / 2;
+        drop(block);
+        let has_returned = |_| {
+            std::thread::sleep(PURGE_EVERY);
+            resident_bytes("self") < wanted
+        };
+        assert!((0..20).any(has_returned));
     }
 }
