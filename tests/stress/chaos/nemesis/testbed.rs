@@ -17,7 +17,7 @@ use afdg_tests::{
 };
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
-use std::{collections::BTreeMap, convert::Infallible, path::Path, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, path::Path, process::ExitStatus, time::Duration};
 use tonic::transport::Endpoint;
 
 const REPLICAS: usize = 3;
@@ -28,6 +28,8 @@ const NODES: usize = REPLICAS + 1;
 const REGION_DIRTY_BYTES: u64 = 128 * 1024;
 /// Time limit for a server to exit after its disk starts to fail.
 const END_LIMIT: Duration = Duration::from_secs(30);
+/// Time from a failed write to the exit of its server.
+const LATE_END_LIMIT: Duration = Duration::from_secs(3);
 /// A region node logs this when it accepts no entries because its disk is full.
 const PAUSED: &str = "replicas on this server take no entries";
 /// Size of the values that use up the log's preallocated space on a full disk.
@@ -224,7 +226,7 @@ impl Testbed {
                 servers.iter().try_for_each(|server| self.shim()?.slow_fsync(server, Duration::ZERO))?;
             }
             Fault::FsyncError(name) => self.shim()?.fail_fsync(name, false)?,
-            Fault::FullDisk => self.small_disk.as_ref().context("no small disk")?.1.free()?,
+            Fault::FullDisk => self.free_disk().await?,
         }
         self.grid.check_all_run()?;
         self.grid.start_all()
@@ -257,11 +259,18 @@ impl Testbed {
             status = self.grid.ended(name, END_LIMIT) => status,
             never = ballast => match never {},
         };
-        let status = status.with_context(|| format!("{name}, whose disk fails"))?;
-        ensure!(
-            status.code() == Some(EXIT_SERVER_FAILED.into()),
-            "{name} exited with {status} after its disk failed"
-        );
+        check_exit(name, status.with_context(|| format!("{name}, whose disk fails"))?)
+    }
+
+    /// Frees the small disk. A write that has failed just before may still end its node.
+    async fn free_disk(&mut self) -> anyhow::Result<()> {
+        let (node, disk) = self.small_disk.as_ref().context("no small disk")?;
+        disk.free()?;
+        if self.grid.names_that_run().contains(node)
+            && let Ok(status) = self.grid.ended(node, LATE_END_LIMIT).await
+        {
+            check_exit(node, status)?;
+        }
         Ok(())
     }
 
@@ -281,6 +290,14 @@ impl Testbed {
     fn shim(&self) -> anyhow::Result<&Shim> {
         self.shim.as_ref().context("the library for LD_PRELOAD is missing")
     }
+}
+
+fn check_exit(name: &str, status: ExitStatus) -> anyhow::Result<()> {
+    ensure!(
+        status.code() == Some(EXIT_SERVER_FAILED.into()),
+        "{name} exited with {status} after its disk failed"
+    );
+    Ok(())
 }
 
 /// Makes the servers write large values, so that a log uses up the space that it had preallocated before the
