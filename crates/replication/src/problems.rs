@@ -73,6 +73,11 @@ impl PeerProblems {
         copy.failing_since = None;
     }
 
+    /// Records that the peer copies the rows without this server's help.
+    pub(crate) fn note_own_copy(&self) {
+        self.copy.lock().failing_since = None;
+    }
+
     pub(crate) fn note_complete_copy(&self) {
         let mut copy = self.copy.lock();
         *copy = CopyProblem { completed: copy.completed.saturating_add(1), ..CopyProblem::default() };

@@ -82,6 +82,24 @@ def test_a_move_yields_to_the_repair_of_its_region(afdg: Path) -> None:
 
 
 @pytest.mark.release
+def test_a_long_copy_back_to_a_former_node_is_not_given_up(afdg: Path) -> None:
+    grid = Grid(afdg, spare=["node-4"], tls=False, regions=1)
+    grid.configure("catalog", dead_after_ms=3_000)
+    grid.configure("node-4", checkpoints={"wal_bytes": 4 << 20})
+    with with_short_logs(grid):
+        add_agents(grid, range(AGENTS.stop, 3 * AGENTS.stop))
+        start_spare(grid, "node-4")
+        grid.repeat(*MOVE, "--wait")
+        grid.wait("node-1 has deleted its replica", lambda: "removed replica" in grid.log("node-1"))
+        set_cluster(grid, "move_mib_per_s=1")
+        grid.repeat("region", "move", "1", "--from=node-4", "--to=node-1", REASON)
+        # This node fetches the rows by itself. After a purge, it refuses those that the leader offers.
+        add_agents(grid, AGENTS)
+        grid.answer("region", "describe", "1", until=lambda one: not one["move"])
+        assert "give up" not in audit(grid) and "node-1" in region(grid, 1)["replica_names"]
+
+
+@pytest.mark.release
 def test_no_replica_goes_to_a_disk_that_is_too_small(afdg: Path) -> None:
     grid = Grid(afdg, spare=["node-4", "node-5"], tls=False, regions=1)
     grid.configure("catalog", dead_after_ms=3_000)
