@@ -159,7 +159,7 @@ impl Cluster {
         let give_up = Instant::now() + WHOLE_LIMIT;
         while !self.is_whole(replicas).await.unwrap_or(false) {
             if Instant::now() > give_up {
-                bail!("some regions lack replicas for {WHOLE_LIMIT:?}");
+                bail!("some regions lack replicas or are being moved for {WHOLE_LIMIT:?}");
             }
             tokio::time::sleep(PAUSE).await;
         }

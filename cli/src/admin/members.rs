@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 /// Interval between two checks of a change.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// In the first moments of a move, it is normal that the receiver does not follow yet.
+/// Obstacles of younger moves are not shown, because a receiver needs some time to start its replica.
 const MOVE_BEGINS_MS: u64 = 5_000;
 
 #[derive(Args, Debug)]

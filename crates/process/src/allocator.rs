@@ -18,6 +18,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Numbers in `mi_option_t` of mimalloc 3, for which its crates have no names.
 const PURGE_DELAY: c_int = 15;
 const GENERIC_COLLECT: c_int = 34;
+/// Interval between two forced purges.
 const PURGE_EVERY: Duration = Duration::from_secs(1);
 
 unsafe extern "C" {
@@ -47,8 +48,9 @@ pub(crate) fn return_memory_sooner() {
 
 /// Returns free pages to the system. Never returns.
 ///
-/// mimalloc 3.3 does that only while other threads use it, and can stop for good: a thread that finds nothing to purge clears
-/// the timer of the whole process, even if another thread has just set that of an arena. A forced purge resets the arena's.
+/// mimalloc 3.3 purges only during allocator calls, and a race can stop its purges permanently: a thread that finds nothing to
+/// purge clears the process's timer, although another thread has just set an arena's timer. The process's timer is not set again
+/// until a forced purge clears the arena's timer.
 fn purge_regularly() {
     mi_thread_init();
     loop {

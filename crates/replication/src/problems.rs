@@ -73,8 +73,8 @@ impl PeerProblems {
         copy.failing_since = None;
     }
 
-    /// Records that the peer copies the rows without this server's help.
-    pub(crate) fn note_own_copy(&self) {
+    /// Records that the peer is fetching the rows by itself, so its refusal of a snapshot is no failure.
+    pub(crate) fn note_fetch(&self) {
         self.copy.lock().failing_since = None;
     }
 

@@ -415,7 +415,7 @@ impl RaftNetworkV2<Types> for PeerNetwork {
                     Ok(body) if body.is_empty() => self.problems.note_copied_part(),
                     Ok(_) => self.problems.note_complete_copy(),
                     // The follower fetches the rows by itself, and refuses with another reason if that fails.
-                    Err(error) if error.to_string().ends_with(super::COPIES_ROWS) => self.problems.note_own_copy(),
+                    Err(error) if error.to_string().ends_with(super::COPIES_ROWS) => self.problems.note_fetch(),
                     Err(error) => {
                         self.problems.note_failed_copy(self.group, self.target, error.to_string());
                     }

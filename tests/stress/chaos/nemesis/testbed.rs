@@ -28,7 +28,7 @@ const NODES: usize = REPLICAS + 1;
 const REGION_DIRTY_BYTES: u64 = 128 * 1024;
 /// Time limit for a server to exit after its disk starts to fail.
 const END_LIMIT: Duration = Duration::from_secs(30);
-/// Time from a failed write to the exit of its server.
+/// Time to wait, after a full disk is freed, for the exit of a server whose last write has failed.
 const LATE_END_LIMIT: Duration = Duration::from_secs(3);
 /// A region node logs this when it accepts no entries because its disk is full.
 const PAUSED: &str = "replicas on this server take no entries";
