@@ -9,7 +9,8 @@
 //! 4. All nodes have the same number of replicas, as far as the zones allow.
 //!
 //! Regions without a leader can't change their replicas, so they are skipped. Regions that are about to be merged
-//! into others count only for the first goal. A replica goes only to a node with [room](crate::room) for it.
+//! into others count only for the first goal, and regions in a shift only for the first two. A replica goes only to a node
+//! with [room](crate::room) for it.
 
 mod leaders;
 
@@ -249,6 +250,11 @@ impl<'a> Plan<'a> {
         self.movable().filter(|id| !self.vanishing.contains(id))
     }
 
+    /// Returns the lasting regions whose rows no shift changes. A copy has to send changed rows again.
+    fn unshifted(&self) -> impl Iterator<Item = RegionId> {
+        self.lasting().filter(|id| self.state.shift_of(*id).is_none())
+    }
+
     fn zone_of(&self, node: NodeId) -> &str {
         self.state.nodes.get(&node).map_or("", |node| node.zone.as_str())
     }
@@ -341,7 +347,7 @@ impl<'a> Plan<'a> {
 
     /// Moves a replica that shares its zone with another one of its region to a zone without one.
     fn spread(&self) -> Option<PlannedMove> {
-        self.lasting().find_map(|region| {
+        self.unshifted().find_map(|region| {
             let mut seen = BTreeSet::new();
             let replicas = &self.state.regions.get(&region)?.replicas;
             let from = *replicas.iter().find(|node| !seen.insert(self.zone_of(**node)))?;
@@ -370,7 +376,7 @@ impl<'a> Plan<'a> {
                 let leads = |region: &RegionId| {
                     self.state.regions.get(region).is_some_and(|held| held.replicas.first() == Some(from))
                 };
-                if let Some(region) = self.lasting().filter(fits).min_by_key(leads) {
+                if let Some(region) = self.unshifted().filter(fits).min_by_key(leads) {
                     let (to, from) = (*to, Some(*from));
                     return Some(PlannedMove { region, to, from, cause: MoveCause::Balance });
                 }

@@ -35,6 +35,8 @@ pub enum Obstacle {
     Requested,
     #[error("region {0} takes part in another shift")]
     Shifting(RegionId),
+    #[error("a replica of region {0} is being moved")]
+    Moving(RegionId),
     #[error("region {0} has no leader")]
     NoLeader(RegionId),
     #[error("region {0} is being recovered")]
@@ -77,11 +79,7 @@ impl CatalogState {
         if self.shifts.len() as u64 >= self.moves_max() {
             return None;
         }
-        let may_shift = |from, to| {
-            !self.moves.contains_key(&from)
-                && !self.moves.contains_key(&to)
-                && self.obstacle_to_shift(from, to, conditions).is_none()
-        };
+        let may_shift = |from, to| self.obstacle_to_shift(from, to, conditions).is_none();
         let layout = self.layout();
         if let Some(shift) = self.next_fitting(&layout, may_shift, conditions) {
             return Some(start(shift));
@@ -172,6 +170,8 @@ impl CatalogState {
                 Some(Obstacle::Recovering(id))
             } else if !is_formed || !conditions.reports.contains_key(&id) {
                 Some(Obstacle::NoLeader(id))
+            } else if self.moves.contains_key(&id) && !planted(Bug::ShiftBeforeRepair) {
+                Some(Obstacle::Moving(id))
             } else {
                 self.reshaping.refusals.get(&id).is_some_and(backs_off).then_some(Obstacle::Refused(id))
             }

@@ -329,6 +329,40 @@ fn a_requested_split_needs_no_moves_and_backs_off_after_refusals() {
 }
 
 #[test]
+fn a_requested_shift_waits_for_a_move_of_either_region() {
+    for region in [RegionId(1), RegionId(3)] {
+        let mut grid = Grid::new(4, 2);
+        grid.split(1);
+        grid.run(Command::RegionReady(RegionReady { region: RegionId(3), at_ms: 0 }));
+        let replicas = grid.state().regions[&region].replicas.clone();
+        let to = grid.usable().into_iter().find(|node| !replicas.contains(node)).unwrap();
+        let (from, cause) = (Some(replicas[2]), MoveCause::Balance);
+        grid.run(Command::StartMove(StartMove { region, to, from, cause, requested_by: None, at_ms: 0 }));
+        let reports = grid.state().regions.keys().map(|id| (*id, RegionReport::default())).collect();
+        let (conditions, planned) =
+            (Conditions { reports, ..Default::default() }, grid.state().requested_shifts());
+        assert_eq!(grid.state().next_reshaping(&conditions), None);
+        assert_eq!(grid.state().obstacle_to(&planned[0], &conditions), Some(Obstacle::Moving(region)));
+        assert_eq!(grid.settle().slots, 4_096);
+    }
+}
+
+#[test]
+fn replicas_of_a_shift_move_for_a_drain_but_not_for_balance() {
+    let mut grid = Grid::new(3, 1);
+    grid.split(1);
+    grid.run(Command::RegionReady(RegionReady { region: RegionId(2), at_ms: 0 }));
+    grid.propose(&mut Work::default());
+    grid.join(1);
+    grid.propose(&mut Work::default());
+    assert_eq!((grid.state().shifts.len(), grid.state().moves.len()), (1, 0));
+    let (actor, reason) = ("ann".to_owned(), "why".to_owned());
+    grid.run(Command::DrainNode(DrainNode { node: NodeId(1), drain: true, actor, reason, at_ms: 0 }));
+    grid.propose(&mut Work::default());
+    assert_eq!((grid.state().shifts.len(), grid.state().moves.len()), (1, 2));
+}
+
+#[test]
 fn a_new_region_that_does_not_form_is_removed() {
     let failures: [fn(&mut Grid); 2] = [|grid| grid.kill(1), |grid| grid.conditions.now_ms += 120_001];
     for failure in failures {

@@ -117,6 +117,7 @@ impl CopyIn {
     pub async fn complete(mut self) -> Result<(SnapshotMeta, Replacement), CopyFailed> {
         let meta = self.receive(None).await?;
         self.receive_segments(None).await?;
+        tracing::info!(group = self.group, from = self.from, parts = self.received, "a copy has arrived");
         match (meta, self.rows.take()) {
             (Some(meta), Some(rows)) => Ok((meta, rows)),
             _ => Err(self.failed("it ended without a position".to_owned())),
