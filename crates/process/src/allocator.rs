@@ -2,7 +2,7 @@
 //!
 //! Servers need many small allocations, which are often freed by another thread. With glibc's allocator, they keep several
 //! times the memory that they use. With mimalloc's defaults, a region node still keeps up to three times as much, because
-//! its many threads for blocking work rarely collect what others have freed.
+//! its threads for blocking work rarely collect what others have freed.
 
 #![allow(unsafe_code)]
 

@@ -11,7 +11,7 @@ pub trait Blocking: Send + Sync + 'static {
     async fn run(&self, work: Box<dyn FnOnce() + Send>) -> io::Result<()>;
 }
 
-/// tokio's thread pool for blocking work.
+/// tokio's thread pool for blocking work, for tests whose runtime has to wait for that work.
 #[derive(Debug)]
 pub struct TokioBlocking;
 

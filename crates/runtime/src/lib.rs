@@ -31,6 +31,7 @@ mod serve;
 mod serving;
 mod sets;
 mod tasks;
+mod thread_pool;
 mod tracer;
 
 pub use blocking::{Blocking, TokioBlocking, blocking};
@@ -87,7 +88,7 @@ impl World {
             entropy: Arc::new(SystemEntropy),
             net: Arc::new(open_files::LimitedNet(OpenFiles::of_process())),
             disk: Arc::new(RealDisk),
-            threads: Arc::new(TokioBlocking),
+            threads: Arc::new(thread_pool::ThreadPool::of_process()),
             serving: Arc::new(ServingThreads::here()),
             tracer: Tracer::default(),
             refusals: Refusals::default(),

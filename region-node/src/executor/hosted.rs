@@ -29,7 +29,8 @@ impl Hosted {
         let host = Arc::new(WithSystemTypes::new(host, Arc::clone(&declared)));
         let types = host.types();
         let names = types.iter().map(|hosted| hosted.name.as_str());
-        let handler_threads = HandlerThreads::new(Arc::clone(&world.serving), names);
+        let handler_threads =
+            HandlerThreads::new(Arc::clone(&world.serving), Arc::clone(&world.threads), names);
         let handler_log = HandlerLog::new(Arc::clone(&world.clock));
         let program = Arc::new(Program::new(&types));
         Self { host, program, versions, declared, handler_threads, handler_log }

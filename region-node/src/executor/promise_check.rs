@@ -82,7 +82,11 @@ mod tests {
             value: value.into(),
             time_ms_max: 1_000,
         };
-        let threads = HandlerThreads::new(Arc::new(ServingThreads::here()), ["t.T"].into_iter());
+        let threads = HandlerThreads::new(
+            Arc::new(ServingThreads::here()),
+            Arc::new(afdg_runtime::TokioBlocking),
+            ["t.T"].into_iter(),
+        );
         check_on(Arc::new(Host), threads, check).await
     }
 

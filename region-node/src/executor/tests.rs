@@ -72,7 +72,11 @@ fn turn(method: impl ToString) -> Turn {
 }
 
 fn threads() -> HandlerThreads {
-    HandlerThreads::new(Arc::new(afdg_runtime::ServingThreads::here()), ["t.T"].into_iter())
+    HandlerThreads::new(
+        Arc::new(afdg_runtime::ServingThreads::here()),
+        Arc::new(afdg_runtime::TokioBlocking),
+        ["t.T"].into_iter(),
+    )
 }
 
 fn begin() -> RunningHandler {

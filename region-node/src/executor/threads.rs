@@ -6,7 +6,7 @@
 //! are lent, handlers are polled on threads of a pool beside them, of which each agent type gets a few: who loops
 //! for ever loses its place to others of its own type only.
 
-use afdg_runtime::ServingThreads;
+use afdg_runtime::{Blocking, ServingThreads, blocking};
 use std::{
     collections::BTreeMap,
     future::Future,
@@ -23,6 +23,7 @@ const POOL_THREADS_OF_TYPE_MAX: usize = 4;
 #[derive(Clone)]
 pub struct HandlerThreads {
     serving: Arc<ServingThreads>,
+    threads: Arc<dyn Blocking>,
     pools: Arc<BTreeMap<String, Arc<Semaphore>>>,
     /// For types that are not known.
     other: Arc<Semaphore>,
@@ -33,10 +34,14 @@ pub type Handler<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 impl HandlerThreads {
     /// For the types that the node hosts.
-    pub fn new<'a>(serving: Arc<ServingThreads>, types: impl Iterator<Item = &'a str>) -> Self {
+    pub fn new<'a>(
+        serving: Arc<ServingThreads>,
+        threads: Arc<dyn Blocking>,
+        types: impl Iterator<Item = &'a str>,
+    ) -> Self {
         let pool = || Arc::new(Semaphore::new(POOL_THREADS_OF_TYPE_MAX));
         let pools = types.map(|name| (name.to_owned(), pool())).collect();
-        Self { serving, pools: Arc::new(pools), other: pool() }
+        Self { serving, threads, pools: Arc::new(pools), other: pool() }
     }
 
     /// Runs a handler of the type to its end. Dropped meanwhile, a poll that is under way in the pool goes on
@@ -54,11 +59,11 @@ impl HandlerThreads {
             };
             // The semaphore is never closed.
             let Ok(permit) = permit else { continue };
-            match poll_in_pool(handler, permit).await {
+            match poll_in_pool(&self.threads, handler, permit).await {
                 Ok((_, Some(output))) => return output,
                 // It may have been woken meanwhile: it is polled again at once.
                 Ok((again, None)) => handler = again,
-                // The runtime is shutting down.
+                // The handler is lost, so the turn ends by its time limit.
                 Err(()) => return std::future::pending().await,
             }
         }
@@ -87,11 +92,12 @@ impl<T> Future for Here<'_, T> {
 
 /// Polls the handler once on a thread of the pool.
 async fn poll_in_pool<T: Send + 'static>(
+    threads: &Arc<dyn Blocking>,
     mut handler: Handler<T>,
     permit: OwnedSemaphorePermit,
 ) -> Result<(Handler<T>, Option<T>), ()> {
     let waker = std::future::poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-    let polled = tokio::task::spawn_blocking(move || {
+    let polled = blocking(threads, move || {
         let _permit = permit;
         let output = match handler.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(output) => Some(output),
@@ -105,6 +111,7 @@ async fn poll_in_pool<T: Send + 'static>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use afdg_runtime::World;
     use std::{
         sync::atomic::{AtomicBool, Ordering},
         time::Duration,
@@ -133,7 +140,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
     async fn handlers_that_loop_leave_the_server_and_other_types_served() {
         let serving = Arc::new(ServingThreads::here());
-        let threads = HandlerThreads::new(Arc::clone(&serving), ["t.Bad", "t.Good"].into_iter());
+        let threads =
+            HandlerThreads::new(Arc::clone(&serving), World::real().threads, ["t.Bad", "t.Good"].into_iter());
         let stop = Arc::<AtomicBool>::default();
         let bad: Vec<_> = (0..20)
             .map(|_| {
@@ -161,7 +169,11 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn no_wake_is_lost_between_threads() {
-        let threads = HandlerThreads::new(Arc::new(ServingThreads::with_lent_max(0)), ["t.T"].into_iter());
+        let threads = HandlerThreads::new(
+            Arc::new(ServingThreads::with_lent_max(0)),
+            World::real().threads,
+            ["t.T"].into_iter(),
+        );
         let (sender, mut receiver) = tokio::sync::mpsc::channel::<u32>(1);
         let handler: Handler<u32> = Box::pin(async move {
             let mut sum = 0;
@@ -180,7 +192,8 @@ mod tests {
 
     #[tokio::test]
     async fn where_there_is_one_thread_it_is_lent() {
-        let threads = HandlerThreads::new(Arc::new(ServingThreads::here()), std::iter::empty());
+        let threads =
+            HandlerThreads::new(Arc::new(ServingThreads::here()), World::real().threads, std::iter::empty());
         assert_eq!(threads.run("t.T", quick()).await, 2);
     }
 }

@@ -19,7 +19,7 @@ use afdg_types::{
 use anyhow::ensure;
 use bytes::{Buf, Bytes};
 use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 const GROUP: u64 = 1;
 const SERVER: u64 = 1;
@@ -69,7 +69,9 @@ impl Storage for Segments {
 
     async fn open(folder: &Path) -> anyhow::Result<Self> {
         let tasks = Tasks::new();
-        let host = ReplicaHost::open(&World::real(), &tasks, config(folder)?).await?;
+        // `as_one_process` waits only for tokio's threads.
+        let world = World { threads: Arc::new(afdg_runtime::TokioBlocking), ..World::real() };
+        let host = ReplicaHost::open(&world, &tasks, config(folder)?).await?;
         ensure!(!folder.join("rows.damaged-0").exists(), "the rows were damaged");
         let replica = Replica::start(&host, GROUP, Appending, Box::new(Appending)).await?;
         if !replica.is_initialized().await {
