@@ -18,6 +18,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Numbers in `mi_option_t` of mimalloc 3, for which its crates have no names.
 const PURGE_DELAY: c_int = 15;
 const GENERIC_COLLECT: c_int = 34;
+const PAGE_MAX_RECLAIM: c_int = 41;
 /// Interval between two forced purges.
 const PURGE_EVERY: Duration = Duration::from_secs(1);
 
@@ -40,6 +41,9 @@ pub(crate) fn return_memory_sooner() {
         mi_option_set_default(PURGE_DELAY, 100);
         // Slow allocations of a thread between its collections.
         mi_option_set_default(GENERIC_COLLECT, 1_000);
+        // Pages of one size up to which a thread takes back those that it has filled. Others are free for all threads.
+        // Without a limit, each thread keeps as many pages as it has ever needed, and a busy node grows by 1 MiB a minute.
+        mi_option_set_default(PAGE_MAX_RECLAIM, 4);
     }
     static PURGER: Once = Once::new();
     // The server works without this thread.
@@ -63,6 +67,26 @@ fn purge_regularly() {
 mod tests {
     use super::*;
     use afdg_runtime::resident_bytes;
+    use std::ffi::{CStr, c_char};
+
+    unsafe extern "C" {
+        fn mi_options_print_out(out: unsafe extern "C" fn(*const c_char, *mut String), text: *mut String);
+    }
+
+    #[test]
+    fn the_numbers_of_options_are_those_of_this_mimalloc() {
+        unsafe extern "C" fn append(line: *const c_char, text: *mut String) {
+            // SAFETY: mimalloc passes a terminated string, and the pointer that it was given.
+            unsafe { (*text).push_str(&CStr::from_ptr(line).to_string_lossy()) }
+        }
+        return_memory_sooner();
+        let mut text = String::new();
+        // SAFETY: `text` outlives the call.
+        unsafe { mi_options_print_out(append, &raw mut text) };
+        for option in ["'purge_delay': 100 ", "'generic_collect': 1000 ", "'page_max_reclaim': 4 "] {
+            assert!(text.contains(option), "{option} is not in {text}");
+        }
+    }
 
     #[test]
     fn freed_memory_returns_although_no_thread_triggers_a_purge() {
