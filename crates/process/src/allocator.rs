@@ -67,22 +67,22 @@ fn purge_regularly() {
 mod tests {
     use super::*;
     use afdg_runtime::resident_bytes;
-    use std::ffi::{CStr, c_char};
+    use std::ffi::{CStr, c_char, c_void};
 
     unsafe extern "C" {
-        fn mi_options_print_out(out: unsafe extern "C" fn(*const c_char, *mut String), text: *mut String);
+        fn mi_options_print_out(out: unsafe extern "C" fn(*const c_char, *mut c_void), text: *mut c_void);
     }
 
     #[test]
     fn the_numbers_of_options_are_those_of_this_mimalloc() {
-        unsafe extern "C" fn append(line: *const c_char, text: *mut String) {
+        unsafe extern "C" fn append(line: *const c_char, text: *mut c_void) {
             // SAFETY: mimalloc passes a terminated string, and the pointer that it was given.
-            unsafe { (*text).push_str(&CStr::from_ptr(line).to_string_lossy()) }
+            unsafe { (*text.cast::<String>()).push_str(&CStr::from_ptr(line).to_string_lossy()) }
         }
         return_memory_sooner();
         let mut text = String::new();
         // SAFETY: `text` outlives the call.
-        unsafe { mi_options_print_out(append, &raw mut text) };
+        unsafe { mi_options_print_out(append, (&raw mut text).cast()) };
         for option in ["'purge_delay': 100 ", "'generic_collect': 1000 ", "'page_max_reclaim': 4 "] {
             assert!(text.contains(option), "{option} is not in {text}");
         }
