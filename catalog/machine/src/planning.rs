@@ -250,7 +250,7 @@ impl<'a> Plan<'a> {
         self.movable().filter(|id| !self.vanishing.contains(id))
     }
 
-    /// Returns the lasting regions whose rows no shift changes. A copy has to send changed rows again.
+    /// Returns the [`Self::lasting`] regions that are not in a shift. A move would have to copy shifted rows again.
     fn unshifted(&self) -> impl Iterator<Item = RegionId> {
         self.lasting().filter(|id| self.state.shift_of(*id).is_none())
     }

@@ -41,8 +41,9 @@ pub(crate) fn return_memory_sooner() {
         mi_option_set_default(PURGE_DELAY, 100);
         // Slow allocations of a thread between its collections.
         mi_option_set_default(GENERIC_COLLECT, 1_000);
-        // Pages of one size up to which a thread takes back those that it has filled. Others are free for all threads.
-        // Without a limit, each thread keeps as many pages as it has ever needed, and a busy node grows by 1 MiB a minute.
+        // A thread gives up a page when it is full, and reclaims it when it frees a block in it. With this limit, it does
+        // not reclaim if it owns more than four pages of that size class, so any thread can reuse the page. By default,
+        // the process's memory approaches the sum of all threads' peaks.
         mi_option_set_default(PAGE_MAX_RECLAIM, 4);
     }
     static PURGER: Once = Once::new();

@@ -18,13 +18,13 @@ use std::{
 };
 use tokio::{runtime::Handle, sync::oneshot};
 
-/// As in tokio's pool. Further work waits.
+/// Maximum number of threads, the same as in tokio's pool. Further jobs are queued.
 const THREADS_MAX: usize = 512;
 /// A thread ends after this long without work.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 
-/// Like tokio's `spawn_blocking`, work runs within the caller's runtime, and even if the caller is cancelled. But that runtime
-/// waits for it neither when it is dropped nor while its clock is paused.
+/// Like tokio's `spawn_blocking`, work runs within the caller's runtime, and even if the caller is cancelled. Unlike there,
+/// dropping the runtime does not wait for the work, and a paused clock advances while it runs.
 pub(crate) struct ThreadPool(Arc<Shared>);
 
 struct Shared {
@@ -36,7 +36,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     threads: usize,
-    /// The last one has worked most recently. Empty unless `waiting` is.
+    /// A stack of idle threads, with the most recently used one on top. Empty while jobs are waiting.
     idle: Vec<(ThreadId, mpsc::Sender<Job>)>,
     waiting: VecDeque<Job>,
 }
@@ -103,7 +103,7 @@ impl Shared {
         while let Some(Job { work, runtime, ended }) = next.or_else(|| self.wait(id, &jobs)) {
             let _entered = runtime.enter();
             let result = catch_unwind(AssertUnwindSafe(work));
-            // Before the caller learns of the end, so that its next job finds this thread.
+            // Become idle before sending the result, so that the caller's next job reuses this thread.
             next = next_or_idle();
             // The caller may have been cancelled.
             let _ = ended.send(result.map_err(|_| io::Error::other("blocking work has panicked")));

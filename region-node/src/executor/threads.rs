@@ -63,7 +63,7 @@ impl HandlerThreads {
                 Ok((_, Some(output))) => return output,
                 // It may have been woken meanwhile: it is polled again at once.
                 Ok((again, None)) => handler = again,
-                // The handler is lost, so the turn ends by its time limit.
+                // The poll panicked or got no thread, and the handler was dropped. The caller's timeout applies.
                 Err(()) => return std::future::pending().await,
             }
         }
