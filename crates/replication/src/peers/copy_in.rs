@@ -1,6 +1,10 @@
 //! Receives a copy of another server's rows, with their segments.
 
-use super::{copy_out::UNKNOWN_COPY, link::Links, service::OTHER_SERVER};
+use super::{
+    copy_out::{BATCH_PARTS_MAX, PART_BYTES, UNKNOWN_COPY},
+    link::Links,
+    service::OTHER_SERVER,
+};
 use crate::{
     codec,
     disk_space::{DiskLevel, DiskSpace},
@@ -10,9 +14,11 @@ use crate::{
 };
 use afdg_proto::pb::internal::{CopiedRows, CopyRowsRequest};
 use afdg_runtime::{Blocking, blocking};
+use bytes::Bytes;
+use futures::{FutureExt, Stream, StreamExt};
 use std::{io, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Streaming;
+use tonic::Status;
 
 /// Timeout for the next part.
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
@@ -66,6 +72,14 @@ enum Interrupted {
     /// The copy can continue.
     Lost(String),
     Failed(String),
+}
+
+/// What follows a batch of parts.
+enum After {
+    More,
+    /// The copy is complete, and corresponds to this position.
+    Position(SnapshotMeta),
+    End,
 }
 
 impl CopyIn {
@@ -191,34 +205,29 @@ impl CopyIn {
             let is_gone = why.contains(UNKNOWN_COPY) || why.contains(OTHER_SERVER);
             if self.received == 0 || is_gone { Interrupted::Failed(why) } else { Interrupted::Lost(why) }
         })?;
-        while let Some(part) = next_part(&mut parts).await? {
-            if part.part != self.received + 1 {
-                let why = format!("part {} came after part {}", part.part, self.received);
-                return Err(Interrupted::Lost(why));
+        loop {
+            let mut ranges = Vec::new();
+            let after = take_batch(&mut parts, self.received, &mut ranges).await;
+            if !ranges.is_empty() {
+                self.write(ranges).await?;
             }
-            if !part.meta.is_empty() {
-                let meta = codec::decode_snapshot_meta(&part.meta);
-                return meta.map(Some).map_err(|error| Interrupted::Failed(error.to_string()));
-            }
-            self.write(part).await?;
-            self.received += 1;
-            self.used_at = Instant::now();
-            if until.is_some_and(|until| Instant::now() >= until) {
-                return Ok(None);
+            match after? {
+                After::More if until.is_some_and(|until| Instant::now() >= until) => return Ok(None),
+                After::More => {}
+                After::Position(meta) => return Ok(Some(meta)),
+                After::End => break,
             }
         }
         if until.is_none() { Err(Interrupted::Lost("it broke off".to_owned())) } else { Ok(None) }
     }
 
-    async fn write(&mut self, part: CopiedRows) -> Result<(), Interrupted> {
+    async fn write(&mut self, ranges: Vec<Bytes>) -> Result<(), Interrupted> {
         if self.receiving.disk_space.level() == DiskLevel::Exhausted {
             return Err(Interrupted::Failed("the disk of this server is full".to_owned()));
         }
-        if crc32c::crc32c(&part.range) != part.checksum {
-            return Err(Interrupted::Lost(format!("the checksum of part {} does not match", part.part)));
-        }
         let failed = |error: &dyn std::fmt::Display| Interrupted::Failed(error.to_string());
-        self.bytes_not_durable += part.range.len();
+        let parts = ranges.len() as u64;
+        self.bytes_not_durable += ranges.iter().map(Bytes::len).sum::<usize>();
         let is_due = self.bytes_not_durable >= DURABLE_EVERY_BYTES;
         if is_due {
             self.bytes_not_durable = 0;
@@ -228,9 +237,12 @@ impl CopyIn {
         };
         let store = Arc::clone(&self.receiving.store);
         let write = move || {
-            let range = codec::decode_range(&part.range).map_err(|error| error.to_string())?;
-            let of_segments = SegmentsIn::rows_of(&range);
-            rows.put_range(range).map_err(|error| error.to_string())?;
+            let mut of_segments = Vec::new();
+            for range in ranges {
+                let range = codec::decode_range(&range).map_err(|error| error.to_string())?;
+                of_segments.push(SegmentsIn::rows_of(&range));
+                rows.put_range(range).map_err(|error| error.to_string())?;
+            }
             if is_due {
                 store.make_durable().map_err(|error| error.to_string())?;
             }
@@ -240,19 +252,81 @@ impl CopyIn {
         let (rows, of_segments) = written.map_err(Interrupted::Failed)?;
         self.rows = Some(rows);
         if let Some(segments) = &mut self.segments {
-            segments.note_rows(of_segments);
+            of_segments.into_iter().for_each(|rows| segments.note_rows(rows));
         }
+        self.received += parts;
+        self.used_at = Instant::now();
         Ok(())
     }
 }
 
-async fn next_part(parts: &mut Streaming<CopiedRows>) -> Result<Option<CopiedRows>, Interrupted> {
-    match timeout(PART_TIMEOUT, parts.message()).await {
-        Ok(Ok(part)) => Ok(part),
-        Ok(Err(status)) if status.code() == tonic::Code::InvalidArgument => {
-            Err(Interrupted::Failed(status.message().to_owned()))
+/// Waits for the part after the first `received` ones, and takes those that have arrived with it. Their encoded ranges are
+/// added to the empty `ranges`, and are valid even if an error follows them.
+async fn take_batch(
+    parts: &mut (impl Stream<Item = Result<CopiedRows, Status>> + Unpin),
+    received: u64,
+    ranges: &mut Vec<Bytes>,
+) -> Result<After, Interrupted> {
+    let first = timeout(PART_TIMEOUT, parts.next()).await;
+    let mut next = first.map_err(|_| Interrupted::Lost(format!("no rows came for {PART_TIMEOUT:?}")))?;
+    let mut bytes = 0;
+    while let Some(part) = next {
+        let part = part.map_err(|status| match status.code() {
+            tonic::Code::InvalidArgument => Interrupted::Failed(status.message().to_owned()),
+            _ => Interrupted::Lost(status.message().to_owned()),
+        })?;
+        let last = received + ranges.len() as u64;
+        if part.part != last + 1 {
+            return Err(Interrupted::Lost(format!("part {} came after part {last}", part.part)));
         }
-        Ok(Err(status)) => Err(Interrupted::Lost(status.message().to_owned())),
-        Err(_) => Err(Interrupted::Lost(format!("no rows came for {PART_TIMEOUT:?}"))),
+        if !part.meta.is_empty() {
+            let meta = codec::decode_snapshot_meta(&part.meta);
+            return meta.map(After::Position).map_err(|error| Interrupted::Failed(error.to_string()));
+        }
+        if crc32c::crc32c(&part.range) != part.checksum {
+            return Err(Interrupted::Lost(format!("the checksum of part {} does not match", part.part)));
+        }
+        bytes += part.range.len();
+        ranges.push(part.range);
+        if bytes >= PART_BYTES || ranges.len() == BATCH_PARTS_MAX {
+            return Ok(After::More);
+        }
+        let Some(arrived) = parts.next().now_or_never() else { return Ok(After::More) };
+        next = arrived;
+    }
+    Ok(After::End)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::stream;
+
+    fn part(part: u64, bytes: usize) -> CopiedRows {
+        let range = Bytes::from(vec![0; bytes]);
+        CopiedRows { part, checksum: crc32c::crc32c(&range), range, meta: Bytes::new() }
+    }
+
+    #[tokio::test]
+    async fn a_batch_has_the_parts_that_have_arrived_up_to_its_limits() {
+        for (arrived, bytes, expected) in [(3, 10, 3), (1_000, 10, BATCH_PARTS_MAX), (3, PART_BYTES, 1)] {
+            let parts = stream::iter(1..=arrived).map(|number| Ok(part(number, bytes)));
+            let mut ranges = Vec::new();
+            let after = take_batch(&mut parts.chain(stream::pending()), 0, &mut ranges).await;
+            assert!(matches!(after, Ok(After::More)));
+            assert_eq!(ranges.len(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_parts_before_a_fault_are_kept() {
+        let damaged = CopiedRows { checksum: 0, ..part(10, 10) };
+        for fault in [Ok(damaged), Ok(part(11, 10)), Err(Status::unavailable("lost"))] {
+            let mut parts = stream::iter([Ok(part(8, 10)), Ok(part(9, 10)), fault, Ok(part(11, 10))]);
+            let mut ranges = Vec::new();
+            let after = take_batch(&mut parts, 7, &mut ranges).await;
+            assert!(matches!(after, Err(Interrupted::Lost(_))));
+            assert_eq!(ranges.len(), 2);
+        }
     }
 }

@@ -14,7 +14,7 @@ use afdg_types::{
     planted::{Bug, planted},
 };
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,
@@ -28,7 +28,10 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 /// Target size of one part.
-const PART_BYTES: usize = 1024 * 1024;
+pub(super) const PART_BYTES: usize = 1024 * 1024;
+/// Maximum number of small parts that are read, or written, in one change of threads. On a busy machine, each change can take
+/// milliseconds, and scattered changed rows make thousands of parts.
+pub(super) const BATCH_PARTS_MAX: usize = 256;
 /// A copy whose receiver does not continue it for this long is discarded.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The log is kept for this long after a copy is complete, so that the receiver can get the following entries.
@@ -62,7 +65,7 @@ struct Rate {
 
 /// One copy.
 struct CopyOut {
-    /// `None` while a part is being read, and after the last part.
+    /// `None` while parts are being read, and after the last part.
     rows: Option<RowCopy>,
     /// Mark of the copied rows, once the last round has begun.
     mark: Option<Bytes>,
@@ -84,7 +87,7 @@ fn without_replies(mut range: CopiedRange) -> CopiedRange {
 }
 
 enum Next {
-    Part(CopiedRows),
+    Parts(Vec<CopiedRows>),
     /// The receiver has all parts that it has asked for.
     End,
     /// The receiver has to confirm the parts before it gets more.
@@ -139,26 +142,27 @@ impl CopiesOut {
     ) -> Result<impl Stream<Item = Result<CopiedRows, Status>> + Send + 'static, Status> {
         let (copy, stream) = self.open(request, rows).map_err(refuse)?;
         let (this, complete) = (self.clone(), request.complete);
-        Ok(futures::stream::unfold(Some(copy), move |copy| {
+        let batches = futures::stream::unfold(Some(copy), move |copy| {
             let this = this.clone();
             async move {
                 let copy = copy?;
                 match this.next(&copy, stream, complete).await {
-                    Ok(Next::Part(part)) => {
-                        let is_last = !part.meta.is_empty();
-                        Some((Ok(part), (!is_last).then_some(copy)))
+                    Ok(Next::Parts(parts)) => {
+                        let is_last = parts.iter().any(|part| !part.meta.is_empty());
+                        Some((parts.into_iter().map(Ok).collect(), (!is_last).then_some(copy)))
                     }
                     Ok(Next::End) => None,
                     Ok(Next::Unconfirmed) => {
-                        Some((Err(Status::unavailable("continue the copy with a new request")), None))
+                        Some((vec![Err(Status::unavailable("continue the copy with a new request"))], None))
                     }
                     Err(error) => {
                         tracing::warn!(%error, "rows could not be copied to another server");
-                        Some((Err(refuse(error.to_string())), None))
+                        Some((vec![Err(refuse(error.to_string()))], None))
                     }
                 }
             }
-        }))
+        });
+        Ok(batches.flat_map(futures::stream::iter))
     }
 
     /// Returns the copy, and the number of the stream that sends it from now on.
@@ -205,17 +209,13 @@ impl CopiesOut {
             let Some(rows) = rows else { return Ok(Next::End) };
             // Returns the rows to the copy even if this stream is dropped meanwhile.
             let reading = Arc::clone(copy);
-            let read = blocking(&self.threads, move || read_part(&reading, rows));
-            if let Some((range, part, is_last_round)) =
-                read.await.map_err(|error| RowsError(error.to_string()))??
-            {
-                let range = if planted(Bug::SnapshotWithoutReplies) { without_replies(range) } else { range };
-                let range = codec::encode_range(&range);
+            let read = blocking(&self.threads, move || read_parts(&reading, rows));
+            let (parts, is_last_round) = read.await.map_err(|error| RowsError(error.to_string()))??;
+            if !parts.is_empty() {
                 if !is_last_round {
-                    self.rate.wait(range.len()).await;
+                    self.rate.wait(parts.iter().map(|part| part.range.len()).sum()).await;
                 }
-                let checksum = crc32c::crc32c(&range);
-                return Ok(Next::Part(CopiedRows { part, range, checksum, meta: Bytes::new() }));
+                return Ok(Next::Parts(parts));
             }
             let mut copy = copy.lock();
             let rows = if copy.stream == stream { copy.rows.take() } else { None };
@@ -224,7 +224,7 @@ impl CopiesOut {
                 // Drops the rows, and with them the snapshot.
                 copy.is_complete = true;
                 let part = copy.parts() + 1;
-                return Ok(Next::Part(CopiedRows { part, meta, ..CopiedRows::default() }));
+                return Ok(Next::Parts(vec![CopiedRows { part, meta, ..CopiedRows::default() }]));
             }
             if complete {
                 let mark = rows.begin_last()?;
@@ -238,19 +238,27 @@ impl CopiesOut {
     }
 }
 
-/// Reads the next range, and returns `rows` to the copy. Returns the range, the number of its part, and whether it belongs
-/// to the last round. Blocks.
-fn read_part(
-    copy: &Mutex<CopyOut>,
-    mut rows: RowCopy,
-) -> Result<Option<(CopiedRange, u64, bool)>, RowsError> {
-    let range = rows.next_range(PART_BYTES)?;
+/// Reads the next parts, which have about [`PART_BYTES`] in all, and returns `rows` to the copy. Returns the parts, and
+/// whether they belong to the last round. Blocks.
+fn read_parts(copy: &Mutex<CopyOut>, mut rows: RowCopy) -> Result<(Vec<CopiedRows>, bool), RowsError> {
+    let parts_max = BATCH_PARTS_MAX.min(STREAM_PARTS_MAX - copy.lock().sent.len());
+    let (mut ranges, mut bytes) = (Vec::new(), 0);
+    while ranges.len() < parts_max
+        && bytes < PART_BYTES
+        && let Some(range) = rows.next_range(PART_BYTES - bytes)?
+    {
+        let range = if planted(Bug::SnapshotWithoutReplies) { without_replies(range) } else { range };
+        let encoded = codec::encode_range(&range);
+        bytes += encoded.len();
+        ranges.push(((range.from, range.to), crc32c::crc32c(&encoded), encoded));
+    }
     let mut copy = copy.lock();
     copy.rows = Some(rows);
-    Ok(range.map(|range| {
-        copy.sent.push((range.from.clone(), range.to.clone()));
-        (range, copy.parts(), copy.mark.is_some())
-    }))
+    let parts = ranges.into_iter().map(|(keys, checksum, range)| {
+        copy.sent.push(keys);
+        CopiedRows { part: copy.parts(), range, checksum, meta: Bytes::new() }
+    });
+    Ok((parts.collect(), copy.mark.is_some()))
 }
 
 /// The error for a receiver that continues a copy which this server does not have. The receiver starts again.
@@ -300,7 +308,6 @@ mod tests {
     use crate::row_store::{CheckpointStore, MemoryStore};
     use afdg_runtime::TokioBlocking;
     use afdg_types::Rows;
-    use futures::StreamExt;
     use std::collections::BTreeMap;
     use tokio::time::timeout;
 
@@ -362,6 +369,27 @@ mod tests {
     #[tokio::test]
     async fn a_copy_with_many_parts_remembers_only_the_unconfirmed_ones() {
         Copied::with_changes(2 * STREAM_PARTS_MAX + 1).await.complete().await;
+    }
+
+    #[derive(Default)]
+    struct CountingThreads(AtomicU64);
+
+    #[async_trait::async_trait]
+    impl Blocking for CountingThreads {
+        async fn run(&self, work: Box<dyn FnOnce() + Send>) -> std::io::Result<()> {
+            self.0.fetch_add(1, Relaxed);
+            TokioBlocking.run(work).await
+        }
+    }
+
+    #[tokio::test]
+    async fn small_parts_share_a_change_of_threads() {
+        let mut copied = Copied::with_changes(2 * STREAM_PARTS_MAX + 1).await;
+        let threads = Arc::new(CountingThreads::default());
+        copied.copies.threads = threads.clone();
+        copied.complete().await;
+        // One for each of three streams, and one each to find the end of the first and of the last round.
+        assert_eq!(threads.0.load(Relaxed), 5);
     }
 
     #[tokio::test]

@@ -25,8 +25,8 @@ const LAST_RANGES_MAX: usize = 2_000;
 /// Maximum number of rounds over changed ranges before the last one, for rows that change faster than they are copied.
 const ROUNDS_MAX: usize = 8;
 
-/// Two changed ranges share a part if the rows between them are smaller than this. Another part would cost the receiver
-/// a change of threads, and a block.
+/// Two changed ranges share a part if the rows between them are smaller than this. Another part would make the receiver
+/// rewrite a block again.
 const GAP_BYTES_MAX: usize = 4 * 1024;
 
 /// Number of rows that are read first for a range. It doubles with every read, so few large values are read in vain.
