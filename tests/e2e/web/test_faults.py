@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import itertools
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,8 @@ EXTENSION = "extension-2"
 CHANGE_PAUSE_SECONDS = 0.02
 # Changes between two faults.
 CHANGES = 20
+# Longer than the `retry` of server-sent events, so that each client finds the extension absent.
+DOWN_SECONDS = 3
 
 
 @pytest.mark.release
@@ -31,7 +34,8 @@ def test_streams_miss_nothing_during_faults(afdg: Path) -> None:
         show = Show(grid, key_that_a_split_shifts(grid))
         with open_channel(grid, EXTENSION) as channel:
             resuming = [
-                Node(grid, "event-source", "event-source", url_of(grid, path_of(show), EXTENSION)),
+                # Node 20's own `EventSource` gives up after one refused connection.
+                Node(grid, "event-source", "event-source-package", url_of(grid, path_of(show), EXTENSION)),
                 Node(grid, "connect", "connect", url_of(grid, "", EXTENSION), show.key),
                 Grpcio(grid, channel, show),
             ]
@@ -93,6 +97,7 @@ def restart_the_extension(grid: Grid, show: Show, is_orderly: bool) -> None:
         grid.running[EXTENSION].terminate()
         assert grid.running[EXTENSION].wait(SECONDS_MAX) == 0
     grid.kill(EXTENSION)
+    time.sleep(DOWN_SECONDS)
     wait_for_changes(grid, show)
     grid.start(EXTENSION)
 

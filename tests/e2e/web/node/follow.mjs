@@ -1,11 +1,13 @@
 // Follows the changes of a show, also after interruptions. Prints each event as a line: [KIND, DATA].
 //
 //   follow.mjs event-source URL
+//   follow.mjs event-source-package URL
 //   follow.mjs connect BASE_URL SHOW [TOKEN]
 
 import { setTimeout } from "node:timers/promises";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { codeToString } from "@connectrpc/connect/protocol-connect";
+import { EventSource as PackageEventSource } from "eventsource";
 import { clientsOf } from "./services.mjs";
 
 const RETRY_MS = 100;
@@ -14,8 +16,8 @@ const TRANSIENT = [Code.Unavailable, Code.Aborted, Code.Canceled, Code.Internal]
 
 const print = (kind, data = null) => console.log(JSON.stringify([kind, data]));
 
-function withEventSource(url) {
-  const source = new EventSource(url);
+function withEventSource(Source, url) {
+  const source = new Source(url);
   source.onopen = () => print("open");
   for (const kind of ["message", "end", "failure"]) {
     source.addEventListener(kind, (event) => print(kind, JSON.parse(event.data)));
@@ -46,4 +48,9 @@ async function withConnect(baseUrl, show, token) {
 }
 
 const [client, ...rest] = process.argv.slice(2);
-await { "event-source": withEventSource, connect: withConnect }[client](...rest);
+const clients = {
+  "event-source": (url) => withEventSource(EventSource, url),
+  "event-source-package": (url) => withEventSource(PackageEventSource, url),
+  connect: withConnect,
+};
+await clients[client](...rest);
