@@ -74,11 +74,13 @@ enum Interrupted {
     Failed(String),
 }
 
-/// What follows a batch of parts.
+/// The state of the stream after [`take_batch`] has taken its parts.
 enum After {
+    /// The stream is still open.
     More,
     /// The copy is complete, and corresponds to this position.
     Position(SnapshotMeta),
+    /// The sender has closed the stream without completing the copy.
     End,
 }
 

@@ -29,8 +29,8 @@ use tonic::Status;
 
 /// Target size of one part.
 pub(super) const PART_BYTES: usize = 1024 * 1024;
-/// Maximum number of small parts that are read, or written, in one change of threads. On a busy machine, each change can take
-/// milliseconds, and scattered changed rows make thousands of parts.
+/// Maximum number of small parts that one blocking task reads or writes. Scattered changes make thousands of parts, and on a
+/// busy machine each task can wait milliseconds for its thread.
 pub(super) const BATCH_PARTS_MAX: usize = 256;
 /// A copy whose receiver does not continue it for this long is discarded.
 const IDLE_MAX: Duration = Duration::from_secs(60);
