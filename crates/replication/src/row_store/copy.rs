@@ -6,8 +6,12 @@
 //! at this last round. Migrations of running virtual machines work in the same way (Clark et al., Live Migration of
 //! Virtual Machines, NSDI 2005).
 
-use super::{RowSnapshot, RowStore, merge};
-use afdg_types::{Rows, RowsError};
+use super::{
+    RowSnapshot, RowStore,
+    copy_reads::{GAP_BYTES_MAX, read_from, read_ranges},
+    merge,
+};
+use afdg_types::RowsError;
 use bytes::Bytes;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -22,17 +26,8 @@ const CHANGED_RANGES_MAX: usize = 50_000;
 const EARLY_RANGES: usize = CHANGED_RANGES_MAX / 4;
 /// The last round begins when no more than this number of ranges has changed.
 const LAST_RANGES_MAX: usize = 2_000;
-/// Maximum number of rounds over changed ranges before the last one, for rows that change faster than they are copied.
+/// Maximum number of rounds over changed ranges before the last one.
 const ROUNDS_MAX: usize = 8;
-
-/// Two changed ranges share a part if the rows between them are smaller than this. Another part would make the receiver
-/// rewrite a block again.
-const GAP_BYTES_MAX: usize = 4 * 1024;
-
-/// Number of rows that are read first for a range. It doubles with every read, so few large values are read in vain.
-const READ_ROWS_MIN: usize = 2;
-/// Maximum number of rows that are read at once. Their values may be large.
-const READ_ROWS_MAX: usize = 16;
 
 /// All rows in a range of keys, as of one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +39,7 @@ pub struct CopiedRange {
 }
 
 impl CopiedRange {
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.rows.iter().map(|(key, value)| key.len() + value.len()).sum()
     }
 
@@ -116,6 +111,9 @@ pub struct RowCopy {
     /// Ranges of the current round over changed keys.
     changed: VecDeque<(Bytes, Option<Bytes>)>,
     rounds: usize,
+    /// The work of the current round so far, and of the one before, in bytes.
+    work: usize,
+    work_before: usize,
     /// The snapshot of the last round.
     last: Option<RowSnapshot>,
 }
@@ -134,6 +132,8 @@ impl RowStore {
             owed_bytes: 0,
             changed: VecDeque::new(),
             rounds: 0,
+            work: 0,
+            work_before: usize::MAX,
             last: None,
         }
     }
@@ -143,6 +143,19 @@ impl RowCopy {
     /// Returns the next range, or `None` if only the last round is left: see [`Self::begin_last`]. The rows have about
     /// `bytes_target` bytes, and at least one row. Blocks.
     pub fn next_range(&mut self, bytes_target: usize) -> Result<Option<CopiedRange>, RowsError> {
+        let range = self.read(bytes_target)?;
+        // However small a range is, both servers handle a block for it.
+        self.work += range.as_ref().map_or(0, |range| range.bytes() + GAP_BYTES_MAX);
+        Ok(range)
+    }
+
+    /// Returns `true` if the round that has just ended was at least a quarter shorter than the one before. Otherwise, rows
+    /// change about as fast as they are copied, and further rounds would not shorten the last one.
+    fn is_catching_up(&self) -> bool {
+        self.work <= self.work_before / 4 * 3
+    }
+
+    fn read(&mut self, bytes_target: usize) -> Result<Option<CopiedRange>, RowsError> {
         if !self.early.is_empty() {
             let range = read_ranges(&*self.store, &mut self.early, bytes_target)?;
             self.owed_bytes += range.as_ref().map_or(0, CopiedRange::bytes);
@@ -154,13 +167,13 @@ impl RowCopy {
                 let is_due = changes.ranges.len() >= EARLY_RANGES && self.owed_bytes == 0;
                 if is_due { std::mem::take(&mut changes.ranges) } else { BTreeMap::new() }
             })?);
-            let (range, next) = read_range(&*self.store, from, None, bytes_target)?;
+            let (range, next) = read_from(&*self.store, from, bytes_target)?;
             self.next = next;
             self.owed_bytes = self.owed_bytes.saturating_sub(range.bytes());
             return Ok(Some(range));
         }
         if self.last.is_none() && self.changed.is_empty() {
-            let is_last = self.rounds == ROUNDS_MAX;
+            let is_last = self.rounds == ROUNDS_MAX || !self.is_catching_up();
             let ranges = self.with_changes(|changes| {
                 let are_few = changes.ranges.len() <= LAST_RANGES_MAX;
                 if is_last || are_few { BTreeMap::new() } else { std::mem::take(&mut changes.ranges) }
@@ -169,6 +182,7 @@ impl RowCopy {
                 return Ok(None);
             }
             self.rounds += 1;
+            self.work_before = std::mem::take(&mut self.work);
             self.changed = exclusive(ranges);
         }
         match &self.last {
@@ -220,80 +234,11 @@ fn exclusive(ranges: BTreeMap<Bytes, Bytes>) -> VecDeque<(Bytes, Option<Bytes>)>
     ranges.into_iter().map(|(first, last)| (first, Some(merge::after(&last).into()))).collect()
 }
 
-/// Takes the first of `ranges`, and those that follow it closely, and reads them as one. `None` if there is no range.
-fn read_ranges(
-    rows: &dyn Rows,
-    ranges: &mut VecDeque<(Bytes, Option<Bytes>)>,
-    bytes_target: usize,
-) -> Result<Option<CopiedRange>, RowsError> {
-    let Some((from, _)) = ranges.front() else { return Ok(None) };
-    let (mut joined, mut bytes) = (CopiedRange { from: from.clone(), to: None, rows: Vec::new() }, 0);
-    while let Some((from, to)) = ranges.pop_front() {
-        let (range, rest) = read_range(rows, from, to.clone(), bytes_target - bytes)?;
-        bytes += range.bytes();
-        joined.to = range.to;
-        joined.rows.extend(range.rows);
-        if let Some(rest) = rest {
-            ranges.push_front((rest, to));
-            break;
-        }
-        // Repeated ranges are out of order.
-        let (Some(end), Some((next, _))) = (&joined.to, ranges.front()) else { break };
-        if next < end {
-            break;
-        }
-        if next > end {
-            let (gap, rest) = read_range(rows, end.clone(), Some(next.clone()), GAP_BYTES_MAX)?;
-            bytes += gap.bytes();
-            if rest.is_some() || gap.bytes() > GAP_BYTES_MAX || bytes >= bytes_target {
-                break;
-            }
-            joined.rows.extend(gap.rows);
-        } else if bytes >= bytes_target {
-            break;
-        }
-    }
-    Ok(Some(joined))
-}
-
-/// Reads rows from `from` on until they have `bytes_target` bytes. Returns them with the range that they cover, and the
-/// start of the rest, if there is any.
-///
-/// The result has at most one row more than fits into `bytes_target`.
-fn read_range(
-    rows: &dyn Rows,
-    from: Bytes,
-    to: Option<Bytes>,
-    bytes_target: usize,
-) -> Result<(CopiedRange, Option<Bytes>), RowsError> {
-    let mut range = CopiedRange { from: from.clone(), to: to.clone(), rows: Vec::new() };
-    let (mut next, mut bytes, mut read_rows) = (from, 0, READ_ROWS_MIN);
-    loop {
-        let page = rows.scan(&next, to.as_deref(), read_rows)?;
-        let is_last = page.len() < read_rows;
-        let mut page = page.into_iter();
-        while bytes < bytes_target
-            && let Some((key, value)) = page.next()
-        {
-            next = merge::after(&key).into();
-            bytes += key.len() + value.len();
-            range.rows.push((key, value));
-        }
-        if is_last && page.len() == 0 {
-            return Ok((range, None));
-        }
-        if bytes >= bytes_target {
-            range.to = Some(next.clone());
-            return Ok((range, Some(next)));
-        }
-        read_rows = (2 * read_rows).min(READ_ROWS_MAX);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::row_store::{CheckpointStore, MemoryStore};
+    use afdg_types::Rows;
 
     fn key(number: u32) -> Bytes {
         Bytes::copy_from_slice(&number.to_be_bytes())
@@ -415,6 +360,27 @@ mod tests {
             store.write(changes.collect(), mark(1));
         }
         assert!(copied > ROWS as usize);
+    }
+
+    #[test]
+    fn rounds_continue_only_while_they_become_shorter() {
+        // Numbers of rows that change during each round, and the number of rounds before the last one.
+        let falling: &[u32] = &[20_000, 10_000, 5_000, 2_500, 1_250];
+        for (changes, rounds) in [(falling, 4), (&[20_000; 9], 2), (&[40_000; 9], 1)] {
+            let store = store_with(40_000);
+            let (mut copy, mut received) = (store.begin_copy(), Received::default());
+            while let Some(range) = copy.next_range(1 << 20).unwrap() {
+                received.put(range);
+                let rows = (0..changes[copy.rounds]).map(|at| (key(at), Some(key(copy.rounds as u32))));
+                store.write(rows.collect(), mark(1));
+            }
+            assert_eq!(copy.rounds, rounds);
+            copy.begin_last().unwrap();
+            while let Some(range) = copy.next_range(1 << 20).unwrap() {
+                received.put(range);
+            }
+            assert!(received.0.into_iter().eq(store.scan(b"", None, usize::MAX).unwrap()));
+        }
     }
 
     /// A range has to fit into one message, whatever the sizes of its values are.

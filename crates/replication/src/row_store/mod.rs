@@ -18,6 +18,7 @@ mod blocks;
 mod checkpoint;
 mod compaction;
 mod copy;
+mod copy_reads;
 mod database;
 pub(crate) mod decoders;
 mod gaps;
