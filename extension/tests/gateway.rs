@@ -46,6 +46,8 @@ use tonic_reflection::pb::v1::{
     server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
 };
 
+#[path = "gateway/bulk_calls.rs"]
+mod bulk_calls;
 #[path = "gateway/call_many.rs"]
 mod call_many;
 #[path = "gateway/connections.rs"]

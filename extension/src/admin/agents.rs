@@ -4,6 +4,7 @@ use crate::{
     access::signed,
     admin::{
         activity, blocked_agents,
+        bulk_calls::call_each,
         cluster::{time_for, with_versions},
         inspection, redact,
         region_questions::{Position, bounded, listing},
@@ -27,21 +28,18 @@ use afdg_proto::{
     status::{of_call_error, of_grid_error},
 };
 use afdg_region_client::RegionClient;
-use afdg_router::{OutgoingMessage, Router, change_at_slot_leader, unknown_type};
+use afdg_router::{Router, change_at_slot_leader, unknown_type};
 use afdg_types::{
     AgentRef, CallError, DELETE_METHOD, GridError, MessageId, MessageIdError, Reason, RegionId, Slot,
     limits::{CANCEL_MESSAGES_MAX, LIST_AGENTS_MAX},
     topics::is_system_type,
 };
 use bytes::Bytes;
-use futures::StreamExt;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 const PAGE_SIZE_DEFAULT: u32 = 100;
 
-/// Agents that one request deletes or imports at the same time.
-const CALLS_AT_ONCE: usize = 64;
 const SAMPLED_AGENTS_DEFAULT: u32 = 1_000;
 const SAMPLED_AGENTS_MAX: u32 = 10_000;
 
@@ -314,18 +312,4 @@ pub(super) fn readable(caller: &Caller, agent: &str) -> Result<AgentRef, GridErr
     let agent = key_field::parse_agent(agent)?;
     caller.access.check_read(&caller.who, agent.as_str())?;
     Ok(agent)
-}
-
-/// Calls a built-in method of each agent. Returns the agents whose calls have failed, with the errors.
-pub(crate) async fn call_each(
-    router: &Router,
-    method: &'static str,
-    requests: Vec<(AgentRef, Bytes)>,
-    until: Instant,
-) -> Vec<(String, String)> {
-    let calls = requests.into_iter().map(|(agent, request)| async move {
-        let message = OutgoingMessage::call(agent.clone(), method, request, router.new_message_id(), until);
-        router.call(message).await.err().map(|error| (agent.to_string(), error.to_string()))
-    });
-    futures::stream::iter(calls).buffered(CALLS_AT_ONCE).filter_map(std::future::ready).collect().await
 }

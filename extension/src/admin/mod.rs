@@ -4,6 +4,7 @@ pub(crate) mod activity;
 pub(crate) mod agents;
 pub(crate) mod backups;
 pub(crate) mod blocked_agents;
+mod bulk_calls;
 pub(crate) mod cluster;
 pub(crate) mod data;
 pub(crate) mod dead_letters;

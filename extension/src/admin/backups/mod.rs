@@ -8,7 +8,7 @@ mod snapshot;
 
 use crate::{
     access::signed,
-    admin::{agents::call_each, cluster::time_for},
+    admin::{bulk_calls::call_each, cluster::time_for},
     grpc::key_field::{check_public, parse_agent},
 };
 use afdg_catalog_client::{CatalogClient, Routes};
