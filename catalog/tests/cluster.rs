@@ -71,7 +71,8 @@ impl Catalog {
         let world = World::real();
         let mut listeners: BTreeMap<u64, Box<dyn Listener>> = BTreeMap::new();
         for id in 1..=size {
-            listeners.insert(id, world.net.bind("127.0.0.1:0", Audience::Servers).await.unwrap());
+            let address = afdg_test_waiting::reserved_address().unwrap();
+            listeners.insert(id, world.net.bind(&address, Audience::Servers).await.unwrap());
         }
         let address = |listener: &dyn Listener| listener.local_address().unwrap().to_string();
         let servers: BTreeMap<u64, String> = listeners.iter().map(|(id, l)| (*id, address(&**l))).collect();

@@ -1,6 +1,10 @@
-//! Waits for conditions in tests. A separate crate, so that tests of any crate can use it without building the servers.
+//! Waits for conditions in tests, and reserves ports. A separate crate, so that tests of any crate can use it without
+//! building the servers.
+
+mod ports;
 
 pub use anyhow::{Result, ensure};
+pub use ports::reserved_address;
 
 use anyhow::{Context, anyhow};
 use std::time::Duration;

@@ -153,9 +153,7 @@ impl GroupHandler for OnlyRows {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_replica_does_not_start_without_its_rows() {
     let folder = tempfile::tempdir().unwrap();
-    let listener = TcpNet.bind("127.0.0.1:0", Audience::Servers).await.unwrap();
-    let addresses = BTreeMap::from([(1, listener.local_address().unwrap().to_string())]);
-    drop(listener);
+    let addresses = BTreeMap::from([(1, afdg_test_waiting::reserved_address().unwrap())]);
     let server = Server::start(folder.path(), 1, &addresses).await.unwrap();
     server.replica.initialize(addresses.keys().copied().collect()).await.unwrap();
     let group = Group { folder, addresses, up: vec![server] };

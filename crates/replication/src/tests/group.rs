@@ -6,6 +6,7 @@ use crate::{
 };
 use afdg_proto::peer_auth::PeerToken;
 use afdg_runtime::{Audience, Http2Limits, Net, Tasks, TcpNet, World, serve};
+use afdg_test_waiting::reserved_address;
 use afdg_types::{ApplyError, Role, Rows, RowsError, RowsMut, encoding};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -97,9 +98,8 @@ pub fn config(folder: &Path, id: u64, addresses: &BTreeMap<u64, String>) -> Host
 }
 
 /// Returns the configuration of a server without peers.
-pub async fn config_alone(folder: &Path) -> HostConfig {
-    let listener = TcpNet.bind("127.0.0.1:0", Audience::Servers).await.unwrap();
-    let addresses = [(1, listener.local_address().unwrap().to_string())].into();
+pub fn config_alone(folder: &Path) -> HostConfig {
+    let addresses = [(1, reserved_address().unwrap())].into();
     config(folder, 1, &addresses)
 }
 
@@ -123,7 +123,7 @@ impl Server {
 
     /// Starts a server without peers.
     pub async fn start_alone(folder: &Path) -> Server {
-        Self::start_with(config_alone(folder).await).await.unwrap()
+        Self::start_with(config_alone(folder)).await.unwrap()
     }
 
     async fn start_in(tasks: &Tasks, config: HostConfig) -> Result<Server, StartError> {
@@ -208,11 +208,7 @@ impl Group {
     /// Like [`Self::start`], with this number of writes before the server stops.
     pub async fn start_after(writes: u64) -> Group {
         let folder = tempfile::tempdir().unwrap();
-        let mut addresses = BTreeMap::new();
-        for id in 1..=3 {
-            let listener = TcpNet.bind("127.0.0.1:0", Audience::Servers).await.unwrap();
-            addresses.insert(id, listener.local_address().unwrap().to_string());
-        }
+        let addresses = BTreeMap::from([1, 2, 3].map(|id| (id, reserved_address().unwrap())));
         let mut up = Vec::new();
         for id in 1..=3 {
             up.push(Server::start(&folder.path().join(id.to_string()), id, &addresses).await.unwrap());

@@ -67,7 +67,7 @@ async fn a_start_leaves_no_tree_for_a_group_that_the_server_has_left() {
     let folder = tempfile::tempdir().unwrap();
     let store: Arc<dyn CheckpointStore> = Arc::new(MemoryStore::default());
     let start = async || {
-        let mut config = config_alone(folder.path()).await;
+        let mut config = config_alone(folder.path());
         config.substitutes.store = Some(Arc::clone(&store));
         Server::start_with(config).await.unwrap()
     };
@@ -90,14 +90,14 @@ async fn a_start_leaves_no_tree_for_a_group_that_the_server_has_left() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_is_deleted_before_its_first_entry_is_gone_also_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
-    let server = Server::start_with(config_alone(folder.path()).await).await.unwrap();
+    let server = Server::start_with(config_alone(folder.path())).await.unwrap();
     let replica = Replica::start(&server.host, GROUP + 1, Keeping, Box::new(Nobody)).await.unwrap();
     replica.leave().await.unwrap();
     drop(replica);
     assert_eq!(server.host.stored_groups(), [GROUP].into());
     server.stop().await;
 
-    let server = Server::start_with(config_alone(folder.path()).await).await.unwrap();
+    let server = Server::start_with(config_alone(folder.path())).await.unwrap();
     assert_eq!(server.host.stored_groups(), [GROUP].into());
     assert!(server.host.has_left(GROUP + 1));
 }

@@ -7,7 +7,7 @@ use crate::{
     CheckpointPolicy, HostConfig, Position, Replica, ReplicaHost, RowStore, Substitutes, Witness,
     row_store::{CheckpointStore, CheckpointTree, MemoryStore, StoreError},
 };
-use afdg_runtime::{Audience, DiskUse, Net, Tasks, TcpNet, World};
+use afdg_runtime::{DiskUse, Tasks, World};
 use bytes::Bytes;
 use futures::StreamExt;
 use std::{
@@ -167,9 +167,7 @@ async fn a_follower_that_is_too_slow_for_the_log_gets_a_copy_of_the_rows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_can_not_read_an_entry_stops_its_server_and_does_not_go_on_without_the_entry() {
     let folder = tempfile::tempdir().unwrap();
-    let listener = TcpNet.bind("127.0.0.1:0", Audience::Servers).await.unwrap();
-    let addresses = BTreeMap::from([(1, listener.local_address().unwrap().to_string())]);
-    drop(listener);
+    let addresses = BTreeMap::from([(1, afdg_test_waiting::reserved_address().unwrap())]);
     for is_first in [true, false] {
         let server = Server::start(folder.path(), 1, &addresses).await;
         if is_first {
@@ -200,7 +198,7 @@ async fn memory_is_freed_if_it_is_short_and_once_a_group_is_idle() {
     let idle = CheckpointPolicy { idle_ms: 50, ..never };
     for (checkpoints, bytes_max) in [(short, 1 << 20), (idle, 1 << 18)] {
         let folder = tempfile::tempdir().unwrap();
-        let config = HostConfig { checkpoints, ..config_alone(folder.path()).await };
+        let config = HostConfig { checkpoints, ..config_alone(folder.path()) };
         let server = Server::start_with(config).await.unwrap();
         server.replica.initialize([1].into()).await.unwrap();
         for _ in 0..4 {

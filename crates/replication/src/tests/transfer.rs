@@ -11,8 +11,7 @@ use crate::{
 async fn a_delayed_transfer_does_not_override_the_lease_of_a_later_leader() {
     let folder = tempfile::tempdir().unwrap();
     let timing = Timing { election_min_ms: 600_000, election_max_ms: 900_000, ..Timing::default() };
-    let server =
-        Server::start_with(HostConfig { timing, ..config_alone(folder.path()).await }).await.unwrap();
+    let server = Server::start_with(HostConfig { timing, ..config_alone(folder.path()) }).await.unwrap();
     let raft = server.replica.raft();
     let vote = Vote::new_committed(5, 3);
     let heartbeat = AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
