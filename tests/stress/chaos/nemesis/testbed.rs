@@ -43,6 +43,8 @@ const ASK_LIMIT: Duration = Duration::from_secs(3);
 pub struct Testbed {
     pub grid: Processes,
     pub servers: Servers,
+    /// Where each server listens.
+    addresses: BTreeMap<String, String>,
     network: Option<Network>,
     shim: Option<Shim>,
     /// A small disk, and the name of the region node that uses it.
@@ -127,7 +129,17 @@ impl Testbed {
         lone_catalog::prepare(&mut grid)?;
         let servers =
             Servers { all: grid.names(), nodes: grid.names_of("node"), catalogs: grid.names_of("catalog") };
-        Ok(Self { grid, servers, network, shim, small_disk: small_disk.ok(), missing, _ports: ports })
+        let addresses = places.into_iter().map(|(name, place)| (name, place.listen)).collect();
+        Ok(Self {
+            grid,
+            servers,
+            addresses,
+            network,
+            shim,
+            small_disk: small_disk.ok(),
+            missing,
+            _ports: ports,
+        })
     }
 
     /// Returns the kinds of faults that can be injected here.
@@ -157,7 +169,12 @@ impl Testbed {
             Fault::Kill(names) => self.grid.kill_together(names)?,
             Fault::Poison(key, ending) => super::poison::call(&mut self.grid, *key, *ending).await?,
             Fault::Freeze(name) => self.grid.freeze(name)?,
-            Fault::KillWorkers(nodes) => workers::kill(&self.grid, nodes).await?,
+            Fault::KillWorkers(nodes) => {
+                for node in &*nodes {
+                    workers::until_started(node, &self.addresses[node]).await?;
+                }
+                workers::kill(&self.grid, nodes).await?;
+            }
             Fault::FreezeWorkers(nodes) => workers::freeze(&self.grid, nodes)?,
             Fault::Cut(cuts) => {
                 let network = self.network()?;

@@ -1,5 +1,6 @@
 //! Faults of the region nodes' workers.
 
+use afdg_test_waiting::until;
 use afdg_tests::processes::Processes;
 use anyhow::ensure;
 use rustix::{
@@ -7,9 +8,16 @@ use rustix::{
     process::{Pid, Signal, kill_process},
 };
 use std::time::Duration;
+use tokio::net::TcpStream;
 
 /// A worker is frozen for this long before it is killed, so that it owes turns an answer.
 const COLLECT_TURNS: Duration = Duration::from_millis(300);
+
+/// Waits until a node listens, which it does after its first worker has started. A node that loses this worker earlier
+/// refuses to start. Just after a quick restart, the grid looks ready although the node is not.
+pub async fn until_started(node: &str, address: &str) -> anyhow::Result<()> {
+    until(&format!("{node} listens"), async || Ok(TcpStream::connect(address).await.is_ok())).await
+}
 
 pub async fn kill(grid: &Processes, nodes: &[String]) -> anyhow::Result<()> {
     freeze(grid, nodes)?;
