@@ -118,8 +118,10 @@ impl SlotOwners {
             sometimes!("shifts refused", !is_adopted);
             let is_decided =
                 target.is_some_and(|it| it.transfer.is_none() && slots.is_subset(&it.slots()) == is_adopted);
+            // A target that was lost before this shift may still have the slots sealed, from the shift that took them away.
+            let claimed = |it: &Ownership| if it.last_shift < *number { it.slots() } else { it.held_slots() };
             let is_withdrawn = self.regions.get(from).is_some_and(|source| source.has_withdrawn_from(shift))
-                && target.is_none_or(|it| slots.is_disjoint(&it.held_slots()));
+                && target.is_none_or(|it| slots.is_disjoint(&claimed(it)));
             if !is_decided && (is_adopted || !is_withdrawn) {
                 let what = format_args!(
                     "shift {number} ends (adopted: {is_adopted}), and its target has {target:?}"
