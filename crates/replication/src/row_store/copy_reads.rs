@@ -87,7 +87,7 @@ impl<'a> Cursor<'a> {
         bytes_target: usize,
     ) -> Result<(CopiedRange, Option<Bytes>), RowsError> {
         let (mut range, mut bytes) = (CopiedRange { from, to, rows: Vec::new() }, 0);
-        while self.has_row_before(range.to.as_ref())? {
+        while self.peek_key()?.is_some_and(|key| range.to.as_ref().is_none_or(|to| key < to)) {
             if let Some((last, _)) = range.rows.last().filter(|_| bytes >= bytes_target) {
                 let rest = Bytes::from(merge::after(last));
                 range.to = Some(rest.clone());
@@ -99,7 +99,8 @@ impl<'a> Cursor<'a> {
         Ok((range, None))
     }
 
-    fn has_row_before(&mut self, to: Option<&Bytes>) -> Result<bool, RowsError> {
+    /// Returns the key of the next row. Scans further rows if the page is empty.
+    fn peek_key(&mut self) -> Result<Option<&Bytes>, RowsError> {
         if self.page.is_empty()
             && let Some(next) = &self.next
         {
@@ -109,6 +110,6 @@ impl<'a> Cursor<'a> {
             self.page = page.into();
             self.read_rows = (2 * self.read_rows).min(READ_ROWS_MAX);
         }
-        Ok(self.page.front().is_some_and(|(key, _)| to.is_none_or(|to| key < to)))
+        Ok(self.page.front().map(|(key, _)| key))
     }
 }
