@@ -13,6 +13,9 @@ use tokio::time::Instant;
 const SILENT_MS_MAX: u64 = 10_000;
 /// A move is no longer hindered once no obstacle was seen for this time. Heartbeats can succeed between failed appends.
 const CALM: Duration = Duration::from_secs(5);
+/// The time between two sightings of an obstacle counts for at most this part of the limit. Even a healthy move is hindered
+/// for a moment at its start and at a change of leaders, and the copy in between must not use up a short limit.
+const GAP_LIMIT_PART: u32 = 4;
 /// The time for which a node is avoided doubles with each failure, at most this often.
 const DOUBLINGS_MAX: u32 = 5;
 /// Time after which a failure is forgotten.
@@ -74,8 +77,8 @@ fn why_not_following(follower: &FollowerReport) -> Option<&str> {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hindrances {
-    /// By the region and the start of each hindered move: when an obstacle was seen first and last.
-    moves: BTreeMap<(RegionId, u64), (Instant, Instant)>,
+    /// By the region and the start of each hindered move: for how long it has been hindered, and when that was last seen.
+    moves: BTreeMap<(RegionId, u64), (Duration, Instant)>,
     failures: BTreeMap<(NodeId, RegionId), Failure>,
     /// By the source of each shift that has run out of space: when that was, and the least space that it needs.
     shifts: BTreeMap<RegionId, (Instant, u64)>,
@@ -91,18 +94,26 @@ struct Failure {
 }
 
 impl Hindrances {
-    /// Records which moves are hindered now, and forgets what is over.
-    pub(crate) fn observe<'a>(&mut self, hindered: impl Iterator<Item = (RegionId, &'a Move)>, now: Instant) {
+    /// Records which moves are hindered now, and forgets what is over. A move is given up after the time `limit`.
+    pub(crate) fn observe<'a>(
+        &mut self,
+        hindered: impl Iterator<Item = (RegionId, &'a Move)>,
+        limit: Duration,
+        now: Instant,
+    ) {
         self.moves.retain(|_, (_, last)| now.saturating_duration_since(*last) < CALM);
         for (region, planned) in hindered {
-            self.moves.entry((region, planned.started_ms)).or_insert((now, now)).1 = now;
+            let (time, last) =
+                self.moves.entry((region, planned.started_ms)).or_insert((Duration::ZERO, now));
+            *time += now.saturating_duration_since(*last).min(limit / GAP_LIMIT_PART);
+            *last = now;
         }
         self.failures.retain(|_, failure| now.saturating_duration_since(failure.at) < REMEMBERED);
         self.shifts.retain(|_, (at, _)| now.saturating_duration_since(*at) < REMEMBERED);
     }
 
     pub(crate) fn hindered_for(&self, region: RegionId, planned: &Move) -> Duration {
-        self.moves.get(&(region, planned.started_ms)).map_or(Duration::ZERO, |(first, last)| *last - *first)
+        self.moves.get(&(region, planned.started_ms)).map_or(Duration::ZERO, |(time, _)| *time)
     }
 
     /// Keeps moves of the region away from the node: repairs for `pause`, and others for longer.
@@ -139,6 +150,7 @@ mod tests {
 
     const REGION: RegionId = RegionId(1);
     const SECOND: Duration = Duration::from_secs(1);
+    const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
     fn an_obstacle_that_comes_and_goes_keeps_hindering() {
@@ -147,13 +159,32 @@ mod tests {
         for second in 0..=60 {
             hindrances.observe(
                 (second % 3 == 0).then_some((REGION, &planned)).into_iter(),
+                MINUTE,
                 start + second * SECOND,
             );
         }
         assert_eq!(hindrances.hindered_for(REGION, &planned), 60 * SECOND);
         assert_eq!(hindrances.hindered_for(REGION, &Move { started_ms: 8, ..planned }), Duration::ZERO);
-        hindrances.observe([(REGION, &planned)].into_iter(), start + 60 * SECOND + CALM);
+        hindrances.observe([(REGION, &planned)].into_iter(), MINUTE, start + 60 * SECOND + CALM);
         assert_eq!(hindrances.hindered_for(REGION, &planned), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_short_limit_is_reached_by_a_lasting_obstacle_but_not_by_a_healthy_copy() {
+        const LIMIT: Duration = Duration::from_secs(3);
+        let planned = Move { to: NodeId(4), from: None, cause: MoveCause::Missing, started_ms: 7 };
+        let reaches_limit = |sightings_ms: &[u64]| {
+            let (mut hindrances, start) = (Hindrances::default(), Instant::now());
+            for ms in sightings_ms {
+                let now = start + Duration::from_millis(*ms);
+                hindrances.observe([(REGION, &planned)].into_iter(), LIMIT, now);
+            }
+            hindrances.hindered_for(REGION, &planned) >= LIMIT
+        };
+        // The receiver is added, gets its copy, and then the leader hands over.
+        assert!(!reaches_limit(&[0, 500, 4_200, 4_700]));
+        assert!(reaches_limit(&[0, 500, 1_000, 1_500, 2_000, 2_500, 3_000]));
+        assert!(reaches_limit(&[0, 2_000, 4_000, 6_000, 8_000]));
     }
 
     #[test]

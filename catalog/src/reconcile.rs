@@ -140,7 +140,7 @@ impl Reconciler {
         let moves = state.moves.iter().map(|(region, planned)| (*region, planned));
         let hindered =
             moves.filter(|moved| Hindrance::of_move(*moved, state, view, now, self.patience.lease).is_some());
-        self.soft.change_hindrances(|hindrances| hindrances.observe(hindered, now));
+        self.soft.change_hindrances(|hindrances| hindrances.observe(hindered, self.patience.dead_after, now));
     }
 
     /// Remembers a move or shift that `command` gives up, so that the same one is not planned again at once.

@@ -100,6 +100,24 @@ def test_a_long_copy_back_to_a_former_node_is_not_given_up(afdg: Path) -> None:
 
 
 @pytest.mark.release
+def test_the_moments_before_and_after_a_short_copy_do_not_end_a_move(afdg: Path) -> None:
+    grid = Grid(afdg, spare=["node-4"], tls=False, regions=1)
+    grid.configure("catalog", dead_after_ms=3_000)
+    grid.configure("node-4", checkpoints={"wal_bytes": 4 << 20})
+    with with_short_logs(grid):
+        start_spare(grid, "node-4")
+        add_agents_to_copy(grid)
+        # A copy then takes a little longer than `dead_after_ms`.
+        set_cluster(grid, "move_mib_per_s=6")
+        for _ in range(3):
+            before = grid.answer("region", "describe", "1", until=lambda one: len(one["followers"]) == 2)
+            [free] = {*NODES, "node-4"} - set(before["replica_names"])
+            grid.repeat("region", "move", "1", f"--from={before['leader_name']}", f"--to={free}", REASON)
+            grid.answer("region", "describe", "1", until=lambda one: not one["move"])
+            assert "give up" not in audit(grid) and free in region(grid, 1)["replica_names"]
+
+
+@pytest.mark.release
 def test_no_replica_goes_to_a_disk_that_is_too_small(afdg: Path) -> None:
     grid = Grid(afdg, spare=["node-4", "node-5"], tls=False, regions=1)
     grid.configure("catalog", dead_after_ms=3_000)
