@@ -26,6 +26,14 @@ def with_short_logs(grid: Grid) -> Grid:
     return grid
 
 
+def grid_that_gives_up_soon(afdg: Path) -> Grid:
+    """Returns a grid with short logs and a spare node, which gives up a move that is hindered for 3 s."""
+    grid = Grid(afdg, spare=["node-4"], tls=False, regions=1)
+    grid.configure("catalog", dead_after_ms=3_000)
+    grid.configure("node-4", checkpoints={"wal_bytes": 4 << 20})
+    return with_short_logs(grid)
+
+
 def add_agents_to_copy(grid: Grid) -> None:
     """Waits until they have left the logs, whose replication has no limit of its rate."""
     add_agents(grid, AGENTS)
@@ -83,10 +91,7 @@ def test_a_move_yields_to_the_repair_of_its_region(afdg: Path) -> None:
 
 @pytest.mark.release
 def test_a_long_copy_back_to_a_former_node_is_not_given_up(afdg: Path) -> None:
-    grid = Grid(afdg, spare=["node-4"], tls=False, regions=1)
-    grid.configure("catalog", dead_after_ms=3_000)
-    grid.configure("node-4", checkpoints={"wal_bytes": 4 << 20})
-    with with_short_logs(grid):
+    with grid_that_gives_up_soon(afdg) as grid:
         add_agents(grid, range(AGENTS.stop, 3 * AGENTS.stop))
         start_spare(grid, "node-4")
         grid.repeat(*MOVE, "--wait")
@@ -101,10 +106,7 @@ def test_a_long_copy_back_to_a_former_node_is_not_given_up(afdg: Path) -> None:
 
 @pytest.mark.release
 def test_the_moments_before_and_after_a_short_copy_do_not_end_a_move(afdg: Path) -> None:
-    grid = Grid(afdg, spare=["node-4"], tls=False, regions=1)
-    grid.configure("catalog", dead_after_ms=3_000)
-    grid.configure("node-4", checkpoints={"wal_bytes": 4 << 20})
-    with with_short_logs(grid):
+    with grid_that_gives_up_soon(afdg) as grid:
         start_spare(grid, "node-4")
         add_agents_to_copy(grid)
         # A copy then takes a little longer than `dead_after_ms`.
