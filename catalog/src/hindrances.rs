@@ -18,6 +18,8 @@ const CALM: Duration = Duration::from_secs(5);
 const GAP_LIMIT_PART: u32 = 4;
 /// The time for which a node is avoided doubles with each failure, at most this often.
 const DOUBLINGS_MAX: u32 = 5;
+/// The `pause` after a move that an operator has cancelled.
+const CANCELLED_PAUSE: Duration = Duration::from_secs(60);
 /// Time after which a failure is forgotten.
 const REMEMBERED: Duration = Duration::from_secs(60 * 60);
 
@@ -90,6 +92,8 @@ struct Failure {
     at: Instant,
     /// Time for which no move tries the node again.
     pause: Duration,
+    /// Whether a repair may try it even then.
+    allows_repairs: bool,
     count: u32,
 }
 
@@ -118,13 +122,29 @@ impl Hindrances {
 
     /// Keeps moves of the region away from the node: repairs for `pause`, and others for longer.
     pub(crate) fn note_failed_move(&mut self, region: RegionId, to: NodeId, pause: Duration, now: Instant) {
-        let count = self.failures.get(&(to, region)).map_or(0, |failure| failure.count).saturating_add(1);
-        self.failures.insert((to, region), Failure { at: now, pause, count });
+        self.note((to, region), Failure { at: now, pause, allows_repairs: false, count: 1 });
+    }
+
+    /// Like [`Self::note_failed_move`], but repairs stay away only if it was a repair that the operator has cancelled.
+    pub(crate) fn note_cancelled_move(
+        &mut self,
+        region: RegionId,
+        to: NodeId,
+        is_repair: bool,
+        now: Instant,
+    ) {
+        let failure = Failure { at: now, pause: CANCELLED_PAUSE, allows_repairs: !is_repair, count: 1 };
+        self.note((to, region), failure);
+    }
+
+    fn note(&mut self, key: (NodeId, RegionId), failure: Failure) {
+        let earlier = self.failures.get(&key).map_or(0, |earlier| earlier.count);
+        self.failures.insert(key, Failure { count: failure.count.saturating_add(earlier), ..failure });
     }
 
     pub(crate) fn setbacks(&self, now: Instant) -> BTreeMap<(NodeId, RegionId), Setback> {
         let setback = |failure: &Failure| match now.saturating_duration_since(failure.at) {
-            age if age < failure.pause => Some(Setback::Fresh),
+            age if age < failure.pause && !failure.allows_repairs => Some(Setback::Fresh),
             age => (age < failure.pause * (1 << failure.count.min(DOUBLINGS_MAX))).then_some(Setback::Recent),
         };
         self.failures.iter().filter_map(|(key, failure)| Some((*key, setback(failure)?))).collect()
@@ -197,5 +217,17 @@ mod tests {
         let (fresh, recent) = (Some(Setback::Fresh), Some(Setback::Recent));
         assert_eq!(after_failure(), [fresh, recent, None, None]);
         assert_eq!(after_failure(), [fresh, recent, recent, None]);
+    }
+
+    #[test]
+    fn only_a_cancelled_repair_keeps_repairs_away() {
+        let after_cancel = |is_repair| {
+            let (mut hindrances, start) = (Hindrances::default(), Instant::now());
+            hindrances.note_cancelled_move(REGION, NodeId(4), is_repair, start);
+            [0, 60, 120].map(|second| hindrances.setbacks(start + second * SECOND).into_values().next())
+        };
+        let (fresh, recent) = (Some(Setback::Fresh), Some(Setback::Recent));
+        assert_eq!(after_cancel(true), [fresh, recent, None]);
+        assert_eq!(after_cancel(false), [recent, recent, None]);
     }
 }

@@ -15,11 +15,8 @@ use afdg_types::{
     GridError, Reason, RegionId, SlotRange,
     shift::{Decision, Ownership, Shift, Transfer},
 };
-use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time for which no repair goes to the receiver of a cancelled move. Other moves avoid it for at least twice as long.
-const CANCELLED_PAUSE: Duration = Duration::from_secs(60);
 /// A split or merge is reported as a problem after this many refused shifts in a row.
 const REFUSALS_REPORTED: u32 = 5;
 
@@ -66,9 +63,9 @@ impl Core {
         let cancelled = state.cancellable(region).map_err(|refusal| self.refused(&refusal))?;
         if !dry_run {
             // First, because the reconciler plans again as soon as the command is applied.
-            if let Some(to) = state.moves.get(&region).map(|planned| planned.to) {
+            if let Some(planned) = state.moves.get(&region) {
                 self.soft.change_hindrances(|known| {
-                    known.note_failed_move(region, to, CANCELLED_PAUSE, Instant::now())
+                    known.note_cancelled_move(region, planned.to, state.is_repair(planned), Instant::now())
                 });
             }
             let (requested_by, at_ms) = (RequestedBy { actor, reason }, self.world.clock.now_ms());
@@ -269,6 +266,7 @@ mod tests {
     use afdg_catalog_machine::CatalogState;
     use afdg_types::{NodeId, SlotSet};
     use std::sync::Arc;
+    use std::time::Duration;
 
     #[test]
     fn a_shift_is_stuck_only_if_sealed_slots_wait_for_a_target_without_a_leader() {

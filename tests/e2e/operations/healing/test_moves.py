@@ -73,6 +73,22 @@ def test_an_operator_cancels_a_move_and_a_split(afdg: Path) -> None:
 
 
 @pytest.mark.release
+def test_a_cancelled_move_does_not_keep_a_repair_from_its_receiver(afdg: Path) -> None:
+    with grid_that_gives_up_soon(afdg) as grid:
+        start_spare(grid, "node-4")
+        add_agents_to_copy(grid)
+        set_cluster(grid, "move_mib_per_s=1", "replace_after_s=0")
+        grid.repeat(*MOVE)
+        grid.output("region", "cancel", "1", REASON)
+        set_cluster(grid, "move_mib_per_s=32")
+        grid.kill("node-2")
+        # Other moves avoid the receiver for more than a minute.
+        whole = {"node-1", "node-3", "node-4"}
+        grid.wait("the region is whole", lambda: has_replicas(grid, whole), seconds=50)
+        check_agents(grid, AGENTS)
+
+
+@pytest.mark.release
 def test_a_move_yields_to_the_repair_of_its_region(afdg: Path) -> None:
     grid = Grid(afdg, spare=["node-4", "node-5"], tls=False, regions=1)
     grid.configure("catalog", dead_after_ms=3_000)
