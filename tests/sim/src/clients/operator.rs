@@ -1,7 +1,10 @@
 //! An operator who drains nodes, moves replicas, and splits and merges regions while the clients work.
 
 use super::{Board, Stage};
-use crate::plan::{Action, Shifts};
+use crate::{
+    lasting::Lasting,
+    plan::{Action, Shifts},
+};
 use afdg_proto::pb::admin::{
     CancelRegionChangesRequest, Cleanup, CreateTopicRequest, DeleteTopicRequest, DrainNodesRequest,
     ForgetNodeRequest, GetStatusRequest, ListNodesRequest, ListRegionsRequest, MergeRegionsRequest,
@@ -241,6 +244,10 @@ impl Operator {
             Action::Cancel => {
                 let mut regions = self.regions().await?;
                 regions.retain(|region| region.r#move.is_some() || region.shift.is_some());
+                // A cancelled repair pauses for a minute, so a region would stay as short of replicas as the operator wants.
+                if self.board.plan.lasting != Lasting::None {
+                    regions.retain(|region| !is_in_repair(region, &nodes));
+                }
                 let request =
                     CancelRegionChangesRequest { region: self.pick(&regions)?.id, dry_run, actor, reason };
                 self.cluster.cancel_region_changes(limited(request)).await.ok()?;
@@ -340,4 +347,9 @@ fn limited<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(TIMEOUT);
     request
+}
+
+fn is_in_repair(region: &Region, nodes: &[Node]) -> bool {
+    let runs = |id| nodes.iter().any(|node| node.id == id && node.state != "dead");
+    region.r#move.as_ref().is_some_and(|planned| !runs(planned.from_node))
 }
