@@ -25,7 +25,7 @@ use afdg_runtime::resident_bytes;
 use afdg_tests::{
     afdg,
     processes::{Options, Processes},
-    usage::{disk_bytes, open_files},
+    usage::{cpu_time, disk_bytes, open_files},
 };
 use afdg_types::limits::ROUTER_ID_KEPT_MS;
 use anyhow::Result;
@@ -104,6 +104,11 @@ fn groups(grid: &Processes) -> Groups {
     ]
 }
 
+/// Returns the processor time of each group. Unlike a rate, the ratio of two does not depend on the machine's current speed.
+fn cpu_seconds(grid: &Processes) -> [f64; 4] {
+    groups(grid).map(|(_, pids)| pids.into_iter().map(cpu_time).sum::<Duration>().as_secs_f64())
+}
+
 /// Measures one part of the run. Memory and open files are means, because single peaks depend on when checkpoints coincide.
 async fn measure(
     arguments: &Arguments,
@@ -112,6 +117,7 @@ async fn measure(
     duration: Duration,
 ) -> Result<Vec<(String, Bound, f64)>> {
     let (began, mut samples, mut sums) = (Instant::now(), 0.0, [(0, 0); 4]);
+    let cpu_before = cpu_seconds(grid);
     while began.elapsed() < duration {
         tokio::time::sleep(LOOK_EVERY).await;
         grid.check_all_run()?;
@@ -137,6 +143,9 @@ async fn measure(
     for ((bytes, files), (name, _)) in sums.into_iter().zip(groups(grid)) {
         measured.push((format!("MiB of {name}"), size, bytes as f64 / samples / MIB));
         measured.push((format!("open files of {name}"), size, files as f64 / samples));
+    }
+    for ((after, before), (name, _)) in cpu_seconds(grid).into_iter().zip(cpu_before).zip(groups(grid)) {
+        measured.push((format!("CPU % of {name}"), Bound::None, 100.0 * (after - before) / seconds));
     }
     measured.push(("MiB on disk".to_owned(), Bound::None, disk_bytes(grid.folder()) as f64 / MIB));
     Ok(measured)
