@@ -18,7 +18,8 @@ const CALM: Duration = Duration::from_secs(5);
 const GAP_LIMIT_PART: u32 = 4;
 /// The time for which a node is avoided doubles with each failure, at most this often.
 const DOUBLINGS_MAX: u32 = 5;
-/// The `pause` after a move that an operator has cancelled.
+/// Time for which repairs avoid the receiver of a cancelled repair. Other moves avoid the receiver of any cancelled move
+/// for at least twice as long.
 const CANCELLED_PAUSE: Duration = Duration::from_secs(60);
 /// Time after which a failure is forgotten.
 const REMEMBERED: Duration = Duration::from_secs(60 * 60);
@@ -92,7 +93,7 @@ struct Failure {
     at: Instant,
     /// Time for which no move tries the node again.
     pause: Duration,
-    /// Whether a repair may try it even then.
+    /// Exempts repairs from the pause.
     allows_repairs: bool,
     count: u32,
 }
@@ -122,7 +123,8 @@ impl Hindrances {
 
     /// Keeps moves of the region away from the node: repairs for `pause`, and others for longer.
     pub(crate) fn note_failed_move(&mut self, region: RegionId, to: NodeId, pause: Duration, now: Instant) {
-        self.note((to, region), Failure { at: now, pause, allows_repairs: false, count: 1 });
+        let count = self.count_failures(region, to).saturating_add(1);
+        self.failures.insert((to, region), Failure { at: now, pause, allows_repairs: false, count });
     }
 
     /// Like [`Self::note_failed_move`], but repairs stay away only if it was a repair that the operator has cancelled.
@@ -133,13 +135,13 @@ impl Hindrances {
         is_repair: bool,
         now: Instant,
     ) {
-        let failure = Failure { at: now, pause: CANCELLED_PAUSE, allows_repairs: !is_repair, count: 1 };
-        self.note((to, region), failure);
+        let count = self.count_failures(region, to).saturating_add(1);
+        let failure = Failure { at: now, pause: CANCELLED_PAUSE, allows_repairs: !is_repair, count };
+        self.failures.insert((to, region), failure);
     }
 
-    fn note(&mut self, key: (NodeId, RegionId), failure: Failure) {
-        let earlier = self.failures.get(&key).map_or(0, |earlier| earlier.count);
-        self.failures.insert(key, Failure { count: failure.count.saturating_add(earlier), ..failure });
+    fn count_failures(&self, region: RegionId, to: NodeId) -> u32 {
+        self.failures.get(&(to, region)).map_or(0, |failure| failure.count)
     }
 
     pub(crate) fn setbacks(&self, now: Instant) -> BTreeMap<(NodeId, RegionId), Setback> {

@@ -265,8 +265,7 @@ mod tests {
     use crate::soft::{Report, Soft};
     use afdg_catalog_machine::CatalogState;
     use afdg_types::{NodeId, SlotSet};
-    use std::sync::Arc;
-    use std::time::Duration;
+    use std::{sync::Arc, time::Duration};
 
     #[test]
     fn a_shift_is_stuck_only_if_sealed_slots_wait_for_a_target_without_a_leader() {

@@ -82,7 +82,7 @@ def test_a_cancelled_move_does_not_keep_a_repair_from_its_receiver(afdg: Path) -
         grid.output("region", "cancel", "1", REASON)
         set_cluster(grid, "move_mib_per_s=32")
         grid.kill("node-2")
-        # After a cancelled repair, this would take more than a minute.
+        # The limit is below the minute for which a cancelled repair would keep repairs away.
         whole = {"node-1", "node-3", "node-4"}
         grid.wait("the region is whole", lambda: set(region(grid, 1)["replica_names"]) == whole, seconds=50)
         check_agents(grid, AGENTS)

@@ -244,7 +244,7 @@ impl Operator {
             Action::Cancel => {
                 let mut regions = self.regions().await?;
                 regions.retain(|region| region.r#move.is_some() || region.shift.is_some());
-                // A cancelled repair pauses for a minute, so a region would stay as short of replicas as the operator wants.
+                // The check of progress expects repairs to end, but a cancelled one begins again only after a minute.
                 if self.board.plan.lasting != Lasting::None {
                     regions.retain(|region| !is_in_repair(region, &nodes));
                 }
