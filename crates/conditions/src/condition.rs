@@ -1,9 +1,11 @@
 //! A condition on an agent's data: `ENTITY[.field...] OPERATOR VALUE`.
 
 use crate::{
+    decimal::Decimal,
     invalid,
     number::{Exact, exact, exact_integer},
     path::{self, Path, RESERVED},
+    time::Time,
 };
 use afdg_agent::row::EntityKey;
 use afdg_types::GridError;
@@ -34,6 +36,10 @@ pub struct Condition {
     value: Value,
     /// Present if the value is a number.
     number: Option<Exact>,
+    /// The same number, for decimals that are stored as text.
+    decimal: Option<Decimal>,
+    /// Present if the value is a text with a time. Stored times are then compared as instants.
+    time: Option<Time>,
 }
 
 /// Parses the conditions of one search.
@@ -67,7 +73,11 @@ impl Condition {
         let (operator, value) = found.ok_or("has none of the operators = != < <= > >=")?;
         let (text, value) = (value.trim(), parse_value(value.trim())?);
         let number = exact_integer(text).or_else(|| exact(&value)).filter(|_| value.is_number());
-        Ok(Self { path, operator, value, number })
+        let decimal = number.and_then(|_| Decimal::parse(text));
+        // A date is a bound of times, but is equal to none.
+        let is_bound = operator(Some(Ordering::Less)) != operator(Some(Ordering::Greater));
+        let time = value.as_str().and_then(if is_bound { Time::parse_partial } else { Time::parse });
+        Ok(Self { path, operator, value, number, decimal, time })
     }
 
     pub fn path(&self) -> &Path {
@@ -102,11 +112,25 @@ impl Condition {
         (&self.value, self.number)
     }
 
+    pub(crate) fn decimal(&self) -> Option<&Decimal> {
+        self.decimal.as_ref()
+    }
+
+    pub(crate) fn time(&self) -> Option<&Time> {
+        self.time.as_ref()
+    }
+
     fn compare(&self, value: &Value) -> Option<Ordering> {
         match (value, &self.value) {
             (Value::Null, Value::Null) => Some(Ordering::Equal),
             (Value::Bool(one), Value::Bool(other)) => Some(one.cmp(other)),
-            (Value::String(one), Value::String(other)) => Some(one.cmp(other)),
+            (Value::String(one), Value::String(other)) => {
+                let as_times = self.time.as_ref().and_then(|time| Some(Time::parse(one)?.cmp(time)));
+                Some(as_times.unwrap_or_else(|| one.cmp(other)))
+            }
+            (Value::String(text), _) if exact(value).is_none() => {
+                Some(Decimal::of_stored(text)?.compare(self.decimal.as_ref()?))
+            }
             _ => exact(value)?.partial_cmp(&self.number?),
         }
     }

@@ -22,8 +22,25 @@ fn comparisons_are_exact() {
         ("n > 340282366920938463463374607431768211454", json!(u128::MAX.to_string()), true),
         ("n == 2", json!(2.0), true),
         ("n <= -2.5", json!(-2), false),
-        ("n = 7", json!("7"), false),
-        ("n != 7", json!("7"), true),
+        (r#"n = "7""#, json!(7), false),
+        ("n = 7", json!("007"), false),
+        ("n != 7", json!("7a"), true),
+        ("n > 100", json!("9.50"), false),
+        ("n > 100", json!("1000"), true),
+        ("n = 1000", json!("1E+3"), true),
+        ("n = 1e5", json!("1e5"), false),
+        ("n = 9.5", json!("9.50"), true),
+        ("n > 0.1", json!("0.1000000000000000000001"), true),
+        ("n < -0.5", json!("-0.51"), true),
+        ("n = 0", json!("-0.00"), true),
+        (r#"n > "100""#, json!("9.50"), true),
+        ("n = 2030-01-01T00:00:00Z", json!("2029-12-31T19:00:00.000-05:00"), true),
+        ("n > 2030-01-01T00:00:00Z", json!("2030-01-01T00:00:00.5Z"), true),
+        ("n > 2030-01-01T00:00:00Z", json!("2030-01-01T08:00:00+09:00"), false),
+        ("n >= 2028-03-01", json!("2028-02-29T23:00:00-01:00"), true),
+        ("n < 2030-01-01T10:30", json!("2030-01-01T11:00:00+01:00"), true),
+        ("n = 2030-01-01", json!("2030-01-01T00:00:00Z"), false),
+        ("n <= 2030-01-01", json!("2030-01-01"), true),
         ("n.state = 支払済", json!({"state": "支払済"}), true),
         (r#""a.b"."c d".1 = "x = y""#, json!({"c d": [0, "x = y"]}), true),
         ("n.missing != 1", json!({}), false),
@@ -103,7 +120,10 @@ fn a_range_contains_the_matches_and_no_other_short_value() {
             let conditions = [Condition::parse(&text).unwrap()];
             for item in &items {
                 let (is_met, is_listed) = (is_met(&conditions, item), is_listed(&conditions, item));
-                assert!(is_met == is_listed || (is_listed && operand.len() > 256), "{text}: {item:?}");
+                // All texts that begin like a number are candidates for a number.
+                let is_decimal = item_to_json(item).is_string() && !operand.starts_with('"');
+                let may_list_more = operand.len() > 256 || is_decimal;
+                assert!(is_met == is_listed || (is_listed && may_list_more), "{text}: {item:?}");
             }
         }
     }
@@ -189,7 +209,42 @@ proptest! {
         let shown = item_to_json(&item(other));
         let operand = shown.as_str().map_or_else(|| shown.to_string(), str::to_owned);
         let (conditions, item) = ([Condition::parse(&format!("n {operator} {operand}")).unwrap()], item(one));
-        prop_assert_eq!(is_met(&conditions, &item), is_listed(&conditions, &item));
+        let index = conditions[0].path().clone().into_index("t.T");
+        let range = ValueRange::of(&conditions, &index).unwrap();
+        let in_range = |value: &Vec<u8>| (range.start()..range.end()).contains(&value.as_slice());
+        prop_assert_eq!(is_met(&conditions, &item), indexed_values(&[], &item).iter().any(in_range));
+    }
+
+    #[test]
+    fn decimals_are_compared_and_listed_by_value(
+        (one, other) in (-1_200..1_200_i32, -1_200..1_200_i32),
+        (is_same, form, operator) in (any::<bool>(), 0..4_usize, select(OPERATORS.to_vec())),
+    ) {
+        let [stored, operand] = [one, if is_same { one } else { other }].map(|cents| f64::from(cents) / 100.0);
+        let scientific = format!("{stored:E}").replace('E', "E+").replace("+-", "-");
+        let forms = [format!("{stored}"), format!("{stored:.2}"), format!("{stored:.5}"), scientific];
+        let conditions = [Condition::parse(&format!("n {operator} {operand}")).unwrap()];
+        let (text, expected) = (item(Kind::Text(forms[form].clone())), is_met(&conditions, &item(Kind::F64(stored))));
+        prop_assert_eq!(is_met(&conditions, &text), expected);
+        prop_assert!(!expected || is_listed(&conditions, &text));
+    }
+
+    #[test]
+    fn times_are_compared_and_listed_by_value(
+        [(one, one_zone), (other, other_zone)] in [(0..96_i32, -23..24_i32), (0..96, -23..24)],
+        operator in select(OPERATORS.to_vec()),
+    ) {
+        let text = |hours: i32, zone: i32| {
+            let days = ["02-26", "02-27", "02-28", "02-29", "03-01", "03-02"];
+            let local = (hours + zone + 24) as usize;
+            format!("2028-{}T{:02}:00:00{zone:+03}:00", days[local / 24], local % 24)
+        };
+        let numbers = [Condition::parse(&format!("n {operator} {other}")).unwrap()];
+        let expected = is_met(&numbers, &item(Kind::Signed(one.into())));
+        let conditions = [Condition::parse(&format!("n {operator} {}", text(other, other_zone))).unwrap()];
+        let time = item(Kind::Text(text(one, one_zone)));
+        prop_assert_eq!(is_met(&conditions, &time), expected);
+        prop_assert!(!expected || is_listed(&conditions, &time));
     }
 }
 
@@ -204,10 +259,10 @@ fn is_met(conditions: &[Condition], item: &[u8]) -> bool {
 /// Returns `true` if an index of the first condition's path has an entry of the item in the range of the conditions.
 fn is_listed(conditions: &[Condition], item: &[u8]) -> bool {
     let index = conditions[0].path().clone().into_index("t.T");
-    let range = ValueRange::of(conditions, &index).unwrap();
+    let ranges = ValueRange::all(conditions, &index).unwrap();
     let mut entries =
         indexed_values(&index.fields, item).into_iter().map(|value| [value, vec![0x10]].concat());
-    entries.any(|entry| (range.start()..range.end()).contains(&entry.as_slice()))
+    entries.any(|entry| ranges.iter().any(|range| (range.start()..range.end()).contains(&entry.as_slice())))
 }
 
 /// Collects the values that are neither lists nor objects, with their paths.

@@ -6,7 +6,7 @@
 use afdg_conditions::{Condition, ValueRange};
 use afdg_region_machine::table::{definitions, entities, indexes};
 use afdg_types::{IndexId, Rows, RowsError, indexes::Index};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Size of a batch for one value.
 const VALUE_AGENTS_AT_ONCE: usize = 256;
@@ -23,7 +23,8 @@ pub(super) struct Candidates {
 struct Lookup {
     id: IndexId,
     index: Index,
-    range: ValueRange,
+    /// Not empty. The first one has the values of the operand's own kind.
+    ranges: Vec<ValueRange>,
 }
 
 #[derive(Default)]
@@ -39,9 +40,11 @@ impl Candidates {
         let built = definitions::built_indexes(rows)?.into_iter();
         let mut lookups: Vec<_> = built
             .filter(|(_, index)| index.agent_type == agent_type)
-            .filter_map(|(id, index)| Some(Lookup { id, range: ValueRange::of(conditions, &index)?, index }))
+            .filter_map(|(id, index)| {
+                Some(Lookup { id, ranges: ValueRange::all(conditions, &index)?, index })
+            })
             .collect();
-        lookups.sort_by_key(|lookup| !lookup.range.is_one_value());
+        lookups.sort_by_key(|lookup| !lookup.is_one_value());
         Ok(Self { lookups, batch: Batch::default() })
     }
 
@@ -70,7 +73,7 @@ impl Candidates {
     fn best_batch(&self, rows: &dyn Rows, from: &[u8]) -> Result<Option<Batch>, RowsError> {
         let mut best: Option<Batch> = None;
         for lookup in &self.lookups {
-            if best.as_ref().is_some_and(|best| best.is_complete || !lookup.range.is_one_value()) {
+            if best.as_ref().is_some_and(|best| best.is_complete || !lookup.is_one_value()) {
                 break;
             }
             if let Some(batch) = lookup.read(rows, from)?
@@ -84,18 +87,34 @@ impl Candidates {
 }
 
 impl Lookup {
-    /// Returns `None` if the range has too many entries, or the index has been dropped.
+    fn is_one_value(&self) -> bool {
+        self.ranges[0].is_one_value()
+    }
+
+    /// Returns `None` if a range has too many entries, or the index has been dropped.
     fn read(&self, rows: &dyn Rows, from: &[u8]) -> Result<Option<Batch>, RowsError> {
-        let limit = if self.range.is_one_value() { VALUE_AGENTS_AT_ONCE } else { RANGE_AGENTS_AT_ONCE };
-        let Some(found) = indexes::candidates(rows, self.id, &self.index, &self.range, from, limit)? else {
-            return Ok(None);
-        };
-        let prefixes = found.agents.iter().map(entities::prefix).collect();
-        Ok(Some(Batch { prefixes, is_complete: found.is_complete }))
+        let mut batches = Vec::new();
+        for range in &self.ranges {
+            let limit = if range.is_one_value() { VALUE_AGENTS_AT_ONCE } else { RANGE_AGENTS_AT_ONCE };
+            let Some(found) = indexes::candidates(rows, self.id, &self.index, range, from, limit)? else {
+                return Ok(None);
+            };
+            let prefixes = found.agents.iter().map(entities::prefix).collect();
+            batches.push(Batch { prefixes, is_complete: found.is_complete });
+        }
+        Ok(batches.into_iter().reduce(Batch::merged))
     }
 }
 
 impl Batch {
+    /// Returns the candidates of both batches, as far as both reach.
+    fn merged(self, other: Self) -> Self {
+        let (reach, is_complete) =
+            (self.reach().min(other.reach()).to_vec(), self.is_complete && other.is_complete);
+        let all: BTreeSet<_> = self.prefixes.into_iter().chain(other.prefixes).collect();
+        Self { prefixes: all.into_iter().take_while(|prefix| *prefix <= reach).collect(), is_complete }
+    }
+
     /// Returns the key up to which the batch has all candidates.
     fn reach(&self) -> &[u8] {
         self.prefixes.back().filter(|_| !self.is_complete).map_or(entities::END, Vec::as_slice)
