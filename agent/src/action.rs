@@ -1,7 +1,8 @@
 //! Actions with a retry policy and a time limit.
 
 use crate::{
-    error::{refusal_of, truncated},
+    Context,
+    error::truncated,
     host::{TimedAction, TurnFailure, TurnView},
 };
 use afdg_types::{
@@ -98,6 +99,7 @@ impl<'a, T> Action<'a, T> {
 pub struct Attempt {
     number: u32,
     idempotency_key: String,
+    traceparent: Option<String>,
 }
 
 impl Attempt {
@@ -111,6 +113,17 @@ impl Attempt {
     /// attempts.
     pub fn idempotency_key(&self) -> &str {
         &self.idempotency_key
+    }
+
+    /// Returns the header `traceparent` that continues the message's trace in the called service, if the message is traced.
+    pub fn traceparent(&self) -> Option<&str> {
+        self.traceparent.as_deref()
+    }
+
+    /// Returns the first attempt of the action with this name.
+    pub(crate) fn first(context: &Context, name: &str) -> Self {
+        let traceparent = context.origin().trace().map(|trace| trace.traceparent());
+        Self { number: 1, idempotency_key: context.idempotency_key(name), traceparent }
     }
 }
 
@@ -188,11 +201,11 @@ impl EncodedAction<'_> {
     pub(crate) fn timed<'b>(
         &'b mut self,
         name: &'b str,
-        idempotency_key: String,
+        first: Attempt,
         view: &'b dyn TurnView,
     ) -> TimedAction<'b> {
         let (time_max, attempts) = (self.time_max(), Arc::new(AtomicU32::new(0)));
-        let run = Box::pin(self.run(idempotency_key, view, Arc::clone(&attempts)));
+        let run = Box::pin(self.run(first, view, Arc::clone(&attempts)));
         TimedAction { name, run, time_max, attempts }
     }
 
@@ -206,7 +219,7 @@ impl EncodedAction<'_> {
 
     async fn run(
         &mut self,
-        idempotency_key: String,
+        first: Attempt,
         view: &dyn TurnView,
         attempts: Arc<AtomicU32>,
     ) -> Result<StepResult, TurnFailure> {
@@ -214,7 +227,7 @@ impl EncodedAction<'_> {
         loop {
             let number = attempts.fetch_add(1, Ordering::Relaxed) + 1;
             let (began, limit) = (Instant::now(), self.timeout.min(left));
-            let attempt = Attempt { number, idempotency_key: idempotency_key.clone() };
+            let attempt = Attempt { number, ..first.clone() };
             let attempted = within(limit, self.code.begin(&self.name, attempt)).await;
             let error = match attempted {
                 Some(Ok(result)) => return result,
@@ -275,10 +288,9 @@ pub fn checked_result(name: &str, encoded: Result<Bytes, String>) -> Result<Step
             "the result of '{name}' has {} bytes; at most {STEP_RESULT_BYTES_MAX}",
             bytes.len()
         ))),
-        // Recorded as the action's error, because a failure would leave the turn stuck.
-        Err(error) => {
-            let text = format!("the action '{name}' has run, but its result can't be stored: {error}");
-            Ok(Err(truncated(refusal_of((&TurnFailure::ItemUnwritable(text)).into()))))
-        }
+        // As an error of the action, it would make the handler believe that the action has had no effect.
+        Err(error) => Err(TurnFailure::ItemUnwritable(format!(
+            "the action '{name}' has run, but its result can't be stored: {error}"
+        ))),
     }
 }

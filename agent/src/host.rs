@@ -498,8 +498,8 @@ pub enum TurnFailure {
     #[error("the read-only method {0} tried to change the agent")]
     ReadOnly(String),
     #[error(
-        "the read-only method {method} called {called}, which may write: let it call read-only methods only, or declare \
-         it without (afdg.read_only)"
+        "the read-only method {method} called {called}, which may write: let it call read-only methods only, or don't \
+         declare it read-only"
     )]
     ReadOnlyCalls { method: String, called: String },
     #[error("{0}")]

@@ -13,7 +13,7 @@ use crate::{
 };
 use afdg_types::{
     AgentError, AgentRef, CallError, GridError, MessageId, RequestDigest, encoding,
-    limits::MESSAGE_BYTES_MAX, steps::StepResult, waits::WaitEnd,
+    limits::MESSAGE_BYTES_MAX, marks, steps::StepResult, waits::WaitEnd,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -447,7 +447,7 @@ fn wait_key(wait: &FirstWait) -> StepKey {
 }
 
 fn call_key(agent: &AgentRef, method: &str, request: &[u8]) -> CallKey {
-    (agent.clone(), method.to_owned(), RequestDigest::of(request).0)
+    (agent.clone(), method.to_owned(), RequestDigest::of(&marks::without(request)).0)
 }
 
 fn step_failure(error: impl ToString) -> TurnFailure {

@@ -37,6 +37,9 @@ pub async fn run(args: ProtoArgs, output: &mut Output) -> anyhow::Result<u8> {
     let folder = args.proto.unwrap_or_else(|| WorkerOptions::new(args.files.clone()).proto);
     let hellos = try_join_all(args.files.iter().map(|file| describe(file))).await?;
     let mut files = changed_files(hellos, &folder).map_err(|error| Usage(error.to_string()))?;
+    if args.check && generate::only_declare_marks(&files, &folder)? {
+        files.clear();
+    }
     if !args.check {
         generate::write(&folder, &files)?;
         // An upgrade of `afdg` outdates this copy without changing the API, so `--check` ignores it.

@@ -2,7 +2,7 @@
 
 use crate::{
     access::{Access, Who},
-    grpc::{headers, key_field},
+    grpc::{find::Finds, headers, key_field},
     streams::{StreamRequest, Streams, Subscription, cursor_fields},
 };
 use afdg_catalog_client::TypeInfo;
@@ -31,6 +31,7 @@ pub(crate) struct Caller {
     pub(crate) router: Router,
     pub(crate) access: Arc<Access>,
     pub(crate) who: Who,
+    pub(crate) finds: Arc<Finds>,
     tracer: Tracer,
     streams: Streams,
     /// The client's identity and metadata, without a trace.
@@ -57,6 +58,7 @@ impl Caller {
             tracer,
             streams,
             who: Who::nobody(),
+            finds: Arc::new(Finds::new()),
             origin: Origin::EMPTY,
             trace: ClientTrace::NotSampled,
         }
@@ -73,6 +75,7 @@ impl Caller {
             router: self.router.clone(),
             access: Arc::clone(&self.access),
             who,
+            finds: Arc::clone(&self.finds),
             tracer: self.tracer.clone(),
             streams: self.streams.clone(),
             origin: self.origin.clone(),

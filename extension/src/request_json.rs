@@ -10,6 +10,7 @@ mod shape;
 #[cfg(test)]
 mod tests;
 
+use afdg_plain_json::{Dialect, Form, Problem};
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage};
 use shape::Shape;
@@ -37,8 +38,23 @@ impl fmt::Display for RequestJsonError {
 
 impl std::error::Error for RequestJsonError {}
 
-/// Converts protobuf's JSON format to a message.
-pub fn parse(descriptor: MessageDescriptor, json: &str) -> Result<DynamicMessage, RequestJsonError> {
+/// Converts JSON to a message.
+pub fn parse(form: &Form, dialect: Dialect, json: &str) -> Result<DynamicMessage, RequestJsonError> {
+    let read = form.read(json, dialect).map_err(|Problem { path, text }| RequestJsonError {
+        path: path.escape_debug().to_string(),
+        problem: text,
+    })?;
+    let mut message = parse_protobuf_json(form.descriptor().clone(), &read.json)?;
+    let marked = message.merge(&read.marks[..]);
+    marked
+        .map(|()| message)
+        .map_err(|error| RequestJsonError { path: String::new(), problem: error.to_string() })
+}
+
+fn parse_protobuf_json(
+    descriptor: MessageDescriptor,
+    json: &str,
+) -> Result<DynamicMessage, RequestJsonError> {
     check::check(Shape::of_message(descriptor.clone()), json)?;
     let (mut reader, mut track) =
         (serde_json::Deserializer::from_str(json), serde_path_to_error::Track::new());
@@ -50,9 +66,9 @@ pub fn parse(descriptor: MessageDescriptor, json: &str) -> Result<DynamicMessage
     })
 }
 
-/// Converts protobuf's JSON format to the binary format. The same text always has the same bytes.
-pub fn encode(descriptor: MessageDescriptor, json: &str) -> Result<Vec<u8>, RequestJsonError> {
-    parse(descriptor, json).map(|message| encode_message(&message))
+/// Converts JSON to the binary format. The same text always has the same bytes.
+pub fn encode(form: &Form, dialect: Dialect, json: &str) -> Result<Vec<u8>, RequestJsonError> {
+    parse(form, dialect, json).map(|message| encode_message(&message))
 }
 
 /// Encodes a message that [`parse`] has returned, with the entries of its maps sorted.

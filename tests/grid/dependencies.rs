@@ -13,11 +13,12 @@ use std::{
 type Edges = BTreeMap<String, BTreeSet<String>>;
 
 /// Pure crates, and the external crates that they may use: no runtime, network, storage, clock or randomness.
-const PURE: [&str; 7] = [
+const PURE: [&str; 8] = [
     "afdg-types",
     "afdg-records",
     "afdg-conditions",
     "afdg-declarations",
+    "afdg-plain-json",
     "afdg-kafka-wire",
     "afdg-region-machine",
     "afdg-catalog-machine",

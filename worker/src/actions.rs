@@ -2,7 +2,7 @@
 
 use crate::{
     errors::{Stop, lossy_text, read_error},
-    handler::Runs,
+    handler::{Runs, exception},
     items::{first_value, storable},
     link::{AttemptId, Link},
 };
@@ -12,7 +12,7 @@ use afdg_agent::{
     host::TurnFailure,
 };
 use afdg_types::steps::StepResult;
-use afdg_worker_api::wire::{Reader, WireError};
+use afdg_worker_api::wire::{Reader, WireError, Writer};
 use bytes::Bytes;
 use futures::future::{join, join_all};
 use std::{
@@ -93,20 +93,31 @@ impl Remote {
         let id = (self.run, self.index, attempt.number());
         let (outcome, _cancel) = (self.link.open_attempt(id), Cancel(&self.link, id));
         self.link.send(|out| {
-            out.list(5).text("execute").unsigned(self.run).unsigned(self.index);
+            out.list(6).text("execute").unsigned(self.run).unsigned(self.index);
             out.unsigned(attempt.number().into()).text(attempt.idempotency_key());
+            out.optional(attempt.traceparent(), Writer::text);
         });
         let Ok(outcome) = outcome.await else {
             // A failure of the turn, unlike an error of the action, is not recorded.
             self.is_lost.store(true, Ordering::Relaxed);
             return Ok(Err(TurnFailure::Abandoned));
         };
+        if let Some((summary, trace)) = read_exception(&outcome) {
+            return Ok(Err(exception(summary, trace)));
+        }
         let value = read_outcome(&outcome).unwrap_or_else(|error| Ok(Err(error.to_string())))?;
         Ok(match value {
             Ok(value) if !self.is_recorded => Ok(Ok(value)),
             value => checked_result(&self.name, value),
         })
     }
+}
+
+/// Returns the summary and the trace of an exception that shows a mistake in the code.
+fn read_exception(outcome: &[u8]) -> Option<(String, String)> {
+    let mut input = Reader::new(outcome);
+    input.list().and_then(|_| input.text()).ok().filter(|name| *name == "exception")?;
+    lossy_text(&mut input).ok().zip(lossy_text(&mut input).ok())
 }
 
 /// Returns the error of an attempt, its value, or the reason why the value can't be stored.

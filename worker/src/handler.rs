@@ -269,7 +269,7 @@ fn malformed(method: &BoundMethod, error: String) -> TurnFailure {
 }
 
 /// Logs an exception, and returns the turn's failure.
-fn exception(summary: String, trace: String) -> TurnFailure {
+pub(crate) fn exception(summary: String, trace: String) -> TurnFailure {
     log::lines("error", &summary);
     log::lines("error", &trace);
     let (summary, trace) = (shortened(summary, SUMMARY_BYTES_MAX), shortened(trace, TRACE_BYTES_MAX));

@@ -15,6 +15,7 @@
 mod actions;
 mod attached;
 mod checks;
+mod dotenv;
 mod errors;
 mod handler;
 mod items;

@@ -17,6 +17,8 @@ pub struct WorkerOptions {
     pub proto: PathBuf,
     /// For development: updates the generated `.proto` files, and never gives up on starting workers.
     pub writes_protos: bool,
+    /// Workers run the start and stop hooks of their types. A check of the code needs no database.
+    pub runs_hooks: bool,
     /// Number of workers for each file.
     pub count: usize,
     /// A worker that has more resident memory is replaced. At twice as much, it is killed.
@@ -34,6 +36,7 @@ impl WorkerOptions {
             proto: folder.join("proto"),
             files,
             writes_protos: false,
+            runs_hooks: true,
             count: (cores - 1).clamp(1, COUNT_DEFAULT_MAX),
             memory_mib: 1_024,
             hang: Duration::from_secs(10),

@@ -1,6 +1,7 @@
 //! Starts and ends the process of one worker.
 
-use crate::{errors::WorkerError, link::Frames, log};
+use crate::{dotenv, errors::WorkerError, link::Frames, log};
+use afdg_process::environment;
 use afdg_worker_api::Hello;
 use rustix::process::{Pid, Signal, WaitOptions};
 use std::{
@@ -24,9 +25,8 @@ use tokio::{
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time in which a worker that has closed its socket may exit by itself, and in which its last output arrives.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
-/// The node's own secrets.
-const HIDDEN_VARIABLES: [&str; 4] =
-    ["AFDG_PEER_TOKEN", "AFDG_PEER_TOKEN_ACCEPTED", "AFDG_METRICS_TOKEN", "AFDG_TOKENS"];
+/// Time in which a worker must have run its stop hooks.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Sets have the same order in all workers, output is not delayed, and numerical libraries don't take all cores.
 const DEFAULT_VARIABLES: [(&str, &str); 3] =
     [("PYTHONHASHSEED", "0"), ("PYTHONUNBUFFERED", "1"), ("OMP_NUM_THREADS", "1")];
@@ -37,7 +37,7 @@ const WATCHDOG: &str = "trap '' HUP INT TERM; read -r line; kill -s KILL 0";
 
 /// Loads a file in a worker, and returns its description.
 pub async fn describe(file: &Path) -> Result<Hello, WorkerError> {
-    let Started { mut process, hello, .. } = start(file).await?;
+    let Started { mut process, hello, .. } = start(file, false).await?;
     process.kill().await;
     Ok(hello)
 }
@@ -50,9 +50,9 @@ pub(crate) struct Started {
     pub output: OwnedWriteHalf,
 }
 
-pub(crate) async fn start(file: &Path) -> Result<Started, WorkerError> {
+pub(crate) async fn start(file: &Path, runs_hooks: bool) -> Result<Started, WorkerError> {
     let failed = |why: String| WorkerError::Start { file: file.to_owned(), why };
-    let command = command(file).map_err(failed)?;
+    let command = command(file, runs_hooks).map_err(failed)?;
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     let spawned = Process::spawn(command);
     let (mut process, socket) =
@@ -77,14 +77,15 @@ pub(crate) async fn start(file: &Path) -> Result<Started, WorkerError> {
 }
 
 /// Returns the command of a worker for this file, or the reason why there is none.
-fn command(file: &Path) -> Result<Command, String> {
+fn command(file: &Path, runs_hooks: bool) -> Result<Command, String> {
     std::fs::File::open(file).map_err(|error| error.to_string())?;
     let file = std::path::absolute(file).map_err(|error| error.to_string())?;
     let folder = file.parent().unwrap_or(Path::new("/"));
     let mut command = match file.extension().and_then(|extension| extension.to_str()) {
         Some("py") => {
             let mut command = Command::new(program_in("AFDG_PYTHON").unwrap_or_else(|| python(folder)));
-            command.args(["-m", "afdg._worker"]);
+            // Without `-P`, a `types.py` in the folder would replace the standard library's.
+            command.args(["-P", "-m", "afdg._worker"]);
             command
         }
         Some("ts" | "mts" | "cts" | "js" | "mjs" | "cjs") => {
@@ -99,10 +100,12 @@ fn command(file: &Path) -> Result<Command, String> {
         _ => return Err("the name of a file with agents ends in .py, .ts or .js".to_owned()),
     };
     command.arg(&file).current_dir(folder);
-    for name in HIDDEN_VARIABLES {
+    command.args((!runs_hooks).then_some("--no-hooks"));
+    command.envs(DEFAULT_VARIABLES.into_iter().filter(|(name, _)| variable(name).is_none()));
+    command.envs(dotenv::above(folder)?);
+    for name in environment::SECRETS {
         command.env_remove(name);
     }
-    command.envs(DEFAULT_VARIABLES.into_iter().filter(|(name, _)| variable(name).is_none()));
     Ok(command)
 }
 
@@ -193,6 +196,17 @@ impl Process {
     /// [`Process::exit`] for a worker that seems to be exiting.
     pub async fn exit_soon(&mut self) -> Option<String> {
         tokio::time::timeout(EXIT_TIMEOUT, self.exit()).await.ok()
+    }
+
+    /// Gives a worker whose socket is closed the time for its stop hooks.
+    pub async fn await_stop_hooks(&mut self) {
+        if tokio::time::timeout(STOP_TIMEOUT, self.exit()).await.is_err() {
+            let seconds = STOP_TIMEOUT.as_secs();
+            tracing::warn!(worker = self.pid, "the stop hooks of a worker have not ended within {seconds} s");
+        }
+        // Their last lines may still be in the pipe.
+        self.kill().await;
+        self.last_lines().await;
     }
 
     /// Kills the worker and its children, and waits for their end.

@@ -32,7 +32,7 @@ pub(crate) struct Supervisor<'a> {
 impl Supervisor<'_> {
     /// Serves the worker's socket until the worker ends or has to. Then interrupts its runs, and kills its processes.
     pub async fn run(&self, started: Started, stop: &CancellationToken) {
-        let Started { mut process, mut input, output, .. } = started;
+        let Started { mut process, mut input, output, hello } = started;
         let (link, pid) = (&self.worker.link, process.pid());
         self.counters.running.fetch_add(1, Ordering::Relaxed);
         let mut memory = Memory { bytes: 0, counters: self.counters };
@@ -54,7 +54,12 @@ impl Supervisor<'_> {
             tracing::warn!(worker = pid, "a worker {cause}; its turns run again");
         }
         self.counters.count_end(&cause);
+        let may_stop = hello.has_stop_hooks && cause == Cause::Retired;
         link.end(cause);
+        if may_stop {
+            drop(input);
+            process.await_stop_hooks().await;
+        }
         process.kill().await;
         self.counters.running.fetch_sub(1, Ordering::Relaxed);
     }

@@ -8,7 +8,11 @@ pub use crate::{
 };
 use prost_reflect::{
     DescriptorPool, FileDescriptor,
-    prost::encoding::{DecodeContext, WireType, decode_key, encode_key, encode_varint, skip_field},
+    prost::{
+        Message,
+        encoding::{DecodeContext, WireType, decode_key, encode_key, encode_varint, skip_field},
+    },
+    prost_types::{FileDescriptorProto, SourceCodeInfo, source_code_info::Location},
 };
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use std::collections::BTreeSet;
@@ -40,26 +44,52 @@ pub fn read_agents(pool: &DescriptorPool, is_extern: impl Fn(&str) -> bool) -> R
     Ok(agents)
 }
 
-/// Encodes a `FileDescriptorSet` of these files and all of their imports, without comments. The bytes of each
-/// file come from the pool, because `prost-types` does not support extensions and would drop the options.
+/// Encodes a `FileDescriptorSet` of these files and all of their imports. The author's files keep the comments above their
+/// definitions, unless the set would become large.
 pub fn descriptors(pool: &DescriptorPool, files: &BTreeSet<String>) -> Vec<u8> {
-    fn add(file: &FileDescriptor, added: &mut BTreeSet<String>, set: &mut Vec<u8>) {
-        if !added.insert(file.name().to_owned()) {
-            return;
+    /// Half of what the catalog stores for a type.
+    const COMMENTED_BYTES_MAX: usize = 512 * 1024;
+    let encode = |has_comments| {
+        let (mut added, mut set) = (BTreeSet::new(), Vec::new());
+        for file in files.iter().filter_map(|name| pool.get_file_by_name(name)) {
+            add_file(&file, has_comments, &mut added, &mut set);
         }
-        for import in file.dependencies() {
-            add(&import, added, set);
-        }
-        let bytes = without_comments(&file.encode_to_vec());
-        encode_key(1, WireType::LengthDelimited, set);
-        encode_varint(bytes.len() as u64, set);
-        set.extend(bytes);
+        set
+    };
+    Some(encode(true)).filter(|set| set.len() <= COMMENTED_BYTES_MAX).unwrap_or_else(|| encode(false))
+}
+
+/// The bytes of each file come from the pool, because `prost-types` does not support extensions and would drop the options.
+fn add_file(file: &FileDescriptor, has_comments: bool, added: &mut BTreeSet<String>, set: &mut Vec<u8>) {
+    if !added.insert(file.name().to_owned()) {
+        return;
     }
-    let (mut added, mut set) = (BTreeSet::new(), Vec::new());
-    for file in files.iter().filter_map(|name| pool.get_file_by_name(name)) {
-        add(&file, &mut added, &mut set);
+    for import in file.dependencies() {
+        add_file(&import, has_comments, added, set);
     }
-    set
+    let mut bytes = without_comments(&file.encode_to_vec());
+    if has_comments && !file.name().starts_with("google/") && file.name() != OPTIONS_PROTO_NAME {
+        bytes.extend(leading_comments(file.file_descriptor_proto()).encode_to_vec());
+    }
+    encode_key(1, WireType::LengthDelimited, set);
+    encode_varint(bytes.len() as u64, set);
+    set.extend(bytes);
+}
+
+/// Returns a file with nothing but the comments above the definitions. Their positions are left out.
+fn leading_comments(file: &FileDescriptorProto) -> FileDescriptorProto {
+    let all = file.source_code_info.iter().flat_map(|info| &info.location);
+    let commented = all.filter(|location| location.leading_comments.is_some()).map(|location| Location {
+        path: location.path.clone(),
+        span: vec![0; 3],
+        leading_comments: Some(location.leading_comments().replace('\r', "")),
+        ..Location::default()
+    });
+    let info = SourceCodeInfo { location: commented.collect() };
+    FileDescriptorProto {
+        source_code_info: Some(info).filter(|info| !info.location.is_empty()),
+        ..Default::default()
+    }
 }
 
 /// Removes the `source_code_info` from an encoded `FileDescriptorProto`.

@@ -2,6 +2,7 @@
 
 use super::{Context, steps::dropped};
 use crate::{
+    Attempt,
     action::{Action, EncodedAction},
     host::TurnFailure,
 };
@@ -58,7 +59,7 @@ impl Context {
         let view = self.begin_step(dropped(&format!("the action '{first}'"), "use Action::timeout"))?;
         let mut timed = Vec::with_capacity(names.len());
         for (name, action) in names.iter().zip(&mut actions) {
-            timed.push(action.timed(name, self.idempotency_key(name), &*view));
+            timed.push(action.timed(name, Attempt::first(self, name), &*view));
         }
         let results = view.run_actions(timed).await;
         let results = self.end_step(results)?;

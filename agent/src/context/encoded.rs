@@ -2,6 +2,7 @@
 
 use super::Context;
 use crate::{
+    Attempt,
     action::Action,
     call::Call,
     encoded::{Encoded, EventLayout, Source},
@@ -66,8 +67,8 @@ impl Context {
         action: Action<'static, Bytes>,
     ) -> BoxFuture<'static, Result<StepResult, TurnFailure>> {
         let (mut action, view) = (action.into_encoded(), Arc::clone(self.store.view()));
-        let (name, key) = (action.name().to_owned(), self.idempotency_key(action.name()));
-        Box::pin(async move { action.timed(&name, key, &*view).run.await })
+        let (name, first) = (action.name().to_owned(), Attempt::first(self, action.name()));
+        Box::pin(async move { action.timed(&name, first, &*view).run.await })
     }
 
     /// Creates a promise, and returns it with its id.

@@ -71,10 +71,10 @@ impl Context {
     /// # Errors
     ///
     /// Returns the action's error, which is recorded too. If the handler then refuses a send, the send's next attempt runs
-    /// the failed action again. A result that `T` can't encode or read back counts as the error `ITEM_UNWRITABLE`.
+    /// the failed action again.
     ///
-    /// The turn fails if the method is read-only, if the handler uses `name` twice, or if it exceeds
-    /// [`ACTION_NAME_BYTES_MAX`], [`STEP_RESULT_BYTES_MAX`] or [`MESSAGE_STEPS_MAX`].
+    /// The turn fails if `T` can't encode the result or read it back, if the method is read-only, if the handler uses
+    /// `name` twice, or if it exceeds [`ACTION_NAME_BYTES_MAX`], [`STEP_RESULT_BYTES_MAX`] or [`MESSAGE_STEPS_MAX`].
     ///
     /// [`ACTION_NAME_BYTES_MAX`]: afdg_types::limits::ACTION_NAME_BYTES_MAX
     /// [`STEP_RESULT_BYTES_MAX`]: afdg_types::limits::STEP_RESULT_BYTES_MAX

@@ -57,7 +57,7 @@ impl Context {
             return Ok(());
         }
         let text = format!(
-            "the handler has run '{name}' before; give each action its own name, and retry with Action::retry"
+            "the handler has run '{name}' before; give each action its own name, or let one action make several attempts"
         );
         Err(self.fail_hopeless(TurnFailure::Step(text)))
     }

@@ -200,7 +200,7 @@ impl Context {
         if let Some(name) = blocked_name(wait) {
             let text = format!(
                 "the handler waits for the named promise '{name}' while it holds its agent, so no other handler can \
-                 complete it; give the type the option (afdg.agent) = {{ release_while_waiting: true }}"
+                 complete it; give the type the option release_while_waiting"
             );
             return Err(self.fail_hopeless(TurnFailure::Step(text)));
         }

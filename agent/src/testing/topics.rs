@@ -127,7 +127,7 @@ impl Topics {
         match self.by_name.get(name) {
             None if self.is_checked => {
                 let text = format!(
-                    "there is no topic '{name}'; declare it with `topics` in (afdg.agent), or call TestGrid::create_topic"
+                    "there is no topic '{name}'; declare it in the type's option `topics`, or create it in the test grid"
                 );
                 Err(GridError::new(Reason::UnknownTopic, text))
             }

@@ -111,7 +111,7 @@ fn mistakes_name_the_method_and_the_fix() {
         ("option (afdg.subscribe) = { topic: 'a b' };", "t.S.A subscribes to \"a b\": a topic's name has"),
         (
             "option (afdg.subscribe) = { topic: 't' }; option (afdg.read_only) = true;",
-            "remove (afdg.read_only)",
+            "don't declare it read-only",
         ),
     ] {
         let error = of_service(&format!("rpc A(Paid) returns (Note) {{ {options} }}")).unwrap_err();

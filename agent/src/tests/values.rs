@@ -358,7 +358,7 @@ async fn what_cannot_be_read_back_is_refused_where_the_type_is_known() -> Result
 }
 
 #[tokio::test]
-async fn an_action_returns_its_value_or_an_error_that_does_not_fail_the_turn() {
+async fn an_action_returns_its_value_or_fails_the_turn() {
     struct Actions;
 
     #[async_trait::async_trait]
@@ -366,11 +366,12 @@ async fn an_action_returns_its_value_or_an_error_that_does_not_fail_the_turn() {
         async fn handle(&self, ctx: &mut Context, _: &str, _: bytes::Bytes) -> Result<Reply, TurnFailure> {
             let value = Internal::Struct { value: (IpAddr::from([1, 2, 3, 4]), Cents(7), Some(None::<u8>)) };
             assert_eq!(ctx.run("a", async { Ok(value.clone()) }).await, Ok(value));
-            let error = ctx.run("b", async { Ok(Internal::Struct { value: 1_u128 }) }).await.unwrap_err();
-            Ok(native::encode(Ok(format!("{} {}", error.reason, error.message))))
+            // A handler that took this for a failed action would repeat the action.
+            let _ = ctx.run("b", async { Ok(Internal::Struct { value: 1_u128 }) }).await;
+            Ok(native::encode(Ok(String::new())))
         }
     }
     let call = Call::<String>::new("t.T", "a", "Do", &String::new());
-    let text = grid_of(Actions, false).call(call).await.unwrap();
-    assert!(text.starts_with("ITEM_UNWRITABLE the action 'b' has run") && text.contains("u128"), "{text}");
+    let error = grid_of(Actions, false).call(call).await.unwrap_err().to_string();
+    assert!(error.contains("the action 'b' has run") && error.contains("u128"), "{error}");
 }

@@ -3,14 +3,14 @@
 use super::sorted_json::Json;
 use crate::failure::{Usage, usage};
 use afdg_extension::request_json;
+use afdg_plain_json::{Dialect, Form, indented};
 use afdg_proto::pb::admin::AgentType;
+use afdg_types::marks;
 use anyhow::{Context, anyhow};
 use prost_reflect::{
     DescriptorPool, DynamicMessage, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor,
     MethodDescriptor, ServiceDescriptor, Value,
 };
-use serde::Serialize;
-use serde_json::ser::Formatter;
 
 /// Full names of the options in `afdg/options.proto`.
 const CURSOR_OPTION: &str = "afdg.cursor";
@@ -61,7 +61,7 @@ impl Types {
     pub fn method(&self, agent_type: &str, method: &str) -> anyhow::Result<Method> {
         let service = self.service(agent_type)?;
         if let Some(found) = service.methods().find(|known| known.name() == method) {
-            return Ok(Method { descriptor: found });
+            return Ok(Method::new(found));
         }
         let known: Vec<_> = service.methods().map(|known| known.name().to_owned()).collect();
         let known: Vec<_> = known.iter().map(String::as_str).collect();
@@ -102,9 +102,15 @@ fn listed(names: &[&str]) -> String {
 #[derive(Debug)]
 pub struct Method {
     descriptor: MethodDescriptor,
+    request: Form,
+    response: Form,
 }
 
 impl Method {
+    fn new(descriptor: MethodDescriptor) -> Self {
+        Self { request: Form::of(descriptor.input()), response: Form::of(descriptor.output()), descriptor }
+    }
+
     pub fn name(&self) -> &str {
         self.descriptor.name()
     }
@@ -162,7 +168,7 @@ impl Method {
 
     fn read(&self, json: &str) -> anyhow::Result<DynamicMessage> {
         let input = self.descriptor.input();
-        let message = request_json::parse(input.clone(), json).map_err(|error| {
+        let message = request_json::parse(&self.request, Dialect::Plain, json).map_err(|error| {
             Usage(format!(
                 "the request is not a valid {}: {error}; {}",
                 input.full_name(),
@@ -174,9 +180,7 @@ impl Method {
 
     /// Converts a response to JSON, including fields with default values.
     pub fn decode(&self, response: &[u8]) -> anyhow::Result<String> {
-        let output = self.descriptor.output();
-        as_json(&output, response)
-            .with_context(|| format!("the agent's response is not a valid {}", output.full_name()))
+        self.decode_line(response).map(|line| indented(&line))
     }
 
     /// Like [`Method::decode`], but returns an error if the response has unknown fields, because it may be
@@ -196,17 +200,17 @@ impl Method {
 
     /// Converts a response to JSON on one line.
     pub fn decode_line(&self, response: &[u8]) -> anyhow::Result<String> {
-        let output = self.descriptor.output();
-        let mut text = Vec::new();
-        let written = write_json(&output, response, &mut serde_json::Serializer::new(&mut text));
-        written.with_context(|| format!("the agent's response is not a valid {}", output.full_name()))?;
-        Ok(String::from_utf8(text)?)
+        let invalid =
+            || format!("the agent's response is not a valid {}", self.descriptor.output().full_name());
+        as_json(&self.response, response).with_context(invalid)
     }
 
     /// Converts a request to JSON, including fields with default values.
     pub fn decode_request(&self, request: &[u8]) -> anyhow::Result<String> {
         let input = self.descriptor.input();
-        as_json(&input, request).with_context(|| format!("the request is not a valid {}", input.full_name()))
+        as_json(&self.request, request)
+            .map(|line| indented(&line))
+            .with_context(|| format!("the request is not a valid {}", input.full_name()))
     }
 
     /// Returns the request's field with the option `(afdg.key)`, if there is one.
@@ -231,20 +235,9 @@ pub fn message_to_json(message: &MessageDescriptor, bytes: &[u8]) -> Option<Stri
     serde_json::to_string(&Json::of(&message).ok()?).ok()
 }
 
-fn as_json(message: &MessageDescriptor, bytes: &[u8]) -> anyhow::Result<String> {
-    let mut text = Vec::new();
-    write_json(message, bytes, &mut serde_json::Serializer::pretty(&mut text))?;
-    Ok(String::from_utf8(text)?)
-}
-
-fn write_json<F: Formatter>(
-    message: &MessageDescriptor,
-    bytes: &[u8],
-    writer: &mut serde_json::Serializer<&mut Vec<u8>, F>,
-) -> anyhow::Result<()> {
-    let message = DynamicMessage::decode(message.clone(), bytes)?;
-    Json::of(&message)?.serialize(writer)?;
-    Ok(())
+fn as_json(form: &Form, bytes: &[u8]) -> anyhow::Result<String> {
+    let message = DynamicMessage::decode(form.descriptor().clone(), bytes)?;
+    Ok(form.write(serde_json::to_string(&Json::of(&message)?)?, bytes, Dialect::Plain))
 }
 
 fn has_unknown_fields(message: &DynamicMessage) -> bool {
@@ -252,7 +245,7 @@ fn has_unknown_fields(message: &DynamicMessage) -> bool {
         Value::Message(message) => has_unknown_fields(message),
         _ => false,
     };
-    message.unknown_fields().next().is_some()
+    message.unknown_fields().any(|field| field.number() != marks::FIELD)
         || message.fields().any(|(_, value)| match value {
             Value::List(values) => values.iter().any(inside),
             Value::Map(values) => values.values().any(inside),
@@ -268,7 +261,7 @@ fn flag(options: &DynamicMessage, option: &ExtensionDescriptor) -> bool {
 fn fields_of(message: &MessageDescriptor, key: Option<&FieldDescriptor>) -> String {
     let fields: Vec<_> = message
         .fields()
-        .filter(|field| Some(field) != key)
+        .filter(|field| Some(field) != key && field.number() != marks::FIELD)
         .map(|field| format!("{} ({})", field.json_name(), kind(&field)))
         .collect();
     if fields.is_empty() {
@@ -306,11 +299,12 @@ pub fn method_summaries(agent_type: &AgentType) -> anyhow::Result<Vec<MethodSumm
     let types = Types(vec![agent_type.clone()]);
     let mut summaries = Vec::new();
     for method in types.service(&agent_type.name)?.methods() {
-        let method = Method { descriptor: method };
+        let method = Method::new(method);
         let key = method.key_field();
         let braces = |message: MessageDescriptor| {
             let fields: Vec<_> = message
                 .fields()
+                .filter(|field| field.number() != marks::FIELD)
                 .map(|field| {
                     let is_key = if key.as_ref() == Some(&field) { " (the key)" } else { "" };
                     format!("{}: {}{is_key}", field.json_name(), kind(&field))

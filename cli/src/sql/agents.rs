@@ -7,6 +7,7 @@ use super::{
     protobuf::entries_of,
     shape::Shape,
     spool::Spool,
+    stored::StoredTypes,
 };
 use crate::{
     client::Purpose,
@@ -48,6 +49,7 @@ pub async fn read(
     let known = types.iter().find(|known| known.name == table.name);
     let pool =
         known.and_then(|known| DescriptorPool::decode(known.descriptors.as_ref()).ok()).unwrap_or_default();
+    let stored = StoredTypes::of(&pool, &table.name);
     let mut spool = Spool::new(folder, &[("key", Shape::Text)])?;
     let lane_slots = u32::from(SLOTS) / LANES;
     let request = |lane: usize, page_token: String| {
@@ -69,12 +71,12 @@ pub async fn read(
         for part in page.parts {
             if part.key != agent.key {
                 std::mem::replace(agent, Agent { key: part.key.clone(), ..Agent::default() })
-                    .push_to(&mut spool, &pool)?;
+                    .push_to(&mut spool, &pool, &stored)?;
             }
             agent.add(part).with_context(|| format!("can't read {}/{}", table.name, agent.key))?;
         }
         if page.next_page_token.is_empty() {
-            std::mem::take(agent).push_to(&mut spool, &pool)?;
+            std::mem::take(agent).push_to(&mut spool, &pool, &stored)?;
         } else {
             fetches.push(fetch(grid, table, lane, request(lane, page.next_page_token)));
         }
@@ -142,19 +144,19 @@ impl Agent {
         Ok(())
     }
 
-    fn push_to(self, spool: &mut Spool, pool: &DescriptorPool) -> anyhow::Result<()> {
-        let fields = fields_of(self.entities, pool);
+    fn push_to(self, spool: &mut Spool, pool: &DescriptorPool, stored: &StoredTypes) -> anyhow::Result<()> {
+        let fields = fields_of(self.entities, pool, stored);
         if fields.is_empty() { Ok(()) } else { spool.push(vec![Datum::Text(self.key)], fields) }
     }
 }
 
 /// Entities such as `bidder/ann` and `bidder/bob` share one map, so that their number does not change the columns.
-fn fields_of(entities: Vec<(String, Vec<Bytes>)>, pool: &DescriptorPool) -> Entries {
+fn fields_of(entities: Vec<(String, Vec<Bytes>)>, pool: &DescriptorPool, stored: &StoredTypes) -> Entries {
     let (mut fields, mut maps) = (Entries::new(), BTreeMap::<String, Entries>::new());
     for (name, items) in entities.into_iter().filter(|(_, items)| !items.is_empty()) {
         let datum = |item: Bytes| {
             let event = if name == EVENTS_ENTITY { event_in(&item, pool) } else { None };
-            event.unwrap_or(Datum::Item(item))
+            event.or_else(|| stored.convert(&name, &item)).unwrap_or(Datum::Item(item))
         };
         let list = Datum::List(items.into_iter().map(datum).collect());
         match name.split_once('/') {
@@ -210,7 +212,9 @@ mod tests {
             agent.add(part).unwrap();
         }
         let mut json = Vec::new();
-        Datum::Object(fields_of(agent.entities, &DescriptorPool::new())).write_json(&mut json).unwrap();
+        Datum::Object(fields_of(agent.entities, &DescriptorPool::new(), &StoredTypes::default()))
+            .write_json(&mut json)
+            .unwrap();
         assert_eq!(String::from_utf8(json).unwrap(), r#"{"a":[1,2,3],"a/":{"x":[5],"y/z":[6]}}"#);
     }
 
@@ -233,7 +237,7 @@ mod tests {
         };
         let items = vec![event("afdg.v1.TopicPartition"), event("a.Gone"), Bytes::from_static(&[7])];
         let mut json = Vec::new();
-        Datum::Object(fields_of(vec![(EVENTS_ENTITY.to_owned(), items)], &pool))
+        Datum::Object(fields_of(vec![(EVENTS_ENTITY.to_owned(), items)], &pool, &StoredTypes::default()))
             .write_json(&mut json)
             .unwrap();
         assert_eq!(

@@ -27,6 +27,8 @@ pub enum Datum {
     Text(String),
     /// A time in RFC 3339.
     Time(String),
+    /// Like `Time`, but DuckDB does not ignore the offset of a text that it is compared with.
+    ZonedTime(String),
     List(Vec<Datum>),
     Object(Entries),
     Map(Entries),
@@ -57,6 +59,18 @@ impl Datum {
     pub fn of_json(mut text: &str) -> Option<Self> {
         serde_json::from_str::<IgnoredAny>(text).ok()?;
         take_value(&mut text, 0)
+    }
+
+    /// Converts a decimal that is stored as text, such as `9.50` or `1E+3`. One with too many digits becomes a float.
+    pub fn of_decimal(text: &str) -> Option<Self> {
+        let float = text.parse::<f64>().ok()?;
+        // A float has the digits of a short number exactly, and prints them without an exponent.
+        let plain =
+            if text.contains(['e', 'E']) && text.len() <= 15 { float.to_string() } else { text.to_owned() };
+        match Self::of_json(&plain) {
+            Some(Self::Integer(number)) if i64::try_from(number).is_err() => Some(Self::Float(float)),
+            other => other.or(Some(Self::Float(float))),
+        }
     }
 
     pub fn of_bytes(bytes: &[u8]) -> Self {
@@ -117,7 +131,7 @@ impl Datum {
             Self::Decimal(digits) => write!(out, "{digits}"),
             Self::Float(float) if float.is_finite() => write!(out, "{float:?}"),
             Self::Float(float) => write!(out, "\"{float}\""),
-            Self::Text(text) | Self::Time(text) => write_text(text, out),
+            Self::Text(text) | Self::Time(text) | Self::ZonedTime(text) => write_text(text, out),
             Self::List(items) => write_all(*b"[]", items, out, |item, out| item.write_json(out)),
             Self::Object(entries) | Self::Map(entries) => {
                 write_all(*b"{}", entries, out, |(name, value), out| {

@@ -163,7 +163,7 @@ impl Decoder {
             return None;
         };
         let message = DynamicMessage::decode(descriptor.clone(), value).ok()?;
-        if message.unknown_fields().next().is_some() {
+        if unknown_fields(&message) > 0 {
             self.doubt(name);
         }
         Some((descriptor, entries_of(&message)))
@@ -195,7 +195,7 @@ impl Decoder {
             let is_plausible = value.is_empty() || message.fields().next().is_some();
             is_plausible.then_some((descriptor, message))
         });
-        let (descriptor, message) = decoded.min_by_key(|(_, message)| message.unknown_fields().count())?;
+        let (descriptor, message) = decoded.min_by_key(|(_, message)| unknown_fields(message))?;
         Some((descriptor.clone(), entries_of(&message)))
     }
 
@@ -228,6 +228,10 @@ impl Decoder {
             self.new_doubts.push(name.to_owned());
         }
     }
+}
+
+fn unknown_fields(message: &DynamicMessage) -> usize {
+    message.unknown_fields().filter(|field| field.number() != afdg_types::marks::FIELD).count()
 }
 
 fn key_field(message: &MessageDescriptor) -> Option<FieldDescriptor> {

@@ -25,6 +25,7 @@ mod query;
 mod reader;
 mod shape;
 mod spool;
+mod stored;
 mod system;
 mod tables;
 mod target;

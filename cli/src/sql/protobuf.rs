@@ -4,6 +4,8 @@ use super::{
     datum::{Datum, Entries},
     shape::Shape,
 };
+use afdg_plain_json::{DECIMAL, JsonOptions, Note};
+use afdg_types::marks;
 use jiff::{SignedDuration, civil};
 use prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
@@ -20,14 +22,36 @@ pub fn entries_of(message: &DynamicMessage) -> Entries {
     let entry = |field: FieldDescriptor| {
         let is_absent = field.supports_presence() && !message.has_field(&field);
         let datum = if is_absent { Datum::Null } else { datum_of(&message.get_field(&field), &field.kind()) };
-        (field.name().to_owned(), datum)
+        (field.name().to_owned(), if is_decimal(&field) { with_decimals(datum) } else { datum })
     };
     let descriptor = message.descriptor();
-    descriptor.fields().map(entry).collect()
+    descriptor.fields().filter(|field| field.number() != marks::FIELD).map(entry).collect()
 }
 
 pub fn shape_of(message: &MessageDescriptor) -> Shape {
     Shapes { parents: Vec::new(), nested: 0 }.of_message(message)
+}
+
+fn is_decimal(field: &FieldDescriptor) -> bool {
+    field.field_descriptor_proto().options.is_some() && Note::of(&field.options()).format == DECIMAL
+}
+
+/// Returns the field of a message that only wraps a nested list or a nullable item.
+fn wrapped(message: &MessageDescriptor) -> Option<FieldDescriptor> {
+    let is_wrapper = message.descriptor_proto().options.is_some() && JsonOptions::of(message).unwrap;
+    message.fields().next().filter(|_| is_wrapper && message.fields().len() == 1)
+}
+
+fn with_decimals(datum: Datum) -> Datum {
+    match datum {
+        Datum::Text(text) if text.is_empty() => Datum::Null,
+        Datum::Text(text) => Datum::of_decimal(&text).unwrap_or(Datum::Text(text)),
+        Datum::List(items) => Datum::List(items.into_iter().map(with_decimals).collect()),
+        Datum::Map(entries) => {
+            Datum::Map(entries.into_iter().map(|(key, value)| (key, with_decimals(value))).collect())
+        }
+        other => other,
+    }
 }
 
 fn datum_of(value: &Value, kind: &Kind) -> Datum {
@@ -68,7 +92,11 @@ fn datum_of_message(message: &DynamicMessage) -> Datum {
             .and_then(|(seconds, nanos)| time_of(seconds, nanos))
             .unwrap_or(Datum::Null);
     }
-    Datum::Object(entries_of(message))
+    let mut entries = entries_of(message);
+    match entries.pop_if(|_| wrapped(&descriptor).is_some()) {
+        Some((_, datum)) => datum,
+        None => Datum::Object(entries),
+    }
 }
 
 /// A `jiff::Timestamp` ends before 9999-12-31, which often stands for "never".
@@ -102,17 +130,21 @@ struct Shapes {
 impl Shapes {
     fn of_message(&mut self, message: &MessageDescriptor) -> Shape {
         self.parents.push(message.clone());
-        let shape =
-            Shape::object(message.fields().map(|field| (field.name().to_owned(), self.of_field(&field))));
+        let fields = message.fields().filter(|field| field.number() != marks::FIELD);
+        let shape = match wrapped(message).filter(|_| self.parents.len() > 1) {
+            Some(only) => self.of_field(&only),
+            None => Shape::object(fields.map(|field| (field.name().to_owned(), self.of_field(&field)))),
+        };
         self.parents.pop();
         shape
     }
 
     fn of_field(&mut self, field: &FieldDescriptor) -> Shape {
+        let kind = if field.is_map() { map_value_kind(&field.kind()) } else { field.kind() };
+        let shape = if is_decimal(field) { Shape::Decimal(0) } else { self.of_kind(kind) };
         if field.is_map() {
-            return Shape::Map(Box::new(self.of_kind(map_value_kind(&field.kind()))));
+            return Shape::Map(Box::new(shape));
         }
-        let shape = self.of_kind(field.kind());
         if field.is_list() { Shape::List(Box::new(shape)) } else { shape }
     }
 

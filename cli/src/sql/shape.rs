@@ -34,6 +34,7 @@ pub enum Shape {
     Float,
     Text,
     Time,
+    ZonedTime,
     List(Box<Shape>),
     Object(Vec<Field>),
     Map(Box<Shape>),
@@ -65,6 +66,7 @@ impl Shape {
             Datum::Float(_) => Self::Float,
             Datum::Text(_) => Self::Text,
             Datum::Time(_) => Self::Time,
+            Datum::ZonedTime(_) => Self::ZonedTime,
             Datum::List(items) => Self::List(Box::new(Self::common(items.iter().map(Self::of)))),
             Datum::Object(entries) => {
                 Self::object(entries.iter().map(|(name, value)| (name.clone(), Self::of(value))))
@@ -175,7 +177,9 @@ impl Shape {
     }
 
     fn merged(self, other: Self) -> Self {
-        use Shape::{Decimal, Float, Integer, Json, List, Map, Mixed, Object, Text, Time, Unknown, Wide};
+        use Shape::{
+            Decimal, Float, Integer, Json, List, Map, Mixed, Object, Text, Time, Unknown, Wide, ZonedTime,
+        };
         match (self, other) {
             (Unknown, shape) | (shape, Unknown) => shape,
             (List(one), List(other)) => List(Box::new(Self::merged(*one, *other))),
@@ -187,7 +191,7 @@ impl Shape {
             (Decimal(one), Decimal(other)) => Decimal(one.max(other)),
             (Integer, Decimal(scale)) | (Decimal(scale), Integer) => Decimal(scale),
             (Integer | Decimal(_), Float) | (Float, Integer | Decimal(_)) => Float,
-            (Text, Time) | (Time, Text) => Text,
+            (Text, Time | ZonedTime) | (Time | ZonedTime, Text) => Text,
             (one, other) if one == other => one,
             (Json, _) | (_, Json) => Json,
             _ => Mixed,
@@ -236,6 +240,7 @@ impl Shape {
             Self::Float => "DOUBLE".to_owned(),
             Self::Unknown | Self::Text => "VARCHAR".to_owned(),
             Self::Time => "TIMESTAMP".to_owned(),
+            Self::ZonedTime => "TIMESTAMPTZ".to_owned(),
             Self::Json | Self::Mixed => "JSON".to_owned(),
             Self::List(item) => format!("{}[]", item.type_name()),
             Self::Map(value) => format!("MAP(VARCHAR, {})", value.type_name()),

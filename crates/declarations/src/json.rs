@@ -1,5 +1,6 @@
 //! Converts the JSON value of a record to protobuf.
 
+use afdg_plain_json::{Dialect, Form, Problem};
 use bytes::Bytes;
 use prost::{
     DecodeError, Message,
@@ -22,11 +23,15 @@ pub(crate) fn is_object(json: &[u8]) -> bool {
 
 /// Returns the message and its deterministic encoding. Ignores unknown fields, and accepts an integer in the field `key`.
 pub(crate) fn transcode(
-    message: &MessageDescriptor,
+    form: &Form,
     key: Option<&FieldDescriptor>,
     json: &[u8],
 ) -> Result<(DynamicMessage, Bytes), String> {
-    let mut value: Value = serde_json::from_slice(without_mark(json)).map_err(|error| error.to_string())?;
+    let (message, json) = (form.descriptor(), without_mark(json));
+    let read = str::from_utf8(json).ok().map(|json| form.read(json, Dialect::Plain)).transpose();
+    let read = read.map_err(|Problem { path, text }| format!("field '{}': {text}", path.escape_debug()))?;
+    let json = read.as_ref().map_or(json, |read| read.json.as_bytes());
+    let mut value: Value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
     for name in key.into_iter().flat_map(|field| [field.name(), field.json_name()]) {
         // Other numbers have been rounded, so different ids could select the same agent.
         if let Some(id) = value.get_mut(name).filter(|id| id.is_i64() || id.is_u64()) {
@@ -43,6 +48,7 @@ pub(crate) fn transcode(
     })?;
     let mut bytes = decoded.encode_to_vec();
     sort_maps(message, &mut bytes).map_err(|error| error.to_string())?;
+    bytes.extend(read.into_iter().flat_map(|read| read.marks));
     Ok((decoded, bytes.into()))
 }
 

@@ -1,8 +1,9 @@
 //! The request message of a subscribing method.
 
 use crate::json;
+use afdg_plain_json::Form;
 use bytes::Bytes;
-use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind};
 
 /// The encoding of a record's value.
 #[derive(Clone, Copy, Debug)]
@@ -13,7 +14,7 @@ pub(crate) enum Format {
 
 #[derive(Debug)]
 pub(crate) struct Request {
-    message: MessageDescriptor,
+    form: Form,
     /// The field with the option `(afdg.key)`.
     key: Option<FieldDescriptor>,
 }
@@ -33,12 +34,12 @@ impl Request {
                 field.full_name()
             ));
         }
-        Ok(Self { message, key })
+        Ok(Self { form: Form::of(message), key })
     }
 
     /// Returns the message's full name.
     pub(crate) fn name(&self) -> &str {
-        self.message.full_name()
+        self.form.descriptor().full_name()
     }
 
     /// Returns the text in the key field, which is empty if there is none, and the value as protobuf.
@@ -46,18 +47,19 @@ impl Request {
         let name = self.name();
         let (decoded, bytes) = match format {
             Format::Protobuf => {
-                let decoded =
-                    DynamicMessage::decode(self.message.clone(), value.clone()).map_err(|error| {
+                let decoded = DynamicMessage::decode(self.form.descriptor().clone(), value.clone()).map_err(
+                    |error| {
                         let hint = if json::is_object(value) {
                             "; for JSON, subscribe with format: JSON"
                         } else {
                             ""
                         };
                         format!("the value is no {name} in protobuf: {error}{hint}")
-                    })?;
+                    },
+                )?;
                 (decoded, value.clone())
             }
-            Format::Json => json::transcode(&self.message, self.key.as_ref(), value)
+            Format::Json => json::transcode(&self.form, self.key.as_ref(), value)
                 .map_err(|error| format!("the value is no {name} in JSON: {error}"))?,
         };
         let key = self.key.as_ref().and_then(|field| decoded.get_field(field).as_str().map(str::to_owned));

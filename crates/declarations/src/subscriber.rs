@@ -140,7 +140,9 @@ impl Rules {
     ) -> Result<(), String> {
         let SubscribingMethod { name, message, read_only, options } = method;
         if *read_only {
-            return Err(", but is read-only, so records would have no effect; remove (afdg.read_only)".into());
+            return Err(
+                ", but is read-only, so records would have no effect; don't declare it read-only".into()
+            );
         }
         self.add_shared_options(options)?;
         let is_raw = message == RECORD_MESSAGE;
@@ -237,7 +239,7 @@ impl Rules {
     }
 
     fn agent_of_key(&self, record: &Record) -> Result<AgentRef, String> {
-        let fix = "publish records with the agent's key, or put it into a field with (afdg.key)";
+        let fix = "publish records with the agent's key, or make one of their fields the subscription's key";
         let key = record.key.as_deref().ok_or_else(|| format!("the record has no key; {fix}"))?;
         let key = std::str::from_utf8(key).map_err(|_| format!("the record's key is not UTF-8; {fix}"))?;
         AgentRef::new(self.subscription.agent_type(), key)

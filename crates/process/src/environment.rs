@@ -71,6 +71,9 @@ pub const TEST_FORMAT_VERSION: &str = "AFDG_TEST_FORMAT_VERSION";
 /// Set by `cargo run`, under which an author's program starts a development grid by default.
 pub const CARGO_MANIFEST_DIR: &str = "CARGO_MANIFEST_DIR";
 
+/// The variables that a server does not pass on to its workers.
+pub const SECRETS: [&str; 4] = [PEER_TOKEN, PEER_TOKEN_ACCEPTED, METRICS_TOKEN, TOKENS];
+
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";
 /// The variables above, those that commands read (`cli/src/environment.rs`), and those that name programs for workers and

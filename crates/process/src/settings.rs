@@ -137,6 +137,7 @@ impl<'a> Settings<'a> {
         in_file: Option<String>,
         variable: &'static str,
     ) -> Result<Option<String>, SettingsError> {
+        debug_assert!(crate::environment::SECRETS.contains(&variable), "{variable} would reach workers");
         let (value, from) = self.find(name, in_file, Some(variable), None)?;
         let shown = if value.is_some() { "(hidden)" } else { "(none)" };
         self.note(name, shown.to_owned(), from);
@@ -266,7 +267,10 @@ mod tests {
         assert_eq!(settings.value("other", file(), Some("EMPTY"), None).unwrap(), "file:1");
         assert_eq!(settings.value("lease_ms", None, None, Some(7u64)).unwrap(), 7);
         assert_eq!(settings.optional::<String>("zone", None, None, None).unwrap(), None);
-        assert_eq!(settings.secret("token", Some("s3cret".into()), "TOKEN").unwrap(), "s3cret");
+        assert_eq!(
+            settings.secret("token", Some("s3cret".into()), crate::environment::PEER_TOKEN).unwrap(),
+            "s3cret"
+        );
         let shown: Vec<_> =
             settings.into_shown().into_iter().map(|one| [one.name, one.value, one.from].join("|")).collect();
         assert_eq!(

@@ -3,7 +3,7 @@
 use crate::{itinerary::REPLICAS_MAX, requests::Requests};
 use afdg_catalog_client::{RouteRegion, Routes};
 use afdg_region_client::{RegionClient, RegionClients};
-use afdg_types::{NodeId, RegionId, RequestDigest};
+use afdg_types::{NodeId, RegionId, RequestDigest, marks};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -66,7 +66,9 @@ impl Table {
         method: &str,
         request: &[u8],
     ) -> Option<RequestDigest> {
-        self.requests.get(agent_type)?.digest(method, request)
+        let plain = marks::without(request);
+        let digest = self.requests.get(agent_type).and_then(|requests| requests.digest(method, &plain));
+        digest.or_else(|| (plain.len() < request.len()).then(|| RequestDigest::of(&plain)))
     }
 
     pub(crate) fn region(&self, id: RegionId) -> Option<&Region> {

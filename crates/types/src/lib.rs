@@ -21,6 +21,7 @@ mod ids;
 pub mod import;
 pub mod indexes;
 pub mod limits;
+pub mod marks;
 mod message_id;
 mod message_kind;
 mod origin;

@@ -14,6 +14,13 @@ pub struct TraceContext {
     pub is_link: bool,
 }
 
+impl TraceContext {
+    /// Returns the value of the header `traceparent` for a request that this span causes.
+    pub fn traceparent(&self) -> String {
+        format!("00-{:032x}-{:016x}-01", u128::from_be_bytes(self.trace_id), u64::from_be_bytes(self.span_id))
+    }
+}
+
 /// The sampling decision in a request's `traceparent` header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientTrace {

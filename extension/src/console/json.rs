@@ -5,6 +5,7 @@ use crate::{
     request_json,
     response_json::{self, Names},
 };
+use afdg_plain_json::{Dialect, Form};
 use afdg_types::Reason;
 use bytes::Bytes;
 use prost_reflect::MessageDescriptor;
@@ -12,7 +13,8 @@ use tonic::Status;
 
 /// Converts JSON to the binary format.
 pub(super) fn encode(descriptor: MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
-    request_json::encode(descriptor, str::from_utf8(json).map_err(malformed)?).map_err(malformed)
+    let json = str::from_utf8(json).map_err(malformed)?;
+    request_json::encode(&Form::of(descriptor), Dialect::Generated, json).map_err(malformed)
 }
 
 /// Converts the binary format to JSON, with the field names of the `.proto` and with default values.

@@ -6,7 +6,7 @@ use crate::{
     config::{CALL_MANY_PARALLEL_DEFAULT, CALL_MANY_PARALLEL_MAX},
     grpc::{
         complete::complete,
-        find::{Finds, check_conditions},
+        find::check_conditions,
         gateway::{Closing, account_of},
         headers,
         pipe::{self, PipeStream},
@@ -36,12 +36,11 @@ pub(crate) struct Grid {
     caller: Caller,
     tasks: Tasks,
     scatters: Scatters,
-    finds: Finds,
 }
 
 impl Grid {
     pub(crate) fn new(caller: Caller, tasks: Tasks) -> Self {
-        Self { caller, tasks, scatters: Scatters::new(), finds: Finds::new() }
+        Self { caller, tasks, scatters: Scatters::new() }
     }
 
     fn caller_of<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
@@ -173,7 +172,7 @@ impl grid_server::Grid for Grid {
     async fn find(&self, request: Request<FindRequest>) -> Result<Response<FindResponse>, Status> {
         let deadline = deadline_of(0, transport_deadline(request.metadata())?);
         let caller = self.caller_of(&request)?;
-        let found = self.finds.page(&caller, request.into_inner(), deadline).await;
+        let found = caller.finds.page(&caller, request.into_inner(), deadline).await;
         found.map(Response::new).map_err(|error| of_call_error(&error, ""))
     }
 

@@ -38,7 +38,7 @@ static REQUEST: LazyLock<MessageDescriptor> = LazyLock::new(|| {
 
 fn assert_refused(cases: &[(&str, &str)]) {
     for (json, expected) in cases {
-        let error = parse(REQUEST.clone(), json).expect_err(json).to_string();
+        let error = parse(&Form::of(REQUEST.clone()), Dialect::Plain, json).expect_err(json).to_string();
         assert!(error.starts_with(expected), "{json}: {error}");
     }
 }
@@ -57,7 +57,7 @@ fn a_number_that_fits_is_read_as_written() {
     ] {
         // Digits, braces and quotes in a string must not be taken for the number.
         let json = format!(r#"{{"noteText": "1.5 \" {{ \\", "parts": [{{}}], "cents": {written}}}"#);
-        let message = parse(REQUEST.clone(), &json).unwrap();
+        let message = parse(&Form::of(REQUEST.clone()), Dialect::Plain, &json).unwrap();
         assert_eq!(message.get_field_by_name("cents").unwrap().as_i64(), Some(cents), "{written}");
     }
 }
@@ -74,7 +74,10 @@ fn valid_requests_are_converted_as_without_the_check() {
     ] {
         let unchecked =
             DynamicMessage::deserialize(REQUEST.clone(), &mut serde_json::Deserializer::from_str(json));
-        assert_eq!(parse(REQUEST.clone(), json).unwrap().encode_to_vec(), unchecked.unwrap().encode_to_vec());
+        assert_eq!(
+            parse(&Form::of(REQUEST.clone()), Dialect::Plain, json).unwrap().encode_to_vec(),
+            unchecked.unwrap().encode_to_vec()
+        );
     }
 }
 
@@ -152,7 +155,9 @@ fn every_error_names_its_field() {
 fn a_request_beyond_a_limit_is_refused_with_a_short_message() {
     let large = format!(r#"{{"noteText":"{}"}}"#, "x".repeat(4 << 20));
     assert_refused(&[(&large, "field 'noteText': the encoded message exceeds the limit")]);
-    let deep = parse(REQUEST.clone(), &r#"{"parts":["#.repeat(10_000)).unwrap_err().to_string();
+    let deep = parse(&Form::of(REQUEST.clone()), Dialect::Plain, &r#"{"parts":["#.repeat(10_000))
+        .unwrap_err()
+        .to_string();
     assert!(deep.ends_with("nested more than 127 levels deep") && deep.len() < 300, "{deep}");
 }
 
@@ -164,9 +169,12 @@ fn equal_requests_have_equal_bytes_whatever_maps_they_contain() {
     let json = format!(r#"{{"parts":[{{"cents":2}},{{"cents":1}}],"byId":{{{by_id}}}}}"#);
     let in_any = format!(r#"{{"any":{{"@type":"type.googleapis.com/R",{free}}}}}"#);
     for json in [&json, &in_any] {
-        assert_eq!(encode(REQUEST.clone(), json).unwrap(), encode(REQUEST.clone(), json).unwrap());
+        assert_eq!(
+            encode(&Form::of(REQUEST.clone()), Dialect::Plain, json).unwrap(),
+            encode(&Form::of(REQUEST.clone()), Dialect::Plain, json).unwrap()
+        );
     }
-    let encoded = encode(REQUEST.clone(), &json).unwrap();
+    let encoded = encode(&Form::of(REQUEST.clone()), Dialect::Plain, &json).unwrap();
     let decoded = DynamicMessage::decode(REQUEST.clone(), encoded.as_slice()).unwrap();
-    assert_eq!(decoded, parse(REQUEST.clone(), &json).unwrap());
+    assert_eq!(decoded, parse(&Form::of(REQUEST.clone()), Dialect::Plain, &json).unwrap());
 }

@@ -2,6 +2,7 @@
 //!
 //! At the limit, the oldest pages are evicted. Their clients are the slowest ones, and read them again when they continue.
 
+use afdg_plain_json::Dialect;
 use afdg_proto::wire;
 use afdg_types::streams::{StreamMessage, StreamPage};
 use bytes::Bytes;
@@ -23,7 +24,13 @@ pub(crate) struct Pushed {
     /// The encoded response, in which the `(afdg.cursor)` field is set.
     pub(crate) response: Bytes,
     /// The response as JSON, once a client of the HTTP port has needed it.
-    pub(crate) json: OnceLock<Result<Bytes, String>>,
+    json: [OnceLock<Result<Bytes, String>>; 2],
+}
+
+impl Pushed {
+    pub(crate) fn json(&self, dialect: Dialect) -> &OnceLock<Result<Bytes, String>> {
+        &self.json[usize::from(dialect == Dialect::Plain)]
+    }
 }
 
 type Messages = Vec<Arc<Pushed>>;
@@ -100,7 +107,7 @@ fn pushed(StreamMessage { cursor, response }: StreamMessage, cursor_field: Optio
             Bytes::from(with_cursor)
         }
     };
-    Pushed { cursor, response, json: OnceLock::new() }
+    Pushed { cursor, response, json: Default::default() }
 }
 
 impl Page {

@@ -47,7 +47,7 @@ pub(super) async fn call(
     let purpose = headers::purpose(headers, || caller.router.now_ms())?;
     let is_send = matches!(purpose, Purpose::Send(_));
     let content = body.receive(exchange, HTTP_JSON_BYTES_MAX).await?;
-    let request = web.converter.request(&method.request, format, content).await?;
+    let request = web.converter.request(&method.request, (format, exchange.dialect), content).await?;
     let agent = method.agent(&request, headers)?;
     let call = Call { agent, method: &method.name, request, idempotency_key, deadline: *deadline, purpose };
     let (encoded, id) = caller.call(call).await?;
@@ -87,7 +87,8 @@ async fn respond(
             if format == Format::Json && encoded.len() > HTTP_INLINE_BYTES_MAX { encoded.len() } else { 0 };
         let queued =
             exchange.account.reserve(memory::Purpose::Running, queued_bytes).ok_or_else(response_dropped)?;
-        let content = exchange.web.converter.response(&method.response, format, encoded).await?;
+        let content =
+            exchange.web.converter.response(&method.response, (format, exchange.dialect), encoded).await?;
         drop(queued);
         exchange.response(format.media_type(), content)
     };

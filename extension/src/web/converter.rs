@@ -9,12 +9,12 @@ use crate::{
     config::{HTTP_CONVERSIONS_MAX, HTTP_INLINE_BYTES_MAX},
     memory::holding,
     request_json,
-    response_json::{self, Names},
+    response_json::{self, JSON_BYTES_MAX, Names},
 };
+use afdg_plain_json::{Dialect, Form};
 use afdg_runtime::{Blocking, blocking};
 use afdg_types::{GridError, Reason, limits::MESSAGE_BYTES_MAX};
 use bytes::Bytes;
-use prost_reflect::MessageDescriptor;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -31,16 +31,16 @@ impl Converter {
     /// Returns a request in the binary format. It keeps the content's reservation.
     pub(super) async fn request(
         &self,
-        descriptor: &MessageDescriptor,
-        format: Format,
+        form: &Form,
+        (format, dialect): (Format, Dialect),
         content: Content,
     ) -> Result<Bytes, Failure> {
         let encoded = match format {
             Format::Proto => holding(content.bytes.into(), content.reservation),
             Format::Json => {
-                let (descriptor, bytes) = (descriptor.clone(), content.bytes.len());
+                let (form, bytes) = (form.clone(), content.bytes.len());
                 let convert = move || {
-                    let encoded = from_json(descriptor, content.json_object()?);
+                    let encoded = from_json(&form, dialect, content.json_object()?);
                     encoded.map(|encoded| holding(encoded, content.reservation))
                 };
                 self.run(bytes, convert).await??
@@ -52,15 +52,15 @@ impl Converter {
     /// Returns the response to a message that has taken effect.
     pub(super) async fn response(
         &self,
-        descriptor: &MessageDescriptor,
-        format: Format,
+        form: &Form,
+        (format, dialect): (Format, Dialect),
         encoded: Bytes,
     ) -> Result<Bytes, GridError> {
         if format == Format::Proto {
             return Ok(encoded);
         }
-        let descriptor = descriptor.clone();
-        let json = self.run(encoded.len(), move || to_json(descriptor, encoded)).await?;
+        let form = form.clone();
+        let json = self.run(encoded.len(), move || to_json(&form, dialect, encoded)).await?;
         json.map_err(|problem| not_json(&problem))
     }
 
@@ -100,18 +100,23 @@ impl Converter {
     }
 }
 
-pub(super) fn from_json(descriptor: MessageDescriptor, json: &str) -> Result<Bytes, GridError> {
-    match request_json::encode(descriptor.clone(), json) {
+pub(super) fn from_json(form: &Form, dialect: Dialect, json: &str) -> Result<Bytes, GridError> {
+    match request_json::encode(form, dialect, json) {
         Ok(encoded) => Ok(encoded.into()),
         Err(error) => {
-            let text = format!("the request is not the JSON of a {}: {error}", descriptor.full_name());
+            let text = format!("the request is not the JSON of a {}: {error}", form.descriptor().full_name());
             Err(GridError::malformed("request", text))
         }
     }
 }
 
-pub(super) fn to_json(descriptor: MessageDescriptor, encoded: Bytes) -> Result<Bytes, String> {
-    response_json::decode(descriptor, encoded, Names::Canonical).map(Bytes::from)
+pub(super) fn to_json(form: &Form, dialect: Dialect, encoded: Bytes) -> Result<Bytes, String> {
+    let json = response_json::decode(form.descriptor().clone(), encoded.clone(), Names::Canonical)?;
+    let json = form.write(String::from_utf8(json).map_err(|error| error.to_string())?, &encoded, dialect);
+    if json.len() > JSON_BYTES_MAX {
+        return Err(format!("its JSON has more than {JSON_BYTES_MAX} bytes"));
+    }
+    Ok(json.into())
 }
 
 /// Returns the error for a response that [`to_json`] has refused.

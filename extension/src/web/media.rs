@@ -1,6 +1,7 @@
 //! The content types of requests.
 
 use super::{JSON, failure::Failure};
+use afdg_plain_json::Dialect;
 use afdg_types::GridError;
 use http::{HeaderMap, StatusCode, header};
 
@@ -67,6 +68,18 @@ pub(super) fn check_no_form_of_page(headers: &HeaderMap) -> Result<(), Failure> 
 
 pub(super) fn is_form(headers: &HeaderMap) -> bool {
     is(headers, FORM) || is(headers, "multipart/form-data")
+}
+
+/// Returns the kind of JSON that a client reads and writes.
+pub(super) fn dialect(headers: &HeaderMap) -> Dialect {
+    // Connect's clients are generated from the `.proto`. They send this header, except perhaps in streams.
+    if headers.contains_key("connect-protocol-version") || Format::of_stream(headers).is_some() {
+        Dialect::Generated
+    } else if headers.get_all("prefer").iter().any(|value| value == "json=protobuf") {
+        Dialect::Protobuf
+    } else {
+        Dialect::Plain
+    }
 }
 
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {

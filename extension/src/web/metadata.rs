@@ -47,6 +47,7 @@ pub(super) fn translate(
             }
             query.check_empty()?;
         }
+        Route::Find { .. } => query.check_empty()?,
         Route::Method(_) | Route::Attach(_) if *verb == Method::POST => query.check_empty()?,
         Route::Method(_) | Route::Attach(_) | Route::OpenApi => {}
     }

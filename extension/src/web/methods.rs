@@ -6,11 +6,12 @@ use crate::{
     grpc::{headers, key_field},
 };
 use afdg_catalog_client::TypeInfo;
+use afdg_plain_json::Form;
 use afdg_router::{Router, unknown_method};
 use afdg_types::{AgentRef, GridError, Reason};
 use http::{HeaderMap, StatusCode};
 use parking_lot::RwLock;
-use prost_reflect::{DescriptorPool, MessageDescriptor};
+use prost_reflect::{DescriptorPool, MethodDescriptor};
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{Arc, Weak},
@@ -34,8 +35,9 @@ pub(super) struct AgentMethod {
     /// Number of the request's field with the agent's key.
     pub(super) key_field: Option<u32>,
     pub(super) is_streaming: bool,
-    pub(super) request: MessageDescriptor,
-    pub(super) response: MessageDescriptor,
+    pub(super) descriptor: MethodDescriptor,
+    pub(super) request: Form,
+    pub(super) response: Form,
 }
 
 impl Methods {
@@ -64,7 +66,7 @@ impl Methods {
     }
 
     /// Returns the current version of a method's response message. A stream can outlive a deployment that adds fields.
-    pub(super) fn current_response(&self, method: &AgentMethod) -> MessageDescriptor {
+    pub(super) fn current_response(&self, method: &AgentMethod) -> Form {
         let routes = self.router.routes();
         let methods = routes.types.get(&method.agent_type).and_then(|info| self.of_type(info).ok());
         let current = methods.as_ref().and_then(|methods| methods.get(&method.name));
@@ -92,7 +94,7 @@ impl AgentMethod {
         let field = self.key_field.map(|number| key_field::find(request, number)).transpose()?.flatten();
         let header = headers::key(headers)?;
         if field.is_none() && header.is_none() {
-            let field = self.key_field.and_then(|number| self.request.get_field(number));
+            let field = self.key_field.and_then(|number| self.request.descriptor().get_field(number));
             let field =
                 field.map(|field| format!("the field '{}' or ", field.json_name())).unwrap_or_default();
             let text = format!("the request names no agent: set {field}the header afdg-key");
@@ -118,8 +120,9 @@ fn decode(info: &TypeInfo) -> Result<ByName, GridError> {
             name: method.name().to_owned(),
             key_field: registered.key_field,
             is_streaming: method.is_server_streaming(),
-            request: method.input(),
-            response: method.output(),
+            request: Form::of(method.input()),
+            response: Form::of(method.output()),
+            descriptor: method.clone(),
         };
         methods.insert(method.name().to_owned(), Arc::new(decoded));
     }

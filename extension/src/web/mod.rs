@@ -7,6 +7,7 @@
 //! | `GET /TYPE/METHOD` | a stream as server-sent events |
 //! | `POST /send/TYPE/METHOD` | the id of the sent message |
 //! | `POST /attach/TYPE/METHOD` | the response to an earlier message |
+//! | `POST /find/TYPE` | a page of the keys whose agents meet conditions |
 //! | `POST /promises/ID`, `POST /promises/ID/reject` | `{}`, once the promise has its result |
 //! | `GET /openapi.json` | a description of all this |
 //!
@@ -18,6 +19,7 @@ mod body;
 mod calls;
 mod converter;
 mod failure;
+mod find;
 mod framing;
 mod guard;
 mod media;
@@ -40,6 +42,7 @@ use crate::{
     memory::{Account, Purpose, REQUEST_OVERHEAD_BYTES, pool_is_full, response_dropped},
     metrics::Metrics,
 };
+use afdg_plain_json::Dialect;
 use afdg_router::Router;
 use afdg_runtime::Blocking;
 use afdg_types::GridError;
@@ -80,6 +83,7 @@ struct Exchange<'a> {
     account: &'a Arc<Account>,
     /// With the names of the gRPC port.
     headers: &'a HeaderMap,
+    dialect: Dialect,
     deadline: Instant,
 }
 
@@ -167,13 +171,15 @@ impl Web {
         let caller = caller.with_origin(headers)?;
         let account = connection.gateway.account();
         let _running = account.reserve(Purpose::Running, REQUEST_OVERHEAD_BYTES).ok_or_else(pool_is_full)?;
-        let exchange = Exchange { web: self, caller, account, headers, deadline };
+        let exchange =
+            Exchange { web: self, caller, account, headers, dialect: media::dialect(headers), deadline };
         // The rarer routes are boxed, so that the future of a call stays small.
         let (Route::Method(name) | Route::Send(name) | Route::Attach(name)) = route else {
             return match route {
                 Route::Promise { id, is_rejection } => {
                     Box::pin(promises::complete(&exchange, id, is_rejection, body)).await
                 }
+                Route::Find { agent_type } => Box::pin(find::respond(&exchange, agent_type, body)).await,
                 _ => Box::pin(openapi::respond(&exchange)).await,
             };
         };

@@ -10,6 +10,9 @@ pub(super) enum Route<'a> {
     Method(MethodName<'a>),
     Send(MethodName<'a>),
     Attach(MethodName<'a>),
+    Find {
+        agent_type: &'a str,
+    },
     Promise {
         id: &'a str,
         is_rejection: bool,
@@ -32,6 +35,10 @@ impl<'a> Route<'a> {
             [Some("promises"), Some(id), last @ (None | Some("reject")), None] => {
                 Self::Promise { id, is_rejection: last.is_some() }
             }
+            // A name without a package is that of a method of the type `find`.
+            [Some("find"), Some(agent_type), None, _] if agent_type.contains('.') => {
+                Self::Find { agent_type }
+            }
             [Some("send"), Some(agent_type), Some(method), None] => {
                 Self::Send(MethodName { agent_type, method })
             }
@@ -48,7 +55,9 @@ impl<'a> Route<'a> {
             // The answer depends on the agent's method: see `check_fits`.
             Self::Method(_) => {}
             Self::OpenApi => allow(verb, "GET, HEAD")?,
-            Self::Send(_) | Self::Attach(_) | Self::Promise { .. } => allow(verb, "POST")?,
+            Self::Send(_) | Self::Attach(_) | Self::Find { .. } | Self::Promise { .. } => {
+                allow(verb, "POST")?
+            }
         }
         Ok(route)
     }
@@ -88,6 +97,7 @@ mod tests {
         assert_eq!(of("/a.B/C"), Some(Route::Method(name)));
         assert_eq!(of("/send/a.B/C"), Some(Route::Send(name)));
         assert_eq!(of("/attach/a.B/C"), Some(Route::Attach(name)));
+        assert_eq!(of("/find/a.B"), Some(Route::Find { agent_type: "a.B" }));
         assert_eq!(of("/promises/p"), Some(Route::Promise { id: "p", is_rejection: false }));
         assert_eq!(of("/promises/p/reject"), Some(Route::Promise { id: "p", is_rejection: true }));
         for unknown in ["", "*", "/", "/a.B", "/a.B/C/", "/send/a.B/C/D", "/promises/p/accept"] {

@@ -17,6 +17,7 @@ use crate::{
     memory::{Account, pool_is_full},
     streams::{Pushed, StreamRequest, Subscription},
 };
+use afdg_plain_json::Dialect;
 use afdg_types::{GridError, Reason};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -35,6 +36,7 @@ struct Watcher {
     account: Arc<Account>,
     method: Arc<AgentMethod>,
     framing: Framing,
+    dialect: Dialect,
     subscription: Subscription,
     /// `None` unless the client has set a timeout.
     deadline: Option<Instant>,
@@ -52,7 +54,9 @@ pub(super) async fn open(
     let deadline = headers::timeout(headers)?.map(|timeout| Instant::now() + timeout);
     let cursor = metadata::cursor(headers)?;
     let request = match framing {
-        Framing::Events => from_json(method.request.clone(), &query.into_json(&method.request)?)?,
+        Framing::Events => {
+            from_json(&method.request, exchange.dialect, &query.into_json(method.request.descriptor())?)?
+        }
         Framing::Connect(format) => receive(exchange, &method, format, body).await?,
     };
     let agent = method.agent(&request, headers)?;
@@ -61,8 +65,10 @@ pub(super) async fn open(
     let watcher = Watcher {
         web: Arc::clone(web),
         account: Arc::clone(account),
-        method,
         framing,
+        // Watchers share the JSON of a message, if they can.
+        dialect: if method.response.has_plain_parts() { exchange.dialect } else { Dialect::Protobuf },
+        method,
         subscription,
         deadline,
     };
@@ -95,7 +101,8 @@ async fn receive(
     if flags == COMPRESSED {
         content = content.decompress(exchange, HTTP_JSON_BYTES_MAX).await?;
     }
-    let request = exchange.web.converter.request(&method.request, format, content).await?;
+    let request =
+        exchange.web.converter.request(&method.request, (format, exchange.dialect), content).await?;
     // The copy releases the reservation. The pool of streams counts the request from now on.
     Ok(Bytes::copy_from_slice(&request))
 }
@@ -133,7 +140,7 @@ impl Watcher {
         };
         let content = match self.framing.format() {
             Format::Proto => Ok(pushed.response.clone()),
-            Format::Json => shared_json(&self.web, &self.account, &self.method, &pushed).await,
+            Format::Json => shared_json(&self.web, &self.account, &self.method, self.dialect, &pushed).await,
         };
         let held = content.and_then(|content| {
             let chunks = self.framing.message(&pushed.cursor, content).into_iter();
@@ -158,26 +165,33 @@ async fn shared_json(
     web: &Web,
     account: &Arc<Account>,
     method: &AgentMethod,
+    dialect: Dialect,
     pushed: &Arc<Pushed>,
 ) -> Result<Bytes, GridError> {
-    if pushed.json.get().is_none() && pushed.response.len() > HTTP_INLINE_BYTES_MAX {
+    if pushed.json(dialect).get().is_none() && pushed.response.len() > HTTP_INLINE_BYTES_MAX {
         // The message can outlive its page while it queues for the conversion.
         let _queued = account.hold_shared(pushed.response.clone()).ok_or_else(pool_is_full)?;
-        Box::pin(convert_on_thread(web, method, Arc::clone(pushed))).await?;
+        Box::pin(convert_on_thread(web, method, dialect, Arc::clone(pushed))).await?;
     }
-    let json =
-        pushed.json.get_or_init(|| to_json(web.methods.current_response(method), pushed.response.clone()));
+    let json = pushed
+        .json(dialect)
+        .get_or_init(|| to_json(&web.methods.current_response(method), dialect, pushed.response.clone()));
     json.clone().map_err(|problem| not_json(&problem))
 }
 
-async fn convert_on_thread(web: &Web, method: &AgentMethod, pushed: Arc<Pushed>) -> Result<(), GridError> {
+async fn convert_on_thread(
+    web: &Web,
+    method: &AgentMethod,
+    dialect: Dialect,
+    pushed: Arc<Pushed>,
+) -> Result<(), GridError> {
     let permit = web.converter.permit().await?;
-    if pushed.json.get().is_some() {
+    if pushed.json(dialect).get().is_some() {
         return Ok(());
     }
-    let descriptor = web.methods.current_response(method);
+    let form = web.methods.current_response(method);
     let work = move || {
-        pushed.json.get_or_init(|| to_json(descriptor, pushed.response.clone()));
+        pushed.json(dialect).get_or_init(|| to_json(&form, dialect, pushed.response.clone()));
     };
     web.converter.with_permit(permit, work).await
 }

@@ -2,18 +2,35 @@
 
 use super::tell;
 use afdg_agent::host::AgentHost;
+use afdg_process::environment::ACCEPT_INCOMPATIBLE_TYPES;
 use afdg_proto::pb::admin::{
     InspectTypeRequest, ListTypesRequest, RemoveTypeRequest, agents_client::AgentsClient,
     cluster_client::ClusterClient,
 };
-use afdg_region_node::type_check;
-use std::time::Duration;
+use afdg_region_node::type_check::{self, SCHEMAS_FILE, Schemas};
+use std::{path::Path, time::Duration};
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Fails if the program would misread the messages that an earlier run has left in the grid's folder `data`.
+pub(super) fn check_folder(data: Option<&Path>, agents: &dyn AgentHost) -> Result<(), String> {
+    let content = data.and_then(|data| std::fs::read(data.join("node-1").join(SCHEMAS_FILE)).ok());
+    check_schemas(&Schemas::read(&content.unwrap_or_default()), agents)
+}
+
+/// Fails if the program would misread the messages of an earlier one. For all other changes, the author gets a warning.
+pub(super) fn check_schemas(earlier: &Schemas, agents: &dyn AgentHost) -> Result<(), String> {
+    if std::env::var(ACCEPT_INCOMPATIBLE_TYPES).is_ok_and(|value| value == "true") {
+        return Ok(());
+    }
+    earlier
+        .check(&Schemas::of(agents))
+        .map_err(|error| format!("{error}, or start again without the grid's data"))
+}
 
 /// Reconciles the grid with `agents`, and prints what the author should know.
 pub(super) async fn report(endpoint: String, agents: &dyn AgentHost) {

@@ -5,6 +5,7 @@ use crate::workers;
 use afdg_agent::host::AgentHost;
 use afdg_dev_grid::{DevGrid, DevGridError};
 use afdg_process::SettingsError;
+use afdg_region_node::type_check::Schemas;
 use afdg_worker::{Reloaded, WorkerOptions, Workers};
 use std::{
     mem,
@@ -87,6 +88,10 @@ impl Reloader {
         new: Workers,
     ) -> Result<Result<(), String>, DevGridError> {
         self.report_protos(&new);
+        if let Err(why) = earlier_data::check_schemas(&Schemas::of(&self.workers), &new) {
+            new.stop().await;
+            return Ok(Err(why));
+        }
         if let Err(error) = grid.restart_nodes(Arc::new(new.clone())).await {
             new.stop().await;
             grid.restart_nodes(self.host()).await?;

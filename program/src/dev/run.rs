@@ -60,6 +60,7 @@ async fn run_grid(
     reloader: Option<&mut Reloader>,
     end: &mut Ending,
 ) -> Result<&'static str, ProcessError> {
+    earlier_data::check_folder(args.data.as_deref(), &*agents).map_err(SettingsError)?;
     let traces = TraceSettings::for_development(args.traces.clone());
     let traces = TraceExport::start(&traces, "dev", "dev")?;
     let options = DevGridOptions { tracer: traces.tracer(), ..args.options(Arc::clone(&agents)) };

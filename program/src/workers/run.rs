@@ -42,7 +42,7 @@ pub async fn check_with<F: Future>(
     check: impl FnOnce(Arc<dyn AgentHost>) -> F,
 ) -> Result<F::Output, SettingsError> {
     let Some(options) = options else { return Ok(check(native).await) };
-    let workers = start(WorkerOptions { count: 1, ..options }, native).await?;
+    let workers = start(WorkerOptions { count: 1, runs_hooks: false, ..options }, native).await?;
     let checked = check(Arc::new(workers.clone())).await;
     workers.stop().await;
     Ok(checked)

@@ -3,6 +3,7 @@
 //! The check runs inside the program, because only the program knows the Rust types of its items. `afdg type check` starts
 //! the program with [`ARGUMENT`], and a region node runs the check when it starts.
 
+mod contradictions;
 mod declarations;
 mod descriptors;
 mod sample;
@@ -10,6 +11,8 @@ mod startup;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)] // For development grids.
+pub use contradictions::{SCHEMAS_FILE, Schemas};
 pub use declarations::Existing;
 pub(crate) use sample::sample;
 pub use startup::Incompatible;
@@ -71,6 +74,10 @@ pub async fn check_async(host: &dyn AgentHost, deployed: &AgentType, items: &[Sa
         report.warnings.push(format!("this is a rollback from version {} to {}", newer.number, new.version));
     }
     descriptors::compare(deployed, new, &mut report);
+    // Also covers events, and the names in generated files.
+    if report.errors.is_empty() {
+        report.errors = contradictions::find(&new.name, &deployed.descriptors, &new.descriptors);
+    }
     declarations::compare(deployed, new, &mut report);
     check_items(host, items, &mut report).await;
     report

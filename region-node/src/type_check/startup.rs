@@ -1,16 +1,18 @@
 //! The check that a region node runs before it registers.
 //!
-//! Only a version that is newer than all deployed ones keeps the node from starting. Everything else is logged, so that
-//! the check never blocks a restart or a rollback. Without the catalog or the other nodes, the node starts unchecked.
+//! A node is refused if its program [contradicts](super::contradictions) the grid, or if a version that is newer than all
+//! deployed ones has any error. Everything else is logged, so that the check blocks no restart and no rollback. Without
+//! the catalog, the program is compared with the one that has last run on this data folder.
 
-use super::{Existing, Report, check_async, declarations};
+use super::{Existing, Report, SCHEMAS_FILE, Schemas, check_async, contradictions::Schema, declarations};
 use crate::{RegionNodeConfig, executor::hosted, server::declared::InvalidDeclaration};
 use afdg_agent::host::AgentHost;
-use afdg_catalog_client::CatalogClient;
+use afdg_catalog_client::{CatalogClient, Routes, TypeInfo};
 use afdg_proto::pb::admin::AgentType;
 use afdg_region_client::RegionClients;
 use afdg_router::Router;
 use afdg_runtime::{Tasks, World};
+use prost::Message;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 
@@ -22,7 +24,7 @@ const SAMPLED_AGENTS: u32 = 1_000;
 /// An agent type has invalid declarations, or its new version would break callers or can't read stored data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Incompatible(String);
+pub struct Incompatible(pub(super) String);
 
 impl Incompatible {
     fn with_grid(report: &Report, version: u32) -> Self {
@@ -46,10 +48,41 @@ pub(crate) async fn at_startup(
     catalog: &CatalogClient,
     host: &dyn AgentHost,
 ) -> Result<(), Incompatible> {
-    let Some(mut routes) = catalog.read_routes(&config.name, ROUTES_TIMEOUT).await else {
-        tracing::info!("the catalog has sent no routes, so the agent types are not checked");
-        return Ok(());
+    let (file, own) = (config.folder.join(SCHEMAS_FILE), Schemas::of(host));
+    let earlier = world.disk.read(&file).await.map(|content| Schemas::read(&content)).unwrap_or_default();
+    let routes = catalog.read_routes(&config.name, ROUTES_TIMEOUT).await;
+    if !config.accept_incompatible_types {
+        routes.as_ref().map_or_else(|| earlier.clone(), schemas_of).check(&own)?;
+    }
+    match routes {
+        Some(routes) => compare_with_grid(config, world, tasks, routes, host).await?,
+        None => tracing::info!("the catalog has sent no routes, so stored data is not checked"),
+    }
+    // A node with a full disk has to start too.
+    if own != earlier
+        && let Err(error) = world.disk.write(&file, own.encode_to_vec().into()).await
+    {
+        tracing::warn!(%error, "the node can't store its agent types for the check of its next start");
+    }
+    Ok(())
+}
+
+fn schemas_of(routes: &Routes) -> Schemas {
+    let schema = |known: &Arc<TypeInfo>| Schema {
+        name: known.name.clone(),
+        version: routes.versions_of(&known.name).last().map_or(0, |version| version.number),
+        descriptors: known.descriptors.clone(),
     };
+    Schemas { types: routes.types.values().map(schema).collect() }
+}
+
+async fn compare_with_grid(
+    config: &RegionNodeConfig,
+    world: &World,
+    tasks: &Tasks,
+    mut routes: Routes,
+    host: &dyn AgentHost,
+) -> Result<(), Incompatible> {
     let deployed = routes
         .types
         .values()

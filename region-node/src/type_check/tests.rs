@@ -199,3 +199,23 @@ fn new_types_are_checked_unless_the_input_selects_types_or_is_of_an_earlier_cli(
     let all = Input { is_of_all_types: true, ..some };
     assert_eq!(reported(all.encode_length_delimited_to_vec()), ["t.S", "t.Sum"]);
 }
+
+#[test]
+fn a_number_with_another_meaning_is_a_contradiction_and_a_rollback_is_none() {
+    let find = |from: &str, to: &str| {
+        assert!(PROTO.contains(from), "{from}");
+        let [old, new] = [PROTO, &PROTO.replace(from, to)].map(|proto| compile(proto).descriptors);
+        contradictions::find("t.S", &old, &new)
+    };
+    let swapped = find("int32 cents = 2; int32 tax = 3;", "int32 tax = 2; int32 cents = 3;");
+    assert_eq!(
+        swapped,
+        ["t.Order.cents has moved from number 2 to 3", "t.Order.tax has moved from number 3 to 2"]
+    );
+    assert_eq!(find("string card = 3", "double card = 3"), ["t.Line.card has changed from string to double"]);
+    for (from, to) in
+        [("int32 tax = 3;", ""), ("int32 tax", "int64 vat"), ("rpc Get(Order) returns (Line);", "")]
+    {
+        assert_eq!(find(from, to), [""; 0], "{from}");
+    }
+}

@@ -4,6 +4,7 @@
 //! to the file of a newer one.
 
 mod messages;
+mod notes;
 mod options;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -13,11 +14,11 @@ pub(crate) use validate::validate;
 
 use crate::{
     ApiError, BoundMethod, Codec, Hello, HostedType, Protos, Strictness,
-    codec::Mismatch,
+    codec::{Mismatch, Usage},
     hello::{MethodShape, TypeShape},
 };
 use afdg_agent::host::{MethodDescription, Reentrancy, SendRetry, TypeDescription};
-use afdg_agent_build::reading::AgentType;
+use afdg_agent_build::reading::{AgentType, option};
 use afdg_declarations::Declarations;
 use prost_reflect::{MethodDescriptor, ServiceDescriptor};
 
@@ -66,7 +67,9 @@ pub(crate) fn bind(hello: &Hello, protos: &Protos, strictness: Strictness) -> Re
     }
     let messages = binder.messages(&methods);
     ApiError::check(binder.findings)?;
-    Ok(Bound { hosted, methods, messages })
+    let mut bound = Bound { hosted, methods, messages };
+    notes::describe(hello, protos, &mut bound);
+    Ok(bound)
 }
 
 impl<'a> Binder<'a> {
@@ -124,13 +127,14 @@ impl<'a> Binder<'a> {
             [(method.request, rpc.input()), (method.response, rpc.output())].map(|(index, message)| {
                 Codec::new(&self.hello.messages, index, &message).map_err(|found| mismatches.extend(found))
             });
+        let is_subscribed = option(&rpc.options(), rpc.parent_pool(), "afdg.subscribe").is_some();
         match codecs {
             [Ok(request), Ok(response)] if mismatches.is_empty() => Ok(BoundMethod {
                 type_index: pair.index,
                 agent_type: pair.shape.name.clone(),
                 name: method.name.clone(),
                 streams: method.streams,
-                request,
+                request: request.with_usage(if is_subscribed { Usage::Record } else { Usage::Request }),
                 response,
             }),
             _ => Err(mismatches),

@@ -6,6 +6,7 @@
 
 mod decode;
 mod encode;
+mod path;
 mod plan;
 mod planner;
 mod scalar;
@@ -16,6 +17,7 @@ mod time;
 pub(crate) use planner::{Mismatch, find_field};
 
 use crate::{hello::MessageShape, wire::WireError};
+use afdg_plain_json::Note;
 use plan::Plan;
 use prost_reflect::MessageDescriptor;
 use std::{fmt::Display, sync::Arc};
@@ -28,7 +30,21 @@ const SHOWN_CHARACTERS_MAX: usize = 60;
 
 /// The conversion between a message of the code and one of a `.proto` file. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Codec(Arc<Plan>);
+pub struct Codec {
+    plan: Arc<Plan>,
+    usage: Usage,
+}
+
+/// What a message is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Usage {
+    /// The request of a call. Required fields are checked, and a tracked field without content or a mark is absent.
+    Request,
+    /// The request of a subscription. Required fields are checked.
+    Record,
+    /// A response or an event. It may have been stored before a field became required or tracked.
+    Result,
+}
 
 /// Why a value can't be converted.
 #[derive(Debug)]
@@ -45,23 +61,38 @@ impl Codec {
         index: usize,
         message: &MessageDescriptor,
     ) -> Result<Self, Vec<Mismatch>> {
-        planner::plan(shapes, index, message).map(|plan| Self(Arc::new(plan)))
+        planner::plan(shapes, index, message).map(|plan| Self { plan: Arc::new(plan), usage: Usage::Result })
+    }
+
+    pub(crate) fn with_usage(self, usage: Usage) -> Self {
+        Self { usage, ..self }
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        self.usage
+    }
+
+    /// Returns each message within this one, with the notes on the code's fields by their full names.
+    pub(crate) fn notes(&self) -> impl Iterator<Item = (&MessageDescriptor, &[(String, Note)])> {
+        self.plan.messages.iter().map(|message| (&message.descriptor, &message.notes[..]))
     }
 
     /// Returns the name of the protobuf message, such as `bank.v1.Balance`.
     pub fn full_name(&self) -> &str {
-        &self.0.full_name
+        &self.plan.full_name
     }
 
     /// Converts protobuf to a payload. Drops the fields that the code lacks.
     pub fn to_payload(&self, protobuf: &[u8]) -> Result<Vec<u8>, String> {
-        decode::to_payload(&self.0, protobuf).map_err(|failure| failure.describe(self.full_name()))
+        decode::to_payload(&self.plan, self.usage, protobuf)
+            .map_err(|failure| failure.describe(self.full_name()))
     }
 
     /// Converts a payload to protobuf. `key` fills the field with the option `(afdg.key)`, if there is one. Fails if the
     /// payload has another key in that field.
     pub fn to_protobuf(&self, payload: &[u8], key: Option<&str>) -> Result<Vec<u8>, String> {
-        encode::to_protobuf(&self.0, payload, key).map_err(|failure| failure.describe(self.full_name()))
+        encode::to_protobuf(&self.plan, self.usage, payload, key)
+            .map_err(|failure| failure.describe(self.full_name()))
     }
 }
 

@@ -50,6 +50,15 @@ pub fn generate(hellos: &[&Hello], folder: &Path) -> Result<Vec<ProtoFile>, ApiE
     Ok(files)
 }
 
+/// Returns `true` if generated files only declare the field for marks, which an earlier release has not done. The grid
+/// reads that field anyway, so such a change is optional.
+pub fn only_declare_marks(files: &[ProtoFile], folder: &Path) -> Result<bool, ApiError> {
+    let on_disk = ProtoFile::read_all(folder)?;
+    let plain = |file: &ProtoFile| (file.name.clone(), file.text.replace(model::MARKS, ""));
+    let has_counterpart = |file| on_disk.iter().any(|old| plain(old) == plain(file));
+    Ok(files.iter().filter(|file| file.name != OPTIONS_PROTO_NAME).all(has_counterpart))
+}
+
 /// Returns the copy of `afdg/options.proto` for other protobuf tools, if the folder has generated files and its copy is
 /// missing or outdated.
 pub fn outdated_options(folder: &Path) -> Result<Option<ProtoFile>, ApiError> {

@@ -1,9 +1,12 @@
 //! The description of a program, as its worker sends it. Maps have these field names, and may omit those with defaults.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The version of the protocol that this program speaks.
 pub const PROTOCOL: u32 = 1;
+/// A key in a payload's structure. It lists the tracked fields that were left out, and are there with their defaults.
+pub const UNSET_KEY: &str = "$unset";
 
 /// A worker's first message.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -14,6 +17,9 @@ pub struct Hello {
     pub messages: Vec<MessageShape>,
     /// All types that the program declares, including those that it only calls.
     pub types: Vec<TypeShape>,
+    /// The worker has work to do when its socket closes, so the node waits for its exit.
+    #[serde(default)]
+    pub has_stop_hooks: bool,
 }
 
 /// The fields of a request, a response, an event or a structure within them.
@@ -24,6 +30,17 @@ pub struct MessageShape {
     pub name: Option<String>,
     pub doc: String,
     pub fields: Vec<FieldShape>,
+    /// If it unwraps a field that is in no oneof, payloads too have that field's value in place of the message.
+    pub json: Option<JsonShape>,
+}
+
+/// See `afdg.JsonOptions`. The cases name the fields as the code does.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JsonShape {
+    pub unwrap: bool,
+    pub tag: String,
+    pub cases: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -39,6 +56,25 @@ pub struct FieldShape {
     pub oneof: Option<String>,
     #[serde(default)]
     pub doc: String,
+    #[serde(default)]
+    pub rules: FieldRules,
+}
+
+/// What the code knows about a field, and protobuf does not.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FieldRules {
+    /// A request is refused without the field, if its encoding tells that from a zero.
+    pub required: bool,
+    /// Payloads lack the field if it was left out. If it was given, a list or a map may be empty, and with
+    /// [`Absent::Null`] any other value may be nil. See also [`UNSET_KEY`].
+    pub tracked: bool,
+    /// The default of a tracked field is not empty or nil. So it also applies to a response or an event that lacks the field.
+    pub has_own_default: bool,
+    /// The kind of a text, such as `decimal`, `uuid` or `date`.
+    pub format: String,
+    /// Aliases. JSON may use them, and a field that had one of them as its name keeps its number.
+    pub other_names: Vec<String>,
 }
 
 /// The type of a field: a text such as `"int"`, or a map with one entry such as `{"list": "int"}`.
@@ -110,6 +146,16 @@ pub struct TypeShape {
     /// The labels of typed promises. A final `*` stands for any text.
     pub promises: Vec<String>,
     pub methods: Vec<MethodShape>,
+    /// The types that lead to decimals and times within items. The parts of the first one are the entities.
+    pub stored: Vec<StoredShape>,
+}
+
+/// See [`afdg_plain_json::StoredType`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoredShape {
+    pub format: String,
+    pub parts: Vec<(String, u32)>,
 }
 
 /// See `afdg.DeclaredTopic`.
@@ -160,6 +206,22 @@ pub struct SubscribeShape {
     pub id_header: String,
     /// The request's field that selects the agent, instead of the record's key.
     pub key: Option<String>,
+}
+
+impl MessageShape {
+    /// Returns `true` if the message only holds a value that protobuf can't have in its place, such as a list in a list.
+    pub fn is_wrapper(&self) -> bool {
+        self.json.as_ref().is_some_and(|json| json.unwrap)
+            && matches!(&self.fields[..], [only] if only.oneof.is_none())
+    }
+}
+
+impl FieldShape {
+    /// Returns `true` if marks tell whether the field was given, when it has no content.
+    pub fn needs_marks(&self) -> bool {
+        self.rules.tracked
+            && (self.absent == Absent::Null || matches!(self.kind, Kind::List(_) | Kind::Map(..)))
+    }
 }
 
 impl Hello {

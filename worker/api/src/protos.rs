@@ -109,8 +109,13 @@ impl Protos {
 
     /// Returns the descriptors of a package's agent types, with the same bytes as in a Rust build.
     pub fn descriptors(&self, package: &str) -> Bytes {
+        self.descriptors_with(package, &BTreeSet::new())
+    }
+
+    /// Like [`Protos::descriptors`], but includes further files.
+    pub(crate) fn descriptors_with(&self, package: &str, more: &BTreeSet<String>) -> Bytes {
         let files = self.agents.files().find(|(known, _)| *known == package);
-        files.map(|(_, files)| reading::descriptors(&self.pool, files).into()).unwrap_or_default()
+        files.map(|(_, files)| reading::descriptors(&self.pool, &(files | more)).into()).unwrap_or_default()
     }
 }
 

@@ -52,6 +52,7 @@ fn document(types: &[Vec<Arc<AgentMethod>>]) -> Value {
         "info": { "title": "AFDG agents", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION },
         // A client can also have a certificate, or be anonymous.
         "security": [{ "bearer": [] }, {}],
+        "tags": Vec::from_iter(types.iter().filter_map(|methods| tag(methods.first()?))),
         "paths": paths,
         "components": {
             "schemas": schemas,
@@ -64,11 +65,20 @@ fn document(types: &[Vec<Arc<AgentMethod>>]) -> Value {
     })
 }
 
+/// Returns the tag of a method's type, if that has a comment.
+fn tag(method: &AgentMethod) -> Option<Value> {
+    let service = method.descriptor.parent_service();
+    let description = schemas::comment(&service.parent_file(), service.path())?;
+    Some(json!({ "name": method.agent_type, "description": description }))
+}
+
 /// Returns the paths and the schemas of one agent type. The name of each schema begins with `prefix`.
 fn describe_type(methods: &[Arc<AgentMethod>], prefix: String) -> (Map<String, Value>, Map<String, Value>) {
     let (mut paths, mut schemas) = (Map::new(), Schemas::new(prefix));
     for method in methods {
         paths.extend(operations::of_method(method, &mut schemas));
     }
+    let searchable = methods.first().filter(|first| first.agent_type.contains('.'));
+    paths.extend(searchable.map(|first| operations::of_find(&first.agent_type)));
     (paths, schemas.finish())
 }

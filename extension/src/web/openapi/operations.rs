@@ -1,6 +1,6 @@
 //! The paths of the OpenAPI description, with their parameters and responses.
 
-use super::schemas::{Schemas, reference};
+use super::schemas::{Schemas, comment, reference};
 use crate::web::{
     JSON,
     failure::CODES,
@@ -10,9 +10,11 @@ use crate::web::{
     methods::AgentMethod,
     query::MESSAGE,
 };
+use afdg_conditions::CONDITIONS_MAX;
 use afdg_types::limits::{
     AGENT_KEY_BYTES_MAX, CURSOR_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, REJECTION_BYTES_MAX,
 };
+use afdg_types::marks;
 use serde_json::{Map, Value, json};
 
 /// No message can have such names.
@@ -46,16 +48,16 @@ const ERRORS: [(&str, &str); 15] = [
 /// Returns the paths of one method.
 pub(super) fn of_method(method: &AgentMethod, schemas: &mut Schemas) -> Map<String, Value> {
     let AgentMethod { agent_type, name, .. } = method;
-    let (mut request, response) = (schemas.of_message(&method.request), schemas.of_message(&method.response));
-    let key_field = method.key_field.and_then(|number| method.request.get_field(number));
+    let (mut request, response) =
+        (schemas.of_message(method.request.descriptor()), schemas.of_message(method.response.descriptor()));
+    let key_field = method.key_field.and_then(|number| method.request.descriptor().get_field(number));
     if let Some(field) = &key_field {
         let key = object([(field.json_name(), text(AGENT_KEY_BYTES_MAX))]);
         request = json!({ "allOf": [request, { "required": [field.json_name()], "properties": key }] });
     }
     let path = format!("/{agent_type}/{name}");
     if method.is_streaming {
-        let both =
-            json!({ "get": events(method, &request, &response, schemas), "post": connect_stream(method) });
+        let both = json!({ "get": described(method, events(method, &request, &response, schemas)), "post": described(method, connect_stream(method)) });
         return object([(path.as_str(), both)]);
     }
     let mut parameters = vec![parameter("header", "Idempotency-Key", text(IDEMPOTENCY_KEY_BYTES_MAX))];
@@ -77,6 +79,33 @@ pub(super) fn of_method(method: &AgentMethod, schemas: &mut Schemas) -> Map<Stri
         (format!("/send{path}").as_str(), post(send)),
         (format!("/attach{path}").as_str(), post(attach)),
     ])
+}
+
+/// Returns the path that searches the agents of a type.
+pub(super) fn of_find(agent_type: &str) -> (String, Value) {
+    let (string, page_size) =
+        (json!({ "type": "string" }), json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }));
+    let conditions = json!({ "type": "array", "items": string, "minItems": 1, "maxItems": CONDITIONS_MAX });
+    let request = json!({
+        "type": "object",
+        "required": ["conditions"],
+        "additionalProperties": false,
+        "properties": { "conditions": conditions, "keyPrefix": string, "pageSize": page_size, "pageToken": string },
+    });
+    let keys = json!({ "type": "array", "items": string });
+    let page = json!({
+        "type": "object",
+        "required": ["keys", "nextPageToken", "isIndexed"],
+        "properties": { "keys": keys, "nextPageToken": string, "isIndexed": { "type": "boolean" } },
+    });
+    let post = json!({
+        "operationId": format!("find_{agent_type}"),
+        "summary": "Returns a page of the keys whose agents meet conditions such as 'order.total >= 100'",
+        "tags": [agent_type],
+        "requestBody": json_body(&request),
+        "responses": responses("200", content(JSON, &page)),
+    });
+    (format!("/find/{agent_type}"), json!({ "post": post }))
 }
 
 pub(super) fn of_promises() -> Map<String, Value> {
@@ -149,8 +178,11 @@ pub(super) fn error_responses() -> Map<String, Value> {
 fn events(method: &AgentMethod, request: &Value, response: &Value, schemas: &mut Schemas) -> Value {
     let whole = json!({ "in": "query", "name": MESSAGE, "content": content(JSON, request) });
     let mut parameters = vec![whole];
-    for field in method.request.fields() {
-        if field.kind().as_message().is_none() && field.json_name() != MESSAGE {
+    for field in method.request.descriptor().fields() {
+        if field.kind().as_message().is_none()
+            && field.json_name() != MESSAGE
+            && field.number() != marks::FIELD
+        {
             parameters.push(parameter("query", field.json_name(), schemas.of_field(&field)));
         }
     }
@@ -191,12 +223,24 @@ fn connect_stream(method: &AgentMethod) -> Value {
 fn operation(method: &AgentMethod, verb: &str, summary: &str, status: &str, response: &Value) -> Value {
     let mut responses = responses(status, content(JSON, response));
     responses[status]["headers"] = json!({ "afdg-message-id": { "schema": { "type": "string" } } });
-    json!({
-        "operationId": format!("{verb}_{}.{}", method.agent_type, method.name),
-        "summary": summary,
-        "tags": [method.agent_type],
-        "responses": responses,
-    })
+    described(
+        method,
+        json!({
+            "operationId": format!("{verb}_{}.{}", method.agent_type, method.name),
+            "summary": summary,
+            "tags": [method.agent_type],
+            "responses": responses,
+        }),
+    )
+}
+
+/// Puts the method's comment before the description of an operation.
+fn described(method: &AgentMethod, mut operation: Value) -> Value {
+    if let Some(own) = comment(&method.descriptor.parent_file(), method.descriptor.path()) {
+        let general = operation["description"].as_str().unwrap_or_default();
+        operation["description"] = format!("{own}\n\n{general}").trim_end().into();
+    }
+    operation
 }
 
 /// Returns the successful response, and all errors.

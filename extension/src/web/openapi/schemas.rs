@@ -1,6 +1,8 @@
 //! The JSON schemas of protobuf messages.
 
-use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use afdg_plain_json::{JsonOptions, Note};
+use afdg_types::marks;
+use prost_reflect::{EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 
 const SIGNED: &str = "^-?[0-9]{1,19}$";
@@ -23,7 +25,7 @@ impl Schemas {
     /// Returns all schemas that were referred to, by name.
     pub(super) fn finish(mut self) -> Map<String, Value> {
         while let Some(message) = self.pending.pop() {
-            let schema = self.describe(&message);
+            let schema = with_comment(self.describe(&message), &message.parent_file(), message.path());
             self.by_name.insert(format!("{}{}", self.prefix, message.full_name()), schema);
         }
         self.by_name
@@ -42,9 +44,18 @@ impl Schemas {
     }
 
     pub(super) fn of_field(&mut self, field: &FieldDescriptor) -> Value {
+        let note = Note::of(&field.options());
+        let mut schema = self.of_content(field, &note);
+        if note.is_tracked && field.supports_presence() {
+            schema = or_null(schema);
+        }
+        with_comment(schema, &field.parent_file(), field.path())
+    }
+
+    fn of_content(&mut self, field: &FieldDescriptor, note: &Note) -> Value {
         match field.kind() {
             Kind::Message(entry) if field.is_map() => {
-                let values = self.of_kind(&entry.map_entry_value_field().kind());
+                let values = self.of_element(&entry.map_entry_value_field().kind(), note);
                 let keys = match entry.map_entry_key_field().kind() {
                     Kind::String => return json!({ "type": "object", "additionalProperties": values }),
                     Kind::Bool => "^(true|false)$",
@@ -53,9 +64,19 @@ impl Schemas {
                 };
                 json!({ "type": "object", "propertyNames": { "pattern": keys }, "additionalProperties": values })
             }
-            kind if field.is_list() => json!({ "type": "array", "items": self.of_kind(&kind) }),
-            kind => self.of_kind(&kind),
+            kind if field.is_list() => json!({ "type": "array", "items": self.of_element(&kind, note) }),
+            kind => self.of_element(&kind, note),
         }
+    }
+
+    fn of_element(&mut self, kind: &Kind, note: &Note) -> Value {
+        let mut schema = self.of_kind(kind);
+        if *kind == Kind::String && !note.values.is_empty() {
+            schema["enum"] = note.values.clone().into();
+        } else if *kind == Kind::String && !note.format.is_empty() {
+            schema["format"] = note.format.clone().into();
+        }
+        schema
     }
 
     fn of_kind(&mut self, kind: &Kind) -> Value {
@@ -114,9 +135,62 @@ impl Schemas {
     }
 
     fn describe(&mut self, message: &MessageDescriptor) -> Value {
-        let (mut properties, mut exclusions) = (Map::new(), Map::new());
-        for field in message.fields() {
+        let json = JsonOptions::of(message);
+        let (members, others): (Vec<_>, Vec<_>) = message
+            .fields()
+            .filter(|field| field.number() != marks::FIELD)
+            .partition(|field| field.containing_oneof().is_some_and(|oneof| !oneof.is_synthetic()));
+        match others.first() {
+            Some(only) if json.unwrap && only.field_descriptor_proto().proto3_optional() => {
+                or_null(self.of_field(only))
+            }
+            Some(only) if json.unwrap => self.of_field(only),
+            None if json.unwrap => {
+                json!({ "anyOf": Vec::from_iter(members.iter().map(|field| self.of_member(field))) })
+            }
+            _ if json.tag.is_empty() => self.of_fields([members, others].concat()),
+            _ => {
+                let variants = members.iter().filter_map(|field| self.of_variant(field, &json, &others));
+                json!({ "oneOf": Vec::from_iter(variants) })
+            }
+        }
+    }
+
+    /// Returns the schema of a member of a union without a tag.
+    fn of_member(&mut self, field: &FieldDescriptor) -> Value {
+        if field.kind() == Kind::Int64 {
+            json!({ "type": "integer", "format": "int64" })
+        } else {
+            self.of_field(field)
+        }
+    }
+
+    /// Returns the schema of a member of a union with a tag. `outer` are the fields beside the oneof.
+    fn of_variant(
+        &mut self,
+        field: &FieldDescriptor,
+        json: &JsonOptions,
+        outer: &[FieldDescriptor],
+    ) -> Option<Value> {
+        let variant = field.kind().as_message()?.clone();
+        let mut schema = self.of_fields(outer.iter().cloned().chain(variant.fields()).collect());
+        let own = variant.get_field_by_name(&json.tag).or_else(|| variant.get_field_by_json_name(&json.tag));
+        let tag = own.as_ref().map_or(&*json.tag, FieldDescriptor::json_name);
+        if own.is_none() {
+            let cases = json.cases.iter().filter(|(_, name)| *name == field.name()).map(|(text, _)| text);
+            schema["properties"][tag] = json!({ "type": "string", "enum": Vec::from_iter(cases) });
+        }
+        let others = schema["required"].as_array().into_iter().flatten().filter(|name| *name != tag).cloned();
+        schema["required"] = [tag.into()].into_iter().chain(others).collect();
+        schema["title"] = variant.name().into();
+        Some(with_comment(schema, &variant.parent_file(), variant.path()))
+    }
+
+    fn of_fields(&mut self, fields: Vec<FieldDescriptor>) -> Value {
+        let (mut properties, mut exclusions, mut required) = (Map::new(), Map::new(), Vec::new());
+        for field in fields {
             properties.insert(field.json_name().to_owned(), self.of_field(&field));
+            required.extend(Note::of(&field.options()).is_required.then(|| field.json_name().to_owned()));
             let Some(oneof) = field.containing_oneof() else { continue };
             let others = oneof.fields().filter(|other| other.number() != field.number());
             let others: Vec<_> = others.map(|other| json!({ "required": [other.json_name()] })).collect();
@@ -125,6 +199,9 @@ impl Schemas {
             }
         }
         let mut schema = json!({ "type": "object", "properties": properties, "additionalProperties": false });
+        if !required.is_empty() {
+            schema["required"] = required.into();
+        }
         if !exclusions.is_empty() {
             schema["dependentSchemas"] = Value::Object(exclusions);
         }
@@ -134,4 +211,23 @@ impl Schemas {
 
 pub(super) fn reference(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
+}
+
+/// Returns the comment above the definition at `path`.
+pub(super) fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
+    let mut locations = file.file_descriptor_proto().source_code_info.iter().flat_map(|info| &info.location);
+    let lines = locations.find(|location| location.path == path)?.leading_comments().lines();
+    let text = Vec::from_iter(lines.map(|line| line.strip_prefix(' ').unwrap_or(line))).join("\n");
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+fn with_comment(mut schema: Value, file: &FileDescriptor, path: &[i32]) -> Value {
+    if let Some(text) = comment(file, path) {
+        schema["description"] = text.into();
+    }
+    schema
+}
+
+fn or_null(schema: Value) -> Value {
+    json!({ "anyOf": [schema, { "type": "null" }] })
 }

@@ -523,7 +523,9 @@ fn is_hopeless(turn: &RunningTurn, failure: &TurnReply, is_reported: bool) -> bo
     match failure {
         TurnReply::Failed { reason: Reason::HandlerCrashed, .. } => true,
         // During a deployment, the next attempt may get the version that has begun the handler.
-        TurnReply::Failed { .. } => is_reported && !turn.has_other_version(),
+        TurnReply::Failed { reason, .. } => {
+            (is_reported || *reason == Reason::RequestMalformed) && !turn.has_other_version()
+        }
         TurnReply::Response(_) | TurnReply::Refused(_) => false,
     }
 }

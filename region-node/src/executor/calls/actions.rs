@@ -132,7 +132,13 @@ impl RunningStep<'_> {
         let span = inner.tracer.start(Hop::Call, &inner.origin, agent, step).with_message_id(self.id);
         inner.begin_action_event(name, attempts);
         inner.fail_points.reach(Moment::Before, Step::Action, agent);
-        let result = work.await?;
+        let result = work.await.inspect_err(|failure| {
+            use TurnFailure::{ItemUnwritable, Panicked, TooLarge};
+            // Another attempt would repeat the action, and fail in the same way.
+            if matches!(failure, ItemUnwritable(_) | TooLarge(_) | Panicked(_)) {
+                self.calls.report_hopeless();
+            }
+        })?;
         inner.fail_points.reach(Moment::After, Step::Action, agent);
         span.end(&result.clone().map_err(CallError::Agent));
         let state = result.map_or_else(StepState::Failed, |value| StepState::Done(Ok(value)));

@@ -1,7 +1,8 @@
 //! Converts protobuf to a payload.
 
 use super::{
-    Failure, deeper,
+    Failure, Usage, deeper,
+    path::Path,
     plan::{
         BOOL_VALUE, CONTENT, ENTRY_KEY, ENTRY_VALUE, Element, FieldPlan, LIST_VALUE, MapKey, MessagePlan,
         NANOS, NULL_VALUE, NUMBER_VALUE, Plan, Repetition, SECONDS, STRING_VALUE, STRUCT_KEY, STRUCT_VALUE,
@@ -10,21 +11,27 @@ use super::{
     time,
 };
 use crate::{
-    hello::Absent,
+    hello::{Absent, UNSET_KEY},
     wire::{Token, Writer},
 };
-use afdg_types::limits::MESSAGE_BYTES_MAX;
+use afdg_types::{limits::MESSAGE_BYTES_MAX, marks};
 use prost::{
     DecodeError,
     encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
 };
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// Payloads spell out names and defaults, so two bytes of an empty message can become hundreds.
 const PAYLOAD_BYTES_MAX: usize = 16 * MESSAGE_BYTES_MAX;
 
 struct Decoder<'p> {
     messages: &'p [MessagePlan],
+    usage: Usage,
+    marks: BTreeSet<&'p str>,
+    path: Path,
     out: Writer,
 }
 
@@ -40,9 +47,10 @@ struct Occurrence<'a> {
 /// The known fields of one encoded message, ordered by group and then as they occur.
 struct Fields<'a>(Vec<Occurrence<'a>>);
 
-pub(super) fn to_payload(plan: &Plan, protobuf: &[u8]) -> Result<Vec<u8>, Failure> {
-    let mut decoder =
-        Decoder { messages: &plan.messages, out: Writer(Vec::with_capacity(64 + protobuf.len())) };
+pub(super) fn to_payload(plan: &Plan, usage: Usage, protobuf: &[u8]) -> Result<Vec<u8>, Failure> {
+    let marks = if plan.has_tracked_fields { marks::of(protobuf).collect() } else { BTreeSet::new() };
+    let (path, out) = (Path::new(!marks.is_empty()), Writer(Vec::with_capacity(64 + protobuf.len())));
+    let mut decoder = Decoder { messages: &plan.messages, usage, marks, path, out };
     decoder.message(0, protobuf, 1)?;
     Ok(decoder.out.0)
 }
@@ -57,14 +65,57 @@ impl Decoder<'_> {
         let plan = &self.messages[index];
         let fields = Fields::read(bytes, |number| plan.group(number))?;
         let found = |field: &FieldPlan| fields.of(field.group, field.number);
-        let given =
-            plan.fields.iter().filter(|field| field.absent != Absent::Omit || !found(field).is_empty());
-        self.out.map(given.clone().count());
-        for field in given {
-            self.out.text(&field.name);
-            self.field(field, found(field), depth).map_err(|failure| failure.in_field(&field.name))?;
+        if let [only] = &plan.fields[..]
+            && plan.is_wrapper
+        {
+            return self.within(&only.proto_name, |this| this.field(only, found(only), depth));
+        }
+        let is_unset =
+            |field: &&FieldPlan| field.is_tracked && !found(field).is_empty() && self.is_marked(field, false);
+        let unset: Vec<_> = plan.fields.iter().filter(is_unset).collect();
+        let given = plan
+            .fields
+            .iter()
+            .filter(|field| !found(field).is_empty() || self.is_written_without_content(field));
+        let count = given.count() + usize::from(!unset.is_empty());
+        self.out.map(count);
+        for field in &plan.fields {
+            let found = found(field);
+            if found.is_empty() && field.is_required && self.usage != Usage::Result {
+                return Err(Failure::new("it is required").in_field(&field.name));
+            }
+            if !found.is_empty() || self.is_written_without_content(field) {
+                self.out.text(&field.name);
+                let written = self.within(&field.proto_name, |this| this.field(field, found, depth));
+                written.map_err(|failure| failure.in_field(&field.name))?;
+            }
+        }
+        if !unset.is_empty() {
+            unset.iter().fold(self.out.text(UNSET_KEY).list(unset.len()), |out, field| out.text(&field.name));
         }
         Ok(())
+    }
+
+    /// Returns `true` if the payload has a field although the protobuf lacks it.
+    fn is_written_without_content(&self, field: &FieldPlan) -> bool {
+        if !field.needs_marks {
+            return field.absent != Absent::Omit;
+        }
+        let is_given = field.is_marked_if_given(self.usage);
+        self.is_marked(field, is_given) == is_given
+    }
+
+    fn is_marked(&self, field: &FieldPlan, is_given: bool) -> bool {
+        !self.marks.is_empty() && self.marks.contains(self.path.mark(&field.proto_name, is_given).as_str())
+    }
+
+    fn within(
+        &mut self,
+        step: impl std::fmt::Display,
+        write: impl FnOnce(&mut Self) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let before = self.path.enter(step);
+        write(self).map(|()| self.path.leave(before))
     }
 
     fn field(&mut self, field: &FieldPlan, found: &[Occurrence], depth: usize) -> Result<(), Failure> {
@@ -94,7 +145,8 @@ impl Decoder<'_> {
         }
         self.out.list(found.len());
         for (index, item) in found.iter().enumerate() {
-            self.element(element, &[*item], depth).map_err(|failure| failure.at(index))?;
+            self.within(index, |this| this.element(element, &[*item], depth))
+                .map_err(|failure| failure.at(index))?;
         }
         Ok(())
     }
@@ -114,7 +166,7 @@ impl Decoder<'_> {
         self.out.map(entries.len());
         for (name, entry) in entries {
             key.write_payload(name, &mut self.out);
-            self.element(value, entry.plain(ENTRY_VALUE), deeper(depth)?)
+            self.within(name.step(), |this| this.element(value, entry.plain(ENTRY_VALUE), deeper(depth)?))
                 .map_err(|failure| failure.at(name))?;
         }
         Ok(())

@@ -3,7 +3,8 @@
 //! Fields and map entries are written as the payload has them, and then moved if that order is not protobuf's.
 
 use super::{
-    Failure, deeper,
+    Failure, Usage, deeper,
+    path::Path,
     plan::{
         BOOL_VALUE, CONTENT, ENTRY_KEY, ENTRY_VALUE, Element, FieldPlan, LIST_VALUE, MapKey, MessagePlan,
         NANOS, NULL_VALUE, NUMBER_VALUE, Plan, Repetition, SECONDS, STRING_VALUE, STRUCT_KEY, STRUCT_VALUE,
@@ -12,7 +13,11 @@ use super::{
     scalar::{Integer, Raw, Scalar},
     time,
 };
-use crate::wire::{Reader, Token};
+use crate::{
+    hello::UNSET_KEY,
+    wire::{Reader, Token},
+};
+use afdg_types::marks;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use std::ops::Range;
 
@@ -20,8 +25,11 @@ const VARINT: Scalar = Scalar::Integer(Integer::Int64);
 
 struct Encoder<'p, 'a> {
     messages: &'p [MessagePlan],
+    usage: Usage,
     input: Reader<'a>,
+    path: Path,
     out: Vec<u8>,
+    marks: Vec<String>,
 }
 
 /// The agent's key, and the number of its field.
@@ -38,9 +46,15 @@ enum Zero {
     Omitted,
 }
 
-pub(super) fn to_protobuf(plan: &Plan, payload: &[u8], key: Option<&str>) -> Result<Vec<u8>, Failure> {
+pub(super) fn to_protobuf(
+    plan: &Plan,
+    usage: Usage,
+    payload: &[u8],
+    key: Option<&str>,
+) -> Result<Vec<u8>, Failure> {
     let out = Vec::with_capacity(payload.len() + key.map_or(0, str::len));
-    let mut encoder = Encoder { messages: &plan.messages, input: Reader::new(payload), out };
+    let (input, path) = (Reader::new(payload), Path::new(plan.has_tracked_fields));
+    let mut encoder = Encoder { messages: &plan.messages, usage, input, path, out, marks: Vec::new() };
     let key = plan.key.zip(key).map(|(number, key)| AgentKey { number, key });
     let length = match encoder.input.token()? {
         Token::Nil => 0,
@@ -48,6 +62,8 @@ pub(super) fn to_protobuf(plan: &Plan, payload: &[u8], key: Option<&str>) -> Res
     };
     encoder.message(0, length, key, 1)?;
     if encoder.input.rest().is_empty() {
+        encoder.marks.sort_unstable();
+        encoder.marks.iter().for_each(|mark| marks::append(&mut encoder.out, mark));
         Ok(encoder.out)
     } else {
         Err(Failure::new("bytes follow the payload"))
@@ -70,17 +86,35 @@ impl<'a> Encoder<'_, 'a> {
             self.scalar(number, &Scalar::String, Raw::of_bytes(key.as_bytes()), Zero::Omitted);
             parts.push(((number, ""), start..self.out.len()));
         }
+        // The fields with marks that the payload has.
+        let mut given = Vec::new();
         for position in 0..length {
-            let field = find(fields, position, self.input.text()?)?;
+            let name = self.input.text()?;
+            if name == UNSET_KEY {
+                self.mark_unset(fields)?;
+                continue;
+            }
+            let field = find(fields, position, name)?;
             let (token, from) = (self.input.token()?, self.out.len());
             let written = match (token, key) {
-                (Token::Nil, _) => continue,
+                (Token::Nil, _) => Ok(()),
                 (_, Some(key)) if key.number == field.number => check_key(token, key.key),
                 _ => self
-                    .field(field, token, depth)
+                    .within(&field.proto_name, |this| this.field(field, token, depth))
                     .map(|()| parts.push(((field.group, &field.name), from..self.out.len()))),
             };
             written.map_err(|failure| failure.in_field(&field.name))?;
+            if field.needs_marks {
+                given.push(field.number);
+                if field.is_marked_if_given(self.usage) && self.out.len() == from {
+                    self.marks.push(self.path.mark(&field.proto_name, true));
+                }
+            }
+        }
+        for field in fields.iter().filter(|field| field.needs_marks && !field.is_marked_if_given(self.usage))
+        {
+            self.marks
+                .extend((!given.contains(&field.number)).then(|| self.path.mark(&field.proto_name, false)));
         }
         self.reorder(start, &mut parts);
         match parts.windows(2).map(|pair| (pair[0].0, pair[1].0)).find(|(one, other)| one.0 == other.0) {
@@ -92,6 +126,36 @@ impl<'a> Encoder<'_, 'a> {
                 Err(Failure::new(format!("'{one}' and '{other}' belong to one oneof; set only one of them")))
             }
         }
+    }
+
+    /// Converts the value of [`UNSET_KEY`].
+    fn mark_unset(&mut self, fields: &[FieldPlan]) -> Result<(), Failure> {
+        for _ in 0..list_length(self.input.token()?)? {
+            let field = find(fields, 0, self.input.text()?)?;
+            self.marks.push(self.path.mark(&field.proto_name, false));
+        }
+        Ok(())
+    }
+
+    /// Converts the value that stands for a wrapper, or else the map of a message.
+    fn nested(&mut self, index: usize, token: Token<'a>, depth: usize) -> Result<(), Failure> {
+        let plan = &self.messages[index];
+        match (&plan.fields[..], token) {
+            ([_], Token::Nil) if plan.is_wrapper => Ok(()),
+            ([only], _) if plan.is_wrapper => {
+                self.within(&only.proto_name, |this| this.field(only, token, depth))
+            }
+            _ => self.message(index, map_length(token)?, None, depth),
+        }
+    }
+
+    fn within(
+        &mut self,
+        step: impl std::fmt::Display,
+        write: impl FnOnce(&mut Self) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let before = self.path.enter(step);
+        write(self).map(|()| self.path.leave(before))
     }
 
     fn field(&mut self, field: &FieldPlan, token: Token<'a>, depth: usize) -> Result<(), Failure> {
@@ -112,7 +176,8 @@ impl<'a> Encoder<'_, 'a> {
     fn list(&mut self, number: u32, element: &Element, token: Token, depth: usize) -> Result<(), Failure> {
         for index in 0..list_length(token)? {
             let item = self.input.token()?;
-            self.element(number, element, item, Zero::Written, depth).map_err(|failure| failure.at(index))?;
+            self.within(index, |this| this.element(number, element, item, Zero::Written, depth))
+                .map_err(|failure| failure.at(index))?;
         }
         Ok(())
     }
@@ -141,7 +206,9 @@ impl<'a> Encoder<'_, 'a> {
             let (name, token) = (key.key(raw)?, self.input.token()?);
             let written = self.delimited(number, Zero::Written, |this| {
                 this.scalar(ENTRY_KEY, &key.scalar, raw, Zero::Omitted);
-                this.element(ENTRY_VALUE, value, token, Zero::Omitted, deeper(depth)?)
+                this.within(name.step(), |this| {
+                    this.element(ENTRY_VALUE, value, token, Zero::Omitted, deeper(depth)?)
+                })
             });
             written.map_err(|failure| failure.at(name))?;
             parts.push((name, from..self.out.len()));
@@ -164,9 +231,9 @@ impl<'a> Encoder<'_, 'a> {
     ) -> Result<(), Failure> {
         match element {
             Element::Scalar(scalar) => scalar.read(token).map(|raw| self.scalar(number, scalar, raw, zero)),
-            Element::Message(index) => self.delimited(number, zero, |this| {
-                this.message(*index, map_length(token)?, None, deeper(depth)?)
-            }),
+            Element::Message(index) => {
+                self.delimited(number, zero, |this| this.nested(*index, token, deeper(depth)?))
+            }
             Element::Wrapper(scalar) => self.delimited(number, zero, |this| {
                 scalar.read(token).map(|raw| this.scalar(CONTENT, scalar, raw, Zero::Omitted))
             }),

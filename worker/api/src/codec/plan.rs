@@ -1,7 +1,9 @@
 //! The field names and types with which a message and its nested messages are converted.
 
-use super::scalar::Scalar;
+use super::{Usage, scalar::Scalar};
 use crate::hello::Absent;
+use afdg_plain_json::Note;
+use prost_reflect::MessageDescriptor;
 
 /// The numbers of a map entry's fields.
 pub(super) const ENTRY_KEY: u32 = 1;
@@ -26,6 +28,7 @@ pub(super) struct Plan {
     pub(super) messages: Vec<MessagePlan>,
     /// The number of the outermost message's field with the option `(afdg.key)`.
     pub(super) key: Option<u32>,
+    pub(super) has_tracked_fields: bool,
 }
 
 #[derive(Debug)]
@@ -35,12 +38,18 @@ pub(super) struct MessagePlan {
     /// Field numbers in ascending order, each with its group. Includes the members of a oneof that the code lacks, because
     /// each member replaces the others.
     pub(super) groups: Vec<(u32, u32)>,
+    /// Payloads have the value of the only field in place of the message.
+    pub(super) is_wrapper: bool,
+    pub(super) descriptor: MessageDescriptor,
+    /// By the full names of the fields.
+    pub(super) notes: Vec<(String, Note)>,
 }
 
 #[derive(Debug)]
 pub(super) struct FieldPlan {
     /// The key in payloads.
     pub(super) name: String,
+    pub(super) proto_name: String,
     pub(super) number: u32,
     /// The field's number, or the lowest one of its oneof. `prost` writes fields in this order.
     pub(super) group: u32,
@@ -49,6 +58,13 @@ pub(super) struct FieldPlan {
     /// Zero is written, because protobuf tells it from an absent value.
     pub(super) has_presence: bool,
     pub(super) absent: Absent,
+    /// The code needs the field, and protobuf tells whether it is there.
+    pub(super) is_required: bool,
+    /// See [`crate::hello::FieldRules::tracked`].
+    pub(super) is_tracked: bool,
+    /// Tracked, and it can be given without content.
+    pub(super) needs_marks: bool,
+    pub(super) has_own_default: bool,
     /// The encoded field with its default, if `proto2` declares one that is not zero.
     pub(super) default: Vec<u8>,
 }
@@ -82,6 +98,13 @@ pub(super) enum Element {
     ListValue,
     /// An index into [`Plan::messages`].
     Message(usize),
+}
+
+impl FieldPlan {
+    /// Returns `true` if a mark says that the field was given. Otherwise, a mark says that it was left out.
+    pub(super) fn is_marked_if_given(&self, usage: Usage) -> bool {
+        self.has_own_default || usage == Usage::Request
+    }
 }
 
 impl MessagePlan {

@@ -5,6 +5,7 @@ use super::{
     scalar::Scalar,
 };
 use crate::hello::{Absent, FieldShape, Kind, MessageShape};
+use afdg_plain_json::Note;
 use heck::ToSnakeCase;
 use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind as ProtoKind, MessageDescriptor};
@@ -47,7 +48,14 @@ pub(super) fn plan(
     if !planner.mismatches.is_empty() {
         return Err(planner.mismatches);
     }
-    Ok(Plan { full_name: message.full_name().to_owned(), messages, key: key_number(message) })
+    let has_tracked_fields =
+        messages.iter().flat_map(|message| &message.fields).any(|field| field.is_tracked);
+    Ok(Plan {
+        full_name: message.full_name().to_owned(),
+        messages,
+        key: key_number(message),
+        has_tracked_fields,
+    })
 }
 
 impl Planner {
@@ -86,7 +94,11 @@ impl Planner {
         let mut groups: Vec<_> =
             all.filter(|(_, group)| fields.iter().any(|field| field.group == *group)).collect();
         groups.sort_unstable();
-        MessagePlan { fields, groups }
+        let note = |(code, field): &(&FieldShape, FieldDescriptor)| {
+            (field.full_name().to_owned(), note_of(code, field))
+        };
+        let (notes, descriptor) = (found.iter().map(note).collect(), message.clone());
+        MessagePlan { fields, groups, is_wrapper: shape.is_wrapper(), descriptor, notes }
     }
 
     /// The error continues the sentence "the field NAME ... in FILE".
@@ -104,12 +116,18 @@ impl Planner {
         let (name, number, group) = (code.name.clone(), field.number(), group_of(field));
         Ok(FieldPlan {
             name,
+            proto_name: field.name().to_owned(),
             number,
             group,
             repetition,
             element,
             has_presence,
             absent,
+            // Protobuf has no `Value` for nil.
+            is_required: is_required(code, field) && has_presence && code.kind != Kind::Json,
+            is_tracked: code.rules.tracked,
+            needs_marks: needs_marks(code, field),
+            has_own_default: code.rules.has_own_default,
             default: default_of(field),
         })
     }
@@ -153,6 +171,36 @@ impl Planner {
             _ => None,
         }
     }
+}
+
+fn note_of(code: &FieldShape, field: &FieldDescriptor) -> Note {
+    let item = match &code.kind {
+        Kind::List(item) | Kind::Map(_, item) => item,
+        single => single,
+    };
+    Note {
+        is_required: is_required(code, field),
+        values: if let Kind::Enum(values) = item { values.clone() } else { Vec::new() },
+        format: code.rules.format.clone(),
+        is_tracked: needs_marks(code, field),
+        has_own_default: code.rules.has_own_default,
+        other_names: code.rules.other_names.clone(),
+        ..Note::default()
+    }
+}
+
+/// The grid fills in the key and the cursor, so no caller has to.
+fn is_required(code: &FieldShape, field: &FieldDescriptor) -> bool {
+    let is_marked = |name| {
+        let option = field.parent_pool().get_extension_by_name(name);
+        option.is_some_and(|option| field.options().has_extension(&option))
+    };
+    code.rules.required && code.oneof.is_none() && !is_marked("afdg.key") && !is_marked("afdg.cursor")
+}
+
+/// A field of a hand-written file may have its zero in place of null.
+fn needs_marks(code: &FieldShape, field: &FieldDescriptor) -> bool {
+    code.needs_marks() && (field.supports_presence() || field.is_list() || field.is_map())
 }
 
 fn scalar(kind: &Kind, proto: &ProtoKind) -> Option<Scalar> {

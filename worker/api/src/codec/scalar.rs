@@ -218,6 +218,16 @@ impl MapKey {
     }
 }
 
+impl Key<'_> {
+    /// Returns the key as a step of a path, without quotes.
+    pub(super) fn step(&self) -> &dyn fmt::Display {
+        match self {
+            Self::Integer(number) => number,
+            Self::Text(text) => text,
+        }
+    }
+}
+
 impl fmt::Display for Key<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

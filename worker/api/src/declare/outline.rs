@@ -2,6 +2,7 @@
 
 use crate::{ApiError, Protos, text::doc_at};
 use afdg_agent_build::reading::{AgentType, option};
+use afdg_types::marks;
 use heck::ToUpperCamelCase;
 use prost_reflect::{
     EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor,
@@ -183,7 +184,9 @@ impl Cardinality {
 /// Returns the fields of a message's declaration. A key is among them, because it is data outside of a request.
 pub(super) fn message_fields(message: &MessageDescriptor) -> Vec<FieldDescriptor> {
     // Workers can't convert the groups of `proto2`.
-    message.fields().filter(|field| !field.is_group() && !is_marked(field, "afdg.cursor")).collect()
+    let is_of_grid =
+        |field: &FieldDescriptor| is_marked(field, "afdg.cursor") || field.number() == marks::FIELD;
+    message.fields().filter(|field| !field.is_group() && !is_of_grid(field)).collect()
 }
 
 pub(super) fn request_fields(method: &MethodDescriptor) -> Vec<FieldDescriptor> {

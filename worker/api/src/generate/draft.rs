@@ -243,8 +243,14 @@ impl<'a> Drafter<'a> {
         }
         let (type_name, version) = (owner.shape.name.as_str(), owner.shape.version);
         let shape = &self.hellos[owner.hello].messages[index];
-        let new = || Message { doc: shape.doc.clone(), ..Message::default() };
+        let new = || Message { doc: shape.doc.clone(), json: fields::json_of(shape), ..Message::default() };
         let message = self.draft.messages.entry(target.to_owned()).or_insert_with(new);
+        // An older version may have a member that the newest one lacks.
+        if let Some((json, own)) = message.json.as_mut().zip(fields::json_of(shape)) {
+            json.cases = own.cases.into_iter().chain(std::mem::take(&mut json.cases)).collect();
+        }
+        message.has_marks |=
+            added.contains(&Role::Key) && fields::needs_marks(&self.hellos[owner.hello].messages, index);
         for field in added.iter().copied().map(fields::added) {
             if message.counterpart(&field).is_none() {
                 message.fields.push(field);

@@ -4,7 +4,7 @@ use super::{
     model::{Container, Field, FieldType, Item, Message, Role},
     names::{TIMESTAMP, VALUE, collision_key, default_json_name, field_name},
 };
-use crate::hello::{Absent, FieldShape, Kind};
+use crate::hello::{Absent, FieldShape, JsonShape, Kind, MessageShape};
 
 /// Returns the field without a number, and the index of its message, if it has one. The caller names that message.
 ///
@@ -30,8 +30,31 @@ pub(super) fn convert(shape: &FieldShape, is_python: bool) -> (Field, Option<usi
         json_name: (!has_usual_name).then(|| shape.name.clone()),
         role: Role::Data,
         doc: doc(&shape.doc, item),
+        former_names: shape.rules.other_names.iter().map(|name| field_name(name)).collect(),
     };
     (field, if let Kind::Message(index) = item { Some(*index) } else { None })
+}
+
+/// Returns the option `(afdg.json)` of a message.
+pub(super) fn json_of(shape: &MessageShape) -> Option<JsonShape> {
+    let mut json = shape.json.clone()?;
+    json.cases.values_mut().for_each(|name| *name = field_name(name));
+    Some(json)
+}
+
+/// Returns `true` if a message or one within it has a field that needs marks.
+pub(super) fn needs_marks(shapes: &[MessageShape], index: usize) -> bool {
+    let (mut found, mut visited) = (vec![index], 0);
+    while let Some(&index) = found.get(visited) {
+        visited += 1;
+        for field in &shapes[index].fields {
+            if field.needs_marks() {
+                return true;
+            }
+            found.extend(convert(field, false).1.filter(|nested| !found.contains(nested)));
+        }
+    }
+    false
 }
 
 fn item_of(kind: &Kind) -> Item {
@@ -66,6 +89,7 @@ pub(super) fn added(role: Role) -> Field {
         json_name: None,
         role,
         doc: String::new(),
+        former_names: Vec::new(),
     }
 }
 

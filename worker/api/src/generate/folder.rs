@@ -10,15 +10,19 @@ use super::{
     },
     names::{built_in_file, short_name},
 };
-use crate::{ApiError, ProtoFile, text::doc_at};
-use afdg_agent_build::reading::OPTIONS_PROTO_NAME;
+use crate::{ApiError, ProtoFile, hello::JsonShape, text::doc_at};
+use afdg_agent_build::reading::{self, OPTIONS_PROTO_NAME};
+use afdg_plain_json::JsonOptions;
+use afdg_types::marks;
 use prost_reflect::prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorProto, ServiceDescriptorProto, UninterpretedOption,
     field_descriptor_proto::{Label, Type},
 };
+use prost_reflect::{DynamicMessage, MessageDescriptor};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
+    sync::LazyLock,
 };
 
 const RESTORE: &str = "the file records the field numbers, so repair it or restore it from version control";
@@ -222,9 +226,15 @@ impl Source<'_> {
                 .map(|range| range.start()..=range.end() - 1)
                 .collect(),
             reserved_names: parsed.reserved_name.clone(),
+            json: json_of(parsed)?,
+            has_marks: false,
         };
         for (position, field) in (0..).zip(&parsed.field) {
             let (name, number) = (field.name(), field.number());
+            if number == marks::FIELD as i32 {
+                message.has_marks = true;
+                continue;
+            }
             if message.reserves(number) || message.fields.iter().any(|other| other.number == number) {
                 return Err(format!("uses the number {number} twice in {}", parsed.name()));
             }
@@ -241,6 +251,7 @@ impl Source<'_> {
                 json_name: field.json_name.clone(),
                 role: role(field, part),
                 doc: doc_at(self.parsed, &[FILE_MESSAGES, index, MESSAGE_FIELDS, position]),
+                former_names: Vec::new(),
             });
         }
         Ok(message)
@@ -264,14 +275,30 @@ impl Source<'_> {
     }
 }
 
+/// Returns the option `(afdg.json)` of a message that is parsed, but not compiled.
+fn json_of(message: &DescriptorProto) -> Result<Option<JsonShape>, String> {
+    static DESCRIPTOR: LazyLock<Option<MessageDescriptor>> = LazyLock::new(|| {
+        let mut compiler = reading::compiler(None::<protox::file::GoogleFileResolver>);
+        compiler.open_file(OPTIONS_PROTO_NAME).ok()?.descriptor_pool().get_message_by_name("afdg.JsonOptions")
+    });
+    let mut options = message.options.iter().flat_map(|options| &options.uninterpreted_option);
+    let Some(option) = options.find(|option| has_name(option, "afdg.json")) else { return Ok(None) };
+    let parse = |descriptor| DynamicMessage::parse_text_format(descriptor, option.aggregate_value()).ok();
+    let parsed = DESCRIPTOR.clone().and_then(parse).and_then(|parsed| parsed.transcode_to().ok());
+    let JsonOptions { unwrap, tag, cases } =
+        parsed.ok_or_else(|| format!("has an invalid option (afdg.json) in {}", message.name()))?;
+    Ok(Some(JsonShape { unwrap, tag, cases }))
+}
+
+fn has_name(option: &UninterpretedOption, name: &str) -> bool {
+    option.name.iter().any(|part| part.name_part.trim_start_matches('.') == name)
+}
+
 fn role(field: &FieldDescriptorProto, part: Part) -> Role {
     let options = field.options.iter().flat_map(|options| &options.uninterpreted_option);
-    let is = |option: &UninterpretedOption, name| {
-        option.name.iter().any(|part| part.name_part.trim_start_matches('.') == name)
-    };
-    if options.clone().any(|option| is(option, "afdg.cursor")) {
+    if options.clone().any(|option| has_name(option, "afdg.cursor")) {
         Role::Cursor
-    } else if !options.clone().any(|option| is(option, "afdg.key")) {
+    } else if !options.clone().any(|option| has_name(option, "afdg.key")) {
         Role::Data
     } else if part == Part::Shared {
         // Subscribed messages are always shared, and requests with an added key never are.

@@ -176,7 +176,8 @@ impl Layout<'_> {
         let messages: Vec<_> = self.messages.iter().filter(|(name, _)| self.place(name) == place).collect();
         let mut imports = BTreeSet::new();
         let mut fields = messages.iter().flat_map(|(_, message)| &message.fields);
-        if !services.is_empty() || fields.any(|field| field.role != Role::Data) {
+        let has_json = messages.iter().any(|(_, message)| message.json.is_some());
+        if !services.is_empty() || has_json || fields.any(|field| field.role != Role::Data) {
             imports.insert(OPTIONS_PROTO_NAME);
         }
         let of_services = services.iter().flat_map(|service| service.method_messages());

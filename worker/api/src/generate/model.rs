@@ -1,5 +1,6 @@
 //! The contents of generated files. All names of services and messages are full names without a leading dot.
 
+use crate::hello::JsonShape;
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive};
 
 /// Comments within a service that name the messages which no method does. Unlike documentation, they have no space
@@ -9,6 +10,10 @@ pub(super) const PUBLISHES_NOTE: &str = "//afdg:publishes ";
 
 /// The sentence in a file's header that marks it as [`Part::Shared`].
 pub(super) const SHARED_NOTE: &str = "// It has the messages that topics or other packages use.";
+
+/// The declaration of the field for [`afdg_types::marks`]. The grid reads that field even if a file lacks these lines.
+pub(super) const MARKS: &str = "  // The fields that are given as empty or null, such as \"profile.roles\". Other empty fields count as absent.\n  \
+    repeated string afdg_given = 18999;\n";
 
 /// The two files of a package. Only `Shared` is ever imported, so agent types of two packages can use each other's
 /// messages.
@@ -40,6 +45,10 @@ pub(super) struct Message {
     pub(super) fields: Vec<Field>,
     pub(super) reserved_numbers: Vec<RangeInclusive<i32>>,
     pub(super) reserved_names: Vec<String>,
+    /// The option `(afdg.json)`, with protobuf's names of the fields.
+    pub(super) json: Option<JsonShape>,
+    /// The message is a request that shows the field [`MARKS`].
+    pub(super) has_marks: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -53,6 +62,8 @@ pub(super) struct Field {
     pub(super) json_name: Option<String>,
     pub(super) role: Role,
     pub(super) doc: String,
+    /// The names under which a file may have the field. Empty for a field that was read from a file.
+    pub(super) former_names: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +121,14 @@ impl Message {
     /// Returns the field that is the same as one of another message.
     pub(super) fn counterpart(&self, other: &Field) -> Option<&Field> {
         self.fields.iter().find(|field| field.is_same(other))
+    }
+
+    /// Returns the field that one of a draft continues: the same one, or else one that it has been renamed from.
+    pub(super) fn predecessor_of(&self, field: &Field, draft: &Self) -> Option<&Field> {
+        let is_former = |old: &&Field| {
+            !old.is_added() && field.former_names.contains(&old.name) && draft.counterpart(old).is_none()
+        };
+        self.counterpart(field).or_else(|| self.fields.iter().find(is_former))
     }
 
     pub(super) fn reserves(&self, number: i32) -> bool {

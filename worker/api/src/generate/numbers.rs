@@ -17,8 +17,8 @@ use std::{
     ops::RangeInclusive,
 };
 
-/// Protobuf reserves these numbers for itself.
-const UNUSABLE: RangeInclusive<i32> = 19_000..=19_999;
+/// The number of the marks, and those that protobuf reserves for itself.
+const UNUSABLE: RangeInclusive<i32> = afdg_types::marks::FIELD as i32..=19_999;
 
 /// For each message of the draft, the names of its predecessors on disk.
 type Predecessors = BTreeMap<String, BTreeSet<String>>;
@@ -41,7 +41,12 @@ pub(super) fn assign(
             findings.push(finding);
             continue;
         }
-        let base = union(sources.iter().map(|(_, source)| *source));
+        let mut base = union(sources.iter().map(|(_, source)| *source));
+        rename_fields(&mut base, message);
+        // Callers of a oneof that was generated without `(afdg.json)` expect protobuf's JSON.
+        if base.json.is_none() && base.fields.iter().any(|field| field.oneof.is_some()) {
+            message.json = None;
+        }
         for field in &message.fields {
             let Some(before) = base.counterpart(field) else { continue };
             if !is_compatible(&before.kind, &field.kind, old, &generated) {
@@ -111,7 +116,9 @@ fn follow_fields<'a>(
             continue;
         };
         if found.entry(name.clone()).or_default().insert(old_name.clone()) {
-            let pair = |field: &'a Field| field.kind.message().zip(before.counterpart(field)?.kind.message());
+            let pair = |field: &'a Field| {
+                field.kind.message().zip(before.predecessor_of(field, message)?.kind.message())
+            };
             pairs.extend(message.fields.iter().filter_map(pair));
         }
     }
@@ -150,10 +157,21 @@ fn union<'a>(sources: impl Iterator<Item = &'a Message>) -> Message {
                 all.fields.push(field.clone());
             }
         }
+        all.json = all.json.or_else(|| source.json.clone());
         all.reserved_numbers.extend(source.reserved_numbers.iter().cloned());
         all.reserved_names.extend(source.reserved_names.iter().cloned());
     }
     all
+}
+
+/// Gives the fields of `base` the names that the code has given them since.
+fn rename_fields(base: &mut Message, message: &Message) {
+    for field in message.fields.iter().filter(|field| !field.is_added()) {
+        let number = base.predecessor_of(field, message).map(|before| before.number);
+        for before in base.fields.iter_mut().filter(|before| Some(before.number) == number) {
+            before.name.clone_from(&field.name);
+        }
+    }
 }
 
 /// A generated message can replace another one, because it continues that one's numbers.

@@ -2,13 +2,14 @@
 
 use super::{
     model::{
-        Container, EVENTS_NOTE, Field, Message, PUBLISHES_NOTE, Part, Role, SHARED_NOTE, Service, Signature,
+        Container, EVENTS_NOTE, Field, MARKS, Message, PUBLISHES_NOTE, Part, Role, SHARED_NOTE, Service,
+        Signature,
     },
     names::{free_name, package_of, reference, short_name},
 };
 use crate::{
     GENERATED_MARK,
-    hello::{MethodShape, SubscribeShape, TopicShape, TypeShape},
+    hello::{JsonShape, MethodShape, SubscribeShape, TopicShape, TypeShape},
     text::{comment, quoted},
 };
 use heck::ToUpperCamelCase;
@@ -102,9 +103,25 @@ fn subscribe_options(subscribe: &SubscribeShape) -> String {
     format!("{{ {} }}", parts.join(" "))
 }
 
+fn json_options(json: &JsonShape) -> String {
+    if json.tag.is_empty() {
+        return format!("{{ unwrap: {} }}", json.unwrap);
+    }
+    let case = |(key, value): (&String, &String)| {
+        format!("    cases: {{ key: {} value: {} }}\n", quoted(key), quoted(value))
+    };
+    format!("{{\n    tag: {}\n{}  }}", quoted(&json.tag), json.cases.iter().map(case).collect::<String>())
+}
+
 pub(super) fn message(name: &str, message: &Message) -> String {
     let package = package_of(name);
     let mut body = String::new();
+    body.extend(
+        message
+            .json
+            .iter()
+            .map(|json| format!("  option {} = {};\n", option("json", package), json_options(json))),
+    );
     let numbers = message.reserved_numbers.iter().map(|range| match (range.start(), range.end()) {
         (start, end) if start == end => start.to_string(),
         (start, end) => format!("{start} to {end}"),
@@ -131,6 +148,7 @@ pub(super) fn message(name: &str, message: &Message) -> String {
         body += &format!("  oneof {name} {{\n{members}  }}\n");
         printed_groups.push((group, name));
     }
+    body += if message.has_marks { MARKS } else { "" };
     let start = if body.is_empty() { "{" } else { "{\n" };
     format!("{}message {} {start}{body}}}\n", comment("//", &message.doc), short_name(name))
 }

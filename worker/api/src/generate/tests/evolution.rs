@@ -122,3 +122,34 @@ fn a_method_keeps_its_numbers_when_it_begins_to_subscribe() {
     project.update(&[&hello(&[message("Sale", "b a"), message("", "")], &[agent("bank.v1.Wallet", &[add])])]);
     assert_eq!(project.body(EVENTS, "Sale"), "reserved 1; reserved \"key\"; int64 a = 2; int64 b = 3;");
 }
+
+fn with_rules(fields: &str, rules: Value) -> Value {
+    let mut message = message("", fields);
+    message["fields"][0]["rules"] = rules;
+    message
+}
+
+#[test]
+fn a_field_keeps_its_number_if_its_old_name_is_an_alias() {
+    let project = Project::of(&wallet_taking("balance b"));
+    project.update(&[&wallet(&[
+        with_rules("credit b", json!({ "other_names": ["balance"] })),
+        message("", ""),
+    ])]);
+    assert_eq!(project.body(BANK, "WalletAddRequest"), format!("{KEY} int64 credit = 2; int64 b = 3;"));
+}
+
+#[test]
+fn the_field_for_marks_is_an_optional_change() {
+    let taking = |tracked| {
+        let mut request = with_rules("phone:string", json!({ "tracked": tracked }));
+        request["fields"][0]["absent"] = json!("null");
+        wallet(&[request, message("", "")])
+    };
+    let project = Project::of(&taking(false));
+    let is_optional =
+        |hello| only_declare_marks(&generate(&[&hello], project.path()).unwrap(), project.path()).unwrap();
+    assert!(is_optional(taking(true)) && !is_optional(wallet_taking("other")));
+    project.update(&[&taking(true)]);
+    assert!(project.body(BANK, "WalletAddRequest").ends_with("repeated string afdg_given = 18999;"));
+}
