@@ -11,9 +11,12 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, get_args, get_origin
 
-from . import _traces
-from ._codec import CODEC_ERRORS, Codec, codec_of
+from . import _results, _traces
+from ._codec import CODEC_ERRORS, codec_of
+from ._differences import is_equal
 from ._errors import CallError, Code, ItemUnreadable, Refused, encodable, error_to_wire
+from ._run import MisusedContext
+from ._writing import closeness
 
 if TYPE_CHECKING:
     from ._host import Host
@@ -22,7 +25,8 @@ ATTEMPT: contextvars.ContextVar["Attempt"] = contextvars.ContextVar("afdg_attemp
 
 # A cancelled attempt that still runs after this time makes its worker ask for a replacement.
 _ABANDONED_SECONDS_MAX = 10
-_PLAIN_TYPES = (type(None), bool, int, float, str, bytes)
+# No other attempt and no other data would avoid these, so the handler must not take them for a refusal.
+_MISTAKES = (NameError, ImportError, SyntaxError, MisusedContext)
 
 _loop: asyncio.AbstractEventLoop | None = None
 _loop_lock = threading.Lock()
@@ -45,33 +49,39 @@ class Action:
         self.attempts: dict[int, Attempt] = {}
         signature = _signature(function)
         self.takes_key = any(map(_needs_argument, signature.parameters.values()))
-        self._returns = _result_type(signature.return_annotation) if returns is None else returns
-        self._codec().decode  # noqa: B018
+        returns = _result_type(signature.return_annotation) if returns is None else returns
+        self._codec = None if returns is Any else codec_of(returns, "the result of an action")
+        if self._codec:
+            self._codec.decode  # noqa: B018
 
     def encode(self, value: Any) -> bytes:
-        if _is_mock(self.function):
-            # A mock has no annotations, so it remembers the type of its result for repeated runs.
-            value = None if _is_mock(value) else value
-            vars(self.function)["_afdg_returns"] = Any if _is_plain(value) else type(value)
-        codec = self._codec()
-        if codec.annotation is Any and not _is_plain(value):
-            raise TypeError(
-                f"a {type(value).__name__} would come back as plain data; annotate the function's result, or "
-                "pass returns=TYPE to ctx.run"
-            )
-        return codec.encode(value)
+        """The action has had its effect, so this keeps whatever it can."""
+        value = None if _is_mock(value) else value
+        if (codec := self._codec) is None:
+            return _results.encode_result(value)
+        # Other values are converted to the declared type, such as a dict to a model.
+        is_declared = not _results.is_plain(value) and closeness(codec.form, value) >= 2
+        try:
+            payload = codec.encode(value)
+        except CODEC_ERRORS:
+            if not is_declared:
+                raise
+            return _results.encode_result(value, is_marked=True)
+        if is_declared and _has_changed(value, codec.decode(payload)):
+            with contextlib.suppress(*CODEC_ERRORS):
+                return _results.encode_result(value, is_marked=True)
+        return payload
 
     def decode(self, payload: bytes) -> Any:
         try:
-            return self._codec().decode(payload)
+            is_declared = self._codec is not None and not _results.is_marked(payload)
+            return (
+                self._codec.decode(payload)
+                if self._codec and is_declared
+                else _results.decode_result(payload)
+            )
         except CODEC_ERRORS as error:
             raise ItemUnreadable(f"the result of '{self.name}' can't be decoded: {error}") from None
-
-    def _codec(self) -> Codec[Any]:
-        returns = self._returns
-        if returns is Any and _is_mock(self.function):
-            returns = vars(self.function).get("_afdg_returns", Any)
-        return codec_of(returns, "the result of an action")
 
 
 class Attempt:
@@ -80,6 +90,7 @@ class Attempt:
     def __init__(self, host: "Host", action: Action, execute: list[Any]) -> None:
         self.run: int = execute[1]
         self.number: int = execute[3]
+        self.traceparent: str | None = execute[5] if len(execute) > 5 else None
         self._host = host
         self._action = action
         self._ids = execute[1:4]
@@ -87,12 +98,12 @@ class Attempt:
         self._is_cancelled = False
         self._has_ended = False
         self._thread: threading.Thread | None = None
-        _real_loop().call_soon_threadsafe(self._begin)
+        real_loop().call_soon_threadsafe(self._begin)
 
     def cancel(self) -> None:
         if not self._has_ended and not self._is_cancelled:
             self._is_cancelled = True
-            _real_loop().call_soon_threadsafe(self._abandon)
+            real_loop().call_soon_threadsafe(self._abandon)
 
     def _begin(self) -> None:
         context = self._action.context.copy()
@@ -114,7 +125,7 @@ class Attempt:
         except BaseException as error:
             if self._is_cancelled:
                 return
-            outcome = ["refused", error_to_wire(self._refusal(_traces.decisive(error)))]
+            outcome = self._failure(_traces.decisive(error))
         else:
             try:
                 outcome = ["ok", self._action.encode(value)]
@@ -146,6 +157,16 @@ class Attempt:
             result = (None, error)
         ended.get_loop().call_soon_threadsafe(lambda: None if ended.done() else ended.set_result(result))
 
+    def _failure(self, error: BaseException) -> list[Any]:
+        if not isinstance(error, _MISTAKES):
+            return ["refused", error_to_wire(self._refusal(error))]
+        self._host.on_exception(error)
+        return [
+            "exception",
+            f"in the action '{self._action.name}': {_traces.summary(error)}",
+            _traces.trace(error),
+        ]
+
     def _refusal(self, error: BaseException) -> CallError:
         if isinstance(error, CallError):
             return error
@@ -163,7 +184,7 @@ def when_responsive(callback: Callable[[], None]) -> None:
         _loop.call_soon_threadsafe(callback)
 
 
-def _real_loop() -> asyncio.AbstractEventLoop:
+def real_loop() -> asyncio.AbstractEventLoop:
     """Returns the one loop of all actions, to which shared HTTP clients bind their connections."""
     global _loop
     with _loop_lock:
@@ -202,12 +223,12 @@ def _result_type(annotation: Any) -> Any:
     return Any if annotation is inspect.Signature.empty else annotation
 
 
-def _is_plain(value: Any) -> bool:
-    if type(value) is dict:
-        return all(_is_plain(key) and _is_plain(item) for key, item in value.items())
-    if type(value) is list:
-        return all(map(_is_plain, value))
-    return type(value) in _PLAIN_TYPES or type(value).__module__ == "numpy" and value.ndim == 0
+def _has_changed(value: Any, read: Any) -> bool:
+    """Returns `True` if a declared type has lost something, and not just converted the items of a list."""
+    if isinstance(value, list | tuple) and isinstance(read, list | tuple) and len(value) == len(read):
+        return any(map(_has_changed, value, read))
+    given = [getattr(own, "model_fields_set", None) for own in (value, read)]
+    return not _results.is_plain(value) and (not is_equal(value, read) or given[0] != given[1])
 
 
 def _is_mock(value: object) -> bool:

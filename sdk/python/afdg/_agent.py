@@ -1,6 +1,9 @@
 """Agent types, references to their agents, and the calls that references create."""
 
+import inspect
 import re
+import sys
+import warnings
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from dataclasses import KW_ONLY, asdict, dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeAlias, TypeVar, cast, is_typeddict
@@ -26,6 +29,7 @@ Call: TypeAlias = Coroutine[Any, Any, R]
 
 DECLARED: list["AgentType"] = []
 """All agent types of this process, in the order of their declarations."""
+_WARNED: dict[Any, Any] = {}
 
 
 @dataclass(frozen=True)
@@ -66,11 +70,14 @@ def agent(
     topics: Sequence[Topic] = (),
     indexes: Sequence[str] = (),
     publishes: Sequence[type] = (),
+    on_start: Callable[[], object] | None = None,
+    on_stop: Callable[[], object] | None = None,
 ) -> Callable[[A], A]:
     """Declares a subclass of `Agent` as the agent type with this name, such as `bank.v1.Wallet`.
 
     A `remote` type is only called, and hosted by another program. An `eager` version runs once one replica
-    hosts it. `publishes` lists the classes for `ctx.publish`. The other options are those of
+    hosts it. `publishes` lists the classes for `ctx.publish`. Each worker runs `on_start` before its first
+    turn, and `on_stop` after its last one; both may be `async`. The other options are those of
     `afdg/options.proto`, where 0 means the default.
     """
     if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", name, re.ASCII):
@@ -84,6 +91,9 @@ def agent(
     ):
         if not isinstance(items, list | tuple) or not all(isinstance(item, kind) for item in items):
             raise DeclarationError(f"{name}: '{option}' must be a list of {kind.__name__}; got {items!r}")
+    for option, hook in (("on_start", on_start), ("on_stop", on_stop)):
+        if hook is not None and (not callable(hook) or _is_generator(hook)):
+            raise DeclarationError(f"{name}: '{option}' must be a function without 'yield'; got {hook!r}")
     if type(version) is not int or not 1 <= version < 2**32:
         raise DeclarationError(f"{name}: 'version' must be an integer from 1; got {version!r}")
     options = {
@@ -102,14 +112,23 @@ def agent(
         if not (isinstance(cls, type) and issubclass(cls, Agent)):
             raise DeclarationError(f"the class of {name} must derive from afdg.Agent")
         cls.__afdg_type__ = AgentType(cls, name, options, publishes, is_remote=remote)
+        cls.__afdg_type__.on_start, cls.__afdg_type__.on_stop = on_start, on_stop
         DECLARED.append(cls.__afdg_type__)
         return cls
 
     return declare
 
 
+def _is_generator(function: Callable[..., object]) -> bool:
+    function = inspect.unwrap(function)
+    return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+
+
 class AgentType:
     """The declaration of one version of an agent type."""
+
+    on_start: Callable[[], object] | None = None
+    on_stop: Callable[[], object] | None = None
 
     def __init__(
         self, cls: type[Agent], name: str, options: Shape, publishes: Sequence[type], *, is_remote: bool
@@ -123,7 +142,7 @@ class AgentType:
         for base in reversed(cls.__mro__):
             for attribute, value in vars(base).items():
                 if "__afdg_options__" in getattr(value, "__dict__", ()):
-                    self.methods[attribute] = Method(name, attribute, value)
+                    self.methods[attribute] = Method(name, attribute, value, is_remote=is_remote)
         self.members = members_of(cls)
         for attribute in ("at", "ctx"):
             if attribute in self.methods or attribute in self.members:
@@ -136,7 +155,7 @@ class AgentType:
         place = f"'publishes' of {self.name}"
         if any(is_typeddict(cls) for cls in self._publishes):
             raise DeclarationError(f"{place}: a TypedDict has no class at run time; use a dataclass")
-        return [Message(classes_of(cls, place)[0], place) for cls in self._publishes]
+        return [Message(classes_of(cls, place)[0], place, "response") for cls in self._publishes]
 
 
 def type_of(cls: Any) -> AgentType:
@@ -182,19 +201,38 @@ class Target:
     key: str
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> "Request":
-        return Request(self.method, self.key, self.method.encode_request(args, kwargs))
+        caller = sys._getframe(1)
+        payload = self.method.encode_request(args, kwargs)
+        return Request(self.method, self.key, payload, (caller.f_code.co_filename, caller.f_lineno))
 
 
 class Request(Coroutine[Any, Any, Any]):
     """A `Call` at run time. Awaiting it in a handler makes the call, as its static type promises."""
 
-    __slots__ = ("_awaited", "key", "method", "payload")
+    __slots__ = ("_awaited", "_is_watched", "key", "method", "payload", "unused_at")
 
-    def __init__(self, method: Method, key: str, payload: bytes) -> None:
+    def __init__(self, method: Method, key: str, payload: bytes, line: tuple[str, int]) -> None:
         self.method = method
         self.key = key
         self.payload = payload
+        self.unused_at: tuple[str, int] | None = line
+        """The file and the line that have created the call, until something takes it."""
         self._awaited: Coroutine[Any, Any, Any] | None = None
+        # A handler that refuses may leave calls behind, so its run decides.
+        self._is_watched = (run := running()) is not None
+        if run is not None:
+            run.requests.append(self)
+
+    def __del__(self) -> None:
+        if not self._is_watched:
+            self.warn_if_unused(warn_at)
+
+    def warn_if_unused(self, warn: Callable[[str, str, int], None]) -> None:
+        if self.unused_at is not None:
+            advice = "await it, or pass it to ctx.send" if self._is_watched else "pass it to 'call' or 'send'"
+            warn(
+                f"{self.method.place}(..) only creates a call, which has no effect; {advice}", *self.unused_at
+            )
 
     async def make(self, run: Run, timeout_ms: int | None) -> Any:
         payload = await run.ask(["call", *self.fields(run), timeout_ms])
@@ -208,6 +246,7 @@ class Request(Coroutine[Any, Any, Any]):
         return run.program.method_id(self.method), self.key, self.payload
 
     def __await__(self) -> Generator[Any, None, Any]:
+        self.unused_at = None
         return self._call().__await__()
 
     def send(self, value: Any) -> Any:
@@ -223,7 +262,7 @@ class Request(Coroutine[Any, Any, Any]):
         return f"<call of {self.method.agent_type}/{self.method.name} at {self.key!r}>"
 
     def _started(self) -> Coroutine[Any, Any, Any]:
-        self._awaited = self._awaited or self._call()
+        self._awaited, self.unused_at = self._awaited or self._call(), None
         return self._awaited
 
     async def _call(self) -> Any:
@@ -234,8 +273,13 @@ class Request(Coroutine[Any, Any, Any]):
         return await self.make(run, None)
 
 
+def warn_at(text: str, file: str, line: int) -> None:
+    warnings.warn_explicit(text, RuntimeWarning, file, line, registry=_WARNED)
+
+
 def request_of(call: object) -> Request:
     if isinstance(call, Request):
+        call.unused_at = None
         return call
     if isinstance(call, Coroutine):
         # Avoids a second complaint, that it was never awaited.

@@ -45,6 +45,12 @@ def duration_ms(value: Duration, what: str) -> int:
     return round(min(seconds * 1000, INTEGER_MAX))
 
 
+def remaining_ms(value: Duration, what: str) -> int:
+    """Like `duration_ms`, for the time until a moment. If that is past, no time is left."""
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    return 0 if isinstance(seconds, int | float) and seconds < 0 else duration_ms(value, what)
+
+
 def time_ms(value: datetime, what: str) -> int:
     if not isinstance(value, datetime) or value.utcoffset() is None:
         raise TypeError(f"{what} must be a datetime with a time zone, such as tzinfo=UTC; got {value!r}")

@@ -5,8 +5,9 @@ from typing import Any
 
 import msgspec
 
-from ._codec import Codec, pack
+from ._codec import Codec
 from ._errors import encodable
+from ._plain import pack
 
 Checked = tuple[str | None, list[str], bytes | None]
 """The decoder's error, the paths of ignored fields, and a readable form of an unreadable item."""
@@ -18,7 +19,11 @@ def check_item(codec: Codec[Any], payload: bytes) -> Checked:
         written = _written(codec, payload)
     except Exception as error:
         return encodable(error), [], _with_integers(codec, payload)
-    return None, list(_ignored(msgspec.msgpack.decode(payload), written, "")), None
+    return (
+        None,
+        list(_ignored(codec.with_current_names(msgspec.msgpack.decode(payload)), written, "")),
+        None,
+    )
 
 
 def check_promise(codec: Codec[Any], value: bytes) -> Checked:
@@ -31,7 +36,7 @@ def check_promise(codec: Codec[Any], value: bytes) -> Checked:
 
 def _written(codec: Codec[Any], payload: bytes) -> Any:
     """Returns the plain data that a handler would store after reading this item."""
-    return msgspec.msgpack.decode(pack(codec.decode(payload)))
+    return codec.data_of(codec.decode(payload))
 
 
 def _ignored(stored: Any, written: Any, path: str) -> Iterator[str]:

@@ -1,12 +1,14 @@
 """Typed clients of the grid's HTTP port."""
 
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from itertools import chain
 from typing import Any, ClassVar, Generic, Self, TypeVar, cast
 
-from ._agent import Call
+from ._agent import Agent, Call
 from ._arguments import Duration
 from ._connections import Asynchronous, Blocking, Connection, run_blocking
+from ._finding import Condition, Finding
 from ._following import END, Following
 from ._session import Metadata, Session, Token
 from ._updates import Updates
@@ -134,6 +136,16 @@ class Client(_BaseClient):
         """Returns the messages after `cursor`. The client's timeout limits each opening of the stream."""
         return Stream(Following(self._session, call, cursor, metadata))
 
+    def find(
+        self, cls: type[Agent], *conditions: Condition, key_prefix: str = "", timeout: Duration | None = None
+    ) -> Iterator[str]:
+        """Returns the keys of the agents that meet all conditions, such as `("order.total", ">=", 100)`.
+
+        The keys have no order. They are fetched in pages, and `timeout` limits each page.
+        """
+        finding = Finding(self._session, cls, conditions, key_prefix, timeout)
+        return chain.from_iterable(iter(lambda: run_blocking(finding.next_page()), None))
+
     def complete(self, promise_id: str, value: object, *, timeout: Duration | None = None) -> None:
         run_blocking(self._session.settle(promise_id, "", value, timeout))
 
@@ -192,6 +204,14 @@ class AsyncClient(_BaseClient):
         self, call: Call[Updates[T]], *, cursor: str | None = None, metadata: Metadata = None
     ) -> AsyncStream[T]:
         return AsyncStream(Following(self._session, call, cursor, metadata))
+
+    async def find(
+        self, cls: type[Agent], *conditions: Condition, key_prefix: str = "", timeout: Duration | None = None
+    ) -> AsyncIterator[str]:
+        finding = Finding(self._session, cls, conditions, key_prefix, timeout)
+        while (keys := await finding.next_page()) is not None:
+            for key in keys:
+                yield key
 
     async def complete(self, promise_id: str, value: object, *, timeout: Duration | None = None) -> None:
         await self._session.settle(promise_id, "", value, timeout)

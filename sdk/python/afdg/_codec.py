@@ -1,58 +1,157 @@
-"""Converts typed values from and to payloads: MessagePack with field names, and without extension types."""
+"""Converts typed values from and to payloads: MessagePack with field names, and without extension types.
 
-import math
-from collections.abc import Callable, Iterator
+msgspec converts the types that it knows. For all others, `Writer` and `Reader` follow the type's form.
+"""
+
+import contextlib
+from collections import deque
+from collections.abc import Callable
+from dataclasses import replace
 from datetime import datetime
 from functools import cached_property, lru_cache
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Literal, TypeVar
 
 import msgspec
-import msgspec.inspect as types
 
-from . import _pydantic
-from ._errors import DeclarationError
+from ._annotations import form_of
+from ._differences import Difference, differences, is_equal, is_same
+from ._forms import Box, Checked, Form, Items, Leaf, Structure, is_union
+from ._plain import encode, pack
+from ._reading import Reader, forget_unset
+from ._writing import UNSET_KEY, Writer
 
 T = TypeVar("T")
+Usage = Literal["item", "request", "event", "response"]
+"""An item and an event are read back whole. A request and a response have only the declared fields, and
+pydantic's serializers and exclusions apply to a response. A published record counts as a response."""
 
 CODEC_ERRORS = (msgspec.MsgspecError, TypeError, ValueError, OverflowError, RecursionError)
 """What encoding and decoding raise for a value that does not fit."""
 
-_KEPT_TYPES = (bytes, bytearray, memoryview, datetime)
+_UNSET_KEY = UNSET_KEY.encode()
+_unpack = msgspec.msgpack.Decoder().decode
 
 
 class Codec(Generic[T]):
     """The conversions of one type. They are prepared at first use, when forward references resolve."""
 
-    def __init__(self, annotation: Any, place: str) -> None:
+    def __init__(self, annotation: Any, place: str, usage: Usage = "item", form: Form | None = None) -> None:
         self.annotation = annotation
         self.place = place
+        self._usage = usage
+        self._form = form
+
+    @cached_property
+    def form(self) -> Form:
+        """Raises a `DeclarationError` for an unsupported type."""
+        return self._form or form_of(self.annotation, self.place)
 
     def encode(self, value: T) -> bytes:
-        payload = self._pack(value)
-        # Python does not enforce annotations, and nobody could read a value of another type.
-        self.decode(payload)
+        """Reads the payload back, because Python enforces no annotations, and validators may convert."""
+        if self._native is not None:
+            try:
+                payload = self._pack(value)
+            except TypeError:
+                return self._encode_by_form(value)
+            if is_equal(value, self._native(payload)):
+                return payload
+        return self._encode_by_form(value)
+
+    def encode_unchecked(self, value: T) -> bytes:
+        """Encodes a value that may break the constraints, such as the default of a `PositiveInt`."""
+        with contextlib.suppress(*CODEC_ERRORS):
+            return self.encode(value)
+        self.decode(payload := encode(self._writers[-1].write(self.form, value)))
         return payload
 
     @cached_property
     def decode(self) -> Callable[[bytes], T]:
-        self.check()
-        return msgspec.msgpack.Decoder(self.annotation, dec_hook=_pydantic.from_data).decode
+        return self._native or (lambda payload: self._read(self._reader, payload))
 
     @cached_property
     def decode_json(self) -> Callable[[bytes], T]:
-        self.check()
-        return msgspec.json.Decoder(self.annotation, dec_hook=_pydantic.from_data).decode
+        if self._native is not None:
+            return msgspec.json.Decoder(self.annotation).decode
+        reader = Reader(is_message=False, is_json=True)
+        return lambda text: reader.read(self.form, msgspec.json.decode(text))
 
-    def check(self) -> list[types.Type]:
-        """Returns all types within this one, or raises a `DeclarationError` for an unsupported one."""
-        return list(_parts(type_info(self.annotation, self.place), self.place, set()))
+    def with_current_names(self, data: Any) -> Any:
+        """Returns the plain data of an item, in which fields that were renamed have their new names."""
+        return replace(self._reader, visits_all=True).prepared(self.form, data)
+
+    def data_of(self, value: T) -> Any:
+        """Returns the plain data that has all of a value's fields."""
+        return _unpack(pack(value) if self._native else encode(self._writers[-1].write(self.form, value)))
+
+    def _encode_by_form(self, value: T) -> bytes:
+        strict = replace(self._reader, is_lenient=False)
+        for writer in self._writers:
+            is_last = writer is self._writers[-1]
+            try:
+                # msgspec writes its own types in more ways than `Writer`, such as a Struct as an array.
+                is_packed = self._native is not None and self._usage == "item"
+                payload = pack(value) if is_packed else encode(writer.write(self.form, value))
+                read = self._native(payload) if self._native else self._read(strict, payload)
+            except CODEC_ERRORS:
+                if is_last:
+                    raise
+                continue
+            found = [] if self._usage == "response" else list(filter(self._counts, differences(value, read)))
+            if not found and (is_last or self._keeps_members(value, read)):
+                return payload
+            if is_last and all(difference.classes is None for difference in found):
+                # A validator may normalize a field that was assigned, or compute one from the others.
+                settled = encode(writer.write(self.form, read))
+                if is_same(read, self._read(strict, settled)):
+                    return payload
+        raise next((difference for difference in found if difference.classes), found[0]).misfit()
+
+    def _keeps_members(self, value: T, read: Any) -> bool:
+        """Members of a union may have equal values, such as `1` and `Decimal(1)`."""
+        if self._usage != "item" or self._native is not None or not self.form.has(is_union):
+            return True
+        named = self._writers[-1]
+        return is_same(named.write(self.form, value), named.write(self.form, read))
+
+    def _counts(self, difference: Difference) -> bool:
+        """In a message, `Any` stands for JSON, and a subclass for its declared base."""
+        return difference.classes is None or self._usage == "item"
+
+    def _read(self, reader: Reader, payload: bytes) -> Any:
+        data = _unpack(payload)
+        if not (reader.is_message and _UNSET_KEY in payload):
+            return reader.read(self.form, data)
+        value = replace(reader, visits_all=True).read(self.form, data)
+        forget_unset(self.form, value, data)
+        return value
+
+    @cached_property
+    def _reader(self) -> Reader:
+        is_trusted = self._usage != "request"
+        return Reader(self._usage != "item", is_trusted=is_trusted, is_lenient=is_trusted)
+
+    @cached_property
+    def _writers(self) -> list[Writer]:
+        """The ways to write a value. The second one keeps what pydantic's serializers would hide."""
+        usage = self._usage
+        first = Writer(usage != "item", True, usage in ("request", "event"), usage == "event")
+        return [first] if usage == "response" else [first, replace(first, serializes=False)]
+
+    @cached_property
+    def _native(self) -> Callable[[bytes], T] | None:
+        """msgspec's decoder, if it does all that the type needs."""
+        if self.form.has(_needs_form) or (self._usage != "item" and self.form.has(_needs_form_in_message)):
+            return None
+        try:
+            return msgspec.msgpack.Decoder(self.annotation).decode
+        except TypeError:
+            # A union of several dataclasses, for example.
+            return None
 
     @cached_property
     def _pack(self) -> Callable[[Any], bytes]:
         # msgspec would write an extension type for a datetime.
-        if any(isinstance(p, types.DateTimeType | types.AnyType | types.CustomType) for p in self.check()):
-            return pack
-        return _ENCODER.encode
+        return pack if self.form.has(_may_be_time) else encode
 
 
 def codec_of(annotation: Any, place: str) -> Codec[Any]:
@@ -66,102 +165,19 @@ def codec_of(annotation: Any, place: str) -> Codec[Any]:
 _shared_codec = lru_cache(maxsize=1024)(Codec[Any])
 
 
-def type_info(annotation: Any, place: str) -> types.Type:
-    try:
-        return types.type_info(annotation)
-    except NameError as error:
-        raise DeclarationError(f"{place}: {error}; define or import the type at the top level") from None
-    except TypeError as error:
-        raise DeclarationError(f"{place}: {error}") from None
+def _needs_form(form: Form) -> bool:
+    if isinstance(form, Structure):
+        return form.is_pydantic or form.has_code or any(field.has_pydantic_default for field in form.fields)
+    if isinstance(form, Leaf):
+        return form.adapter is not None
+    return isinstance(form, Box | Checked) or (isinstance(form, Items) and form.cls is deque)
 
 
-def fields_of(info: types.Type, place: str) -> list[tuple[types.Field, str]] | None:
-    """Returns the fields of a structure with their descriptions, or `None` for another type."""
-    if isinstance(info, types.CustomType) and _pydantic.is_model(info.cls):
-        try:
-            prefix = f"{place}, field '{info.cls.__name__}"
-            return _pydantic.fields(info.cls, lambda hint, name: type_info(hint, f"{prefix}.{name}'"))
-        except NameError as error:
-            raise DeclarationError(f"{place}: {error}") from None
-    if isinstance(info, types.StructType | types.DataclassType | types.TypedDictType | types.NamedTupleType):
-        return [(field, _description(field.type)) for field in info.fields]
-    return None
+def _needs_form_in_message(form: Form) -> bool:
+    if isinstance(form, Structure) and form.flavor == "struct":
+        return form.tag is not None or form.cls.__struct_config__.array_like
+    return is_union(form) or (isinstance(form, Structure) and form.flavor == "tuple")
 
 
-def pack(value: object) -> bytes:
-    """Encodes a value without regard to a declared type."""
-    return _ENCODER.encode(_with_times_as_text(_to_builtins(value)))
-
-
-def to_json(value: object) -> bytes:
-    data = _with_times_as_text(_to_builtins(value))
-    _check_finite(data, "$")
-    return msgspec.json.encode(data)
-
-
-def _parts(info: types.Type, place: str, seen: set[object]) -> Iterator[types.Type]:
-    yield info
-    cls = getattr(info, "cls", None)
-    # pydantic checks and converts the fields of its models itself.
-    if cls in seen or _pydantic.is_model(cls):
-        return
-    if (fields := fields_of(info, place)) is not None:
-        seen.add(cls)
-        for field, _ in fields:
-            yield from _parts(field.type, f"{place}, field '{field.name}'", seen)
-    elif isinstance(info, types.ExtType | types.RawType | types.CustomType):
-        name = getattr(cls, "__name__", "msgspec's Ext or Raw")
-        raise DeclarationError(
-            f"{place}: the type {name} can't be encoded; use a dataclass, a msgspec Struct, a TypedDict, "
-            "a pydantic model, or plain values and containers"
-        )
-    else:
-        inner = [getattr(info, name, None) for name in ("type", "item_type", "key_type", "value_type")]
-        for part in (*inner, *getattr(info, "types", ()), *getattr(info, "item_types", ())):
-            if part is not None:
-                yield from _parts(part, place, seen)
-
-
-def _description(info: types.Type) -> str:
-    schema = info.extra_json_schema if isinstance(info, types.Metadata) else None
-    return str((schema or {}).get("description", ""))
-
-
-def _to_builtins(value: object) -> Any:
-    return msgspec.to_builtins(value, builtin_types=_KEPT_TYPES, enc_hook=_to_data)
-
-
-def _to_data(value: Any) -> Any:
-    cls = type(value)
-    if _pydantic.is_model(cls):
-        return _pydantic.to_data(value)
-    if _pydantic.kind_of(cls):
-        return str(value)
-    if cls.__module__ == "numpy":
-        return value.tolist()
-    if isinstance(value, str):
-        return str.__str__(value)
-    raise TypeError(f"a value of the type {cls.__name__} can't be encoded")
-
-
-def _with_times_as_text(data: Any) -> Any:
-    if isinstance(data, dict):
-        return {_with_times_as_text(key): _with_times_as_text(item) for key, item in data.items()}
-    if isinstance(data, list | tuple):
-        return tuple(map(_with_times_as_text, data))
-    if not isinstance(data, datetime):
-        return data
-    if data.utcoffset() is None:
-        raise ValueError(f"the datetime {data} has no time zone; give it one, such as tzinfo=UTC")
-    return msgspec.to_builtins(data)
-
-
-def _check_finite(data: Any, path: str) -> None:
-    if isinstance(data, dict | tuple):
-        for key, item in data.items() if isinstance(data, dict) else enumerate(data):
-            _check_finite(item, f"{path}.{key}")
-    elif isinstance(data, float) and not math.isfinite(data):
-        raise ValueError(f"JSON has no {data} - at `{path}`")
-
-
-_ENCODER = msgspec.msgpack.Encoder(enc_hook=_to_data)
+def _may_be_time(form: Form) -> bool:
+    return isinstance(form, Leaf) and form.cls in (datetime, Any)

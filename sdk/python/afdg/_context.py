@@ -10,12 +10,13 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar, Unpack, overload
 
 from . import _arguments
-from ._actions import ATTEMPT, Action
+from ._actions import ATTEMPT, Action, Attempt
 from ._agent import Call, request_of
-from ._arguments import Duration, duration_ms, text
-from ._codec import CODEC_ERRORS, codec_of, to_json
+from ._arguments import Duration, duration_ms, remaining_ms, text
+from ._codec import CODEC_ERRORS, codec_of
 from ._entities import NO_DEFAULT, Items, List, Value
-from ._errors import ItemUnwritable
+from ._errors import ItemUnreadable, ItemUnwritable
+from ._plain import to_json
 from ._promises import NamedPromise, OpenPromise, source_of, wait_first
 from ._records import RecordInfo
 from ._run import Run, active, must_await
@@ -181,21 +182,21 @@ class Context:
         Raises `Refused` or `GridError`. After `timeout`, which starts at `now`, a call that still waits for
         its turn fails with `CALL_CANCELLED`.
         """
-        timeout_ms = None if timeout is None else duration_ms(timeout, "the timeout")
+        timeout_ms = None if timeout is None else remaining_ms(timeout, "the timeout")
         response: T = await request_of(call).make(self._run, timeout_ms)
         return response
 
     def send(self, call: Call[Any], *, delay: Duration = 0) -> Sent:
         """Sends a message when the turn is committed. It takes effect exactly once."""
         run = self._run
-        self._effect("send", *request_of(call).fields(run), duration_ms(delay, "the delay"), None)
+        self._effect("send", *request_of(call).fields(run), remaining_ms(delay, "the delay"), None)
         run.sends += 1
         return Sent(run, run.sends - 1)
 
     def send_named(self, name: str, call: Call[Any], *, delay: Duration) -> None:
         """Sends a message that `cancel_send` can cancel. Replaces an earlier one with this name."""
         fields = request_of(call).fields(self._run)
-        self._effect("send", *fields, duration_ms(delay, "the delay"), text(name, "the name"))
+        self._effect("send", *fields, remaining_ms(delay, "the delay"), text(name, "the name"))
 
     def cancel_send(self, name: str) -> None:
         self.cancel_schedule(name)
@@ -259,8 +260,9 @@ class Context:
         """Runs an action, which may do any I/O, and records its result. `name` is unique in the handler.
 
         `function` takes the idempotency key, or nothing. It can run twice, so pass that key on. A plain
-        function runs in a thread. The result's type is `returns` or the function's annotation; without
-        both, the result must be plain data. `record=False` suits computations and read-only methods.
+        function runs in a thread. The result can be any data, such as a model or a `datetime`. It is
+        converted to `returns` or to the function's annotation. `record=False` suits computations and
+        read-only methods.
 
         `timeout` limits each attempt, and the pauses between attempts double within `backoff`. An exception
         of the last attempt is raised as `Refused` with the reason `ACTION_FAILED`.
@@ -269,14 +271,23 @@ class Context:
         pauses = [duration_ms(pause, "the backoff") for pause in (backoff[0], backoff[1])]
         attempts = _arguments.count(attempts, "'attempts'", 2**32 - 1)
         question = ["run", action.name, attempts, *pauses, duration_ms(timeout, "the timeout"), bool(record)]
-        return action.decode(await self._run.ask(question, action))
+        payload = await self._run.ask(question, action)
+        try:
+            return action.decode(payload)
+        except ItemUnreadable as error:
+            # The action has succeeded, so the handler must not go on as if it had failed.
+            self._run.defect = self._run.defect or error
+            raise
 
     @property
     def attempt(self) -> int:
         """Within an action, the number of its attempt, from 1."""
-        if (attempt := ATTEMPT.get(None)) is None:
-            raise RuntimeError("ctx.attempt exists only within the function that ctx.run calls")
-        return attempt.number
+        return _attempt("attempt").number
+
+    @property
+    def traceparent(self) -> str | None:
+        """Within an action, the header that continues the message's trace, or `None` if it is not traced."""
+        return _attempt("traceparent").traceparent
 
     async def idempotency_key(self, name: str) -> str:
         """Returns the key that the action with this name gets."""
@@ -299,7 +310,7 @@ class Context:
         """Returns a promise's value. At the timeout, closes the promise and raises `PROMISE_TIMED_OUT`."""
         if not isinstance(source := source_of(promise), int):
             raise TypeError("ctx.wait can't close a named promise; use the promise's own method 'wait'")
-        return promise._decode(await self._run.ask(["wait", source, duration_ms(timeout, "the timeout")]))
+        return promise._decode(await self._run.ask(["wait", source, remaining_ms(timeout, "the timeout")]))
 
     @must_await
     async def wait_first(
@@ -311,7 +322,7 @@ class Context:
     @must_await
     async def sleep(self, duration: Duration) -> None:
         """Waits until a deadline that survives failures. Holds or releases the agent like any other wait."""
-        await self._run.ask(["wait_first", [], duration_ms(duration, "the duration")])
+        await self._run.ask(["wait_first", [], remaining_ms(duration, "the duration")])
 
     def publish(self, topic: str, message: object, *, key: str | bytes | None = None) -> None:
         """Publishes a message as protobuf when the turn is committed. The key defaults to the agent's."""
@@ -362,6 +373,12 @@ class _Random(random.Random):
 
     def seed(self, *args: Any, **options: Any) -> NoReturn:
         raise TypeError("the turn seeds ctx.random; use random.Random(seed) for a generator of your own")
+
+
+def _attempt(name: str) -> Attempt:
+    if (attempt := ATTEMPT.get(None)) is None:
+        raise RuntimeError(f"ctx.{name} exists only within the function that ctx.run calls")
+    return attempt
 
 
 def _items(annotation: Any, default: Any = NO_DEFAULT) -> Items:

@@ -29,7 +29,7 @@ class Items:
         if self._default is NO_DEFAULT or self._default is None:
             return None
         try:
-            return self.codec.encode(self._default)
+            return self.codec.encode_unchecked(self._default)
         except CODEC_ERRORS as error:
             raise DeclarationError(f"{self.codec.place}: the default does not fit: {error}") from None
 
@@ -78,7 +78,7 @@ class Member:
         return member
 
     def _check(self) -> None:
-        self._items.codec.check()
+        self._items.codec.decode  # noqa: B018
         self._items.default  # noqa: B018
 
     def _active(self) -> Run:

@@ -71,7 +71,7 @@ class GridError(CallError):
     """The grid could not finish a call. Depending on the reason, the call may have taken effect."""
 
 
-class ItemUnreadable(Refused):
+class ItemUnreadable(GridError):
     """A stored item does not fit its declared type. The turn fails unless the handler catches this."""
 
     def __init__(self, message: str) -> None:
@@ -79,7 +79,7 @@ class ItemUnreadable(Refused):
         self.args = (message,)
 
 
-class ItemUnwritable(Refused):
+class ItemUnwritable(GridError):
     """A value does not fit its declared type. The turn fails unless the handler catches this."""
 
     def __init__(self, message: str) -> None:

@@ -52,7 +52,9 @@ class History:
                 "'def apply(self, event: Deposited | Withdrawn) -> None'"
             ) from None
         classes = classes_of(annotation, place)
-        return Message(classes[0], place) if len(classes) == 1 else OneOf(classes, self.name or "", place)
+        if len(classes) == 1:
+            return Message(classes[0], place, "event")
+        return OneOf(classes, self.name or "", place, "event")
 
 
 class Events(Member, Generic[S, E]):

@@ -5,6 +5,7 @@ from typing import Any
 from urllib.parse import quote
 
 from ._agent import request_of
+from ._errors import GridError
 from ._http import BODY_BYTES_MAX, Endpoint, Response
 from ._retries import Failure, failure_of_connection, failure_of_response
 from ._session import Metadata, Session, header_value, path_of, request_json, response_of
@@ -47,8 +48,16 @@ class Following:
             if event.get(b"event") == b"end":
                 break
             if event.get(b"event") == b"failure":
+                failure = failure_of_response(500, event.get(b"data", b""))
+                # The token has expired. If the next one is no better, opening the stream fails.
+                is_expired = (
+                    isinstance(failure.error, GridError) and failure.error.reason == "NOT_AUTHENTICATED"
+                )
+                if is_expired and self._session.can_renew_token:
+                    await self._interrupt(failure, endpoint, since)
+                    continue
                 self._disconnect()
-                raise failure_of_response(500, event.get(b"data", b"")).error
+                raise failure.error
             if b"data" in event:
                 message = response_of(self._method, event[b"data"])
                 self.cursor = event[b"id"].decode() if b"id" in event else self.cursor

@@ -1,5 +1,6 @@
 """Serves the node's messages: starts and resumes runs, and executes their actions."""
 
+import logging
 from time import monotonic
 from typing import Any
 
@@ -23,6 +24,7 @@ class Host:
         self.program = program
         self.link = link
         self._runs: dict[int, Run] = {}
+        self._warned: set[tuple[str, int]] = set()
 
     def serve_frame(self) -> bool:
         """Waits for a frame and handles it. Returns `False` once the link is closed."""
@@ -58,10 +60,17 @@ class Host:
             # Both refer to each other, and to the author's data, which need not wait for a collection.
             action.attempts.clear()
         run.actions.clear()
+        run.requests.clear()
 
     def drop_all(self) -> None:
         for run in list(self._runs.values()):
             run.drop()
+
+    def warn(self, text: str, file: str, line: int) -> None:
+        """Reports a probable mistake, once for each line."""
+        if (file, line) not in self._warned:
+            self._warned.add((file, line))
+            logging.getLogger("afdg").warning("%s:%s: %s", file, line, text)
 
     def on_exception(self, error: BaseException) -> None:
         """Called with the exception that fails a turn."""

@@ -1,24 +1,24 @@
 """The ways in which Python's values become whole messages: requests, responses, records and events."""
 
-import re
-import types as builtin_types
+import types
 from collections.abc import Iterator
-from typing import Any, NotRequired, TypedDict, Union, get_args, get_origin, is_typeddict
+from typing import Annotated, Any, NotRequired, TypedDict, Union, get_args, get_origin
 
 import msgspec
-import msgspec.inspect as types
 
-from ._codec import Codec, type_info
+from ._annotations import form_of, parameters_of
+from ._codec import Codec, Usage
 from ._errors import DeclarationError
-from ._shapes import Shape, Shapes, is_message, message_name
+from ._forms import Form, Leaf, Structure, member_name
+from ._shapes import Shape, Shapes
 
 
 class Message:
     """A message that is one of the author's classes."""
 
-    def __init__(self, annotation: Any, place: str) -> None:
+    def __init__(self, annotation: Any, place: str, usage: Usage, form: Form | None = None) -> None:
         self.place = place
-        self.codec = Codec[Any](annotation, place)
+        self.codec = Codec[Any](annotation, place, usage, form)
         self.classes: tuple[type, ...] = (annotation,)
 
     def encode(self, value: Any) -> bytes:
@@ -28,39 +28,39 @@ class Message:
         return self.codec.decode(payload)
 
     def describe(self, shapes: Shapes) -> int:
-        return shapes.structure(type_info(self.codec.annotation, self.place), self.place)
+        assert isinstance(self.codec.form, Structure)
+        return shapes.structure(self.codec.form, self.place)
 
 
 class Fields(Message):
     """A message without a class, whose value is a dict. `fields` has each annotation and default."""
 
-    def __init__(self, fields: dict[str, tuple[Any, Any]], place: str, noun: str = "parameter") -> None:
-        self._fields = [
-            (_field(name, annotation, default, f"{place}, {noun} '{name}'"), f"{place}, {noun} '{name}'")
-            for name, (annotation, default) in fields.items()
-        ]
+    def __init__(
+        self, fields: dict[str, tuple[Any, Any]], place: str, usage: Usage, noun: str = "parameter"
+    ) -> None:
+        self.form = parameters_of(fields, place, noun)
+        self._noun = noun
         optional: Any = NotRequired
         annotations = {
             name: annotation if default is msgspec.NODEFAULT else optional[annotation]
             for name, (annotation, default) in fields.items()
         }
         typed_dict: Any = TypedDict
-        super().__init__(typed_dict("Fields", annotations), place)
+        super().__init__(typed_dict("Fields", annotations), place, usage, self.form)
 
     def describe(self, shapes: Shapes) -> int:
-        return shapes.add(self, None, "", lambda: self._described(shapes))
+        return shapes.add(self, lambda: self._described(shapes))
 
     def _described(self, shapes: Shapes) -> Iterator[Shape]:
-        for field, place in self._fields:
-            schema = getattr(field.type, "extra_json_schema", None) or {}
-            yield shapes.field(field, place, schema.get("description", ""))
+        for field in self.form.fields:
+            yield shapes.field(field, f"{self.place}, {self._noun} '{field.name}'")
 
 
 class Empty(Fields):
     """The response of a method that returns `None`."""
 
     def __init__(self, place: str) -> None:
-        super().__init__({}, place)
+        super().__init__({}, place, "response")
 
     def encode(self, value: Any) -> bytes:
         if value is not None:
@@ -75,7 +75,7 @@ class Wrapped(Fields):
     """A response that is no structure, in the field `value`."""
 
     def __init__(self, annotation: Any, place: str) -> None:
-        super().__init__({"value": (annotation, msgspec.NODEFAULT)}, place, "field")
+        super().__init__({"value": (annotation, msgspec.NODEFAULT)}, place, "response", "field")
 
     def encode(self, value: Any) -> bytes:
         return self.codec.encode({"value": value})
@@ -87,11 +87,13 @@ class Wrapped(Fields):
 class OneOf(Fields):
     """A union of classes, as a message with one field for each."""
 
-    def __init__(self, classes: tuple[type, ...], name: str, place: str) -> None:
-        self._names = {cls: _snake_case(message_name(cls).rpartition(".")[2]) for cls in classes}
+    def __init__(self, classes: tuple[type, ...], name: str, place: str, usage: Usage) -> None:
+        self._names = {cls: member_name(form_of(cls, place)) for cls in classes}
         if len(set(self._names.values())) < len(classes):
             raise DeclarationError(f"{place}: two classes of the union have the same name; rename one")
-        super().__init__({name: (cls | None, None) for cls, name in self._names.items()}, place, "field")
+        super().__init__(
+            {name: (cls | None, None) for cls, name in self._names.items()}, place, usage, "field"
+        )
         self.classes = classes
         self._name = name
 
@@ -108,35 +110,30 @@ class OneOf(Fields):
 
     def describe(self, shapes: Shapes) -> int:
         fields = ({**field, "oneof": "kind"} for field in self._described(shapes))
-        return shapes.add((self._name, frozenset(self.classes)), self._name, "", lambda: fields)
+        return shapes.add((self._name, frozenset(self.classes)), lambda: fields, name=self._name)
 
 
 def response_message(annotation: Any, place: str) -> Message:
-    info = type_info(annotation, place)
-    if isinstance(info, types.NoneType):
+    form = form_of(annotation, place)
+    if isinstance(form, Leaf) and form.cls is type(None):
         return Empty(place)
-    return Message(annotation, place) if is_message(info) else Wrapped(annotation, place)
+    # `Annotated[Model, ..]` has always been a response with the field `value`.
+    is_message = isinstance(form, Structure) and get_origin(annotation) is not Annotated
+    return Message(annotation, place, "response", form) if is_message else Wrapped(annotation, place)
 
 
 def classes_of(annotation: Any, place: str) -> tuple[type, ...]:
     """Returns the members of a union of message classes, or the one class."""
     # The alias of a `type` statement.
     annotation = getattr(annotation, "__value__", annotation)
-    is_union = get_origin(annotation) in (Union, builtin_types.UnionType)
+    annotation = get_args(annotation)[0] if get_origin(annotation) is Annotated else annotation
+    is_union = get_origin(annotation) in (Union, types.UnionType)
     classes = get_args(annotation) if is_union else (annotation,)
     for cls in classes:
-        if not is_message(type_info(cls, place)) or (is_union and is_typeddict(cls)):
+        form = form_of(cls, place)
+        if not isinstance(form, Structure) or (is_union and form.flavor == "dict"):
             raise DeclarationError(
                 f"{place}: {getattr(cls, '__name__', cls)} can't be an event or a record; use a dataclass, "
                 "a msgspec Struct or a pydantic model"
             )
     return classes
-
-
-def _field(name: str, annotation: Any, default: Any, place: str) -> types.Field:
-    is_required = default is msgspec.NODEFAULT
-    return types.Field(name, name, type_info(annotation, place), required=is_required, default=default)
-
-
-def _snake_case(name: str) -> str:
-    return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", name).lower()

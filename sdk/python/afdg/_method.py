@@ -8,6 +8,7 @@ from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints, 
 
 import msgspec
 
+from . import _pydantic
 from ._codec import CODEC_ERRORS
 from ._errors import DeclarationError
 from ._events import union_name
@@ -81,8 +82,9 @@ def method(
 class Method:
     """A method of one agent type. Its annotations are read at first use, when forward references resolve."""
 
-    def __init__(self, agent_type: str, attribute: str, function: Any) -> None:
+    def __init__(self, agent_type: str, attribute: str, function: Any, *, is_remote: bool) -> None:
         self.agent_type = agent_type
+        self.is_remote = is_remote
         self.attribute = attribute
         self.options: Options = function.__afdg_options__
         self.name = self.options.name or "".join(w[:1].upper() + w[1:] for w in attribute.split("_"))
@@ -95,7 +97,7 @@ class Method:
             bound = self._signature.bind(*args, **kwargs)
             # The .proto may have another default.
             bound.apply_defaults()
-            values = bound.arguments
+            values = {name: _given(value) for name, value in bound.arguments.items()}
             return request.encode(next(iter(values.values())) if self.options.subscribe else values)
         except CODEC_ERRORS as error:
             raise TypeError(f"the arguments don't fit {self.place}: {error}") from None
@@ -121,8 +123,6 @@ class Method:
         if subscribe := self.options.subscribe:
             options = {name: getattr(subscribe, name) for name in ("topic", "format", "id_header", "key")}
             described["subscribe"] = {**options, "from": subscribe.start}
-        self.request.codec.check()
-        self.response.codec.check()
         return described
 
     @cached_property
@@ -142,7 +142,7 @@ class Method:
             has_default = parameter.default is not parameter.empty
             fields[name] = (self._hints[name], parameter.default if has_default else msgspec.NODEFAULT)
         if self.options.subscribe is None:
-            return Fields(fields, self.place)
+            return Fields(fields, self.place, "request")
         if len(fields) != 1:
             raise DeclarationError(
                 f"{self.place} subscribes, so it needs exactly one parameter: the record's class, or "
@@ -166,13 +166,13 @@ class Method:
     def _record(self, annotation: Any, subscribe: Subscribe) -> Message:
         classes = classes_of(annotation, self.place)
         if len(classes) == 1:
-            return Message(classes[0], self.place)
+            return Message(classes[0], self.place, "request")
         if (name := subscribe.message or union_name(classes)) is None:
             raise DeclarationError(
                 f"{self.place}: no afdg.Events of this program has this union; name its message, as in "
                 f'afdg.Subscribe("{subscribe.topic}", message="bank.v1.WalletEvent")'
             )
-        return OneOf(classes, name, self.place)
+        return OneOf(classes, name, self.place, "request")
 
     @property
     def _returned(self) -> Any:
@@ -195,3 +195,11 @@ class Method:
             raise DeclarationError(
                 f"{self.place}: {error}; define or import the type at the top level"
             ) from None
+
+
+def _given(value: Any) -> Any:
+    """Returns an argument, or the default that a `pydantic.Field(..)` in its place stands for."""
+    if not _pydantic.is_field(value):
+        return value
+    default, factory = _pydantic.default_of(value)
+    return factory() if factory else msgspec.UNSET if default is msgspec.NODEFAULT else default

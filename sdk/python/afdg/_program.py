@@ -8,10 +8,11 @@ from ._agent import DECLARED, Agent, AgentType, members_of, type_of
 from ._entities import Entity, Member, Value
 from ._errors import DeclarationError
 from ._events import Events
+from ._hooks import Hooks
 from ._messages import Message
 from ._method import Method
 from ._promises import Promise
-from ._shapes import Shape, Shapes, doc_of
+from ._shapes import Shape, Shapes, doc_of, stored_shapes
 
 _PROTOCOL = 1
 _EVENT_ENTITIES = ("events", "state", "state_version")
@@ -42,6 +43,8 @@ class Program:
         self._type_ids: dict[AgentType, int] = {}
         self._hosted_ids: dict[str, int] = {}
         self._invalid: dict[Method, DeclarationError] = {}
+        classes = list(classes)
+        self.hooks = Hooks(map(type_of, classes))
         # The newest version comes last, and so stands for its name.
         for cls in sorted(dict.fromkeys(classes), key=lambda cls: type_of(cls).options["version"]):
             self._add_hosted(cls)
@@ -51,7 +54,8 @@ class Program:
 
     def hello(self) -> Shape:
         messages, sdk = self._shapes.messages, f"python {__version__}"
-        return {"protocol": _PROTOCOL, "sdk": sdk, "messages": messages, "types": self._types}
+        hello = {"protocol": _PROTOCOL, "sdk": sdk, "messages": messages, "types": self._types}
+        return hello | {"has_stop_hooks": self.hooks.has_stop_hooks}
 
     def check_called(self) -> None:
         """Raises the first defect in the declarations of types that are only called."""
@@ -89,6 +93,9 @@ class Program:
             "entities": [member._key for member in entities],
             "values": values,
             "promises": [member._key for member in promises],
+            "stored": stored_shapes(
+                {m._key: m._items.codec.form for m in members if isinstance(m, Entity | Events)}
+            ),
         }
         for events in (member for member in members if isinstance(member, Events)):
             events._belong_to(agent_type.name)

@@ -119,7 +119,7 @@ async def wait_first(
     run: Run, promises: Sequence[OpenPromise[Any] | NamedPromise[Any]], timeout: Duration
 ) -> tuple[int, Any] | None:
     sources = [source_of(promise) for promise in promises]
-    first = await run.ask(["wait_first", sources, _arguments.duration_ms(timeout, "the timeout")])
+    first = await run.ask(["wait_first", sources, _arguments.remaining_ms(timeout, "the timeout")])
     return None if first is None else (first[0], promises[first[0]]._decode(first[1]))
 
 

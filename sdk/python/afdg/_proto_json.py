@@ -5,6 +5,7 @@ import math
 from typing import Any
 
 from ._shapes import Shape
+from ._writing import UNSET_KEY
 
 _ZEROS = {
     "bool": False,
@@ -18,8 +19,8 @@ _ZEROS = {
 _NON_FINITE = {math.inf: "Infinity", -math.inf: "-Infinity"}
 
 
-def to_json(messages: list[Shape], kind: Any, value: Any) -> Any:
-    """Converts the plain data of a payload."""
+def to_json(messages: list[Shape], kind: Any, value: Any, sends_unset: bool) -> Any:
+    """Converts the plain data of a payload. `sends_unset` is for a receiver that may have other defaults."""
     match kind:
         case "int":
             return str(value)
@@ -28,15 +29,24 @@ def to_json(messages: list[Shape], kind: Any, value: Any) -> Any:
         case "bytes":
             return base64.b64encode(value).decode()
         case {"list": item_kind}:
-            return [to_json(messages, item_kind, item) for item in value]
+            return [to_json(messages, item_kind, item, sends_unset) for item in value]
         case {"map": [_, item_kind]}:
-            return {str(key): to_json(messages, item_kind, item) for key, item in value.items()}
+            return {str(key): to_json(messages, item_kind, item, sends_unset) for key, item in value.items()}
         case {"message": position}:
-            return {
-                _sent_name(field["name"]): to_json(messages, field["type"], value[field["name"]])
-                for field in messages[position]["fields"]
-                if field["name"] in value and (value[field["name"]] is not None or field["type"] == "json")
-            }
+            value = {"value": value} if _is_wrapper(messages[position]) else value
+            left_out = () if sends_unset else value.get(UNSET_KEY, ())
+            data = {}
+            for field in messages[position]["fields"]:
+                name, item = field["name"], value.get(field["name"])
+                if item is not None and name not in left_out:
+                    data[_sent_name(name)] = to_json(messages, field["type"], item, sends_unset)
+                elif (
+                    item is None
+                    and name in value
+                    and (field["type"] == "json" or field["rules"].get("tracked"))
+                ):
+                    data[_sent_name(name)] = None
+            return data
     return value
 
 
@@ -63,16 +73,20 @@ def from_json(messages: list[Shape], kind: Any, value: Any) -> Any:
     return value
 
 
-def _message(messages: list[Shape], position: int, value: dict[str, Any]) -> dict[str, Any]:
+def _message(messages: list[Shape], position: int, value: dict[str, Any]) -> Any:
     data = {}
     for field in messages[position]["fields"]:
-        name, kind = field["name"], field["type"]
+        name, kind, is_tracked = (field["name"], field["type"], field["rules"].get("tracked"))
         found = next((key for key in (name, _camel_case(name)) if key in value), None)
         if found is not None and (value[found] is not None or kind == "json"):
             data[name] = from_json(messages, kind, value[found])
-        elif field["absent"] != "omit":
+        elif field["absent"] != "omit" and (found is not None or not is_tracked):
             data[name] = None if field["absent"] == "null" else _zero(messages, kind)
-    return data
+    return data["value"] if _is_wrapper(messages[position]) else data
+
+
+def _is_wrapper(message: Shape) -> bool:
+    return bool(message.get("json", {}).get("unwrap")) and "oneof" not in message["fields"][0]
 
 
 def _zero(messages: list[Shape], kind: Any) -> Any:

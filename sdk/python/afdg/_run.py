@@ -15,6 +15,7 @@ from ._loop import ADVICE, Loop
 
 if TYPE_CHECKING:
     from ._actions import Action
+    from ._agent import Request
     from ._host import Host
     from ._method import Method
     from ._program import Hosted
@@ -25,6 +26,10 @@ Operation = list[Any]
 _PERSONAL = ["personal"]
 # Parts of asyncio's own messages for a future of another loop, and for a nested `asyncio.run`.
 _OTHER_LOOP = ("a different loop", "a different event loop", "from a running event loop")
+
+
+class MisusedContext(RuntimeError):
+    """The context or an entity was used outside of its handler."""
 
 
 @dataclass(slots=True)
@@ -45,6 +50,9 @@ class Run(Loop):
     """The number of random numbers since the last seed."""
     events_lock: asyncio.Lock | None = None
     _is_personal = False
+    _has_refusal = False
+    _returned: tuple[list[Any], list[asyncio.Task[Any]]] | None = None
+    """The handler's outcome, and the tasks that were still running when it returned."""
 
     def __init__(self, host: "Host", start: list[Any], method: "Method", hosted: "Hosted") -> None:
         super().__init__()
@@ -62,6 +70,7 @@ class Run(Loop):
         self.operations: list[Operation] = []
         self.actions: list[Action] = []
         self.to_await: list[Coroutine[Any, Any, Any]] = []
+        self.requests: list[Request] = []
         self._host = host
         self._origin = start[9]
         self._questions: list[_Question] = []
@@ -125,6 +134,7 @@ class Run(Loop):
             self._questions.append(_Question(future, operation, action=action))
         is_ok, value = (await future)[:2]
         if not is_ok:
+            self._has_refusal = True
             raise error_from_wire(value)
         return value
 
@@ -143,8 +153,8 @@ class Run(Loop):
             self.drain()
             if self.defect is not None:
                 return self.fail(self.defect)
-            if self.tasks[0].done():
-                return self._finish()
+            if self.tasks[0].done() and self._finish():
+                return None
             self._forget_cancelled()
             if not self._questions:
                 if not self._waits:
@@ -173,17 +183,33 @@ class Run(Loop):
         if self._waits:
             self._waits = [wait for wait in self._waits if not wait.future.done()]
 
-    def _finish(self) -> None:
+    def _finish(self) -> bool:
+        """Ends the run after its handler has, unless other tasks go on. Returns `True` if it has ended."""
         try:
-            result = self.tasks[0].result()
+            if self._returned is None:
+                outcome = self._outcome(self.tasks[0].result())
+                self._returned = (outcome, [task for task in self.tasks if not task.done()])
+            outcome, others = self._returned
+            if others:
+                self._forget_cancelled()
+                if (self._questions or self._waits) and self._has_caught():
+                    return False
+                _raise_first_defect(others)
             if self._questions or self._waits or self.to_await:
                 self._check_nothing_is_left()
-            outcome = self._outcome(result)
+            for request in self.requests:
+                request.warn_if_unused(self._host.warn)
         except KeyboardInterrupt:
             raise
         except BaseException as error:
-            return self.fail(error)
-        return self.end(outcome)
+            self.fail(error)
+        else:
+            self.end(outcome)
+        return True
+
+    def _has_caught(self) -> bool:
+        """`asyncio.gather` raises the first error of its branches, and the others go on."""
+        return self._has_refusal or any(getattr(task, "_exception", None) for task in self.tasks)
 
     def _check_nothing_is_left(self) -> None:
         self._forget_cancelled()
@@ -223,6 +249,16 @@ class Run(Loop):
             self.fail(ValueError(f"an argument of the context can't be encoded: {error}"))
 
 
+def _raise_first_defect(tasks: list[asyncio.Task[Any]]) -> None:
+    """Raises what a task has raised after the handler's return, except a refusal that `gather` drops."""
+    for task in tasks:
+        is_dropped = not getattr(task, "_log_traceback", False)
+        error = task.exception() if task.done() and not task.cancelled() else None
+        is_refusal = isinstance(error, CallError) and not isinstance(error, ItemUnreadable | ItemUnwritable)
+        if error is not None and not (is_refusal and is_dropped):
+            raise error
+
+
 def running() -> Run | None:
     """Returns the run whose handler is being executed on this thread."""
     loop: object = _get_running_loop()
@@ -232,13 +268,13 @@ def running() -> Run | None:
 def active(owner: Any) -> Run:
     """Returns `owner` if it is the running run. Otherwise raises an error that explains the misuse."""
     if type(owner) is not Run:
-        raise RuntimeError(
+        raise MisusedContext(
             "an agent's data is available only in its own handlers, through 'self'; call a method of the "
             "agent, or pass the entity to a method of TestGrid"
         )
     loop: object = _get_running_loop()
     if loop is not owner:
-        raise RuntimeError(
+        raise MisusedContext(
             "the context and the entities work only in their own handler, and not in an action or a thread; "
             "read before ctx.run, and write the value that the action returns"
         )

@@ -13,13 +13,14 @@ import msgspec
 
 from . import _proto_json
 from ._agent import Request, Target, request_of
-from ._arguments import Duration, duration_ms, text
-from ._codec import CODEC_ERRORS, pack, to_json
+from ._arguments import Duration, duration_ms, remaining_ms, text
+from ._codec import CODEC_ERRORS
 from ._connections import Connection
 from ._errors import CallError, Code, GridError
 from ._http import Endpoint
 from ._loop import ADVICE
 from ._method import Method
+from ._plain import pack, to_json
 from ._retries import Failure, failure_of_connection, failure_of_response
 from ._run import running
 
@@ -33,6 +34,8 @@ _TIMEOUT_SECONDS_MAX = 12 * 60 * 60
 _RETRY_SECONDS_MIN = 0.05
 # The extension's answer at the deadline tells whether the message had an effect, so it is worth this wait.
 _GRACE_SECONDS = 0.25
+# Unions and nested lists are written as the `.proto` has them, which every declaration can follow.
+_DIALECT = {"prefer": "json=protobuf"}
 
 
 class Session:
@@ -72,7 +75,7 @@ class Session:
         if staleness is not None:
             headers["afdg-max-staleness"] = f"{duration_ms(staleness, 'max_staleness')}ms"
         with _naming_key(headers["afdg-idempotency-key"]):
-            body = await self._post(path_of(request.method), headers, request_json(request), timeout)
+            body = await self.post(path_of(request.method), headers, request_json(request), timeout)
             return response_of(request.method, body)
 
     async def send(
@@ -80,11 +83,11 @@ class Session:
     ) -> str:
         request = _unary(call)
         headers = self._message_headers(request, key, metadata)
-        if delay_ms := duration_ms(delay, "the delay"):
+        if delay_ms := remaining_ms(delay, "the delay"):
             headers["afdg-delay"] = f"{delay_ms}ms"
         path = f"/send{path_of(request.method)}"
         with _naming_key(headers["afdg-idempotency-key"]):
-            body = await self._post(path, headers, request_json(request), timeout)
+            body = await self.post(path, headers, request_json(request), timeout)
         return str(msgspec.json.decode(body)["messageId"])
 
     async def attach(
@@ -92,13 +95,15 @@ class Session:
     ) -> Any:
         if not isinstance(target, Target | Request):
             raise TypeError(f'expected a method of an agent, such as Wallet.at("ann").add; got {target!r}')
+        if isinstance(target, Request):
+            request_of(target)
         if (key is None) == (message_id is None):
             raise TypeError("attach needs either idempotency_key or message_id")
         named = {"messageId": message_id} if key is None else {"idempotencyKey": key}
         body = msgspec.json.encode({"key": target.key, **named})
         try:
             with _naming_key(key):
-                response = await self._post(f"/attach{path_of(target.method)}", {}, body, timeout)
+                response = await self.post(f"/attach{path_of(target.method)}", {}, body, timeout)
                 return response_of(target.method, response)
         except GridError as error:
             # A failed wait tells nothing about its message.
@@ -107,7 +112,7 @@ class Session:
 
     async def settle(self, promise_id: str, suffix: str, value: object, timeout: Duration | None) -> None:
         path = f"/promises/{quote(text(promise_id, 'the id'), safe='%:@')}{suffix}"
-        await self._post(path, {}, to_json(value), timeout)
+        await self.post(path, {}, to_json(value), timeout)
 
     def headers(self, request: Request, metadata: Metadata) -> dict[str, str]:
         return {**self._metadata, **_metadata_headers(metadata), "afdg-key": quote(request.key, safe="")}
@@ -124,7 +129,7 @@ class Session:
         deadline = time.monotonic() + min(seconds, _TIMEOUT_SECONDS_MAX)
         failures: list[Failure] = []
         while True:
-            endpoint, authorization = self._endpoints[self._current], self._authorization()
+            endpoint, authorization = (self._endpoints[self._current], self._authorization() | _DIALECT)
             try:
                 return await attempt(endpoint, authorization, deadline)
             except OSError as error:
@@ -146,6 +151,10 @@ class Session:
             failure.error.is_outcome_unknown = any(earlier.may_have_effect for earlier in failures)
         raise failure.error
 
+    @property
+    def can_renew_token(self) -> bool:
+        return callable(self._token)
+
     def leave(self, failed: Endpoint) -> None:
         """Moves on to the next endpoint, unless another request has already done so."""
         current = self._current
@@ -156,7 +165,7 @@ class Session:
         for endpoint in self._endpoints:
             endpoint.close()
 
-    async def _post(self, path: str, headers: dict[str, str], body: bytes, timeout: Duration | None) -> bytes:
+    async def post(self, path: str, headers: dict[str, str], body: bytes, timeout: Duration | None) -> bytes:
         async def attempt(endpoint: Endpoint, authorization: dict[str, str], deadline: float) -> bytes:
             limit = {"connect-timeout-ms": str(max(1, int((deadline - time.monotonic()) * 1000)))}
             deadline += _GRACE_SECONDS
@@ -187,7 +196,9 @@ def path_of(method: Method) -> str:
 def request_json(request: Request) -> bytes:
     messages, shape = request.method.shapes
     data = msgspec.msgpack.decode(request.payload)
-    return to_json(_proto_json.to_json(messages, {"message": shape["request"]}, data))
+    return to_json(
+        _proto_json.to_json(messages, {"message": shape["request"]}, data, request.method.is_remote)
+    )
 
 
 def response_of(method: Method, body: bytes) -> Any:

@@ -2,32 +2,26 @@
 
 import inspect
 from collections.abc import Callable, Hashable, Iterable
-from typing import Any, get_args
+from typing import Any
 
 import msgspec
-import msgspec.inspect as types
 
-from . import _pydantic
-from ._codec import fields_of
 from ._errors import DeclarationError
+from ._forms import (
+    Choice,
+    Entries,
+    Field,
+    Fixed,
+    Form,
+    Items,
+    Leaf,
+    Structure,
+    bare,
+    member_name,
+    without_none,
+)
 
 Shape = dict[str, Any]
-
-_PLAIN_KINDS: dict[type, str] = {
-    types.BoolType: "bool",
-    types.IntType: "int",
-    types.FloatType: "float",
-    types.StrType: "string",
-    types.UUIDType: "string",
-    types.DecimalType: "string",
-    types.DateType: "string",
-    types.TimeType: "string",
-    types.TimeDeltaType: "string",
-    types.BytesType: "bytes",
-    types.ByteArrayType: "bytes",
-    types.DateTimeType: "time",
-    types.AnyType: "json",
-}
 
 
 class Shapes:
@@ -37,106 +31,133 @@ class Shapes:
         self.messages: list[Shape] = []
         self._positions: dict[Hashable, int] = {}
 
-    def add(self, key: Hashable, name: str | None, doc: str, fields: Callable[[], Iterable[Shape]]) -> int:
+    def add(self, key: Hashable, fields: Callable[[], Iterable[Shape]], **message: Any) -> int:
         """Returns the position of the message with this key, and adds the message if it is new."""
         if key not in self._positions:
             # The fields come last, because they may refer to this message.
             self._positions[key] = len(self.messages)
-            message: Shape = {"name": name, "doc": doc}
+            message = {"name": None, "doc": "", **message}
             self.messages.append(message)
             message["fields"] = list(fields())
         return self._positions[key]
 
-    def structure(self, info: Any, place: str) -> int:
+    def structure(self, form: Structure, place: str) -> int:
         """Returns the position of a class's message."""
-        cls, fields = info.cls, fields_of(info, place) or []
-        if getattr(info, "array_like", False) or getattr(info, "tag", None) is not None:
-            raise DeclarationError(f"{place}: a message can't be array_like or have a tag; remove the option")
-        name = message_name(cls)
-        described = (self.field(field, f"{place}, field '{name}.{field.name}'", doc) for field, doc in fields)
-        return self.add(cls, name, doc_of(cls), lambda: described)
+        places = (f"{place}, field '{form.name}.{field.attribute}'" for field in form.fields)
+        is_model = form.flavor == "model"
+        fields = (self.field(*pair, is_model) for pair in zip(form.fields, places, strict=True))
+        return self.add(form.annotation, lambda: fields, name=form.name, doc=doc_of(form.annotation))
 
-    def field(self, field: types.Field, place: str, doc: str = "") -> Shape:
-        info, is_nullable = _without_none(field.type, place)
-        kind = self._kind(info, place)
-        default = _default(field, needs_value=is_nullable or _is_collection(info))
-        if _is_collection(info):
-            if is_nullable:
-                raise DeclarationError(
-                    f"{place}: a list or a dict can't be None, because protobuf can't tell that from an "
-                    "empty one; remove '| None', and use an empty default"
-                )
-            if default is not msgspec.NODEFAULT and default:
-                raise DeclarationError(
-                    f"{place}: the default of a list or a dict must be empty, because protobuf can't tell "
-                    "an empty one from an absent one"
-                )
-            absent = "zero"
-        elif is_nullable:
-            if default is not msgspec.NODEFAULT and default is not None:
-                raise DeclarationError(
-                    f"{place}: a field that can be None must have the default None or no default, because "
-                    "protobuf can't tell None from an absent field"
-                )
+    def field(self, field: Field, place: str, tells_unset: bool = False) -> Shape:
+        form, is_nullable = without_none(field.form)
+        kind = self._wrapper(form, place) if is_nullable and _is_collection(form) else self._kind(form, place)
+        is_collection = _is_collection(form) and not is_nullable
+        may_be_blank = not field.required and (is_collection or is_nullable or kind == "json")
+        default = field.initial() if may_be_blank else None
+        # Protobuf has nothing for an empty list and for None. That matters if the default is something else.
+        has_own_default = default is not msgspec.NODEFAULT and (
+            bool(default) if is_collection else default is not None
+        )
+        is_tracked = has_own_default or default is msgspec.NODEFAULT or (tells_unset and not field.required)
+        if is_nullable or (kind == "json" and is_tracked):
             absent = "null"
         else:
-            absent = "zero" if field.required else "omit"
-        return {"name": field.encode_name, "type": kind, "absent": absent, "doc": doc}
+            absent = "zero" if field.required or is_collection else "omit"
+        rules = {
+            "required": field.required and not is_nullable,
+            "tracked": is_tracked,
+            # Stored events have nothing for an `Any` that was absent.
+            "has_own_default": has_own_default or (kind == "json" and is_tracked),
+            "format": _format(form),
+            "other_names": field.other_names,
+        }
+        return {"name": field.name, "type": kind, "absent": absent, "doc": field.doc, "rules": rules}
 
-    def _kind(self, info: types.Type, place: str) -> Any:
-        if kind := _PLAIN_KINDS.get(type(info)):
-            return kind
-        if isinstance(info, types.EnumType):
-            return _choice([member.value for member in info.cls], place)
-        if isinstance(info, types.LiteralType):
-            return _choice(list(info.values), place)
-        if isinstance(info, types.CollectionType):
-            return {"list": self._item_kind(info.item_type, place)}
-        if isinstance(info, types.DictType):
-            return {"map": [self._key_kind(info.key_type, place), self._item_kind(info.value_type, place)]}
-        if is_message(info):
-            return {"message": self.structure(info, place)}
-        if isinstance(info, types.CustomType) and (kind := _pydantic.kind_of(info.cls)):
-            return kind
-        name = getattr(getattr(info, "cls", None), "__name__", type(info).__name__.removesuffix("Type"))
+    def _kind(self, form: Form, place: str) -> Any:
+        match form:
+            case Leaf(kind=None, values=list()):
+                raise DeclarationError(
+                    f"{place}: the values of an enum or a Literal must be all str or all int"
+                )
+            case Leaf(kind=kind) if kind is not None:
+                return kind
+            case Items():
+                return {"list": self._item_kind(form.item, place)}
+            case Entries():
+                return {"map": [_key_kind(form.key, place), self._item_kind(form.value, place)]}
+            case Structure():
+                return {"message": self.structure(form, place)}
+            case Choice():
+                return {"message": self._union(form, place)}
+        name = "tuple" if isinstance(form, Fixed) else getattr(getattr(form, "cls", None), "__name__", "")
         raise DeclarationError(
             f"{place}: the type {name} has no form in protobuf; use bool, int, float, str, bytes, datetime, "
-            "an enum, a list, a dict, a dataclass or Any"
+            "an enum, a list, a dict, a dataclass, a NamedTuple or Any"
         )
 
-    def _item_kind(self, info: types.Type, place: str) -> Any:
-        info, is_nullable = _without_none(info, place)
-        if _is_json(info):
+    def _item_kind(self, item: Form, place: str) -> Any:
+        form, is_nullable = without_none(item)
+        if _is_json(form):
             return "json"
-        if is_nullable or _is_collection(info):
+        if is_nullable:
+            field = Field("value", "value", item, required=True)
+            return {
+                "message": self.add((item, None), lambda: [self.field(field, place)], json={"unwrap": True})
+            }
+        return self._wrapper(form, place) if _is_collection(form) else self._kind(form, place)
+
+    def _wrapper(self, form: Form, place: str) -> Any:
+        """Returns a message for a list or a dict, where protobuf can't have one itself."""
+
+        def fields() -> list[Shape]:
+            return [{"name": "value", "type": self._kind(form, place), "absent": "zero", "rules": rules}]
+
+        rules = {"format": _format(form)}
+        return {"message": self.add(form, fields, json={"unwrap": True})}
+
+    def _union(self, form: Choice, place: str) -> int:
+        names = list(map(member_name, form.members))
+        if repeated := [name for name in names if names.count(name) > 1]:
             raise DeclarationError(
-                f"{place}: in protobuf, the items of a list or a dict can't be None, lists or dicts; wrap "
-                "them in a dataclass"
+                f"{place}: two members of the union would both be named '{repeated[0]}'; rename one, or wrap "
+                "it in a dataclass"
             )
-        return self._kind(info, place)
 
-    def _key_kind(self, info: types.Type, place: str) -> str:
-        kind = self._item_kind(info, place)
-        if kind == "int":
-            return "int"
-        if kind in ("string", "json") or "enum" in kind:
-            return "string"
-        raise DeclarationError(f"{place}: the keys of a dict must be str or int")
+        def fields() -> Iterable[Shape]:
+            for name, member in zip(names, form.members, strict=True):
+                own = without_none(member)[0]
+                kind = self._wrapper(own, place) if _is_collection(own) else self._kind(own, place)
+                yield {
+                    "name": name,
+                    "type": kind,
+                    "absent": "omit",
+                    "oneof": "kind",
+                    "rules": {"format": _format(own)},
+                }
+
+        return self.add(form, fields, json=_json_of_union(form, names))
 
 
-def is_message(info: types.Type) -> bool:
-    if isinstance(info, types.CustomType):
-        return _pydantic.is_model(info.cls)
-    return isinstance(info, types.StructType | types.DataclassType | types.TypedDictType)
+def stored_shapes(entities: dict[str, Form]) -> list[Shape]:
+    """Describes where items have decimals and times, so that SQL compares them by value."""
+    shapes: list[Shape] = [{"parts": []}]
+    positions: dict[Form, int] = {}
 
+    def parts(named: Iterable[tuple[str, Form]]) -> Iterable[tuple[str, int]]:
+        for name, part in named:
+            form = bare(part)
+            if isinstance(form, Choice):
+                yield from parts((name, member) for member in form.members)
+            elif form.has(_stored_format):
+                if form not in positions:
+                    positions[form] = len(shapes)
+                    shape: Shape = {"format": _stored_format(form)}
+                    shapes.append(shape)
+                    shape["parts"] = list(parts(_named_parts(form)))
+                yield name, positions[form]
 
-def message_name(cls: Any) -> str:
-    """Returns a class's own `__afdg_name__` or its name. `Page[Order]` is named `PageOrder`."""
-    name = vars(cls).get("__afdg_name__") if isinstance(cls, type) else None
-    if name is None:
-        parts = (getattr(part, "__name__", "") for part in (cls, *get_args(cls)))
-        return "".join(letter for part in parts for letter in part if letter.isalnum() or letter == "_")
-    return str(name)
+    shapes[0]["parts"] = list(parts(entities.items()))
+    return shapes if positions else []
 
 
 def doc_of(owner: Any) -> str:
@@ -147,40 +168,54 @@ def doc_of(owner: Any) -> str:
     return inspect.cleandoc(doc)
 
 
-def _without_none(info: types.Type, place: str) -> tuple[types.Type, bool]:
-    if isinstance(info, types.Metadata):
-        return _without_none(info.type, place)
-    if not isinstance(info, types.UnionType):
-        return info, False
-    others = [member for member in info.types if not isinstance(member, types.NoneType)]
-    if len(others) != 1:
-        raise DeclarationError(
-            f"{place}: protobuf has no unions other than 'T | None'; use one optional field for each type"
-        )
-    return _without_none(others[0], place)[0], True
+def _json_of_union(form: Choice, names: list[str]) -> Shape:
+    """Classes are told apart by a field of their own, or else by an additional member with their name."""
+    classes = [own for own in map(bare, form.members) if isinstance(own, Structure)]
+    if len(classes) < len(names):
+        return {"unwrap": True}
+    if form.own_tag is not None:
+        tag, values = form.own_tag
+    else:
+        tag = "_type" if any("type" in own.by_name for own in classes) else "type"
+        values = [[own.name.rpartition(".")[2]] for own in classes]
+    texts = ((value, name) for name, own in zip(names, values, strict=True) for value in own)
+    cases = {value if isinstance(value, str) else str(value).lower(): name for value, name in texts}
+    return {"tag": tag, "cases": cases}
 
 
-def _is_collection(info: types.Type) -> bool:
-    return isinstance(info, types.CollectionType | types.DictType)
+def _key_kind(key: Form, place: str) -> str:
+    kind = getattr(bare(key), "kind", None)
+    if kind in ("string", "json") or isinstance(kind, dict):
+        return "string"
+    if kind != "int":
+        raise DeclarationError(f"{place}: the keys of a dict must be str or int")
+    return "int"
 
 
-def _is_json(info: types.Type) -> bool:
-    if isinstance(info, types.DictType):
-        return isinstance(info.key_type, types.StrType | types.AnyType) and _is_json(info.value_type)
-    if isinstance(info, types.CollectionType):
-        return _is_json(info.item_type)
-    return isinstance(info, types.AnyType)
+def _format(form: Form) -> str:
+    item = bare(form.item if isinstance(form, Items) else form.value if isinstance(form, Entries) else form)
+    return item.format if isinstance(item, Leaf) else ""
 
 
-def _default(field: types.Field, *, needs_value: bool) -> Any:
-    if needs_value and field.default_factory is not msgspec.NODEFAULT:
-        return field.default_factory()
-    return msgspec.NODEFAULT if field.default is msgspec.UNSET else field.default
+def _stored_format(form: Form) -> str:
+    if not isinstance(form, Leaf):
+        return ""
+    return "time" if form.kind == "time" else "decimal" if form.format == "decimal" else ""
 
 
-def _choice(values: list[Any], place: str) -> Any:
-    if all(type(value) is str for value in values):
-        return {"enum": values}
-    if all(type(value) is int for value in values):
-        return "int"
-    raise DeclarationError(f"{place}: the values of an enum or a Literal must be all str or all int")
+def _named_parts(form: Form) -> Iterable[tuple[str, Form]]:
+    if isinstance(form, Structure) and form.flavor != "tuple":
+        return [(field.name, field.form) for field in form.fields]
+    if isinstance(form, Items | Entries):
+        return [("*", form.item if isinstance(form, Items) else form.value)]
+    return [(str(index), part) for index, part in enumerate(form.parts())]
+
+
+def _is_collection(form: Form) -> bool:
+    return isinstance(form, Items | Entries)
+
+
+def _is_json(form: Form) -> bool:
+    if isinstance(form, Entries):
+        return getattr(form.key, "cls", None) in (str, Any) and _is_json(form.value)
+    return _is_json(form.item) if isinstance(form, Items) else isinstance(form, Leaf) and form.kind == "json"

@@ -11,6 +11,7 @@ import weakref
 from collections.abc import Iterator
 from typing import Any
 
+from ._agent import warn_at
 from ._errors import DeclarationError, error_from_wire
 from ._host import Host
 from ._link import Link
@@ -43,6 +44,11 @@ class GridProcess(Host):
         if reply[0] == "failed":
             self.close()
             raise DeclarationError(reply[1])
+        try:
+            program.hooks.start()
+        except BaseException:
+            self.close()
+            raise
 
     def command(self, *command: Any) -> Any:
         """Returns a command's value. Raises its error, or the first defect of a handler meanwhile."""
@@ -66,6 +72,7 @@ class GridProcess(Host):
         self._stop()
         with _outside_of_task():
             self.drop_all()
+        self.program.hooks.stop()
 
     def handle(self, message: list[Any]) -> None:
         if message[0] in ("ready", "failed", "reply"):
@@ -74,6 +81,9 @@ class GridProcess(Host):
             self._defects.append(NotDeterministic(message[1]))
         else:
             super().handle(message)
+
+    def warn(self, text: str, file: str, line: int) -> None:
+        warn_at(text, file, line)
 
     def on_exception(self, error: BaseException) -> None:
         if self._raises:

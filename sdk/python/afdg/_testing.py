@@ -10,11 +10,12 @@ from typing import Any, Generic, Self, TypeVar, overload
 from . import _arguments
 from ._agent import Agent, Call, Reference, Request, request_of
 from ._arguments import Duration, text
-from ._codec import codec_of, to_json
+from ._codec import codec_of
 from ._entities import Entity, List, Member, Value
 from ._errors import CallError, error_from_wire
 from ._events import Events
 from ._messages import Message
+from ._plain import to_json
 from ._program import Program
 from ._records import Header, Record
 from ._test_process import GridProcess, NotDeterministic

@@ -1,4 +1,4 @@
-"""The worker of `worker/protocol.md`. A region node starts it as `python -m afdg._worker FILE`."""
+"""The worker of `worker/protocol.md`. A region node starts it as `python -P -m afdg._worker FILE`."""
 
 import contextlib
 import gc
@@ -42,13 +42,15 @@ class _NodeLog(logging.Handler):
 
 
 def main() -> NoReturn:
-    if len(sys.argv) != 2 or not stat.S_ISSOCK(os.fstat(0).st_mode):
+    if len(sys.argv) < 2 or not stat.S_ISSOCK(os.fstat(0).st_mode):
         sys.exit("a region node starts this module; run 'afdg dev FILE' instead")
     # Unlike SIG_IGN, a handler is not inherited by subprocesses.
     signal.signal(signal.SIGINT, lambda number, frame: None)
     link = _take_socket()
     try:
         program = _load_program(sys.argv[1])
+        if "--no-hooks" not in sys.argv[2:]:
+            program.hooks.start()
         link.send(["hello", program.hello()])
     except BaseException as error:
         link.send(["failed", _failure(error)])
@@ -67,6 +69,10 @@ def main() -> NoReturn:
     except BaseException:
         sys.excepthook(*sys.exc_info())
         _exit(1)
+    # The node no longer reads the socket, but still logs what is printed.
+    root.removeHandler(handler)
+    logging.basicConfig()
+    program.hooks.stop()
     _exit(0)
 
 
@@ -95,7 +101,10 @@ def _failure(error: BaseException) -> str:
     lines = [encodable(error) if isinstance(error, DeclarationError) else _traces.summary(error)]
     if isinstance(error, SyntaxError) and error.text:
         lines.append(encodable(f"{error.filename}:{error.lineno}: {error.text.strip()}"))
-    if isinstance(error, ModuleNotFoundError):
+    top = (getattr(error, "name", None) or "").partition(".")[0]
+    if isinstance(error, ImportError) and top in sys.stdlib_module_names and os.path.exists(f"{top}.py"):
+        lines[0] += f"; your {top}.py has the name of a module of Python, so write 'from .{top} import ..'"
+    elif isinstance(error, ModuleNotFoundError):
         lines[0] += f"; install it for {sys.executable}, or name another interpreter in AFDG_PYTHON"
     return "\n  ".join([*lines, *_traces.trace(error).splitlines()])
 

@@ -17,7 +17,7 @@ class FakeNode:
         self.socket, theirs = socket.socketpair()
         self.socket.settimeout(SECONDS_MAX)
         with theirs:
-            command = [sys.executable, "-m", "afdg._worker", str(file)]
+            command = [sys.executable, "-P", "-m", "afdg._worker", str(file)]
             self.process = subprocess.Popen(command, stdin=theirs, cwd=os.path.dirname(file))
         self._input = self.socket.makefile("rb")
         self._messages = collections.deque()

@@ -112,14 +112,10 @@ def test_a_message_can_contain_itself_and_keeps_its_name_and_docstring():
 @pytest.mark.parametrize(
     ("declared", "text"),
     [
-        ((Opaque,), "the type Opaque has no form in protobuf"),
-        ((tuple[int, str],), "the type Tuple has no form"),
-        ((int | str,), "protobuf has no unions"),
-        ((list[list[int]],), "in protobuf, the items of a list or a dict can't be None, lists or dicts"),
+        ((Opaque,), "the type Opaque can't be encoded"),
+        ((tuple[int, str],), "the type tuple has no form in protobuf"),
         ((dict[float, int],), "the keys of a dict must be str or int"),
-        ((list[int] | None, None), "a list or a dict can't be None"),
-        ((int | None, 5), "a field that can be None must have the default None"),
-        ((list[int], field(default_factory=lambda: [1])), "the default of a list or a dict must be empty"),
+        ((list[int] | set[str],), "two members of the union would both be named 'list'"),
     ],
 )
 def test_an_unsupported_field_is_named(declared, text):

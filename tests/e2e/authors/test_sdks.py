@@ -11,9 +11,10 @@ from support.tools import ROOT
 
 
 @pytest.fixture
-def environment(afdg):
+def environment(afdg, scratch):
     own = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
-    return own | {"AFDG_PROGRAM": str(afdg), "PYTHONDONTWRITEBYTECODE": "1"}
+    caches = {"PYTHONDONTWRITEBYTECODE": "1", "HYPOTHESIS_STORAGE_DIRECTORY": str(scratch)}
+    return own | caches | {"AFDG_PROGRAM": str(afdg)}
 
 
 @pytest.mark.parametrize("folder", ["sdk/python", "examples/chat"])
