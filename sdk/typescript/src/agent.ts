@@ -2,6 +2,7 @@
 
 import type { Context } from "./context.js";
 import type { Declaration } from "./declarations.js";
+import { observer } from "./observer.js";
 import { compile } from "./schema/compile.js";
 import { describe } from "./schema/conversion.js";
 import { EMPTY, type Input, type Output, type Schema, type Type } from "./schema/type.js";
@@ -49,6 +50,10 @@ export interface ImplementationOptions {
   indexes?: readonly string[];
   /** The schemas for `ctx.publish`, each with a title. */
   publishes?: readonly Schema[];
+  /** Runs in each worker before its first turn, for example to open a pool. It may be asynchronous. */
+  onStart?: () => unknown;
+  /** Runs in each worker after its last turn. */
+  onStop?: () => unknown;
 }
 
 export type Methods = Record<string, MethodOptions>;
@@ -142,7 +147,7 @@ const SUBSCRIPTION_OPTIONS = ["topic", "format", "from", "idHeader", "key"];
 const TOPIC_OPTIONS = ["name", "partitions", "compact", "retain"];
 const IMPLEMENTATION_OPTIONS = [
   ...["version", "eager", "reentrant", "releaseWhileWaiting", "topics", "indexes", "publishes"],
-  ...["sendAttemptsMax", "sendRetryMsMin", "sendRetryMsMax"],
+  ...["sendAttemptsMax", "sendRetryMsMin", "sendRetryMsMax", "onStart", "onStop"],
 ];
 const DECLARATION_KINDS = ["value", "list", "promise", "namedPromise", "eventSourced"];
 
@@ -204,6 +209,11 @@ export class AgentType<Ms extends Methods = Methods> {
     const missing = this.methods.find(({ property }) => typeof handlers?.[property] !== "function");
     if (missing) throw new TypeError(`${place} lacks the handler ${missing.property}(ctx, request)`);
     checkOptions(place, options, IMPLEMENTATION_OPTIONS);
+    if (
+      ![options.onStart, options.onStop].every((hook) => hook === undefined || typeof hook === "function")
+    ) {
+      throw new TypeError(`${place} takes functions as onStart and onStop, and not their results`);
+    }
     for (const topic of options.topics ?? []) checkOptions(`a topic of ${place}`, topic, TOPIC_OPTIONS);
     const implemented = { type: this, declarations, handlers, options } as unknown as Implemented;
     return { agentType: this, [IMPLEMENTED]: implemented };
@@ -211,11 +221,16 @@ export class AgentType<Ms extends Methods = Methods> {
 }
 
 class Message {
+  /** Nothing has taken the call yet. */
+  isUnused = true;
+
   constructor(
     readonly key: string,
     readonly method: Method,
     readonly request: unknown,
-  ) {}
+  ) {
+    observer.current?.onCall(this);
+  }
 
   // biome-ignore lint/suspicious/noThenProperty: awaiting a bare call would otherwise do nothing, silently.
   then(): never {
@@ -239,9 +254,15 @@ export function methodOfCall(call: Target, streams: boolean): Method {
   if (!method?.agentType) {
     throw new TypeError(`expected a call such as Wallet.at(key).add(request), found ${describe(call)}`);
   }
+  if (isUnused(call)) Reflect.set(call, "isUnused", false);
   if ((method.options.stream ?? false) === streams) return method;
   const advice = streams ? "does not stream; call it" : "streams, so only clients and tests can follow it";
   throw new TypeError(`${nameOf(method)} ${advice}`);
+}
+
+/** @internal */
+export function isUnused(call: Target): boolean {
+  return (call as Partial<Message>).isUnused === true;
 }
 
 export function addressOf(agent: AnyAgent): { type: string; key: string } {
@@ -269,7 +290,9 @@ function methodOf(agentType: string, property: string, options: MethodOptions): 
   if (options.subscribe)
     checkOptions(`the subscription of ${place}`, options.subscribe, SUBSCRIPTION_OPTIONS);
   const typeOf = (part: "request" | "response") =>
-    part in options ? compile(options[part] as Schema, `the ${part} of ${place}`) : EMPTY;
+    part in options
+      ? compile(options[part] as Schema, `the ${part} of ${place}`, part === "request" ? "input" : part)
+      : EMPTY;
   const name = options.name ?? property.replace(/(?:^|_+)(.)/g, (_, letter: string) => letter.toUpperCase());
   return { agentType, property, name, request: typeOf("request"), response: typeOf("response"), options };
 }

@@ -15,6 +15,7 @@ export type {
 export { agent } from "./agent.js";
 export type { CallOptions, ClientOptions, RequestOptions } from "./client/client.js";
 export { Client } from "./client/client.js";
+export type { Condition } from "./client/conditions.js";
 export type { Follower } from "./client/follower.js";
 export type { Context } from "./context.js";
 export type {

@@ -32,6 +32,7 @@ import {
   encodeMessage,
   encodeRequest,
   millisecondsOf,
+  remainingMsOf,
   textOf,
 } from "./runtime/payloads.js";
 import { decodePromised, handleOf, sourceOf } from "./runtime/promises.js";
@@ -215,8 +216,7 @@ export class Context {
    */
   call<Response>(call: Call<Response>, options?: { timeoutMs?: number }): Promise<Response> {
     if (options !== undefined) checkOptions("ctx.call", options, ["timeoutMs"]);
-    const timeoutMs =
-      options?.timeoutMs === undefined ? null : millisecondsOf("timeoutMs", options.timeoutMs);
+    const timeoutMs = options?.timeoutMs === undefined ? null : remainingMsOf("timeoutMs", options.timeoutMs);
     const decode = (payload: Uint8Array) => decodeResponse(call.method, payload);
     return this.#run.ask(["call", ...this.#target(call), timeoutMs], decode);
   }
@@ -224,7 +224,7 @@ export class Context {
   /** Sends a message when the turn is committed. It takes effect exactly once. `id` returns its message id. */
   send(call: Call, options: { delayMs?: number } = {}): { id(): Promise<string> } {
     checkOptions("ctx.send", options, ["delayMs"]);
-    this.#run.effect(["send", ...this.#target(call), millisecondsOf("delayMs", options.delayMs ?? 0), null]);
+    this.#run.effect(["send", ...this.#target(call), remainingMsOf("delayMs", options.delayMs ?? 0), null]);
     const index = this.#sends++;
     return { id: () => this.#run.ask(["send_id", index]) };
   }
@@ -232,7 +232,7 @@ export class Context {
   /** Sends a delayed message that a later turn can cancel. Replaces an earlier send with this name. */
   sendNamed(name: string, call: Call, options: { delayMs: number }): void {
     checkOptions("ctx.sendNamed", options, ["delayMs"]);
-    const delayMs = millisecondsOf("delayMs", options.delayMs);
+    const delayMs = remainingMsOf("delayMs", options.delayMs);
     this.#run.effect(["send", ...this.#target(call), delayMs, textOf("the name of a send", name)]);
   }
 
@@ -271,7 +271,8 @@ export class Context {
   /**
    * Runs an action, which may use any I/O, and records its result. A turn that runs again gets that result.
    *
-   * `name` must be unique within the handler. The value must be JSON data or bytes, unless `result` describes it.
+   * `name` must be unique within the handler. The value can be any data, including dates, maps and bigints. An
+   * instance of a class keeps its fields, but not its methods. `result` checks the value against a schema.
    * An exception of the last attempt arrives as the refusal `ACTION_FAILED`.
    */
   run<S extends Schema>(
@@ -302,7 +303,7 @@ export class Context {
   /** Waits for a promise. At the timeout, closes it and throws `PROMISE_TIMED_OUT`. */
   wait<T>(promise: OpenPromise<T>, timeoutMs: number): Promise<T> {
     const decode = (json: Uint8Array) => decodePromised(promise, json);
-    return this.#run.wait(["wait", handleOf(promise), millisecondsOf("the timeout", timeoutMs)], decode);
+    return this.#run.wait(["wait", handleOf(promise), remainingMsOf("the timeout", timeoutMs)], decode);
   }
 
   /** Waits for a promise. Returns `undefined` at the timeout, and leaves the promise open. */
@@ -321,12 +322,12 @@ export class Context {
       return entry ? { name: entry[0], value: decodePromised(entry[1], first[1]) } : undefined;
     };
     const sources = entries.map(([, promise]) => sourceOf(promise));
-    return this.#run.wait(["wait_first", sources, millisecondsOf("the timeout", timeoutMs)], decode);
+    return this.#run.wait(["wait_first", sources, remainingMsOf("the timeout", timeoutMs)], decode);
   }
 
   /** Waits for some time. The deadline survives failures. */
   sleep(ms: number): Promise<void> {
-    return this.#run.wait(["wait_first", [], millisecondsOf("the time", ms)], () => undefined);
+    return this.#run.wait(["wait_first", [], remainingMsOf("the time", ms)], () => undefined);
   }
 
   /** Closes a promise, and returns its value if it was completed. Do so before acting on its absence. */
@@ -363,7 +364,7 @@ export class Context {
 
   /** Publishes a protobuf message with this turn's commit. The type lists the schema in `publishes`. */
   publish<S extends Schema>(topic: string, schema: S, message: Input<S>, options: PublishOptions = {}): void {
-    const type = compile(schema, "the second argument of ctx.publish");
+    const type = compile(schema, "the second argument of ctx.publish", "input");
     const index = this.#run.host.catalog.messages.find(type);
     if (index === undefined || !this.#run.hosted.publishes.includes(index)) {
       throw new TypeError(`add the schema of this record to the option 'publishes' of ${this.#typeName}`);

@@ -21,7 +21,11 @@ export class Keyed<Kind extends string, S extends Schema> {
     if (typeof key !== "string") {
       throw new TypeError(`${kind}() takes a name and a schema, as in ${kind}("count", z.int())`);
     }
-    this.type = compile(schema, `${kind}("${key}")`);
+    this.type = compile(
+      schema,
+      `${kind}("${key}")`,
+      kind === "value" || kind === "list" ? "stored" : "input",
+    );
   }
 
   /** Returns the member of a family, with `name` in place of the `*`. */
@@ -98,7 +102,7 @@ export function eventSourced<State extends Schema, Event extends Schema>(
   options: EventSourcedOptions<State, Event>,
 ): EventSourced<State, Event> {
   const stateType = compile(options.state, "the state of eventSourced()");
-  const eventType = compile(options.event, "the event of eventSourced()");
+  const eventType = compile(options.event, "the event of eventSourced()", "input");
   if (typeof options.apply !== "function") throw new TypeError("eventSourced() needs apply(state, event)");
   const ofDefaults = () => read(stateType, stateType.kind === "object" ? new Map() : undefined, "item");
   try {

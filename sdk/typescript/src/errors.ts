@@ -1,5 +1,7 @@
 // The errors of calls. `instanceof` uses brands, because a program can contain two copies of the SDK.
 
+import { observer } from "./observer.js";
+
 /** The names of gRPC's status codes, by number. */
 export const CODES = [
   "OK",
@@ -68,6 +70,7 @@ export class CallError extends Error {
       name: { value: origin, writable: true, configurable: true },
       [ORIGIN]: { value: origin },
     });
+    observer.current?.onRefusal();
     this.code = code;
     this.reason = reason;
     this.metadata = { ...metadata, ...(final && { [FINAL_REFUSAL]: "true" }) };

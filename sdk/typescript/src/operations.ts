@@ -8,6 +8,8 @@ export type Action<T> = (
     attempt: number;
     /** Aborts at the attempt's time limit, and when the turn ends. */
     signal: AbortSignal;
+    /** The header that continues the message's trace, if the message is traced. */
+    traceparent?: string;
   },
 ) => T | PromiseLike<T>;
 

@@ -18,7 +18,16 @@ async function main(file: string): Promise<void> {
   const link = new Link((frame) => socket.write(frame));
   let runner: Runner | undefined;
   socket.on("data", (chunk: Buffer) => runner?.receive(link.receive(chunk)));
-  for (const event of ["end", "error"]) socket.on(event, () => process.exit(0));
+  const stop = async () => {
+    socket
+      .removeAllListeners("end")
+      .removeAllListeners("error")
+      .on("error", () => {});
+    runner?.dropAll();
+    await runner?.catalog.hooks.stop();
+    process.exit(0);
+  };
+  for (const event of ["end", "error"]) socket.on(event, stop);
   // A terminal sends Ctrl-C to all processes, but the node drains first.
   process.on("SIGINT", () => {});
   process.on("rejectionHandled", (promise) => runner?.removeUnhandled(promise));
@@ -29,6 +38,7 @@ async function main(file: string): Promise<void> {
   Error.stackTraceLimit = STACK_FRAMES_MAX;
   try {
     const catalog = new Catalog(await load(file));
+    if (!process.argv.includes("--no-hooks")) await catalog.hooks.start();
     runner = new Runner(catalog, link);
     runner.send(catalog.hello());
   } catch (thrown) {

@@ -38,7 +38,10 @@ test("a mistake in a handler says what to write instead", async (t) => {
     [(ctx) => ctx.get(orders), /is a family; select a member with .at/],
     [(ctx) => ctx.get(list("balance", z.int()) as never), /expected the result of value\(\)/],
     [(ctx) => ctx.run("a", Promise.resolve() as never), /write ctx.run\(name, \(\) => work\(\)\)/],
-    [(ctx) => ctx.run("a", () => new Set()), /found an instance of Set; .* the option `result`/],
+    [
+      async (ctx) => (await ctx.run("a", () => ({ go() {} }))).go(),
+      /'go' of an action's result is not recorded/,
+    ],
     [(ctx) => ctx.send(add, { delay: 5 } as never), /has no option 'delay'; the options are delayMs/],
     [(ctx) => ctx.sleep(Number.NaN), /a number of milliseconds from 0, not NaN/],
     [(ctx) => ctx.publish("t", z.object({}), {}), /to the option 'publishes'/],

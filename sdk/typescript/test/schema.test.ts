@@ -146,17 +146,40 @@ test("protobuf's JSON has its own forms", () => {
   assert.deepEqual(fromJson(type, "{}", "protoJson"), { big_id: 0n, blob: new Uint8Array(), ratio: 0, at });
 });
 
+test("a stored union keeps the option that a value has", () => {
+  const [Short, Long] = [z.object({ id: z.int() }), z.object({ id: z.int(), name: z.string() })];
+  const cases: [z.ZodType[], unknown[]][] = [
+    [
+      [Short, Long],
+      [{ id: 1 }, { id: 1, name: "Ann" }],
+    ],
+    [
+      [z.string(), z.date()],
+      [new Date(0), new Date(0).toISOString()],
+    ],
+    [
+      [z.number(), z.bigint()],
+      [5, 5n],
+    ],
+    [
+      [z.string(), z.record(z.string(), z.string())],
+      ["x", { _type: "text", value: "x" }],
+    ],
+  ];
+  for (const [options, values] of cases) {
+    const schema = z.array(z.union(options));
+    assert.deepEqual(load(schema, store(schema, values)), values);
+  }
+  assert.throws(() => store(z.union([z.int(), z.bigint()]), 5n), /would be read as an earlier option/);
+});
+
 test("an unsupported schema is an error that names the field", () => {
   const cases: [z.ZodType, RegExp][] = [
-    [z.string().transform(Number), /'pipe' is not supported: its values could not be read back/],
+    [z.string().transform(Number), /a stored value would be converted again/],
     [z.instanceof(URL), /Uint8Array\) is the only supported class/],
     [z.map(z.date(), z.int()), /the keys of a map/],
-    [z.int().nullable().default(1), /remove .nullable\(\) or the default/],
-    [z.array(z.int()).default([1]), /its default must be empty/],
-    [z.array(z.int()).nullable(), /can't be nullable/],
-    [z.array(z.array(z.int())), /wrap them in z.object/],
     [z.tuple([z.int()]), /no tuples/],
-    [z.union([z.int(), z.string()]), /no such union/],
+    [z.union([z.array(z.int()), z.set(z.string())]), /would both be named 'list'/],
     [z.looseObject({}), /can't keep unknown fields/],
   ];
   for (const [inner, message] of cases) {

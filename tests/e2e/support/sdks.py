@@ -35,7 +35,7 @@ def python_sdk() -> Path:
 def node_sdk() -> Path:
     """Returns a folder `node_modules` with a build of `sdk/typescript`, and all that `node_tools` has."""
     tools = node_tools()
-    settings = sorted(TYPESCRIPT_SOURCE.glob("*.json"))
+    settings = sorted([*TYPESCRIPT_SOURCE.glob("*.json"), *TYPESCRIPT_SOURCE.glob("*.ts")])
     sources = sorted(file for file in (TYPESCRIPT_SOURCE / "src").rglob("*") if file.is_file())
 
     def fill(folder: Path) -> None:

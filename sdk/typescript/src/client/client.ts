@@ -12,6 +12,7 @@ import {
 import { describe, problemOf } from "../schema/conversion.js";
 import { fromJson, toJson } from "../schema/json.js";
 import { ANY } from "../schema/type.js";
+import { type Condition, textOf } from "./conditions.js";
 import { Failure } from "./failure.js";
 import { type Connection, type Follower, Resuming } from "./follower.js";
 import { type Exchange, Transport } from "./transport.js";
@@ -83,7 +84,10 @@ export class Client {
     const exchange: Exchange<string> = {
       path: `/send${pathOf(methodOfCall(call, false))}`,
       body: requestOf(call),
-      headers: { ...keyOf(call), "afdg-delay": durationOf("delayMs", options.delayMs) },
+      headers: {
+        ...keyOf(call),
+        "afdg-delay": durationOf("delayMs", options.delayMs && Math.max(0, options.delayMs)),
+      },
       kind: "change",
       idempotencyKey: options.idempotencyKey ?? randomKey(),
       accept: jsonOf,
@@ -126,6 +130,24 @@ export class Client {
     };
     const decode = (json: string) => responseOf(method, json) as Message;
     return new Resuming({ transport, signal: options.signal, open, decode }, options.cursor);
+  }
+
+  /** Returns the keys of the agents that meet all conditions, in no order. `timeoutMs` limits each page. */
+  async *find(
+    type: { readonly name: string },
+    conditions: readonly Condition[],
+    options: RequestOptions & { keyPrefix?: string } = {},
+  ): AsyncGenerator<string, void> {
+    checkOptions("client.find", options, [...REQUEST_OPTIONS, "keyPrefix"]);
+    const request = { conditions: conditions.map(textOf), keyPrefix: options.keyPrefix };
+    const exchange = { path: `/find/${type.name}`, headers: {}, kind: "read", accept: jsonOf } as const;
+    let pageToken = "";
+    do {
+      const body = JSON.stringify({ ...request, pageToken });
+      const page = JSON.parse(await this.#transport.request({ ...exchange, body }, options));
+      yield* page.keys as string[];
+      pageToken = page.nextPageToken;
+    } while (pageToken);
   }
 
   /** Completes a promise with a value, as JSON. Repeating the same value is safe. */

@@ -98,6 +98,10 @@ export class Failure {
     return hasChangedOthers || this.hasReason(UNKNOWN) || this.hasReason(MAY_FOLLOW_AN_EFFECT);
   }
 
+  get isOfToken(): boolean {
+    return this.hasReason(["NOT_AUTHENTICATED"]);
+  }
+
   /** Whether the cause is one server or the connection to it. */
   get isOfEndpoint(): boolean {
     return this.hasReason([...ELSEWHERE, "NOT_READY", "OUTCOME_UNKNOWN", "DEADLINE_OUTCOME_UNKNOWN"]);

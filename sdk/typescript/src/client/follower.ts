@@ -71,8 +71,12 @@ export class Resuming<Message> implements Follower<Message> {
       if (data === undefined) continue;
       this.source.signal?.throwIfAborted();
       if (event === "end") return undefined;
-      if (event === "failure")
-        throw (Failure.ofJson(data) ?? Failure.ofGrid("INTERNAL", "INTERNAL", data)).error;
+      if (event === "failure") {
+        const failure = Failure.ofJson(data) ?? Failure.ofGrid("INTERNAL", "INTERNAL", data);
+        // The token has expired. If the next one is no better, opening the stream fails.
+        if (failure.isOfToken && this.source.transport.canRenewToken) return failure;
+        throw failure.error;
+      }
       const message = this.source.decode(data);
       this.cursor = id ?? this.cursor;
       yield message;

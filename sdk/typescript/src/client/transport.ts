@@ -65,6 +65,10 @@ export class Transport {
     }
   }
 
+  get canRenewToken(): boolean {
+    return typeof this.options.token === "function";
+  }
+
   /** Moves on to the next endpoint, unless another request has done so. */
   leave(endpoint: string): void {
     if (this.endpoints[this.current] === endpoint) this.current = (this.current + 1) % this.endpoints.length;
@@ -143,6 +147,8 @@ export class Transport {
     for (const [name, value] of Object.entries({ ...this.options.metadata, ...options.metadata })) {
       add(`afdg-meta-${name}`, value);
     }
+    // Unions and nested lists are written as the `.proto` has them, which every declaration can follow.
+    add("prefer", "json=protobuf");
     add("idempotency-key", exchange.idempotencyKey);
     if (exchange.body !== undefined) {
       add("content-type", "application/json");

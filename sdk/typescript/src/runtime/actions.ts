@@ -5,15 +5,16 @@ import { checkOptions } from "../agent.js";
 import { CallError, Refused } from "../errors.js";
 import type { Action, ActionOptions } from "../operations.js";
 import { compile } from "../schema/compile.js";
-import { ANY, type Schema, type Type } from "../schema/type.js";
-import { pack } from "./msgpack.js";
-import { countOf, decodeItem, encodeItem, millisecondsOf, textOf, toWire } from "./payloads.js";
+import { Mismatch, problemOf } from "../schema/conversion.js";
+import type { Schema, Type } from "../schema/type.js";
+import { write } from "../schema/write.js";
+import { pack, unpack } from "./msgpack.js";
+import { countOf, decodeItem, millisecondsOf, textOf, toWire, unreadable } from "./payloads.js";
+import { readResult, writeResult } from "./results.js";
 import type { Run } from "./run.js";
-import { reportOf, summaryOf } from "./trace.js";
+import { framesOf, reportOf, summaryOf } from "./trace.js";
 
 const OPTIONS = ["attempts", "backoffFirstMs", "backoffMaxMs", "timeoutMs", "record", "result"];
-/** The recorded form of `null` without a schema. Nil stands for `undefined`, which most actions return. */
-const NULL = Buffer.from(pack({ "afdg.null": true }));
 
 interface Added {
   name: string;
@@ -35,10 +36,16 @@ export class Actions {
     }
     const { attempts = 1, backoffFirstMs = 100, backoffMaxMs = 10_000, timeoutMs = 60_000 } = options;
     const what = `the result of '${name}'`;
-    const type = options.result && compile(options.result, what);
+    const type = options.result && compile(options.result, what, "input");
     const decode = (payload: Uint8Array) => {
-      if (type) return decodeItem(type, payload, what);
-      return NULL.equals(payload) ? null : (decodeItem(ANY, payload, what) ?? undefined);
+      try {
+        return type ? decodeItem(type, payload, what) : readResult(unpack(payload));
+      } catch (error) {
+        // The action has succeeded, so the handler must not go on as if it had failed.
+        throw this.run.fail(
+          error instanceof CallError ? error : unreadable(`${what} can't be decoded: ${problemOf(error)}`),
+        );
+      }
     };
     const value = this.run.ask<T>(
       [
@@ -57,7 +64,7 @@ export class Actions {
     return value;
   }
 
-  async execute(index: number, attempt: number, idempotencyKey: string): Promise<void> {
+  async execute(index: number, attempt: number, idempotencyKey: string, traceparent?: string): Promise<void> {
     const { name, action, type } = this.added[index] as Added;
     const { host, number } = this.run;
     const controller = new AbortController();
@@ -65,23 +72,26 @@ export class Actions {
     let outcome: unknown[];
     try {
       outcome = outcomeOfValue(
-        name,
         type,
-        await action(idempotencyKey, { attempt, signal: controller.signal }),
+        await action(idempotencyKey, { attempt, signal: controller.signal, traceparent }),
       );
     } catch (thrown) {
       if (controller.signal.aborted) return;
-      const isRefusal = thrown instanceof CallError;
-      if (!isRefusal) {
-        host.send(["log", number, "warn", `attempt ${attempt} of '${name}' has failed: ${reportOf(thrown)}`]);
-      }
-      const text = `the action '${name}' has failed: ${summaryOf(thrown)}`;
-      outcome = [
-        "refused",
-        toWire(isRefusal ? thrown : new Refused("ACTION_FAILED", text, { code: "ABORTED" })),
-      ];
+      outcome = this.outcomeOfFailure(name, attempt, thrown);
     }
     if (this.running.delete(`${index}/${attempt}`)) host.send(["executed", number, index, attempt, outcome]);
+  }
+
+  private outcomeOfFailure(name: string, attempt: number, thrown: unknown): unknown[] {
+    const { host, number } = this.run;
+    if (this.run.hasFailedWith(thrown) || isMistake(thrown)) {
+      host.report(thrown);
+      return ["exception", `in the action '${name}': ${summaryOf(thrown)}`, framesOf(thrown).join("\n")];
+    }
+    if (thrown instanceof CallError) return ["refused", toWire(thrown)];
+    host.send(["log", number, "warn", `attempt ${attempt} of '${name}' has failed: ${reportOf(thrown)}`]);
+    const text = `the action '${name}' has failed: ${summaryOf(thrown)}`;
+    return ["refused", toWire(new Refused("ACTION_FAILED", text, { code: "ABORTED" }))];
   }
 
   cancel(index: number, attempt: number): void {
@@ -98,11 +108,20 @@ export class Actions {
   }
 }
 
-function outcomeOfValue(name: string, type: Type | undefined, value: unknown): unknown[] {
+function outcomeOfValue(type: Type | undefined, value: unknown): unknown[] {
   try {
-    return ["ok", value === null && !type ? NULL : encodeItem(type ?? ANY, value, `the result of '${name}'`)];
+    return ["ok", pack(type ? write(type, value, "item") : writeResult(value))];
   } catch (error) {
-    const advice = type ? "" : "; return plain data, or give ctx.run a schema as the option `result`";
-    return ["unwritable", `${error instanceof CallError ? error.message : summaryOf(error)}${advice}`];
+    return ["unwritable", error instanceof Mismatch ? problemOf(error) : summaryOf(error)];
+  }
+}
+
+/** No other attempt and no other data would avoid such an error. `fetch` reports the network's as `TypeError`s. */
+function isMistake(thrown: unknown): boolean {
+  try {
+    const { name, code } = thrown as NodeJS.ErrnoException;
+    return name === "ReferenceError" || code === "ERR_MODULE_NOT_FOUND" || code === "MODULE_NOT_FOUND";
+  } catch {
+    return false;
   }
 }

@@ -11,9 +11,11 @@ import {
 } from "../agent.js";
 import type { EventSourced, List, PromiseType, Value } from "../declarations.js";
 import { compile } from "../schema/compile.js";
-import type { Type } from "../schema/type.js";
+import { ANY, type Type } from "../schema/type.js";
+import { Hooks } from "./hooks.js";
 import type { Message } from "./link.js";
 import { Messages } from "./messages.js";
+import { storedShapes } from "./stored.js";
 
 const PROTOCOL = 1;
 export const SDK = "typescript 0.1.0";
@@ -33,6 +35,7 @@ export class Catalog {
   readonly messages = new Messages();
   /** The hosted types come first, so these have the indexes of the hello. */
   readonly hosted: readonly Hosted[];
+  readonly hooks: Hooks;
   readonly methods: { method: Method; hosted: Hosted | undefined }[] = [];
   private readonly types: { name: string }[] = [];
   private readonly ids = new Map<Method, number>();
@@ -40,13 +43,15 @@ export class Catalog {
   constructor(implementations: readonly Implementation[]) {
     const implemented = [...new Set(implementations.map((implementation) => implementation[IMPLEMENTED]))];
     this.hosted = implemented.map((one) => this.host(one));
+    this.hooks = new Hooks(implemented.map((one) => one.options));
     for (const type of declaredTypes()) {
       if (!implemented.some((one) => one.type === type)) this.types.push(this.describe(type, undefined));
     }
   }
 
   hello(): Message {
-    return ["hello", { protocol: PROTOCOL, sdk: SDK, messages: this.messages.shapes, types: this.types }];
+    const hello = { protocol: PROTOCOL, sdk: SDK, messages: this.messages.shapes, types: this.types };
+    return ["hello", { ...hello, has_stop_hooks: this.hooks.hasStopHooks }];
   }
 
   idOf(method: Method): number {
@@ -78,7 +83,7 @@ export class Catalog {
       .map(({ key }) => key);
     const publishes = (options.publishes ?? []).map((schema, index) => {
       const owner = `publishes[${index}] of ${type.name}`;
-      return this.messages.addTitled(compile(schema, owner), owner);
+      return this.messages.addTitled(compile(schema, owner, "input"), owner);
     });
     const positions = new Map(values.map((key, index) => [key, index]));
     const hosted = { ...implemented, entities, promises, events, values: positions, publishes };
@@ -106,6 +111,10 @@ export class Catalog {
       entities: entities.map(({ key }) => key),
       values,
       promises: promises.map(({ key }) => key),
+      stored: storedShapes([
+        ...entities.map(({ key, type }): [string, Type] => [key, type]),
+        ["state", events?.stateType ?? ANY],
+      ]),
     };
     this.types.push(shape);
     return hosted;

@@ -1,6 +1,7 @@
 // Describes schemas as the messages of the hello, and refuses what protobuf can't express.
 
-import type { Field, ObjectType, Type, VariantsType } from "../schema/type.js";
+import { flatOf, isCollection, literalsOf, membersOf } from "../schema/protobuf.js";
+import type { Field, ObjectType, Type, UnionType, VariantsType } from "../schema/type.js";
 
 type MessageType = ObjectType | VariantsType;
 
@@ -8,8 +9,16 @@ interface FieldShape {
   name: string;
   type: unknown;
   absent: "zero" | "omit" | "null";
-  oneof: string | undefined;
+  oneof?: string;
   doc: string;
+  rules?: { required: boolean; tracked: boolean; has_own_default: boolean };
+}
+
+interface MessageShape {
+  name: string | undefined;
+  doc: string;
+  fields: FieldShape[];
+  json?: { unwrap: true } | { tag: string; cases: Map<string, string> };
 }
 
 const SCALARS: Partial<Record<Type["kind"], string>> = {
@@ -23,7 +32,6 @@ const SCALARS: Partial<Record<Type["kind"], string>> = {
   timeText: "time",
   any: "json",
 };
-const COLLECTIONS = new Set(["list", "set", "record", "map"]);
 
 /** A position in a schema, for errors. */
 class Place {
@@ -42,7 +50,7 @@ class Place {
 }
 
 export class Messages {
-  readonly shapes: { name: string | undefined; doc: string; fields: FieldShape[] }[] = [];
+  readonly shapes: MessageShape[] = [];
   private readonly indexes = new Map<object, Map<string, number>>();
 
   /** Returns the index of a request, a response or an event. `owner` begins the errors. */
@@ -72,46 +80,95 @@ export class Messages {
 
   /** `tag` is the discriminator of a variant, which protobuf has as the name of the variant's field. */
   private message(type: MessageType, place: Place, tag?: string): number {
-    const known = this.indexes.get(type.identity) ?? new Map<string, number>();
-    const label = labelOf(type, tag);
+    return this.define(type.identity, labelOf(type, tag), type.title, (shape) => {
+      if (type.kind === "variants") {
+        shape.json = {
+          tag: type.tag,
+          cases: new Map(type.variants.map(({ literal, field }) => [literal, field])),
+        };
+        return type.variants.map(({ field: name, type: variant }) => {
+          const message = this.message(variant, place.at(name), type.tag);
+          return { name, type: { message }, absent: "omit", oneof: type.tag, doc: variant.doc };
+        });
+      }
+      if (typeof type.rest === "object") {
+        throw place.error("a message can't keep unknown fields; use z.object(), or z.record() for any keys");
+      }
+      const fields = type.fields.filter(({ name }) => name !== tag);
+      return fields.map((field) => this.field(field, place.at(field.name)));
+    });
+  }
+
+  /** Returns the index of a message, and adds it if it is new. Its fields may refer to it. */
+  private define(
+    identity: object,
+    label: string,
+    name: string | undefined,
+    fieldsOf: (shape: MessageShape) => FieldShape[],
+  ): number {
+    const known = this.indexes.get(identity) ?? new Map<string, number>();
     let index = known.get(label);
     if (index !== undefined) return index;
-    const shape = { name: type.title, doc: "", fields: [] as FieldShape[] };
+    const shape: MessageShape = { name, doc: "", fields: [] };
     index = this.shapes.push(shape) - 1;
-    this.indexes.set(type.identity, known.set(label, index));
-    if (type.kind === "variants") {
-      shape.fields = type.variants.map(({ field: name, type: variant }) => {
-        const message = this.message(variant, place.at(name), type.tag);
-        return { name, type: { message }, absent: "omit", oneof: type.tag, doc: variant.doc };
-      });
-    } else if (typeof type.rest === "object") {
-      throw place.error("a message can't keep unknown fields; use z.object(), or z.record() for any keys");
-    } else {
-      const fields = type.fields.filter(({ name }) => name !== tag);
-      shape.fields = fields.map((field) => this.field(field, place.at(field.name)));
-    }
+    this.indexes.set(identity, known.set(label, index));
+    shape.fields = fieldsOf(shape);
     return index;
   }
 
   private field({ name, type, doc, oneof }: Field, place: Place): FieldShape {
-    if (type.kind !== "maybe") return { name, type: this.kind(type, place), absent: "zero", oneof, doc };
-    const { inner, isNullable, isOptional, fallback } = type;
-    const initial = fallback?.() ?? null;
-    let absent: FieldShape["absent"] = isNullable ? "null" : isOptional || fallback ? "omit" : "zero";
-    if (COLLECTIONS.has(inner.kind)) {
-      const why = "protobuf can't tell an empty list or map from an absent one";
-      if (isNullable)
-        throw place.error(`${why}, so it can't be nullable; use an empty one, or wrap it in z.object()`);
-      if (initial !== null && sizeOf(initial) > 0) {
-        throw place.error(`${why}, so its default must be empty; fill it in the handler`);
-      }
-      absent = "zero";
-    } else if (isNullable && initial !== null) {
-      throw place.error(
-        "protobuf can't tell null from an absent field, so remove .nullable() or the default",
-      );
+    const { inner, isNullable, isOptional, fallback } = flatOf(type);
+    const isList = isCollection(inner) && !isNullable;
+    const isAny = inner.kind === "any";
+    // Protobuf has nothing for an empty list and for null. That matters if an absent field is something else.
+    const initial = fallback?.();
+    const isBlank = initial === undefined || (isList ? sizeOf(initial) === 0 : initial === null);
+    const tracked = (isList || isNullable || isAny) && (fallback ? !isBlank : isOptional);
+    const rules = {
+      required: !(isNullable || isOptional || fallback || isAny),
+      tracked,
+      // Stored events have nothing for JSON that was absent.
+      has_own_default: tracked && (fallback !== undefined || isAny),
+    };
+    const mayBeAbsent = !isList && (isOptional || fallback);
+    const absent = isNullable || (isAny && tracked) ? "null" : mayBeAbsent ? "omit" : "zero";
+    const kind = isCollection(inner) && isNullable ? this.wrapper(inner, place) : this.kind(inner, place);
+    return { name, type: kind, absent, oneof, doc, rules };
+  }
+
+  /** Returns a message for a list, a map or a nullable item, where protobuf can't have one itself. */
+  private wrapper(type: Type, place: Place, absent: "zero" | "null" = "zero"): unknown {
+    const message = this.define(type, absent, undefined, (shape) => {
+      shape.json = { unwrap: true };
+      const kind = absent === "null" ? this.single(type, place) : this.kind(type, place);
+      return [{ name: "value", type: kind, absent, doc: "" }];
+    });
+    return { message };
+  }
+
+  private union(type: UnionType, place: Place): number {
+    const { members, tag } = membersOf(type);
+    const repeated = members.find(({ name }, index) => members.findIndex((one) => one.name === name) < index);
+    if (repeated) {
+      const advice = 'give objects a literal field or .meta({ title: "Name" }), and wrap others in objects';
+      throw place.error(`two options of its union would both be named '${repeated.name}'; ${advice}`);
     }
-    return { name, type: this.kind(inner, place), absent, oneof, doc };
+    return this.define(type.options, "", undefined, (shape) => {
+      const types = members.map((member) => flatOf(member.type).inner);
+      const objects = types.filter((one) => one.kind === "object");
+      const hasType = objects.some(({ fields }) => fields.some(({ name }) => name === "type"));
+      const cases = objects.flatMap((object, index) => {
+        const values =
+          tag === undefined ? [object.title?.split(".").at(-1) ?? "object"] : literalsOf(object, tag);
+        return values.map((value): [string, string] => [String(value), members[index]?.name ?? ""]);
+      });
+      const tagged = { tag: tag ?? (hasType ? "_type" : "type"), cases: new Map(cases) };
+      shape.json = objects.length === types.length ? tagged : { unwrap: true };
+      return members.map(({ name }, index) => {
+        const kind = this.single(types[index] as Type, place.at(name));
+        return { name, type: kind, absent: "omit", oneof: "kind", doc: "" };
+      });
+    });
   }
 
   private kind(type: Type, place: Place): unknown {
@@ -137,21 +194,20 @@ export class Messages {
       case "tuple":
         throw place.error("protobuf has no tuples; use z.object() or z.array()");
       case "union":
-        throw place.error("protobuf has no such union; use .nullable(), z.discriminatedUnion() or z.json()");
+        return { message: this.union(type, place) };
       default:
         return SCALARS[type.kind];
     }
   }
 
   private element(type: Type, place: Place): unknown {
-    const isMaybe = type.kind === "maybe";
-    const inner = isMaybe ? type.inner : type;
-    if (COLLECTIONS.has(inner.kind) || (isMaybe && (type.isNullable || type.isOptional))) {
-      throw place.error(
-        "in protobuf, a list or map can't contain lists, maps or null; wrap them in z.object()",
-      );
-    }
-    return this.kind(inner, place);
+    const { inner, isNullable, isOptional } = flatOf(type);
+    const mayBeNull = (isNullable || isOptional) && inner.kind !== "any";
+    return mayBeNull ? this.wrapper(inner, place, "null") : this.single(inner, place);
+  }
+
+  private single(type: Type, place: Place): unknown {
+    return isCollection(type) ? this.wrapper(type, place) : this.kind(type, place);
   }
 }
 
@@ -159,7 +215,7 @@ function labelOf(type: MessageType, tag = ""): string {
   return `${type.title ?? ""}/${tag}`;
 }
 
-function sizeOf(collection: object): number {
-  return (Symbol.iterator in collection ? [...(collection as Iterable<unknown>)] : Object.keys(collection))
-    .length;
+function sizeOf(collection: unknown): number {
+  const object = Object(collection);
+  return (Symbol.iterator in object ? [...object] : Object.keys(object)).length;
 }

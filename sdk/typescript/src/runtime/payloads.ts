@@ -125,3 +125,8 @@ export function millisecondsOf(name: string, value: number | Date): number {
     return Math.ceil(number);
   throw new RangeError(`${name} is a number of milliseconds from 0, not ${describe(value)}`);
 }
+
+/** Like `millisecondsOf`, for the time until a moment. If that is past, no time is left. */
+export function remainingMsOf(name: string, value: number): number {
+  return value < 0 ? 0 : millisecondsOf(name, value);
+}

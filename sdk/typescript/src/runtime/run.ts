@@ -1,8 +1,9 @@
 // One execution of a handler: its operations, its rounds and its outcome.
 
-import { type Method, nameOf } from "../agent.js";
+import { isUnused, type Method, nameOf, type Target } from "../agent.js";
 import { Context } from "../context.js";
 import { CallError } from "../errors.js";
+import type { Observer } from "../observer.js";
 import { describe, problemOf } from "../schema/conversion.js";
 import { read } from "../schema/read.js";
 import { EMPTY } from "../schema/type.js";
@@ -22,6 +23,10 @@ export interface Host {
   send(message: Message): void;
   /** Lets a run continue with the answers that it has already. */
   resume(run: Run): void;
+  /** Passes an exception that fails a turn on to a test. */
+  report(thrown: unknown): void;
+  /** Logs a probable mistake, once for each text. */
+  warn(run: Run, text: string): void;
   /** Forgets a run. `exception` holds what it has thrown, unless that was a refusal. */
   ended(run: Run, exception?: { thrown: unknown }): void;
 }
@@ -57,7 +62,9 @@ interface Question {
 
 const RUN_ADVICE = 'put timers and I/O into an action: await ctx.run("name", () => fetch(..))';
 
-export class Run {
+const CALL_FRAMES_MAX = 4;
+
+export class Run implements Observer {
   readonly number: number;
   readonly key: string;
   readonly messageId: string;
@@ -75,6 +82,9 @@ export class Run {
   private failure: { thrown: unknown } | undefined;
   private unhandled: Map<Promise<unknown>, unknown> | undefined;
   private startedActions: Actions | undefined;
+  /** The calls that the handler has created, each with an error whose stack has its line. */
+  private readonly created: [call: Target, origin: Error][] = [];
+  private hasRefusal = false;
   private isPersonal = false;
   private isOver = false;
 
@@ -191,7 +201,12 @@ export class Run {
   /** Ends the round or the run. Called when the microtask queue is empty. */
   settle(): void {
     if (this.isOver) return;
-    if (this.outcome || this.failure || this.questions.length + this.waits.length === 0) {
+    // `Promise.all` rejects with the first refusal of its branches, and the others go on.
+    if (
+      (this.outcome && !this.hasRefusal) ||
+      this.failure ||
+      this.questions.length + this.waits.length === 0
+    ) {
       this.end();
       return;
     }
@@ -205,6 +220,28 @@ export class Run {
       this.host.send(["round", this.number, this.operations]);
       this.operations = [];
     }
+  }
+
+  /** Fails the turn, even if the handler catches the error. Returns that error. */
+  fail(thrown: unknown): unknown {
+    this.failure ??= { thrown };
+    return thrown;
+  }
+
+  hasFailedWith(thrown: unknown): boolean {
+    return this.failure !== undefined && this.failure.thrown === thrown;
+  }
+
+  onCall(call: Target): void {
+    // The author's frame follows this one and those that create the call.
+    const limit = Error.stackTraceLimit;
+    Error.stackTraceLimit = CALL_FRAMES_MAX;
+    this.created.push([call, new Error()]);
+    Error.stackTraceLimit = limit;
+  }
+
+  onRefusal(): void {
+    this.hasRefusal = true;
   }
 
   /** Notes a rejection without a handler. The handler may still await the promise in a later round. */
@@ -233,13 +270,16 @@ export class Run {
       `${name} has used its context inside an action, or has continued after a timer or I/O; ` +
         `let actions return their values, and ${RUN_ADVICE}`,
     );
-    this.failure ??= { thrown };
-    throw thrown;
+    throw this.fail(thrown);
   }
 
   private end(): void {
     const failure = this.failure ?? this.mistake();
     if (!failure) {
+      for (const [call, origin] of this.created.filter(([call]) => isUnused(call))) {
+        const text = `${nameOf(call.method)}(..) only creates a call, which has no effect; pass it to ctx.call or ctx.send`;
+        this.host.warn(this, [text, ...framesOf(origin).slice(0, 1)].join(", "));
+      }
       this.host.send(["end", this.number, this.operations, this.outcome]);
       this.drop();
       return;

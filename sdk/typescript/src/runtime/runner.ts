@@ -6,6 +6,7 @@
 
 import { performance } from "node:perf_hooks";
 import timers from "node:timers";
+import { observer } from "../observer.js";
 import { Mismatch } from "../schema/conversion.js";
 import { fromJson } from "../schema/json.js";
 import { read } from "../schema/read.js";
@@ -25,7 +26,8 @@ const FLUSH_EVERY_MS = 20;
 type Step = Message | Run;
 
 export class Runner implements Host {
-  current: Run | undefined;
+  private running: Run | undefined;
+  private readonly warnings = new Set<string>();
   private readonly runs = new Map<number, Run>();
   private readonly runsOfRejections = new WeakMap<Promise<unknown>, Run>();
   /** The steps whose immediates are scheduled. They follow each other, without any others in between. */
@@ -41,6 +43,15 @@ export class Runner implements Host {
     private readonly onException?: (thrown: unknown) => void,
   ) {}
 
+  get current(): Run | undefined {
+    return this.running;
+  }
+
+  private set current(run: Run | undefined) {
+    this.running = run;
+    observer.current = run;
+  }
+
   receive(messages: Message[]): void {
     for (const message of messages) this.waiting.push(message);
     this.schedule();
@@ -55,9 +66,19 @@ export class Runner implements Host {
     this.waiting.push(run);
   }
 
+  report(thrown: unknown): void {
+    this.onException?.(thrown);
+  }
+
+  warn(run: Run, text: string): void {
+    if (this.warnings.has(text)) return;
+    this.warnings.add(text);
+    this.send(["log", run.number, "warn", text]);
+  }
+
   ended(run: Run, exception?: { thrown: unknown }): void {
     this.runs.delete(run.number);
-    if (exception) this.onException?.(exception.thrown);
+    if (exception) this.report(exception.thrown);
   }
 
   /** Charges an unhandled rejection to the current run. Without one, it can only be logged. */
@@ -124,7 +145,14 @@ export class Runner implements Host {
         this.current?.deliver(step[2] as Result[], step[3] as [number, Buffer] | null);
         break;
       case "execute":
-        void this.runs.get(number)?.actions.execute(step[2] as number, step[3] as number, step[4] as string);
+        void this.runs
+          .get(number)
+          ?.actions.execute(
+            step[2] as number,
+            step[3] as number,
+            step[4] as string,
+            (step[5] as string | null) ?? undefined,
+          );
         break;
       case "cancel":
         this.runs.get(number)?.actions.cancel(step[2] as number, step[3] as number);

@@ -1,12 +1,15 @@
 // Describes exceptions with the author's frames only.
 
-import { basename, dirname, sep } from "node:path";
+import { basename, dirname, join, sep } from "node:path";
 import { fileURLToPath } from "node:url";
 import { inspect } from "node:util";
 
 const HERE = dirname(fileURLToPath(import.meta.url));
 /** The SDK's folder, as a path and as a URL, unless a bundler has merged the SDK into the author's file. */
-const SDK = basename(HERE) === "runtime" ? [dirname(HERE) + sep, new URL("..", import.meta.url).href] : [];
+const SDK =
+  basename(HERE) === "runtime" || HERE.endsWith(join("afdg", "dist", "cjs"))
+    ? [dirname(HERE) + sep, new URL("..", import.meta.url).href]
+    : [];
 /** Parts of the frames that are not the author's. */
 const FOREIGN = ["(node:", "at node:", "at async node:", "(<anonymous>)", "(index ", ...SDK];
 const CAUSES_MAX = 4;

@@ -1,12 +1,24 @@
 // Reads zod's definitions, as documented at https://zod.dev/packages/core.
 
-import type { Field, ObjectType, Schema, Type, Variant, Verdict } from "./type.js";
+import {
+  type Field,
+  type ObjectType,
+  type Schema,
+  type Type,
+  type Usage,
+  type Variant,
+  type Verdict,
+  walk,
+} from "./type.js";
 
 interface Definition {
   type: string;
   format?: string;
   checks?: Zod[];
   innerType: Zod;
+  in: Zod;
+  out: Zod;
+  reverseTransform?: unknown;
   element: Zod;
   keyType: Zod;
   valueType: Zod;
@@ -34,23 +46,63 @@ interface Zod {
   meta?(): Metadata | undefined;
 }
 
-const WRAPPERS = new Set(["optional", "nullable", "default", "prefault", "nonoptional", "readonly", "lazy"]);
+const WRAPPERS = new Set([
+  "optional",
+  "nullable",
+  "default",
+  "prefault",
+  "nonoptional",
+  "readonly",
+  "lazy",
+  "pipe",
+]);
 const INTEGER_FORMATS = new Set(["safeint", "int32", "uint32"]);
 const JSON_OPTIONS = "array,boolean,null,number,record,string";
-const ONE_WAY = "its values could not be read back; declare the stored form, and convert it in the handler";
+const NOT_STORED =
+  "a stored value would be converted again whenever it is read; declare the stored form, and convert it in the handler";
 const ADVICE: Record<string, string> = {
-  pipe: ONE_WAY,
-  transform: ONE_WAY,
+  transform: "its result has no schema; write one, as in z.string().transform(..).pipe(z.number())",
   catch: "it would hide unreadable data; use .default()",
   intersection: "combine objects with .extend()",
   custom: "z.instanceof(Uint8Array) is the only supported class; describe the data with z.object()",
 };
 
-const compiled = new WeakMap<object, Type>();
+/** The side of the pipes that a type describes. A stored type has no pipes. */
+type Side = "stored" | "in" | "out";
+
+/** A position in a schema. */
+interface At {
+  place: string;
+  path: string;
+  side: Side;
+}
+
+const compiled: Record<Side | Usage, WeakMap<object, Type>> = {
+  stored: new WeakMap(),
+  in: new WeakMap(),
+  out: new WeakMap(),
+  input: new WeakMap(),
+  response: new WeakMap(),
+};
+/** The output of an object is another message than its input. */
+const outputIdentities = new WeakMap<object, object>();
 
 /** Returns the type of a schema. Errors begin with `place`, and name the field. */
-export function compile(schema: Schema, place: string): Type {
-  return typeOf(schema as unknown as Zod, place, "");
+export function compile(schema: Schema, place: string, usage: Usage = "stored"): Type {
+  const zod = schema as unknown as Zod;
+  if (usage === "stored") return typeOf(zod, { place, path: "", side: "stored" });
+  let type = compiled[usage].get(zod);
+  if (type) return type;
+  type = typeOf(zod, { place, path: "", side: "in" });
+  const pipes = walk(type).map((part) => part.kind === "maybe" && part.pipe);
+  const isOutput = usage === "response" && pipes.includes("oneWay");
+  if (isOutput) type = typeOf(zod, { place, path: "", side: "out" });
+  const parse = pipes.some(Boolean) && validator(zod);
+  const isPipeOnly = parse && type.kind === "maybe" && !type.isOptional && !type.isNullable && !type.fallback;
+  const outermost = isPipeOnly && type.kind === "maybe" ? type.inner : type;
+  type = { ...outermost, usage, ...(parse && { whole: { parse, isOutput } }) };
+  compiled[usage].set(zod, type);
+  return type;
 }
 
 /** Returns a schema of the SDK itself, which has no zod behind it. */
@@ -58,38 +110,43 @@ export function builtIn<T>(type: Type): Schema<T, T> {
   return { _zod: { builtIn: type } } as unknown as Schema<T, T>;
 }
 
-function typeOf(schema: Zod, place: string, path: string): Type {
+function typeOf(schema: Zod, at: At): Type {
   const internals = schema?._zod as (Zod["_zod"] & { builtIn?: Type }) | undefined;
   if (internals?.builtIn) return internals.builtIn;
   if (!internals?.def) {
     const advice =
       schema && "_def" in Object(schema) ? "install zod 4" : "write one such as z.object({ .. })";
-    throw unsupported(place, path, `this is not a schema of zod 4; ${advice}`);
+    throw unsupported(at, `this is not a schema of zod 4; ${advice}`);
   }
-  if (WRAPPERS.has(internals.def.type)) return unwrap(schema, place, path);
-  const known = compiled.get(schema);
+  if (WRAPPERS.has(internals.def.type)) return unwrap(schema, at);
+  const known = compiled[at.side].get(schema);
   if (known) return known;
   // A recursive schema refers to this object before it is complete.
   const type = {} as Type;
-  compiled.set(schema, type);
+  compiled[at.side].set(schema, type);
   try {
     if (hasRules(internals.def)) type.validate = validator(schema);
-    return Object.assign(type, structureOf(schema, place, path));
+    return Object.assign(type, structureOf(schema, at));
   } catch (error) {
-    compiled.delete(schema);
+    compiled[at.side].delete(schema);
     throw error;
   }
 }
 
-function unwrap(outer: Zod, place: string, path: string): Type {
-  const layers = layersOf(outer);
-  const inner = typeOf(layers.pop() as Zod, place, path);
+function unwrap(outer: Zod, at: At): Type {
+  const layers = layersOf(outer, at.side);
+  const pipes = layers.map((layer) => layer._zod.def).filter((def) => def?.type === "pipe");
+  if (pipes.length > 0 && at.side === "stored") throw unsupported(at, NOT_STORED);
+  const pipe =
+    pipes.length === 0 ? undefined : pipes.every((def) => def.reverseTransform) ? "codec" : "oneWay";
+  const innermost = layers.pop() as Zod;
+  const inner = typeOf(innermost, at);
   const kinds = layers.map((layer) => layer._zod.def.type);
   const hasDefault = kinds.includes("default") || kinds.includes("prefault");
   const isOptional = kinds.find((kind) => kind.endsWith("optional")) === "optional";
-  const isNullable = kinds.includes("nullable");
+  const isNullable = kinds.includes("nullable") || (kinds.length > 0 && acceptsNull(innermost));
   const validate = layers.some((layer) => hasRules(layer._zod.def)) ? validator(outer) : undefined;
-  if (!hasDefault && !isOptional && !isNullable && !validate) return inner;
+  if (!hasDefault && !isOptional && !kinds.includes("nullable") && !validate && !pipe) return inner;
   const fallback = () => {
     const { value } = outer["~standard"].validate(undefined) as Verdict;
     // zod copies only the top level, so a handler could change the default of later turns.
@@ -102,21 +159,32 @@ function unwrap(outer: Zod, place: string, path: string): Type {
     isNullable,
     fallback: hasDefault ? fallback : undefined,
     validate,
+    pipe,
   };
 }
 
+function acceptsNull(schema: Zod): boolean {
+  const { def, values } = schema._zod;
+  if (def?.type === "union") return def.options.some(acceptsNull);
+  return def?.type === "nullable" || (values?.has(null) ?? false);
+}
+
 /** Returns the schema and all that it wraps, from the outside in. */
-function layersOf(outer: Zod): Zod[] {
+function layersOf(outer: Zod, side: Side): Zod[] {
   const layers = [outer];
   for (let layer = outer; WRAPPERS.has(layer._zod.def?.type); layers.push(layer)) {
-    layer = layer._zod.def.type === "lazy" ? layer._zod.innerType : layer._zod.def.innerType;
+    const { def } = layer._zod;
+    // The input of `z.preprocess` has no schema, so it is encoded like its output.
+    if (def.type === "pipe")
+      layer = side === "out" || def.in._zod.def.type === "transform" ? def.out : def.in;
+    else layer = def.type === "lazy" ? layer._zod.innerType : def.innerType;
   }
   return layers;
 }
 
-function structureOf(schema: Zod, place: string, path: string): Type {
+function structureOf(schema: Zod, at: At): Type {
   const { def, values } = schema._zod;
-  const part = (inner: Zod) => typeOf(inner, place, path);
+  const part = (inner: Zod) => typeOf(inner, at);
   const formats = [def, ...(def.checks ?? []).map((check) => check._zod.def)];
   switch (def.type) {
     case "boolean":
@@ -145,52 +213,51 @@ function structureOf(schema: Zod, place: string, path: string): Type {
     case "set":
       return { kind: "set", item: part(def.valueType) };
     case "tuple":
-      if (def.rest) throw unsupported(place, path, "a tuple with a rest is not supported; use z.array()");
+      if (def.rest) throw unsupported(at, "a tuple with a rest is not supported; use z.array()");
       return { kind: "tuple", items: def.items.map(part) };
     case "record":
     case "map":
-      return mapOf(schema, place, path);
+      return mapOf(schema, at);
     case "object":
-      return objectOf(schema, place, path);
+      return objectOf(schema, at);
     case "union":
-      return unionOf(schema, place, path);
+      return unionOf(schema, at);
     default: {
       if (def.type === "custom" && isBytes(def)) return { kind: "bytes" };
       const advice = ADVICE[def.type] ?? "use a schema of plain data";
-      throw unsupported(place, path, `a schema of the type '${def.type}' is not supported: ${advice}`);
+      throw unsupported(at, `a schema of the type '${def.type}' is not supported: ${advice}`);
     }
   }
 }
 
-function mapOf(schema: Zod, place: string, path: string): Type {
+function mapOf(schema: Zod, at: At): Type {
   const { type, keyType, valueType } = schema._zod.def;
-  const key = typeOf(keyType, place, path);
+  const key = typeOf(keyType, at);
   const isText = key.kind === "literals" && key.values.every((value) => typeof value === "string");
   if (!isText && key.kind !== "string" && key.kind !== "int" && key.kind !== "bigint") {
-    throw unsupported(
-      place,
-      path,
-      `the keys of a ${type} must be z.string(), z.enum(), z.int() or z.bigint()`,
-    );
+    throw unsupported(at, `the keys of a ${type} must be z.string(), z.enum(), z.int() or z.bigint()`);
   }
-  const map: Type = { kind: type as "record" | "map", key, value: typeOf(valueType, place, path) };
+  const map: Type = { kind: type as "record" | "map", key, value: typeOf(valueType, at) };
   // A record over an enum needs all of its keys.
   return isText ? { ...map, validate: validator(schema) } : map;
 }
 
-function objectOf(schema: Zod, place: string, path: string): ObjectType {
+function objectOf(schema: Zod, at: At): ObjectType {
   const { shape, catchall } = schema._zod.def;
   const fields = Object.entries(shape).map(([name, inner]): Field => {
-    const type = typeOf(inner, place, path ? `${path}.${name}` : name);
-    const { description, oneof }: Metadata = Object.assign({}, ...layersOf(inner).reverse().map(metadataOf));
+    const type = typeOf(inner, { ...at, path: at.path ? `${at.path}.${name}` : name });
+    const { description, oneof }: Metadata = Object.assign(
+      {},
+      ...layersOf(inner, at.side).reverse().map(metadataOf),
+    );
     return { name, type, doc: description ?? "", oneof };
   });
   const isStrict = catchall?._zod.def.type === "never";
-  const rest = isStrict ? "refuse" : catchall ? typeOf(catchall, place, path) : "drop";
-  return { kind: "object", ...namesOf(schema), fields, rest };
+  const rest = isStrict ? "refuse" : catchall ? typeOf(catchall, at) : "drop";
+  return { kind: "object", ...namesOf(schema, at.side), fields, rest };
 }
 
-function unionOf(schema: Zod, place: string, path: string): Type {
+function unionOf(schema: Zod, at: At): Type {
   const { def, values } = schema._zod;
   const kinds = def.options.map((option) => option._zod.def.type);
   const refersBack = ({ _zod }: Zod) => _zod.def.element?._zod.innerType === schema;
@@ -206,7 +273,7 @@ function unionOf(schema: Zod, place: string, path: string): Type {
     };
   }
   if (values) return { kind: "literals", values: [...values] };
-  const options = def.options.map((option) => typeOf(option, place, path));
+  const options = def.options.map((option) => typeOf(option, at));
   const tag = def.discriminator;
   const variants = def.options.flatMap(({ _zod }, index): Variant[] => {
     const [literal, ...others] = (tag !== undefined && _zod.def.shape?.[tag]?._zod.values) || [];
@@ -214,7 +281,7 @@ function unionOf(schema: Zod, place: string, path: string): Type {
     return [{ literal, field: literal.replace(/\W/g, "_"), type: options[index] as ObjectType }];
   });
   if (tag === undefined || variants.length < options.length) return { kind: "union", options };
-  return { kind: "variants", ...namesOf(schema), tag, variants };
+  return { kind: "variants", ...namesOf(schema, at.side), tag, variants };
 }
 
 function isBytes({ fn }: Definition): boolean {
@@ -233,9 +300,15 @@ function validator(schema: Zod): Type["validate"] {
   return (value) => schema["~standard"].validate(value);
 }
 
-function namesOf(schema: Zod) {
+function namesOf(schema: Zod, side: Side) {
   const { id, title, description } = metadataOf(schema);
-  return { identity: schema._zod.def, title: title ?? id, doc: description ?? "" };
+  const { def } = schema._zod;
+  if (side === "out" && !outputIdentities.has(def)) outputIdentities.set(def, {});
+  return {
+    identity: (side === "out" && outputIdentities.get(def)) || def,
+    title: title ?? id,
+    doc: description ?? "",
+  };
 }
 
 function metadataOf(schema: Zod): Metadata {
@@ -244,6 +317,6 @@ function metadataOf(schema: Zod): Metadata {
   return schema.meta?.() ?? (schema._zod.def && shared.__zod_globalRegistry?.get(schema)) ?? {};
 }
 
-function unsupported(place: string, path: string, problem: string): TypeError {
+function unsupported({ place, path }: At, problem: string): TypeError {
   return new TypeError(`${place}${path && `, field '${path}'`}: ${problem}`);
 }

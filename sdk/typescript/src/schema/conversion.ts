@@ -1,6 +1,6 @@
 // What reading and writing share: the formats, the position within a value, and the errors.
 
-import type { MaybeType, Type } from "./type.js";
+import { type MaybeType, type Type, type Usage, type Verdict, walk } from "./type.js";
 
 /**
  * The form of encoded data.
@@ -20,19 +20,38 @@ export class Float {
 /** A value that does not fit its schema. Callers add what the value was meant for. */
 export class Mismatch extends Error {}
 
+/** In an item, names the option of a union that would otherwise be read as an earlier one. */
+export const OPTION_KEY = "_type";
+
 /** Deeper values are probably cyclic, and the grid's tools can't show them. */
 const DEPTH_MAX = 128;
 const SHOWN_CHARS_MAX = 40;
 /** zod's output replaces only these values. It would drop the key `__proto__` of any other. */
 const REPLACED_KINDS = new Set(["string", "timeText", "int", "float", "bigint", "bool"]);
 
+const converting = new WeakMap<Type, boolean>();
+
 /** One pass over one value. */
 export class Conversion {
   /** The field names and indexes that lead to the current part. */
   protected readonly path: unknown[] = [];
   protected readonly isProtobuf: boolean;
+  /** The number of unions around the current part. */
+  protected unions = 0;
+  /** The number of unknown fields that objects within unions have dropped. */
+  protected dropped = 0;
 
-  constructor(protected readonly format: Format) {
+  private readonly usage: Usage;
+  /** zod parses the value as a whole, so its parts are not validated. */
+  private readonly isRaw: boolean;
+
+  constructor(
+    outermost: Type,
+    protected readonly format: Format,
+    private readonly isWriting: boolean,
+  ) {
+    this.usage = outermost.usage ?? "stored";
+    this.isRaw = outermost.whole !== undefined;
     this.isProtobuf = format === "message" || format === "protoJson";
   }
 
@@ -44,33 +63,73 @@ export class Conversion {
 
   /** Applies the schema's own rules, such as `min` or `trim`. As in zod, a default is exempt from them. */
   protected validated(type: Type, value: unknown, wrapper?: MaybeType): unknown {
-    if (!type.validate) return value;
-    const verdict = type.validate(value);
-    if (verdict instanceof Promise) {
-      verdict.catch(() => {});
+    if (!type.validate || this.isRaw) return value;
+    const verdict = this.verdictOf(type.validate, value);
+    if (verdict.issues && wrapper?.fallback && wrapper.fallback() === value) return value;
+    const result = this.resultOf(verdict);
+    if (!REPLACED_KINDS.has(type.kind) || Object.is(result, value)) return value;
+    if (Object.is(this.verdictOf(type.validate, result).value, result)) return result;
+    // Unlike `trim`, this `overwrite` changes its own result, so only one side may apply it.
+    if (this.usage === "stored" && this.isWriting) {
       throw this.mismatch(
-        "a refinement of its schema is asynchronous or has thrown; let it return a boolean",
+        "its schema would convert it again whenever it is stored; convert it in the handler",
       );
     }
-    const issue = verdict.issues?.[0];
-    if (!issue) return REPLACED_KINDS.has(type.kind) ? verdict.value : value;
-    if (wrapper?.fallback && wrapper.fallback() === value) return value;
+    return this.usage === (this.isWriting ? "response" : "input") ? result : value;
+  }
+
+  /** Returns zod's output for a whole value. */
+  parsed(parse: NonNullable<Type["validate"]>, value: unknown): unknown {
+    return this.resultOf(this.verdictOf(parse, value));
+  }
+
+  /** Returns the default, unless that is the output of a transform, which zod has to supply itself. */
+  protected fallbackOf(type: MaybeType): unknown {
+    if (!this.isRaw || !type.fallback) return type.fallback?.();
+    if (!converting.has(type))
+      converting.set(
+        type,
+        walk(type).some((part) => part.kind === "maybe" && part.pipe),
+      );
+    return converting.get(type) ? undefined : type.fallback();
+  }
+
+  private verdictOf(validate: NonNullable<Type["validate"]>, value: unknown): Verdict {
+    const verdict = validate(value);
+    if (!("then" in verdict)) return verdict;
+    verdict.catch(() => {});
+    throw this.mismatch("a refinement of its schema is asynchronous or has thrown; let it return a boolean");
+  }
+
+  private resultOf({ value, issues }: Verdict): unknown {
+    const issue = issues?.[0];
+    if (!issue) return value;
     this.path.push(...(issue.path ?? []));
     throw this.mismatch(issue.message);
   }
 
-  /** Returns the result for the first option that fits. */
-  protected firstOf(options: Type[], convert: (option: Type) => unknown): unknown {
-    const depth = this.path.length;
+  /** Returns the result for the first option that fits. One that drops fields is passed over for a better one. */
+  protected bestOf<Option>(options: Option[], convert: (option: Option) => unknown): unknown {
+    const [depth, before] = [this.path.length, this.dropped];
     const problems = [];
-    for (const option of options) {
-      try {
-        return convert(option);
-      } catch (error) {
-        if (!(error instanceof Mismatch)) throw error;
-        problems.push(error.message);
-        this.path.length = depth;
+    let best: { option: Option; dropped: number } | undefined;
+    this.unions++;
+    try {
+      for (const option of options) {
+        try {
+          const result = convert(option);
+          if (this.dropped === before) return result;
+          if (!best || this.dropped < best.dropped) best = { option, dropped: this.dropped };
+        } catch (error) {
+          if (!(error instanceof Mismatch)) throw error;
+          problems.push(error.message);
+          this.path.length = depth;
+        }
+        this.dropped = before;
       }
+      if (best) return convert(best.option);
+    } finally {
+      this.unions--;
     }
     throw this.mismatch(`it fits no option of its union (${problems.join("; ")})`);
   }

@@ -1,7 +1,16 @@
 // Converts decoded MessagePack or JSON to the author's values, and validates them.
 
-import { Conversion, type Format, type Mismatch, put } from "./conversion.js";
-import { ANY, type MapType, type MaybeType, type ObjectType, type Type, type VariantsType } from "./type.js";
+import { Conversion, Float, type Format, Mismatch, OPTION_KEY, put } from "./conversion.js";
+import { flatOf, isCollection, membersOf, optionNameOf, wrappersOf } from "./protobuf.js";
+import {
+  ANY,
+  type MapType,
+  type MaybeType,
+  type ObjectType,
+  type Type,
+  type UnionType,
+  type VariantsType,
+} from "./type.js";
 
 const INTEGER = /^-?\d{1,20}$/;
 const TIME = /^\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d:\d\d(\.\d+)?([Zz]|[+-]\d\d:\d\d)$/;
@@ -10,7 +19,34 @@ const EPOCH = "1970-01-01T00:00:00Z";
 
 /** Returns the value of a tree whose maps are `Map`s. Adds the paths of unknown fields to `ignored`. */
 export function read(type: Type, tree: unknown, format: Format, ignored?: string[]): unknown {
-  return new Reading(format, ignored).read(type, tree);
+  const reading = new Reading(type, format, ignored);
+  const value = reading.read(type, tree);
+  return type.whole && !type.whole.isOutput ? reading.parsed(type.whole.parse, value) : value;
+}
+
+/** Returns `true` if a type reads all of what another one has written for an item. */
+export function isReadAs(type: Type, written: unknown): boolean {
+  const ignored: string[] = [];
+  try {
+    new Reading(type, "item", ignored).read(type, decoded(written));
+    return ignored.length === 0;
+  } catch (error) {
+    if (error instanceof Mismatch) return false;
+    throw error;
+  }
+}
+
+/** Returns the name of an option, if a tree has the form in which items name it. */
+export function namedOption(tree: unknown): unknown {
+  return tree instanceof Map && tree.size === 2 && tree.has("value") ? tree.get(OPTION_KEY) : undefined;
+}
+
+/** Returns a tree as it comes back from MessagePack. */
+function decoded(tree: unknown): unknown {
+  if (Array.isArray(tree)) return tree.map(decoded);
+  if (tree instanceof Map) return new Map(Array.from(tree, ([key, item]) => [decoded(key), decoded(item)]));
+  if (typeof tree === "bigint") return integerOf(String(tree));
+  return tree instanceof Float ? tree.value : (tree ?? null);
 }
 
 export function fromBase64(text: string): Uint8Array {
@@ -19,15 +55,17 @@ export function fromBase64(text: string): Uint8Array {
 
 class Reading extends Conversion {
   constructor(
+    outermost: Type,
     format: Format,
     private readonly ignored: string[] | undefined,
   ) {
-    super(format);
+    super(outermost, format, false);
   }
 
   read(type: Type, tree: unknown, wrapper?: MaybeType): unknown {
     // Protobuf's JSON may leave out a field that has its zero.
-    const isLeftOut = this.format === "protoJson" && (tree === undefined || tree === null);
+    const isLeftOut =
+      this.format === "protoJson" && (tree === undefined || tree === null) && type.kind !== "maybe";
     return this.validated(type, this.structure(type, isLeftOut ? zeroOf(type) : tree), wrapper);
   }
 
@@ -79,7 +117,7 @@ class Reading extends Conversion {
       case "variants":
         return this.variant(type, tree);
       case "union":
-        return this.firstOf(type.options, (option) => this.option(option, tree));
+        return this.union(type, tree);
       case "any":
         return this.any(tree);
     }
@@ -93,12 +131,12 @@ class Reading extends Conversion {
   }
 
   private maybe(type: MaybeType, tree: unknown): unknown {
-    if (tree === undefined && type.fallback) return type.fallback();
+    if (tree === undefined && type.fallback) return this.fallbackOf(type);
     if (tree === undefined && type.isOptional) return undefined;
     if (tree === undefined || tree === null) {
       // Rust and Python have one value for both null and absence.
       if (type.isNullable || (tree === null && type.inner.kind === "any")) return null;
-      if (type.isOptional) return type.fallback?.();
+      if (type.isOptional) return this.fallbackOf(type);
     }
     return this.read(type.inner, tree, type);
   }
@@ -145,7 +183,7 @@ class Reading extends Conversion {
 
   private list(item: Type, tree: unknown): unknown[] {
     if (!Array.isArray(tree)) throw this.expected("an array", tree);
-    return tree.map((part, index) => this.part(index, item, part));
+    return tree.map((part, index) => this.part(index, item, this.unwrapped(item, "item", part)));
   }
 
   private map(type: MapType, tree: unknown): unknown {
@@ -154,7 +192,10 @@ class Reading extends Conversion {
     for (const [given, item] of this.entriesOf(tree)) {
       const text = String(given);
       const key = hasIntegerKeys && INTEGER.test(text) ? integerOf(text) : text;
-      entries.set(this.part(text, type.key, key), this.part(text, type.value, item));
+      entries.set(
+        this.part(text, type.key, key),
+        this.part(text, type.value, this.unwrapped(type.value, "item", item)),
+      );
     }
     return type.kind === "map" ? entries : Object.fromEntries(entries);
   }
@@ -163,16 +204,19 @@ class Reading extends Conversion {
     const entries = this.entriesOf(tree);
     const object: Record<string, unknown> = {};
     for (const field of type.fields) {
-      const value = this.part(field.name, field.type, this.entry(entries, field.name));
+      const tree = this.unwrapped(field.type, "field", this.entry(entries, field.name));
+      const value = this.part(field.name, field.type, tree);
       if (value !== undefined) put(object, field.name, value);
     }
-    if (this.isProtobuf || (type.rest === "drop" && !this.ignored)) return object;
+    if (this.isProtobuf || (type.rest === "drop" && !this.ignored && this.unions === 0)) return object;
     for (const [key, item] of entries) {
       const name = String(key);
       if (type.fields.some((field) => field.name === name)) continue;
       if (type.rest === "refuse") throw this.mismatch(`its schema has no field '${name}'`);
-      if (type.rest === "drop") this.ignored?.push([...this.path, name].join("."));
-      else put(object, name, this.part(name, type.rest, item));
+      if (type.rest === "drop") {
+        this.dropped++;
+        this.ignored?.push([...this.path, name].join("."));
+      } else put(object, name, this.part(name, type.rest, item));
     }
     return object;
   }
@@ -195,15 +239,42 @@ class Reading extends Conversion {
     throw this.expectedOneOf(literals, entries.get(type.tag));
   }
 
-  /** Reads one option of a union. If it does not fit, the fields that it has ignored don't count. */
-  private option(type: Type, tree: unknown): unknown {
-    const known = this.ignored?.length ?? 0;
-    try {
-      return this.read(type, tree);
-    } catch (error) {
-      this.ignored?.splice(known);
-      throw error;
+  private union(type: UnionType, tree: unknown): unknown {
+    if (!this.isProtobuf || flatOf(type).inner !== type || tree === null) {
+      return this.option(type.options, tree);
     }
+    const [entries, { members }] = [this.entriesOf(tree), membersOf(type)];
+    for (const { name, type: member } of members) {
+      const found = this.entry(entries, name) ?? undefined;
+      if (found !== undefined) return this.read(member, this.unwrapped(member, "member", found));
+    }
+    throw this.mismatch(`set one of the fields ${members.map(({ name }) => name).join(", ")}`);
+  }
+
+  /** Removes the wrappers that protobuf's JSON has. In payloads, the node does so. */
+  private unwrapped(type: Type, place: "field" | "item" | "member", wrapped: unknown): unknown {
+    let tree = wrapped;
+    for (let left = this.format === "protoJson" ? wrappersOf(type, place) : 0; left > 0 && tree; left--) {
+      const { inner } = flatOf(type);
+      tree = this.entriesOf(tree).get("value") ?? (left === 1 && isCollection(inner) ? zeroOf(inner) : null);
+    }
+    return tree;
+  }
+
+  /** Reads the option that an item names, or else the one that fits best. */
+  private option(options: Type[], tree: unknown): unknown {
+    const name = this.format === "item" ? namedOption(tree) : undefined;
+    const named = name === undefined ? [] : options.filter((option) => optionNameOf(option) === name);
+    const known = this.ignored?.length ?? 0;
+    const attempts = [
+      ...named.map((type) => ({ type, content: this.entriesOf(tree).get("value") })),
+      ...options.map((type) => ({ type, content: tree })),
+    ];
+    return this.bestOf(attempts, ({ type, content }) => {
+      // The fields that other options have ignored don't count.
+      this.ignored?.splice(known);
+      return this.read(type, content);
+    });
   }
 
   private any(tree: unknown): unknown {
@@ -237,6 +308,7 @@ function withPrecision(time: string, precision: number | undefined): string {
 }
 
 function zeroOf(type: Type): unknown {
+  if (flatOf(type).isNullable) return null;
   switch (type.kind) {
     case "bool":
       return false;
@@ -257,6 +329,7 @@ function zeroOf(type: Type): unknown {
     case "map":
     case "object":
     case "variants":
+    case "union":
       return new Map();
     case "any":
       return null;

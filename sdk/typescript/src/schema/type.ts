@@ -17,9 +17,25 @@ export interface Verdict {
   issues?: readonly { message: string; path?: readonly unknown[] }[];
 }
 
+/**
+ * Who applies a schema's conversions.
+ *
+ * - `stored`: nobody, because a handler writes back what it has read.
+ * - `input`: the reader, as for a request, an event or a promise.
+ * - `response`: the writer, because not all callers have the schema.
+ */
+export type Usage = "stored" | "input" | "response";
+
 interface Checked {
   /** Runs zod's own validation. Present only if the schema has rules beyond its structure. */
   validate?: (value: unknown) => Verdict | Promise<Verdict>;
+  /** Set only in the outermost type. */
+  usage?: Usage;
+  /**
+   * Set in the outermost type of a schema with a transform, which has to run exactly once. zod then parses the
+   * whole value, and the types describe only its encoded form: the output if `isOutput`, and else the input.
+   */
+  whole?: { parse: (value: unknown) => Verdict | Promise<Verdict>; isOutput: boolean };
 }
 
 export type Type = Checked &
@@ -30,7 +46,7 @@ export type Type = Checked &
     | { kind: "literals"; values: unknown[] }
     | { kind: "list" | "set"; item: Type }
     | { kind: "tuple"; items: Type[] }
-    | { kind: "union"; options: Type[] }
+    | UnionType
     | MapType
     | ObjectType
     | VariantsType
@@ -41,6 +57,11 @@ export interface MapType extends Checked {
   kind: "record" | "map";
   key: Type;
   value: Type;
+}
+
+export interface UnionType extends Checked {
+  kind: "union";
+  options: Type[];
 }
 
 interface Named extends Checked {
@@ -78,7 +99,7 @@ export interface Variant {
   type: ObjectType;
 }
 
-/** A type that is optional or nullable, or has a default. */
+/** A type that is optional or nullable, has a default, or is one side of a pipe. */
 export interface MaybeType extends Checked {
   kind: "maybe";
   inner: Type;
@@ -86,6 +107,39 @@ export interface MaybeType extends Checked {
   isNullable: boolean;
   /** Returns a new copy of the default. */
   fallback: (() => unknown) | undefined;
+  /** A codec can be reversed, and other pipes can't. */
+  pipe?: "codec" | "oneWay";
+}
+
+/** Returns the types directly within a type, each with its name or index. `*` stands for any. */
+export function partsOf(type: Type): [name: string | undefined, part: Type][] {
+  switch (type.kind) {
+    case "maybe":
+      return [[undefined, type.inner]];
+    case "union":
+      return type.options.map((option) => [undefined, option]);
+    case "variants":
+      return type.variants.map((variant) => [undefined, variant.type]);
+    case "list":
+    case "set":
+      return [["*", type.item]];
+    case "record":
+    case "map":
+      return [["*", type.value]];
+    case "tuple":
+      return type.items.map((item, index) => [String(index), item]);
+    case "object":
+      return type.fields.map((field) => [field.name, field.type]);
+    default:
+      return [];
+  }
+}
+
+/** Returns a type and all within it. */
+export function walk(type: Type): Type[] {
+  const found = new Set([type]);
+  for (const one of found) for (const [, part] of partsOf(one)) found.add(part);
+  return [...found];
 }
 
 export const ANY: Type = { kind: "any" };

@@ -1,7 +1,17 @@
 // Validates the author's values, and converts them to trees that MessagePack and JSON can encode.
 
-import { Conversion, Float, type Format, tagOf } from "./conversion.js";
-import { ANY, type MapType, type MaybeType, type ObjectType, type Type, type VariantsType } from "./type.js";
+import { Conversion, Float, type Format, OPTION_KEY, tagOf } from "./conversion.js";
+import { flatOf, membersOf, optionNameOf, wrappersOf } from "./protobuf.js";
+import { isReadAs, namedOption } from "./read.js";
+import {
+  ANY,
+  type MapType,
+  type MaybeType,
+  type ObjectType,
+  type Type,
+  type UnionType,
+  type VariantsType,
+} from "./type.js";
 
 const INTEGER_MIN = -(2n ** 63n);
 const INTEGER_MAX = 2n ** 64n - 1n;
@@ -10,7 +20,9 @@ const BASE64_CHUNK_BYTES = 8192;
 
 /** Returns a tree of primitives, floats, bytes, arrays and `Map`s. Throws a `Mismatch`. */
 export function write(type: Type, value: unknown, format: Format): unknown {
-  return new Writing(format).write(type, value);
+  const writing = new Writing(type, format, true);
+  const output = type.whole && writing.parsed(type.whole.parse, value);
+  return writing.write(type, type.whole?.isOutput ? output : value);
 }
 
 class Writing extends Conversion {
@@ -46,10 +58,10 @@ class Writing extends Conversion {
         return this.date(value);
       case "list":
         if (!Array.isArray(value)) throw this.expected("an array", value);
-        return Array.from(value, (item, index) => this.part(index, type.item, item));
+        return Array.from(value, (item, index) => this.item(index, type.item, item));
       case "set":
         if (tagOf(value) !== "Set") throw this.expected("a Set", value);
-        return Array.from(value as Set<unknown>, (item, index) => this.part(index, type.item, item));
+        return Array.from(value as Set<unknown>, (item, index) => this.item(index, type.item, item));
       case "tuple":
         if (!Array.isArray(value) || value.length > type.items.length) {
           throw this.expected(`an array of ${type.items.length} items`, value);
@@ -63,7 +75,7 @@ class Writing extends Conversion {
       case "variants":
         return this.variant(type, value);
       case "union":
-        return this.firstOf(type.options, (option) => this.write(option, value));
+        return this.union(type, value);
       case "any":
         return this.any(value);
     }
@@ -76,9 +88,48 @@ class Writing extends Conversion {
     return tree;
   }
 
+  private item(step: unknown, type: Type, value: unknown): unknown {
+    return this.wrapped(type, "item", this.part(step, type, value));
+  }
+
+  /** Adds the wrappers that protobuf's JSON needs. In payloads, the node does so. */
+  private wrapped(type: Type, place: "field" | "item" | "member", inner: unknown): unknown {
+    let wrappers = this.format === "protoJson" ? wrappersOf(type, place) : 0;
+    if (inner === null || inner === undefined) return wrappers > 0 && place === "item" ? new Map() : inner;
+    let tree: unknown = inner;
+    while (wrappers-- > 0) tree = new Map([["value", tree]]);
+    return tree;
+  }
+
+  private union(type: UnionType, value: unknown): unknown {
+    if (!this.isProtobuf || flatOf(type).inner !== type || value === null) {
+      return this.bestOf(type.options, (option) => this.option(type, option, value));
+    }
+    return this.bestOf(membersOf(type).members, ({ name, type: member }) => {
+      return new Map([[name, this.wrapped(member, "member", this.write(member, value))]]);
+    });
+  }
+
+  /** Items have one form for some types, such as a text for both a string and a date. */
+  private option(union: UnionType, option: Type, value: unknown): unknown {
+    const tree = this.write(option, value);
+    if (this.format !== "item" || tree === null || tree === undefined) return tree;
+    const rivals = union.options.slice(0, union.options.indexOf(option)).filter((one) => isReadAs(one, tree));
+    const isLikeNamed = union.options.some((one) => optionNameOf(one) === namedOption(tree));
+    if (rivals.length === 0 && !isLikeNamed) return tree;
+    const name = optionNameOf(option);
+    if (rivals.some((rival) => optionNameOf(rival) === name)) {
+      throw this.mismatch("it would be read as an earlier option; use z.discriminatedUnion()");
+    }
+    return new Map([
+      [OPTION_KEY, name],
+      ["value", tree],
+    ]);
+  }
+
   private maybe(type: MaybeType, given: unknown): unknown {
-    const value = given === undefined && type.fallback ? type.fallback() : given;
-    if (value === undefined && type.isOptional) return undefined;
+    const value = given === undefined ? this.fallbackOf(type) : given;
+    if (value === undefined && (type.isOptional || type.fallback)) return undefined;
     if (value === null && type.isNullable) return null;
     return this.write(type.inner, value, type);
   }
@@ -109,7 +160,11 @@ class Writing extends Conversion {
     for (const [key, item] of isRecord ? Object.entries(value as object) : (value as Map<unknown, unknown>)) {
       const isNumeric = isRecord && type.key.kind === "int" && String(Number(key)) === key;
       const written = this.part(key, type.value, item);
-      if (written !== undefined) tree.set(this.part(key, type.key, isNumeric ? Number(key) : key), written);
+      if (written === undefined) continue;
+      tree.set(
+        this.part(key, type.key, isNumeric ? Number(key) : key),
+        this.wrapped(type.value, "item", written),
+      );
     }
     return tree;
   }
@@ -121,13 +176,14 @@ class Writing extends Conversion {
       // A missing field named `constructor` must not find the one that all objects inherit.
       const isInherited = name in Object.prototype && !Object.hasOwn(value, name);
       const written = this.part(name, field, isInherited ? undefined : value[name]);
-      if (written !== undefined) tree.set(name, written);
+      if (written !== undefined) tree.set(name, this.wrapped(field, "field", written));
     }
-    if (type.rest === "drop") return tree;
+    if (type.rest === "drop" && this.unions === 0) return tree;
     for (const [name, item] of Object.entries(value)) {
       if (item === undefined || type.fields.some((field) => field.name === name)) continue;
       if (type.rest === "refuse") throw this.mismatch(`its schema has no field '${name}'`);
-      tree.set(name, this.part(name, type.rest, item));
+      if (type.rest === "drop") this.dropped++;
+      else tree.set(name, this.part(name, type.rest, item));
     }
     return tree;
   }

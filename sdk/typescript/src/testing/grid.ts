@@ -292,7 +292,7 @@ export class TestGrid {
   }
 
   #message(schema: Schema): [Type, number] {
-    const type = compile(schema, "the schema of a record");
+    const type = compile(schema, "the schema of a record", "input");
     const index = this.#session.catalog.messages.find(type);
     if (index === undefined)
       throw new TypeError("no type of this grid publishes this schema or subscribes to it");

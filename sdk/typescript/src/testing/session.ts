@@ -9,6 +9,7 @@ import { Catalog } from "../runtime/catalog.js";
 import { Link, type Message } from "../runtime/link.js";
 import { fromWire, type Result } from "../runtime/payloads.js";
 import { Runner } from "../runtime/runner.js";
+import { reportOf } from "../runtime/trace.js";
 
 /** The session whose handler or action is executing. */
 const serving = new AsyncLocalStorage<Session>();
@@ -42,7 +43,10 @@ export class Session {
         resolve();
       });
     });
-    this.last = this.exchange(this.catalog.hello());
+    const started = this.exchange(this.catalog.hello()).then((ready) => ready && this.catalog.hooks.start());
+    this.last = started.catch((thrown) =>
+      this.stop(new Error(`a start hook has failed: ${reportOf(thrown)}`)),
+    );
   }
 
   /** Runs a command, and returns its value. */
@@ -72,6 +76,7 @@ export class Session {
     this.keepAlive(true);
     this.child.stdin?.end();
     await this.exited;
+    await this.catalog.hooks.stop();
   }
 
   /** Returns the reply, or `undefined` if the program has ended. */
