@@ -1,7 +1,7 @@
 //! Actions that follow a plan, and log their attempts to a file.
 
 use afdg_agent::{Action, AgentError, Code, RetryPolicy};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize, Serializer, ser::Error};
 use std::{
     fs::File,
     io::{self, Write},
@@ -24,15 +24,24 @@ pub struct Plan {
     after: PathBuf,
 }
 
+/// The number of attempts so far. 0 can't be stored.
+#[derive(Deserialize)]
+pub struct Attempts(usize);
+
+impl Serialize for Attempts {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.0 == 0 { Err(S::Error::custom("the script says so")) } else { self.0.serialize(serializer) }
+    }
+}
+
 impl Plan {
-    /// Returns an action whose value is the number of attempts so far.
-    pub fn action(&self) -> Action<'_, usize> {
+    pub fn action(&self) -> Action<'_, Attempts> {
         Action::new(&self.name, move |attempt| async move { self.attempt(attempt.idempotency_key()).await })
             .retry(RetryPolicy::attempts(self.attempts).backoff(PAUSE, PAUSE))
             .timeout(Duration::from_millis(self.timeout_ms))
     }
 
-    async fn attempt(&self, idempotency_key: &str) -> Result<usize, AgentError> {
+    async fn attempt(&self, idempotency_key: &str) -> Result<Attempts, AgentError> {
         let number = append(&self.file, idempotency_key)?;
         while !self.after.exists() {
             tokio::time::sleep(PAUSE).await;
@@ -43,7 +52,8 @@ impl Plan {
             Some("refuse_finally") => Err(refusal.into_final()),
             Some("throw") => Err(failed("the script says so")),
             Some("hang") => std::future::pending().await,
-            _ => Ok(number),
+            Some("unwritable") => Ok(Attempts(0)),
+            _ => Ok(Attempts(number)),
         }
     }
 }

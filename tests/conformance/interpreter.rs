@@ -161,7 +161,7 @@ impl Interpreter<'_> {
             Outside::Run { plan } => json!(ctx.run_action(plan.action()).await?),
             Outside::RunAll { plans } => {
                 let results = ctx.run_all(plans.iter().map(Plan::action).collect()).await;
-                results.into_iter().map(|result| caught(result.map(Value::from))).collect()
+                results.into_iter().map(|result| caught(result.map(|attempts| json!(attempts)))).collect()
             }
             Outside::Promise { name, file, is_typed } => {
                 json!(promises.create(ctx, name, file, *is_typed).await?)

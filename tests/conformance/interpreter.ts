@@ -184,6 +184,7 @@ function outsideSteps(ctx: Context) {
   const source = (name: string) => plain.get(name) ?? typed.get(name) ?? named.at(name);
   const run = (plan: Plan) =>
     ctx.run(plan.name, (idempotencyKey) => attempt(plan, idempotencyKey), {
+      result: z.int(),
       attempts: plan.attempts,
       timeoutMs: plan.timeout_ms,
       backoffFirstMs: PAUSE_MS,
@@ -231,6 +232,7 @@ async function attempt(plan: Plan, idempotencyKey: string): Promise<number> {
   }
   if (outcome === "throw") throw new Error("the script says so");
   if (outcome === "hang") await new Promise(() => {});
+  if (outcome === "unwritable") return "no number" as never;
   if (outcome === "exit") process.kill(process.pid, "SIGKILL");
   return number;
 }

@@ -327,6 +327,8 @@ async def attempt(plan: dict[str, Any], idempotency_key: str) -> int:
             raise RuntimeError("the script says so")
         case ["hang"]:
             await asyncio.Event().wait()
+        case ["unwritable"]:
+            return "no number"  # type: ignore[return-value]
         case ["exit"]:
             os._exit(1)
     return number

@@ -167,6 +167,7 @@ class Case:
         elif isinstance(value, dict) and "reason" in value:
             noted = value | {"message": None} if value["reason"] in OWN_WORDS else value
             text = json.dumps(noted, sort_keys=True).replace(self.prefix, "")
+            text = re.sub(r"(?<=can't be stored: ).*(?=\. It goes on)", "CAUSE", text)
             text = re.sub(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "ID", text)
             self.errors.append(re.sub(r"(Holding|Releasing|Reentrant)[ABC]", r"\1", text))
         return value

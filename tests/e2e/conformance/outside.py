@@ -34,6 +34,12 @@ def a_turn_that_fails_after_an_action_is_stuck(case):
     assert len(case.lines("twice")) == 1
 
 
+def a_result_that_cant_be_stored_is_no_error_of_the_action(case):
+    steps = [["try", [["run", case.plan("first", "unwritable", attempts=3)]]], ["run", case.plan("again")]]
+    assert case.agent().reason(*steps) == "TURN_STUCK"
+    assert (len(case.lines("first")), case.lines("again")) == (1, [])
+
+
 def parallel_actions_overlap(case):
     plans = [case.plan("left", "refuse", attempts=2, after="right"), case.plan("right", after="left")]
     assert case.agent().run(["run_all", plans]) == [[2, 1]]
@@ -129,6 +135,7 @@ CASES = [
     an_action_is_retried_with_one_idempotency_key,
     an_action_fails_with_the_error_of_its_last_attempt,
     a_turn_that_fails_after_an_action_is_stuck,
+    a_result_that_cant_be_stored_is_no_error_of_the_action,
     parallel_actions_overlap,
     a_holding_wait_keeps_its_changes_to_itself,
     a_releasing_wait_commits_and_continues_with_new_data,

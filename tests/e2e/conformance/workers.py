@@ -44,11 +44,26 @@ def concurrent_tasks_call_in_the_order_of_their_rounds(case):
     assert other.items("list") == ["a", "b", "c"]
 
 
+def a_branch_goes_on_after_another_ones_refusal_is_caught(case):
+    agent, other = case.agent(), case.agent("other", language="rust")
+    refusing = [["call", case.agent("refusing").target(["refuse", 9, "NO", False])]]
+    [error] = agent.run(["try", [["gather", [refusing, [*tasks(other, 1), ["add", 5]]]]]])
+    assert (error["reason"], other.run(["count"]), agent.run(["count"])) == ("NO", [2], [5])
+
+
+def a_time_that_has_passed_means_now(case):
+    agent, other = case.agent(), case.agent("other", language="rust")
+    agent.run(["run", case.plan("before")], ["sleep", -5], ["send", other.target(["add", 1]), -5])
+    until(lambda: other.run(["count"]) == [1])
+
+
 def a_read_only_method_may_run_an_action_that_is_not_recorded(case):
     assert case.agent().read(["compute", case.file("runs")]) == [1]
 
 
 CASES = [
+    a_branch_goes_on_after_another_ones_refusal_is_caught,
+    a_time_that_has_passed_means_now,
     concurrent_tasks_call_in_the_order_of_their_rounds,
     a_read_only_method_may_run_an_action_that_is_not_recorded,
     a_turn_that_loses_its_worker_takes_effect_once,

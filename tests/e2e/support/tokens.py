@@ -21,7 +21,8 @@ def accept_tokens(grid: Grid, *names: str) -> None:
 def accept_jwts(grid: Grid) -> None:
     key = {"kty": "oct", "alg": "HS256", "k": _encode(JWT_SECRET)}
     (grid.folder / "keys.json").write_text(json.dumps({"keys": [key]}))
-    grid.configure("extension", jwt={"keys": "keys.json", "issuer": "login", "audience": "grid"})
+    extensions = grid.of_role("extension")
+    grid.configure(*extensions, jwt={"keys": "keys.json", "issuer": "login", "audience": "grid"})
 
 
 def jwt(seconds: float, subject: str = "ann") -> str:

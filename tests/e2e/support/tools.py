@@ -21,6 +21,7 @@ lock, install_once = INSTALLER.lock, INSTALLER.once
 
 BUF_VERSION = "1.75.0"
 DUCKDB_VERSION = "1.5.1"
+JEST_VERSION = "30.2.0"
 NODE_GRPC_VERSIONS = {"@grpc/grpc-js": "1.14.7", "@grpc/proto-loader": "0.8.1", "protobufjs": "7.6.6"}
 # Later versions of Connect and of eventsource need Node 22.
 NODE_CONNECT_VERSIONS = {
@@ -76,6 +77,10 @@ def kcat() -> Path:
 
 def buf() -> Path:
     return npm_packages(f"buf-{BUF_VERSION}", f"@bufbuild/buf@{BUF_VERSION}") / ".bin/buf"
+
+
+def jest() -> Path:
+    return npm_packages(f"jest-{JEST_VERSION}", f"jest@{JEST_VERSION}") / ".bin/jest"
 
 
 def node_grpc() -> Path:
@@ -150,6 +155,6 @@ def npm_packages(name: str, *packages: str) -> Path:
 
 
 if __name__ == "__main__":
-    programs = [helm, buf, duckdb, grpcurl, prometheus, weed, chromium, postgres]
+    programs = [helm, buf, duckdb, grpcurl, jest, prometheus, weed, chromium, postgres]
     for install in [*programs, node_connect, node_grpc, kafka_3]:
         install()

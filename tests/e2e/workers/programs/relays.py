@@ -1,0 +1,8 @@
+"""An agent type for each of many random models."""
+
+import random
+
+from models import random_kind, relay_of
+
+KINDS = [random_kind(random.Random(seed)) for seed in range(40)]
+RELAYS = [relay_of(f"python.v1.Relay{number}", kind.annotation) for number, kind in enumerate(KINDS)]

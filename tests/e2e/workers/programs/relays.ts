@@ -1,0 +1,10 @@
+// An agent type for each of many random schemas.
+
+import fc from "fast-check";
+import { kinds, relayOf } from "./models.js";
+
+export const RELAYS = fc
+  .sample(kinds(), { seed: 1, numRuns: 40 })
+  .map(({ schema, values }, number) => ({ values, ...relayOf(`typescript.v1.Relay${number}`, schema) }));
+
+export default RELAYS.map(({ implementation }) => implementation);
