@@ -26,6 +26,7 @@ async fn all_routes_and_messages_are_described() {
         [
             "/attach/shop.v1.Cart/Add",
             "/attach/shop.v1.Cart/Ping",
+            "/find/shop.v1.Cart",
             "/promises/{id}",
             "/promises/{id}/reject",
             "/send/shop.v1.Cart/Add",

@@ -94,7 +94,13 @@ fn a_hosted_type_gets_the_description_of_its_file() {
         (description.send_retry, description.reentrancy),
         (SendRetry::new(3, 0, 0), Reentrancy::CallChain)
     );
-    assert!(description.descriptors == protos.descriptors("shop.v1"));
+    // The options also have the notes about the code.
+    let fields = |descriptors| -> Vec<_> {
+        let pool = prost_reflect::DescriptorPool::decode(descriptors).unwrap();
+        let all = pool.all_messages().flat_map(|message| message.fields().collect::<Vec<_>>());
+        all.map(|field| (field.full_name().to_owned(), field.number())).collect()
+    };
+    assert_eq!(fields(description.descriptors.clone()), fields(protos.descriptors("shop.v1")));
     assert_eq!(
         (api.method_id("shop.v1.Cart", 1, "Watch"), api.method_id("shop.v1.Cart", 2, "Watch")),
         (Some(2), None)
