@@ -169,7 +169,7 @@ step_simulation() {
   "$debug/afdg-stress" shifts --fallbacks 1 --bug missing-slots-served
 }
 
-step change e2e 720 "stock clients, chart, data of each release"
+step change e2e 960 "stock clients, chart, data of each release"
 step_e2e() {
   build_debug
   AFDG_PROGRAM=$debug/afdg tests/e2e/run "${interface_tests[@]/#/--ignore=}"

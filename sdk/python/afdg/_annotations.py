@@ -120,7 +120,8 @@ class _Reader:
             return self._union(members, place, in_model)
         if origin is Literal:
             values = [value.value if isinstance(value, enum.Enum) else value for value in arguments]
-            return Leaf(annotation, None, _choice(values), values=values)
+            # Existing `.proto` files list the values in this order.
+            return Leaf(annotation, None, _choice(sorted(values, key=str)), values=values)
         if hasattr(origin, "__value__"):
             return self._alias(annotation, place, in_model)
         if not isinstance(origin, type):

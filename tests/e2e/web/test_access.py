@@ -44,12 +44,16 @@ def check_calls(grid: Grid, ann: str) -> None:
     assert post(grid, f"/send/{SHOW}/Hold", {"show": BOB, "seat": 1}, bearer(ann)).refusal() == DENIED
     attach = {"key": BOB, "idempotencyKey": "change-0"}
     assert post(grid, f"/attach/{SHOW}/Hold", attach, bearer(ann)).refusal() == DENIED
+    search = {"conditions": ["seats > 0"]}
+    assert post(grid, f"/find/{SHOW}", search, bearer(ann)).refusal() == DENIED
+    assert post(grid, f"/find/{SHOW}", search, *certificate).result()["keys"] == []
     for invalid in ["unknown", jwt(-TOKEN_SECONDS, "ann")]:
         assert probe(grid, "ann", bearer(invalid)).refusal() == (401, "unauthenticated", "NOT_AUTHENTICATED")
 
     def described_types(*options: str) -> set[str]:
         paths = fetch(grid, "/openapi.json", *options).result()["paths"]
-        return {path.split("/")[-2] for path in paths if not path.startswith("/promises")}
+        of_types = [path for path in paths if not path.startswith("/promises")]
+        return {path.split("/")[-1 if path.startswith("/find/") else -2] for path in of_types}
 
     assert (described_types(bearer(ann)), described_types()) == ({SHOW}, set())
 

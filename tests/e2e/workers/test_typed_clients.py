@@ -1,6 +1,5 @@
 """The typed clients against a cluster with TLS, in which a token expires and extensions are killed."""
 
-import shutil
 import subprocess
 import time
 from pathlib import Path
@@ -8,11 +7,9 @@ from pathlib import Path
 import pytest
 
 from support.grid import SERVERS, Grid
-from support.sdks import PYTHON_SOURCE, TYPESCRIPT_SOURCE
 from support.tokens import accept_jwts, jwt
 from workers.project import LANGUAGES, Project
 
-MODELS = {"python": PYTHON_SOURCE / "tests/models.py", "typescript": TYPESCRIPT_SOURCE / "test/models.ts"}
 # The extension accepts a token for a minute after its expiry.
 LEEWAY_SECONDS = 60
 EXPIRY_SECONDS = 5
@@ -22,10 +19,10 @@ EXPIRY_SECONDS = 5
 def test_a_typed_client_outlasts_its_token_and_its_extension(
     afdg: Path, python_sdk: Path, scratch: Path, language: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    billing, relays, user = (name + LANGUAGES[language] for name in ["billing", "relays", "user"])
+    names = ["billing", "relays", "models", "user"]
+    billing, relays, models, user = (name + LANGUAGES[language] for name in names)
     project = Project(afdg, scratch / "project", billing, relays)
-    project.copy(user)
-    shutil.copy(MODELS[language], project.folder)
+    project.copy(models, user)
     project.write_proto()
     flags = ["--with-examples", "--workers=1", *project.flags]
     grid = Grid(afdg, [*SERVERS, "extension-2"], http_origins=["https://shop.example"], node_flags=flags)

@@ -1,0 +1,1 @@
+../../../../sdk/typescript/test/models.ts
