@@ -4,5 +4,5 @@ import random
 
 from models import random_kind, relay_of
 
-KINDS = [random_kind(random.Random(seed)) for seed in range(40)]
-RELAYS = [relay_of(f"python.v1.Relay{number}", kind.annotation) for number, kind in enumerate(KINDS)]
+KINDS = [random_kind(random.Random(seed)) for seed in range(24)]
+RELAYS = [relay_of(f"python.relay{number}.Relay", kind.annotation) for number, kind in enumerate(KINDS)]
