@@ -20,7 +20,7 @@ from support.waiting import SECONDS_MAX, wait_for_ready_file, wait_until
 
 NAME, CART = "my-shop", "my_shop.v1.Cart/alice"
 # All of AFDG that the tests of agents need.
-LIBRARIES_OF_TESTS = {"afdg_agent", "afdg_agent_build", "afdg_declarations", "afdg_types"}
+LIBRARIES_OF_TESTS = {"afdg_agent", "afdg_agent_build", "afdg_declarations", "afdg_plain_json", "afdg_types"}
 
 
 def run(*command, code=0):
