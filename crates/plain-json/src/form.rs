@@ -8,10 +8,10 @@ use std::sync::Arc;
 /// Deeper parts are copied as they are. The conversion refuses them.
 pub(crate) const DEPTH_MAX: usize = 256;
 
-/// Who writes and reads the JSON.
+/// The JSON mapping that a client uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// People. Wrappers and unions follow `(afdg.json)`.
+    /// Hand-written JSON. Wrappers and unions follow `(afdg.json)`.
     Plain,
     /// The SDKs' clients. They use protobuf's mapping, and write all fields that they have.
     Protobuf,

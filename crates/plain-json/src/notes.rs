@@ -1,4 +1,4 @@
-//! Reads and writes the options of descriptors that are not about routing.
+//! Reads the option `(afdg.json)`, and reads and writes the notes in descriptors.
 
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, Value};
@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 pub const DECIMAL: &str = "decimal";
 pub const TIME: &str = "time";
 
-/// What the code says about a field, a message or a service. No `.proto` declares this option, so other tools skip it.
+/// A descriptor option with the properties that a worker reports for a field, a message or a service.
+///
+/// No `.proto` declares this option, so other tools skip it.
 #[derive(Clone, PartialEq, Message)]
 pub struct Note {
     /// The field has no default.

@@ -1,4 +1,4 @@
-//! *Marks* tell what protobuf can't: whether an empty list or a missing value was given, or left out.
+//! *Marks* distinguish an empty or null field from an absent one. Protobuf encodes both as no bytes.
 //!
 //! They are texts in the field [`FIELD`] of the outermost message. `profile.roles` says that this field was given although
 //! it has no content, and `-profile.roles` that it was left out. Programs that don't know marks skip that field.

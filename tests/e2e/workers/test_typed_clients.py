@@ -1,9 +1,10 @@
 """The typed clients against a cluster with TLS, in which a token expires and extensions are killed."""
 
+import ssl
 import subprocess
-import time
 from pathlib import Path
 
+import httpx
 import pytest
 
 from support.grid import SERVERS, Grid
@@ -35,21 +36,29 @@ def test_a_typed_client_outlasts_its_token_and_its_extension(
         process = grid.spawn(
             "user", command, cwd=project.folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
-        requests = []
+        requests, token = [], ""
         for line in process.stdout:
             requests.append(line.strip())
-            print(answer(grid, requests[-1]), file=process.stdin, flush=True)
+            token = answer(grid, requests[-1], token)
+            print(token, file=process.stdin, flush=True)
         grid.finish("user")
         assert requests == ["token", "expiring token", "expire", "kill"]
         grid.check_logs()
 
 
-def answer(grid: Grid, request: str) -> str:
+def answer(grid: Grid, request: str, last_token: str) -> str:
+    """Causes the fault that the client requests, if any, and returns a new token."""
     if request == "expire":
-        time.sleep(EXPIRY_SECONDS + 2)
+        grid.wait("the token expires", lambda: is_refused(grid, last_token))
     elif request == "kill":
         # The client may use either one.
         for extension in grid.of_role("extension"):
             grid.kill(extension)
             grid.start_and_wait(extension)
     return jwt(3_600 if request == "token" else EXPIRY_SECONDS - LEEWAY_SECONDS)
+
+
+def is_refused(grid: Grid, token: str) -> bool:
+    url, headers = f"https://{grid.http['extension']}/openapi.json", {"authorization": f"Bearer {token}"}
+    trust = ssl.create_default_context(cafile=grid.admin / "ca.crt")
+    return httpx.get(url, headers=headers, verify=trust, trust_env=False, timeout=30).status_code == 401

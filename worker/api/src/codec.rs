@@ -35,7 +35,7 @@ pub struct Codec {
     usage: Usage,
 }
 
-/// What a message is for.
+/// The role of a message, which decides how its missing fields are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Usage {
     /// The request of a call. Required fields are checked, and a tracked field without content or a mark is absent.

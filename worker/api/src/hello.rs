@@ -60,11 +60,11 @@ pub struct FieldShape {
     pub rules: FieldRules,
 }
 
-/// What the code knows about a field, and protobuf does not.
+/// Properties of a field in Python or TypeScript that a `.proto` can't express.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FieldRules {
-    /// A request is refused without the field, if its encoding tells that from a zero.
+    /// A request is refused without the field, if the request's encoding distinguishes a missing field from a zero.
     pub required: bool,
     /// Payloads lack the field if it was left out. If it was given, a list or a map may be empty, and with
     /// [`Absent::Null`] any other value may be nil. See also [`UNSET_KEY`].
