@@ -299,7 +299,7 @@ impl Disk {
                     }
                 }
                 let count = fs::read_dir(path)?.count();
-                // A process may have been killed before it recorded its last change of a name.
+                // A process that was not halted may have ended before it recorded its last change of a name.
                 let others = folder.now.len() + count - 2 * found;
                 ensure!(
                     if id == ROOT { found == folder.now.len() } else { others <= 1 },

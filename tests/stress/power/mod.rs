@@ -95,6 +95,12 @@ pub struct Arguments {
 
 pub async fn main(arguments: Arguments) -> ExitCode {
     let say = |line: &str| drop(writeln!(std::io::stdout(), "{line}"));
+    let report_violation = |run: Run, when: &str, error: &anyhow::Error| {
+        // This prints the servers' logs. The cause follows them, because CI may show only the last lines.
+        drop(run);
+        say(&format!("VIOLATION {when} of seed {}: {error:#}", arguments.seed));
+        ExitCode::from(EXIT_VIOLATION)
+    };
     let mut run = match Run::prepare(&arguments).await {
         Ok(run) => run,
         Err(error) => {
@@ -107,15 +113,11 @@ pub async fn main(arguments: Arguments) -> ExitCode {
             if arguments.checkpoints { run.round_in_checkpoint().await } else { run.round(round).await };
         match ended {
             Ok(summary) => say(&format!("round {round}: {summary}")),
-            Err(error) => {
-                say(&format!("VIOLATION in round {round} of seed {}: {error:#}", arguments.seed));
-                return ExitCode::from(EXIT_VIOLATION);
-            }
+            Err(error) => return report_violation(run, &format!("in round {round}"), &error),
         }
     }
     if let Err(error) = run.finish(arguments.rounds).await {
-        say(&format!("VIOLATION after the last round of seed {}: {error:#}", arguments.seed));
-        return ExitCode::from(EXIT_VIOLATION);
+        return report_violation(run, "after the last round", &error);
     }
     let Totals { acknowledged, losses, failed, shifts, during_shifts, .. } = run.totals;
     say(&format!(
@@ -281,7 +283,7 @@ impl Run {
     }
 
     fn kill_servers(&mut self) -> anyhow::Result<()> {
-        halt::halt(&self.grid.running_ids())?;
+        halt::halt(&self.grid.running_ids(), &self.log)?;
         let running = self.grid.names_that_run();
         self.grid.kill_together(&running)
     }

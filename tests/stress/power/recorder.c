@@ -5,6 +5,9 @@
  * start and one at its end, because it covers only writes that were complete at its start. The system's
  * sync_file_range is not recorded, because it guarantees nothing about power failures.
  *
+ * While another process has an exclusive flock on POWER_LOG, every change of a name and every truncation is either
+ * recorded or has not begun.
+ *
  * With POWER_FAIL_AFTER=n and POWER_FAIL_ERRNO=e, all changes and syncs after the first n fail with e.
  * While the file POWER_GATE exists, checkpoints wait at their start, in the sync of their redo file.
  *
@@ -24,6 +27,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
@@ -44,8 +48,8 @@ static _Atomic char watched[FILES_MAX];
 static atomic_ulong sync_number;
 static atomic_long left = -1;
 static int fail_errno;
-/* Held from a change of a name until its record. Otherwise, a thread that lists a folder could sync a new file
- * before the recording knows the file. */
+/* Held from a change of a name, or a truncation, until its record. Otherwise, a thread that lists a folder could
+ * sync a new file before the recording knows the file. */
 static pthread_mutex_t names = PTHREAD_MUTEX_INITIALIZER;
 /* By inode: held from a write until its record, so that a kill leaves at most one write of a file unrecorded. */
 static pthread_mutex_t writes[WRITE_LOCKS] = {[0 ... WRITE_LOCKS - 1] = PTHREAD_MUTEX_INITIALIZER};
@@ -129,13 +133,25 @@ static int fails(void) {
     return 1;
 }
 
+static int lock_names(void) {
+    pthread_mutex_lock(&names);
+    while (flock(record_file, LOCK_SH) != 0)
+        if (errno != EINTR) _exit(119);
+    return 1;
+}
+
 static void unlock_names(const int *is_locked) {
-    if (*is_locked) pthread_mutex_unlock(&names);
+    if (!*is_locked) return;
+    flock(record_file, LOCK_UN);
+    pthread_mutex_unlock(&names);
 }
 
 /* Holds `names` until the end of the function, if the condition is true. */
 #define LOCK_NAMES_IF(condition) \
-    __attribute__((cleanup(unlock_names), unused)) int is_locked = (condition) && pthread_mutex_lock(&names) == 0
+    __attribute__((cleanup(unlock_names), unused)) int is_locked = (condition) && lock_names()
+
+/* A server that exits because its disk has failed first lets its other threads record their last change. */
+__attribute__((destructor)) static void detach(void) { LOCK_NAMES_IF(fail_errno != 0); }
 
 static int open_at(int folder, const char *path, int flags, mode_t mode) {
     char buffer[PATH_MAX];
@@ -238,6 +254,7 @@ ssize_t sendfile64(int to, int from, off64_t *at, size_t length) {
 }
 
 int ftruncate64(int file, off64_t length) {
+    LOCK_NAMES_IF(is_watched(file));
     if (is_watched(file) && fails()) return -1;
     int result = (int)syscall(SYS_ftruncate, file, length);
     if (result == 0 && is_watched(file)) record(CUT, inode_of(file), (uint64_t)length, NULL, 0, 0);
