@@ -7,6 +7,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from connect_cases.commands import run
 
 from support.collector import Collector, send_traces
 from support.grid import Grid
@@ -20,6 +21,24 @@ DEBTS = {
     "equal": ("100.00", "2027-01-01T08:00:00Z"),
     "large": ("1000", "2027-01-01T08:00:00.5Z"),
     "credit": ("-200.5", "2027-01-01T04:00:00-05:00"),
+}
+# They call `Billing` through the output of `afdg generate`, and print its number of roles after each change.
+CALLERS = {
+    "python": """
+import sys, afdg, declarations
+Billing = declarations.Billing
+Profile = getattr(declarations, "Profile", None) or declarations.BillingUpdateRequestChange
+for change in [Profile(roles=["admin"]), Profile(name="Ann"), Profile(roles=[])]:
+    print(len(afdg.Client(sys.argv[1]).call(Billing.at(sys.argv[2]).update(change=change)).roles))
+""",
+    "typescript": """
+import { Client } from "afdg";
+import { Billing } from "./declarations.js";
+const [client, agent] = [new Client(process.argv[2]), Billing.at(process.argv[3])];
+for (const change of [{ roles: ["admin"] }, { name: "Ann" }, { roles: [] }]) {
+  console.log(`${(await client.call(agent.update({ change }))).roles.length}`);
+}
+""",
 }
 
 
@@ -131,6 +150,18 @@ def test_absent_fields_stay_absent_and_empty_ones_stay_empty(billing, project):
     update(**whole)
     emptied = grpc.call(agent, "Update", change={}, afdg_given=["change.roles"])
     assert (emptied.roles, emptied.phone) == ([], "5")
+
+
+@pytest.mark.parametrize("caller", CALLERS)
+def test_generated_declarations_can_leave_out_a_list_or_empty_it(billing, project, python_sdk, caller):
+    folder, ending = project.folder / billing.key, LANGUAGES[caller]
+    folder.mkdir()
+    proto = project.proto / billing.language / "v1" / f"{billing.language}.proto"
+    run(project.afdg, "generate", f"--{caller}", proto, "--out", folder / f"declarations{ending}")
+    (folder / f"caller{ending}").write_text(CALLERS[caller])
+    runtime = [python_sdk] if caller == "python" else ["node", "--import=tsx"]
+    printed = run(*runtime, f"caller{ending}", str(billing.http.base_url), billing.key, cwd=folder)
+    assert printed.split() == ["1", "1", "0"]
 
 
 def test_unions_and_nested_collections_have_plain_json(billing):

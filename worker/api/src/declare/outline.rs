@@ -2,6 +2,7 @@
 
 use crate::{ApiError, Protos, text::doc_at};
 use afdg_agent_build::reading::{AgentType, option};
+use afdg_plain_json::JsonOptions;
 use afdg_types::marks;
 use heck::ToUpperCamelCase;
 use prost_reflect::{
@@ -191,6 +192,15 @@ pub(super) fn message_fields(message: &MessageDescriptor) -> Vec<FieldDescriptor
 
 pub(super) fn request_fields(method: &MethodDescriptor) -> Vec<FieldDescriptor> {
     message_fields(&method.input()).into_iter().filter(|field| !is_marked(field, "afdg.key")).collect()
+}
+
+/// Returns `true` for a list or a map in a request with marks, whose receiver can tell an empty one from an absent one.
+pub(super) fn may_be_absent(field: &FieldDescriptor) -> bool {
+    let message = field.parent_message();
+    let has_marks = |request: &MessageDescriptor| request.get_field(marks::FIELD).is_some();
+    (field.is_list() || field.is_map())
+        && !JsonOptions::of(message).unwrap
+        && message.parent_pool().all_messages().filter(has_marks).any(|request| contains(&request, message))
 }
 
 /// Returns `None` if the method returns nothing.

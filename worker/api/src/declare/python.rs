@@ -1,7 +1,8 @@
 //! Prints declarations as dataclasses and remote agent classes.
 
 use super::outline::{
-    Cardinality, Element, Names, Outline, doc, message_fields, method_names, request_fields, response,
+    Cardinality, Element, Names, Outline, doc, may_be_absent, message_fields, method_names, request_fields,
+    response,
 };
 use crate::{
     codec::find_field,
@@ -22,9 +23,9 @@ const KEYWORDS: [&str; 35] = [
 ];
 /// The names that the declarations use. A field or a method with one of them would hide it within its class.
 #[rustfmt::skip]
-const USED: [&str; 14] = [
+const USED: [&str; 15] = [
     "NotImplementedError", "afdg", "annotations", "bool", "bytes", "collections", "dataclasses", "datetime", "dict",
-    "float", "int", "list", "str", "typing",
+    "float", "int", "list", "msgspec", "str", "typing",
 ];
 /// The attributes of `afdg.Agent` and of every class.
 const INHERITED: [&str; 3] = ["at", "ctx", "mro"];
@@ -83,6 +84,7 @@ impl Printer {
                 (Cardinality::Map { .. }, (annotation, _)) => (annotation, empty("dict")),
                 (_, single) => single,
             };
+            let (annotation, default) = self.or_unset(&field, annotation, default);
             text += &comment("    #:", &doc(&field.parent_file(), field.path()));
             text += &format!("    {name}: {annotation} = {default}\n");
         }
@@ -116,6 +118,7 @@ impl Printer {
             if Cardinality::of(&field) == Cardinality::List {
                 annotation = format!("{}[{annotation}]", self.import("collections.abc", "Sequence"));
             }
+            let (annotation, default) = self.or_unset(&field, annotation, default);
             let doc = comment("        #:", &doc(&field.parent_file(), field.path()));
             parameters.push((doc, format!("{name}: {annotation} = {default}")));
         }
@@ -166,6 +169,14 @@ impl Printer {
                 (format!("dict[{}, {name}]", if has_integer_keys { "int" } else { "str" }), "{}".to_owned())
             }
         }
+    }
+
+    /// Lets callers leave out a list or a map. Otherwise, a partial change would empty it.
+    fn or_unset(&self, field: &FieldDescriptor, annotation: String, default: String) -> (String, String) {
+        if !may_be_absent(field) {
+            return (annotation, default);
+        }
+        (format!("{annotation} | {}", self.import("msgspec", "UnsetType")), self.import("msgspec", "UNSET"))
     }
 
     /// Returns the qualified name of a module's member.

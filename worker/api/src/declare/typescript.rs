@@ -1,8 +1,8 @@
 //! Prints declarations as zod schemas and agent types.
 
 use super::outline::{
-    Cardinality, Element, Names, Outline, contains, doc, message_fields, method_names, request_fields,
-    response,
+    Cardinality, Element, Names, Outline, contains, doc, may_be_absent, message_fields, method_names,
+    request_fields, response,
 };
 use crate::{
     codec::find_field,
@@ -123,15 +123,23 @@ impl Printer {
             }
             Element::Message(message) => (self.names.of(message.full_name()), String::new()),
         };
+        let collection = |value: String, kind: String, empty: &str| {
+            if may_be_absent(field) {
+                (format!("{value}.optional()"), format!("z.ZodOptional<{kind}>"))
+            } else {
+                (format!("{value}.default({empty})"), format!("z.ZodDefault<{kind}>"))
+            }
+        };
         let (mut value, kind) = match Cardinality::of(field) {
             Cardinality::Plain => (format!("{item}.default({zero})"), String::new()),
             Cardinality::Optional => (format!("{item}.optional()"), format!("z.ZodOptional<typeof {item}>")),
             Cardinality::List => {
-                (format!("z.array({item}).default([])"), format!("z.ZodDefault<z.ZodArray<typeof {item}>>"))
+                collection(format!("z.array({item})"), format!("z.ZodArray<typeof {item}>"), "[]")
             }
-            Cardinality::Map { .. } => (
-                format!("z.record(z.string(), {item}).default({{}})"),
-                format!("z.ZodDefault<z.ZodRecord<z.ZodString, typeof {item}>>"),
+            Cardinality::Map { .. } => collection(
+                format!("z.record(z.string(), {item})"),
+                format!("z.ZodRecord<z.ZodString, typeof {item}>"),
+                "{}",
             ),
         };
         if let Some(oneof) = field.containing_oneof().filter(|oneof| !oneof.is_synthetic()) {
