@@ -108,6 +108,14 @@ def test_a_stop_hook_runs_in_workers_only(afdg: Path, scratch: Path, language: s
     assert (project.folder / f"stopped-{worker}").exists()
 
 
+def test_a_stored_model_reads_back_equal_or_is_refused(afdg: Path, scratch: Path) -> None:
+    project, agent = Project(afdg, scratch / "project", "accounts.py"), "python.v1.Accounts/a"
+    with developing(afdg, project.folder, "accounts.py") as call:
+        assert "a Trial would be read as a Plan" in call(agent, "Open", '{"isTrial": true}')["value"]
+        assert call(agent, "Open") == {"value": "opened"}
+        assert [call(agent, "Touch")["value"] for _ in range(2)] == ["1234 s3 424242 700"] * 2
+
+
 def test_a_field_is_renamed_with_an_alias(afdg: Path, scratch: Path) -> None:
     project = Project(afdg, scratch / "project", "billing.py")
     with developing(afdg, project.folder, "billing.py", "--data=data") as call:

@@ -69,9 +69,9 @@ async def check_searches():
 def check_stream(fault):
     """Each note arrives once, although the fault happens while notes are written."""
     agent, texts = Billing.at(fault), [str(number) for number in range(40)]
+    client.call(agent.note("first"))
     tokens = itertools.chain([ask("expiring token") if fault == "expire" else TOKEN], itertools.repeat(TOKEN))
     stream = afdg.Client(ENDPOINTS, tls=TLS, token=lambda: next(tokens)).follow(agent.watch())
-    client.call(agent.note("first"))
     assert next(iter(stream)) == "first"
     with ThreadPoolExecutor(8) as pool:
         read = pool.submit(list, itertools.islice(stream, len(texts) + 1))

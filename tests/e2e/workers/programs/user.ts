@@ -59,12 +59,12 @@ async function checkSearches() {
 /** Each note arrives once, although the fault happens while notes are written. */
 async function checkStream(fault: string) {
   const [agent, texts] = [Billing.at(fault), Array.from({ length: 40 }, (_, number) => `${number}`)];
+  const note = (text: string) => client.call(agent.note({ text }), { timeoutMs: 120_000 });
+  await note("first");
   const tokens = fault === "expire" ? [await ask("expiring token")] : [];
   const stream = new Client(endpoints, { token: () => tokens.pop() ?? token }).follow(agent.watch());
-  const note = (text: string) => client.call(agent.note({ text }), { timeoutMs: 120_000 });
   const read: string[] = [];
   let written: Promise<unknown> | undefined;
-  await note("first");
   for await (const { value } of stream) {
     written ??= Promise.all([...texts.map(note), ask(fault)]).then(() => note("last"));
     if (read.push(value) === texts.length + 2) break;
