@@ -25,6 +25,8 @@ pub(crate) fn above(folder: &Path) -> Result<BTreeMap<String, String>, String> {
 }
 
 /// Reads lines of the form `NAME=value`, as python-dotenv does. Like it, skips all other lines.
+///
+/// The crate `dotenvy` would expand the `$b` in a password such as `a$b`.
 fn parse(mut rest: &str, variable: impl Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     while !rest.is_empty() {
