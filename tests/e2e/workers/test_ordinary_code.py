@@ -22,7 +22,8 @@ DEBTS = {
     "large": ("1000", "2027-01-01T08:00:00.5Z"),
     "credit": ("-200.5", "2027-01-01T04:00:00-05:00"),
 }
-# They call `Billing` through the output of `afdg generate`, and print its number of roles after each change.
+# Programs that change a profile through the output of `afdg generate`, and print its number of roles.
+# TypeScript's `Profile.partial()` has no title, so its message is named after the request's field.
 CALLERS = {
     "python": """
 import sys, afdg, declarations

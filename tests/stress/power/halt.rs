@@ -1,7 +1,7 @@
 //! Halts servers that write to one recording, so that it stays readable when they are killed.
 //!
 //! SIGKILL can end a write halfway. A server that is killed a moment later would append its records to that fragment.
-//! And a server that is stopped between a renaming or a truncation and its record would leave files that contradict the
+//! A server that is stopped between a renaming or a truncation and its record would leave files that contradict the
 //! recording.
 
 use anyhow::Context;
@@ -12,6 +12,8 @@ use rustix::{
 use std::{fs::File, path::Path};
 
 /// Sends SIGSTOP to child processes, and waits until all their threads have stopped or exited. Reaps none of them.
+///
+/// Locks the recording first, which waits for unrecorded renamings and truncations (see `recorder.c`).
 pub fn halt(children: &[u32], recording: &Path) -> anyhow::Result<()> {
     let recording = File::open(recording)?;
     rustix::io::retry_on_intr(|| flock(&recording, FlockOperation::LockExclusive))?;

@@ -96,7 +96,7 @@ pub struct Arguments {
 pub async fn main(arguments: Arguments) -> ExitCode {
     let say = |line: &str| drop(writeln!(std::io::stdout(), "{line}"));
     let report_violation = |run: Run, when: &str, error: &anyhow::Error| {
-        // This prints the servers' logs. The cause follows them, because CI may show only the last lines.
+        // Dropping the grid prints its logs. Print the cause last, because CI may show only the last lines.
         drop(run);
         say(&format!("VIOLATION {when} of seed {}: {error:#}", arguments.seed));
         ExitCode::from(EXIT_VIOLATION)

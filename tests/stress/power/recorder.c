@@ -150,7 +150,7 @@ static void unlock_names(const int *is_locked) {
 #define LOCK_NAMES_IF(condition) \
     __attribute__((cleanup(unlock_names), unused)) int is_locked = (condition) && lock_names()
 
-/* A server that exits because its disk has failed first lets its other threads record their last change. */
+/* At the exit after a disk failure, waits until no other thread holds `names`. Later changes fail. */
 __attribute__((destructor)) static void detach(void) { LOCK_NAMES_IF(fail_errno != 0); }
 
 static int open_at(int folder, const char *path, int flags, mode_t mode) {
