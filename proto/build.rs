@@ -41,6 +41,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".afdg")
         .btree_map(".afdg.internal.v1.Origin")
         .btree_map(".afdg.admin.v1.Snapshot")
+        .btree_map(".afdg.admin.v1.Topic.properties")
+        .btree_map(".afdg.internal.v1.PropertyChanges")
         // Many messages have no origin.
         .boxed(".afdg.internal.v1.Forwarded.origin")
         .extern_path(".google.rpc", "::tonic_types::pb")

@@ -1,6 +1,5 @@
 //! Bearer tokens of clients: static tokens, and JSON web tokens (RFC 7519).
 
-mod download;
 mod key_set;
 mod key_url;
 mod names;
@@ -14,8 +13,9 @@ pub use names::token_line;
 
 use afdg_runtime::{FromFiles, Reloads};
 use afdg_text::{FILE_BYTES_MAX, TextError};
+use afdg_tls::Download;
 use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
-use download::Download;
+use http::{HeaderMap, HeaderValue, header::ACCEPT};
 use key_set::KeySet;
 use names::Names;
 use provider_keys::{Fetch, ProviderKeys};
@@ -151,10 +151,14 @@ impl Keys {
                 keys.map(Self::File)
             }
             KeySource::Url(url) => {
-                let download = Arc::new(Download::new(url));
+                let download = Arc::new(Download::new(url.uri()));
                 let fetch: Fetch = Box::new(move || {
-                    let download = Arc::clone(&download);
-                    Box::pin(async move { download.get().await })
+                    let (download, url) = (Arc::clone(&download), url.clone());
+                    let accept = HeaderValue::from_static("application/jwk-set+json, application/json");
+                    Box::pin(async move {
+                        let body = download.get(url.uri(), HeaderMap::from_iter([(ACCEPT, accept)])).await;
+                        text(&body.map_err(|error| error.to_string())?)
+                    })
                 });
                 Ok(Self::Provider(ProviderKeys::start(fetch, settings, reload)))
             }

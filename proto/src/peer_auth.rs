@@ -137,7 +137,7 @@ fn callers(own: Role, path: &str) -> &'static [Role] {
             "afdg.internal.v1.RegionNode",
             "ListMessages" | "DescribeMessage" | "RetryMessage" | "ListLogLines" | "GetSeries",
         ) => &[Role::Extension],
-        ("afdg.internal.v1.RegionNode", "AcceptRecords") => &[Role::RegionNode],
+        ("afdg.internal.v1.RegionNode", "AcceptRecords" | "FindHiddenValues") => &[Role::RegionNode],
         ("afdg.internal.v1.RegionNode", _) => &[Role::RegionNode, Role::Extension],
         _ => &[],
     }

@@ -17,6 +17,7 @@ pub fn topic_to_wire(topic: &Topic) -> admin::Topic {
         limits,
         options: (topic.options != TopicOptions::default()).then(|| options_to_wire(topic.options)),
         added_partitions: topic.added_partitions,
+        properties: topic.properties.clone(),
     }
 }
 
@@ -27,6 +28,7 @@ pub fn topic_from_wire(wire: admin::Topic) -> Topic {
     Topic {
         options: changed_options(TopicOptions::default(), wire.options.unwrap_or_default()),
         added_partitions: wire.added_partitions,
+        properties: wire.properties,
         ..Topic::new(TopicId(wire.id), wire.name, wire.partitions, limits)
     }
 }

@@ -46,6 +46,10 @@ pub(crate) fn frames() -> Vec<Vec<u8>> {
             Api::IncrementalAlterConfigs => {
                 IncrementalAlterConfigsRequest { resources: resources(), validate_only: true }.into()
             }
+            Api::DescribeTopicPartitions => {
+                let (topics, cursor) = (vec![TopicName::default(); 2], Nullable(Some(Default::default())));
+                DescribeTopicPartitionsRequest { topics, cursor, partitions_max: 1 }.into()
+            }
             _ => api.default_request(),
         };
         api.versions().map(move |version| {

@@ -92,6 +92,7 @@ fn definition_commands() -> impl Iterator<Item = Command> {
         DefinitionChange::Seek { id, generation: 1, start: [(1, 5)].into() },
         DefinitionChange::BeginRebuild { agent_type: name(), after: 1 },
         DefinitionChange::FinishRebuild { agent_type: name(), generation: 1 },
+        DefinitionChange::SetReplayed([(id, [(1, 5)].into())].into()),
         DefinitionChange::Unsubscribe { id },
         DefinitionChange::CreateIndex(index_on("other")),
         DefinitionChange::DropIndex { id: IndexId(4) },
@@ -117,6 +118,7 @@ fn restore_command(id: &str) -> Command {
         revision: 2,
         subscriptions: [(SubscriptionId(1), subscription)].into(),
         indexes: [(IndexId(2), index_on("status"))].into(),
+        ..Definitions::default()
     };
     let topics = Topics { last_id: topic.id, by_name: [(topic.name.clone(), topic)].into() };
     let (actor, reason) = ("ann".to_owned(), "why".to_owned());

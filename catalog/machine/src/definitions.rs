@@ -7,7 +7,7 @@ use afdg_types::{
     indexes::{INDEXES_MAX, Index, TYPE_INDEXES_MAX},
     limits::AGENT_TYPE_BYTES_MAX,
     subscriptions::{SUBSCRIPTIONS_MAX, Subscription, SubscriptionMode},
-    topics::Topics,
+    topics::{Topic, Topics},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -87,6 +87,8 @@ impl Draft {
         if self.definitions.revision == self.first_revision {
             self.next_revision();
         }
+        let Definitions { subscriptions, additions, .. } = &mut self.definitions;
+        additions.replayed.retain(|id, offsets| subscriptions.contains_key(id) && !offsets.is_empty());
         self.definitions
     }
 }
@@ -102,7 +104,7 @@ impl CatalogState {
         ];
         let removed = counts.into_iter().filter(|(_, count)| *count > 0);
         let removed: Vec<_> = removed.map(|(what, count)| format!("; delete its {what}: {count}")).collect();
-        if !removed.is_empty() {
+        if draft.definitions != *self.definitions {
             self.definitions = Arc::new(draft.finish());
         }
         removed.concat()
@@ -117,9 +119,23 @@ impl CatalogState {
     }
 }
 
+/// Notes the subscriptions of a deleted topic that are not running, so that a new topic with its name does not resume them.
+pub(crate) fn keep_pauses(definitions: &mut Definitions, topic: &Topic) {
+    let Definitions { subscriptions, additions, .. } = definitions;
+    for halted in
+        subscriptions.values().filter(|one| one.topic == topic.id && one.mode != SubscriptionMode::Running)
+    {
+        // Notes stay if their topic never returns.
+        if additions.paused.len() >= SUBSCRIPTIONS_MAX {
+            additions.paused.pop_first();
+        }
+        additions.paused.insert((halted.agent_type.clone(), topic.name.clone()));
+    }
+}
+
 /// Returns the first definition that breaks an invariant. The types need not exist, because a restore may precede them.
 pub(crate) fn find_broken(definitions: &Definitions, topics: &Topics) -> Option<String> {
-    let Definitions { revision, subscriptions, indexes } = definitions;
+    let Definitions { revision, subscriptions, indexes, additions: _ } = definitions;
     if subscriptions.len() > SUBSCRIPTIONS_MAX || indexes.len() > INDEXES_MAX {
         return Some(format!("{} subscriptions and {} indexes", subscriptions.len(), indexes.len()));
     }

@@ -29,9 +29,9 @@ mod topic_additions;
 
 pub use command::{
     AddRegions, AdminAction, AssignSlots, BackedUp, CancelChanges, ChangeDefinitions, ChangePause,
-    ChangeRules, ChangeTopics, Command, DissolveRegions, DrainNode, EndMove, EndRecovery, EndShift,
-    FIRST_FORMAT_VERSION, FindRegions, ForgetNode, FormCluster, InterruptShift, KeepRegions, ManyAction,
-    MergeRegion, NoteCrash, NoteProgress, OptionsChange, PauseChange, PlacePerNode, PlaceRegions,
+    ChangeProperties, ChangeRules, ChangeTopics, Command, DissolveRegions, DrainNode, EndMove, EndRecovery,
+    EndShift, FIRST_FORMAT_VERSION, FindRegions, ForgetNode, FormCluster, InterruptShift, KeepRegions,
+    ManyAction, MergeRegion, NoteCrash, NoteProgress, OptionsChange, PauseChange, PlacePerNode, PlaceRegions,
     PreferLeaders, PutServer, RaiseFormat, Rebuild, RecordAction, RecoverRegion, RegionReady, RegisterNode,
     RemoveRegion, RemoveServer, RemoveType, RepairSlots, RequestedBy, RestoreDefinitions, Revival,
     RuleChange, SetClusterSettings, SetNodeState, SetNodeVersions, SetTypeLimits, SplitRegion, StartMove,

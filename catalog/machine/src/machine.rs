@@ -106,6 +106,7 @@ impl CatalogState {
             Command::RestoreDefinitions(command) => command.apply(&mut next, index),
             Command::InterruptShift(command) => command.apply(&mut next, index),
             Command::CancelChanges(command) => command.apply(&mut next, index),
+            Command::ChangeProperties(command) => command.apply(&mut next, index),
         }?;
         next.interrupted.retain(|number| next.shifts.iter().any(|shift| shift.number == *number));
         let new_types =

@@ -20,7 +20,9 @@
 //! | `rules` | the access rules; absent until the first one |
 //! | `topics` | the topics and their latest changes; absent until the first topic |
 //! | `topic-additions` | the options and added partitions of both; absent while all have the defaults |
+//! | `topic-properties` | the properties that Kafka clients have set on topics; absent until the first one |
 //! | `definitions` | the subscriptions and indexes; absent until the first one |
+//! | `definition-additions` | the offsets that rebuilds replay, and pauses without a topic; absent until the first one |
 //! | `restored-backup` | id of the backup whose definitions were restored; absent until then |
 //! | `holds` | pauses and crashes; absent until the first one |
 //! | `audit/` and the record's index (u64 BE) | one audit record |
@@ -54,7 +56,9 @@ const SETTINGS: &[u8] = b"settings";
 const RULES: &[u8] = b"rules";
 const TOPICS: &[u8] = b"topics";
 const TOPIC_ADDITIONS: &[u8] = b"topic-additions";
+const TOPIC_PROPERTIES: &[u8] = b"topic-properties";
 const DEFINITIONS: &[u8] = b"definitions";
+const DEFINITION_ADDITIONS: &[u8] = b"definition-additions";
 const RESTORED_BACKUP: &[u8] = b"restored-backup";
 const HOLDS: &[u8] = b"holds";
 const AUDIT: &[u8] = b"audit/";
@@ -148,9 +152,15 @@ fn store_topics(old: &CatalogState, new: &CatalogState, rows: &mut dyn RowsMut) 
         } else if additions != topic_additions(old) {
             rows.delete(Bytes::from_static(TOPIC_ADDITIONS));
         }
+        if topic_properties(old) != topic_properties(new) {
+            rows.put(Bytes::from_static(TOPIC_PROPERTIES), encode(&topic_properties(new))?);
+        }
     }
     if old.definitions != new.definitions {
         rows.put(Bytes::from_static(DEFINITIONS), encode(&new.definitions)?);
+    }
+    if old.definitions.additions != new.definitions.additions {
+        rows.put(Bytes::from_static(DEFINITION_ADDITIONS), encode(&new.definitions.additions)?);
     }
     if old.restored_backup != new.restored_backup {
         rows.put(Bytes::from_static(RESTORED_BACKUP), encode(&new.restored_backup)?);
@@ -207,24 +217,44 @@ pub(crate) fn load(rows: &dyn Rows) -> Result<CatalogState, RowsError> {
     if let Some(row) = rows.get(RULES)? {
         state.rules = decode(RULES, &row)?;
     }
-    if let Some(row) = rows.get(TOPICS)? {
-        (state.topics, state.topic_changes) = decode(TOPICS, &row)?;
-    }
-    if let Some(row) = rows.get(TOPIC_ADDITIONS)? {
-        set_topic_additions(&mut state, decode(TOPIC_ADDITIONS, &row)?);
-    }
-    if let Some(row) = rows.get(DEFINITIONS)? {
-        state.definitions = decode(DEFINITIONS, &row)?;
-    }
-    if let Some(row) = rows.get(RESTORED_BACKUP)? {
-        state.restored_backup = decode(RESTORED_BACKUP, &row)?;
-    }
+    load_topics(&mut state, rows)?;
     if let Some(row) = rows.get(HOLDS)? {
         state.holds = decode(HOLDS, &row)?;
     }
     scan(rows, AUDIT, |record: AuditRecord| state.audit.push_back(record))?;
     state.validate().map_err(|broken| RowsError(broken.to_string()))?;
     Ok(state)
+}
+
+/// Reads the rows of topics, subscriptions and indexes.
+fn load_topics(state: &mut CatalogState, rows: &dyn Rows) -> Result<(), RowsError> {
+    if let Some(row) = rows.get(TOPICS)? {
+        (state.topics, state.topic_changes) = decode(TOPICS, &row)?;
+    }
+    if let Some(row) = rows.get(TOPIC_ADDITIONS)? {
+        set_topic_additions(state, decode(TOPIC_ADDITIONS, &row)?);
+    }
+    if let Some(row) = rows.get(TOPIC_PROPERTIES)? {
+        let mut properties: BTreeMap<TopicId, _> = decode(TOPIC_PROPERTIES, &row)?;
+        for topic in Arc::make_mut(&mut state.topics).by_name.values_mut() {
+            topic.properties = properties.remove(&topic.id).unwrap_or_default();
+        }
+    }
+    if let Some(row) = rows.get(DEFINITIONS)? {
+        state.definitions = decode(DEFINITIONS, &row)?;
+    }
+    if let Some(row) = rows.get(DEFINITION_ADDITIONS)? {
+        Arc::make_mut(&mut state.definitions).additions = decode(DEFINITION_ADDITIONS, &row)?;
+    }
+    if let Some(row) = rows.get(RESTORED_BACKUP)? {
+        state.restored_backup = decode(RESTORED_BACKUP, &row)?;
+    }
+    Ok(())
+}
+
+fn topic_properties(state: &CatalogState) -> BTreeMap<TopicId, &BTreeMap<String, String>> {
+    let topics = state.topics.by_name.values().filter(|topic| !topic.properties.is_empty());
+    topics.map(|topic| (topic.id, &topic.properties)).collect()
 }
 
 fn topic_additions(state: &CatalogState) -> AdditionsRow {

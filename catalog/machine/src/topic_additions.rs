@@ -20,8 +20,9 @@ pub struct TopicAdditions {
 impl TopicAdditions {
     /// Returns `None` if the topic has the defaults.
     pub(crate) fn of(topic: &Topic) -> Option<Self> {
-        // Names every field, so that a new one can't be forgotten.
-        let Topic { id: _, name: _, partitions: _, limits: _, options, added_partitions } = *topic;
+        // Names every field, so that a new one can't be forgotten. The properties have a row and a command of their own.
+        let Topic { id: _, name: _, partitions: _, limits: _, options, added_partitions, properties: _ } =
+            *topic;
         Some(Self { options, added_partitions }).filter(|additions| *additions != Self::default())
     }
 

@@ -2,20 +2,22 @@
 
 use super::Core;
 use crate::table::definitions_to_wire;
-use afdg_catalog_machine::{CatalogState, ChangeTopics, Command, OptionsChange, Reply, TopicChange};
+use afdg_catalog_machine::{
+    CatalogState, ChangeProperties, ChangeTopics, Command, OptionsChange, Reply, TopicChange,
+};
 use afdg_proto::{
     pb::{
         admin,
         internal::{
-            ChangeTopicsRequest, ChangeTopicsResponse, ReadTopicsRequest, ReadTopicsResponse,
-            change_topics_request::Change,
+            ChangeTopicsRequest, ChangeTopicsResponse, PropertyChanges, ReadTopicsRequest,
+            ReadTopicsResponse, change_topics_request::Change,
         },
     },
     topics::{cleanup_from_wire, topic_from_wire, topic_to_wire, topics_from_wire, topics_to_wire},
 };
 use afdg_runtime::Clock;
 use afdg_types::{
-    Feature, GridError,
+    Feature, GridError, TopicId,
     topics::{TOPIC_PARTITIONS_MAX, Topic},
 };
 use bytes::Bytes;
@@ -26,22 +28,34 @@ impl Core {
         request: ChangeTopicsRequest,
     ) -> Result<ChangeTopicsResponse, GridError> {
         let ChangeTopicsRequest { actor, reason, request_id, change } = request;
-        let mut change =
-            match change.ok_or_else(|| GridError::malformed("change", "the request changes no topic"))? {
-                Change::Create(topic) => {
-                    let options = options_change(topic.options.unwrap_or_default());
-                    let Topic { name, partitions, limits, .. } = topic_from_wire(topic);
-                    TopicChange::create(name, partitions, limits, options)
-                }
-                Change::Update(topic) => {
-                    let options = options_change(topic.options.unwrap_or_default());
-                    let Topic { name, partitions, limits, .. } = topic_from_wire(topic);
-                    TopicChange::update(name, partitions, limits, options)
-                }
-                Change::Delete(name) => TopicChange::Delete { name },
-                Change::Restore(topics) => TopicChange::restore(topics_from_wire(topics)?),
-                Change::RestoreAll(backup) => return self.restore_definitions(backup, actor, reason).await,
-            };
+        let mut change = match change
+            .ok_or_else(|| GridError::malformed("change", "the request changes no topic"))?
+        {
+            Change::Create(topic) => {
+                let options = options_change(topic.options.unwrap_or_default());
+                let Topic { name, partitions, limits, .. } = topic_from_wire(topic);
+                TopicChange::create(name, partitions, limits, options)
+            }
+            Change::Update(topic) => {
+                let options = options_change(topic.options.unwrap_or_default());
+                let Topic { name, partitions, limits, .. } = topic_from_wire(topic);
+                TopicChange::update(name, partitions, limits, options)
+            }
+            Change::Delete(name) => TopicChange::Delete { name },
+            Change::Restore(topics) => TopicChange::restore(topics_from_wire(topics)?),
+            Change::Properties(PropertyChanges { topic, set, removed }) => {
+                let set = set.into_iter().map(|(name, value)| (name, Some(value)));
+                let changes = removed.into_iter().map(|name| (name, None)).chain(set).collect();
+                let (topics, at_ms) = ([(TopicId(topic), changes)].into(), self.clock.now_ms());
+                self.confirm_lead().await?;
+                self.propose(&Command::ChangeProperties(ChangeProperties { actor, reason, topics, at_ms }))
+                    .await?;
+                let state = self.state();
+                let topic = Some(topic_to_wire(state.topics.with_id(TopicId(topic))?));
+                return Ok(ChangeTopicsResponse { topic, epoch: state.epoch.0 });
+            }
+            Change::RestoreAll(backup) => return self.restore_definitions(backup, actor, reason).await,
+        };
         self.confirm_lead().await?;
         if let TopicChange::Create { partitions: partitions @ 0, .. }
         | TopicChange::CreateWithOptions { partitions: partitions @ 0, .. } = &mut change

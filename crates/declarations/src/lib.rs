@@ -16,4 +16,4 @@ mod subscriber;
 pub use declarations::{Declarations, DeclaredTopic};
 pub use error::DeclarationError;
 pub use record::{Header, Record};
-pub use subscriber::{Route, Subscriber};
+pub use subscriber::{Route, Schemas, Subscriber};

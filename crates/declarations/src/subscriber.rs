@@ -1,14 +1,14 @@
 //! The methods of one agent type that subscribe to one topic.
 
 use crate::{
-    DeclarationError, Record,
+    DeclarationError, Record, json,
     options::{self, Method, SubscribeOptions},
     request::{Format, Request},
 };
 use afdg_types::{
     AgentRef,
     limits::MESSAGE_BYTES_MAX,
-    topics::{MESSAGE_HEADER, check_topic_name},
+    topics::{MESSAGE_HEADER, check_topic_name, schema_frame},
 };
 use bytes::Bytes;
 use prost::Message;
@@ -43,6 +43,30 @@ pub enum Route {
         agent: AgentRef,
         error: String,
     },
+}
+
+/// Decodes the keys and values that have the framing of a schema registry.
+pub trait Schemas {
+    /// Returns the full name of the value's message or record, if it has one, and the value as JSON.
+    fn decode_value(&self, framed: &[u8]) -> Result<(Option<String>, Bytes), String>;
+
+    /// Returns the text that a key stands for.
+    fn decode_key(&self, framed: &[u8]) -> Result<String, String>;
+}
+
+/// Decodes only JSON, which needs no schema.
+struct WithoutRegistry;
+
+impl Schemas for WithoutRegistry {
+    fn decode_value(&self, framed: &[u8]) -> Result<(Option<String>, Bytes), String> {
+        let payload =
+            schema_frame(framed).map(|(_, payload)| payload).filter(|payload| json::is_object(payload));
+        Ok((None, Bytes::copy_from_slice(payload.ok_or("no schema registry is set")?)))
+    }
+
+    fn decode_key(&self, framed: &[u8]) -> Result<String, String> {
+        String::from_utf8(self.decode_value(framed)?.1.into()).map_err(|error| error.to_string())
+    }
 }
 
 #[derive(Debug)]
@@ -120,11 +144,17 @@ impl Subscriber {
 
     /// Returns the destination of a record. The same record always gets the same route, with the same bytes.
     pub fn route(&self, record: &Record) -> Route {
-        self.0.route(record).unwrap_or_else(|mut error| {
+        self.route_with(record, &WithoutRegistry)
+    }
+
+    /// Like [`Self::route`], with the schemas of a registry.
+    pub fn route_with(&self, record: &Record, schemas: &dyn Schemas) -> Route {
+        self.0.route(record, schemas).unwrap_or_else(|mut error| {
             if let Some((end, _)) = error.char_indices().nth(ERROR_CHARS_MAX) {
                 error.replace_range(end.., "…");
             }
-            let agent = self.0.agent_of_key(record).unwrap_or_else(|_| self.0.placeholder(record.partition));
+            let agent =
+                self.0.agent_of_key(record, schemas).unwrap_or_else(|_| self.0.placeholder(record.partition));
             Route::Undecodable { agent, error }
         })
     }
@@ -200,12 +230,13 @@ impl Rules {
         Ok(())
     }
 
-    fn route(&self, record: &Record) -> Result<Route, String> {
-        let (method, agent, request) = match (self.select(record), &record.value, &self.raw) {
-            (Some((method, request, format)), Some(value), _) if !is_json_null(value, format) => {
-                let (key, bytes) = request.decode(value, format)?;
+    fn route(&self, record: &Record, schemas: &dyn Schemas) -> Result<Route, String> {
+        let (method, agent, request) = match (self.select(record, schemas)?, &self.raw) {
+            (Some((index, format, value)), _) if !is_json_null(&value, format) => {
+                let (method, request) = &self.typed[index];
+                let (key, bytes) = request.decode(&value, format)?;
                 if key.is_empty() {
-                    let agent = self.agent_of_key(record)?;
+                    let agent = self.agent_of_key(record, schemas)?;
                     let bytes = request.with_key(bytes, agent.key());
                     (method, agent, bytes)
                 } else {
@@ -217,8 +248,8 @@ impl Rules {
                     )
                 }
             }
-            (_, _, Some(method)) => (method, self.agent_of_key(record)?, record.encode_to_vec().into()),
-            (_, _, None) => return Ok(Route::Skip),
+            (_, Some(method)) => (method, self.agent_of_key(record, schemas)?, record.encode_to_vec().into()),
+            (_, None) => return Ok(Route::Skip),
         };
         if request.len() > MESSAGE_BYTES_MAX {
             let bytes = request.len();
@@ -227,20 +258,40 @@ impl Rules {
         Ok(Route::Deliver { agent, method: method.clone(), request, identity: self.identity(record) })
     }
 
-    /// Returns the method that decodes the record's value.
-    fn select(&self, record: &Record) -> Option<(&String, &Request, Format)> {
-        let ((method, request), format) = match record.header(MESSAGE_HEADER) {
-            None | Some([]) => self.unnamed.map(|(index, format)| (&self.typed[index], format))?,
-            Some(name) => {
-                (self.typed.iter().find(|(_, request)| request.name().as_bytes() == name)?, Format::Protobuf)
+    /// Returns the index of the method that decodes the record's value, and the value with its format.
+    fn select(
+        &self,
+        record: &Record,
+        schemas: &dyn Schemas,
+    ) -> Result<Option<(usize, Format, Bytes)>, String> {
+        let Some(value) = record.value.as_ref().filter(|_| !self.typed.is_empty()) else { return Ok(None) };
+        let named =
+            |name: &[u8]| self.typed.iter().position(|(_, request)| request.name().as_bytes() == name);
+        if let Some(name @ [_, ..]) = record.header(MESSAGE_HEADER) {
+            return Ok(named(name).map(|index| (index, Format::Protobuf, value.clone())));
+        }
+        if schema_frame(value).is_none() {
+            return Ok(self.unnamed.map(|(index, format)| (index, format, value.clone())));
+        }
+        // The writer's numbers of fields are not the subscriber's, so the value goes by its names, as JSON.
+        match schemas.decode_value(value) {
+            Ok((name, json)) => {
+                let index =
+                    name.and_then(|name| named(name.as_bytes())).or(self.unnamed.map(|(index, _)| index));
+                Ok(index.map(|index| (index, Format::Json, json)))
             }
-        };
-        Some((method, request, format))
+            Err(_) if self.unnamed.is_none() && self.raw.is_some() => Ok(None),
+            Err(error) => Err(format!("the value has the framing of a schema registry, but {error}")),
+        }
     }
 
-    fn agent_of_key(&self, record: &Record) -> Result<AgentRef, String> {
+    fn agent_of_key(&self, record: &Record, schemas: &dyn Schemas) -> Result<AgentRef, String> {
         let fix = "publish records with the agent's key, or make one of their fields the subscription's key";
         let key = record.key.as_deref().ok_or_else(|| format!("the record has no key; {fix}"))?;
+        let decoded = schema_frame(key).map(|_| schemas.decode_key(key)).transpose();
+        let decoded =
+            decoded.map_err(|error| format!("the key has the framing of a schema registry, but {error}"))?;
+        let key = decoded.as_ref().map_or(key, String::as_bytes);
         let key = std::str::from_utf8(key).map_err(|_| format!("the record's key is not UTF-8; {fix}"))?;
         AgentRef::new(self.subscription.agent_type(), key)
             .map_err(|error| format!("the record's key selects no agent: {error}; {fix}"))

@@ -57,6 +57,8 @@ pub const ZONE_FILE: &str = "AFDG_ZONE_FILE";
 pub const ACCEPT_OLDER_DATA: &str = "AFDG_ACCEPT_OLDER_DATA";
 /// Lets a region node start although a new version of an agent type is incompatible with the grid.
 pub const ACCEPT_INCOMPATIBLE_TYPES: &str = "AFDG_ACCEPT_INCOMPATIBLE_TYPES";
+/// URL of the schema registry with which subscriptions decode records. It may contain a user and a password.
+pub const SCHEMA_REGISTRY: &str = "AFDG_SCHEMA_REGISTRY";
 /// Number of worker processes for each file with agents in Python or TypeScript.
 pub const WORKERS: &str = "AFDG_WORKERS";
 /// Memory of a worker in MiB, above which the worker is replaced.
@@ -72,13 +74,13 @@ pub const TEST_FORMAT_VERSION: &str = "AFDG_TEST_FORMAT_VERSION";
 pub const CARGO_MANIFEST_DIR: &str = "CARGO_MANIFEST_DIR";
 
 /// The variables that a server does not pass on to its workers.
-pub const SECRETS: [&str; 4] = [PEER_TOKEN, PEER_TOKEN_ACCEPTED, METRICS_TOKEN, TOKENS];
+pub const SECRETS: [&str; 5] = [PEER_TOKEN, PEER_TOKEN_ACCEPTED, METRICS_TOKEN, TOKENS, SCHEMA_REGISTRY];
 
 /// The common prefix of all variables.
 const PREFIX: &str = "AFDG_";
 /// The variables above, those that commands read (`cli/src/environment.rs`), and those that name programs for workers and
 /// for the SDKs' tests.
-const KNOWN: [&str; 41] = [
+const KNOWN: [&str; 42] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
@@ -108,6 +110,7 @@ const KNOWN: [&str; 41] = [
     FAIL_POINTS,
     ACCEPT_INCOMPATIBLE_TYPES,
     TEST_FORMAT_VERSION,
+    SCHEMA_REGISTRY,
     WORKERS,
     WORKER_MEMORY_MIB,
     WORKER_HANG_MS,

@@ -34,6 +34,8 @@ pub struct ProcessSettings {
     pub health_listen: Option<String>,
     /// `None` lets everyone who reaches `health_listen` read the metrics.
     pub metrics_token: Option<MetricsToken>,
+    /// Only region nodes have one. See [`World::schema_registry`].
+    pub schema_registry: Option<String>,
     pub protection: Protection,
     pub traces: TraceSettings,
 }
@@ -72,6 +74,7 @@ impl ProcessSettings {
             json_logs,
             health_listen,
             metrics_token,
+            schema_registry: None,
             protection,
             traces: file.traces.resolve(role, settings)?,
         })
@@ -81,7 +84,8 @@ impl ProcessSettings {
     pub fn world(&self, role: Role) -> Result<World, SettingsError> {
         #[cfg(feature = "mimalloc")]
         crate::allocator::return_memory_sooner();
-        Ok(World { metrics_token: self.metrics_token.clone(), ..self.protection.world(role)? })
+        let (metrics_token, schema_registry) = (self.metrics_token.clone(), self.schema_registry.clone());
+        Ok(World { metrics_token, schema_registry, ..self.protection.world(role)? })
     }
 
     /// Starts logging to standard error. Warns of unknown environment variables.

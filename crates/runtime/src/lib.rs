@@ -76,6 +76,8 @@ pub struct World {
     pub reloads: Reloads,
     /// `None` lets everyone read the metrics.
     pub metrics_token: Option<MetricsToken>,
+    /// The URL of the schema registry for subscriptions, which may contain a password.
+    pub schema_registry: Option<String>,
     /// Returns the resident memory of the process, or 0 if it is unknown.
     pub memory_bytes: fn() -> u64,
 }
@@ -94,6 +96,7 @@ impl World {
             refusals: Refusals::default(),
             reloads: Reloads::default(),
             metrics_token: None,
+            schema_registry: None,
             memory_bytes: || resident_bytes("self"),
         }
     }

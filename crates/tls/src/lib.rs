@@ -1,7 +1,7 @@
 //! TLS for all connections of AFDG's servers.
 //!
 //! [`TlsNet`] wraps the system's sockets. Servers use it like plain sockets and learn from [`afdg_types::Remote`] who
-//! is at the other end.
+//! is at the other end. [`Download`] reads documents from outside servers.
 //!
 //! # Names
 //!
@@ -26,6 +26,7 @@
 //! closed if the other end is no longer trusted.
 
 mod certificate;
+mod download;
 mod folder;
 mod listener;
 mod material;
@@ -33,5 +34,6 @@ mod net;
 mod trust;
 
 pub use certificate::{Certificate, certificate_of_key, revoked, server_name};
+pub use download::{Download, DownloadError, is_protected};
 pub use folder::{CA, CERTIFICATE, KEY, REVOKED, TlsError};
 pub use net::{Clients, Folders, TlsNet};

@@ -8,12 +8,14 @@ use crate::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest id of a backup.
 pub const BACKUP_ID_BYTES_MAX: usize = 128;
 /// First byte of encoded definitions.
 const VERSION: u8 = 1;
+/// The same if [`Additions`] follow.
+const VERSION_WITH_ADDITIONS: u8 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definitions {
@@ -22,6 +24,19 @@ pub struct Definitions {
     pub revision: u64,
     pub subscriptions: BTreeMap<SubscriptionId, Subscription>,
     pub indexes: BTreeMap<IndexId, Index>,
+    #[serde(skip)]
+    pub additions: Additions,
+}
+
+/// For each subscription and partition, the offset below which records have had their effects before a rebuild.
+pub type Replayed = BTreeMap<SubscriptionId, BTreeMap<u32, u64>>;
+
+/// What format version 15 has added. It is stored apart, so that earlier commands and rows keep their bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Additions {
+    pub replayed: Replayed,
+    /// The agent types and topic names of subscriptions that were not running when their topic was deleted.
+    pub paused: BTreeSet<(String, String)>,
 }
 
 impl Definitions {
@@ -43,17 +58,30 @@ impl Definitions {
         all.filter(move |(_, index)| index.agent_type == agent_type)
     }
 
+    /// Returns the offset below which a subscription's records are replayed without their sends and publications.
+    pub fn replayed_until(&self, id: SubscriptionId, partition: u32) -> u64 {
+        self.additions.replayed.get(&id).and_then(|offsets| offsets.get(&partition)).copied().unwrap_or(0)
+    }
+
     /// Returns the bytes for routing tables and backups.
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
-        encoding::encode(VERSION, self)
+        if self.additions == Additions::default() {
+            return encoding::encode(VERSION, self);
+        }
+        encoding::encode(VERSION_WITH_ADDITIONS, &(self, &self.additions))
     }
 
     /// The inverse of [`Definitions::encode`]. No bytes stand for a cluster that never had any.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        if bytes.is_empty() {
-            return Ok(Self::default());
+        let what = "the subscriptions and indexes";
+        match bytes.first() {
+            None => Ok(Self::default()),
+            Some(&VERSION_WITH_ADDITIONS) => {
+                let (definitions, additions) = encoding::decode(VERSION_WITH_ADDITIONS, what, bytes)?;
+                Ok(Self { additions, ..definitions })
+            }
+            Some(_) => encoding::decode(VERSION, what, bytes),
         }
-        encoding::decode(VERSION, "the subscriptions and indexes", bytes)
     }
 }
 
@@ -95,9 +123,18 @@ pub enum DefinitionChange {
     DropIndex {
         id: IndexId,
     },
+    /// Replaces the replayed offsets of these subscriptions. Precedes a rebuild or a seek, which leave them as they are.
+    SetReplayed(Replayed),
 }
 
 impl DefinitionChange {
+    /// Returns the format version that the cluster needs before this change may be proposed.
+    pub fn format_version(&self) -> u32 {
+        let feature =
+            if matches!(self, Self::SetReplayed(_)) { Feature::Replays } else { Feature::Definitions };
+        feature.version()
+    }
+
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
         encoding::encode(VERSION, self)
     }
@@ -136,6 +173,7 @@ mod tests {
                 revision: 9,
                 subscriptions: [(SubscriptionId(2), subscription)].into(),
                 indexes: [(IndexId(7), index)].into(),
+                additions: Additions::default(),
             };
             let stored: [u8; 21] =
                 [1, 9, 1, 2, 1, b'A', 3, 4, 1, 5, 6, number, 1, 7, 1, b'A', 1, b'e', 1, 1, b'f'];
@@ -144,5 +182,16 @@ mod tests {
             assert!(Definitions::decode(&stored[..20]).is_err());
         }
         assert_eq!(Definitions::decode(&[]), Ok(Definitions::default()));
+    }
+
+    #[test]
+    fn stored_bytes_with_additions_never_change() {
+        let (replayed, paused) =
+            ([(SubscriptionId(2), [(3, 4)].into())].into(), [("A".into(), "t".into())].into());
+        let definitions =
+            Definitions { revision: 9, additions: Additions { replayed, paused }, ..Default::default() };
+        let stored = [2, 9, 0, 0, 1, 2, 1, 3, 4, 1, 1, b'A', 1, b't'];
+        assert_eq!(definitions.encode().unwrap(), stored[..]);
+        assert_eq!(Definitions::decode(&stored), Ok(definitions));
     }
 }

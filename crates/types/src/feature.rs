@@ -45,6 +45,14 @@ pub enum Feature {
     CarriedEntries,
     /// Cancelling moves, splits and merges, and interrupting their shifts.
     Cancellations,
+    /// The removal of some tombstones, while others stay.
+    ChosenTombstones,
+    /// Records that a rebuild replays without their sends and publications.
+    Replays,
+    /// The pause of a subscription outlasts its topic.
+    LastingPauses,
+    /// The properties that Kafka clients have set on a topic.
+    TopicProperties,
 }
 
 impl Feature {
@@ -68,6 +76,7 @@ impl Feature {
             Self::Workflows => 12,
             Self::Provenance => 13,
             Self::CarriedEntries | Self::Cancellations => 14,
+            Self::ChosenTombstones | Self::Replays | Self::LastingPauses | Self::TopicProperties => 15,
         }
     }
 

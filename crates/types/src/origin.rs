@@ -3,6 +3,7 @@
 use crate::{
     GridError, TraceContext,
     limits::{IDENTITY_BYTES_MAX, METADATA_BYTES_MAX, METADATA_ENTRIES_MAX},
+    subscriptions::REPLAY_METADATA,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
@@ -77,6 +78,21 @@ impl Origin {
     /// Returns the same origin for a message that begins a new trace, with a link to the current span.
     pub fn with_linked_trace(&self) -> Self {
         self.with_trace(self.trace().map(|trace| TraceContext { is_link: true, ..trace }))
+    }
+
+    /// Returns `true` if a rebuild of this agent type replays the record that has caused the message.
+    pub fn is_replayed_for(&self, agent_type: &str) -> bool {
+        self.metadata().get(REPLAY_METADATA).is_some_and(|rebuilt| rebuilt == agent_type)
+    }
+
+    /// Returns the origin of a timer, a schedule or a wait. It begins a new trace, and is no replay, because the rebuild
+    /// may have deleted the original before it had any effect.
+    pub fn for_later(&self) -> Self {
+        let mut later = self.with_linked_trace();
+        if let Some(parts) = later.0.as_mut().filter(|parts| parts.metadata.contains_key(REPLAY_METADATA)) {
+            Arc::make_mut(parts).metadata.remove(REPLAY_METADATA);
+        }
+        later
     }
 
     /// Returns an upper bound of the encoded size, on the wire and on disk.

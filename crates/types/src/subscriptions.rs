@@ -26,6 +26,8 @@ pub const PARTITION_METADATA: &str = "record:partition";
 pub const OFFSET_METADATA: &str = "record:offset";
 /// The metadata with a record's time, in milliseconds since the Unix epoch.
 pub const TIME_METADATA: &str = "record:time-ms";
+/// The metadata of a record that has had its effects before a rebuild. Its value is the agent type that is rebuilt.
+pub const REPLAY_METADATA: &str = "record:replayed-for";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {

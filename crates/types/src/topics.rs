@@ -79,6 +79,9 @@ pub struct Topic {
     /// agent stay in one partition.
     #[serde(skip)]
     pub added_partitions: u32,
+    /// The properties that Kafka clients have set, as they have written them. They are only reported back.
+    #[serde(skip)]
+    pub properties: BTreeMap<String, String>,
 }
 
 /// Limits for each partition of a topic. `None` means no limit.
@@ -95,7 +98,8 @@ pub struct TopicLimits {
 impl Topic {
     /// Returns a topic with the default options.
     pub fn new(id: TopicId, name: String, partitions: u32, limits: TopicLimits) -> Self {
-        Self { id, name, partitions, limits, options: TopicOptions::default(), added_partitions: 0 }
+        let (options, properties) = Default::default();
+        Self { id, name, partitions, limits, options, added_partitions: 0, properties }
     }
 
     /// Returns the limits that apply. A topic that is only compacted ignores its retention.
@@ -220,6 +224,13 @@ pub fn key_hash(key: &[u8]) -> u32 {
     }
     hash = multiply(hash ^ hash >> 13);
     (hash ^ hash >> 15) & 0x7fff_ffff
+}
+
+/// Returns the schema's id and the payload, if a key or a value has the framing of a schema registry.
+pub fn schema_frame(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (id, payload) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
+    // Registries count from 1. Small binary numbers begin with five zeros.
+    Some((u32::from_be_bytes(*id), payload)).filter(|(id, _)| *id > 0)
 }
 
 /// Checks the name of a topic. The rules are Kafka's.

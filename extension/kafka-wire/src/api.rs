@@ -91,6 +91,8 @@ macro_rules! apis {
 //
 // The range of `Metadata` must not end at 9. librdkafka decodes it into a buffer of four times the response's size, and
 // from 2.3 on, that is too small unless the response has topic ids (ADR 0032).
+//
+// `ConsumerGroupHeartbeat` is only refused. If it is not offered, librdkafka waits for ever without an error.
 apis! {
     Produce = 0, 0..=13, flexible from 9: ProduceRequest => ProduceResponse;
     Fetch = 1, 4..=17, flexible from 12: FetchRequest => FetchResponse;
@@ -111,12 +113,16 @@ apis! {
     DeleteTopics = 20, 1..=6, flexible from 4: DeleteTopicsRequest => DeleteTopicsResponse;
     DeleteRecords = 21, 0..=2, flexible from 2: DeleteRecordsRequest => DeleteRecordsResponse;
     InitProducerId = 22, 0..=5, flexible from 2: InitProducerIdRequest => InitProducerIdResponse;
+    DescribeAcls = 29, 0..=3, flexible from 2: DescribeAclsRequest => DescribeAclsResponse;
     DescribeConfigs = 32, 1..=4, flexible from 4: DescribeConfigsRequest => DescribeConfigsResponse;
     AlterConfigs = 33, 0..=2, flexible from 2: AlterConfigsRequest => AlterConfigsResponse;
+    DescribeLogDirs = 35, 0..=4, flexible from 2: DescribeLogDirsRequest => DescribeLogDirsResponse;
     SaslAuthenticate = 36, 0..=2, flexible from 2: SaslAuthenticateRequest => SaslAuthenticateResponse;
     CreatePartitions = 37, 0..=3, flexible from 2: CreatePartitionsRequest => CreatePartitionsResponse;
     DeleteGroups = 42, 0..=2, flexible from 2: DeleteGroupsRequest => DeleteGroupsResponse;
     IncrementalAlterConfigs = 44, 0..=1, flexible from 1: IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
     OffsetDelete = 47, 0..=0, flexible from 1: OffsetDeleteRequest => OffsetDeleteResponse;
     DescribeCluster = 60, 0..=1, flexible from 0: DescribeClusterRequest => DescribeClusterResponse;
+    ConsumerGroupHeartbeat = 68, 0..=1, flexible from 0: ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse;
+    DescribeTopicPartitions = 75, 0..=0, flexible from 0: DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
 }

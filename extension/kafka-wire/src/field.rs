@@ -80,7 +80,22 @@ impl Field for bool {
     }
 }
 
-/// A type whose encoding begins with a length. Only these types can be null.
+/// A structure that may be null.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Nullable<T>(pub Option<T>);
+
+impl<T: Field> Field for Nullable<T> {
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self((i8::read(reader)? >= 0).then(|| T::read(reader)).transpose()?))
+    }
+
+    fn write(&self, writer: &mut Writer) {
+        self.0.as_ref().map_or(-1_i8, |_| 1).write(writer);
+        self.0.iter().for_each(|value| value.write(writer));
+    }
+}
+
+/// A type whose encoding begins with a length. An `Option` of it is written as the length -1.
 pub trait Sequence: Sized {
     const WIDTH: Width = Width::Long;
 

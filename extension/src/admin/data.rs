@@ -19,9 +19,16 @@ use afdg_region_client::RegionClient;
 use afdg_router::{ask_slot_leader, unknown_type};
 use afdg_types::{CallError, GridError, Reason, RegionId, SLOTS, Slot, topics::is_system_type};
 use bytes::Bytes;
-use std::ops::Range;
+use std::{
+    ops::Range,
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
+
+/// Each timeout doubles the time for the page's next attempt, up to this often.
+const TIMEOUT_DOUBLINGS_MAX: u32 = 4;
 
 pub(crate) struct DataService {
     pub(crate) caller: Caller,
@@ -54,10 +61,19 @@ async fn page(
     caller.router.agent_type(name, until).await?;
     let (slots, from) = remaining(&request)?;
     let (first_slot, end_slot) = (u32::from(slots.start), u32::from(slots.end));
-    let ask = |node: RegionClient, time, region: RegionId| {
+    let timeouts = &AtomicU32::new(0);
+    let ask = |node: RegionClient, time: Duration, region: RegionId| {
+        // A loaded leader may need longer than the usual attempt, and a page that is given up still occupies it.
+        let doublings = timeouts.load(Ordering::Relaxed).min(TIMEOUT_DOUBLINGS_MAX);
+        let (began, time) =
+            (Instant::now(), until.saturating_duration_since(Instant::now()).min(time * (1 << doublings)));
         let (r#type, from) = (name.clone(), from.clone());
         let request = ReadAgentDataRequest { region: region.0, r#type, from, first_slot, end_slot };
-        async move { node.read_agent_data(request, time).await }
+        async move {
+            let result = node.read_agent_data(request, time).await;
+            timeouts.fetch_add((began.elapsed() >= time / 2).into(), Ordering::Relaxed);
+            result
+        }
     };
     let found = match ask_slot_leader(&caller.router, Slot(slots.start), until, ask).await {
         Ok(answered) => answered.answer,

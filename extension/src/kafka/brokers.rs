@@ -83,6 +83,10 @@ impl LiveBrokers<'_> {
         self.choose(&((u128::from(topic.0) << u32::BITS) | u128::from(index)).to_be_bytes())
     }
 
+    pub(super) fn is_led_here(&self, topic: TopicId, index: u32) -> bool {
+        self.leader(topic, index).id == self.own.id
+    }
+
     pub(super) fn coordinator(&self, group: &str) -> &Broker {
         self.choose(group.as_bytes())
     }

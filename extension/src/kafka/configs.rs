@@ -113,7 +113,7 @@ pub(super) fn of_topic(settings: &Settings) -> Vec<DescribedConfig> {
         let (value, default) = (property.value(settings), property.value(&Settings::default()));
         let mut config = with_default(property.name, property.kind, &default);
         config.documentation = property.remark().map(str::to_owned);
-        if value != default {
+        if value != default || property.given(settings).is_some() {
             (config.value, config.source) = (Some(value), SOURCE_TOPIC);
             let (name, value) = (config.name.clone(), config.value.clone());
             config.synonyms.insert(0, ConfigSynonym { name, value, source: SOURCE_TOPIC });
@@ -178,20 +178,24 @@ async fn alter_all<E: Entry>(
             check_once(&twice, &(*resource_type, name.as_str()))?;
             check_alterable(port, who, *resource_type)?;
             check_name(name)?;
-            let old = Settings::of(&administration.topic(name)?);
-            let new = changed(old, configs)?;
+            let topic = administration.topic(name)?;
+            let old = Settings::of(&topic);
+            let new = changed(&old, configs)?;
             administration.check_options(new.options != old.options)?;
             // Some tools set the same values every few minutes, which would fill the audit log.
-            if !validate_only && new != old {
+            if !validate_only && (new.limits, new.options) != (old.limits, old.options) {
                 let request = UpdateTopicRequest {
                     name: name.clone(),
-                    limits: Some(new.limits_since(old)),
-                    options: Some(new.options_since(old)),
+                    limits: Some(new.limits_since(&old)),
+                    options: Some(new.options_since(&old)),
                     actor: actor(header),
                     reason: reason(header),
                     ..Default::default()
                 };
                 port.directory.update(who, request, administration.deadline()?).await?;
+            }
+            if !validate_only {
+                administration.store_properties(who, header, topic, new.given).await?;
             }
             Ok(())
         };
@@ -211,13 +215,12 @@ fn check_alterable(port: &KafkaPort, who: &Who, resource_type: i8) -> Result<(),
     Err(invalid("only the properties of topics can be changed"))
 }
 
-fn changed<E: Entry>(old: Settings, entries: &[E]) -> Result<Settings, Refusal> {
+fn changed<E: Entry>(old: &Settings, entries: &[E]) -> Result<Settings, Refusal> {
     let operations = entries.iter().map(E::parse).collect::<Result<Vec<_>, _>>()?;
     if let Some(name) = repeated(operations.iter().map(|(name, _)| *name)).first() {
         return Err(invalid(format!("the request has the property {name:.80} twice")));
     }
-    let base = if E::IS_INCREMENTAL { old } else { Settings::default() };
-    base.changed(&operations)
+    if E::IS_INCREMENTAL { old.changed(&operations) } else { Settings::default().changed(&operations) }
 }
 
 fn of_broker(port: &KafkaPort) -> Vec<DescribedConfig> {

@@ -82,6 +82,17 @@ pub(super) async fn sync(port: &KafkaPort, who: &Who, request: SyncGroupRequest)
     }
 }
 
+/// Answers a member with `group.protocol=consumer`. Clients treat this error as fatal.
+pub(super) fn refuse_consumer_protocol() -> ConsumerGroupHeartbeatResponse {
+    let error_message =
+        Some("AFDG does not offer group.protocol=consumer; set group.protocol=classic".to_owned());
+    ConsumerGroupHeartbeatResponse {
+        error: ErrorCode::UNSUPPORTED_VERSION,
+        error_message,
+        ..Default::default()
+    }
+}
+
 pub(super) async fn heartbeat(port: &KafkaPort, who: &Who, request: HeartbeatRequest) -> HeartbeatResponse {
     let HeartbeatRequest { group, generation, member_id, instance_id } = request;
     let member = MemberRef { id: member_id, instance: instance_id };

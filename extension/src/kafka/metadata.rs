@@ -1,4 +1,4 @@
-//! `Metadata`, `FindCoordinator` and `DescribeCluster`.
+//! `Metadata`, `DescribeTopicPartitions`, `FindCoordinator` and `DescribeCluster`.
 //!
 //! Leaders and coordinators only tell clients where to connect. Every extension serves all partitions and groups.
 
@@ -19,6 +19,8 @@ use tokio::time::Instant;
 
 /// The first version of `Metadata` whose response can have a topic without a name.
 const NAMELESS_VERSION: i16 = 12;
+/// Maximum number of partitions in a response to `DescribeTopicPartitions`, as in Kafka.
+const PAGE_PARTITIONS_MAX: i32 = 2_000;
 const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
 
@@ -58,6 +60,45 @@ pub(super) async fn metadata(
         topics,
         ..Default::default()
     }
+}
+
+/// Returns a page of the partitions of topics, ordered by name.
+pub(super) async fn describe_partitions(
+    port: &KafkaPort,
+    who: &Who,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    let (cursor, mut room) =
+        (request.cursor.0.unwrap_or_default(), request.partitions_max.clamp(1, PAGE_PARTITIONS_MAX) as usize);
+    let mut names: BTreeSet<_> = request.topics.into_iter().map(|topic| topic.name).collect();
+    if names.is_empty() {
+        names.extend(known_topics(port, who));
+    }
+    let names = names.split_off(&cursor.topic);
+    let (lookup, live) = (Lookup::new(port, who, names.iter().collect()).await, port.brokers.live());
+    let mut response = DescribeTopicPartitionsResponse::default();
+    for topic in names {
+        let TopicMetadata { error, name, id, mut partitions, .. } = match lookup.topic(&topic) {
+            Ok(found) => describe_topic(found, &live),
+            Err(refusal) => missing_topic(Some(topic.clone()), Uuid::ZERO, &refusal),
+        };
+        partitions.retain(|partition| topic != cursor.topic || partition.index >= cursor.index);
+        let next = partitions.get(room).map(|partition| PartitionCursor { topic, index: partition.index });
+        if room > 0 || next.is_none() {
+            let partitions = partitions.into_iter().take(room).map(|partition| {
+                let PartitionMetadata { index, leader_id, replicas, in_sync_replicas, .. } = partition;
+                DescribedPartition { index, leader_id, replicas, in_sync_replicas, ..Default::default() }
+            });
+            let partitions: Vec<_> = partitions.collect();
+            room -= partitions.len();
+            response.topics.push(DescribedTopic { error, name, id, partitions, ..Default::default() });
+        }
+        if next.is_some() {
+            response.next_cursor = Nullable(next);
+            break;
+        }
+    }
+    response
 }
 
 pub(super) fn describe_cluster(

@@ -3,6 +3,7 @@
 //! The port has no state beyond its connections, so any extension serves any client. `connection` receives requests
 //! and sends responses, `session` passes each request to its handler, and `afdg-kafka-wire` encodes the messages.
 
+mod acls;
 mod brokers;
 mod by_name_or_id;
 mod configs;
@@ -13,6 +14,7 @@ mod fetch;
 mod fetch_order;
 mod groups;
 mod limits;
+mod log_dirs;
 mod lookup;
 mod lost_batches;
 mod memory;

@@ -9,7 +9,10 @@ use afdg_types::{
     topic_options::{Cleanup, TopicOptions},
     topics::{BATCH_BYTES_MAX, RETAIN_MS_DEFAULT, Topic, TopicLimits},
 };
+use std::collections::BTreeMap;
 
+/// A longer value is not stored, which bounds the size of routing tables. Only lists of replicas are longer.
+const STORED_VALUE_BYTES_MAX: usize = 64;
 const LONG_MAX: &str = "9223372036854775807";
 const ANY_TIME: &str = "AFDG accepts records with any time";
 const CODECS: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"];
@@ -78,7 +81,7 @@ pub(super) enum Kind {
 #[derive(Clone, Copy)]
 enum Effect {
     Applied(Setting),
-    /// Any value is accepted, and Kafka's default is reported.
+    /// Any value is accepted and reported back.
     Ignored {
         default: &'static str,
     },
@@ -112,27 +115,29 @@ pub(super) enum Operation<'a> {
 }
 
 /// The parts of a topic that properties stand for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Settings {
     pub(super) limits: TopicLimits,
     pub(super) options: TopicOptions,
+    /// See [`Topic::properties`]. Tools compare them with what they have set.
+    pub(super) given: BTreeMap<String, String>,
 }
 
 impl Default for Settings {
     fn default() -> Self {
         let limits = TopicLimits { retain_ms: Some(RETAIN_MS_DEFAULT), retain_bytes: None, bytes_max: None };
-        Self { limits, options: TopicOptions::default() }
+        Self { limits, options: TopicOptions::default(), given: BTreeMap::new() }
     }
 }
 
 impl Settings {
     pub(super) fn of(topic: &Topic) -> Self {
-        Self { limits: topic.limits, options: topic.options }
+        Self { limits: topic.limits, options: topic.options, given: topic.properties.clone() }
     }
 
     /// Returns the settings after the operations on the named properties.
-    pub(super) fn changed(self, operations: &[(&str, Operation)]) -> Result<Self, Refusal> {
-        let mut new = self;
+    pub(super) fn changed(&self, operations: &[(&str, Operation)]) -> Result<Self, Refusal> {
+        let mut new = self.clone();
         for (name, operation) in operations {
             let property = PROPERTIES.iter().find(|property| property.name == *name);
             let applied = property
@@ -140,8 +145,8 @@ impl Settings {
                 .and_then(|property| property.apply(*operation, &mut new));
             applied.map_err(|why| Refusal::new(ErrorCode::INVALID_CONFIG, format!("{name:.80}: {why}")))?;
         }
-        let lags = |settings: Self| (settings.options.compact_after_ms, settings.options.compact_within_ms);
-        let ((min, max), (default_min, default_max)) = (lags(new), lags(Self::default()));
+        let lags = |settings: &Self| (settings.options.compact_after_ms, settings.options.compact_within_ms);
+        let ((min, max), (default_min, default_max)) = (lags(&new), lags(&Self::default()));
         // Kafka's default lags are 0 and unlimited, so a client that sets only one of them expects no conflict.
         if (min, max) != lags(self) && min > max && max != default_max {
             if min != default_min {
@@ -154,7 +159,7 @@ impl Settings {
     }
 
     /// Returns only the limits that differ from `old`, so that a concurrent change of others remains.
-    pub(super) fn limits_since(self, old: Self) -> admin::TopicLimits {
+    pub(super) fn limits_since(&self, old: &Self) -> admin::TopicLimits {
         // In the admin API, 0 stands for no limit.
         let limit = |new: Option<u64>, old: Option<u64>| (new != old).then_some(new.unwrap_or(0));
         admin::TopicLimits {
@@ -165,7 +170,7 @@ impl Settings {
     }
 
     /// Returns only the options that differ from `old`.
-    pub(super) fn options_since(self, old: Self) -> admin::TopicOptions {
+    pub(super) fn options_since(&self, old: &Self) -> admin::TopicOptions {
         fn other<T: PartialEq>(new: Option<T>, old: Option<T>) -> Option<T> {
             if new == old { None } else { new }
         }
@@ -183,10 +188,26 @@ impl Settings {
 
 impl Property {
     pub(super) fn value(&self, settings: &Settings) -> String {
-        match self.effect {
-            Effect::Applied(setting) => setting.read(settings),
-            Effect::Ignored { default: value } | Effect::Fixed { value, .. } => value.to_owned(),
+        match (self.given(settings), self.effect) {
+            (Some(given), _) => given.to_owned(),
+            (None, Effect::Applied(setting)) => setting.read(settings),
+            (None, Effect::Ignored { default: value } | Effect::Fixed { value, .. }) => value.to_owned(),
         }
+    }
+
+    /// Returns the value that a client has set, if it still applies. `afdg topic update` may have changed it.
+    pub(super) fn given<'a>(&self, settings: &'a Settings) -> Option<&'a str> {
+        let given = settings.given.get(self.name)?;
+        let applies = match self.effect {
+            // The value may have been lowered, and producers must see the real limit.
+            Effect::Applied(setting @ Setting::BatchBytesMax) => setting.read(settings) == *given,
+            Effect::Applied(setting) => {
+                let mut written = Settings::default();
+                setting.write(given, &mut written).is_ok() && setting.read(&written) == setting.read(settings)
+            }
+            Effect::Ignored { .. } | Effect::Fixed { .. } => true,
+        };
+        applies.then_some(given)
     }
 
     /// Returns how the property differs from Kafka's, if it does.
@@ -219,7 +240,13 @@ impl Property {
             }
             Effect::Fixed { .. } | Effect::Ignored { .. } => Ok(()),
         });
-        result.map_err(|why| format!("can't be '{value:.80}': {why}"))
+        result.map_err(|why| format!("can't be '{value:.80}': {why}"))?;
+        if matches!(operation, Operation::Reset) || value.len() > STORED_VALUE_BYTES_MAX {
+            settings.given.remove(self.name);
+        } else {
+            settings.given.insert(self.name.to_owned(), value);
+        }
+        Ok(())
     }
 }
 
@@ -252,7 +279,7 @@ impl Kind {
 }
 
 impl Setting {
-    fn read(self, Settings { limits, options }: &Settings) -> String {
+    fn read(self, Settings { limits, options, .. }: &Settings) -> String {
         let limit = |limit: Option<u64>| limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string());
         match self {
             Self::RetainMs => limit(limits.retain_ms),
@@ -272,7 +299,7 @@ impl Setting {
     }
 
     /// `value` has the property's kind.
-    fn write(self, value: &str, Settings { limits, options }: &mut Settings) -> Result<(), String> {
+    fn write(self, value: &str, Settings { limits, options, .. }: &mut Settings) -> Result<(), String> {
         let at_least = |min: i64| {
             let number = value.parse::<i64>().ok().filter(|number| *number >= min);
             number.ok_or_else(|| format!("expected at least {min}"))
@@ -345,8 +372,23 @@ mod tests {
         for settings in [Settings::default(), with(&unusual).unwrap(), with(&[(MAX_LAG, "5")]).unwrap()] {
             let values: Vec<_> = PROPERTIES.iter().map(|one| (one.name, one.value(&settings))).collect();
             let values: Vec<_> = values.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            assert_eq!(with(&values), Some(settings));
+            let again = with(&values).unwrap();
+            assert_eq!((again.limits, again.options), (settings.limits, settings.options));
         }
+    }
+
+    #[test]
+    fn a_given_value_is_reported_as_long_as_it_applies() {
+        let given =
+            [("segment.ms", "5"), ("cleanup.policy", "delete,compact"), ("max.message.bytes", "99999999")];
+        let values = |settings: &Settings| {
+            given.map(|(name, _)| PROPERTIES.iter().find(|one| one.name == name).unwrap().value(settings))
+        };
+        let mut settings = with(&given).unwrap();
+        assert_eq!(values(&settings), ["5", "delete,compact", "1064960"]);
+        settings.options.cleanup = Cleanup::Compact;
+        let settings = settings.changed(&[("segment.ms", Operation::Reset)]).unwrap();
+        assert_eq!(values(&settings), ["604800000", "compact", "1064960"]);
     }
 
     #[test]
@@ -364,9 +406,12 @@ mod tests {
         let old = with(&[("cleanup.policy", "compact"), ("retention.bytes", "9")]).unwrap();
         let operations = [("retention.bytes", Operation::Reset), (MIN_LAG, Operation::Set("0"))];
         let new = old.changed(&operations).unwrap();
-        assert_eq!(new.limits_since(old), admin::TopicLimits { retain_bytes: Some(0), ..Default::default() });
         assert_eq!(
-            new.options_since(old),
+            new.limits_since(&old),
+            admin::TopicLimits { retain_bytes: Some(0), ..Default::default() }
+        );
+        assert_eq!(
+            new.options_since(&old),
             admin::TopicOptions { compact_after_ms: Some(0), ..Default::default() }
         );
     }

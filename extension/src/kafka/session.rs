@@ -1,12 +1,13 @@
 //! The state of one client's connection, and the choice of a handler for each request.
 
 use super::{
-    KafkaPort, configs,
+    KafkaPort, acls, configs,
     delete_records::delete_records,
     errors::Closed,
     fetch::{self, Fetcher},
     groups,
     limits::STRANGER_ELEMENTS_MAX,
+    log_dirs,
     memory::Reservation,
     metadata, offsets,
     produce::{self, Appender, Responses},
@@ -106,6 +107,12 @@ impl<'a> Session<'a> {
             }
             Request::Metadata(request) => metadata::metadata(port, who, header, request).await.into(),
             Request::DescribeCluster(request) => metadata::describe_cluster(port, &request).into(),
+            Request::DescribeTopicPartitions(request) => {
+                metadata::describe_partitions(port, who, request).await.into()
+            }
+            Request::DescribeLogDirs(request) => log_dirs::describe(port, who, request).await.into(),
+            Request::DescribeAcls(request) => acls::describe(port, who, &request).into(),
+            Request::ConsumerGroupHeartbeat(_) => groups::refuse_consumer_protocol().into(),
             Request::FindCoordinator(request) => metadata::find_coordinator(port, who, &request).into(),
             Request::CreateTopics(request) => topics::create(port, who, header, request).await.into(),
             Request::DeleteTopics(request) => topics::delete(port, who, header, request).await.into(),

@@ -9,13 +9,16 @@ use super::{
 };
 use crate::access::Who;
 use afdg_kafka_wire::{ErrorCode, Header, Uuid, messages::*};
-use afdg_proto::pb::admin::{CreateTopicRequest, DeleteTopicRequest, UpdateTopicRequest};
+use afdg_proto::pb::{
+    admin::{CreateTopicRequest, DeleteTopicRequest, UpdateTopicRequest},
+    internal::{ChangeTopicsRequest, PropertyChanges, change_topics_request::Change},
+};
 use afdg_types::{
     Feature, GridError, TopicId,
     topic_options::{TopicOptions, check_options_version},
     topics::{TOPIC_PARTITIONS_MAX, TOPICS_MAX, Topic},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 pub(super) async fn create(
@@ -43,13 +46,14 @@ pub(super) async fn create(
             let request = CreateTopicRequest {
                 name: new.name.clone(),
                 partitions,
-                limits: Some(settings.limits_since(Settings::default())),
-                options: Some(settings.options_since(Settings::default())),
+                limits: Some(settings.limits_since(&Settings::default())),
+                options: Some(settings.options_since(&Settings::default())),
                 actor: actor(header),
                 reason: reason(header),
                 ..Default::default()
             };
             let topic = port.directory.create(who, request, administration.deadline()?).await?;
+            let topic = administration.store_properties(who, header, topic, settings.given).await?;
             Ok(CreatedTopic { id: uuid_of(topic.id), ..describe_created(topic) })
         };
         let created = created.await.map_err(for_admin);
@@ -176,6 +180,25 @@ impl<'a> Administration<'a> {
         }
     }
 
+    /// Replaces the properties that a topic reports back, if the cluster can store them. Returns the changed topic.
+    pub(super) async fn store_properties(
+        &self,
+        who: &Who,
+        header: &Header,
+        topic: Topic,
+        mut set: BTreeMap<String, String>,
+    ) -> Result<Topic, Refusal> {
+        if set == topic.properties || !Feature::TopicProperties.is_in(self.format_version()) {
+            return Ok(topic);
+        }
+        let removed = topic.properties.keys().filter(|name| !set.contains_key(*name)).cloned().collect();
+        set.retain(|name, value| topic.properties.get(name) != Some(value));
+        let change = Some(Change::Properties(PropertyChanges { topic: topic.id.0, set, removed }));
+        let request =
+            ChangeTopicsRequest { actor: actor(header), reason: reason(header), request_id: 0, change };
+        Ok(self.port.directory.change(who, request, self.deadline()?).await?)
+    }
+
     pub(super) fn format_version(&self) -> u32 {
         self.port.router.routes().format_version
     }
@@ -278,7 +301,7 @@ fn predict(
     administration: &Administration,
     name: &str,
     partitions: u32,
-    Settings { limits, options }: Settings,
+    Settings { limits, options, given: properties }: Settings,
 ) -> Result<CreatedTopic, Refusal> {
     administration.check_current()?;
     if administration.topic(name).is_ok() {
@@ -286,7 +309,11 @@ fn predict(
     }
     let partitions =
         if partitions == 0 { configs::default_partitions(administration.port) } else { partitions };
-    Ok(describe_created(Topic { options, ..Topic::new(TopicId(0), name.to_owned(), partitions, limits) }))
+    Ok(describe_created(Topic {
+        options,
+        properties,
+        ..Topic::new(TopicId(0), name.to_owned(), partitions, limits)
+    }))
 }
 
 fn describe_created(topic: Topic) -> CreatedTopic {

@@ -3,11 +3,17 @@
 use super::{
     SubscriptionsService,
     report::{Existing, declared},
+    seek::{not_ready, offsets_of},
     service::{invalid, read_offsets},
 };
 use afdg_proto::pb::admin::{RebuildSubscriptionsRequest, RebuildSubscriptionsResponse};
 use afdg_router::{PartitionData, Start};
-use afdg_types::{GridError, definitions::DefinitionChange, subscriptions::SubscriptionMode};
+use afdg_types::{
+    Feature, GridError,
+    definitions::{DefinitionChange, Replayed},
+    subscriptions::SubscriptionMode,
+};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 impl SubscriptionsService {
@@ -16,7 +22,8 @@ impl SubscriptionsService {
         request: RebuildSubscriptionsRequest,
         until: Instant,
     ) -> Result<RebuildSubscriptionsResponse, GridError> {
-        let RebuildSubscriptionsRequest { r#type: agent_type, generation, dry_run, actor, reason } = request;
+        let RebuildSubscriptionsRequest { r#type: agent_type, generation, dry_run, actor, reason, republish } =
+            request;
         let selected = self.select(&agent_type, "", until).await?;
         let topics = selected.iter().map(|existing| existing.topic.name.clone()).collect();
         let after = selected.iter().map(|existing| existing.subscription.generation).max().unwrap_or(0);
@@ -24,8 +31,18 @@ impl SubscriptionsService {
             0 => self.count_records(&agent_type, &selected, until).await?,
             _ => 0,
         };
+        let can_replay = self.router.routes().has(Feature::Replays);
+        let is_quiet = can_replay && !republish;
         if dry_run {
-            return Ok(RebuildSubscriptionsResponse { generation, topics, records });
+            return Ok(RebuildSubscriptionsResponse { generation, topics, records, is_quiet });
+        }
+        if generation == 0 && can_replay {
+            let replayed = match is_quiet {
+                true => self.pause_at_delivered(&selected, (&actor, &reason), until).await?,
+                false => selected.iter().map(|existing| (existing.id, BTreeMap::new())).collect(),
+            };
+            let change = DefinitionChange::SetReplayed(replayed);
+            self.directory.change_definitions(change, actor.clone(), reason.clone(), until).await?;
         }
         let change = match generation {
             0 => DefinitionChange::BeginRebuild { agent_type: agent_type.clone(), after },
@@ -34,7 +51,48 @@ impl SubscriptionsService {
         let changed = self.directory.change_definitions(change, actor, reason, until).await?;
         let generations =
             changed.subscriptions_of(&agent_type).map(|(_, subscription)| subscription.generation);
-        Ok(RebuildSubscriptionsResponse { generation: generations.max().unwrap_or(0), topics, records })
+        Ok(RebuildSubscriptionsResponse {
+            generation: generations.max().unwrap_or(0),
+            topics,
+            records,
+            is_quiet,
+        })
+    }
+
+    /// Pauses the subscriptions, and returns the offsets below which their records have had their effects.
+    async fn pause_at_delivered(
+        &self,
+        selected: &[Existing],
+        (actor, reason): (&str, &str),
+        until: Instant,
+    ) -> Result<Replayed, GridError> {
+        // An interrupted rebuild has noted the offsets, and has delivered nothing since.
+        if selected.iter().any(|existing| existing.subscription.mode == SubscriptionMode::Rebuilding) {
+            return Ok(Replayed::new());
+        }
+        let pause = DefinitionChange::Pause {
+            ids: selected.iter().map(|existing| existing.id).collect(),
+            pause: true,
+        };
+        let definitions =
+            self.directory.change_definitions(pause, actor.to_owned(), reason.to_owned(), until).await?;
+        let not_begun = |cause| {
+            not_ready(format!(
+                "the subscriptions are paused, but the rebuild has not begun: {cause}; repeat it, or resume them"
+            ))
+        };
+        let progress = self.await_halt(selected, &[], until).await.map_err(not_begun)?;
+        let mut replayed = Replayed::new();
+        for existing in selected {
+            let mut offsets = offsets_of(existing, &progress).map_err(not_begun)?;
+            // An earlier rebuild may not have caught up yet.
+            offsets.retain(|partition, offset| {
+                *offset = definitions.replayed_until(existing.id, *partition).max(*offset);
+                *offset > 0
+            });
+            replayed.insert(existing.id, offsets);
+        }
+        Ok(replayed)
     }
 
     /// Returns the number of offsets that a rebuild delivers. Fails if they would not restore the type's data.

@@ -80,6 +80,13 @@ impl SubscriptionsService {
         }
         if !dry_run {
             let (id, generation) = (existing.id, existing.subscription.generation);
+            if let Some(mut replayed) = self.router.routes().definitions.additions.replayed.get(&id).cloned()
+            {
+                // Where a rebuild has caught up, the records that this seek repeats take their whole effect again.
+                replayed.retain(|partition, end| old.get(partition).is_some_and(|offset| offset < end));
+                let change = DefinitionChange::SetReplayed([(id, replayed)].into());
+                self.directory.change_definitions(change, actor.clone(), reason.clone(), until).await?;
+            }
             let change = DefinitionChange::Seek { id, generation, start: start_after(old, &sought, target) };
             self.directory.change_definitions(change, actor, reason, until).await?;
         }
@@ -89,7 +96,7 @@ impl SubscriptionsService {
     /// Waits until no reader of these subscriptions delivers. The error names a partition that has not halted.
     ///
     /// The `sought` partitions need not halt, so that a seek can end a delivery that never succeeds.
-    async fn await_halt(
+    pub(super) async fn await_halt(
         &self,
         selected: &[Existing],
         sought: &[PartitionId],
@@ -135,7 +142,7 @@ fn check_halted(selected: &[Existing], sought: &[PartitionId], progress: &Progre
 }
 
 /// Returns the offset of the next record of each partition.
-fn offsets_of(existing: &Existing, progress: &Progress) -> Result<BTreeMap<u32, u64>, String> {
+pub(super) fn offsets_of(existing: &Existing, progress: &Progress) -> Result<BTreeMap<u32, u64>, String> {
     let offset_of = |PartitionId { index, slot, .. }| match progress.reader(existing.id, index) {
         Some(reader) => Ok((index, reader.offset)),
         None => {
@@ -162,7 +169,7 @@ fn start_after(
     offsets
 }
 
-fn not_ready(cause: String) -> GridError {
+pub(super) fn not_ready(cause: String) -> GridError {
     GridError::new(Reason::NotReady, cause)
 }
 

@@ -1,7 +1,7 @@
 //! The URL of a key set.
 
 use http::Uri;
-use std::{fmt, net::IpAddr, str::FromStr};
+use std::{fmt, str::FromStr};
 
 /// An HTTP or HTTPS URL with a host and without credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,25 +10,11 @@ pub struct KeyUrl(Uri);
 impl KeyUrl {
     /// Returns `true` if nobody on the network can replace the keys.
     pub(crate) fn is_protected(&self) -> bool {
-        self.uses_tls() || self.is_loopback()
+        afdg_tls::is_protected(&self.0)
     }
 
     pub(super) fn uri(&self) -> &Uri {
         &self.0
-    }
-
-    pub(super) fn uses_tls(&self) -> bool {
-        self.0.scheme_str() == Some("https")
-    }
-
-    /// Returns the host, without the brackets of an IPv6 address.
-    pub(super) fn host(&self) -> &str {
-        self.0.host().unwrap_or_default().trim_matches(['[', ']'])
-    }
-
-    pub(super) fn is_loopback(&self) -> bool {
-        let host = self.host();
-        host.parse().map_or(host.eq_ignore_ascii_case("localhost"), |ip: IpAddr| ip.is_loopback())
     }
 }
 
@@ -36,8 +22,10 @@ impl FromStr for KeyUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let is_valid =
-            |url: &Self| matches!(url.0.scheme_str(), Some("http" | "https")) && !url.host().is_empty();
+        let is_valid = |url: &Self| {
+            matches!(url.0.scheme_str(), Some("http" | "https"))
+                && url.0.host().is_some_and(|host| !host.is_empty())
+        };
         let url = text.parse().ok().map(Self).filter(is_valid);
         let url = url.ok_or("must be a file, or a URL such as https://login.example.com/jwks.json")?;
         if url.0.authority().is_some_and(|authority| authority.as_str().contains('@')) {

@@ -206,7 +206,7 @@ impl TopicDirectory {
     }
 
     /// Does not check access.
-    async fn change(
+    pub(crate) async fn change(
         &self,
         who: &Who,
         mut request: ChangeTopicsRequest,

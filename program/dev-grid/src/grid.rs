@@ -489,7 +489,11 @@ impl Clock for Ahead {
 }
 
 fn world_of(world: &World, options: &DevGridOptions, server: &str) -> World {
-    let mut world = World { reloads: Default::default(), ..world.clone() };
+    let mut world = World {
+        reloads: Default::default(),
+        schema_registry: options.schema_registry.clone(),
+        ..world.clone()
+    };
     if let Some(by_ms) = options.clocks_ahead_ms.get(server).copied() {
         world.clock = Arc::new(Ahead { clock: world.clock, by_ms });
     }

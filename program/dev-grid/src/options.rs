@@ -24,6 +24,8 @@ pub struct DevGridOptions {
     pub kafka: Option<String>,
     /// `host:port` to which Kafka clients are sent after their first request. `None` means `kafka`.
     pub kafka_advertise: Option<String>,
+    /// The valid URL of a schema registry, for subscriptions.
+    pub schema_registry: Option<String>,
     pub size: Size,
     /// The data folder. If it has the data of an earlier grid, the new grid continues with it. `None` creates
     /// a temporary folder.
@@ -58,6 +60,7 @@ impl DevGridOptions {
             http: None,
             kafka: None,
             kafka_advertise: None,
+            schema_registry: None,
             size: Size::default(),
             data: None,
             peer_token: None,

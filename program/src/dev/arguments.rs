@@ -61,6 +61,9 @@ pub struct DevArgs {
     /// Address to which Kafka clients are sent, such as host.docker.internal:9092; its port is the default of --kafka-listen
     #[arg(long, value_name = "HOST:PORT", value_parser = reachable_address)]
     pub(super) kafka_advertise: Option<String>,
+    /// Schema registry with which subscriptions decode records, such as http://127.0.0.1:8081
+    #[arg(long, env = environment::SCHEMA_REGISTRY, hide_env_values = true, value_name = "URL", value_parser = registry_url)]
+    schema_registry: Option<String>,
     #[arg(
         long,
         help = format!("Number of region nodes, up to 16 [default: {}; with files in Python or TypeScript 1]", Size::NODES),
@@ -128,6 +131,7 @@ impl DevArgs {
             }),
             kafka: Some(self.kafka_listen.clone().unwrap_or_else(|| self.kafka_default())),
             kafka_advertise: self.kafka_advertise.clone(),
+            schema_registry: self.schema_registry.clone().filter(|url| !url.is_empty()),
             size: Size { catalogs: self.catalogs, nodes: self.nodes, regions: self.regions },
             data: self.data.clone(),
             peer_token: self.peer_token.clone(),
@@ -166,6 +170,15 @@ fn reachable_address(text: &str) -> Result<String, String> {
     let is_wildcard = text.parse().is_ok_and(|at: SocketAddr| at.ip().is_unspecified());
     let address = address(text).ok().filter(|_| has_port && !is_wildcard && !text.contains(['/', ',']));
     address.ok_or_else(|| "expected a host:port that clients can connect to, such as afdg:9092".to_owned())
+}
+
+/// An empty variable counts as not set.
+fn registry_url(text: &str) -> Result<String, afdg_schemas::InvalidAddress> {
+    if text.is_empty() {
+        Ok(String::new())
+    } else {
+        text.parse::<afdg_schemas::Address>().map(|_| text.to_owned())
+    }
 }
 
 fn host_name(text: &str) -> Result<String, String> {

@@ -13,17 +13,17 @@ use afdg_proto::{
         AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
         CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
         ChangeSnapshotRequest, ChangeSnapshotResponse, DescribeMessageRequest, DescribeMessageResponse,
-        FindMessageRequest, FindMessageResponse, Forwarded, GetActivityRequest, GetProgressRequest,
-        GetProgressResponse, GetSeriesRequest, GetSeriesResponse, InspectAgentRequest, InspectAgentResponse,
-        ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse,
-        ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest, ListMessagesRequest,
-        ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-        OfferLeadershipResponse, ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest,
-        ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest,
-        ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse,
-        RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, ScatterStart, SearchAgentsRequest,
-        SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
-        TransferLeaderResponse,
+        FindHiddenValuesRequest, FindHiddenValuesResponse, FindMessageRequest, FindMessageResponse,
+        Forwarded, GetActivityRequest, GetProgressRequest, GetProgressResponse, GetSeriesRequest,
+        GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
+        ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
+        ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
+        ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, ReadAgentDataRequest,
+        ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest,
+        ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse,
+        RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest,
+        SampleItemsResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
+        SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
     },
     peer_auth::PeerToken,
     status::to_call_error,
@@ -179,6 +179,8 @@ requests! {
     get_progress(GetProgressRequest) -> GetProgressResponse;
     /// Reads the stored items of one region's agents of a type. The node must lead the region.
     read_agent_data(ReadAgentDataRequest) -> ReadAgentDataResponse;
+    /// Looks for values that the tombstones of another partition hide. The node must lead the region.
+    find_hidden_values(FindHiddenValuesRequest) -> FindHiddenValuesResponse;
     /// Lists the unfinished messages of one region. The node must lead the region.
     list_messages(ListMessagesRequest) -> ListMessagesResponse;
     /// Returns one message with its timeline, if the region knows it. The node must lead the region.

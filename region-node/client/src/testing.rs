@@ -8,17 +8,18 @@ use afdg_proto::pb::internal::{
     AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
     CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
     ChangeSnapshotRequest, ChangeSnapshotResponse, DescribeMessageRequest, DescribeMessageResponse,
-    FindMessageRequest, FindMessageResponse, ForwardFrame, Forwarded, GetActivityRequest, GetProgressRequest,
-    GetProgressResponse, GetSeriesRequest, GetSeriesResponse, InspectAgentRequest, InspectAgentResponse,
-    ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse,
-    ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest, ListMessagesRequest,
-    ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-    OfferLeadershipResponse, Outcome, OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse,
-    ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
-    ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
-    RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, ScatterRequest,
-    ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
-    SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse, outcome,
+    FindHiddenValuesRequest, FindHiddenValuesResponse, FindMessageRequest, FindMessageResponse, ForwardFrame,
+    Forwarded, GetActivityRequest, GetProgressRequest, GetProgressResponse, GetSeriesRequest,
+    GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
+    ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
+    ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
+    ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, Outcome, OutcomeFrame,
+    ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
+    ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
+    RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest,
+    SampleItemsRequest, SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart,
+    SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse,
+    TransferLeaderRequest, TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -326,6 +327,13 @@ impl RegionNode for Service {
         &self,
         _: Request<GetProgressRequest>,
     ) -> Result<Response<GetProgressResponse>, Status> {
+        Err(Status::unimplemented("like a node of an older version"))
+    }
+
+    async fn find_hidden_values(
+        &self,
+        _: Request<FindHiddenValuesRequest>,
+    ) -> Result<Response<FindHiddenValuesResponse>, Status> {
         Err(Status::unimplemented("like a node of an older version"))
     }
 

@@ -7,15 +7,16 @@ use std::{
     time::Duration,
 };
 
-/// Backoff after a failed compaction, which may have read many segments in vain.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), BACKOFF_MAX);
-const BACKOFF_MAX: Duration = Duration::from_secs(320);
+/// First and longest pause after a failed compaction, which may have read many segments in vain.
+const SEGMENTS_PAUSES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(320)];
+/// The same after an expiry that has kept tombstones. Some stay for ever, and each try looks for them in all partitions.
+const TOMBSTONES_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3_600)];
 
 /// A request to compact a partition's oldest segments. It may end before `until`, to bound its memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
     pub partition: PartitionId,
-    /// The end offset of a segment, as of the last review.
+    /// The end offset of a segment, as of the last review. For tombstones, the latest time of their compaction.
     pub until: u64,
     /// Disks are nearly full, so the compaction has to fail unless it reduces the partition's size.
     pub must_free_space: bool,
@@ -29,8 +30,9 @@ struct Retry {
     due: Duration,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Compactions {
+    pauses: [Duration; 2],
     /// The offset up to which each waiting partition is due.
     due: BTreeMap<PartitionId, u64>,
     /// The partitions in the order in which they became due. Some may no longer be.
@@ -41,6 +43,20 @@ pub(crate) struct Compactions {
 }
 
 impl Compactions {
+    pub fn of_segments() -> Self {
+        Self::new(SEGMENTS_PAUSES)
+    }
+
+    /// Returns a queue for the last step of compaction, the expiry of tombstones.
+    pub fn of_tombstones() -> Self {
+        Self::new(TOMBSTONES_PAUSES)
+    }
+
+    fn new(pauses: [Duration; 2]) -> Self {
+        let (due, queue, running, retries) = Default::default();
+        Self { pauses, due, queue, running, retries }
+    }
+
     /// Records the result of a review.
     pub fn set_due(&mut self, now: Now, partition: PartitionId, until: Option<u64>) {
         let backs_off = self.retries.get(&partition).is_some_and(|retry| retry.due > now.elapsed());
@@ -76,9 +92,11 @@ impl Compactions {
         let last = self.retries.remove(&partition);
         if has_failed {
             // Deleted partitions get no further compaction that would remove them.
-            self.retries.retain(|_, retry| retry.due + BACKOFF_MAX > now.elapsed());
+            let [first, longest] = self.pauses;
+            self.retries.retain(|_, retry| retry.due + longest > now.elapsed());
             let failures = last.map_or(1, |last| last.failures + 1);
-            self.retries.insert(partition, Retry { failures, due: now.elapsed() + BACKOFF.pause(failures) });
+            let due = now.elapsed() + Backoff::new(first, longest).pause(failures);
+            self.retries.insert(partition, Retry { failures, due });
         }
     }
 }

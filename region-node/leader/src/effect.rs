@@ -14,7 +14,7 @@ use afdg_region_machine::{
     op::{ForgetIds, SettleDeadLetter},
     table::steps::StepKey,
 };
-use afdg_types::{AgentRef, CallError, GridError, MessageId, Slot};
+use afdg_types::{AgentRef, CallError, GridError, MessageId, Slot, topics::PartitionId};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -59,6 +59,12 @@ pub enum Effect<R> {
     /// Reads segments, hands their surviving records to the leader as [`crate::OperatorCommand::Compact`], one operation at
     /// a time, and reports [`crate::Input::CompactionEnded`].
     Compact(Compaction),
+    /// Finds the tombstones that were compacted by `until_ms` and are no longer needed, hands them to the leader as
+    /// [`crate::OperatorCommand::RemoveTombstones`], and reports [`crate::Input::ExpiryEnded`].
+    ExpireTombstones {
+        partition: PartitionId,
+        until_ms: u64,
+    },
     /// Sends messages from the outbox to their receiver's region.
     Deliver {
         lane: LaneKey,

@@ -5,11 +5,11 @@
 
 use crate::{
     history::Handled, input::Ticket, lane::LaneKey, leadership::Part, miscount::Miscount, now::Now,
-    overlay::TurnNumber, review::Trim, window::Window,
+    overlay::TurnNumber, window::Window,
 };
 use afdg_region_machine::{
     Command, Op,
-    op::{CommitTurn, ForgetIds, Next, RowChange, ScheduleChange},
+    op::{CommitTurn, ForgetIds, Next, ReplayRecords, RowChange, ScheduleChange, TrimPartition},
     table::{fence::Fence, replies::TurnReply, schedules::Schedule, steps::StepState},
 };
 use afdg_types::{
@@ -107,7 +107,7 @@ pub(crate) enum Then {
     },
     IdsForgotten(ForgetIds),
     GarbageCollected,
-    PartitionTrimmed(Trim),
+    PartitionTrimmed(TrimPartition),
     Compacted {
         ticket: Ticket,
     },
@@ -273,7 +273,9 @@ impl Entries {
 /// Returns the agent type whose share of the entries an operation uses. Empty for the region's own operations.
 fn agent_type_of(op: &Op) -> &str {
     let agent = match op {
-        Op::AcceptRecords(op) => op.records.first().map(|record| &record.agent),
+        Op::AcceptRecords(op) | Op::ReplayRecords(ReplayRecords { accept: op, .. }) => {
+            op.records.first().map(|record| &record.agent)
+        }
         op => op.agent(),
     };
     agent.map_or("", AgentRef::agent_type)
@@ -297,9 +299,10 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         }
         Op::Shift(step) => step.bytes(),
         Op::CompactRecords(op) => op.bytes(),
+        Op::RemoveChosenTombstones(op) => size_of::<u64>() * op.offsets.len(),
         Op::MarkStuck(op) => op.stuck.calls.bytes(),
         Op::AcceptSend(op) => op.send.request.len(),
-        Op::AcceptRecords(op) => {
+        Op::AcceptRecords(op) | Op::ReplayRecords(ReplayRecords { accept: op, .. }) => {
             let records = op.records.iter();
             let sizes = records.map(|one| one.agent.as_str().len() + one.method.len() + one.request.len());
             sizes.sum::<usize>() + op.records.len() * (RECORD_BYTES + op.topic.len())

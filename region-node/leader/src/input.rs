@@ -4,7 +4,10 @@ use crate::{lane::LaneKey, offers::Offer, overlay::TurnNumber, review::Reviewed}
 use afdg_agent::host::{PromiseWait, TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, OpOutcome,
-    op::{CancelSchedule, CompactRecords, RecordStep, SavePositions, SettleDeadLetter, ShiftStep},
+    op::{
+        CancelSchedule, CompactRecords, RecordStep, RemoveChosenTombstones, SavePositions, SettleDeadLetter,
+        ShiftStep,
+    },
     table::{
         dead_letters::DeadLetter,
         inbox::AcceptedSend,
@@ -112,6 +115,11 @@ pub enum Input<R> {
         agent: AgentRef,
         message_id: MessageId,
         is_known: bool,
+    },
+    /// The response to [`crate::Effect::ExpireTombstones`].
+    ExpiryEnded {
+        partition: PartitionId,
+        has_kept_some: bool,
     },
     /// The response to [`crate::Effect::Compact`].
     CompactionEnded {
@@ -396,6 +404,8 @@ pub enum OperatorCommand {
     Shift(ShiftStep),
     /// A step of a [`crate::Compaction`]. Refused if that has to stop.
     Compact(CompactRecords),
+    /// A step of [`crate::Effect::ExpireTombstones`].
+    RemoveTombstones(RemoveChosenTombstones),
     /// The progress of subscriptions' readers. Refused while the leader knows no definitions.
     SavePositions(SavePositions),
 }
@@ -409,7 +419,7 @@ impl OperatorCommand {
             Self::SettleStuck { agent, .. }
             | Self::CancelMessage { agent, .. }
             | Self::RetryNow { agent, .. } => Some(agent),
-            Self::Shift(_) | Self::Compact(_) | Self::SavePositions(_) => None,
+            Self::Shift(_) | Self::Compact(_) | Self::RemoveTombstones(_) | Self::SavePositions(_) => None,
         }
     }
 }

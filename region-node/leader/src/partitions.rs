@@ -3,7 +3,7 @@
 use crate::{
     Backlog, Cluster,
     cleanups::cleanups_max,
-    review::{Review, Reviewed, Trim},
+    review::{Review, Reviewed},
 };
 use afdg_region_machine::op::TrimPartition;
 use afdg_types::{
@@ -29,7 +29,7 @@ pub(crate) struct Partitions {
     /// The next review begins after this partition.
     reviewed: Option<PartitionId>,
     /// Unfinished operations. Few are proposed at a time, so that turns are not delayed.
-    trims: BTreeMap<PartitionId, Trim>,
+    trims: BTreeMap<PartitionId, TrimPartition>,
     /// The partition of the last proposed operation.
     trimmed: Option<PartitionId>,
     /// Partitions with an operation in flight.
@@ -110,7 +110,7 @@ impl Partitions {
     }
 
     /// Returns the operation to propose now. Partitions take turns.
-    pub fn start_trim(&mut self) -> Option<Trim> {
+    pub fn start_trim(&mut self) -> Option<TrimPartition> {
         if self.trimming.len() >= cleanups_max(self.scale) {
             return None;
         }
@@ -123,11 +123,11 @@ impl Partitions {
         self.trims.remove(&partition)
     }
 
-    pub fn end_trim(&mut self, trim: Trim, has_more: bool) {
-        self.trimming.remove(&trim.partition());
+    pub fn end_trim(&mut self, trim: TrimPartition, has_more: bool) {
+        self.trimming.remove(&trim.partition);
         if has_more {
-            self.trims.entry(trim.partition()).or_insert(trim);
-        } else if let Trim::Oldest(TrimPartition { partition, keep_from: None }) = trim {
+            self.trims.entry(trim.partition).or_insert(trim);
+        } else if let TrimPartition { partition, keep_from: None } = trim {
             self.sizes.remove(&partition);
         }
     }
@@ -149,7 +149,7 @@ mod tests {
     fn a_large_region_reviews_and_trims_more_partitions_at_a_time() {
         let reviewed = |index| {
             let partition = PartitionId { slot: Slot(0), topic: TopicId(1), index };
-            let trim = Some(Trim::Oldest(TrimPartition { partition, keep_from: Some(1) }));
+            let trim = Some(TrimPartition { partition, keep_from: Some(1) });
             Reviewed { trim, ..Reviewed::new(partition, 1) }
         };
         let mut partitions = Partitions::default();
@@ -158,9 +158,9 @@ mod tests {
         let review = partitions.next_review(&Cluster::default(), 0, false).unwrap();
         assert_eq!((review.after.map(|after| after.index), review.partitions_max), (Some(511), 512));
         let started: Vec<_> = std::iter::from_fn(|| partitions.start_trim()).collect();
-        assert_eq!(started.iter().map(|trim| trim.partition().index).collect::<Vec<_>>(), [0, 1]);
+        assert_eq!(started.iter().map(|trim| trim.partition.index).collect::<Vec<_>>(), [0, 1]);
         partitions.end_trim(started[0], true);
-        assert_eq!(partitions.start_trim().unwrap().partition().index, 2, "partitions take turns");
+        assert_eq!(partitions.start_trim().unwrap().partition.index, 2, "partitions take turns");
         assert!(partitions.start_trim().is_none());
     }
 }

@@ -1,8 +1,7 @@
 //! Compares partitions with their topics' limits and options, and selects the records to delete or to compact.
 
 use afdg_region_machine::{
-    Op,
-    op::{RemoveTombstones, TrimPartition},
+    op::TrimPartition,
     table::{
         compacted, definitions,
         partitions::{self, Head},
@@ -39,39 +38,19 @@ pub struct Review {
 pub struct Reviewed {
     pub(crate) partition: PartitionId,
     pub(crate) bytes: u64,
-    pub(crate) trim: Option<Trim>,
+    /// Is repeated until no record to delete is left.
+    pub(crate) trim: Option<TrimPartition>,
     /// The partition is compacted as early as its topic allows.
     pub(crate) is_crowded: bool,
     pub(crate) compact_until: Option<u64>,
-}
-
-/// An operation that deletes records, and is repeated until none are left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trim {
-    Oldest(TrimPartition),
-    Tombstones(RemoveTombstones),
-}
-
-impl Trim {
-    pub fn partition(self) -> PartitionId {
-        match self {
-            Self::Oldest(op) => op.partition,
-            Self::Tombstones(op) => op.partition,
-        }
-    }
-
-    pub fn to_op(self) -> Op {
-        match self {
-            Self::Oldest(op) => Op::TrimPartition(op),
-            Self::Tombstones(op) => Op::RemoveTombstones(op),
-        }
-    }
+    /// Some tombstones were compacted by this time, and so have expired.
+    pub(crate) expire_until_ms: Option<u64>,
 }
 
 impl Reviewed {
     /// Returns the result for a partition that needs nothing.
     pub(crate) fn new(partition: PartitionId, bytes: u64) -> Self {
-        Self { partition, bytes, trim: None, is_crowded: false, compact_until: None }
+        Self { partition, bytes, trim: None, is_crowded: false, compact_until: None, expire_until_ms: None }
     }
 }
 
@@ -82,9 +61,8 @@ impl Review {
     }
 
     fn review(&self, rows: &dyn Rows, partition: PartitionId, head: Head) -> Result<Reviewed, RowsError> {
-        let (mut reviewed, trim) = (Reviewed::new(partition, head.bytes), |keep_from| {
-            Trim::Oldest(TrimPartition { partition, keep_from })
-        });
+        let (mut reviewed, trim) =
+            (Reviewed::new(partition, head.bytes), |keep_from| TrimPartition { partition, keep_from });
         let topic = match self.topics.with_id(partition.topic) {
             Ok(topic) => topic,
             Err(error) => {
@@ -109,7 +87,7 @@ impl Review {
             && head.compacted_bytes() > 0
             && compacted::has_old_tombstone(rows, partition, &head, until_ms)?
         {
-            reviewed.trim = Some(Trim::Tombstones(RemoveTombstones { partition, until_ms }));
+            reviewed.expire_until_ms = Some(until_ms);
         }
         reviewed.is_crowded = head.segment_bytes() > self.uncompacted_bytes_max(topic, head);
         reviewed.compact_until = self.compact_until(rows, partition, head, topic)?;

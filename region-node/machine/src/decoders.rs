@@ -6,8 +6,8 @@ use crate::{
     op::{
         AcceptRecords, CollectGarbage, CommitTurn, CompactRecords, Content, Counters, Event, FireSchedule,
         FollowDefinitions, ForgetIds, KeyedEvent, MarkStuck, NewSchedule, Publication, RecordStep,
-        RecordTurn, RemoveTombstones, RowChange, SavePositions, ScheduleChange, ShiftStep, SubscribedRecord,
-        SuspendTurn, TrimPartition, Upkeep, WakeMessages,
+        RecordTurn, RemoveChosenTombstones, RemoveTombstones, ReplayRecords, RowChange, SavePositions,
+        ScheduleChange, ShiftStep, SubscribedRecord, SuspendTurn, TrimPartition, Upkeep, WakeMessages,
     },
     table::{
         compacted::CompactedRecord,
@@ -160,6 +160,7 @@ pub fn commands() -> Vec<Vec<u8>> {
     with_compaction.ops.extend([
         Op::CompactRecords(CompactRecords { partition, offsets: 0..1, records, now_ms: 6 }),
         Op::RemoveTombstones(RemoveTombstones { partition, until_ms: 6 }),
+        Op::RemoveChosenTombstones(RemoveChosenTombstones { partition, offsets: vec![0] }),
     ]);
     [command, with_origins, with_records, with_compaction, with_definitions, with_wait]
         .iter()
@@ -242,16 +243,11 @@ fn with_definitions(mut command: Command) -> Command {
     let (topic, records) = ("topic".to_owned(), vec![record]);
     let positions = vec![(partition, subscription, Position { generation: 1, offset: 5 })];
     command.ops.insert(0, Op::FollowDefinitions(follow));
+    let accept = AcceptRecords { subscription, generation: 1, topic, partition, now_ms: 6, records };
     command.ops.extend([
         Op::Upkeep(Upkeep),
-        Op::AcceptRecords(AcceptRecords {
-            subscription,
-            generation: 1,
-            topic,
-            partition,
-            now_ms: 6,
-            records,
-        }),
+        Op::AcceptRecords(accept.clone()),
+        Op::ReplayRecords(ReplayRecords { accept, until: 5 }),
         Op::SavePositions(SavePositions { positions }),
     ]);
     command

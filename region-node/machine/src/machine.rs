@@ -202,7 +202,9 @@ impl RegionMachine {
             Op::TrimPartition(op) => op.apply(rows)?,
             Op::CompactRecords(op) => op.apply(rows)?,
             Op::RemoveTombstones(op) => op.apply(rows)?,
-            Op::AcceptRecords(op) => op.apply(numbers, rows)?,
+            Op::RemoveChosenTombstones(op) => op.apply(rows)?,
+            Op::AcceptRecords(op) => op.apply(0, numbers, rows)?,
+            Op::ReplayRecords(op) => op.accept.apply(op.until, numbers, rows)?,
             Op::SavePositions(op) => op.apply(self.slots.as_ref(), rows)?,
             Op::FollowDefinitions(op) => {
                 let outcome = op.apply(rows)?;

@@ -6,6 +6,7 @@ use afdg_agent::host::{AgentHost, TypeDescription};
 use afdg_catalog_client::{MethodInfo, TypeInfo};
 use afdg_region_leader::Program;
 use afdg_runtime::{World, handler_log::HandlerLog};
+use afdg_schemas::Registry;
 use afdg_types::{HostedVersions, ProgramVersions, TypeLimits};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,6 +19,8 @@ pub struct Hosted {
     /// The versions that the node reports, which exclude the system types.
     pub versions: Arc<ProgramVersions>,
     pub declared: Arc<Declared>,
+    /// Decodes records for the declared subscriptions.
+    pub registry: Arc<Registry>,
     pub handler_threads: HandlerThreads,
     pub handler_log: HandlerLog,
 }
@@ -26,14 +29,17 @@ impl Hosted {
     pub fn new(host: Arc<dyn AgentHost>, declared: Declared, world: &World) -> Self {
         let versions = Arc::new(versions(&host.types()));
         let declared = Arc::new(declared);
-        let host = Arc::new(WithSystemTypes::new(host, Arc::clone(&declared)));
+        // Whoever sets the address has checked it.
+        let registry =
+            Arc::new(Registry::new(world.schema_registry.as_ref().and_then(|url| url.parse().ok())));
+        let host = Arc::new(WithSystemTypes::new(host, Arc::clone(&declared), Arc::clone(&registry)));
         let types = host.types();
         let names = types.iter().map(|hosted| hosted.name.as_str());
         let handler_threads =
             HandlerThreads::new(Arc::clone(&world.serving), Arc::clone(&world.threads), names);
         let handler_log = HandlerLog::new(Arc::clone(&world.clock));
         let program = Arc::new(Program::new(&types));
-        Self { host, program, versions, declared, handler_threads, handler_log }
+        Self { host, program, versions, declared, registry, handler_threads, handler_log }
     }
 }
 

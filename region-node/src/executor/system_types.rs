@@ -9,6 +9,7 @@ use afdg_agent::{
     native::{Handlers, Reply},
 };
 use afdg_records::Batch;
+use afdg_schemas::Registry;
 use afdg_types::{
     segments::DELETE_RECORDS_METHOD,
     subscriptions::RECORD_METHOD,
@@ -22,13 +23,14 @@ use std::sync::Arc;
 pub struct WithSystemTypes {
     program: Arc<dyn AgentHost>,
     declared: Arc<Declared>,
+    registry: Arc<Registry>,
     system: NativeHost,
 }
 
 impl WithSystemTypes {
-    pub fn new(program: Arc<dyn AgentHost>, declared: Arc<Declared>) -> Self {
+    pub fn new(program: Arc<dyn AgentHost>, declared: Arc<Declared>, registry: Arc<Registry>) -> Self {
         let system = NativeHost::new().with(partition_type()).with(afdg_groups::group_type());
-        Self { program, declared, system }
+        Self { program, declared, registry, system }
     }
 }
 
@@ -47,7 +49,9 @@ impl AgentHost for WithSystemTypes {
         if is_system_type(turn.agent.agent_type()) {
             self.system.run(turn, view)
         } else if turn.method == RECORD_METHOD {
-            Box::pin(async move { run_record_turn(&self.declared, turn.agent.agent_type(), turn.request) })
+            Box::pin(async move {
+                run_record_turn(&self.declared, &self.registry, turn.agent.agent_type(), turn.request).await
+            })
         } else {
             self.program.run(turn, view)
         }

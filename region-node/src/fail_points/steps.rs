@@ -49,6 +49,8 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         | Op::TrimPartition(_)
         | Op::CompactRecords(_)
         | Op::RemoveTombstones(_)
+        | Op::RemoveChosenTombstones(_)
+        | Op::ReplayRecords(_)
         | Op::FollowDefinitions(_)
         | Op::Upkeep(_)
         | Op::AcceptRecords(_)

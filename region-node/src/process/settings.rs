@@ -41,6 +41,7 @@ pub struct File {
     disk_reserve_bytes: Option<u64>,
     accept_older_data: Option<bool>,
     accept_incompatible_types: Option<bool>,
+    schema_registry: Option<String>,
     timing: TimingFile,
     checkpoints: CheckpointsFile,
     traces: TracesFile,
@@ -75,7 +76,8 @@ pub fn resolve(
         protection,
         traces: file.traces,
     };
-    let process = ProcessSettings::resolve(process, Role::RegionNode, &listen, settings)?;
+    let mut process = ProcessSettings::resolve(process, Role::RegionNode, &listen, settings)?;
+    process.schema_registry = schema_registry(file.schema_registry, settings)?;
     let config = RegionNodeConfig {
         name: settings.value("name", file.name, Some(environment::NAME), None)?,
         listen,
@@ -115,6 +117,17 @@ pub fn resolve(
     settings.check_folder("data", &config.folder)?;
     check_advertise(&config, settings)?;
     Ok((config, process))
+}
+
+fn schema_registry(
+    url: Option<String>,
+    settings: &mut Settings<'_>,
+) -> Result<Option<String>, SettingsError> {
+    let url = settings.optional_secret("schema_registry", url, environment::SCHEMA_REGISTRY)?;
+    match url.as_deref().map(str::parse::<afdg_schemas::Address>) {
+        Some(Err(error)) => settings.invalid("schema_registry", error.to_string()),
+        _ => Ok(url),
+    }
 }
 
 /// Resolves the node's zone, from a file if the setting `zone` is empty. A missing file means that there is no zone.

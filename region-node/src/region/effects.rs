@@ -29,7 +29,7 @@ use afdg_router::{OutgoingMessage, Router};
 use afdg_runtime::{OnEnd, in_order, next_of};
 use afdg_types::{
     AgentRef, CallError, Cancel, Control, GridError, MessageId, NodeId, Reason, RegionId, Rows,
-    timeline::Timeline,
+    timeline::Timeline, topics::PartitionId,
 };
 use futures::{future::BoxFuture, stream::FuturesOrdered};
 use std::{
@@ -191,6 +191,7 @@ impl EffectRunner {
                 self.read_batch();
             }
             Effect::Compact(compaction) => self.compact(compaction),
+            Effect::ExpireTombstones { partition, until_ms } => self.expire_tombstones(partition, until_ms),
             Effect::Deliver { lane, numbers, oldest_ms } => {
                 let (rows, router) = (Arc::clone(self.replica.rows()), Arc::clone(&self.here.router));
                 let (events, leadership, fail_points) =
@@ -307,11 +308,7 @@ impl EffectRunner {
         let (events, leadership) = (self.events.clone(), self.leadership);
         while self.compactions.try_join_next().is_some() {}
         self.compactions.spawn(async move {
-            let propose = |op| {
-                let (command, (answer, is_applied)) = (OperatorCommand::Compact(op), oneshot::channel());
-                let _ = events.send(Event::Question(Question::Command { command, answer }));
-                is_applied
-            };
+            let propose = |op| hand_over(&events, OperatorCommand::Compact(op));
             let (partition, result) =
                 (compaction.partition, partitions::compact(&here, &replica, compaction, propose).await);
             if let Err(error) = &result {
@@ -319,6 +316,23 @@ impl EffectRunner {
             }
             let input = Input::CompactionEnded { partition, has_failed: result.is_err() };
             let _ = events.send(Event::Input { leadership, input });
+        });
+    }
+
+    fn expire_tombstones(&mut self, partition: PartitionId, until_ms: u64) {
+        let (here, replica) = (Arc::clone(&self.here), self.replica.clone());
+        let (events, leadership) = (self.events.clone(), self.leadership);
+        while self.compactions.try_join_next().is_some() {}
+        self.compactions.spawn(async move {
+            let propose = |op| hand_over(&events, OperatorCommand::RemoveTombstones(op));
+            let expired = partitions::expire(&here, &replica, (partition, until_ms), propose).await;
+            // Other regions may be unavailable, which has warnings of its own.
+            let has_kept_some = expired.unwrap_or_else(|error| {
+                tracing::debug!(%partition, %error, "expired tombstones are not removed yet");
+                true
+            });
+            let _ = events
+                .send(Event::Input { leadership, input: Input::ExpiryEnded { partition, has_kept_some } });
         });
     }
 
@@ -498,4 +512,11 @@ async fn attach(router: &Router, agent: AgentRef, id: MessageId, deadline: Insta
             _ => Some(true),
         },
     }
+}
+
+/// Hands a task's operation to the leader, which answers `true` once it is applied.
+fn hand_over(events: &mpsc::UnboundedSender<Event>, command: OperatorCommand) -> oneshot::Receiver<bool> {
+    let (answer, is_applied) = oneshot::channel();
+    let _ = events.send(Event::Question(Question::Command { command, answer }));
+    is_applied
 }

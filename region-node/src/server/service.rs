@@ -29,18 +29,18 @@ use afdg_proto::{
         AcceptRecordsRequest, AcceptRecordsResponse, AwaitRoutesRequest, AwaitRoutesResponse,
         CancelMessagesRequest, CancelMessagesResponse, CancelSchedulesRequest, CancelSchedulesResponse,
         ChangeSnapshotRequest, ChangeSnapshotResponse, DescribeMessageRequest, DescribeMessageResponse,
-        FindMessageRequest, FindMessageResponse, ForwardFrame, GetActivityRequest, GetProgressRequest,
-        GetProgressResponse, GetSeriesRequest, GetSeriesResponse, InspectAgentRequest, InspectAgentResponse,
-        ListAgentsRequest, ListAgentsResponse, ListBlockedAgentsRequest, ListBlockedAgentsResponse,
-        ListDeadLettersRequest, ListDeadLettersResponse, ListHistoryRequest, ListMessagesRequest,
-        ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
-        OfferLeadershipResponse, OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse,
-        ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
-        ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
-        RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, ScatterRequest,
-        ScatterResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest,
-        SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
-        region_node_server::RegionNode,
+        FindHiddenValuesRequest, FindHiddenValuesResponse, FindMessageRequest, FindMessageResponse,
+        ForwardFrame, GetActivityRequest, GetProgressRequest, GetProgressResponse, GetSeriesRequest,
+        GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
+        ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
+        ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
+        ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, OutcomeFrame,
+        ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
+        ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
+        RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest,
+        SampleItemsRequest, SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart,
+        SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse,
+        TransferLeaderRequest, TransferLeaderResponse, region_node_server::RegionNode,
     },
     status::of_grid_error,
     versions::versions_to_wire,
@@ -492,6 +492,18 @@ impl RegionNode for RegionService {
         respond(request, |request| async move {
             let handle = self.confirmed(request.region).await?;
             subscriptions::progress(&self.here, &handle, &self.readers, request).await
+        })
+        .await
+    }
+
+    async fn find_hidden_values(
+        &self,
+        request: Request<FindHiddenValuesRequest>,
+    ) -> Result<Response<FindHiddenValuesResponse>, Status> {
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            let (owned, routes) = (Owned::read(&self.here, &handle.replica)?, self.here.router.routes());
+            self.read(move || partitions::find_hidden_values(&owned, &routes, &request)).await
         })
         .await
     }

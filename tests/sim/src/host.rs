@@ -207,6 +207,7 @@ impl Host {
             refusals: Default::default(),
             reloads: Default::default(),
             metrics_token: None,
+            schema_registry: None,
             memory_bytes: || 0,
         };
         let is_earlier = std::mem::take(&mut self.is_rolled_back)

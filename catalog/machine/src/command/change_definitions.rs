@@ -9,7 +9,7 @@ use crate::{
 };
 use afdg_types::{
     SubscriptionId, TopicId,
-    definitions::DefinitionChange,
+    definitions::{DefinitionChange, Replayed},
     indexes::Index,
     subscriptions::{Subscription, SubscriptionMode},
     topics::{Topic, Topics},
@@ -73,6 +73,7 @@ impl<'a> Editor<'a> {
                 let removed = self.draft.definitions.subscriptions.remove(&id);
                 Ok(removed.map(|removed| format!("delete {}", describe(&removed, &self.state.topics))))
             }
+            DefinitionChange::SetReplayed(replayed) => self.set_replayed(replayed),
             DefinitionChange::CreateIndex(index) => self.create_index(index),
             DefinitionChange::DropIndex { id } => {
                 let removed = self.draft.definitions.indexes.remove(&id);
@@ -88,8 +89,13 @@ impl<'a> Editor<'a> {
         self.check_type(agent_type)?;
         let topic = self.topic(topic)?;
         check_start(&start, topic)?;
-        let action = format!("subscribe {agent_type} to {}, from {}", topic.name, describe_start(&start));
-        self.draft.subscribe(agent_type, topic.id, start, SubscriptionMode::Running)?;
+        let mut action = format!("subscribe {agent_type} to {}, from {}", topic.name, describe_start(&start));
+        let mut mode = SubscriptionMode::Running;
+        if self.draft.definitions.additions.paused.remove(&(agent_type.to_owned(), topic.name.clone())) {
+            mode = SubscriptionMode::Paused;
+            action += ", paused as before the topic's deletion";
+        }
+        self.draft.subscribe(agent_type, topic.id, start, mode)?;
         Ok(Some(action))
     }
 
@@ -161,6 +167,22 @@ impl<'a> Editor<'a> {
             self.put(id, Subscription { mode: SubscriptionMode::Running, ..old.clone() });
         }
         Ok(action)
+    }
+
+    fn set_replayed(&mut self, replayed: Replayed) -> Changed {
+        let mut changed = Vec::new();
+        for (id, offsets) in replayed {
+            let subscription =
+                self.state.definitions.subscriptions.get(&id).ok_or(Refusal::SubscriptionDeleted)?;
+            check_start(&offsets, self.topic(subscription.topic)?)?;
+            let stored = self.draft.definitions.additions.replayed.entry(id).or_default();
+            if *stored != offsets {
+                let count = offsets.values().copied().fold(0, u64::saturating_add);
+                changed.push(format!("{count} offsets of {}", describe(subscription, &self.state.topics)));
+                *stored = offsets;
+            }
+        }
+        Ok((!changed.is_empty()).then(|| format!("mark as delivered before: {}", list(changed.into_iter()))))
     }
 
     fn create_index(&mut self, index: Index) -> Changed {
@@ -261,6 +283,7 @@ mod tests {
             (DefinitionChange::Unsubscribe { id }, "0502"),
             (DefinitionChange::CreateIndex(index), "0601410165010166"),
             (DefinitionChange::DropIndex { id: IndexId(2) }, "0702"),
+            (DefinitionChange::SetReplayed([(id, start())].into()), "080102010405"),
         ] {
             let command = ChangeDefinitions { actor: "ann".into(), reason: "why".into(), change, at_ms: 8 };
             assert_frozen(Command::ChangeDefinitions(command), &format!("012603616e6e03776879{hex}08"));

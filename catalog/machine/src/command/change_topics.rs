@@ -5,7 +5,10 @@ mod options;
 pub use options::OptionsChange;
 
 use super::record_action::check_who_and_why;
-use crate::{AuditRecord, CatalogState, Refusal, Reply, TopicAdditions, limits::TOPIC_CHANGES_MAX};
+use crate::{
+    AuditRecord, CatalogState, Refusal, Reply, TopicAdditions, definitions::keep_pauses,
+    limits::TOPIC_CHANGES_MAX,
+};
 use afdg_types::{
     Feature, SLOTS, SlotRange, TopicId,
     topic_options::TopicOptions,
@@ -151,13 +154,18 @@ impl ChangeTopics {
         };
         let mut action = format!("{verb} the topic {}", describe(&topic));
         if matches!(change, TopicChange::Delete { .. }) {
+            let keeps_pauses = Feature::LastingPauses.is_in(state.format_version());
             action += &state.remove_definitions(at_ms, |all| {
+                if keeps_pauses {
+                    keep_pauses(all, &topic);
+                }
                 all.subscriptions.retain(|_, subscription| subscription.topic != topic.id);
             });
         }
         state.audit(record(action));
         let changes = Arc::make_mut(&mut state.topic_changes);
-        changes.push_front(TopicChanged { request_id, change, topic: topic.clone() });
+        let stored = Topic { properties: BTreeMap::new(), ..topic.clone() };
+        changes.push_front(TopicChanged { request_id, change, topic: stored });
         changes.truncate(TOPIC_CHANGES_MAX);
         Ok(Reply::TopicChanged(topic))
     }

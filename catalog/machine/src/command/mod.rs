@@ -5,6 +5,7 @@ mod assign_slots;
 mod cancel_changes;
 mod change_definitions;
 mod change_pause;
+mod change_properties;
 mod change_rules;
 mod change_topics;
 mod dissolve_regions;
@@ -49,6 +50,7 @@ pub use assign_slots::AssignSlots;
 pub use cancel_changes::CancelChanges;
 pub use change_definitions::ChangeDefinitions;
 pub use change_pause::{ChangePause, PauseChange};
+pub use change_properties::ChangeProperties;
 pub use change_rules::{ChangeRules, RuleChange};
 pub use change_topics::{ChangeTopics, OptionsChange, TopicChange, TopicChanged};
 pub use dissolve_regions::DissolveRegions;
@@ -147,6 +149,7 @@ pub enum Command {
     RepairSlots(RepairSlots),
     InterruptShift(InterruptShift),
     CancelChanges(CancelChanges),
+    ChangeProperties(ChangeProperties),
 }
 
 impl Command {
@@ -188,7 +191,9 @@ impl Command {
             Command::RepairSlots(_) => Feature::Provenance.version(),
             Command::InterruptShift(_) | Command::CancelChanges(_) => Feature::Cancellations.version(),
             Command::ChangeTopics(command) => command.format_version(),
-            Command::ChangeDefinitions(_) | Command::RestoreDefinitions(_) => Feature::Definitions.version(),
+            Command::ChangeProperties(_) => Feature::TopicProperties.version(),
+            Command::ChangeDefinitions(command) => command.change.format_version(),
+            Command::RestoreDefinitions(_) => Feature::Definitions.version(),
             Command::ChangePause(_) | Command::NoteCrash(_) => Feature::Holds.version(),
             Command::SetNodeVersions(_) => Feature::TypeVersions.version(),
             Command::RecordAction(command) => command.format_version(),

@@ -35,6 +35,7 @@ impl RemoveType {
         }
         let removed = state.remove_definitions(self.at_ms, |all| {
             all.subscriptions.retain(|_, subscription| subscription.agent_type != name);
+            all.additions.paused.retain(|(agent_type, _)| *agent_type != name);
             all.indexes.retain(|_, index| index.agent_type != name);
         });
         let action = format!("remove the agent type {name}{removed}");

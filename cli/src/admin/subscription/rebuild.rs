@@ -200,6 +200,7 @@ impl Rebuild {
             r#type: self.agent_type.clone(),
             generation: self.generation,
             dry_run,
+            republish: false,
             actor: self.actor.clone(),
             reason: self.reason.clone(),
         };

@@ -235,4 +235,33 @@ structures! {
         name: String,
         error: ErrorCode,
     }
+
+    ConsumerGroupHeartbeatRequest {
+        group: String,
+        member_id: String,
+        member_epoch: i32,
+        instance_id: Option<String>,
+        rack: Option<String>,
+        rebalance_timeout_ms: i32,
+        topics: Option<Vec<String>>,
+        topic_pattern: Option<String> [1..],
+        assignor: Option<String>,
+        partitions: Option<Vec<OwnedPartitions>>,
+    }
+
+    OwnedPartitions {
+        topic: crate::Uuid,
+        indexes: Vec<i32>,
+    }
+
+    ConsumerGroupHeartbeatResponse {
+        throttle_time_ms: i32,
+        error: ErrorCode,
+        error_message: Option<String>,
+        member_id: Option<String>,
+        member_epoch: i32,
+        heartbeat_interval_ms: i32,
+        /// A nullable structure, which is always null.
+        assignment: i8 = -1,
+    }
 }

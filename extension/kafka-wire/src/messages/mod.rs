@@ -3,6 +3,7 @@
 mod cluster;
 mod configs;
 mod connection;
+mod descriptions;
 mod groups;
 mod records;
 mod topics;
@@ -10,6 +11,7 @@ mod topics;
 pub use cluster::*;
 pub use configs::*;
 pub use connection::*;
+pub use descriptions::*;
 pub use groups::*;
 pub use records::*;
 pub use topics::*;

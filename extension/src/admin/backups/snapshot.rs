@@ -26,7 +26,9 @@ use afdg_proto::{
 };
 use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_leader};
-use afdg_types::{CallError, Feature, GridError, NodeId, Reason, RegionId, SLOTS, Slot, SlotSet};
+use afdg_types::{
+    CallError, Feature, GridError, NodeId, Reason, RegionId, SLOTS, Slot, SlotSet, definitions::Definitions,
+};
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use std::{
@@ -176,6 +178,12 @@ async fn read_definitions(
     }
     if !definitions.is_empty() && !Feature::Definitions.is_in(request.format_version) {
         let text = "the cluster has or had subscriptions or indexes, which this version of afdg would leave out; use a newer one";
+        return Err(GridError::new(Reason::InvalidRequest, text));
+    }
+    let has_properties = topics.topics.iter().any(|topic| !topic.properties.is_empty());
+    let has_replays = Definitions::decode(&definitions).is_ok_and(|all| all.additions != Default::default());
+    if (has_properties || has_replays) && !Feature::Replays.is_in(request.format_version) {
+        let text = "the cluster has properties of topics or rebuilt subscriptions, which this version of afdg would leave out; use a newer one";
         return Err(GridError::new(Reason::InvalidRequest, text));
     }
     Ok(((topics.last_id > 0).then_some(topics), definitions))

@@ -237,7 +237,7 @@ impl<R> Leadership<R> {
             refusals: 0,
             last_failure: None,
             run: None,
-            origin: if sending.due_ms == 0 { origin } else { origin.with_linked_trace() },
+            origin: if sending.due_ms == 0 { origin } else { origin.for_later() },
         };
         if is_delayed {
             self.propose_send(agent, send);

@@ -109,6 +109,7 @@ pub struct Leadership<R> {
     promise_checks: PromiseChecks<R>,
     partitions: Partitions,
     compactions: Compactions,
+    expiries: Compactions,
     reads: Reads<R>,
     entries: Entries,
     history: History,
@@ -177,7 +178,8 @@ impl<R> Leadership<R> {
             suspensions: Suspensions::new(),
             promise_checks: PromiseChecks::new(),
             partitions: Partitions::new(&backlog),
-            compactions: Compactions::default(),
+            compactions: Compactions::of_segments(),
+            expiries: Compactions::of_tombstones(),
             reads: Reads::new(),
             entries: Entries::new(term, leadership, now),
             waits: waits::Waits::default(),
@@ -232,6 +234,7 @@ impl<R> Leadership<R> {
             Input::MessageEnded { agent, message_id, is_known } => {
                 self.awaited_message_ended(agent, message_id, is_known);
             }
+            Input::ExpiryEnded { partition, has_kept_some } => self.expiry_ended(partition, has_kept_some),
             Input::CompactionEnded { partition, has_failed } => self.compaction_ended(partition, has_failed),
             Input::LeadConfirmed { is_confirmed } => self.lead_confirmed(is_confirmed),
             Input::Operator { ticket, command } => self.operator(ticket, command),

@@ -47,6 +47,7 @@ impl<R> Leadership<R> {
             OperatorCommand::RetryNow { agent, message_id } => self.retry_now(ticket, agent, message_id),
             OperatorCommand::Shift(step) => self.entries.push(Op::Shift(step), Then::Shifted { ticket }),
             OperatorCommand::Compact(op) => self.compact(ticket, op),
+            OperatorCommand::RemoveTombstones(op) => self.remove_tombstones(ticket, op),
             OperatorCommand::SavePositions(op) => self.save_positions(ticket, op),
             OperatorCommand::CancelSchedule(op) => {
                 let then = Then::ScheduleCancelled { agent: op.agent.clone(), name: op.name.clone(), ticket };

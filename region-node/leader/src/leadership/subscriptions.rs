@@ -16,7 +16,7 @@ use crate::{
 };
 use afdg_region_machine::{
     Op,
-    op::{AcceptRecords, SavePositions},
+    op::{AcceptRecords, ReplayRecords, SavePositions},
     table::inbox::AcceptedSend,
 };
 use afdg_types::{
@@ -151,7 +151,7 @@ impl<R> Leadership<R> {
             let (records_max, has_room) = self.room_for(offer)?;
             let amount = self.measure_part(offer, records_max)?;
             self.inbox.add_records(&offer.agent_type, offer.partition.topic, amount);
-            let op = AcceptRecords {
+            let accept = AcceptRecords {
                 subscription: offer.subscription,
                 generation: offer.generation,
                 topic: offer.topic.clone(),
@@ -159,8 +159,16 @@ impl<R> Leadership<R> {
                 now_ms: self.now.wall_ms(),
                 records: self.offers.start_part(self.now, offer, amount),
             };
-            self.entries
-                .push(Op::AcceptRecords(op), Then::RecordsAccepted(Part { ticket, amount, has_room }));
+            let until = self
+                .admission
+                .cluster()
+                .definitions
+                .replayed_until(offer.subscription, offer.partition.index);
+            let op = match accept.records.first() {
+                Some(first) if first.offset < until => Op::ReplayRecords(ReplayRecords { accept, until }),
+                _ => Op::AcceptRecords(accept),
+            };
+            self.entries.push(op, Then::RecordsAccepted(Part { ticket, amount, has_room }));
         }
         Ok(())
     }

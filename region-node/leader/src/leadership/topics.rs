@@ -3,6 +3,7 @@
 use super::{Leadership, output::Output};
 use crate::{
     agents::RunningTurn,
+    compactions::Compaction,
     effect::Effect,
     entries::Then,
     input::{Arrival, Ticket},
@@ -14,7 +15,7 @@ use afdg_agent::host::{KeyedRecord, TurnRecord, TurnSend};
 use afdg_records::{BatchBuilder, Record};
 use afdg_region_machine::{
     Op,
-    op::{CompactRecords, Content, Event, KeyedEvent, Publication},
+    op::{CompactRecords, Content, Event, KeyedEvent, Publication, RemoveChosenTombstones},
     table::{partitions::Rollover, replies::TurnReply},
 };
 use afdg_types::{
@@ -55,12 +56,18 @@ impl<R> Leadership<R> {
     }
 
     /// Turns the records of an ended turn into publications, or into sends if another region stores their partition.
+    /// A turn that a rebuild replays loses its records, and its sends to other types.
     pub(super) fn place_records(
         &self,
         agent: &AgentRef,
         turn: &RunningTurn,
         mut output: Output,
     ) -> Result<Output, GridError> {
+        if turn.message.origin.is_replayed_for(agent.agent_type()) {
+            // Only the type's own agents have lost what the record did.
+            output.records.clear();
+            output.sends.retain(|send| send.agent.agent_type() == agent.agent_type());
+        }
         let cluster = self.admission.cluster();
         let place = |partition, topic: Option<&Topic>, content| Publication {
             partition,
@@ -114,8 +121,15 @@ impl<R> Leadership<R> {
     }
 
     pub(super) fn partitions_reviewed(&mut self, results: Vec<Reviewed>) {
+        // The only operation of older clusters would also remove the tombstones that are still needed.
+        let may_expire = Feature::ChosenTombstones.is_in(self.admission.cluster().format_version);
         for reviewed in &results {
             self.compactions.set_due(self.now, reviewed.partition, reviewed.compact_until);
+            self.expiries.set_due(
+                self.now,
+                reviewed.partition,
+                reviewed.expire_until_ms.filter(|_| may_expire),
+            );
         }
         self.partitions.end_review(results);
         self.trim_next();
@@ -124,7 +138,7 @@ impl<R> Leadership<R> {
 
     pub(super) fn trim_next(&mut self) {
         while let Some(trim) = self.partitions.start_trim() {
-            self.entries.push(trim.to_op(), Then::PartitionTrimmed(trim));
+            self.entries.push(Op::TrimPartition(trim), Then::PartitionTrimmed(trim));
         }
     }
 
@@ -134,6 +148,11 @@ impl<R> Leadership<R> {
             && let Some(compaction) = self.compactions.start(scale, is_disk_full)
         {
             self.effects.push(Effect::Compact(compaction));
+        }
+        while self.admission.may_compact()
+            && let Some(Compaction { partition, until, .. }) = self.expiries.start(scale, is_disk_full)
+        {
+            self.effects.push(Effect::ExpireTombstones { partition, until_ms: until });
         }
     }
 
@@ -152,6 +171,18 @@ impl<R> Leadership<R> {
 
     pub(super) fn compaction_ended(&mut self, partition: PartitionId, has_failed: bool) {
         self.compactions.end(self.now, partition, has_failed);
+        self.compact_next();
+    }
+
+    pub(super) fn remove_tombstones(&mut self, ticket: Ticket, op: RemoveChosenTombstones) {
+        match self.admission.may_compact() && self.expiries.may_continue(op.partition, false) {
+            true => self.entries.push(Op::RemoveChosenTombstones(op), Then::Compacted { ticket }),
+            false => self.effects.push(Effect::OperatorDone { ticket, is_done: false }),
+        }
+    }
+
+    pub(super) fn expiry_ended(&mut self, partition: PartitionId, has_kept_some: bool) {
+        self.expiries.end(self.now, partition, has_kept_some);
         self.compact_next();
     }
 }

@@ -170,9 +170,15 @@ fn compacted_records_expire_as_tombstones_and_by_retention() {
         house
         wait 1
         house
-        > propose remove tombstones until 500
-        commit
-        wait 1499
+        > expire until 500
+        house
+        expired kept
+        wait 999
+        house
+        wait 1
+        house
+        > expire until 1500
+        wait 499
         house
         wait 1
         house

@@ -302,6 +302,10 @@ impl Region {
             ["compact", offsets @ ..] => {
                 self.operator(crate::compaction::step(&self.rows, offsets, self.now().wall_ms()))
             }
+            ["expired", kept @ ..] => {
+                let (partition, has_kept_some) = (crate::topics::PARTITION, !kept.is_empty());
+                self.handle(Input::ExpiryEnded { partition, has_kept_some });
+            }
             ["compacted", failed @ ..] => {
                 let (partition, has_failed) = (crate::topics::PARTITION, !failed.is_empty());
                 self.handle(Input::CompactionEnded { partition, has_failed });

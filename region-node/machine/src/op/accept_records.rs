@@ -12,7 +12,7 @@ use crate::table::{
 use afdg_types::{
     AgentRef, MessageId, Origin, Rows, RowsError, RowsMut, Slot, SubscriptionId,
     planted::{Bug, planted},
-    subscriptions::record_metadata,
+    subscriptions::{REPLAY_METADATA, record_metadata},
     topics::PartitionId,
 };
 use bytes::Bytes;
@@ -32,6 +32,14 @@ pub struct AcceptRecords {
     pub records: Vec<SubscribedRecord>,
 }
 
+/// Like [`AcceptRecords`], and marks the records that have had their effects before a rebuild.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReplayRecords {
+    pub accept: AcceptRecords,
+    /// The offset after the marked records.
+    pub until: u64,
+}
+
 /// A record, with the message that it becomes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SubscribedRecord {
@@ -45,8 +53,10 @@ pub struct SubscribedRecord {
 }
 
 impl AcceptRecords {
+    /// See [`ReplayRecords::until`].
     pub(crate) fn apply(
         &self,
+        replayed_until: u64,
         numbers: &mut Numbers,
         rows: &mut dyn RowsMut,
     ) -> Result<OpOutcome, RowsError> {
@@ -73,7 +83,7 @@ impl AcceptRecords {
                 continue;
             }
             let place = Place { agent: record.agent.clone(), number: numbers.assign(1, rows) };
-            let send = self.to_send(record, sender.clone());
+            let send = self.to_send(record, sender.clone(), record.offset < replayed_until);
             inbox::put(rows, &place, &send)?;
             sends.push((place.agent, send));
         }
@@ -103,8 +113,16 @@ impl AcceptRecords {
         OffsetKey { subscription: self.subscription, slot, partition: self.partition.index }
     }
 
-    fn to_send(&self, record: &SubscribedRecord, sender: Option<AgentRef>) -> AcceptedSend {
-        let metadata = record_metadata(&self.topic, self.partition.index, record.offset, record.time_ms);
+    fn to_send(
+        &self,
+        record: &SubscribedRecord,
+        sender: Option<AgentRef>,
+        is_replayed: bool,
+    ) -> AcceptedSend {
+        let mut metadata = record_metadata(&self.topic, self.partition.index, record.offset, record.time_ms);
+        if is_replayed {
+            metadata.insert(REPLAY_METADATA.to_owned(), record.agent.agent_type().to_owned());
+        }
         AcceptedSend {
             message_id: record.message_id,
             method: record.method.clone(),

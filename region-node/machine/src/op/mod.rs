@@ -27,6 +27,7 @@ mod record_step;
 mod record_turn;
 mod recover;
 mod release_version;
+mod remove_chosen_tombstones;
 mod remove_tombstones;
 mod restore;
 mod save_positions;
@@ -39,7 +40,7 @@ mod trim_partition;
 mod upkeep;
 mod wake_messages;
 
-pub use accept_records::{AcceptRecords, SubscribedRecord};
+pub use accept_records::{AcceptRecords, ReplayRecords, SubscribedRecord};
 pub use accept_send::AcceptSend;
 pub use cancel_schedule::CancelSchedule;
 pub use collect_garbage::{CollectGarbage, GARBAGE_ROWS_PER_OP};
@@ -58,6 +59,7 @@ pub use record_step::RecordStep;
 pub use record_turn::RecordTurn;
 pub use recover::Recover;
 pub use release_version::ReleaseVersion;
+pub use remove_chosen_tombstones::RemoveChosenTombstones;
 pub use remove_tombstones::RemoveTombstones;
 pub use restore::{Restore, RestoreStep};
 pub use save_positions::SavePositions;
@@ -110,12 +112,16 @@ pub enum Op {
     AcceptRecords(AcceptRecords),
     SavePositions(SavePositions),
     WakeMessages(WakeMessages),
+    RemoveChosenTombstones(RemoveChosenTombstones),
+    ReplayRecords(ReplayRecords),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::RemoveChosenTombstones(_) => Feature::ChosenTombstones.version(),
+            Self::ReplayRecords(_) => Feature::Replays.version(),
             Self::WakeMessages(_) => Feature::Workflows.version(),
             op if op.stores_workflow() => Feature::Workflows.version(),
             Self::FollowDefinitions(_)
@@ -192,6 +198,8 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::RemoveChosenTombstones(_)
+            | Self::ReplayRecords(_)
             | Self::FollowDefinitions(_)
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
@@ -206,11 +214,12 @@ impl Op {
     pub(crate) fn is_within(&self, slots: &SlotSet) -> bool {
         if let Self::TrimPartition(TrimPartition { partition, .. })
         | Self::CompactRecords(CompactRecords { partition, .. })
+        | Self::RemoveChosenTombstones(RemoveChosenTombstones { partition, .. })
         | Self::RemoveTombstones(RemoveTombstones { partition, .. }) = self
         {
             return slots.contains(partition.slot);
         }
-        if let Self::AcceptRecords(op) = self {
+        if let Self::AcceptRecords(op) | Self::ReplayRecords(ReplayRecords { accept: op, .. }) = self {
             return op.records.iter().all(|record| slots.contains(Slot::of(&record.agent)));
         }
         let publications = self.turn().into_iter().flat_map(|turn| &turn.publications);
@@ -255,6 +264,8 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::RemoveChosenTombstones(_)
+            | Self::ReplayRecords(_)
             | Self::FollowDefinitions(_)
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
@@ -287,6 +298,8 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::RemoveChosenTombstones(_)
+            | Self::ReplayRecords(_)
             | Self::FollowDefinitions(_)
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
@@ -321,6 +334,8 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::RemoveChosenTombstones(_)
+            | Self::ReplayRecords(_)
             | Self::FollowDefinitions(_)
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
@@ -353,6 +368,8 @@ impl Op {
             | Self::TrimPartition(_)
             | Self::CompactRecords(_)
             | Self::RemoveTombstones(_)
+            | Self::RemoveChosenTombstones(_)
+            | Self::ReplayRecords(_)
             | Self::FollowDefinitions(_)
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)

@@ -1,4 +1,4 @@
-//! Deletes the oldest tombstones of a compacted partition.
+//! Deletes the oldest tombstones of a compacted partition. Only programs before format version 15 propose it.
 
 use super::OpOutcome;
 use crate::table::{compacted, partitions};

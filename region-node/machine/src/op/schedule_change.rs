@@ -72,7 +72,7 @@ impl NewSchedule {
             method: self.method.clone(),
             request: self.request.clone(),
             set_ms: self.set_ms,
-            origin: origin.with_linked_trace(),
+            origin: origin.for_later(),
         };
         schedules::put(rows, agent, &self.name, &schedule)?;
         schedules::put_progress(rows, agent, &self.name, Progress { generation, due_ms, fired, last })

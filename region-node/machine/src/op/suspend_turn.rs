@@ -73,7 +73,7 @@ impl SuspendTurn {
             refusals,
             last_failure: None,
             run: None,
-            origin: self.turn.origin.with_linked_trace(),
+            origin: self.turn.origin.for_later(),
         };
         inbox::put(rows, &place, &send)?;
         Ok(OpOutcome::Suspended { first_send, send: Box::new(send) })

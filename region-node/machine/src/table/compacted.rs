@@ -69,6 +69,16 @@ struct Tombstone {
     compacted_ms: u64,
 }
 
+/// A tombstone that is older than its topic requires. Times are milliseconds since the Unix epoch.
+#[derive(Debug)]
+pub struct ExpiredTombstone {
+    pub offset: u64,
+    pub key: Bytes,
+    /// The record's own time.
+    pub time_ms: i64,
+    pub compacted_ms: u64,
+}
+
 /// Consecutive compacted records.
 #[derive(Debug)]
 pub struct Page {
@@ -154,14 +164,50 @@ pub fn has_key(rows: &dyn Rows, partition: PartitionId, record_key: &[u8]) -> Re
     Ok(rows.get(&index_key(partition, record_key))?.is_some())
 }
 
-/// Returns `true` if [`delete_tombstones`] would delete one.
+/// Returns the time of a key's compacted record, unless that is a tombstone.
+pub fn time_of_value(
+    rows: &dyn Rows,
+    partition: PartitionId,
+    record_key: &[u8],
+) -> Result<Option<i64>, RowsError> {
+    let place = get::<Place>(rows, &index_key(partition, record_key))?;
+    let Some(place) = place.filter(|place| !place.is_tombstone) else { return Ok(None) };
+    let record: Option<CompactedRecord> = get(rows, &key(COMPACTED_RECORDS, partition, place.offset))?;
+    Ok(record.map(|record| record.time_ms))
+}
+
+/// Returns `true` if a tombstone other than the partition's last record was compacted by `until_ms`.
 pub fn has_old_tombstone(
     rows: &dyn Rows,
     partition: PartitionId,
     head: &Head,
     until_ms: u64,
 ) -> Result<bool, RowsError> {
-    Ok(!old_tombstones(rows, partition, head, until_ms, 1)?.is_empty())
+    Ok(!old_tombstones(rows, partition, removable(head), until_ms, 1)?.is_empty())
+}
+
+/// Returns the first `limit` of these tombstones within `offsets`, or fewer if their keys are large.
+pub fn expired_tombstones(
+    rows: &dyn Rows,
+    (partition, head): (PartitionId, &Head),
+    offsets: Range<u64>,
+    until_ms: u64,
+    limit: usize,
+) -> Result<Vec<ExpiredTombstone>, RowsError> {
+    let offsets = offsets.start..offsets.end.min(removable(head).end).max(offsets.start);
+    let (mut expired, mut bytes) = (Vec::new(), 0);
+    for (offset, Tombstone { compacted_ms, .. }) in old_tombstones(rows, partition, offsets, until_ms, limit)?
+    {
+        if bytes >= BYTES_PER_OP {
+            break;
+        }
+        let record: CompactedRecord =
+            get(rows, &key(COMPACTED_RECORDS, partition, offset))?.unwrap_or_default();
+        bytes += record.bytes();
+        let (key, time_ms) = (record.key.unwrap_or_default(), record.time_ms);
+        expired.push(ExpiredTombstone { offset, key, time_ms, compacted_ms });
+    }
+    Ok(expired)
 }
 
 /// Adds records as the span that ends at `end`, and deletes the older records of their keys. `changed_ms` is that of their
@@ -240,29 +286,44 @@ pub(crate) fn delete_tombstones(
     head: &mut Head,
     until_ms: u64,
 ) -> Result<bool, RowsError> {
-    let (old, mut bytes) = (old_tombstones(rows, partition, head, until_ms, RECORDS_PER_OP)?, 0);
-    for (offset, tombstone) in &old {
+    let (old, mut bytes) = (old_tombstones(rows, partition, removable(head), until_ms, RECORDS_PER_OP)?, 0);
+    for (offset, _) in &old {
         if bytes >= BYTES_PER_OP {
             return Ok(true);
         }
-        let record: CompactedRecord =
-            get(rows, &key(COMPACTED_RECORDS, partition, *offset))?.unwrap_or_default();
-        let place = Place { is_tombstone: true, ..Place::of(*offset, tombstone.span, &record) };
-        delete_record(rows, partition, head, place, &record)?;
-        bytes += record.bytes();
+        bytes += delete_tombstone(rows, partition, head, *offset)?;
     }
     Ok(old.len() == RECORDS_PER_OP)
 }
 
+/// Deletes the tombstone at `offset`, if there is a removable one. Returns its size. The caller stores the head.
+pub(crate) fn delete_tombstone(
+    rows: &mut dyn RowsMut,
+    partition: PartitionId,
+    head: &mut Head,
+    offset: u64,
+) -> Result<usize, RowsError> {
+    let tombstone: Option<Tombstone> = get(rows, &key(TOMBSTONES, partition, offset))?;
+    let Some(tombstone) = tombstone.filter(|_| removable(head).contains(&offset)) else { return Ok(0) };
+    let record: CompactedRecord = get(rows, &key(COMPACTED_RECORDS, partition, offset))?.unwrap_or_default();
+    let place = Place { is_tombstone: true, ..Place::of(offset, tombstone.span, &record) };
+    delete_record(rows, partition, head, place, &record)?;
+    Ok(record.bytes())
+}
+
 /// Excludes the partition's last record, without which readers would never reach the end offset.
+fn removable(head: &Head) -> Range<u64> {
+    0..head.end_offset.saturating_sub(1)
+}
+
 fn old_tombstones(
     rows: &dyn Rows,
     partition: PartitionId,
-    head: &Head,
+    offsets: Range<u64>,
     until_ms: u64,
     limit: usize,
 ) -> Result<Vec<(u64, Tombstone)>, RowsError> {
-    let first = scan::<Tombstone>(rows, TOMBSTONES, partition, 0..head.end_offset.saturating_sub(1), limit)?;
+    let first = scan::<Tombstone>(rows, TOMBSTONES, partition, offsets, limit)?;
     Ok(first.into_iter().take_while(|(_, tombstone)| tombstone.compacted_ms <= until_ms).collect())
 }
 

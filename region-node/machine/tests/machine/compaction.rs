@@ -7,7 +7,7 @@ use crate::{
 use afdg_records::{BatchBuilder, Record};
 use afdg_region_machine::{
     Op, OpOutcome,
-    op::{CompactRecords, Content, RemoveTombstones, Restore, RestoreStep},
+    op::{CompactRecords, Content, RemoveChosenTombstones, RemoveTombstones, Restore, RestoreStep},
     table::{
         backup_row::{BackupRow, is_backed_up},
         compacted::{self, CompactedRecord},
@@ -108,6 +108,10 @@ fn frozen_bytes() {
     });
     let delete = publish("a", 1, Content::DeleteRecords { before: 3 });
     assert_eq!([&compact, &delete, &remove_tombstones(5)].map(Op::format_version), [10; 3]);
+    let chosen =
+        Op::RemoveChosenTombstones(RemoveChosenTombstones { partition: PARTITION, offsets: vec![5, 6] });
+    assert_eq!(chosen.format_version(), 15);
+    op_is(chosen, "0103ac0201 1b 040201 02 0506");
     op_is(compact.clone(), "0103ac0201 14 040201 0002 01 01 0e0001016b00010168010176 0b");
     op_is(remove_tombstones(5), "0103ac0201 15 040201 05");
     op_is(

@@ -10,7 +10,7 @@ use crate::{
 use afdg_region_machine::{
     Op, OpOutcome,
     op::{
-        AcceptRecords, CommitTurn, FollowDefinitions, RestoreStep, SavePositions, ShiftStep,
+        AcceptRecords, CommitTurn, FollowDefinitions, ReplayRecords, RestoreStep, SavePositions, ShiftStep,
         SubscribedRecord, UPKEEP_ROWS_PER_OP,
     },
     table::{
@@ -246,6 +246,10 @@ fn the_bytes_are_frozen() {
         assert_eq!(op.format_version(), 11);
         op_is(op, &format!("0103ac0201 {bytes}"));
     }
+    let replay =
+        Op::ReplayRecords(ReplayRecords { accept: accept(4, vec![record(5, agent("a"), 1)]), until: 6 });
+    assert_eq!(replay.format_version(), 15);
+    op_is(replay, &format!("0103ac0201 1c 03 04 0174 040201 09 01 {record_bytes} 06"));
     let mut region = Region::default();
     apply(&mut region, follow(5, &[(3, 4)]));
     apply(&mut region, Op::AcceptRecords(accept(4, vec![record(5, alice(), 1)])));

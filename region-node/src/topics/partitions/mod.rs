@@ -7,10 +7,12 @@ mod readers;
 mod stored;
 mod survivors;
 mod times;
+mod tombstones;
 
 pub use compaction::compact;
 pub use metrics::put_metrics;
 pub use readers::Readers;
+pub use tombstones::{expire, find_hidden_values};
 
 use crate::{
     region::{NodeContext, RegionHandle},

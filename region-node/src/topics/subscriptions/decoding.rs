@@ -1,9 +1,10 @@
 //! Turns loaded batches into the routed records of one delivery.
 
-use super::{ReaderId, cursor::Cursor};
+use super::{ReaderId, cursor::Cursor, schemas::KnownSchemas};
 use afdg_declarations::{Header, Route, Subscriber};
 use afdg_proto::pb::internal::RoutedRecord;
 use afdg_records::{BatchError, Batches, Record, Records};
+use afdg_schemas::Registry;
 use afdg_types::{
     MessageId, Slot,
     limits::MESSAGE_BYTES_MAX,
@@ -42,6 +43,8 @@ pub(super) struct Decoded {
     pub next: u64,
     /// The record at `next` would have been skipped.
     pub is_held: bool,
+    /// The id of a schema that the record at `next` needs.
+    pub missing_schema: Option<u32>,
 }
 
 impl Loaded {
@@ -56,9 +59,15 @@ impl Loaded {
     pub fn decode(
         mut self,
         cursor: &Cursor,
-        route: impl Fn(Record) -> Option<Routed>,
+        route: impl Fn(Record) -> Result<Option<Routed>, u32>,
     ) -> Result<(Decoded, Option<Self>), BatchError> {
-        let mut decoded = Decoded { records: Vec::new(), skipped: 0, next: cursor.offset(), is_held: false };
+        let mut decoded = Decoded {
+            records: Vec::new(),
+            skipped: 0,
+            next: cursor.offset(),
+            is_held: false,
+            missing_schema: None,
+        };
         let (mut examined, mut examined_bytes, mut bytes) = (0, 0, 0);
         while let Some(record) = self.next_record() {
             let record = match record {
@@ -76,14 +85,15 @@ impl Loaded {
             decoded.next = offset + 1;
             (examined, examined_bytes) = (examined + 1, examined_bytes + record.bytes());
             match route(record) {
-                Some(routed) => {
+                Err(id) => return Ok((Decoded { next: offset, missing_schema: Some(id), ..decoded }, None)),
+                Ok(Some(routed)) => {
                     bytes += routed.record.encoded_len();
                     decoded.records.push(routed);
                 }
-                None if self.must_hold => {
+                Ok(None) if self.must_hold => {
                     return Ok((Decoded { next: offset, is_held: true, ..decoded }, None));
                 }
-                None => decoded.skipped += 1,
+                Ok(None) => decoded.skipped += 1,
             }
             if decoded.records.len() >= DELIVERY_RECORDS_MAX
                 || bytes >= DELIVERY_BYTES_TARGET
@@ -111,15 +121,16 @@ impl Loaded {
     }
 }
 
-/// Returns the message that a record becomes, or `None` if it is skipped.
+/// Returns the message that a record becomes, or `None` if it is skipped. Fails with the id of a schema that it needs.
 ///
 /// The registered `subscriber` decides, so that all nodes agree. This node's `own` one gets only what that skips.
 pub(super) fn route(
     reader: ReaderId,
     subscriber: &Subscriber,
     own: Option<&Subscriber>,
+    registry: &Registry,
     record: Record,
-) -> Option<Routed> {
+) -> Result<Option<Routed>, u32> {
     let Record { offset, time_ms, key, value, headers } = record;
     let headers = headers.into_iter().map(|header| Header {
         name: String::from_utf8_lossy(&header.name).into_owned(),
@@ -134,12 +145,13 @@ pub(super) fn route(
         value,
         headers: headers.collect(),
     };
-    let route = match (subscriber.route(&record), own) {
-        (Route::Skip, Some(own)) => own.route(&record),
+    let schemas = KnownSchemas::of(registry);
+    let route = match (subscriber.route_with(&record, &schemas), own) {
+        (Route::Skip, Some(own)) => own.route_with(&record, &schemas),
         (route, _) => route,
     };
-    let (agent, method, request, identity) = match route {
-        Route::Skip => return None,
+    let (agent, method, request, identity) = match schemas.check(route)? {
+        Route::Skip => return Ok(None),
         Route::Deliver { agent, method, request, identity } if request.len() <= MESSAGE_BYTES_MAX => {
             (agent, method, request.to_vec(), identity)
         }
@@ -153,7 +165,7 @@ pub(super) fn route(
     });
     let (key, request) = (agent.key().to_owned(), request.into());
     let record = RoutedRecord { offset, time_ms, key, method, request, message_id };
-    Some(Routed { slot: Slot::of(&agent), record })
+    Ok(Some(Routed { slot: Slot::of(&agent), record }))
 }
 
 #[cfg(test)]
@@ -174,9 +186,11 @@ mod tests {
         Loaded::new(batches.concat().into(), end)
     }
 
-    fn take(record: Record) -> Option<Routed> {
-        let record = RoutedRecord { offset: record.offset, request: record.value?, ..Default::default() };
-        Some(Routed { slot: Slot(0), record })
+    fn take(Record { offset, value, .. }: Record) -> Result<Option<Routed>, u32> {
+        Ok(value.map(|request| Routed {
+            slot: Slot(0),
+            record: RoutedRecord { offset, request, ..Default::default() },
+        }))
     }
 
     fn offsets(decoded: &Decoded) -> Vec<u64> {
@@ -185,7 +199,7 @@ mod tests {
 
     #[test]
     fn skipped_records_and_gaps_advance_the_offset() {
-        let take_even = |record: Record| take(record).filter(|routed| routed.record.offset & 1 == 0);
+        let take_even = |record: Record| if record.offset & 1 == 0 { take(record) } else { Ok(None) };
         let loaded = loaded(&[batch(0..4, 1), batch(8..10, 1)], 20);
         let (decoded, rest) = loaded.decode(&Cursor::at(1), take_even).unwrap();
         assert_eq!((offsets(&decoded), decoded.skipped, decoded.next), (vec![2, 8], 3, 20));
@@ -201,7 +215,8 @@ mod tests {
 
         let (large, _) = loaded(&[batch(0..3, 300_000)], 3).decode(&Cursor::at(0), take).unwrap();
         assert_eq!((offsets(&large), large.next), (vec![0, 1], 2));
-        let (skipped, _) = loaded(&[batch(0..17_000, 0)], 17_000).decode(&Cursor::at(0), |_| None).unwrap();
+        let (skipped, _) =
+            loaded(&[batch(0..17_000, 0)], 17_000).decode(&Cursor::at(0), |_| Ok(None)).unwrap();
         assert_eq!((skipped.skipped, skipped.next), (16_000, 16_000));
     }
 
@@ -209,11 +224,18 @@ mod tests {
     fn a_held_record_ends_the_delivery_and_is_not_passed() {
         let decode = |offset| {
             let holding = Loaded { must_hold: true, ..loaded(&[batch(0..4, 1)], 4) };
-            let take_others = |record: Record| take(record).filter(|routed| routed.record.offset != 2);
+            let take_others = |record: Record| if record.offset != 2 { take(record) } else { Ok(None) };
             let (decoded, _) = holding.decode(&Cursor::at(offset), take_others).unwrap();
             (offsets(&decoded), decoded.next, decoded.is_held)
         };
         assert_eq!([0, 2, 3].map(decode), [(vec![0, 1], 2, true), (vec![], 2, true), (vec![3], 4, false)]);
+    }
+
+    #[test]
+    fn a_record_without_its_schema_ends_the_delivery_and_is_not_passed() {
+        let take_first = |record: Record| if record.offset == 0 { take(record) } else { Err(7) };
+        let (decoded, _) = loaded(&[batch(0..4, 1)], 4).decode(&Cursor::at(0), take_first).unwrap();
+        assert_eq!((offsets(&decoded), decoded.next, decoded.missing_schema), (vec![0], 1, Some(7)));
     }
 
     #[test]
@@ -240,7 +262,8 @@ mod tests {
             let id = afdg_records::Header { name: "id".into(), value: Some("7".into()) };
             let (key, value) = (Some("k".into()), Some(value));
             let record = Record { offset, time_ms: 9, key, value, headers: vec![id] };
-            route(ReaderId { generation, ..ReaderId::example(4) }, subscriber, None, record).unwrap().record
+            let reader = ReaderId { generation, ..ReaderId::example(4) };
+            route(reader, subscriber, None, &Registry::default(), record).unwrap().unwrap().record
         };
         let first = routed(2, 0, paid("ann"));
         assert_eq!(

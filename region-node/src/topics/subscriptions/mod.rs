@@ -10,6 +10,7 @@
 //! | `reader` | the loop of one reader |
 //! | `cursor` | which records a reader still has to deliver |
 //! | `decoding` | turns loaded batches into routed records |
+//! | `schemas` | decodes the framing of a schema registry |
 //! | `rollout` | holds records that only a newer program may take |
 //! | `delivery` | offers routed records to their regions |
 //! | `positions` | stores how far the readers have come |
@@ -28,10 +29,12 @@ mod progress;
 mod reader;
 mod record_turn;
 mod rollout;
+mod schemas;
 
 pub use active::ActiveReaders;
 pub use led_region::attend;
 pub use metrics::put_metrics;
+pub use positions::delivered_until;
 pub use progress::progress;
 pub use record_turn::run_record_turn;
 

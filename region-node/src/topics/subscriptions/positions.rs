@@ -5,11 +5,12 @@ use super::{
     active::{ReaderState, Registration},
 };
 use crate::region::RegionHandle;
+use afdg_catalog_client::Routes;
 use afdg_region_machine::table::{
     partitions,
     positions::{self, Position},
 };
-use afdg_types::{Rows, RowsError, subscriptions::Subscription};
+use afdg_types::{Rows, RowsError, subscriptions::Subscription, topics::PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::timeout};
 
@@ -37,6 +38,16 @@ pub(super) fn fixed_offset(
     subscription: &Subscription,
 ) -> Result<Option<u64>, RowsError> {
     Ok(stored_offset(rows, reader)?.or(subscription.start.get(&reader.partition.index).copied()))
+}
+
+/// Returns the offset below which all subscriptions of a partition's topic have delivered its records.
+pub fn delivered_until(rows: &dyn Rows, routes: &Routes, partition: PartitionId) -> Result<u64, RowsError> {
+    let mut subscriptions =
+        routes.definitions.subscriptions.iter().filter(|(_, one)| one.topic == partition.topic);
+    subscriptions.try_fold(u64::MAX, |lowest, (id, subscription)| {
+        let reader = ReaderId { subscription: *id, generation: subscription.generation, partition };
+        Ok(lowest.min(first_offset(rows, reader, subscription)?))
+    })
 }
 
 /// Returns `true` if the stored position is of a later generation. A rebuilt catalog may have lost that generation.

@@ -121,16 +121,24 @@ impl<'a> Reader<'a> {
         if !self.prepare_read()? {
             return Ok(Wait::Records);
         }
-        let _of_subscription = subscribed.deliveries.acquire().await;
-        let _of_node = region.registration.active().deliveries.acquire().await;
+        let of_subscription = subscribed.deliveries.acquire().await;
+        let of_node = region.registration.active().deliveries.acquire().await;
         if self.must_halt() {
             return Ok(Wait::Nothing);
         }
 
-        let (Decoded { records, skipped, next, is_held }, rest) = self.decode(subscriber, kept).await?;
+        let (Decoded { records, skipped, next, is_held, missing_schema }, rest) =
+            self.decode(subscriber, kept).await?;
         self.state.update(|status| status.follows_first_offset = false);
         if is_held && records.is_empty() {
             return Err(rollout::held(&subscribed.agent_type, next).into());
+        }
+        if let Some(id) = missing_schema.filter(|_| records.is_empty()) {
+            // A silent registry must not hold up the deliveries of other topics.
+            drop((of_subscription, of_node));
+            let fetched = region.here.hosted.registry.fetch(id).await;
+            fetched.map_err(|error| GridError::new(Reason::NotReady, error.to_string()))?;
+            return Ok(Wait::Nothing);
         }
         let is_retry = self.cursor.has_open_records();
         subscribed.skipped.inc_by(skipped);
@@ -208,14 +216,15 @@ impl<'a> Reader<'a> {
         loaded.must_hold =
             rollout::is_behind(&here.router.routes(), here.node, &here.hosted.versions, agent_type);
         let own = here.hosted.declared.subscriber(agent_type, topic).cloned();
-        let keeping = Arc::clone(&registration.active().keeping);
+        let (keeping, registry) =
+            (Arc::clone(&registration.active().keeping), Arc::clone(&here.hosted.registry));
         // The thread holds the permit, because it continues if the reader ends.
         let permit = Arc::clone(&registration.active().decoding).acquire_owned().await;
         let decode = move || {
             let _permit = permit;
             let keep = |rest| Some(Kept(rest, may_keep.or_else(|| keeping.try_acquire_owned().ok())?));
-            let decoded =
-                loaded.decode(&cursor, |record| decoding::route(id, &subscriber, own.as_ref(), record));
+            let decoded = loaded
+                .decode(&cursor, |record| decoding::route(id, &subscriber, own.as_ref(), &registry, record));
             decoded.map(|(decoded, rest)| (decoded, rest.and_then(keep))).map_err(|error| error.to_string())
         };
         let decoded = blocking(&here.world.threads, decode).await;

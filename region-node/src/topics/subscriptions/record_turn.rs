@@ -1,8 +1,10 @@
 //! The turn of [`RECORD_METHOD`](afdg_types::subscriptions::RECORD_METHOD).
 
+use super::schemas::KnownSchemas;
 use crate::server::declared::Declared;
 use afdg_agent::host::{TurnFailure, TurnOutput, TurnSend};
 use afdg_declarations::{Record, Route};
+use afdg_schemas::Registry;
 use afdg_types::limits::MESSAGE_BYTES_MAX;
 use bytes::Bytes;
 use prost::Message;
@@ -10,8 +12,9 @@ use prost::Message;
 /// Routes a record that its reader could not decode by the declarations of this node's program, and sends it to its agent.
 ///
 /// Fails with [`TurnFailure::RequestMalformed`] if this program can't decode it either, which makes it a dead letter.
-pub fn run_record_turn(
+pub async fn run_record_turn(
     declared: &Declared,
+    registry: &Registry,
     agent_type: &str,
     request: Bytes,
 ) -> Result<TurnOutput, TurnFailure> {
@@ -22,7 +25,9 @@ pub fn run_record_turn(
     let subscriber = subscriber.ok_or_else(|| {
         malformed(format!("{agent_type} does not subscribe to the topic '{}'", record.topic))
     })?;
-    let sends = match subscriber.route(&record) {
+    let fetched = registry.fetch_for(record.key.as_deref(), record.value.as_deref()).await;
+    fetched.map_err(|error| malformed(error.to_string()))?;
+    let sends = match subscriber.route_with(&record, &KnownSchemas::of(registry)) {
         Route::Deliver { request, .. } if request.len() > MESSAGE_BYTES_MAX => {
             let bytes = request.len();
             return Err(malformed(format!("its request has {bytes} bytes; at most {MESSAGE_BYTES_MAX} fit")));
@@ -50,7 +55,9 @@ mod tests {
 
     fn run(topic: &str, value: Option<Bytes>) -> Result<Vec<TurnSend>, TurnFailure> {
         let record = Record { topic: topic.to_owned(), value, ..Record::default() };
-        run_record_turn(&projection(""), "t.Sum", record.encode_to_vec().into()).map(|output| output.sends)
+        let (declared, registry) = (projection(""), Registry::default());
+        let turn = run_record_turn(&declared, &registry, "t.Sum", record.encode_to_vec().into());
+        futures::executor::block_on(turn).map(|output| output.sends)
     }
 
     #[test]

@@ -357,6 +357,7 @@ impl World {
                 }
                 Effect::AbortTurn { .. }
                 | Effect::Compact(_)
+                | Effect::ExpireTombstones { .. }
                 | Effect::InnerTurnsCommitted { .. }
                 | Effect::PromiseCompleted { .. }
                 | Effect::CheckPromise(_)

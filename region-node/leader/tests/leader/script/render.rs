@@ -82,6 +82,7 @@ impl Region {
                     let condition = if compaction.must_free_space { " if it frees space" } else { "" };
                     format!("compact until {}{condition}", compaction.until)
                 }
+                Effect::ExpireTombstones { until_ms, .. } => format!("expire until {}", until_ms - START_MS),
                 Effect::ConfirmLead => "confirm?".to_owned(),
                 Effect::OperatorDone { is_done, .. } => format!("operator {is_done}"),
                 Effect::OfferEnded { ticket, result: Ok(count) } => format!("offer {ticket}: {count}"),
@@ -135,6 +136,7 @@ impl Region {
                 }
                 format!("records {} to {}", op.records[0].offset, op.records.last().unwrap().offset)
             }
+            Op::RemoveTombstones(_) | Op::RemoveChosenTombstones(_) | Op::ReplayRecords(_) => format!("{op:?}"),
             Op::FollowDefinitions(op) => format!("follow {}", op.revision),
             Op::Upkeep(_) => "upkeep".to_owned(),
             Op::SavePositions(_) => "positions".to_owned(),
@@ -159,7 +161,6 @@ impl Region {
             }
             Op::ReleaseVersion(_) => "release version".to_owned(),
             Op::CompactRecords(op) => format!("compact {:?}", op.offsets),
-            Op::RemoveTombstones(op) => format!("remove tombstones until {}", op.until_ms - START_MS),
             Op::TrimPartition(op) => {
                 op.keep_from.map_or("delete partition".to_owned(), |offset| format!("trim to {offset}"))
             }

@@ -95,7 +95,8 @@ impl Region {
         };
         let indexes = (1..=rest.iter().filter(|word| **word == "index").count() as u64).map(index).collect();
         let subscriptions = [(SUBSCRIPTION, subscription)].into();
-        self.cluster.definitions = Arc::new(Definitions { revision, subscriptions, indexes });
+        self.cluster.definitions =
+            Arc::new(Definitions { revision, subscriptions, indexes, ..Default::default() });
         self.cluster.format_version = Feature::Definitions.version() - u32::from(rest.contains(&"old"));
         self.handle(Input::ClusterChanged(self.cluster.clone()));
     }

@@ -1,11 +1,10 @@
-//! Downloads a key set over HTTP/1.1.
+//! Downloads small documents over HTTP/1.1, such as key sets and schemas.
 //!
 //! Uses hyper directly, because every program that hosts agents compiles this crate, and has hyper already.
 
-use super::{Content, KeyUrl, text};
 use bytes::Bytes;
 use futures::TryFutureExt;
-use http::{Request, StatusCode, header};
+use http::{HeaderMap, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::{
     client::{
@@ -15,7 +14,7 @@ use hyper_util::{
     rt::TokioIo,
 };
 use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs, pki_types::ServerName};
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{error::Error, net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -25,86 +24,112 @@ use tower::ServiceExt;
 
 /// Timeout of a whole download.
 const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(10);
-/// Maximum size of a key set. Those of large providers have some 10 KiB.
-const KEY_SET_BYTES_MAX: usize = 1024 * 1024;
+/// Maximum size of a document. The key sets of large providers have some 10 KiB.
+const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-pub(super) struct Download {
-    url: KeyUrl,
+#[derive(Debug, thiserror::Error)]
+#[error("{problem}")]
+pub struct DownloadError {
+    problem: String,
+    /// The body of a response with another status than 200. Otherwise empty.
+    pub body: Bytes,
+}
+
+pub struct Download {
     roots: Arc<RootCertStore>,
     proxies: Matcher,
 }
 
 impl Download {
-    /// Trusts the system's certificate authorities, and uses the proxy that the environment names.
-    pub(super) fn new(url: KeyUrl) -> Self {
+    /// Prepares downloads from the server of `url`. Trusts the system's certificate authorities, and uses the proxy that the
+    /// environment names.
+    pub fn new(url: &Uri) -> Self {
         let mut roots = RootCertStore::empty();
-        if url.uses_tls() {
+        if uses_tls(url) {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
-        Self { url, roots: Arc::new(roots), proxies: Matcher::from_env() }
+        Self { roots: Arc::new(roots), proxies: Matcher::from_env() }
     }
 
-    pub(super) async fn get(&self) -> Content {
-        match tokio::time::timeout(DOWNLOAD_TIME_MAX, Box::pin(self.try_get())).await {
-            Ok(Ok(body)) => text(&body),
-            Ok(Err(failure)) => Err(with_causes(&*failure)),
-            Err(_) => Err(format!("there is no complete response within {DOWNLOAD_TIME_MAX:?}")),
-        }
+    /// Returns the body of a response with the status 200. Follows no redirect, so that the URL alone decides whom to trust.
+    pub async fn get(&self, url: &Uri, headers: HeaderMap) -> Result<Bytes, DownloadError> {
+        let problem =
+            match tokio::time::timeout(DOWNLOAD_TIME_MAX, Box::pin(self.try_get(url, headers))).await {
+                Ok(Ok(result)) => return result,
+                Ok(Err(failure)) => with_causes(&*failure),
+                Err(_) => format!("there is no complete response within {DOWNLOAD_TIME_MAX:?}"),
+            };
+        Err(DownloadError { problem, body: Bytes::new() })
     }
 
-    async fn try_get(&self) -> Result<Bytes, Failure> {
-        let socket = self.connect().await?;
-        if !self.url.uses_tls() {
-            return self.request(socket).await;
+    async fn try_get(&self, url: &Uri, headers: HeaderMap) -> Result<Result<Bytes, DownloadError>, Failure> {
+        let socket = self.connect(url).await?;
+        if !uses_tls(url) {
+            return request(socket, url, headers).await;
         }
         let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()?
             .with_root_certificates(Arc::clone(&self.roots))
             .with_no_client_auth();
-        let name = ServerName::try_from(self.url.host().to_owned())?;
-        let socket = TlsConnector::from(Arc::new(config)).connect(name, socket).await?;
-        self.request(socket).await
+        let name = ServerName::try_from(host(url).to_owned())?;
+        request(TlsConnector::from(Arc::new(config)).connect(name, socket).await?, url, headers).await
     }
 
-    async fn connect(&self) -> Result<TcpStream, Failure> {
-        let (mut connector, uri) = (HttpConnector::new(), self.url.uri().clone());
+    async fn connect(&self, url: &Uri) -> Result<TcpStream, Failure> {
+        let mut connector = HttpConnector::new();
         connector.enforce_http(false);
-        let Some(proxy) =
-            self.proxies.intercept(&uri).filter(|_| self.url.uses_tls() && !self.url.is_loopback())
-        else {
-            return Ok(connector.oneshot(uri).await?.into_inner());
+        let Some(proxy) = self.proxies.intercept(url).filter(|_| uses_tls(url) && !is_loopback(url)) else {
+            return Ok(connector.oneshot(url.clone()).await?.into_inner());
         };
         let mut tunnel = Tunnel::new(proxy.uri().clone(), connector);
         if let Some(credentials) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(credentials.clone());
         }
-        Ok(tunnel.oneshot(uri).await?.into_inner())
+        Ok(tunnel.oneshot(url.clone()).await?.into_inner())
     }
+}
 
-    /// Follows no redirect: the setting alone decides whose keys are trusted.
-    async fn request(
-        &self,
-        socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    ) -> Result<Bytes, Failure> {
-        let uri = self.url.uri();
-        let request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()))
-            .header(header::HOST, uri.authority().map_or("", |authority| authority.as_str()))
-            .header(header::ACCEPT, "application/jwk-set+json, application/json")
-            .header(header::USER_AGENT, "afdg")
-            .body(Empty::<Bytes>::new())?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
-        let _connection = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(connection.map_err(drop)));
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        if head.status != StatusCode::OK {
-            let location = head.headers.get(header::LOCATION);
-            let location =
-                location.map(|to| format!(", to {to:?}; redirects are not followed")).unwrap_or_default();
-            return Err(format!("the response has the status {}{location}", head.status).into());
-        }
-        Ok(Limited::new(body, KEY_SET_BYTES_MAX).collect().await?.to_bytes())
+/// Returns `true` if nobody on the network can read or replace what is downloaded from this URL.
+pub fn is_protected(url: &Uri) -> bool {
+    uses_tls(url) || is_loopback(url)
+}
+
+fn uses_tls(url: &Uri) -> bool {
+    url.scheme_str() == Some("https")
+}
+
+/// Returns the host, without the brackets of an IPv6 address.
+fn host(url: &Uri) -> &str {
+    url.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+fn is_loopback(url: &Uri) -> bool {
+    host(url).parse().map_or(host(url).eq_ignore_ascii_case("localhost"), |ip: IpAddr| ip.is_loopback())
+}
+
+async fn request(
+    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    url: &Uri,
+    headers: HeaderMap,
+) -> Result<Result<Bytes, DownloadError>, Failure> {
+    let mut request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
+        .header(header::HOST, url.authority().map_or("", |authority| authority.as_str()))
+        .header(header::USER_AGENT, "afdg")
+        .body(Empty::<Bytes>::new())?;
+    request.headers_mut().extend(headers);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
+    let _connection = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(connection.map_err(drop)));
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await.map(|body| body.to_bytes());
+    if head.status == StatusCode::OK {
+        return Ok(Ok(body?));
     }
+    let location = head.headers.get(header::LOCATION);
+    let location = location.map(|to| format!(", to {to:?}; redirects are not followed")).unwrap_or_default();
+    let problem = format!("the response has the status {}{location}", head.status);
+    Ok(Err(DownloadError { problem, body: body.unwrap_or_default() }))
 }
 
 fn with_causes(error: &(dyn Error + 'static)) -> String {
@@ -122,6 +147,11 @@ mod tests {
     };
     use tokio_rustls::TlsAcceptor;
 
+    async fn text(download: &Download, url: &Uri) -> Result<String, String> {
+        let body = download.get(url, HeaderMap::new()).await.map_err(|error| error.to_string())?;
+        Ok(String::from_utf8(body.to_vec()).unwrap())
+    }
+
     /// Reads the head of a request, sends `response`, and returns the head.
     async fn respond(socket: &mut (impl AsyncRead + AsyncWrite + Unpin), response: &str) -> String {
         let mut head = String::new();
@@ -136,7 +166,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_whole_and_small_response_with_the_status_200_counts() {
-        let large = format!("200 OK\r\n\r\n{}", " ".repeat(KEY_SET_BYTES_MAX + 1));
+        let large = format!("200 OK\r\n\r\n{}", " ".repeat(DOCUMENT_BYTES_MAX + 1));
         for (response, expected) in [
             ("200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n", Ok("{}")),
             ("503 Service Unavailable\r\n\r\n{}", Err("the status 503")),
@@ -145,12 +175,12 @@ mod tests {
             (large.as_str(), Err("length limit exceeded")),
         ] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let url = format!("http://{}/keys?v=2", listener.local_addr().unwrap());
-            let download = Download::new(url.parse().unwrap());
+            let url = format!("http://{}/keys?v=2", listener.local_addr().unwrap()).parse().unwrap();
+            let download = Download::new(&url);
             let serve = async {
                 respond(&mut listener.accept().await.unwrap().0, &format!("HTTP/1.1 {response}")).await
             };
-            let (head, content) = tokio::join!(serve, download.get());
+            let (head, content) = tokio::join!(serve, text(&download, &url));
             assert!(head.starts_with("GET /keys?v=2 HTTP/1.1\r\nhost: 127.0.0.1:"), "{head}");
             match expected {
                 Ok(body) => assert_eq!(content.as_deref(), Ok(body)),
@@ -178,11 +208,8 @@ mod tests {
                 Matcher::builder().https(format!("http://{}", listener.local_addr().unwrap())).build();
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(is_trusted.then(|| own.cert.der().clone()));
-            let download = Download {
-                url: format!("https://{host}/keys").parse().unwrap(),
-                roots: roots.into(),
-                proxies,
-            };
+            let (download, url) =
+                (Download { roots: roots.into(), proxies }, format!("https://{host}/keys").parse().unwrap());
             let serve = async {
                 let mut socket = listener.accept().await.unwrap().0;
                 let head = respond(&mut socket, "HTTP/1.1 200 OK\r\n\r\n").await;
@@ -191,7 +218,7 @@ mod tests {
                     respond(&mut socket, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}").await;
                 }
             };
-            let ((), content) = tokio::join!(serve, download.get());
+            let ((), content) = tokio::join!(serve, text(&download, &url));
             match content {
                 Ok(body) => assert!(is_accepted && body == "{}", "{host}: {body}"),
                 Err(problem) => assert!(!is_accepted && problem.contains("certificate"), "{host}: {problem}"),

@@ -1,0 +1,245 @@
+//! Downloads schemas, and keeps them.
+
+use crate::{Address, Content, address::escaped, avro::AvroSchema, protobuf::ProtobufSchema};
+use afdg_tls::Download;
+use afdg_types::topics::schema_frame;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// Maximum number of kept schemas. The oldest is dropped first.
+const SCHEMAS_MAX: usize = 1_024;
+/// Maximum number of schemas that one schema refers to, also indirectly.
+const REFERENCES_MAX: usize = 128;
+/// A schema that is missing or invalid is requested again after this time.
+const PROBLEM_KEPT: Duration = Duration::from_secs(10);
+/// The API's `error_code`s for a missing subject, version and schema. Any web server can answer with the status 404.
+const NOT_FOUND_CODES: [u32; 3] = [40_401, 40_402, 40_403];
+
+/// A schema registry, or the lack of one.
+#[derive(Default)]
+pub struct Registry {
+    server: Option<(Address, Download)>,
+    kept: Mutex<Kept>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    #[error("its schema {0} is not downloaded yet")]
+    NotFetched(u32),
+    #[error("it needs the schema {0}, and no schema registry is set")]
+    NoRegistry(u32),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// The registry has not said whether it has a schema. Another attempt may succeed.
+#[derive(Debug, thiserror::Error)]
+#[error("can't get the schema {id} from the schema registry {address}: {problem}")]
+pub struct Unavailable {
+    id: u32,
+    address: String,
+    problem: String,
+}
+
+#[derive(Default)]
+struct Kept {
+    by_id: HashMap<u32, (Instant, Fetched)>,
+    order: VecDeque<u32>,
+}
+
+/// A schema, or why it will never be usable.
+type Fetched = Result<Arc<Schema>, String>;
+
+enum Schema {
+    Json,
+    Protobuf(ProtobufSchema),
+    Avro(AvroSchema),
+}
+
+#[derive(Deserialize)]
+struct Document {
+    schema: String,
+    /// Absent for Avro.
+    #[serde(rename = "schemaType")]
+    kind: Option<String>,
+    references: Option<Vec<Reference>>,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+    version: i64,
+}
+
+enum Failure {
+    Lasting(String),
+    Transient(String),
+}
+
+impl Registry {
+    pub fn new(address: Option<Address>) -> Self {
+        let server = address.map(|address| (address.clone(), Download::new(&address.base)));
+        Self { server, kept: Mutex::default() }
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.server.is_some()
+    }
+
+    /// Decodes a key or a value. Returns `None` if it has no framing. Without a registry, only JSON can be decoded.
+    pub fn decode<'a>(&self, bytes: &'a [u8]) -> Option<Result<Content<'a>, DecodeError>> {
+        let (id, payload) = schema_frame(bytes)?;
+        if !self.is_set() {
+            let is_json = serde_json::from_slice::<serde::de::IgnoredAny>(payload).is_ok();
+            // Short Avro can look like a number or a string.
+            let is_object = is_json && payload.trim_ascii_start().starts_with(b"{");
+            return Some(if is_object {
+                Ok(Content::Json(payload))
+            } else {
+                Err(DecodeError::NoRegistry(id))
+            });
+        }
+        let decoded = match self.schema(id).as_ref().map(Result::as_deref) {
+            None => return Some(Err(DecodeError::NotFetched(id))),
+            Some(Err(problem)) => {
+                return Some(Err(DecodeError::Invalid(format!("its schema {id} {problem}"))));
+            }
+            Some(Ok(Schema::Json)) => Ok(Content::Json(payload)),
+            Some(Ok(Schema::Protobuf(schema))) => schema.decode(payload),
+            Some(Ok(Schema::Avro(schema))) => schema.decode(payload),
+        };
+        Some(
+            decoded.map_err(|problem| {
+                DecodeError::Invalid(format!("it does not fit its schema {id}: {problem}"))
+            }),
+        )
+    }
+
+    /// Downloads the schemas that [`Self::decode`] needs for a record.
+    pub async fn fetch_for(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(), Unavailable> {
+        for (id, _) in [key, value].into_iter().flatten().filter_map(schema_frame) {
+            self.fetch(id).await?;
+        }
+        Ok(())
+    }
+
+    /// Downloads a schema, unless it is kept or there is no registry. Succeeds if the registry lacks it, too.
+    pub async fn fetch(&self, id: u32) -> Result<(), Unavailable> {
+        let Some((address, download)) = self.server.as_ref().filter(|_| self.schema(id).is_none()) else {
+            return Ok(());
+        };
+        let fetched = match Box::pin(Server { address, download }.schema(id)).await {
+            Ok(schema) => Ok(Arc::new(schema)),
+            Err(Failure::Lasting(problem)) => Err(problem),
+            Err(Failure::Transient(problem)) => {
+                return Err(Unavailable { id, address: address.to_string(), problem });
+            }
+        };
+        let Kept { by_id, order } = &mut *self.kept.lock();
+        if by_id.insert(id, (Instant::now(), fetched)).is_none() {
+            order.push_back(id);
+        }
+        if order.len() > SCHEMAS_MAX {
+            order.pop_front().and_then(|oldest| by_id.remove(&oldest));
+        }
+        Ok(())
+    }
+
+    fn schema(&self, id: u32) -> Option<Fetched> {
+        let kept = self.kept.lock();
+        let (at, fetched) = kept.by_id.get(&id)?;
+        (fetched.is_ok() || at.elapsed() < PROBLEM_KEPT).then(|| fetched.clone())
+    }
+}
+
+struct Server<'a> {
+    address: &'a Address,
+    download: &'a Download,
+}
+
+impl Server<'_> {
+    async fn schema(&self, id: u32) -> Result<Schema, Failure> {
+        let Document { schema, kind, references } =
+            self.get(&format!("schemas/ids/{id}"), "is not in the registry").await?;
+        let parsed = match kind.as_deref().unwrap_or("AVRO") {
+            "JSON" => Ok(Schema::Json),
+            "PROTOBUF" => ProtobufSchema::parse(schema, self.resolve(references).await?.into_iter())
+                .map(Schema::Protobuf),
+            "AVRO" => {
+                let references = self.resolve(references).await?;
+                AvroSchema::parse(&schema, references.iter().map(|(_, text)| text.as_str())).map(Schema::Avro)
+            }
+            other => Err(format!("its type {other:?} is unknown")),
+        };
+        parsed.map_err(|problem| Failure::Lasting(format!("can't be used: {problem}")))
+    }
+
+    /// Returns the names and texts of all referenced schemas, each after those that it refers to.
+    async fn resolve(&self, references: Option<Vec<Reference>>) -> Result<Vec<(String, String)>, Failure> {
+        let mut open: Vec<_> = references.into_iter().flatten().map(|reference| (reference, None)).collect();
+        let (mut resolved, mut requests) = (Vec::<(String, String)>::new(), 0);
+        while let Some((reference, text)) = open.pop() {
+            let Reference { name, subject, version } = &reference;
+            if resolved.iter().any(|(known, _)| known == name) {
+                continue;
+            }
+            if let Some(text) = text {
+                resolved.push((reference.name, text));
+                continue;
+            }
+            requests += 1;
+            if requests > REFERENCES_MAX {
+                return Err(Failure::Lasting(format!("refers to more than {REFERENCES_MAX} others")));
+            }
+            // A schema stays in use after the soft deletion of a version that it refers to.
+            let path = format!("subjects/{}/versions/{version}?deleted=true", escaped(subject));
+            let document =
+                self.get(&path, &format!("refers to {name:?}, which is not in the registry")).await?;
+            open.push((reference, Some(document.schema)));
+            open.extend(document.references.into_iter().flatten().map(|reference| (reference, None)));
+        }
+        Ok(resolved)
+    }
+
+    /// `if_missing` continues the sentence "its schema ID".
+    async fn get(&self, path: &str, if_missing: &str) -> Result<Document, Failure> {
+        #[derive(Deserialize)]
+        struct Refusal {
+            error_code: u32,
+        }
+        let url = format!("{}/{path}", self.address).parse();
+        let url = url.map_err(|error| Failure::Lasting(format!("can't be requested: {error}")))?;
+        let body = self.download.get(&url, self.address.headers()).await.map_err(|error| {
+            match serde_json::from_slice(&error.body) {
+                Ok(Refusal { error_code }) if NOT_FOUND_CODES.contains(&error_code) => {
+                    Failure::Lasting(if_missing.to_owned())
+                }
+                _ => Failure::Transient(error.to_string()),
+            }
+        })?;
+        serde_json::from_slice(&body)
+            .map_err(|error| Failure::Transient(format!("the response is no schema: {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_registry_only_json_is_decoded() {
+        let registry = Registry::default();
+        let decoded = |bytes: &[u8]| {
+            registry.decode(bytes).map(|content| content.map(|content| content.to_key().unwrap()))
+        };
+        assert_eq!(decoded(b"\0\0\0\0\x07{\"a\":1}"), Some(Ok("{\"a\":1}".to_owned())));
+        assert_eq!(decoded(b"\0\0\0\0\x072"), Some(Err(DecodeError::NoRegistry(7))));
+        assert_eq!([&b"{}"[..], b"\0\0\0", &5_u64.to_be_bytes()].map(decoded), [None, None, None]);
+    }
+}
