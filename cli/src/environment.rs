@@ -1,6 +1,6 @@
 //! The names of the environment variables that commands read. `afdg-process` has those of servers.
 
-pub use afdg_process::environment::{LOG, TLS};
+pub use afdg_process::environment::{LOG, SCHEMA_REGISTRY, TLS};
 
 /// Address of an extension.
 pub const ENDPOINT: &str = "AFDG_ENDPOINT";

@@ -10,6 +10,34 @@ const THOUSANDS: [char; 6] = [' ', '\u{A0}', '\u{202F}', '\u{2009}', '\'', '\u{2
 /// The times that spreadsheets and databases append to a date.
 const MIDNIGHTS: [&str; 4] = [" 00:00:00", "T00:00:00", " 00:00", " 0:00"];
 
+/// The words with which spreadsheets and people label a row of sums.
+const TOTALS: [&str; 18] = [
+    "total",
+    "totals",
+    "subtotal",
+    "sum",
+    "sums",
+    "summe",
+    "gesamt",
+    "gesamtsumme",
+    "ergebnis",
+    "gesamtergebnis",
+    "totale",
+    "totaal",
+    "somme",
+    "suma",
+    "合計",
+    "総計",
+    "小計",
+    "合计",
+];
+
+/// Returns `true` for a label such as `Total`, `Grand total:` or `7 Total`, but not for an id such as `total-7`.
+pub fn is_total(id: &str) -> bool {
+    id.split_whitespace()
+        .any(|word| TOTALS.contains(&word.trim_matches([':', '*', '(', ')']).to_lowercase().as_str()))
+}
+
 /// Parses a date. The error is meant to follow the value.
 pub fn date(text: &str) -> Result<Date, &'static str> {
     const INVALID: &str = "is not a date of the form YYYYMMDD or YYYY-MM-DD";

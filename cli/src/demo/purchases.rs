@@ -134,6 +134,12 @@ struct Row<'a> {
 }
 
 fn row([id, date, amount]: &Cells) -> Result<Row<'_>, String> {
+    if cells::is_total(id) {
+        return Err(format!(
+            "the ID '{}' looks like a total, which would count twice; remove the row",
+            excerpt(id)
+        ));
+    }
     AgentRef::new(CUSTOMER, id)
         .map_err(|error| format!("the ID '{}' is not a valid key: {error}", excerpt(id)))?;
     let day = cells::date(date).map_err(|why| format!("the Date '{}' {why}", excerpt(date)))?;
@@ -268,7 +274,11 @@ mod tests {
             ("1,20170101,1,1", "p.csv:3: expected 3 columns, got 4"),
             ("1,20170229,1", "p.csv:3: the Date '20170229' is not a date"),
             ("1,01/02/2017,1", "p.csv:3: the Date '01/02/2017' can start with the day or the month"),
-            ("Total,,1", "p.csv:3: the Date '' is empty"),
+            ("Note,,1", "p.csv:3: the Date '' is empty"),
+            ("Total,20170101,1", "p.csv:3: the ID 'Total' looks like a total"),
+            ("GRAND TOTAL:,20170101,1", "looks like a total"),
+            ("7 Ergebnis,20170101,1", "looks like a total"),
+            ("合計,20170101,1", "looks like a total"),
             ("1,20170101,\"1,234\"", "p.csv:3: the Amount '1,234' has more than two decimals, or separates"),
             ("\n\n1,20170101,11,77", "p.csv:5: expected 3 columns, got 4; a value with the separator"),
             ("1,20171301,1", "is not a date"),

@@ -6,13 +6,11 @@ use super::{
     name::TableName,
     protobuf::entries_of,
     shape::Shape,
-    spool::Spool,
+    spool::{Row, Spool},
     stored::StoredTypes,
+    syntax::Names,
 };
-use crate::{
-    client::Purpose,
-    output::{bytes, counted},
-};
+use crate::output::{bytes, counted};
 use afdg_agent::{
     events::{EVENTS_ENTITY, StoredEvent},
     item,
@@ -25,7 +23,7 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use prost_reflect::{DescriptorPool, DynamicMessage};
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, rc::Rc};
 
 /// Number of ranges of slots that are read at the same time.
 const LANES: u32 = 8;
@@ -45,12 +43,13 @@ pub async fn read(
     table: &TableName,
     types: &[AgentType],
     folder: &Path,
+    names: &Rc<Names>,
 ) -> anyhow::Result<Spool> {
     let known = types.iter().find(|known| known.name == table.name);
     let pool =
         known.and_then(|known| DescriptorPool::decode(known.descriptors.as_ref()).ok()).unwrap_or_default();
     let stored = StoredTypes::of(&pool, &table.name);
-    let mut spool = Spool::new(folder, &[("key", Shape::Text)])?;
+    let mut spool = Spool::new(folder, &[("key", Shape::Text)], names)?;
     let lane_slots = u32::from(SLOTS) / LANES;
     let request = |lane: usize, page_token: String| {
         let first_slot = lane as u32 * lane_slots;
@@ -85,9 +84,6 @@ pub async fn read(
         grid.show_progress(format_args!("reading {table}: {percent}%, {}", counted(spool.rows(), "agent")));
     }
     spool.sort_columns();
-    if let Some(warning) = spool.take_warning(table) {
-        grid.warn(warning);
-    }
     Ok(spool)
 }
 
@@ -98,7 +94,7 @@ async fn fetch(
     request: ReadAgentsRequest,
 ) -> anyhow::Result<(usize, ReadAgentsResponse)> {
     let client = || DataClient::new(grid.client.identified()).max_decoding_message_size(FRAME_BYTES_MAX);
-    match grid.ask(Purpose::Read, &request, async |request| client().read_agents(request).await).await {
+    match grid.ask_for_page(&request, async |request| client().read_agents(request).await).await {
         Ok(page) => Ok((lane, page)),
         Err(failure) if failure.reason == Reason::UnknownMethod.as_str() => {
             bail!("can't read {table}: the grid's servers need a newer version of AFDG")
@@ -146,7 +142,11 @@ impl Agent {
 
     fn push_to(self, spool: &mut Spool, pool: &DescriptorPool, stored: &StoredTypes) -> anyhow::Result<()> {
         let fields = fields_of(self.entities, pool, stored);
-        if fields.is_empty() { Ok(()) } else { spool.push(vec![Datum::Text(self.key)], fields) }
+        if fields.is_empty() {
+            Ok(())
+        } else {
+            spool.push(&Row { fixed: vec![Datum::Text(self.key)], fields, problem: None })
+        }
     }
 }
 

@@ -1,15 +1,15 @@
 //! The difference between a table's result and the rows that were printed or published before.
 
 use super::{
-    column::{Column, key_at, key_index, row_to_json},
+    column::{Column, Kind, key_at, key_index, row_to_json},
     duckdb::Row,
 };
 use crate::failure::usage;
 use afdg_types::topics::key_hash;
-use anyhow::bail;
 use bytes::Bytes;
 use std::{
     collections::HashMap,
+    fmt,
     hash::{BuildHasher, RandomState},
     io,
 };
@@ -21,7 +21,20 @@ pub type Place = (u32, Bytes);
 pub struct Changes {
     pub deleted: Vec<Place>,
     pub set: Vec<(Place, Row)>,
+    /// Number of rows that are left out, because their key is null.
+    pub keyless: u64,
 }
+
+#[derive(Debug)]
+pub struct RepeatedKey(String);
+
+impl fmt::Display for RepeatedKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "several rows of the result have the key '{}'; group by the key, or add --append", self.0)
+    }
+}
+
+impl std::error::Error for RepeatedKey {}
 
 /// The hashes of the current rows.
 #[derive(Default)]
@@ -39,7 +52,7 @@ impl Known {
         }
     }
 
-    /// Replaces the known rows with a result. Changes nothing if a key is null or occurs twice.
+    /// Replaces the known rows with a result. Changes nothing if a key occurs twice.
     pub fn replace(
         &mut self,
         columns: &[Column],
@@ -53,14 +66,18 @@ impl Known {
         };
         let (mut hashes, mut changes) = (HashMap::with_capacity(self.hashes.len()), Changes::default());
         for row in rows {
-            let row = row?;
+            let mut row = row?;
             let Some(key) = key_at(index, columns, &row) else {
-                bail!("a row of the result has the key NULL; filter such rows, or use coalesce");
+                changes.keyless += 1;
+                continue;
             };
+            if columns[index].kind == Kind::Number {
+                row[index] = Some(key.clone());
+            }
             let place = (key_hash(key.as_bytes()) % partitions, Bytes::copy_from_slice(key.as_bytes()));
             let hash = self.hasher.hash_one(row_to_json(columns, &row)?.as_slice());
             if hashes.insert(place.clone(), hash).is_some() {
-                bail!("several rows of the result have the key '{key}'; group by the key, or add --append");
+                return Err(RepeatedKey(key).into());
             }
             if self.hashes.get(&place) != Some(&hash) {
                 changes.set.push((place, row));
@@ -135,8 +152,8 @@ mod tests {
     fn a_key_must_identify_its_row() {
         let mut known = Known::default();
         assert!(replace(&mut known, &[("a", 1), ("a", 2)]).unwrap_err().to_string().contains("key 'a'"));
-        assert!(replace(&mut known, &[("a", 1), ("", 2)]).unwrap_err().to_string().contains("NULL"));
         assert!(known.replace(&columns()[1..], &mut std::iter::empty(), 1).is_err());
         assert!(known.hashes.is_empty());
+        assert_eq!(replace(&mut known, &[("a", 1), ("", 2)]).unwrap(), ["set a 1"]);
     }
 }

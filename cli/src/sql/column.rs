@@ -1,6 +1,7 @@
 //! The columns of a result. DuckDB converts all cells to text, so that no number is rounded on its way.
 
-use super::datum::{write_all, write_name, write_text};
+use super::datum::{without_final_zeros, write_all, write_name, write_text};
+use super::json;
 use serde::de::IgnoredAny;
 use std::io;
 
@@ -8,6 +9,8 @@ use std::io;
 pub struct Column {
     pub name: String,
     pub kind: Kind,
+    /// A single record can change how many zeros end the column's numbers.
+    has_inferred_scale: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +31,9 @@ impl Column {
             other if other.ends_with("INT") => Kind::Number,
             _ => Kind::Text,
         };
-        Self { name, kind }
+        let has_inferred_scale = ["DOUBLE", "JSON"].contains(&type_name)
+            || (kind == Kind::Number && type_name.starts_with("DECIMAL(38,"));
+        Self { name, kind, has_inferred_scale }
     }
 
     /// Returns the SQL expression for the text of the column at `position`, which counts from 1.
@@ -45,12 +50,13 @@ pub fn key_index(columns: &[Column]) -> Option<usize> {
     columns.iter().position(|column| column.name.eq_ignore_ascii_case("key"))
 }
 
-/// Returns the key in the column at `index`, unless it is null. A JSON string loses its quotes.
+/// Returns the key in the column at `index`, unless it is null. It stays the same if the column's type changes: a JSON
+/// string loses its quotes, and `3.0` is `3`.
 pub fn key_at(index: usize, columns: &[Column], row: &[Option<String>]) -> Option<String> {
-    let cell = row.get(index)?.as_deref()?;
-    let text =
-        if columns.get(index)?.kind == Kind::Json { serde_json::from_str::<String>(cell).ok() } else { None };
-    Some(text.unwrap_or_else(|| cell.to_owned()))
+    let (cell, column) = (row.get(index)?.as_deref()?, columns.get(index)?);
+    let text = if column.kind == Kind::Json { serde_json::from_str::<String>(cell).ok() } else { None };
+    let is_number = column.has_inferred_scale && json::number(cell).is_some();
+    Some(text.unwrap_or_else(|| if is_number { without_final_zeros(cell) } else { cell }.to_owned()))
 }
 
 /// Returns a row as a JSON object. A cell with NaN or infinity becomes a string.
@@ -97,11 +103,15 @@ mod tests {
     }
 
     #[test]
-    fn a_key_stays_the_same_when_its_column_becomes_json() {
+    fn a_key_stays_the_same_when_its_column_changes_its_type() {
         let key = |type_name: &str, cell: &str| {
             key_at(0, &[Column::new("key".to_owned(), type_name)], &[Some(cell.to_owned())]).unwrap()
         };
         assert_eq!([key("JSON", r#""ann""#), key("JSON", "42")], ["ann", "42"]);
+        assert_eq!(
+            [key("DECIMAL(38,2)", "30.00"), key("DOUBLE", "30.0"), key("DECIMAL(4,2)", "9.50")],
+            ["30", "30", "9.50"]
+        );
         assert_eq!(key("VARCHAR", r#""ann""#), r#""ann""#);
     }
 }

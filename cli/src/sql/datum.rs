@@ -1,18 +1,16 @@
 //! A value from the grid, whichever encoding it had. Unlike `serde_json::Value`, it never rounds a decimal.
 
+use super::json;
 use afdg_agent::{
     inspect::{JSON_DEPTH_MAX, item_to_json},
     item::{Kind, Node},
 };
+use afdg_schemas::Value as Avro;
 use bytes::Bytes;
 use data_encoding::BASE64;
-use jiff::Timestamp;
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use jiff::{Timestamp, fmt::temporal::Pieces, tz::Offset};
+use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
-
-/// Most digits of a decimal before and after its point. Together, they fill DuckDB's widest decimal.
-const WHOLE_DIGITS_MAX: usize = 20;
-const SCALE_MAX: usize = 18;
 
 pub type Entries = Vec<(String, Datum)>;
 
@@ -56,9 +54,26 @@ impl Datum {
     }
 
     /// Returns `None` if the text is not JSON, or is nested too deeply.
-    pub fn of_json(mut text: &str) -> Option<Self> {
-        serde_json::from_str::<IgnoredAny>(text).ok()?;
-        take_value(&mut text, 0)
+    pub fn of_json(text: &str) -> Option<Self> {
+        json::parse(text, JSON_DEPTH_MAX)
+    }
+
+    pub fn of_avro(value: Avro) -> Self {
+        let entries = |all: Vec<(String, Avro)>| {
+            all.into_iter().map(|(name, value)| (name, Self::of_avro(value))).collect()
+        };
+        match value {
+            Avro::Null => Self::Null,
+            Avro::Bool(value) => Self::Bool(value),
+            Avro::Integer(number) => Self::Integer(number.into()),
+            Avro::Decimal(digits) => json::number(&digits).unwrap_or(Self::Text(digits)),
+            Avro::Float(float) => Self::Float(float),
+            Avro::Text(text) => Self::Text(text),
+            Avro::Time(time) => Self::ZonedTime(time),
+            Avro::List(items) => Self::List(items.into_iter().map(Self::of_avro).collect()),
+            Avro::Record(fields) => Self::Object(entries(fields)),
+            Avro::Map(all) => Self::Map(entries(all)),
+        }
     }
 
     /// Converts a decimal that is stored as text, such as `9.50` or `1E+3`. One with too many digits becomes a float.
@@ -123,6 +138,13 @@ impl Datum {
         if is_object { Self::Object(entries.collect()) } else { Self::Map(entries.collect()) }
     }
 
+    pub fn to_json(&self) -> String {
+        let mut json = Vec::new();
+        // Writing to memory does not fail.
+        let _ = self.write_json(&mut json);
+        String::from_utf8_lossy(&json).into_owned()
+    }
+
     pub fn write_json(&self, out: &mut Vec<u8>) -> io::Result<()> {
         match self {
             Self::Null => write!(out, "null"),
@@ -145,12 +167,30 @@ impl Datum {
     }
 }
 
+/// Converts a time such as `2027-01-31T09:00+01:00` to UTC. One without an offset is in UTC already.
+///
+/// Uses civil times, because a `jiff::Timestamp` ends before 9999-12-31.
+pub fn time_in_utc(text: &str) -> Option<jiff::civil::DateTime> {
+    let pieces = Pieces::parse(text).ok()?;
+    let offset = pieces.to_numeric_offset().unwrap_or(Offset::UTC).duration_since(Offset::UTC);
+    pieces.date().to_datetime(pieces.time().unwrap_or_default()).checked_sub(offset).ok()
+}
+
+/// Returns a decimal without the zeros that end its fraction, and without a point that is then last.
+pub fn without_final_zeros(digits: &str) -> &str {
+    if digits.contains('.') && !digits.contains(['e', 'E']) {
+        digits.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        digits
+    }
+}
+
 /// Writes the members of a JSON list or object.
 pub fn write_all<T>(
     [open, close]: [u8; 2],
     members: impl IntoIterator<Item = T>,
     out: &mut Vec<u8>,
-    write: impl Fn(T, &mut Vec<u8>) -> io::Result<()>,
+    mut write: impl FnMut(T, &mut Vec<u8>) -> io::Result<()>,
 ) -> io::Result<()> {
     out.push(open);
     for (index, member) in members.into_iter().enumerate() {
@@ -174,104 +214,19 @@ pub fn write_text(text: &str, out: &mut Vec<u8>) -> io::Result<()> {
     Ok(serde_json::to_writer(out, text)?)
 }
 
-/// Removes the next value from JSON that is known to be valid.
-fn take_value(text: &mut &str, depth: usize) -> Option<Datum> {
-    skip_separators(text);
-    match text.as_bytes().first()? {
-        b'[' | b'{' if depth == JSON_DEPTH_MAX => None,
-        b'[' => {
-            *text = &text[1..];
-            let mut items = Vec::new();
-            while !take_end(text) {
-                items.push(take_value(text, depth + 1)?);
-            }
-            Some(Datum::List(items))
-        }
-        b'{' => {
-            *text = &text[1..];
-            let mut entries = Vec::new();
-            while !take_end(text) {
-                entries.push((take_text(text)?, take_value(text, depth + 1)?));
-            }
-            Some(Datum::Object(entries))
-        }
-        b'"' => take_text(text).map(Datum::Text),
-        _ => {
-            let end = text.find([',', ']', '}', ' ', '\t', '\r', '\n']).unwrap_or(text.len());
-            let (word, rest) = text.split_at(end);
-            *text = rest;
-            of_word(word)
-        }
-    }
-}
-
-fn skip_separators(text: &mut &str) {
-    *text = text.trim_start_matches([',', ':', ' ', '\t', '\r', '\n']);
-}
-
-/// Removes the end of a list or an object. Returns `false` if a member follows instead.
-fn take_end(text: &mut &str) -> bool {
-    skip_separators(text);
-    let Some(rest) = text.strip_prefix([']', '}']) else { return false };
-    *text = rest;
-    true
-}
-
-fn take_text(text: &mut &str) -> Option<String> {
-    let all = *text;
-    let mut values = serde_json::Deserializer::from_str(all).into_iter::<String>();
-    let value = values.next()?.ok()?;
-    *text = all.get(values.byte_offset()..)?;
-    Some(value)
-}
-
-fn of_word(word: &str) -> Option<Datum> {
-    let is_decimal = word.trim_start_matches('-').split_once('.').is_some_and(|(whole, fraction)| {
-        whole.len() <= WHOLE_DIGITS_MAX && fraction.len() <= SCALE_MAX && !fraction.contains(['e', 'E'])
-    });
-    match word {
-        "null" => Some(Datum::Null),
-        "true" | "false" => Some(Datum::Bool(word == "true")),
-        _ if is_decimal => Some(Datum::Decimal(word.to_owned())),
-        _ => word.parse().ok().map(Datum::Integer).or_else(|| word.parse().ok().map(Datum::Float)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::collections::BTreeMap;
-
-    fn json(datum: &Datum) -> String {
-        let mut out = Vec::new();
-        datum.write_json(&mut out).unwrap();
-        String::from_utf8(out).unwrap()
-    }
-
-    #[test]
-    fn json_keeps_its_digits_and_the_order_of_its_fields() {
-        let text = r#"{"z":[12345678901234567890.10,-9223372036854775809,1e300],"a\"],":{"":[[],{}]},"t":"é\n:","n":null,"b":true}"#;
-        assert_eq!(json(&Datum::of_json(text).unwrap()), text);
-        let spaced = Datum::of_json(" {\r\n\t\"a\" : [ 1 , false ] , \"b\" : 2.5e0 } ").unwrap();
-        assert_eq!(json(&spaced), r#"{"a":[1,false],"b":2.5}"#);
-    }
-
-    #[test]
-    fn other_text_is_not_json() {
-        let deep = format!("{}{}", "[".repeat(100), "]".repeat(100));
-        for text in ["", "hello", "{\"a\":1} x", "[1,]", "{\"a\"}", "007", "\"\\ud800\"", deep.as_str()] {
-            assert_eq!(Datum::of_json(text), None, "{text}");
-        }
-    }
 
     #[test]
     fn items_keep_wide_integers_and_any_keys() {
         let item =
             (u64::MAX, i128::MIN, 0.1_f32, f64::NAN, BTreeMap::from([(1, "a")]), BTreeMap::from([(true, 2)]));
         assert_eq!(
-            json(&Datum::of_item(&afdg_agent::item::encode(&item).unwrap())),
+            Datum::of_item(&afdg_agent::item::encode(&item).unwrap()).to_json(),
             format!(r#"[{},{},0.1,"NaN",{{"1":"a"}},[{{"key":true,"value":2}}]]"#, u64::MAX, i128::MIN)
         );
-        assert!(json(&Datum::of_item(b"\xc1")).contains("unreadable"));
+        assert!(Datum::of_item(b"\xc1").to_json().contains("unreadable"));
     }
 }

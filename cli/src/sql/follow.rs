@@ -1,4 +1,4 @@
-//! `--follow`: looks for new records once a second, and runs the query only if there are any.
+//! `--follow`: looks for new records once a second, and runs the query if its result may have changed.
 //!
 //! A *table* runs the query over all records, and emits the difference to its previous result. A *stream* runs it over the
 //! new records, emits all rows, and then commits its positions. Neither has state of its own that a restart would need.
@@ -10,20 +10,28 @@ use super::{
     decoder::Decoder,
     duckdb::DuckDb,
     grid::Grid,
+    inference::Typing,
+    input::Input,
     name::{Schema, TableName},
     printer::Printer,
-    query,
-    reader::{Extent, Reader},
-    spool::Load,
-    tables,
+    query::{self, Query},
+    reader::Reader,
+    spool::next_typing,
+    stream, syntax, tables,
     target::Target,
     topic::{Offsets, TopicTable},
+    warnings::Repeats,
 };
-use crate::{arguments::Start, failure::usage, output::Output, topic::options_of};
+use crate::{
+    arguments::Start,
+    failure::usage,
+    output::{Output, counted},
+    topic::options_of,
+};
 use afdg_proto::pb::admin::AgentType;
 use afdg_types::topic_options::Cleanup;
 use anyhow::bail;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep_until};
 
 const ROUND_PERIOD: Duration = Duration::from_secs(1);
@@ -32,45 +40,47 @@ const TYPES_PERIOD: Duration = Duration::from_secs(5);
 /// A stream learns its columns from this many records of each partition, since its first new records may lack some.
 const SAMPLED_RECORDS: u64 = 100;
 
-/// Returns when the output is closed, or with an error that waiting can't resolve.
+/// Returns when the output is closed or `stop` is ready, or with an error that waiting can't resolve.
 pub async fn run(
     args: &SqlArgs,
     grid: &Grid,
-    duckdb: &mut DuckDb,
-    names: Vec<TableName>,
+    (duckdb, query): (&mut DuckDb, &Query),
     output: &mut Output,
+    stop: impl Future,
 ) -> anyhow::Result<()> {
-    check_tables(args, &names)?;
+    check_tables(args, &query.tables)?;
     let mut follower = Follower {
         args,
         grid,
+        query,
+        duckdb,
         printer: Printer::new(output, args.output),
-        types: grid.types().await?,
+        types: Vec::new(),
         types_check: TypesCheck { last: Instant::now(), is_needed: false },
         inputs: Vec::new(),
-        target: Box::pin(open_target(args, grid)).await?,
+        target: None,
         known: Known::default(),
+        keyless: Default::default(),
+        typing: Default::default(),
+        changes_by_itself: !args.append && syntax::changes_by_itself(query.tree(), &query.names),
         is_outdated: true,
         is_waiting: false,
-        duckdb,
     };
-    for name in names {
-        Box::pin(follower.add_input(name)).await?;
-    }
-    while !follower.printer.is_closed() {
-        if let Err(error) = Box::pin(follower.round()).await {
-            if tables::is_about_values(&error) {
-                let read = follower
-                    .inputs
-                    .iter()
-                    .map(|input| (input.table.name.name.as_str(), &input.table.offsets));
-                let read: Vec<_> = read.filter(|_| args.append).collect();
-                bail!("{error:#}\n{}", poison_advice(&read, args.group.as_deref()));
-            }
-            return Err(Box::pin(tables::explain(grid, error, &[])).await);
+    let result = tokio::select! {
+        result = Box::pin(follower.follow()) => result,
+        _ = stop => Ok(()),
+    };
+    follower.inputs.iter_mut().for_each(|input| input.warn(grid, true));
+    follower.warn_of_keyless(true);
+    match result {
+        Err(error) if tables::is_about_values(&error) => {
+            let streams = follower.inputs.iter().map(|input| &input.table).filter(|table| table.is_stream);
+            let read: Vec<_> = streams.map(|table| (table.name.name.as_str(), &table.offsets)).collect();
+            bail!("{error:#}\n{}", poison_advice(&read, args.group.as_deref()))
         }
+        Err(error) => Err(Box::pin(tables::explain(grid, error, &[])).await),
+        Ok(()) => Ok(()),
     }
-    Ok(())
 }
 
 /// Says where the record is on which a query has failed, and how to continue. `read` has the offsets of a stream's round.
@@ -120,12 +130,6 @@ async fn open_target(args: &SqlArgs, grid: &Grid) -> anyhow::Result<Option<Targe
     Ok(Some(Target::new(reader)))
 }
 
-struct Input {
-    table: TopicTable,
-    /// The columns of the table in DuckDB. `None` if the table has to be replaced.
-    loaded: Option<Datum>,
-}
-
 /// Decides when to look for new descriptors. Records don't always show that there are any, as with a new value of an enum.
 struct TypesCheck {
     last: Instant,
@@ -147,13 +151,20 @@ impl TypesCheck {
 struct Follower<'a> {
     args: &'a SqlArgs,
     grid: &'a Grid,
+    query: &'a Query,
     duckdb: &'a mut DuckDb,
     printer: Printer<'a>,
     types: Vec<AgentType>,
     types_check: TypesCheck,
+    /// The streams come first.
     inputs: Vec<Input>,
     target: Option<Target>,
     known: Known,
+    /// Number of rows of the last result without a key.
+    keyless: (u64, Repeats),
+    /// The typing that has worked, and the columns of [`Typing::Lossless`] at that time.
+    typing: (Typing, Vec<Datum>),
+    changes_by_itself: bool,
     /// The query has to run, even without new records.
     is_outdated: bool,
     /// The query needs columns of a topic that has no values yet.
@@ -161,23 +172,63 @@ struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    async fn add_input(&mut self, name: TableName) -> anyhow::Result<()> {
+    async fn follow(&mut self) -> anyhow::Result<()> {
+        self.types = self.grid.types().await?;
+        self.target = Box::pin(open_target(self.args, self.grid)).await?;
+        let mut readers = Vec::new();
+        for name in &self.query.tables {
+            let Some(reader) = Box::pin(tables::open(self.grid, name)).await? else {
+                bail!("{name} is no topic")
+            };
+            readers.push((name.clone(), reader));
+        }
+        let streams = self.find_streams(&readers).await?;
+        for (name, reader) in readers {
+            let is_stream = streams.contains(&name.name);
+            Box::pin(self.add_input(name, reader, is_stream)).await?;
+        }
+        self.inputs.sort_by_key(|input| !input.table.is_stream);
+        while !self.printer.is_closed() {
+            Box::pin(self.round()).await?;
+        }
+        Ok(())
+    }
+
+    async fn find_streams(&mut self, readers: &[(TableName, Reader)]) -> anyhow::Result<BTreeSet<String>> {
+        if !self.args.append {
+            return Ok(BTreeSet::new());
+        }
+        let compacted = readers.iter().filter(|(_, reader)| options_of(&reader.topic).cleanup.compacts());
+        let compacted = compacted.map(|(name, _)| name.name.clone()).collect();
+        let roles = stream::check(self.query.tree(), &compacted, &query::aggregates(self.duckdb).await?)?;
+        if roles.has_partial_totals {
+            self.grid.warn("each row aggregates only the records of one round; for totals, remove --append");
+        }
+        Ok(roles.streams)
+    }
+
+    async fn add_input(&mut self, name: TableName, reader: Reader, is_stream: bool) -> anyhow::Result<()> {
         let (args, grid) = (self.args, self.grid);
-        let Some(reader) = tables::open(grid, &name).await? else { bail!("{name} is no topic") };
         let limits = reader.topic.limits.unwrap_or_default();
         let has_retention =
             options_of(&reader.topic).cleanup.deletes() && limits.retain_ms.or(limits.retain_bytes).is_some();
-        if has_retention && !args.append && args.from == Start::Beginning {
+        if has_retention && !is_stream && args.from == Start::Beginning {
             grid.warn(format_args!(
                 "retention deletes old records of {name}, which a restart needs; see 'afdg topic update {} --retain forever'",
                 name.name
             ));
         }
-        let mut table = TopicTable::new(name, reader, &self.types, args, self.duckdb.folder())?;
-        if args.append {
+        let mut table = TopicTable::new(
+            name,
+            (reader, is_stream),
+            &self.types,
+            (args, self.query),
+            self.duckdb.folder(),
+        )?;
+        if is_stream {
             table.sample(grid, SAMPLED_RECORDS).await?;
         }
-        self.inputs.push(Input { table, loaded: None });
+        self.inputs.push(Input::new(table));
         Ok(())
     }
 
@@ -190,13 +241,11 @@ impl Follower<'_> {
         if let Some(target) = self.target.as_mut().filter(|_| !self.args.append) {
             self.is_outdated |= target.read_into(self.grid, &mut self.known).await?;
         }
-        if records > 0 || self.is_outdated {
-            Box::pin(self.load()).await?;
-            for input in &mut self.inputs {
-                input.table.warn_of_values(self.grid);
-            }
-            Box::pin(self.evaluate(records)).await?;
+        if records > 0 || self.is_outdated || self.changes_by_itself {
+            Box::pin(self.update()).await?;
         }
+        self.inputs.iter_mut().try_for_each(|input| input.end_round(self.grid))?;
+        self.warn_of_keyless(false);
         self.grid.end_progress();
         let has_backlog = records > 0 && self.inputs.iter().any(|input| input.table.reader.has_news());
         if !has_backlog || self.is_waiting {
@@ -206,9 +255,13 @@ impl Follower<'_> {
     }
 
     async fn read(&mut self) -> anyhow::Result<u64> {
-        let (extent, mut records) = (if self.args.append { Extent::Page } else { Extent::All }, 0);
+        let mut records = 0;
         for input in &mut self.inputs {
-            records += input.table.read(self.grid, extent).await?;
+            // A stream's record must meet all that was published to a table before it.
+            if self.args.append && records > 0 && !input.table.is_stream {
+                input.refresh(self.grid).await?;
+            }
+            records += input.read(self.grid).await?;
         }
         Ok(records)
     }
@@ -227,47 +280,44 @@ impl Follower<'_> {
             }
             return Ok(false);
         }
-        for Input { table, loaded } in &mut self.inputs {
-            table.decoder =
-                Decoder::new(&types, &table.name.name, self.args.decode.as_deref(), &mut table.spool)?;
-            table.rewind()?;
-            *loaded = None;
+        for input in &mut self.inputs {
+            let TopicTable { decoder, name, spool, .. } = &mut input.table;
+            *decoder = Decoder::new(&types, &name.name, self.args.decode.as_deref(), spool)?;
+            input.rewind()?;
         }
         (self.types, self.is_outdated) = (types, true);
         Ok(true)
     }
 
-    /// Moves the new records into DuckDB. A table whose columns change reads its topic again.
-    async fn load(&mut self) -> anyhow::Result<()> {
-        for Input { table, loaded } in &mut self.inputs {
-            if self.args.append {
-                table.spool.load(self.duckdb, &table.name, Load::Replace).await?;
-                continue;
+    /// Loads the new records, and emits the result of the first typing with which the query works.
+    async fn update(&mut self) -> anyhow::Result<()> {
+        self.is_outdated = false;
+        let lossless: Vec<_> =
+            self.inputs.iter().map(|input| input.table.spool.structure(Typing::Lossless)).collect();
+        if lossless != self.typing.1 {
+            tables::check_spellings(self.query, self.inputs.iter().map(|input| &input.table.spool))?;
+            self.typing = (Typing::Lossless, lossless);
+        }
+        loop {
+            for input in &mut self.inputs {
+                input.load(self.args, self.grid, self.duckdb, self.typing.0).await?;
             }
-            if loaded.take_if(|loaded| *loaded != table.spool.structure()).is_some() {
-                table.rewind()?;
-                table.read(self.grid, Extent::All).await?;
-            }
-            if loaded.is_none() {
-                check_complete(table, self.args, self.grid)?;
-                table.spool.load(self.duckdb, &table.name, Load::Begin).await?;
-                *loaded = Some(table.spool.structure());
-            } else if table.spool.rows() > 0 {
-                table.spool.load(self.duckdb, &table.name, Load::Append).await?;
+            let Err(error) = Box::pin(self.evaluate()).await else { return Ok(()) };
+            let spools = self.inputs.iter().map(|input| &input.table.spool);
+            match tables::is_about_types(&error).then(|| next_typing(spools, self.typing.0)).flatten() {
+                Some(next) => self.typing.0 = next,
+                None => return self.wait_for_columns(error),
             }
         }
-        Ok(())
     }
 
-    async fn evaluate(&mut self, records: u64) -> anyhow::Result<()> {
-        self.is_outdated = false;
-        let columns = match query::columns(self.duckdb).await {
-            Ok(columns) => columns,
-            Err(error) => return self.wait_for_columns(error),
-        };
+    async fn evaluate(&mut self) -> anyhow::Result<()> {
+        let columns = query::columns(self.duckdb).await?;
         self.is_waiting = false;
         // An aggregate of no records would add a row to a stream.
-        if self.args.append && records == 0 {
+        if self.args.append
+            && !self.inputs.iter().any(|input| input.table.is_stream && input.table.spool.rows() > 0)
+        {
             return Ok(());
         }
         let mut rows = query::rows(self.duckdb, &columns).await?;
@@ -275,17 +325,20 @@ impl Follower<'_> {
         match (&mut self.target, self.args.append) {
             (Some(target), false) => {
                 let changes = self.known.replace(&columns, &mut rows, target.reader.topic.partitions)?;
+                self.keyless.0 = changes.keyless;
                 target.publish_changes(self.grid, &columns, changes).await?;
             }
             (None, false) => {
-                let (columns, changes) = self.known.replace(&columns, &mut rows, 1)?.into_rows(&columns);
+                let changes = self.known.replace(&columns, &mut rows, 1)?;
+                self.keyless.0 = changes.keyless;
+                let (columns, changes) = changes.into_rows(&columns);
                 self.printer.print(&columns, &mut changes.into_iter().map(Ok))?;
             }
             (Some(target), true) => target.publish_rows(self.grid, &columns, rows).await?,
             (None, true) => self.printer.print(&columns, &mut rows)?,
         }
         if self.args.append && !self.printer.is_closed() {
-            for input in &mut self.inputs {
+            for input in self.inputs.iter_mut().filter(|input| input.table.is_stream) {
                 input.table.reader.commit(self.grid).await?;
             }
         }
@@ -301,17 +354,23 @@ impl Follower<'_> {
                 .warn(format_args!("waiting for the first value of {}, because: {error}", bare.table.name));
         }
         // A stream must not lose the records of its other topics meanwhile.
-        for input in
-            self.inputs.iter_mut().filter(|input| self.args.append && !input.table.spool.lacks_fields())
-        {
-            input.table.rewind()?;
+        let is_kept = |input: &&mut Input| input.table.is_stream && !input.table.spool.lacks_fields();
+        self.inputs.iter_mut().filter(is_kept).try_for_each(Input::rewind)
+    }
+
+    fn warn_of_keyless(&mut self, is_urgent: bool) {
+        let (count, repeats) = &mut self.keyless;
+        if repeats.start_warning(*count, is_urgent) {
+            self.grid.warn(format_args!(
+                "the result lacks {} whose key is NULL; use coalesce to keep such rows",
+                counted(*count, "row")
+            ));
         }
-        Ok(())
     }
 
     async fn refresh(&mut self) -> anyhow::Result<()> {
         for input in &mut self.inputs {
-            input.table.reader.refresh(self.grid).await?;
+            input.refresh(self.grid).await?;
         }
         if let Some(Target { reader, .. }) = &mut self.target {
             let partitions = reader.topic.partitions;
@@ -320,19 +379,6 @@ impl Follower<'_> {
         }
         Ok(())
     }
-}
-
-/// Fails if a table would silently lack deleted records, unless the user has accepted that.
-fn check_complete(table: &TopicTable, args: &SqlArgs, grid: &Grid) -> anyhow::Result<()> {
-    if !table.reader.has_missed_records || !options_of(&table.reader.topic).cleanup.deletes() {
-        return Ok(());
-    }
-    let problem = format!("records of {} were deleted, so the result lacks them", table.name);
-    if !args.skip_deleted {
-        bail!("{problem}; add --skip-deleted to accept that");
-    }
-    grid.warn(problem);
-    Ok(())
 }
 
 #[cfg(test)]

@@ -4,22 +4,33 @@ use crate::{
     client::{CallFailure, Client, Purpose},
     failure::tell_prose,
     output::plain,
-    topic::retry,
+    topic::{fetch_schemas, retry},
 };
 use afdg_client::internal::{Page, PageRequest, Pages};
-use afdg_proto::pb::admin::{AgentType, ListTypesRequest};
+use afdg_proto::pb::{
+    admin::{AgentType, ListTypesRequest},
+    v1::Record,
+};
+use afdg_schemas::Registry;
 use afdg_types::{Reason, Retry};
 use anyhow::Context;
 use indicatif::{ProgressBar, ProgressStyle};
-use std::{cell::Cell, fmt, time::Duration};
+use std::{
+    cell::Cell,
+    fmt,
+    time::{Duration, Instant},
+};
 use tonic::{Request, Response, Status};
 
 /// Pause after all retries of a request have failed.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
+/// A query that has read much must not fail because a loaded grid is slow for a while.
+const PAGE_TIME_MAX: Duration = Duration::from_secs(300);
 const SPINNER_PERIOD: Duration = Duration::from_millis(200);
 
 pub struct Grid {
     pub client: Client,
+    pub registry: Registry,
     /// Requests are repeated until their result is final, however long that takes.
     waits_out_outages: bool,
     has_told_of_outage: Cell<bool>,
@@ -28,13 +39,13 @@ pub struct Grid {
 }
 
 impl Grid {
-    pub fn new(client: Client, waits_out_outages: bool) -> Self {
+    pub fn new(client: Client, registry: Registry, waits_out_outages: bool) -> Self {
         let progress = ProgressBar::new_spinner();
         if let Ok(style) = ProgressStyle::with_template("{spinner} {wide_msg}") {
             progress.set_style(style);
         }
         progress.enable_steady_tick(SPINNER_PERIOD);
-        Self { client, waits_out_outages, has_told_of_outage: Cell::new(false), progress }
+        Self { client, registry, waits_out_outages, has_told_of_outage: Cell::new(false), progress }
     }
 
     /// Sends a request that can be repeated.
@@ -44,13 +55,47 @@ impl Grid {
         request: &Q,
         send: impl AsyncFn(Request<Q>) -> Result<Response<T>, Status>,
     ) -> Result<T, CallFailure> {
+        self.ask_within(Duration::ZERO, purpose, request, send).await
+    }
+
+    /// Like [`Self::ask`], with more patience.
+    pub async fn ask_for_page<Q: Clone, T>(
+        &self,
+        request: &Q,
+        send: impl AsyncFn(Request<Q>) -> Result<Response<T>, Status>,
+    ) -> Result<T, CallFailure> {
+        self.ask_within(PAGE_TIME_MAX, Purpose::Read, request, send).await
+    }
+
+    /// Downloads the schemas that these records need.
+    pub async fn fetch_schemas(&self, records: &[Record]) -> anyhow::Result<()> {
+        loop {
+            match Box::pin(fetch_schemas(&self.registry, records)).await {
+                Err(error) if self.waits_out_outages => self.wait(&error).await,
+                result => {
+                    self.has_told_of_outage.set(false);
+                    return Ok(result?);
+                }
+            }
+        }
+    }
+
+    /// Repeats the usual retries for `time`.
+    async fn ask_within<Q: Clone, T>(
+        &self,
+        time: Duration,
+        purpose: Purpose,
+        request: &Q,
+        send: impl AsyncFn(Request<Q>) -> Result<Response<T>, Status>,
+    ) -> Result<T, CallFailure> {
+        let began = Instant::now();
         loop {
             match Box::pin(retry(purpose, request, &send)).await {
-                Err(failure) if self.waits_out_outages && failure.retry != Retry::Never => {
-                    if !self.has_told_of_outage.replace(true) {
-                        self.warn(format_args!("waiting for the grid: {}", failure.message));
-                    }
-                    tokio::time::sleep(OUTAGE_PAUSE).await;
+                Err(failure)
+                    if failure.retry != Retry::Never
+                        && (self.waits_out_outages || began.elapsed() < time) =>
+                {
+                    self.wait(&format!("waiting for the grid: {}", failure.message)).await;
                 }
                 result => {
                     self.has_told_of_outage.set(false);
@@ -58,6 +103,13 @@ impl Grid {
                 }
             }
         }
+    }
+
+    async fn wait(&self, cause: &dyn fmt::Display) {
+        if !self.has_told_of_outage.replace(true) {
+            self.warn(cause);
+        }
+        tokio::time::sleep(OUTAGE_PAUSE).await;
     }
 
     /// Returns the agent types that the caller may know.

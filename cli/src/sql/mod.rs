@@ -2,21 +2,27 @@
 //!
 //! | step | files |
 //! | --- | --- |
-//! | find the query's tables | `query`, `name`, `tables` |
-//! | read them | `agents`, `topic`, `reader`, `system`, `grid` |
-//! | decode their values | `decoder`, `protobuf`, `datum` |
-//! | infer the columns, and load the rows | `shape`, `spool` |
-//! | run the query | `once`, `follow`, `duckdb`, `workspace` |
+//! | understand the query | `query`, `syntax`, `stream`, `name`, `tables` |
+//! | read its tables | `agents`, `topic`, `reader`, `system`, `grid` |
+//! | decode their values | `decoder`, `json`, `protobuf`, `stored`, `datum` |
+//! | choose the columns | `tally`, `inference`, `declared`, `shape` |
+//! | load the rows | `spool`, `cells`, `warnings` |
+//! | run the query | `once`, `follow`, `input`, `duckdb`, `workspace` |
 //! | emit the result | `column`, `printer`, `changes`, `target` |
 
 mod agents;
+mod cells;
 mod changes;
 mod column;
 mod datum;
+mod declared;
 mod decoder;
 mod duckdb;
 mod follow;
 mod grid;
+mod inference;
+mod input;
+mod json;
 mod name;
 mod once;
 mod printer;
@@ -26,23 +32,31 @@ mod reader;
 mod shape;
 mod spool;
 mod stored;
+mod stream;
+mod syntax;
 mod system;
 mod tables;
+mod tally;
 mod target;
 mod topic;
+mod warnings;
 mod workspace;
+
+pub use grid::Grid;
+pub use reader::{Extent, Reader};
 
 use crate::{
     arguments::{self, EndpointArgs, Format, Start},
     client::Client,
     failure::{exit_code, tell_error, usage},
     output::Output,
-    topic::parse_size,
+    topic::{RegistryArgs, parse_size},
 };
 use afdg_runtime::process::{self, TerminationSignals};
 use clap::Args;
+use declared::Declared;
 use duckdb::DuckDb;
-use grid::Grid;
+use name::Schema;
 use printer::ResultFormat;
 use std::path::PathBuf;
 
@@ -53,8 +67,9 @@ const MEMORY_BYTES_MIN: u64 = 128 * 1024 * 1024;
 #[command(after_help = r#"Needs DuckDB's program 'duckdb' on PATH, and speaks its SQL. The tables are:
 
   agents."TYPE"  key, and a list for each entity; total[-1] is the last item
-  topics."NAME"  _key, _partition, _offset, _time, _message, and the fields of
-                 the values; of a compacted topic, the newest value of each key
+  topics."NAME"  _key, _partition, _offset, _time, _message, _headers, and the
+                 fields of the values; of a compacted topic, the newest value
+                 of each key
   system.NAME    groups, dead_letters, subscriptions, indexes, topics and more;
                  system.tables lists all tables
 
@@ -67,6 +82,7 @@ Examples:
   afdg sql 'select key, total[-1].cents from agents."shop.v1.Customer"'
   afdg sql @report.sql --from 1d -o csv
   afdg sql --follow --into totals \
+    --columns 'orders(customer varchar, cents bigint)' \
     'select customer as key, sum(cents) as cents from topics.orders group by 1'
   afdg sql --follow --append --group large --into large \
     'select * from topics.orders where cents > 10000'"#)]
@@ -79,6 +95,11 @@ pub struct SqlArgs {
     /// Full name of the message of records without the header afdg-message [default: a subscriber's request]
     #[arg(long, value_name = "MESSAGE")]
     decode: Option<String>,
+    /// Columns of a topic, instead of those that its records suggest, such as 'orders(id varchar, cents bigint)'; can be repeated
+    #[arg(long, value_name = "DECLARATION")]
+    columns: Vec<Declared>,
+    #[command(flatten)]
+    registry: RegistryArgs,
     /// Keep the query's tables in this database of DuckDB, such as shop.duckdb
     #[arg(long, value_name = "FILE", conflicts_with = "follow")]
     database: Option<PathBuf>,
@@ -91,14 +112,14 @@ pub struct SqlArgs {
     /// Publish the rows to this topic; a table needs a compacted one, and deletes all other keys from it
     #[arg(long, value_name = "TOPIC", requires = "follow")]
     into: Option<String>,
-    /// Follow as a stream: the query sees only new records, and all of its rows are emitted
+    /// Follow as a stream: the query sees only new records, and the whole of compacted topics that it joins; all of its rows are emitted
     #[arg(long, requires = "follow")]
     append: bool,
     /// Continue a stream at the positions of this consumer group, and commit them after emitting the rows
     #[arg(long, requires = "append", conflicts_with = "from")]
     group: Option<String>,
     /// Follow a table even if retention has deleted some of its records
-    #[arg(long, requires = "follow", conflicts_with = "append")]
+    #[arg(long, requires = "follow")]
     skip_deleted: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value_t = ResultFormat::Table, value_name = "FORMAT")]
@@ -131,19 +152,35 @@ async fn execute(args: &SqlArgs, output: &mut Output) -> anyhow::Result<()> {
     }
     let text = query::read(args.query.as_deref())?;
     let mut duckdb = DuckDb::start(args.database.as_deref(), args.memory).await?;
-    let tables = query::prepare(&mut duckdb, &text).await?;
-    let grid = Grid::new(Box::pin(Client::connect(&args.endpoint)).await?, args.follow);
+    let query = query::prepare(&mut duckdb, &text).await?;
+    check_declarations(&args.columns, &query)?;
+    let registry = args.registry.open()?;
+    let grid = Grid::new(Box::pin(Client::connect(&args.endpoint)).await?, registry, args.follow);
     let result = if args.follow {
         // In a task, so that a second signal is handled while the output blocks.
         let signal = tokio::spawn(TerminationSignals::listen()?.first());
-        tokio::select! {
-            result = Box::pin(follow::run(args, &grid, &mut duckdb, tables, output)) => result,
-            _ = signal => Ok(()),
-        }
+        Box::pin(follow::run(args, &grid, (&mut duckdb, &query), output, signal)).await
     } else {
-        Box::pin(once::run(args, &grid, &mut duckdb, tables, output)).await
+        Box::pin(once::run(args, &grid, &mut duckdb, &query, output)).await
     };
     grid.end_progress();
     let closed = if args.database.is_some() { duckdb.close().await } else { Ok(()) };
     result.and(closed)
+}
+
+/// A misspelt topic would silently keep its inferred columns.
+fn check_declarations(declared: &[Declared], query: &query::Query) -> anyhow::Result<()> {
+    let mut topics: Vec<_> = query.tables.iter().filter(|table| table.schema == Schema::Topics).collect();
+    for one in declared {
+        match topics.iter().position(|table| one.is_of(&table.name)) {
+            Some(index) => _ = topics.remove(index),
+            None => {
+                return usage(format!(
+                    "--columns names '{}' twice, or the query does not read that topic",
+                    one.topic
+                ));
+            }
+        }
+    }
+    Ok(())
 }

@@ -4,13 +4,14 @@ use super::{
     SqlArgs, agents,
     duckdb::DuckDb,
     grid::Grid,
+    inference::Typing,
     name::{Schema, TableName},
     printer::Printer,
-    query,
-    reader::Extent,
-    spool::Load,
+    query::{self, Query},
+    spool::{Load, Spool, next_typing},
     system, tables,
     topic::TopicTable,
+    warnings::Warnings,
 };
 use crate::output::Output;
 use anyhow::Context;
@@ -19,62 +20,77 @@ pub async fn run(
     args: &SqlArgs,
     grid: &Grid,
     duckdb: &mut DuckDb,
-    names: Vec<TableName>,
+    query: &Query,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let mut bare = Vec::new();
-    let result = async {
-        Box::pin(load(args, grid, duckdb, names, &mut bare)).await?;
+    let mut spools = Box::pin(read(args, grid, duckdb, query)).await?;
+    tables::check_spellings(query, spools.iter().map(|(_, spool)| spool))?;
+    let mut typing = Typing::default();
+    let (result, findings) = loop {
+        let mut findings = Vec::new();
+        for (name, spool) in &mut spools {
+            grid.show_progress(format_args!("loading {name}"));
+            match spool.load(duckdb, name, Load::Replace, typing).await {
+                Ok(found) => findings.push(found),
+                Err(error) => return Err(Box::pin(tables::explain(grid, error, &[])).await),
+            }
+        }
         grid.show_progress("running the query");
-        let columns = query::columns(duckdb).await?;
-        let mut rows = query::rows(duckdb, &columns).await?;
-        grid.end_progress();
-        Printer::new(output, args.output).print(&columns, &mut rows)?;
-        anyhow::Ok(())
+        let result = async {
+            let columns = query::columns(duckdb).await?;
+            anyhow::Ok((query::rows(duckdb, &columns).await?, columns))
+        };
+        let result = result.await;
+        let may_retry = result.as_ref().is_err_and(tables::is_about_types);
+        match may_retry.then(|| next_typing(spools.iter().map(|(_, spool)| spool), typing)).flatten() {
+            Some(next) => typing = next,
+            None => break (result, findings),
+        }
+    };
+    for ((name, _), findings) in spools.iter().zip(findings) {
+        Warnings::default().report(grid, name, findings, true);
     }
-    .await;
+    let bare: Vec<_> =
+        spools.into_iter().filter(|(_, spool)| spool.lacks_fields()).map(|(name, _)| name).collect();
     match result {
+        Ok((mut rows, columns)) => {
+            grid.end_progress();
+            Ok(Printer::new(output, args.output).print(&columns, &mut rows)?)
+        }
         Err(error) => Err(Box::pin(tables::explain(grid, error, &bare)).await),
-        Ok(()) => Ok(()),
     }
 }
 
-/// Adds the tables without any values to `bare`.
-async fn load(
+async fn read(
     args: &SqlArgs,
     grid: &Grid,
-    duckdb: &mut DuckDb,
-    names: Vec<TableName>,
-    bare: &mut Vec<TableName>,
-) -> anyhow::Result<()> {
-    let mut readers = Vec::new();
-    for name in &names {
+    duckdb: &DuckDb,
+    query: &Query,
+) -> anyhow::Result<Vec<(TableName, Spool)>> {
+    let (mut readers, mut spools) = (Vec::new(), Vec::new());
+    for name in &query.tables {
         readers.push(Box::pin(tables::open(grid, name)).await?);
     }
-    let types =
-        if names.iter().any(|name| name.schema != Schema::System) { grid.types().await? } else { Vec::new() };
-    for (name, reader) in names.into_iter().zip(readers) {
+    let needs_types = query.tables.iter().any(|name| name.schema != Schema::System);
+    let types = if needs_types { grid.types().await? } else { Vec::new() };
+    for (name, reader) in query.tables.iter().zip(readers) {
         grid.show_progress(format_args!("reading {name}"));
-        let mut spool = match (reader, name.schema) {
+        let spool = match (reader, name.schema) {
             (Some(reader), _) => {
-                let mut table = TopicTable::new(name.clone(), reader, &types, args, duckdb.folder())?;
-                table.read(grid, Extent::All).await?;
+                let mut table =
+                    TopicTable::new(name.clone(), (reader, false), &types, (args, query), duckdb.folder())?;
+                table.read(grid).await?;
                 let doubts = table.decoder.take_doubts();
                 table.warn_of_doubts(grid, &doubts);
-                table.warn_of_values(grid);
                 table.spool
             }
-            (None, Schema::Agents) => agents::read(grid, &name, &types, duckdb.folder()).await?,
+            (None, Schema::Agents) => agents::read(grid, name, &types, duckdb.folder(), &query.names).await?,
             (None, _) => {
                 let spool = Box::pin(system::read(grid, &name.name, duckdb.folder())).await;
                 spool.with_context(|| format!("can't read {name}"))?
             }
         };
-        grid.show_progress(format_args!("loading {name}"));
-        spool.load(duckdb, &name, Load::Replace).await?;
-        if spool.lacks_fields() {
-            bare.push(name);
-        }
+        spools.push((name.clone(), spool));
     }
-    Ok(())
+    Ok(spools)
 }

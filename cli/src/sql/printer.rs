@@ -82,8 +82,11 @@ impl<'a> Printer<'a> {
             ResultFormat::Csv => {
                 let header: Row = columns.iter().map(|column| Some(column.name.clone())).collect();
                 let has_header = previous.iter().map(|old| &old.name).eq(header.iter().flatten());
-                let rows = (!has_header).then_some(&header).into_iter().chain(rows);
-                self.output.data(&rows.map(|row| csv_line(row)).collect::<String>())
+                let header = (!has_header).then(|| csv_line(&header, |_| true));
+                let rows = rows
+                    .iter()
+                    .map(|row| csv_line(row, |at| columns.get(at).is_some_and(|one| one.kind == Kind::Text)));
+                self.output.data(&header.into_iter().chain(rows).collect::<String>())
             }
         }
     }
@@ -98,14 +101,33 @@ fn table_cell(cell: Option<&str>, is_terminal: bool) -> Cow<'_, str> {
 }
 
 /// Writes null as nothing, and an empty text as two quotes.
-fn csv_line(row: &[Option<String>]) -> String {
-    let cell = |cell: &Option<String>| match cell {
-        Some(text) if text.is_empty() || text.contains(['"', ',', '\r', '\n']) => {
-            format!("\"{}\"", text.replace('"', "\"\""))
+fn csv_line(row: &[Option<String>], is_text: impl Fn(usize) -> bool) -> String {
+    let cell = |(at, cell): (usize, &Option<String>)| {
+        let Some(text) =
+            cell.as_deref().map(|text| if is_text(at) { without_formulas(text) } else { text.into() })
+        else {
+            return String::new();
+        };
+        match text.is_empty() || text.contains(['"', ',', '\r', '\n']) {
+            true => format!("\"{}\"", text.replace('"', "\"\"")),
+            false if text.contains([';', '\t']) => format!("\"{text}\""),
+            false => text.into_owned(),
         }
-        other => other.clone().unwrap_or_default(),
     };
-    row.iter().map(cell).collect::<Vec<_>>().join(",") + "\n"
+    row.iter().enumerate().map(cell).collect::<Vec<_>>().join(",") + "\n"
+}
+
+/// Puts an apostrophe before a text that a spreadsheet would evaluate. A signed number is harmless.
+fn without_formulas(text: &str) -> Cow<'_, str> {
+    let start = text.trim_start();
+    let is_number = start.len() > 1
+        && start.starts_with(['+', '-'])
+        && start[1..].bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    if start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_number {
+        format!("'{text}").into()
+    } else {
+        text.into()
+    }
 }
 
 #[cfg(test)]
@@ -138,6 +160,12 @@ mod tests {
             results(ResultFormat::Table),
             "#a          sum\n\\u{1b}\\t\",    7\n\n#a   sum\n    NULL\n"
         );
+    }
+
+    #[test]
+    fn csv_has_no_formulas() {
+        let row = ["=1+1", " @a", "-2+3", "+4712", "a;=1", "-inf"].map(|cell| Some(cell.to_owned()));
+        assert_eq!(csv_line(&row, |at| at < 5), "'=1+1,' @a,'-2+3,+4712,\"a;=1\",-inf\n");
     }
 
     #[test]

@@ -2,13 +2,16 @@
 
 use super::{
     column::Column,
+    datum::Datum,
     duckdb::{DuckDb, Row, Rows},
+    json,
     name::{Schema, TableName},
+    syntax::{Names, Node},
 };
 use crate::failure::{tell, usage};
 use afdg_text::FILE_BYTES_MAX;
 use anyhow::Context;
-use std::{collections::BTreeSet, io::IsTerminal};
+use std::{collections::BTreeSet, io::IsTerminal, rc::Rc};
 
 /// DuckDB's function `query` takes one statement, which must only read.
 const RESULT: &str = "FROM query(getvariable('query'))";
@@ -17,6 +20,22 @@ const STANDARD_INPUTS: &str = "FROM json_tree(getvariable('tree')) \
     WHERE (key = 'table_name' OR contains(fullkey, '.function.')) \
     AND (atom ->> '$') IN ('/dev/stdin', '/dev/fd/0', '/proc/self/fd/0')";
 const QUOTES_HINT: &str = r#"a name with '.' or '-' needs double quotes, as in agents."shop.v1.Customer""#;
+
+/// DuckDB refuses expressions with more than 1,000 levels, each of which is two of its tree.
+const TREE_DEPTH_MAX: usize = 2_500;
+
+pub struct Query {
+    /// The grid's tables that the query names.
+    pub tables: Vec<TableName>,
+    pub names: Rc<Names>,
+    tree: Datum,
+}
+
+impl Query {
+    pub fn tree(&self) -> Node<'_> {
+        Node(&self.tree)
+    }
+}
 
 /// Returns the query: from standard input for `-` or no argument, from a file for `@FILE`, otherwise `argument`.
 pub fn read(argument: Option<&str>) -> anyhow::Result<String> {
@@ -34,8 +53,8 @@ pub fn read(argument: Option<&str>) -> anyhow::Result<String> {
     text.or_else(|error| usage(format!("can't read the query from {source}: {error}")))
 }
 
-/// Gives the query to DuckDB, and returns the grid's tables that it names.
-pub async fn prepare(duckdb: &mut DuckDb, text: &str) -> anyhow::Result<Vec<TableName>> {
+/// Gives the query to DuckDB, which parses it.
+pub async fn prepare(duckdb: &mut DuckDb, text: &str) -> anyhow::Result<Query> {
     duckdb.set("query", text.as_bytes()).await?;
     duckdb
         .execute("SET VARIABLE tree = json_serialize_sql(getvariable('query'), skip_empty := true, skip_null := true)")
@@ -53,7 +72,18 @@ pub async fn prepare(duckdb: &mut DuckDb, text: &str) -> anyhow::Result<Vec<Tabl
     let references = duckdb.select(cells, rest).await?.collect::<Result<_, _>>()?;
     let (tables, text) = resolve(text, references)?;
     duckdb.set("query", text.as_bytes()).await?;
-    Ok(tables)
+    let [tree] = texts(
+        duckdb.select("getvariable('tree')::VARCHAR", "").await?.next().transpose()?.unwrap_or_default(),
+    );
+    let tree = json::parse(&tree, TREE_DEPTH_MAX).context("the query is nested too deeply")?;
+    Ok(Query { tables, names: Names::of(Node(&tree)).into(), tree })
+}
+
+/// Returns the names of DuckDB's aggregates, and of the macros that call one.
+pub async fn aggregates(duckdb: &mut DuckDb) -> anyhow::Result<BTreeSet<String>> {
+    let rest = r"FROM duckdb_functions() WHERE function_type = 'aggregate'
+        OR (function_type = 'macro' AND regexp_matches(macro_definition, '\b(avg|sum|list|string_agg)\(') AND macro_definition NOT ILIKE '%select%')";
+    duckdb.select("function_name", rest).await?.map(|row| Ok(texts::<1>(row?).concat())).collect()
 }
 
 /// Returns the columns of the result, without running the query.

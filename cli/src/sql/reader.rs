@@ -120,6 +120,7 @@ impl Reader {
             if response.paused {
                 continue;
             }
+            grid.fetch_schemas(&response.records).await?;
             self.advance(index, &response);
             count += response.records.len() as u64;
             response.records.into_iter().try_for_each(|record| take(index as u32, record))?;
@@ -186,7 +187,8 @@ impl Reader {
 
 async fn fetch(grid: &Grid, index: usize, request: ReadRequest) -> anyhow::Result<(usize, ReadResponse)> {
     let read = async |request| grid.client.topics().read(request).await;
-    Ok((index, grid.ask(Purpose::Read, &request, read).await?))
+    let response = grid.ask_for_page(&request, read).await?;
+    Ok((index, response))
 }
 
 #[cfg(test)]

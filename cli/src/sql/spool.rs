@@ -3,27 +3,32 @@
 //! The types of the columns are known only after the last row. So rows wait in a file, and are then written as JSON lines.
 
 use super::{
+    cells::Cells,
     datum::{Datum, Entries},
     duckdb::{DuckDb, file_expression, quoted},
+    inference::{Inference, Note, Typing},
     name::TableName,
-    shape::{Field, Shape},
+    shape::{Field, Shape, are_alike},
+    syntax::Names,
+    tally::Tally,
+    warnings::{Findings, Misfits, Source},
 };
 use anyhow::Context;
+use serde::{Deserialize, Serialize};
 use std::{
-    collections::BTreeSet,
     fs::File,
-    io::{BufReader, BufWriter, Read, Seek, Write},
+    io::{BufReader, BufWriter, Read, Seek, SeekFrom, Write},
     path::Path,
+    rc::Rc,
 };
 
-/// The column that has all fields if a table has too many different ones.
-const MAP_COLUMN: &str = "_fields";
+/// The fields of a value that is no object.
+pub const VALUE_FIELD: &str = "_value";
+pub const BYTES_FIELD: &str = "_value_base64";
 /// The fixed column that makes a table keep the newest row of each `_key`, unless that row is a tombstone.
 pub const TOMBSTONE_COLUMN: &str = "_tombstone";
 /// DuckDB's default for the longest line.
 const LINE_BYTES_DEFAULT: usize = 16 * 1024 * 1024;
-/// Bounds the warnings about columns of mixed kinds.
-const MIXED_COLUMNS_MAX: usize = 16;
 const WRITE_FAILED: &str = "can't write a temporary file; set TMPDIR to a folder with free space";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,28 +40,37 @@ pub enum Load {
     Append,
 }
 
+#[derive(Default, Serialize, Deserialize)]
+pub struct Row {
+    /// The values of the fixed columns. The first is the key. For a record, the partition and the offset follow.
+    pub fixed: Vec<Datum>,
+    pub fields: Entries,
+    /// Why the row lacks the fields that its source was meant to have.
+    pub problem: Option<String>,
+}
+
 pub struct Spool {
+    names: Rc<Names>,
     /// The columns that all rows have.
     fixed: Vec<Field>,
-    /// The other columns.
-    fields: Shape,
-    /// Those of `fields` that are known without any row.
-    declared: Shape,
-    /// The columns of mixed kinds that a warning has named.
-    mixed: BTreeSet<String>,
+    /// The values of the other columns.
+    tally: Tally,
+    /// The columns of the messages that are known to occur.
+    expected: Shape,
+    /// The columns of the subscribers' requests, and their key fields.
+    subscribed: (Shape, Vec<String>),
+    /// The user's columns, which replace all but the fixed ones.
+    declared: Option<Vec<Field>>,
     file: BufWriter<File>,
     rows: u64,
 }
 
 impl Spool {
-    pub fn new(folder: &Path, fixed: &[(&str, Shape)]) -> anyhow::Result<Self> {
-        let fixed = fixed.iter().map(|(name, shape)| {
-            let name = String::from(*name);
-            Field { label: name.clone(), name, shape: shape.clone() }
-        });
+    pub fn new(folder: &Path, fixed: &[(&str, Shape)], names: &Rc<Names>) -> anyhow::Result<Self> {
+        let fixed = fixed.iter().map(|(name, shape)| Field::new(name, shape.clone())).collect();
         let file = BufWriter::new(tempfile::tempfile_in(folder).context(WRITE_FAILED)?);
-        let (fields, mixed) = (Shape::Object(Vec::new()), BTreeSet::new());
-        Ok(Self { fixed: fixed.collect(), declared: fields.clone(), fields, mixed, file, rows: 0 })
+        let (tally, expected, subscribed, declared) = Default::default();
+        Ok(Self { names: Rc::clone(names), fixed, tally, expected, subscribed, declared, file, rows: 0 })
     }
 
     /// Returns the number of rows that wait.
@@ -64,50 +78,43 @@ impl Spool {
         self.rows
     }
 
-    /// Returns `true` if only the fixed columns are known.
+    /// Returns `true` if no value has had fields, and no message has told any.
     pub fn lacks_fields(&self) -> bool {
-        self.fields == Shape::Object(Vec::new())
+        let mut names = self.tally.fields.iter().map(|(name, _)| name.as_str());
+        self.declared.is_none() && self.expected.fields().is_empty() && names.all(is_value_field)
     }
 
     /// Adds the fields of an object as columns, even if no row has them.
     pub fn add_columns(&mut self, shape: Shape) {
-        self.declared.widen(shape.clone());
-        self.fields.widen(shape);
+        self.expected.widen(shape);
     }
 
-    /// Returns `false` if a field has another kind of value than its column from [`Self::add_columns`].
-    pub fn admits(&self, fields: &[(String, Datum)]) -> bool {
-        fields.iter().all(|(name, value)| self.declared.admits(name, value))
+    /// Adds the request of a subscriber, for [`Typing::Subscribed`].
+    pub fn add_request(&mut self, shape: Shape, key_field: Option<String>) {
+        self.subscribed.0.widen(shape);
+        self.subscribed.1.extend(key_field.filter(|name| !self.subscribed.1.contains(name)));
     }
 
-    /// Returns a warning about the columns with values of different kinds. Names each column only once.
-    pub fn take_warning(&mut self, table: &TableName) -> Option<String> {
-        let mut new = Shape::Object(self.columns()).mixed_parts("");
-        new.retain(|column| self.mixed.len() < MIXED_COLUMNS_MAX && self.mixed.insert(column.clone()));
-        let example = new.first()?.replace("[]", "[-1]");
-        Some(format!(
-            "{table} has values of different kinds in {}. Such a column is JSON, so its numbers are compared as \
-             texts; convert it, as in try_cast({example} as double)",
-            new.join(", ")
-        ))
+    pub fn declare(&mut self, columns: Vec<Field>) {
+        self.declared = Some(columns);
     }
 
     pub fn sort_columns(&mut self) {
-        if let Shape::Object(fields) = &mut self.fields {
-            fields.sort_by(|a, b| a.name.cmp(&b.name));
-        }
+        self.tally.fields.sort_by(|(one, _), (other, _)| one.cmp(other));
     }
 
-    pub fn push(&mut self, fixed: Vec<Datum>, fields: Entries) -> anyhow::Result<()> {
-        self.fields.widen(Shape::object(fields.iter().map(|(name, value)| (name.clone(), Shape::of(value)))));
-        let encoded = postcard::to_stdvec(&(fixed, fields))?;
+    pub fn push(&mut self, row: &Row) -> anyhow::Result<()> {
+        if self.declared.is_none() {
+            self.tally.add_object(&row.fields, &self.names);
+        }
+        let encoded = postcard::to_stdvec(row)?;
         self.file.write_all(&encoded.len().to_le_bytes()).context(WRITE_FAILED)?;
         self.file.write_all(&encoded).context(WRITE_FAILED)?;
         self.rows += 1;
         Ok(())
     }
 
-    /// Drops the rows that wait, and keeps their columns.
+    /// Drops the rows that wait, and keeps what they have told about the columns.
     pub fn clear(&mut self) -> anyhow::Result<()> {
         self.file.rewind().context(WRITE_FAILED)?;
         self.file.get_ref().set_len(0)?;
@@ -115,35 +122,82 @@ impl Spool {
         Ok(())
     }
 
-    /// Returns the names and types of all columns.
-    pub fn structure(&self) -> Datum {
-        Shape::Object([self.fixed.clone(), self.columns()].concat()).structure()
+    /// Prepares for all rows to be pushed again.
+    pub fn begin_again(&mut self) -> anyhow::Result<()> {
+        self.tally.forget_values();
+        self.clear()
     }
 
-    /// Moves the rows that wait into a table.
-    pub async fn load(&mut self, duckdb: &mut DuckDb, table: &TableName, load: Load) -> anyhow::Result<()> {
+    /// Returns the names and types of all columns.
+    pub fn structure(&self, typing: Typing) -> Datum {
+        Shape::Object([self.fixed.clone(), self.columns(typing).0].concat()).structure()
+    }
+
+    /// Returns the names of the fields that the query gets in place of others, if it spells both.
+    pub fn confusions(&self) -> Vec<(String, String)> {
+        let (mut open, mut found) = (vec![Shape::Object(self.columns(Typing::Lossless).0)], Vec::new());
+        while let Some(shape) = open.pop() {
+            let (fields, is_spelled) = (shape.fields(), |field: &Field| self.names.spells(&field.name));
+            let has_rival = |field: &Field| {
+                fields.iter().any(|other| is_spelled(other) && other.label.eq_ignore_ascii_case(&field.name))
+            };
+            let lost = fields
+                .iter()
+                .filter(|field| field.label != field.name && is_spelled(field) && has_rival(field));
+            found.extend(lost.map(|field| (field.name.clone(), field.label.clone())));
+            match shape {
+                Shape::List(part) | Shape::Map(part) => open.push(*part),
+                Shape::Object(fields) => open.extend(fields.into_iter().map(|field| field.shape)),
+                _ => {}
+            }
+        }
+        found
+    }
+
+    /// Copies the rows that wait into a table.
+    pub async fn load(
+        &mut self,
+        duckdb: &mut DuckDb,
+        table: &TableName,
+        load: Load,
+        typing: Typing,
+    ) -> anyhow::Result<Findings> {
         let path = duckdb.folder().join("rows");
-        let written = self.write_lines(&mut BufWriter::new(File::create(&path).context(WRITE_FAILED)?));
-        let line_bytes = written.context(WRITE_FAILED)?.max(LINE_BYTES_DEFAULT);
-        self.clear()?;
-        let mut structure = Vec::new();
-        self.structure().write_json(&mut structure)?;
-        duckdb.set("structure", &structure).await?;
+        let written =
+            self.write_lines(typing, &mut BufWriter::new(File::create(&path).context(WRITE_FAILED)?));
+        let (findings, line_bytes) = written.context(WRITE_FAILED)?;
+        duckdb.set("structure", self.structure(typing).to_json().as_bytes()).await?;
         let is_keyed = self.fixed.iter().any(|field| field.name == TOMBSTONE_COLUMN);
-        for statement in statements(&table.in_duckdb(), load, is_keyed, line_bytes) {
+        for statement in statements(&table.in_duckdb(), load, is_keyed, line_bytes.max(LINE_BYTES_DEFAULT)) {
             duckdb.execute(&statement).await.with_context(|| format!("can't load {table}"))?;
         }
-        Ok(std::fs::remove_file(path)?)
+        std::fs::remove_file(path)?;
+        Ok(findings)
     }
 
-    fn columns(&self) -> Vec<Field> {
+    fn columns(&self, typing: Typing) -> (Vec<Field>, Vec<Note>) {
+        if let Some(declared) = &self.declared {
+            return (declared.clone(), Vec::new());
+        }
+        let mut expected = self.expected.clone();
+        // An empty table has no answer that a subscriber could change.
+        if typing == Typing::Subscribed || self.tally.objects == 0 {
+            expected.widen(self.subscribed.0.clone());
+        }
         let reserved: Vec<_> = self.fixed.iter().map(|field| field.name.as_str()).collect();
-        self.fields.columns(&reserved, MAP_COLUMN)
+        let mut inference = Inference { names: &self.names, typing, notes: Vec::new() };
+        (inference.columns(&self.tally, &expected, &reserved), inference.notes)
     }
 
-    /// Returns the size of the longest line.
-    fn write_lines(&mut self, out: &mut dyn Write) -> anyhow::Result<usize> {
-        let (fixed_shape, fields_shape) = (Shape::Object(self.fixed.clone()), Shape::Object(self.columns()));
+    /// Also returns the size of the longest line.
+    fn write_lines(&mut self, typing: Typing, out: &mut dyn Write) -> anyhow::Result<(Findings, usize)> {
+        let ((columns, notes), mut misfits) = (self.columns(typing), Misfits::default());
+        let wants_fields = columns.iter().any(|column| !is_value_field(&column.name));
+        let key_fields = if typing == Typing::Subscribed && self.declared.is_none() {
+            self.subscribed.1.as_slice()
+        } else {
+            &[]
+        };
         self.file.rewind()?;
         let mut file = BufReader::new(self.file.get_ref());
         let (mut encoded, mut line, mut line_bytes) = (Vec::new(), Vec::new(), 0_usize);
@@ -152,24 +206,64 @@ impl Spool {
             file.read_exact(&mut length)?;
             encoded.resize(usize::from_le_bytes(length), 0);
             file.read_exact(&mut encoded)?;
-            let (fixed, mut fields): (Vec<Datum>, Entries) = postcard::from_bytes(&encoded)?;
-            if matches!(self.fields, Shape::Map(_)) {
-                fields = vec![(MAP_COLUMN.to_owned(), Datum::Map(fields))];
+            let Row { fixed, mut fields, mut problem } = postcard::from_bytes(&encoded)?;
+            if wants_fields && matches!(fields.as_slice(), [(name, _)] if is_value_field(name)) {
+                problem.get_or_insert_with(|| "its value is no JSON object or known message".to_owned());
             }
+            key_fields.iter().for_each(|name| fill_key(&mut fields, name, fixed.first()));
             // Fixed and other columns can have the same name, but not the same label. So two objects are joined.
-            let fixed = self.fixed.iter().map(|field| field.name.clone()).zip(fixed).collect();
+            let fixed: Entries = self.fixed.iter().map(|field| field.name.clone()).zip(fixed).collect();
+            let mut cells = Cells::default();
             line.clear();
-            fixed_shape.write(&Datum::Object(fixed), &mut line)?;
+            cells.write_object(&self.fixed, &fixed, &mut line)?;
             let joint = line.len() - 1;
-            fields_shape.write(&Datum::Object(fields), &mut line)?;
+            cells.write_object(&columns, &fields, &mut line)?;
             let needs_comma = joint > 1 && line.len() > joint + 3;
             line.splice(joint..joint + 2, needs_comma.then_some(b','));
             line.push(b'\n');
             line_bytes = line_bytes.max(line.len());
             out.write_all(&line)?;
+            if let Some(problem) = problem.or(cells.into_misfit()) {
+                misfits.add(Misfits::of(source_of(&fixed), problem));
+            }
         }
         out.flush()?;
-        Ok(line_bytes)
+        self.file.seek(SeekFrom::End(0))?;
+        Ok((Findings { misfits, notes }, line_bytes))
+    }
+}
+
+/// Returns the first typing after `failed` that changes a column of these tables.
+pub fn next_typing<'a>(spools: impl Iterator<Item = &'a Spool> + Clone, failed: Typing) -> Option<Typing> {
+    let structures = |typing| spools.clone().map(|spool| spool.structure(typing)).collect::<Vec<_>>();
+    let tried: Vec<_> = Typing::ALL.into_iter().filter(|typing| *typing <= failed).map(structures).collect();
+    Typing::ALL.into_iter().find(|typing| *typing > failed && !tried.contains(&structures(*typing)))
+}
+
+fn is_value_field(name: &str) -> bool {
+    [VALUE_FIELD, BYTES_FIELD].contains(&name)
+}
+
+/// Puts the record's key into the empty key field of a request, as subscriptions do.
+pub fn fill_key(fields: &mut Entries, name: &str, key: Option<&Datum>) {
+    let is_given = |(known, value): &(String, Datum)| {
+        are_alike(known, name) && ![Datum::Null, Datum::Text(String::new())].contains(value)
+    };
+    if let Some(key) = key.filter(|key| **key != Datum::Null && !fields.iter().any(is_given)) {
+        match fields.iter_mut().find(|(known, _)| known == name) {
+            Some((_, value)) => *value = key.clone(),
+            None => fields.push((name.to_owned(), key.clone())),
+        }
+    }
+}
+
+fn source_of(fixed: &Entries) -> Source {
+    match fixed.as_slice() {
+        [_, (_, Datum::Integer(partition)), (_, Datum::Integer(offset)), ..] => {
+            Source::Record { partition: *partition as u32, offset: *offset as u64 }
+        }
+        [(_, Datum::Text(key)), ..] => Source::Agent(key.clone()),
+        _ => Source::Agent(String::new()),
     }
 }
 
@@ -216,56 +310,52 @@ fn statements(table: &str, load: Load, is_keyed: bool, line_bytes: usize) -> Vec
 mod tests {
     use super::*;
 
-    fn lines(spool: &mut Spool) -> String {
-        let mut out = Vec::new();
-        spool.write_lines(&mut out).unwrap();
-        spool.clear().unwrap();
-        String::from_utf8(out).unwrap()
+    fn spool(names: &[&str], rows: &[&str]) -> Spool {
+        let mut spool =
+            Spool::new(&std::env::temp_dir(), &[("key", Shape::Text)], &Names::example(names).into())
+                .unwrap();
+        rows.iter().for_each(|json| push(&mut spool, json));
+        spool
     }
 
-    fn field(name: &str, value: Datum) -> Entries {
-        vec![(name.to_owned(), value)]
+    fn push(spool: &mut Spool, json: &str) {
+        let Some(Datum::Object(fields)) = Datum::of_json(json) else { panic!("{json}") };
+        spool.push(&Row { fixed: vec![Datum::Text("k".to_owned())], fields, problem: None }).unwrap();
+    }
+
+    fn lines(spool: &mut Spool, typing: Typing) -> String {
+        let mut out = Vec::new();
+        spool.write_lines(typing, &mut out).unwrap();
+        String::from_utf8(out).unwrap().replace('"', "").replace('\n', " ")
     }
 
     #[test]
     fn rows_are_written_with_the_types_that_later_rows_need() {
-        let mut spool = Spool::new(&std::env::temp_dir(), &[("key", Shape::Text)]).unwrap();
-        let key = || vec![Datum::Text("k".to_owned())];
-        spool.push(key(), Vec::new()).unwrap();
+        let mut spool = spool(&[], &["{}"]);
         assert!(spool.lacks_fields());
-        spool.push(key(), field("key", Datum::Integer(1))).unwrap();
-        spool.push(key(), field("key", Datum::Decimal("0.5".to_owned()))).unwrap();
+        assert_eq!(lines(&mut spool, Typing::Lossless), "{key:k} ");
+        push(&mut spool, r#"{"key":1}"#);
+        push(&mut spool, r#"{"key":0.5}"#);
+        assert_eq!(lines(&mut spool, Typing::Lossless), "{key:k} {key:k,key_2:1} {key:k,key_2:0.5} ");
+    }
+
+    #[test]
+    fn a_subscriber_counts_only_in_the_last_typing() {
+        let mut spool = spool(&["customer"], &[r#"{"totalCents":"30"}"#, r#"{"totalCents":null}"#]);
+        let request = [("customer".to_owned(), Shape::Text), ("total_cents".to_owned(), Shape::Integer)];
+        spool.add_request(Shape::object(request), Some("customer".to_owned()));
+        assert_eq!(lines(&mut spool, Typing::Lossless), "{key:k,totalCents:30} {key:k,totalCents:null} ");
+        assert_eq!(next_typing([&spool].into_iter(), Typing::Lossless), Some(Typing::Subscribed));
         assert_eq!(
-            lines(&mut spool),
-            "{\"key\":\"k\"}\n{\"key\":\"k\",\"key_2\":\"1\"}\n{\"key\":\"k\",\"key_2\":\"0.5\"}\n"
+            lines(&mut spool, Typing::Subscribed),
+            "{key:k,customer:k,total_cents:30} {key:k,customer:k,total_cents:null} "
         );
-        spool.push(key(), field("key", Datum::Integer(2))).unwrap();
-        assert_eq!(lines(&mut spool), "{\"key\":\"k\",\"key_2\":\"2\"}\n");
     }
 
     #[test]
-    fn too_many_names_share_one_column() {
-        let mut spool = Spool::new(&std::env::temp_dir(), &[]).unwrap();
-        for number in 0..300 {
-            spool.push(Vec::new(), field(&format!("n{number}"), Datum::Bool(true))).unwrap();
-        }
-        assert_eq!(spool.structure(), Datum::of_json(r#"{"_fields":"MAP(VARCHAR, BOOLEAN)"}"#).unwrap());
-        assert!(lines(&mut spool).starts_with("{\"_fields\":{\"n0\":true}}\n"));
-    }
-
-    #[test]
-    fn a_column_of_mixed_kinds_is_named_once() {
-        let table = TableName { schema: crate::sql::name::Schema::Topics, name: "t".to_owned() };
-        let mut spool = Spool::new(&std::env::temp_dir(), &[]).unwrap();
-        spool.add_columns(Shape::object([("free".to_owned(), Shape::Json)]));
-        let mut warning_after = |json: &str| {
-            let Some(Datum::Object(fields)) = Datum::of_json(json) else { panic!("{json}") };
-            spool.push(Vec::new(), fields).unwrap();
-            spool.take_warning(&table)
-        };
-        assert_eq!(warning_after(r#"{"c":9,"d":[{"e":1}],"free":[1,"a"],"empty":{}}"#), None);
-        let warning = warning_after(r#"{"c":"n/a","d":[{"e":true}],"free":1}"#).unwrap();
-        assert!(warning.contains(" in c, d[].e. ") && warning.contains("try_cast(c as"), "{warning}");
-        assert_eq!(warning_after(r#"{"c":100}"#), None);
+    fn two_spellings_in_one_query_are_a_confusion() {
+        let rows = [r#"{"u":[{"Age":1,"age":2}]}"#];
+        assert_eq!(spool(&["Age"], &rows).confusions(), []);
+        assert_eq!(spool(&["Age", "age"], &rows).confusions(), [("Age".to_owned(), "Age_2".to_owned())]);
     }
 }

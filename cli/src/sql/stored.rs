@@ -1,6 +1,6 @@
 //! The decimals and times within the items of an agent type. They are stored as text, so only the code can tell them.
 
-use super::datum::Datum;
+use super::datum::{Datum, time_in_utc};
 use afdg_plain_json::{DECIMAL, Note, StoredType, TIME};
 use afdg_types::access::fits;
 use jiff::fmt::temporal::Pieces;
@@ -36,7 +36,7 @@ impl StoredTypes {
             _ if types.is_empty() => {}
             Datum::Text(text) => {
                 let decimal = || has(DECIMAL).then(|| Datum::of_decimal(text)).flatten();
-                if let Some(converted) = has(TIME).then(|| time_in_utc(text)).flatten().or_else(decimal) {
+                if let Some(converted) = has(TIME).then(|| zoned_time(text)).flatten().or_else(decimal) {
                     *datum = converted;
                 }
             }
@@ -59,10 +59,7 @@ impl StoredTypes {
     }
 }
 
-/// Uses civil times, because a `jiff::Timestamp` ends before 9999-12-31.
-fn time_in_utc(text: &str) -> Option<Datum> {
-    let pieces = Pieces::parse(text).ok()?;
-    let offset = pieces.to_numeric_offset()?.duration_since(jiff::tz::Offset::UTC);
-    let time = pieces.date().to_datetime(pieces.time()?).checked_sub(offset).ok()?;
-    Some(Datum::ZonedTime(format!("{time}Z")))
+fn zoned_time(text: &str) -> Option<Datum> {
+    let has_offset = Pieces::parse(text).ok()?.offset().is_some();
+    time_in_utc(text).filter(|_| has_offset).map(|time| Datum::ZonedTime(format!("{time}Z")))
 }

@@ -3,10 +3,12 @@
 use super::{
     datum::Datum,
     grid::Grid,
+    inference::Inference,
     name::{Schema, TableName},
     protobuf::{entries_of, shape_of},
     shape::Shape,
-    spool::Spool,
+    spool::{Row, Spool},
+    tally::Tally,
 };
 use crate::{
     admin::{group, index, schedule, subscription, topology},
@@ -36,7 +38,7 @@ pub const TABLES: [&str; 10] = [
 ];
 
 pub async fn read(grid: &Grid, name: &str, folder: &Path) -> anyhow::Result<Spool> {
-    let (client, mut spool) = (&grid.client, Spool::new(folder, &[])?);
+    let (client, mut spool) = (&grid.client, Spool::new(folder, &[], &Default::default())?);
     let (message, rows) = match name {
         "dead_letters" => ("DeadLetter", encoded(dead_letters(grid, false).await?)),
         "groups" => {
@@ -105,7 +107,8 @@ fn push_messages(message: &str, rows: &[Vec<u8>], spool: &mut Spool) -> anyhow::
     }
     for row in rows {
         let fields = entries_of(&DynamicMessage::decode(descriptor.clone(), row.as_slice())?);
-        spool.push(Vec::new(), fields.into_iter().map(|(name, value)| (renamed(name), value)).collect())?;
+        let fields = fields.into_iter().map(|(name, value)| (renamed(name), value)).collect();
+        spool.push(&Row { fields, ..Row::default() })?;
     }
     Ok(())
 }
@@ -113,10 +116,13 @@ fn push_messages(message: &str, rows: &[Vec<u8>], spool: &mut Spool) -> anyhow::
 /// `sample` has the columns that exist even without rows.
 fn push_json(rows: Vec<Value>, sample: &Value, mut spool: Spool) -> anyhow::Result<Spool> {
     let datum = |value: &Value| Datum::of_json(&value.to_string()).unwrap_or(Datum::Null);
-    spool.add_columns(Shape::of(&datum(sample)));
+    let (names, typing, notes, mut tally): (_, _, _, Tally) = Default::default();
+    tally.add(&datum(sample), &names);
+    let columns = Inference { names: &names, typing, notes }.columns(&tally, &Shape::Unknown, &[]);
+    spool.add_columns(Shape::Object(columns));
     for row in rows {
         if let Datum::Object(fields) = datum(&row) {
-            spool.push(Vec::new(), fields)?;
+            spool.push(&Row { fields, ..Row::default() })?;
         }
     }
     Ok(spool)
@@ -128,9 +134,11 @@ mod tests {
 
     #[test]
     fn a_table_without_rows_has_its_columns() {
-        let mut spool = Spool::new(&std::env::temp_dir(), &[]).unwrap();
+        let mut spool = Spool::new(&std::env::temp_dir(), &[], &Default::default()).unwrap();
         push_messages("Group", &[], &mut spool).unwrap();
-        let Datum::Object(columns) = spool.structure() else { panic!("a table is an object") };
+        let Datum::Object(columns) = spool.structure(Default::default()) else {
+            panic!("a table is an object")
+        };
         for name in ["member_count", "lag"] {
             assert!(columns.contains(&(name.to_owned(), Datum::Text("BIGINT".to_owned()))), "{columns:?}");
         }

@@ -2,10 +2,13 @@
 
 use super::{
     agents,
+    changes::RepeatedKey,
     duckdb::StatementError,
     grid::{Grid, has_reason},
     name::{Schema, TableName, suggestion},
+    query::Query,
     reader::Reader,
+    spool::Spool,
     system,
 };
 use crate::failure::{Usage, usage};
@@ -43,6 +46,23 @@ pub fn is_about_values(error: &anyhow::Error) -> bool {
         .is_some_and(|error| kinds.iter().any(|kind| error.0.starts_with(kind)))
 }
 
+/// Returns `true` if the query may work with other types of its columns.
+pub fn is_about_types(error: &anyhow::Error) -> bool {
+    is_about_columns(error) || is_about_values(error) || error.is::<RepeatedKey>()
+}
+
+/// Refuses a query that spells two fields which differ only in case, because both would be the same column.
+///
+/// With several tables, the spellings may be meant for different ones. A warning then has to do.
+pub fn check_spellings<'a>(query: &Query, mut spools: impl Iterator<Item = &'a Spool>) -> anyhow::Result<()> {
+    match spools.next().filter(|_| query.tables.len() == 1).and_then(|spool| spool.confusions().pop()) {
+        Some((name, label)) => usage(format!(
+            "the query names two fields that differ only in case, which SQL ignores; write {label} for '{name}'"
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Adds advice to an error of DuckDB. `bare` are the tables without any values.
 pub async fn explain(grid: &Grid, error: anyhow::Error, bare: &[TableName]) -> anyhow::Error {
     let Some(StatementError(message)) = error.downcast_ref::<StatementError>() else { return error };
@@ -51,9 +71,10 @@ pub async fn explain(grid: &Grid, error: anyhow::Error, bare: &[TableName]) -> a
         return Usage(unknown(grid, name, name).await).into();
     }
     match (message.split_once(" Error: ").map(|(kind, _)| kind), bare.first()) {
-        (Some("Binder"), Some(table)) => {
-            Usage(format!("{message}\n{table} is empty, so the columns of its values are unknown")).into()
-        }
+        (Some("Binder"), Some(table)) => Usage(format!(
+            "{message}\n{table} is empty, or has no value with fields, so its columns are unknown"
+        ))
+        .into(),
         (Some("Binder" | "Catalog" | "Parser"), _) => Usage(message.clone()).into(),
         (Some("Out of Memory"), _) => {
             let cause = message.lines().next().unwrap_or_default();

@@ -10,7 +10,7 @@ use crate::{
     admin::topology,
     arguments::{ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client, Purpose},
-    failure::usage,
+    failure::{tell_prose, usage},
     output::Output,
 };
 use afdg_proto::pb::admin::{
@@ -117,6 +117,7 @@ pub async fn update(args: UpdateArgs, output: &mut Output) -> anyhow::Result<()>
     }
     let client = Client::connect(&args.endpoint).await?;
     let old = show::fetch(&client).await?.into_iter().find(|topic| topic.name == args.topic);
+    let grows = old.as_ref().is_some_and(|old| args.partitions > Some(old.partitions));
     let (limits, options) =
         changes(args.changes, old.is_some_and(|old| !options::of(&old).cleanup.deletes()));
     if options.is_some() || args.partitions.is_some() {
@@ -128,6 +129,12 @@ pub async fn update(args: UpdateArgs, output: &mut Output) -> anyhow::Result<()>
     let updated = client.topics_admin().update_topic(request).await;
     let updated =
         updated.map_err(|status| CallFailure::of_change(&status)).context("can't update the topic")?;
+    if grows {
+        tell_prose(
+            "warning: keys now select other partitions. A subscription that reads the earlier records again can get those \
+             of one key out of order, so a rebuild may be refused.",
+        );
+    }
     print(updated.into_inner().topic, args.output, output)
 }
 

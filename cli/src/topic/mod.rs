@@ -7,12 +7,14 @@ mod options;
 mod printer;
 mod publish;
 mod read;
+mod registry;
 mod retry;
 mod screening;
 mod show;
 
 pub use limits::parse_size;
 pub use options::of as options_of;
+pub use registry::{RegistryArgs, fetch_schemas, framed_key};
 pub use retry::retry;
 pub use show::{as_json, fetch};
 

@@ -1,13 +1,15 @@
 //! Prints records, one per line.
 
+use super::registry::{framed_key, framed_value};
 use crate::{
     arguments::Format,
     call::{fetch_types, message_to_json},
     client::Client,
-    failure::usage,
+    failure::{tell_prose, usage},
     output::{Output, plain, utc},
 };
 use afdg_proto::pb::v1::Record;
+use afdg_schemas::{DecodeError, Registry};
 use afdg_types::topics::MESSAGE_HEADER;
 use data_encoding::BASE64;
 use prost_reflect::MessageDescriptor;
@@ -25,13 +27,15 @@ pub struct Printer<'a> {
     messages: HashMap<String, MessageDescriptor>,
     /// The message of all values, whatever their headers say.
     message: Option<&'a str>,
+    registry: &'a Registry,
+    has_warned_of_framing: bool,
     printed: u64,
 }
 
 impl<'a> Printer<'a> {
     pub async fn new(
         client: &Client,
-        message: Option<&'a str>,
+        (message, registry): (Option<&'a str>, &'a Registry),
         format: Format,
         output: &'a mut Output,
     ) -> anyhow::Result<Self> {
@@ -45,7 +49,7 @@ impl<'a> Printer<'a> {
                 "the .proto files of the grid's agent types have no message '{name}'; give its name with its package"
             ));
         }
-        Ok(Self { output, format, messages, message, printed: 0 })
+        Ok(Self { output, format, messages, message, registry, has_warned_of_framing: false, printed: 0 })
     }
 
     pub fn printed(&self) -> u64 {
@@ -59,7 +63,10 @@ impl<'a> Printer<'a> {
     /// Prints the record of a partition, or else the item of an entity.
     pub fn print(&mut self, partition: Option<u32>, record: &Record) -> io::Result<()> {
         self.printed += 1;
-        let (key, value, offset) = (Shown::of(record.key.as_deref()), self.value_of(record), record.offset);
+        let key = framed_key(record).filter(|_| self.registry.is_set());
+        let key = key.and_then(|key| self.registry.decode(key)?.ok()?.to_key().ok());
+        let key = key.map_or_else(|| Shown::of(record.key.as_deref()), Shown::Text);
+        let (value, offset) = (self.unframed(record).unwrap_or_else(|| self.value_of(record)), record.offset);
         let is_tombstone = record.key.is_some() && record.value.is_none();
         match (self.format, partition) {
             (Format::Table, None) => self.output.line(format_args!("{offset}: {}", value.into_text())),
@@ -96,6 +103,26 @@ impl<'a> Printer<'a> {
         self.output.line(format_args!("{partition:>9} {offset:>7}  {time:20}  {key:KEY_WIDTH$}  {value}"))
     }
 
+    /// Decodes a value with a registry's framing. Warns of the first one that can't be decoded.
+    fn unframed(&mut self, record: &Record) -> Option<Shown> {
+        let decoded = match self.registry.decode(framed_value(record).filter(|_| self.message.is_none())?)? {
+            // Without a registry, `-o json` keeps all bytes.
+            Ok(_) | Err(DecodeError::NoRegistry(_)) if !self.registry.is_set() => {
+                Err("it seems to have the framing of a schema registry; add --schema-registry".to_owned())
+            }
+            Ok(content) => content.to_json().map(|json| String::from_utf8_lossy(&json).into_owned()),
+            Err(error) => Err(error.to_string()),
+        };
+        if let Some(problem) = decoded.as_ref().err().filter(|_| !self.has_warned_of_framing) {
+            self.has_warned_of_framing = true;
+            tell_prose(format_args!(
+                "warning: the value at offset {} is not decoded, as may be later ones: {problem}",
+                record.offset
+            ));
+        }
+        decoded.ok().map(Shown::MaybeJson)
+    }
+
     fn value_of(&self, record: &Record) -> Shown {
         let Some(bytes) = &record.value else { return Shown::Absent };
         let header = record.headers.iter().rfind(|header| header.name == MESSAGE_HEADER);
@@ -109,6 +136,20 @@ impl<'a> Printer<'a> {
                 other => other,
             },
         }
+    }
+}
+
+/// Returns `true` for JSON that other tools accept within a line. jq and DuckDB refuse half of a surrogate pair, and jq
+/// refuses deep nesting. One such value would make a whole file unreadable.
+pub fn is_portable_json(text: &str) -> bool {
+    /// Fewer brackets can't exceed the depth that a `Value` may have.
+    const FEW_BRACKETS: usize = 100;
+    let is_suspect =
+        text.contains("\\u") || text.bytes().filter(|byte| b"[{".contains(byte)).count() > FEW_BRACKETS;
+    if is_suspect {
+        serde_json::from_str::<Value>(text).is_ok()
+    } else {
+        serde_json::from_str::<IgnoredAny>(text).is_ok()
     }
 }
 
@@ -138,7 +179,7 @@ impl Shown {
     /// Returns `fields` with this value. JSON is inserted as text, because parsing would round its numbers.
     fn into_line(self, fields: Value) -> String {
         match self {
-            Self::MaybeJson(json) if serde_json::from_str::<IgnoredAny>(&json).is_ok() => {
+            Self::MaybeJson(json) if is_portable_json(&json) => {
                 let mut line = fields.to_string();
                 // Within strings, these characters are escaped.
                 let json = json.replace(['\n', '\r', '\t'], " ");

@@ -1,6 +1,11 @@
 //! `afdg topic read`: prints the stored records of all partitions by time, then new ones as they arrive.
 
-use super::{printer::Printer, retry::retry, show};
+use super::{
+    printer::Printer,
+    registry::{RegistryArgs, fetch_schemas},
+    retry::retry,
+    show,
+};
 use crate::{
     arguments::{self, EndpointArgs, Format, OutputArgs, Start},
     client::{Client, Purpose},
@@ -9,6 +14,7 @@ use crate::{
 };
 use afdg_client::internal::RawReader;
 use afdg_proto::pb::v1::{CommitRequest, Position, ReadRequest, ReadResponse, Record};
+use afdg_schemas::Registry;
 use anyhow::Context;
 use clap::Args;
 use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
@@ -56,6 +62,8 @@ pub struct ReadArgs {
     /// Full name of the values' protobuf message [default: the header afdg-message]
     #[arg(long, value_name = "MESSAGE")]
     decode: Option<String>,
+    #[command(flatten)]
+    registry: RegistryArgs,
     /// Read the items of this entity of an agent; their offsets are their indexes
     #[arg(long, conflicts_with_all = ["partition", "group", "decode"])]
     entity: Option<String>,
@@ -69,6 +77,7 @@ pub async fn run(args: ReadArgs, output: &mut Output) -> anyhow::Result<()> {
     if args.entity.is_none() && args.topic.contains('/') {
         return usage("a topic's name has no '/'; to read an agent's data, add --entity");
     }
+    let registry = args.registry.open()?;
     let client = Client::connect(&args.endpoint).await?;
     let partitions = if args.entity.is_some() {
         0..1
@@ -79,7 +88,9 @@ pub async fn run(args: ReadArgs, output: &mut Output) -> anyhow::Result<()> {
     let mut reader = Reader {
         args: &args,
         client: &client,
-        printer: Printer::new(&client, args.decode.as_deref(), args.output.output, output).await?,
+        registry: &registry,
+        printer: Printer::new(&client, (args.decode.as_deref(), &registry), args.output.output, output)
+            .await?,
         cursors: partitions.map(|partition| Cursor::new(&args, partition, args.from)).collect(),
         is_paused: false,
     };
@@ -95,6 +106,7 @@ pub async fn run(args: ReadArgs, output: &mut Output) -> anyhow::Result<()> {
 struct Reader<'a> {
     args: &'a ReadArgs,
     client: &'a Client,
+    registry: &'a Registry,
     printer: Printer<'a>,
     cursors: Vec<Cursor>,
     is_paused: bool,
@@ -215,7 +227,7 @@ impl<'a> Reader<'a> {
 
     /// Commits a cursor's printed records, and requests the next ones.
     fn fetch(&self, index: usize, wait_ms: u32) -> impl Future<Output = anyhow::Result<Fetched>> + use<'a> {
-        let (args, client, cursor) = (self.args, self.client, &self.cursors[index]);
+        let (args, client, registry, cursor) = (self.args, self.client, self.registry, &self.cursors[index]);
         let share = BUFFERED_BYTES_MAX / self.cursors.len() as u32;
         let request = ReadRequest {
             records_max: self.wanted().try_into().unwrap_or(0),
@@ -230,7 +242,9 @@ impl<'a> Reader<'a> {
             commit(client, args, positions).await?;
             let response =
                 retry(Purpose::Read, &request, async |request| client.topics().read(request).await);
-            Ok((index, response.await.with_context(|| format!("can't read {}{hint}", args.topic))?))
+            let response = response.await.with_context(|| format!("can't read {}{hint}", args.topic))?;
+            Box::pin(fetch_schemas(registry, &response.records)).await?;
+            Ok((index, response))
         }
     }
 

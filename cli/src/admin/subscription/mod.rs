@@ -1,6 +1,7 @@
 //! `afdg subscription`: the subscriptions of agent types to topics.
 
 mod change;
+mod order;
 mod rebuild;
 mod show;
 

@@ -3,7 +3,7 @@
 //! The grid stores only that the type is being rebuilt. A repeated command begins a new generation and runs all steps again,
 //! so the command can be interrupted anywhere.
 
-use super::fetch;
+use super::{fetch, order::scattered_keys};
 use crate::{
     admin::{
         bulk_command,
@@ -18,6 +18,7 @@ use crate::{
     client::{CallFailure, Client, Purpose, response_of},
     failure::{tell, tell_prose, usage},
     output::{Output, counted, grouped},
+    sql::Grid,
 };
 use afdg_declarations::Declarations;
 use afdg_proto::pb::admin::{
@@ -45,6 +46,12 @@ pub struct RebuildArgs {
     /// Rebuild although a recovery or restore has lost records
     #[arg(long)]
     accept_lost_records: bool,
+    /// Rebuild although the records of a key are in several partitions, and so may come in another order
+    #[arg(long)]
+    accept_reordering: bool,
+    /// Let the handlers send to other types and publish again, also for records that were delivered before
+    #[arg(long)]
+    republish: bool,
     #[command(flatten)]
     wait: NoWaitArgs,
     #[command(flatten)]
@@ -60,6 +67,7 @@ struct Rebuild {
     agent_type: String,
     actor: String,
     reason: String,
+    republish: bool,
     timeout: Duration,
     /// 0 until the rebuild has begun.
     generation: u64,
@@ -70,6 +78,8 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
         agent_type,
         yes,
         accept_lost_records,
+        accept_reordering,
+        republish,
         wait,
         change,
         endpoint,
@@ -77,14 +87,13 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
     } = args;
     let (dry_run, (actor, reason)) = (change.dry_run, change.checked()?);
     let client = Client::connect(&endpoint).await?;
-    let mut rebuild = Rebuild { client, agent_type, actor, reason, timeout: wait.timeout, generation: 0 };
+    let mut rebuild =
+        Rebuild { client, agent_type, actor, reason, republish, timeout: wait.timeout, generation: 0 };
     let mut plan = rebuild.request(true).await?;
-    tell_prose(warning(&rebuild.agent_type, &plan));
-    let types = fetch_types(&rebuild.client).await?;
-    for line in downstream_warnings(&rebuild.agent_type, &plan.topics, types.all()) {
-        tell_prose(line);
-    }
+    tell_prose(warning(&rebuild.agent_type, &plan, republish));
+    rebuild.warn_of_others(&plan).await?;
     rebuild.check_losses(&plan.topics, accept_lost_records).await?;
+    Box::pin(check_order(&endpoint, &plan.topics, accept_reordering)).await?;
     let (mut dropped, mut deleted) = (0, 0);
     if dry_run {
         tell("nothing was changed, because of --dry-run");
@@ -116,11 +125,22 @@ pub async fn run(args: RebuildArgs, output: &mut Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn warning(agent_type: &str, plan: &RebuildSubscriptionsResponse) -> String {
+fn warning(agent_type: &str, plan: &RebuildSubscriptionsResponse, republish: bool) -> String {
+    let repeats = match (plan.is_quiet, republish) {
+        (true, _) => {
+            "For records that were delivered before, the handlers publish nothing, and send only to agents of the type. \
+             They repeat their calls, actions and timers."
+        }
+        (false, true) => "The handlers repeat their sends, calls, publications and actions.",
+        (false, false) => {
+            "The handlers repeat their sends, calls, publications and actions. After 'afdg cluster upgrade', they would not \
+             send or publish again."
+        }
+    };
     format!(
         "A rebuild deletes ALL data of {agent_type}, also data that no record has written, with the agents' schedules \
          and timers, and the dead letters of their records. Then it delivers up to {} of {} again.\n\
-         The handlers repeat their sends, calls, publications and actions. Until the rebuild is complete, callers see \
+         {repeats} Until the rebuild is complete, callers see \
          missing or old data.\n\
          The rebuild does not wait for sends between agents of the type. One that is still under way or retried can \
          take effect twice. If the handlers make such sends, pause the subscriptions first, and let the sends end.",
@@ -145,6 +165,26 @@ fn downstream_warnings(agent_type: &str, inputs: &[String], types: &[AgentType])
         })
     };
     outputs.filter_map(warning).collect()
+}
+
+/// Fails if the records of a key would be delivered out of order, unless that `is_accepted`.
+async fn check_order(endpoint: &EndpointArgs, topics: &[String], is_accepted: bool) -> anyhow::Result<()> {
+    if is_accepted {
+        return Ok(());
+    }
+    let (grid, mut lines) =
+        (Grid::new(Client::connect(endpoint).await?, Default::default(), false), Vec::new());
+    for topic in topics {
+        lines.extend(scattered_keys(&grid, topic).await?);
+    }
+    grid.end_progress();
+    if lines.is_empty() {
+        return Ok(());
+    }
+    tell_prose(lines.join("\n"));
+    usage(
+        "the rebuilt data could have old values; if the order of a key's records does not matter, add --accept-reordering",
+    )
 }
 
 /// Describes the partitions that have offsets without records. Fails if the state of one is unknown.
@@ -175,6 +215,21 @@ fn check_rebuilding(subscriptions: &[Subscription]) -> anyhow::Result<()> {
 }
 
 impl Rebuild {
+    /// Says what other agents and the readers of topics would get twice, or not at all.
+    async fn warn_of_others(&self, plan: &RebuildSubscriptionsResponse) -> anyhow::Result<()> {
+        if !plan.is_quiet {
+            let types = fetch_types(&self.client).await?;
+            downstream_warnings(&self.agent_type, &plan.topics, types.all()).into_iter().for_each(tell_prose);
+        } else if let count @ 1.. = self.repeated_letters(&plan.topics).await?.len() {
+            tell_prose(format_args!(
+                "The records of {} have never sent or published anything, and won't in the rebuild either. If they should, \
+                 first run 'afdg dead-letter retry'.",
+                counted(count as u64, "dead letter")
+            ));
+        }
+        Ok(())
+    }
+
     /// Names the partitions that may have lost records. Fails if there are any, unless that `is_accepted`.
     async fn check_losses(&self, topics: &[String], is_accepted: bool) -> anyhow::Result<()> {
         let mut lines = Vec::new();
@@ -200,7 +255,7 @@ impl Rebuild {
             r#type: self.agent_type.clone(),
             generation: self.generation,
             dry_run,
-            republish: false,
+            republish: self.republish,
             actor: self.actor.clone(),
             reason: self.reason.clone(),
         };
@@ -254,22 +309,31 @@ impl Rebuild {
         }
     }
 
-    async fn drop_dead_letters(&self, topics: &[String]) -> anyhow::Result<u64> {
-        let filter = DeadLetterFilter { r#type: self.agent_type.clone(), ..Default::default() };
-        let mut names = Vec::new();
+    fn own_letters(&self) -> DeadLetterFilter {
+        DeadLetterFilter { r#type: self.agent_type.clone(), ..Default::default() }
+    }
+
+    /// Returns the names of the dead letters whose messages the rebuild sends again.
+    async fn repeated_letters(&self, topics: &[String]) -> anyhow::Result<Vec<String>> {
+        let (filter, mut names) = (self.own_letters(), Vec::new());
         let listed = dead_letter::each_page(&self.client, Kind::DeadLetter, &filter, |page| {
             let repeated = page.into_iter().filter(|letter| is_repeated(letter, &self.agent_type, topics));
             names.extend(repeated.map(|letter| letter.name));
             Ok(true)
         });
         listed.await?.check()?;
+        Ok(names)
+    }
+
+    async fn drop_dead_letters(&self, topics: &[String]) -> anyhow::Result<u64> {
+        let names = self.repeated_letters(topics).await?;
         check_rebuilding(&self.subscriptions().await?)?;
         let request = SettleDeadLettersRequest {
             names,
             action: Action::Drop.into(),
             actor: self.actor.clone(),
             reason: self.reason.clone(),
-            filter: Some(filter),
+            filter: Some(self.own_letters()),
             command: None,
         };
         Ok(dead_letter::settle_all(&self.client, Kind::DeadLetter, request).await?.into())

@@ -6,13 +6,13 @@
 use crate::{
     call::{fetch_types, message_to_json},
     client::Client,
+    topic::printer::is_portable_json,
 };
 use afdg_proto::pb::v1::Record;
 use afdg_types::topics::MESSAGE_HEADER;
 use anyhow::Context;
 use data_encoding::BASE64;
 use prost_reflect::MessageDescriptor;
-use serde::de::IgnoredAny;
 use std::{
     cell::RefCell,
     collections::HashMap,
@@ -76,7 +76,7 @@ impl Lines {
             }
             return write_base64("value", bytes, out);
         }
-        let json = str::from_utf8(bytes).ok().filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok());
+        let json = str::from_utf8(bytes).ok().filter(|text| is_portable_json(text));
         let Some(json) = json else { return write_field("value", Some(bytes), out) };
         // JSON is inserted as text, because parsing would round its numbers. Within strings, these are escaped.
         let breaks = ['\n', '\r', '\t'];

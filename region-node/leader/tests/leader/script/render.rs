@@ -136,7 +136,9 @@ impl Region {
                 }
                 format!("records {} to {}", op.records[0].offset, op.records.last().unwrap().offset)
             }
-            Op::RemoveTombstones(_) | Op::RemoveChosenTombstones(_) | Op::ReplayRecords(_) => format!("{op:?}"),
+            Op::RemoveTombstones(_) | Op::RemoveChosenTombstones(_) | Op::ReplayRecords(_) => {
+                format!("{op:?}")
+            }
             Op::FollowDefinitions(op) => format!("follow {}", op.revision),
             Op::Upkeep(_) => "upkeep".to_owned(),
             Op::SavePositions(_) => "positions".to_owned(),

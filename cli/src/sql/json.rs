@@ -1,0 +1,187 @@
+//! Reads JSON as programs really write it. Numbers keep their digits.
+//!
+//! Beyond the standard, it accepts `NaN` and `Infinity` as Python writes them, a comma after the last member, and half of a
+//! surrogate pair, which is left when JavaScript cuts a text. That becomes U+FFFD.
+
+use super::datum::Datum;
+
+/// Most digits of a decimal before and after its point. Together, they fill DuckDB's widest decimal.
+const WHOLE_DIGITS_MAX: usize = 20;
+const SCALE_MAX: usize = 18;
+const SPACES: [char; 4] = [' ', '\t', '\r', '\n'];
+
+/// Returns `None` if the text is not JSON, or has more than `depth_max` levels.
+pub fn parse(text: &str, depth_max: usize) -> Option<Datum> {
+    let mut parser = Parser { rest: text, depth_max };
+    parser.value(0).filter(|_| parser.rest.trim_start_matches(SPACES).is_empty())
+}
+
+/// Returns `None` unless the whole text is a number of JSON.
+pub fn number(text: &str) -> Option<Datum> {
+    let are_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    if !unsigned.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+    let (mantissa, has_exponent) =
+        unsigned.split_once(['e', 'E']).map_or((unsigned, false), |(it, _)| (it, true));
+    let (whole, fraction) =
+        mantissa.split_once('.').map_or((mantissa, None), |(whole, rest)| (whole, Some(rest)));
+    if !are_digits(whole) || (whole.len() > 1 && whole.starts_with('0')) || !fraction.is_none_or(are_digits) {
+        return None;
+    }
+    let exact = match fraction {
+        _ if has_exponent => None,
+        None => text.parse().ok().map(Datum::Integer),
+        Some(fraction) => (whole.len() <= WHOLE_DIGITS_MAX && fraction.len() <= SCALE_MAX)
+            .then(|| Datum::Decimal(text.to_owned())),
+    };
+    exact.or_else(|| text.parse().ok().map(Datum::Float))
+}
+
+struct Parser<'a> {
+    rest: &'a str,
+    depth_max: usize,
+}
+
+impl Parser<'_> {
+    fn value(&mut self, depth: usize) -> Option<Datum> {
+        if self.take('"') {
+            return self.text().map(Datum::Text);
+        }
+        if depth < self.depth_max && self.take('[') {
+            return self.members(']', |this| this.value(depth + 1)).map(Datum::List);
+        }
+        if depth < self.depth_max && self.take('{') {
+            let entry = |this: &mut Self| {
+                let name = this.take('"').then(|| this.text())??;
+                Some((name, this.take(':').then(|| this.value(depth + 1))??))
+            };
+            return self.members('}', entry).map(Datum::Object);
+        }
+        let end = self.rest.find([',', ']', '}', ' ', '\t', '\r', '\n']).unwrap_or(self.rest.len());
+        let word;
+        (word, self.rest) = self.rest.split_at(end);
+        match word {
+            "null" => Some(Datum::Null),
+            "true" | "false" => Some(Datum::Bool(word == "true")),
+            // On their own, such words are more likely text.
+            _ => number(word).or_else(|| not_finite(word).filter(|_| depth > 0)),
+        }
+    }
+
+    fn members<T>(&mut self, end: char, member: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let mut members = Vec::new();
+        while !self.take(end) {
+            members.push(member(self)?);
+            if !self.take(',') {
+                return self.take(end).then_some(members);
+            }
+        }
+        Some(members)
+    }
+
+    /// Reads the rest of a string.
+    fn text(&mut self) -> Option<String> {
+        let mut text = String::new();
+        loop {
+            let end = self.rest.bytes().position(|byte| byte == b'"' || byte == b'\\' || byte < b' ')?;
+            text.push_str(&self.rest[..end]);
+            self.rest = &self.rest[end..];
+            let character = match self.rest.as_bytes() {
+                [b'"', ..] => return self.take('"').then_some(text),
+                [b'\\', b'u', ..] => {
+                    let units = self.escaped_units()?;
+                    text.extend(
+                        char::decode_utf16(units).map(|one| one.unwrap_or(char::REPLACEMENT_CHARACTER)),
+                    );
+                    continue;
+                }
+                [b'\\', escaped @ (b'"' | b'\\' | b'/'), ..] => char::from(*escaped),
+                [b'\\', b'b', ..] => '\x08',
+                [b'\\', b'f', ..] => '\x0c',
+                [b'\\', b'n', ..] => '\n',
+                [b'\\', b'r', ..] => '\r',
+                [b'\\', b't', ..] => '\t',
+                _ => return None,
+            };
+            text.push(character);
+            self.rest = &self.rest[2..];
+        }
+    }
+
+    /// Reads consecutive escapes such as `\ud83d`.
+    fn escaped_units(&mut self) -> Option<Vec<u16>> {
+        let mut units = Vec::new();
+        while let Some(rest) = self.rest.strip_prefix("\\u") {
+            let (digits, rest) = rest.split_at_checked(4).filter(|(digits, _)| !digits.starts_with('+'))?;
+            units.push(u16::from_str_radix(digits, 16).ok()?);
+            self.rest = rest;
+        }
+        Some(units)
+    }
+
+    /// Skips spaces. Then skips `expected` and returns `true`, if it is next.
+    fn take(&mut self, expected: char) -> bool {
+        self.rest = self.rest.trim_start_matches(SPACES);
+        self.rest.strip_prefix(expected).map(|rest| self.rest = rest).is_some()
+    }
+}
+
+/// Parses `NaN`, `Infinity`, `-inf` and their like.
+pub fn not_finite(word: &str) -> Option<Datum> {
+    let is_word = word.ends_with(|last: char| last.is_ascii_alphabetic());
+    word.parse().ok().filter(|_| is_word).map(Datum::Float)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn again(text: &str) -> Option<String> {
+        parse(text, 64).map(|datum| datum.to_json())
+    }
+
+    #[test]
+    fn json_keeps_its_digits_and_the_order_of_its_fields() {
+        let text = r#"{"z":[12345678901234567890.10,-9223372036854775809,1e300],"a\"],":{"":[[],{}]},"t":"é\n:","n":null,"b":true}"#;
+        assert_eq!(again(text).unwrap(), text);
+        assert_eq!(
+            again(" {\r\n\t\"a\" : [ 1 , false ] , \"b\" : 2.5e0 } ").unwrap(),
+            r#"{"a":[1,false],"b":2.5}"#
+        );
+        assert_eq!(again(r#""\ud83d\ude00\/\u00e9\\""#).unwrap(), r#""😀/é\\""#);
+    }
+
+    #[test]
+    fn what_python_and_javascript_write_is_read() {
+        assert_eq!(
+            again(r#"{"a":[NaN,-Infinity,],"b\ud83d":"\ude00x",}"#).unwrap(),
+            "{\"a\":[\"NaN\",\"-inf\"],\"b\u{fffd}\":\"\u{fffd}x\"}"
+        );
+    }
+
+    #[test]
+    fn other_text_is_not_json() {
+        let deep = format!("{}{}", "[".repeat(100), "]".repeat(100));
+        let others = [
+            "",
+            "hello",
+            "NaN",
+            "{\"a\":1} x",
+            "[,]",
+            "[1 2]",
+            "{\"a\"}",
+            "007",
+            "1.",
+            "1e",
+            "-",
+            "\"\\x\"",
+            "\"\\u12\"",
+            "\"a\nb\"",
+        ];
+        for text in others.into_iter().chain([deep.as_str()]) {
+            assert_eq!(again(text), None, "{text}");
+        }
+    }
+}
