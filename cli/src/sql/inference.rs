@@ -23,7 +23,7 @@ pub enum Typing {
     Lossless,
     /// Such a column has its most frequent kind, if the query names it.
     Frequent,
-    /// It has numbers if there are any, and so has a column of nulls.
+    /// It has numbers if there are any, and so has a column of nulls or of numbers in quotes.
     Numeric,
     /// Like `Frequent`, with the fields of the subscribers' requests. It is last, so that a subscriber changes no answer.
     Subscribed,
@@ -103,7 +103,8 @@ impl Inference<'_> {
             let at = Part { name: &field.label, path: &path, depth: at.depth + 1 };
             field.shape = match parts.get(index) {
                 Some((_, expected, values)) => self.shape(values, expected, at),
-                None => self.map(tally, &Shape::Unknown, at),
+                None if self.names.has(MAP_FIELD) => self.map(tally, &Shape::Unknown, at),
+                None => Inference { notes: Vec::new(), ..*self }.map(tally, &Shape::Unknown, at),
             };
             if field.label != plain_label(&field.name) {
                 self.notes
@@ -165,7 +166,10 @@ impl Inference<'_> {
 
     /// Returns the kind that a part gets, or its shape if it has none or several.
     fn kind(&self, tally: &Tally, at: Part<'_>) -> Result<Kind, Shape> {
-        let spelled = if tally.numbers.count > 0 { tally.spelled_numbers.count } else { 0 };
+        let wants_numbers = self.typing == Typing::Numeric && self.names.has(at.name);
+        let has_numbers =
+            tally.numbers.count > 0 || (wants_numbers && tally.spelled_numbers.count == tally.texts);
+        let spelled = if has_numbers { tally.spelled_numbers.count } else { 0 };
         // Among equally frequent kinds, the last one wins.
         let counts = [
             (Kind::Bool, tally.bools),

@@ -2,11 +2,15 @@
 
 use crate::{Content, Value};
 use apache_avro::{
-    BigDecimal, Schema,
+    AvroResult, BigDecimal, Schema,
     reader::datum::GenericDatumReader,
     schema::{NamesRef, ResolvedSchema},
     types::Value as Avro,
     util::{max_allocation_bytes, max_decode_recursion_depth},
+    validator::{
+        self, EnumSymbolNameValidator, RecordFieldNameValidator, SchemaNameValidator,
+        SchemaNamespaceValidator,
+    },
 };
 use data_encoding::BASE64;
 use jiff::{SignedDuration, civil};
@@ -27,8 +31,10 @@ impl AvroSchema {
     pub(crate) fn parse<'a>(text: &str, references: impl Iterator<Item = &'a str>) -> Result<Self, String> {
         max_allocation_bytes(DECODED_BYTES_MAX);
         max_decode_recursion_depth(DEPTH_MAX);
-        let (root, references) =
-            Schema::parse_str_with_list(text, references).map_err(|error| error.to_string())?;
+        AnyName::install();
+        let references = references.map(without_defaults).collect::<Result<Vec<_>, _>>()?;
+        let (root, references) = Schema::parse_str_with_list(&without_defaults(text)?, references)
+            .map_err(|error| error.to_string())?;
         Ok(Self { root, references })
     }
 
@@ -56,6 +62,59 @@ impl AvroSchema {
         };
         let name = schema.and_then(Schema::name).map(|name| name.fullname(None));
         Ok(Content::Avro(name, convert(value, &self.root, &names)?))
+    }
+}
+
+/// Registries accept defaults that don't fit their fields, and decoding with the writer's schema needs none.
+fn without_defaults(schema: &str) -> Result<String, String> {
+    fn strip(json: &mut serde_json::Value) {
+        if let Some(members) = json.as_object_mut() {
+            members.remove("default");
+            members.values_mut().for_each(strip);
+        } else if let Some(items) = json.as_array_mut() {
+            items.iter_mut().for_each(strip);
+        }
+    }
+    let mut json = serde_json::from_str(schema).map_err(|error| error.to_string())?;
+    strip(&mut json);
+    Ok(json.to_string())
+}
+
+/// Registries accept names that Avro's specification forbids, such as a namespace with a hyphen.
+struct AnyName;
+
+impl AnyName {
+    /// Only the first call has an effect.
+    fn install() {
+        _ = validator::set_schema_name_validator(Box::new(Self));
+        _ = validator::set_schema_namespace_validator(Box::new(Self));
+        _ = validator::set_record_field_name_validator(Box::new(Self));
+        _ = validator::set_enum_symbol_name_validator(Box::new(Self));
+    }
+}
+
+impl SchemaNameValidator for AnyName {
+    /// Returns where the name begins, after its namespace.
+    fn validate(&self, full_name: &str) -> AvroResult<usize> {
+        Ok(full_name.rfind('.').map_or(0, |dot| dot + 1))
+    }
+}
+
+impl SchemaNamespaceValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl RecordFieldNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl EnumSymbolNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
     }
 }
 
@@ -163,6 +222,18 @@ mod tests {
             json(sale, &[money], b"\x02\x04\xfb\x1e\x02\x02\xcd\xcc\xcc\x3d").unwrap(),
             r#"{"price":{"amount":-12.50},"at":"1970-01-01T00:00:00.001Z","day":"1970-01-02","ratio":0.1}"#
         );
+    }
+
+    #[test]
+    fn names_and_defaults_need_not_follow_the_specification() {
+        let change = r#"{"type":"record","name":"Change","namespace":"db-1.sales","fields":[
+            {"name":"old#","type":{"type":"record","name":"Row","fields":[{"name":"id","type":"int","default":null}]}},
+            {"name":"default","type":"db-1.sales.Row"}]}"#;
+        assert_eq!(json(change, &[], &[2, 4]).unwrap(), r#"{"old#":{"id":1},"default":{"id":2}}"#);
+        for name in ["", ".", "a.", ".a", "é.é"] {
+            let odd = format!(r#"{{"type":"record","name":"{name}","fields":[]}}"#);
+            assert!(json(&odd, &[], &[]).is_ok_and(|json| json == "{}"), "{name}");
+        }
     }
 
     #[test]

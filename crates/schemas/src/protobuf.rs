@@ -9,6 +9,36 @@ use std::collections::BTreeMap;
 
 /// The name under which the schema itself is compiled.
 const ROOT: &str = "schema.proto";
+/// Common files that Confluent's registry has built in, so that serializers don't register them as references.
+const KNOWN: [(&str, &str); 7] = [
+    ("google/type/date.proto", "package google.type; message Date { int32 year = 1; int32 month = 2; int32 day = 3; }"),
+    ("google/type/decimal.proto", "package google.type; message Decimal { string value = 1; }"),
+    ("google/type/latlng.proto", "package google.type; message LatLng { double latitude = 1; double longitude = 2; }"),
+    (
+        "google/type/money.proto",
+        "package google.type; message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }",
+    ),
+    (
+        "google/type/timeofday.proto",
+        "package google.type;
+         message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }",
+    ),
+    (
+        "confluent/type/decimal.proto",
+        "package confluent.type; message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
+    ),
+    (
+        "confluent/meta.proto",
+        "package confluent; import 'google/protobuf/descriptor.proto';
+         message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; }
+         message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; repeated Rule rules = 4; }
+         extend google.protobuf.FileOptions { Meta file_meta = 1088; }
+         extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
+         extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
+         extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
+         extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }",
+    ),
+];
 
 pub(crate) struct ProtobufSchema(FileDescriptor);
 
@@ -20,7 +50,8 @@ impl ProtobufSchema {
     ) -> Result<Self, String> {
         let mut resolver = ChainFileResolver::new();
         resolver.add(GoogleFileResolver::new());
-        resolver.add(Sources(references.chain([(ROOT.to_owned(), text)]).collect()));
+        let known = KNOWN.map(|(name, text)| (name.to_owned(), format!("syntax = 'proto3'; {text}")));
+        resolver.add(Sources(known.into_iter().chain(references).chain([(ROOT.to_owned(), text)]).collect()));
         let mut compiler = protox::Compiler::with_file_resolver(resolver);
         compiler.open_file(ROOT).map_err(|error| error.to_string())?;
         compiler.descriptor_pool().get_file_by_name(ROOT).map(Self).ok_or_else(|| "it has no file".to_owned())
@@ -62,6 +93,18 @@ impl FileResolver for Sources {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_files_that_a_registry_has_built_in_need_no_reference() {
+        let imports = KNOWN.map(|(name, _)| format!("import '{name}';")).concat();
+        let file = format!(
+            "syntax = 'proto3'; {imports} message Row {{
+               google.type.Date day = 1 [(confluent.field_meta) = {{ params: [{{ key: 'a', value: 'b' }}] }}]; }}"
+        );
+        let content =
+            ProtobufSchema::parse(file, std::iter::empty()).unwrap().decode(b"\0\x0a\x02\x10\x07").unwrap();
+        assert_eq!(content.to_json().unwrap(), &br#"{"day":{"year":0,"month":7,"day":0}}"#[..]);
+    }
 
     #[test]
     fn the_indexes_select_a_message_that_may_use_imports() {

@@ -113,10 +113,10 @@ apis! {
     DeleteTopics = 20, 1..=6, flexible from 4: DeleteTopicsRequest => DeleteTopicsResponse;
     DeleteRecords = 21, 0..=2, flexible from 2: DeleteRecordsRequest => DeleteRecordsResponse;
     InitProducerId = 22, 0..=5, flexible from 2: InitProducerIdRequest => InitProducerIdResponse;
-    DescribeAcls = 29, 0..=3, flexible from 2: DescribeAclsRequest => DescribeAclsResponse;
+    DescribeAcls = 29, 1..=3, flexible from 2: DescribeAclsRequest => DescribeAclsResponse;
     DescribeConfigs = 32, 1..=4, flexible from 4: DescribeConfigsRequest => DescribeConfigsResponse;
     AlterConfigs = 33, 0..=2, flexible from 2: AlterConfigsRequest => AlterConfigsResponse;
-    DescribeLogDirs = 35, 0..=4, flexible from 2: DescribeLogDirsRequest => DescribeLogDirsResponse;
+    DescribeLogDirs = 35, 1..=4, flexible from 2: DescribeLogDirsRequest => DescribeLogDirsResponse;
     SaslAuthenticate = 36, 0..=2, flexible from 2: SaslAuthenticateRequest => SaslAuthenticateResponse;
     CreatePartitions = 37, 0..=3, flexible from 2: CreatePartitionsRequest => CreatePartitionsResponse;
     DeleteGroups = 42, 0..=2, flexible from 2: DeleteGroupsRequest => DeleteGroupsResponse;

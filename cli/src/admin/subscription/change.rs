@@ -1,6 +1,6 @@
 //! `afdg subscription pause`, `resume`, `seek` and `delete`.
 
-use super::Target;
+use super::{Target, order::warn_if_grown};
 use crate::{
     admin::gaps::response_of_new_service,
     arguments::{self, ActorArgs, DryRunArgs, EndpointArgs, Format, OutputArgs, Start},
@@ -88,6 +88,7 @@ pub async fn seek(args: SeekArgs, output: &mut Output) -> anyhow::Result<()> {
     let purpose = if dry_run { Purpose::Read } else { Purpose::Change };
     let done = client.subscriptions().seek_subscription(request).await;
     let done = response_of_new_service(done, purpose, &client, "seek")?;
+    warn_if_grown(&client, &[&done.topic]).await;
     if format == Format::Json {
         let offsets = done.partitions.iter().map(|SoughtPartition { partition, old_offset, new_offset, lag }| {
             json!({"partition": partition, "old_offset": old_offset, "new_offset": new_offset, "lag": lag})

@@ -1,9 +1,11 @@
-//! Finds the keys whose records a rebuild would deliver out of order, because they are in several partitions.
+//! Finds the keys whose records a subscription would deliver out of order, because they are in several partitions.
 
 use crate::{
+    client::Client,
+    failure::tell_prose,
     output::counted,
     sql::{Extent, Grid, Reader},
-    topic::options_of,
+    topic::{self, options_of},
 };
 use afdg_proto::pb::v1::Record;
 use std::{
@@ -13,6 +15,17 @@ use std::{
 
 /// Bounds the memory. Of a topic with more keys, a random part is checked.
 const KEYS_MAX: usize = 7_000_000;
+
+/// Warns of those of these topics that have got more partitions. Reads no records, and is silent if the grid is.
+pub async fn warn_if_grown(client: &Client, names: &[&String]) {
+    let topics = topic::fetch(client).await.unwrap_or_default();
+    for grown in topics.iter().filter(|topic| topic.added_partitions > 0 && names.contains(&&topic.name)) {
+        tell_prose(format_args!(
+            "warning: {} has got more partitions. A key's records from before that can be delivered after its later ones.",
+            grown.name
+        ));
+    }
+}
 
 /// Describes such keys of a topic, if it has any.
 ///

@@ -1,6 +1,6 @@
 //! `afdg subscription list` and `afdg subscription describe`.
 
-use super::{Target, fetch};
+use super::{Target, fetch, order::warn_if_grown};
 use crate::{
     admin::check_names,
     arguments::{EndpointArgs, Format, OutputArgs},
@@ -40,7 +40,8 @@ pub async fn list(args: ListArgs, output: &mut Output) -> anyhow::Result<()> {
 
 pub(super) async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
     let Target { agent_type, topic, endpoint, output: OutputArgs { output: format } } = target;
-    let found = find(&Client::connect(&endpoint).await?, &agent_type, &topic, true).await?;
+    let client = Client::connect(&endpoint).await?;
+    let found = find(&client, &agent_type, &topic, true).await?;
     if found.is_empty() {
         let to = if topic.is_empty() { String::new() } else { format!(" to '{topic}'") };
         return usage(format!("{agent_type} has no subscription{to}; see 'afdg subscription list'"));
@@ -57,6 +58,7 @@ pub(super) async fn describe(target: Target, output: &mut Output) -> anyhow::Res
         }
         print_description(subscription, output)?;
     }
+    warn_if_grown(&client, &found.iter().map(|subscription| &subscription.topic).collect::<Vec<_>>()).await;
     Ok(())
 }
 

@@ -82,7 +82,7 @@ structures! {
     DescribeAclsRequest {
         resource_type: i8,
         name: Option<String>,
-        pattern_type: i8 [1..] = 3,
+        pattern_type: i8,
         principal: Option<String>,
         host: Option<String>,
         operation: i8,
@@ -99,7 +99,7 @@ structures! {
     AclResource {
         resource_type: i8,
         name: String,
-        pattern_type: i8 [1..] = 3,
+        pattern_type: i8,
         acls: Vec<Acl>,
     }
 

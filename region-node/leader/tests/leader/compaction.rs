@@ -170,6 +170,8 @@ fn compacted_records_expire_as_tombstones_and_by_retention() {
         house
         wait 1
         house
+        format 15
+        house
         > expire until 500
         house
         expired kept

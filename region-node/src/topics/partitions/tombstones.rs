@@ -1,7 +1,7 @@
 //! Removes the expired tombstones of a partition, except those that are still needed.
 //!
 //! A tombstone is needed until all subscriptions have delivered it, and as long as another partition has an earlier value
-//! of its key. See docs/internals/adr/0043-compaction.md.
+//! of its key. See docs/internals/adr/0061-untidy-records.md.
 
 use crate::{
     queries::questions,
