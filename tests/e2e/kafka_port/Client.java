@@ -10,7 +10,7 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.*;
 import org.apache.kafka.common.serialization.*;
 
-/** Kafka's Java client as a process: VERB BROKER TOPIC ... client.py describes the verbs, and shared/test_admin.py the verb admin. */
+/** Kafka's Java client as a process: VERB BROKER TOPIC ... client.py describes the verbs, and shared/test_admin.py the verbs admin and new-protocol. */
 public class Client {
     static final List<String> CODECS = List.of("snappy", "zstd", "lz4", "gzip");
     static final int FETCH_BYTES = 300;
@@ -34,6 +34,7 @@ public class Client {
             case "read" -> read(settings, new TopicPartition(topic, 0));
             case "drain" -> drain(settings, List.of(topic.split(",")), arguments[3], Integer.parseInt(arguments[4]));
             case "admin" -> admin(settings, topic);
+            case "new-protocol" -> useNewProtocol(settings, topic);
             default -> throw new IllegalArgumentException(arguments[0]);
         }
     }
@@ -153,8 +154,24 @@ public class Client {
             var partitions = admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions();
             var resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
             var config = admin.describeConfigs(List.of(resource)).all().get().get(resource);
+            var brokers = admin.describeCluster().nodes().get().stream().map(node -> node.id()).toList();
+            var sized = admin.describeLogDirs(brokers).allDescriptions().get().values().stream()
+                .flatMap(directories -> directories.values().stream())
+                .flatMap(directory -> directory.replicaInfos().keySet().stream())
+                .filter(partition -> partition.topic().equals(topic));
+            if (sized.count() != partitions.size()) throw new AssertionError("the sizes of partitions are missing");
             admin.deleteTopics(List.of(topic)).all().get();
             emit(List.of(partitions.size() + " " + config.get("retention.ms").value()));
+        }
+    }
+
+    static void useNewProtocol(Map<String, Object> settings, String topic) throws Exception {
+        settings.putAll(Map.of("group.id", topic, "group.protocol", "consumer"));
+        try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            consumer.subscribe(List.of(topic));
+            while (true) consumer.poll(POLL);
+        } catch (UnsupportedVersionException error) {
+            emit(List.of(error.getMessage()));
         }
     }
 

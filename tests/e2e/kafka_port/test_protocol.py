@@ -22,6 +22,9 @@ from support.kafka_wire import (
 from support.tools import ROOT
 from support.waiting import SECONDS_MAX
 
+# kafka-python has no schema of this request. shared/test_admin.py sends it with stock clients.
+CONSUMER_GROUP_HEARTBEAT = 68
+
 
 def test_all_advertised_versions_agree_with_the_schemas_of_kafka(afdg, full):
     """Has its own grid, because `check_short_names` needs one without other topics."""
@@ -38,7 +41,9 @@ def test_all_advertised_versions_agree_with_the_schemas_of_kafka(afdg, full):
         check_ids(grid)
         check_other_extension(grid)
         check_metrics(grid)
-        check_versions(grid, advertised)
+        check_versions(
+            grid, {key: all_ for key, all_ in advertised.items() if key != CONSUMER_GROUP_HEARTBEAT}
+        )
 
 
 def check_versions(grid, advertised):
@@ -55,6 +60,7 @@ def check_versions(grid, advertised):
             name = f"versions-{step}"
             use_cluster(grid, client, name)
             use_records(client, name)
+            describe_as_admin_tools(grid, client, name)
             use_group(grid, client, name)
             change_topic(client, name)
             assert (
@@ -113,7 +119,7 @@ def change_topic(client, name):
     appended = {"name": "cleanup.policy", "config_operation": 2, "value": "compact"}
     succeeded(alter(client, "IncrementalAlterConfigs", name, appended))
     keys = ["retention.bytes", "max.message.bytes", "cleanup.policy"]
-    assert [config_of(client, name, key) for key in keys] == ["-1", "9999", "compact,delete"]
+    assert [config_of(client, name, key) for key in keys] == ["-1", "9999", "delete,compact"]
     succeeded(add_partitions(client, name, 3))
     assert succeeded(delete_records(client, name, 3)).low_watermark == 3
     assert succeeded(delete(client, name)).name == name
@@ -130,6 +136,22 @@ def use_records(client, name):
     assert (values(first), first.high_watermark, values(second)) == ([b"a", b"b"], 4, [])
     for time_ms, offset in {-2: 0, -1: 4, FIRST_TIME_MS + 1: 1, FIRST_TIME_MS + 2: -1}.items():
         assert succeeded(list_offsets(client, name, time_ms)).offset == offset
+
+
+def describe_as_admin_tools(grid, client, name):
+    page = {"topics": [{"name": name}], "response_partition_limit": 1}
+    first = client.ask("DescribeTopicPartitions", **page, cursor=None)
+    second = client.ask("DescribeTopicPartitions", **page, cursor={"topic_name": name, "partition_index": 1})
+    assert [succeeded(succeeded(one.topics).partitions).partition_index for one in [first, second]] == [0, 1]
+    assert (first.next_cursor.partition_index, second.next_cursor) == (1, None)
+    sizes = []
+    for broker in grid.kafka.values():
+        with Connection(broker, client.choose) as other:
+            found = other.ask("DescribeLogDirs", topics=[{"topic": name, "partitions": [0, 1]}])
+        partitions = [one for topic in succeeded(found.results).topics for one in topic.partitions]
+        sizes += [(one.partition_index, one.partition_size > 0) for one in partitions]
+    assert sorted(sizes) == [(0, True), (1, False)]
+    assert client.ask("DescribeAcls").error_code == errors.SecurityDisabledError.errno
 
 
 def list_offsets(client, name, time_ms):

@@ -8,6 +8,7 @@ import time
 
 import kafka
 from confluent_kafka import Producer
+from confluent_kafka.admin import AclBindingFilter, AdminClient
 from kafka import errors
 
 from kafka_port.admin_requests import add_partitions, alter, delete, delete_records
@@ -46,6 +47,7 @@ def test_certificates_tokens_and_access_rules_apply_to_kafka_clients(afdg):
             use_stock_clients(grid)
             check_strangers(grid)
             check_rules(grid)
+            check_descriptions(grid)
             wait_until("a revoked token ends its connection", lambda: not can_read(leaver))
         check_audit(grid)
         check_lifetimes(grid)
@@ -120,6 +122,36 @@ def check_strangers(grid):
         client.ask("SaslHandshake", mechanism="PLAIN")
         client.socket.sendall(struct.pack(">i", 8) + b"\0\0reader")
         assert client.input.read(4) == bytes(4) and can_read(client)
+
+
+def check_descriptions(grid):
+    """Admin tools see the rules as ACLs, and only the topics that their client may know."""
+    admin = AdminClient(
+        {
+            "bootstrap.servers": grid.kafka["extension"],
+            "security.protocol": "SSL",
+            "ssl.ca.location": grid.admin / "ca.crt",
+            "ssl.certificate.location": grid.admin / "tls.crt",
+            "ssl.key.location": grid.admin / "tls.key",
+        }
+    )
+    wanted = AclBindingFilter("topic", "orders", "match", None, None, "any", "any")
+    assert {
+        (acl.principal, acl.name, acl.operation.name) for acl in admin.describe_acls(wanted).result()
+    } == {
+        ("User:cert:admin", "*", "ALL"),
+        ("User:token:operator", "*", "ALL"),
+        ("User:token:writer", "orders", "WRITE"),
+        ("User:token:reader", "orders", "READ"),
+        ("User:token:leaver", "orders", "READ"),
+    }
+    with connect(grid, "reader") as reader:
+        assert reader.ask("DescribeAcls").error_code == errors.ClusterAuthorizationFailedError.errno
+        [directory] = reader.ask("DescribeLogDirs", topics=None).results
+        for topics in [directory.topics, reader.ask("DescribeTopicPartitions", cursor=None).topics]:
+            assert [topic.name for topic in topics] == ["orders"]
+        [secrets] = reader.ask("DescribeTopicPartitions", topics=[{"name": "secrets"}], cursor=None).topics
+        assert (secrets.error_code, secrets.partitions) == (TOPIC_DENIED.errno, [])
 
 
 def check_rules(grid):

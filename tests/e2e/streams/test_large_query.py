@@ -1,8 +1,11 @@
 """SQL reads a million agents. The targets are 30 s on two cores, and 1 GiB for `afdg sql` and DuckDB."""
 
 import contextlib
+import os
 import re
+import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import psutil
@@ -17,6 +20,7 @@ QUERY = f"""select count(*) as agents, count(distinct key) as keys, max(key::big
     sum(balance[-1])::bigint as cents from agents."{ACCOUNT}\""""
 MEMORY_MIB_MAX = 1_024
 SAMPLE_SECONDS = 0.05
+HOGS_PER_CORE, NICENESS = 4, 10
 
 
 @forms.long
@@ -26,6 +30,22 @@ def test_a_query_over_a_million_agents_has_bounded_memory(afdg: Path, pytestconf
     with running_grid(afdg) as grid:
         import_accounts(grid, agents)
         print(check_query(grid, agents))
+        with slow_nodes(grid):
+            print(f"on a loaded machine: {check_query(grid, agents)}")
+
+
+@contextlib.contextmanager
+def slow_nodes(grid: Grid) -> Iterator[None]:
+    """Gives the nodes a small share of the processors."""
+    for node in grid.nodes:
+        for thread in psutil.Process(grid.running[node].pid).threads():
+            with contextlib.suppress(ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, thread.id, NICENESS)
+    hogs = [f"hog-{number}" for number in range(HOGS_PER_CORE * (os.cpu_count() or 1))]
+    for name in hogs:
+        grid.spawn(name, [sys.executable, "-c", "while True: pass"])
+    yield
+    grid.kill(*hogs)
 
 
 def check_query(grid: Grid, agents: int) -> str:

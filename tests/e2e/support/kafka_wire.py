@@ -95,6 +95,8 @@ def build(kind, fields):
     """Converts nested dictionaries to kafka-python's classes."""
 
     def convert(field, value):
+        if isinstance(value, dict):
+            return build(field.data_class, value)
         return [build(field.data_class, one) for one in value] if value and field.is_struct_array() else value
 
     return kind(**{name: convert(kind.fields[name], value) for name, value in fields.items()})

@@ -5,7 +5,7 @@ import functools
 import uuid
 
 import kafka.admin
-from confluent_kafka import OFFSET_END, TIMESTAMP_LOG_APPEND_TIME, KafkaError, TopicPartition
+from confluent_kafka import OFFSET_END, TIMESTAMP_LOG_APPEND_TIME, Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import (
     AdminClient,
     ConfigSource,
@@ -16,16 +16,16 @@ from confluent_kafka.admin import (
 from kafka_port.admin_client import change_config, describe, outcome, replace_config, result
 from kafka_port.client import CODECS
 from kafka_port.clients import finish, start_client
-from kafka_port.topics import describe_partitions, produce_all, read_all
+from kafka_port.topics import create_topic, describe_partitions, produce_all, read_all
 from support.kafka_wire import Connection
 from support.waiting import SECONDS_MAX
 
 # Client.java has the same values.
 PARTITIONS, CONFIG = 5, {"retention.ms": "3600000"}
 BATCH_BYTES_MAX = 1_040 * 1_024
-# The properties that programs create their topics with, and those that then differ from the defaults.
+# The properties that programs create their topics with, and the differences when they read them back.
 PROGRAMS = {
-    "connect": ({"cleanup.policy": "compact"}, {"cleanup.policy": "compact"}),
+    "connect": ({"cleanup.policy": "compact"}, {}),
     "streams-repartition": (
         {
             "cleanup.policy": "delete",
@@ -33,11 +33,11 @@ PROGRAMS = {
             "retention.ms": "-1",
             "message.timestamp.type": "CreateTime",
         },
-        {"retention.ms": "-1"},
+        {},
     ),
     "streams-versioned": (
         {"cleanup.policy": "compact", "min.compaction.lag.ms": "90000000"},
-        {"cleanup.policy": "compact", "min.compaction.lag.ms": "90000000"},
+        {},
     ),
     "mirror": (
         {
@@ -48,7 +48,7 @@ PROGRAMS = {
             "preallocate": "TRUE",
             "message.timestamp.difference.max.ms": str(2**63 - 1),
         },
-        {"cleanup.policy": "compact,delete"},
+        {"cleanup.policy": "delete , compact", "max.message.bytes": None},
     ),
 }
 
@@ -65,6 +65,17 @@ def test_admin_clients_create_describe_change_and_delete_topics(grid):
     assert finish(java).split() == [str(PARTITIONS), CONFIG["retention.ms"]]
     grid.wait("the topics are deleted", lambda: "made-by" not in grid.output("topic", "list"))
     assert "made-by-java" in grid.output("audit", "list", "-ojson")
+
+
+def test_a_consumer_of_the_new_group_protocol_fails_with_the_remedy(grid):
+    create_topic(grid, "new-protocol", "--partitions=1")
+    java = start_client(grid, "java", "new-protocol", "new-protocol")
+    settings = {"bootstrap.servers": grid.broker, "group.id": "new-protocol", "group.protocol": "consumer"}
+    with contextlib.closing(Consumer(settings)) as consumer:
+        consumer.subscribe(["new-protocol"])
+        error = consumer.poll(SECONDS_MAX).error()
+    assert error.code() == KafkaError._FATAL and "not supported" in error.str(), error
+    assert "group.protocol" in finish(java)
 
 
 def use_librdkafka(grid, topic):
@@ -115,9 +126,9 @@ def overrides(admin, topic):
 
 def create_as_programs(admin):
     topics = {f"made-by-{name}": properties for name, properties in PROGRAMS.items()}
-    for topic, (given, kept) in topics.items():
+    for topic, (given, changed) in topics.items():
         assert not outcome(admin.create_topics([NewTopic(topic, 1, 3, config=given)]))
-        assert overrides(admin, topic) == kept, topic
+        assert overrides(admin, topic) == {name: one for name, one in (given | changed).items() if one}, topic
         assert not outcome(admin.delete_topics([topic]))
     cluster = admin.describe_cluster().result()
     broker = describe(admin, "broker", str(cluster.controller.id))
@@ -136,7 +147,7 @@ def alter_with_librdkafka(grid, admin, topic):
     assert not change("SET", "retention.ms", "1", validate_only=True) and not replace({}, validate_only=True)
     assert change("SET", "retention.mz", "1", validate_only=True) == KafkaError.INVALID_CONFIG
     assert not change("APPEND", "cleanup.policy", "compact")
-    assert overrides(admin, topic) == CONFIG | {"cleanup.policy": "compact,delete"}
+    assert overrides(admin, topic) == CONFIG | {"cleanup.policy": "delete,compact"}
     assert not change("SUBTRACT", "cleanup.policy", "delete") and not change("DELETE", "retention.ms")
     assert not change("SET", "max.message.bytes", "1000")
     assert overrides(admin, topic) == {"cleanup.policy": "compact", "max.message.bytes": "1000"}
@@ -199,7 +210,11 @@ def change_with_kafka_python(grid, topic):
         alter({"delete.retention.ms": "0"}, incremental=False)
         described = admin.describe_configs([kafka.admin.ConfigResource("topic", topic)])["topic"][topic]
         values = {name: entry["value"] for name, entry in described.items()}
-        assert values == CONFIG | {"retention.bytes": "5000000", "delete.retention.ms": "0"}, values
+        assert values == CONFIG | {
+            "retention.bytes": "5000000",
+            "segment.ms": "60000",
+            "delete.retention.ms": "0",
+        }
 
         admin.create_partitions({topic: 2})
         grid.wait("the partition is there", lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 2)
