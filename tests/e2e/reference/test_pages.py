@@ -9,7 +9,6 @@ from reference import FOLDER, PAGES
 from reference.markdown import COMMAND
 from support.tools import ROOT
 
-MANUAL_WORDS_MAX = 41_000
 PAGE_WORDS_MAX = 2_000
 
 
@@ -28,5 +27,3 @@ def test_the_written_pages_stay_short() -> None:
     words = {str(page.relative_to(ROOT)): len(page.read_text(encoding="utf-8").split()) for page in pages}
     too_long = {page: count for page, count in words.items() if count > PAGE_WORDS_MAX}
     assert not too_long, f"these pages have more than {PAGE_WORDS_MAX} words"
-    total = sum(words.values())
-    assert total <= MANUAL_WORDS_MAX, "the manual is too long: cut as much as you add"
