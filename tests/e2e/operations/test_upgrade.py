@@ -4,6 +4,7 @@ No call of a stock gRPC client may fail, and every message must take effect once
 """
 
 import json
+import time
 
 import pytest
 
@@ -16,7 +17,7 @@ from support.waiting import wait_until
 COMMITS = ["7b29d74", "141487df", "9ed9041c"]
 # The first rule must keep the caller an administrator.
 FIRST_RULE = ["rule", "add", "cert:admin", "admin", "--reason=test"]
-# Needs the newest format version, 14.
+# Needs format version 14.
 CANCEL = ["region", "cancel", "1", "--reason=test"]
 # Needs format version 13.
 ACCEPT_LOSS = ["region", "recover", "--accept-loss", "--dry-run"]
@@ -29,6 +30,21 @@ SPLIT = ["region", "split", "1", "--reason=test"]
 # Needs format version 8.
 PAUSE = ["agent", "pause", "counter.v1.Counter/paused", "--reason=test"]
 CREATE_TOPIC = ["topic", "create", "events", "--reason=test"]
+# A tombstone's retention, and the time until its leader would notice.
+EXPIRY_SECONDS = 3
+
+
+def upgrade_over_a_tombstone(grid):
+    """Only format version 15 removes an expired tombstone."""
+    hasty = ["--compact-after=1s", "--compact-within=1s", "--retain-tombstones=1s"]
+    grid.output("topic", "create", "table", "--partitions=1", "--compact", *hasty, "--reason=test")
+    for record in [["--key=gone", "x"], ["--tombstone", "gone"], ["--key=last", "x"]]:
+        grid.output("topic", "publish", "table", *record)
+    grid.lines("topic", "read", "table", until=lambda records: len(records) < 3)
+    time.sleep(EXPIRY_SECONDS)
+    assert [record["key"] for record in grid.lines("topic", "read", "table")] == ["gone", "last"]
+    print(grid.output(*UPGRADE), end="")
+    grid.lines("topic", "read", "table", until=lambda records: len(records) == 1)
 
 
 def change_versions(grid, earlier, current, same_format):
@@ -39,9 +55,11 @@ def change_versions(grid, earlier, current, same_format):
         return
     wait_until("an upgrade is offered", lambda: "afdg cluster upgrade" in grid.execute("status").stdout)
     grid.output("backup", "create", grid.folder / "backups")
-    refused = grid.execute(*CANCEL)
-    assert refused.returncode != 0 and "cluster upgrade" in " ".join(refused.stderr.split()), refused
-    print(grid.output(*UPGRADE), end="")
+    if grid.status()["format_version"] < 14:
+        grid.fails(*CANCEL, saying="cluster upgrade")
+        print(grid.output(*UPGRADE), end="")
+    else:
+        upgrade_over_a_tombstone(grid)
     wait_until("cancelling is known", lambda: "nothing to" in " ".join(grid.execute(*CANCEL).stderr.split()))
     wait_until(
         "the repair is known", lambda: "no loss" in " ".join(grid.execute(*ACCEPT_LOSS).stderr.split())

@@ -60,6 +60,7 @@ EVERYTHING = {
             "disk_reserve_bytes": 2**31,
             "accept_older_data": True,
             "accept_incompatible_types": True,
+            "schema_registry": "http://registry:8081",
             "traces": {"endpoint": "http://collector:4317"},
             "timing": {"heartbeat_ms": 200, "election_min_ms": 900, "election_max_ms": 1500},
             "checkpoints": {"region_dirty_bytes": 2**26, "wal_bytes": 2**29, "memory_bytes": 2**28},
