@@ -15,7 +15,7 @@ const MAP_FIELD: &str = "_fields";
 /// Deeper parts of a column are JSON, unless the query names them.
 const DEPTH_MAX: usize = 16;
 
-/// How the columns get their types. A query gets the first one with which it works.
+/// A rule for choosing the types of columns. If a query fails on a type, it runs again with the next rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Typing {
     /// Every value is kept, and a column of several kinds is JSON.
@@ -33,7 +33,7 @@ impl Typing {
     pub const ALL: [Self; 4] = [Self::Lossless, Self::Frequent, Self::Numeric, Self::Subscribed];
 }
 
-/// What the user should know about a column.
+/// The reason for a warning about a column.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Note {
     /// The column is JSON.

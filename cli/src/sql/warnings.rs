@@ -48,7 +48,7 @@ impl Misfits {
     }
 }
 
-/// What loading some rows has found.
+/// The unusable records and the odd columns among the rows of one load into DuckDB.
 #[derive(Debug, Default)]
 pub struct Findings {
     pub misfits: Misfits,

@@ -116,7 +116,7 @@ impl<'a> Printer<'a> {
         if let Some(problem) = decoded.as_ref().err().filter(|_| !self.has_warned_of_framing) {
             self.has_warned_of_framing = true;
             tell_prose(format_args!(
-                "warning: the value at offset {} is not decoded, as may be later ones: {problem}",
+                "warning: the value at offset {} is not decoded, and later ones may not be either: {problem}",
                 record.offset
             ));
         }

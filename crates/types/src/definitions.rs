@@ -31,7 +31,8 @@ pub struct Definitions {
 /// For each subscription and partition, the offset below which records have had their effects before a rebuild.
 pub type Replayed = BTreeMap<SubscriptionId, BTreeMap<u32, u64>>;
 
-/// What format version 15 has added. It is stored apart, so that earlier commands and rows keep their bytes.
+/// The state of subscriptions that needs format version 15. It has its own row, so that the encoding of earlier commands
+/// and rows does not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Additions {
     pub replayed: Replayed,

@@ -29,7 +29,7 @@ impl Hosted {
     pub fn new(host: Arc<dyn AgentHost>, declared: Declared, world: &World) -> Self {
         let versions = Arc::new(versions(&host.types()));
         let declared = Arc::new(declared);
-        // Whoever sets the address has checked it.
+        // The node's settings and `afdg dev` have already refused an invalid URL.
         let registry =
             Arc::new(Registry::new(world.schema_registry.as_ref().and_then(|url| url.parse().ok())));
         let host = Arc::new(WithSystemTypes::new(host, Arc::clone(&declared), Arc::clone(&registry)));
