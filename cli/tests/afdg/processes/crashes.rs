@@ -65,6 +65,27 @@ async fn a_handler_that_raises_a_fatal_signal_costs_one_restart() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_silent_catalog_server_does_not_keep_a_crash_from_being_reported() -> Result<()> {
+    let Some(mut grid) = Grid::with_catalogs(3).await? else { return Ok(()) };
+    let (afdg, agent) = (grid.afdg()?, agent("deep"));
+    grid.processes.freeze("catalog-1")?;
+    // A pause shows when the catalog has a leader, and the nodes get their routes from the other servers.
+    eventually(async || afdg.well(&["type", "pause", TYPE, REASON]).await).await?;
+    for other in (0..20).map(|key| self::agent(&key.to_string())) {
+        eventually(async || afdg.fails_with(&["call", &other, "Read"], 1, &["is paused"]).await).await?;
+    }
+    afdg.well(&["type", "resume", TYPE, REASON]).await?;
+    eventually(async || afdg.well(&["call", &agent, "Run"]).await).await?;
+
+    afdg.fails_with(&["call", &agent, "Run", &request("ABORT", json!({}))], 1, &["quarantined"]).await?;
+    let nodes = grid.processes.names_of("node");
+    let crashed = nodes.iter().filter(|node| grid.processes.log(node).contains("has crashed this node"));
+    assert_eq!(crashed.count(), 1);
+    grid.processes.end();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_handler_that_gets_its_process_killed_costs_at_most_three_restarts_and_its_neighbour_is_not_blamed()
 -> Result<()> {
     let Some(mut grid) = Grid::start().await? else { return Ok(()) };
@@ -179,13 +200,17 @@ struct Grid {
 }
 
 impl Grid {
-    /// Starts a grid. If this process is one of its region nodes, runs that instead, and returns `None`.
     async fn start() -> Result<Option<Self>> {
+        Self::with_catalogs(1).await
+    }
+
+    /// Starts a grid. If this process is one of its region nodes, runs that instead, and returns `None`.
+    async fn with_catalogs(catalogs: usize) -> Result<Option<Self>> {
         if let Some(file) = std::env::args().skip_while(|argument| argument != "--config").nth(1) {
             run_node(Path::new(&file)).await?;
             return Ok(None);
         }
-        let options = Options { catalogs: 1, extensions: 1, ..Options::small() };
+        let options = Options { catalogs, extensions: 1, ..Options::small() };
         let (world, servers) = (World::real(), options.servers());
         let (addresses, ports) = free_addresses(servers.len(), &*world.net, &*world.entropy).await?;
         let (this, thread) = (std::env::current_exe()?, std::thread::current());

@@ -14,6 +14,7 @@ use afdg_types::{
     NodeId, Retry,
     holds::{CrashEvent, HandlerRun},
 };
+use futures::future::select_ok;
 use std::{
     io::{self, Read},
     os::unix::net::UnixStream,
@@ -45,8 +46,13 @@ pub fn spawn_reporter(
     let tell = move |event: &CrashEvent| -> Result<(), Box<dyn std::error::Error>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let told = runtime.block_on(async {
-            let own = CatalogClient::new(Arc::clone(&net), catalog.addresses(), token.clone())?;
-            own.note_crash(node, event, REPORT_LIMIT - LOG_TIME).await?;
+            // One silent server would use up the time, so a report begins at each. The catalog ignores the repeats.
+            let (mut addresses, mut clients) = (catalog.addresses(), Vec::new());
+            for _ in 0..addresses.len() {
+                clients.push(CatalogClient::new(Arc::clone(&net), addresses.clone(), token.clone())?);
+                addresses.rotate_left(1);
+            }
+            select_ok(clients.iter().map(|own| own.note_crash(node, event, REPORT_LIMIT - LOG_TIME))).await?;
             Ok(())
         });
         runtime.shutdown_background();
