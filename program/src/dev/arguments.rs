@@ -62,7 +62,7 @@ pub struct DevArgs {
     #[arg(long, value_name = "HOST:PORT", value_parser = reachable_address)]
     pub(super) kafka_advertise: Option<String>,
     /// Schema registry with which subscriptions decode records, such as http://127.0.0.1:8081
-    #[arg(long, env = environment::SCHEMA_REGISTRY, hide_env_values = true, value_name = "URL", value_parser = registry_url)]
+    #[arg(long, env = environment::SCHEMA_REGISTRY, hide_env_values = true, value_name = "URL")]
     schema_registry: Option<String>,
     #[arg(
         long,
@@ -118,6 +118,17 @@ impl DevArgs {
         self.workers.has_files()
     }
 
+    /// The URL is checked here, because an error of the argument would show its password.
+    pub(super) fn check_schema_registry(&self) -> Result<(), String> {
+        let address = self.schema_registry().map(str::parse::<afdg_schemas::Address>).transpose();
+        address.map(drop).map_err(|error| format!("the schema registry {error}"))
+    }
+
+    /// An empty variable counts as not set.
+    fn schema_registry(&self) -> Option<&str> {
+        self.schema_registry.as_deref().filter(|url| !url.is_empty())
+    }
+
     pub(super) fn options(&self, agents: Arc<dyn AgentHost>) -> DevGridOptions {
         // The SDKs' clients use the HTTP port.
         let http = self.http_listen.clone().or_else(|| self.has_files().then(|| self.if_free(HTTP_DEFAULT)));
@@ -131,7 +142,7 @@ impl DevArgs {
             }),
             kafka: Some(self.kafka_listen.clone().unwrap_or_else(|| self.kafka_default())),
             kafka_advertise: self.kafka_advertise.clone(),
-            schema_registry: self.schema_registry.clone().filter(|url| !url.is_empty()),
+            schema_registry: self.schema_registry().map(str::to_owned),
             size: Size { catalogs: self.catalogs, nodes: self.nodes, regions: self.regions },
             data: self.data.clone(),
             peer_token: self.peer_token.clone(),
@@ -170,15 +181,6 @@ fn reachable_address(text: &str) -> Result<String, String> {
     let is_wildcard = text.parse().is_ok_and(|at: SocketAddr| at.ip().is_unspecified());
     let address = address(text).ok().filter(|_| has_port && !is_wildcard && !text.contains(['/', ',']));
     address.ok_or_else(|| "expected a host:port that clients can connect to, such as afdg:9092".to_owned())
-}
-
-/// An empty variable counts as not set.
-fn registry_url(text: &str) -> Result<String, afdg_schemas::InvalidAddress> {
-    if text.is_empty() {
-        Ok(String::new())
-    } else {
-        text.parse::<afdg_schemas::Address>().map(|_| text.to_owned())
-    }
 }
 
 fn host_name(text: &str) -> Result<String, String> {

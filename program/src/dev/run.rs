@@ -28,6 +28,7 @@ pub fn run(
 ) -> LocalBoxFuture<'_, Result<(), ProcessError>> {
     Box::pin(async move {
         process::init_tracing(&args.log, false).map_err(SettingsError)?;
+        args.check_schema_registry().map_err(SettingsError)?;
         if let Some(file) = &args.ready_file {
             // The file of an earlier grid would show this one as ready.
             Ready::remove(file)?;
