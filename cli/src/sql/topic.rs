@@ -119,8 +119,7 @@ fn push(
     (decoder, registry): (&mut Decoder, &Registry),
     spool: &mut Spool,
 ) -> anyhow::Result<()> {
-    let framed_key =
-        crate::topic::framed_key(record).and_then(|key| registry.decode(key)?.ok()?.to_key().ok());
+    let framed_key = crate::topic::decoded_key(registry, record);
     let text = |bytes: Option<&[u8]>| bytes.map_or(Datum::Null, |bytes| Datum::Text(key_text(bytes)));
     let key = text(framed_key.as_ref().map(String::as_bytes).or(record.key.as_deref()));
     let Decoded { mut message, fields, problem } = decoder.decode(record, &key, registry, spool);

@@ -14,7 +14,7 @@ mod show;
 
 pub use limits::parse_size;
 pub use options::of as options_of;
-pub use registry::{RegistryArgs, fetch_schemas, framed_key};
+pub use registry::{RegistryArgs, decoded_key, fetch_schemas};
 pub use retry::retry;
 pub use show::{as_json, fetch};
 

@@ -1,6 +1,6 @@
 //! Prints records, one per line.
 
-use super::registry::{framed_key, framed_value};
+use super::registry::{decoded_key, framed_value};
 use crate::{
     arguments::Format,
     call::{fetch_types, message_to_json},
@@ -63,8 +63,7 @@ impl<'a> Printer<'a> {
     /// Prints the record of a partition, or else the item of an entity.
     pub fn print(&mut self, partition: Option<u32>, record: &Record) -> io::Result<()> {
         self.printed += 1;
-        let key = framed_key(record).filter(|_| self.registry.is_set());
-        let key = key.and_then(|key| self.registry.decode(key)?.ok()?.to_key().ok());
+        let key = decoded_key(self.registry, record).filter(|_| self.registry.is_set());
         let key = key.map_or_else(|| Shown::of(record.key.as_deref()), Shown::Text);
         let (value, offset) = (self.unframed(record).unwrap_or_else(|| self.value_of(record)), record.offset);
         let is_tombstone = record.key.is_some() && record.value.is_none();

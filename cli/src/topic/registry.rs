@@ -36,8 +36,13 @@ pub fn framed_value(record: &Record) -> Option<&[u8]> {
     record.value.as_deref().filter(|value| schema_frame(value).is_some() && !is_named())
 }
 
+/// Returns the text of a key that has a registry's framing and can be decoded.
+pub fn decoded_key(registry: &Registry, record: &Record) -> Option<String> {
+    registry.decode(framed_key(record)?)?.ok()?.to_key().ok()
+}
+
 /// Returns the key if it has a registry's framing. Beside a value without one, it is more likely a binary number.
-pub fn framed_key(record: &Record) -> Option<&[u8]> {
+fn framed_key(record: &Record) -> Option<&[u8]> {
     record.key.as_deref().filter(|key| {
         schema_frame(key).is_some() && (record.value.is_none() || framed_value(record).is_some())
     })

@@ -7,6 +7,7 @@
 mod address;
 mod avro;
 mod content;
+mod kept;
 mod protobuf;
 mod registry;
 

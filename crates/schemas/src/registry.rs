@@ -1,22 +1,26 @@
 //! Downloads schemas, and keeps them.
 
-use crate::{Address, Content, address::escaped, avro::AvroSchema, protobuf::ProtobufSchema};
+use crate::{
+    Address, Content,
+    address::escaped,
+    avro::AvroSchema,
+    kept::{Answer, Kept},
+    protobuf::ProtobufSchema,
+};
 use afdg_tls::Download;
 use afdg_types::topics::schema_frame;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use std::{
-    collections::{HashMap, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
+use tokio::time::timeout;
 
-/// Maximum number of kept schemas. The oldest is dropped first.
-const SCHEMAS_MAX: usize = 1_024;
 /// Maximum number of schemas that one schema refers to, also indirectly.
 const REFERENCES_MAX: usize = 128;
-/// A schema that is missing or invalid is requested again after this time.
-const PROBLEM_KEPT: Duration = Duration::from_secs(10);
+/// Time for which records wait for the registry to confirm a kept schema.
+const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
 /// The API's `error_code`s for a missing subject, version and schema. Any web server can answer with the status 404.
 const NOT_FOUND_CODES: [u32; 3] = [40_401, 40_402, 40_403];
 
@@ -24,7 +28,7 @@ const NOT_FOUND_CODES: [u32; 3] = [40_401, 40_402, 40_403];
 #[derive(Default)]
 pub struct Registry {
     server: Option<(Address, Download)>,
-    kept: Mutex<Kept>,
+    kept: Mutex<Kept<Arc<Schema>>>,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,15 +49,6 @@ pub struct Unavailable {
     address: String,
     problem: String,
 }
-
-#[derive(Default)]
-struct Kept {
-    by_id: HashMap<u32, (Instant, Fetched)>,
-    order: VecDeque<u32>,
-}
-
-/// A schema, or why it will never be usable.
-type Fetched = Result<Arc<Schema>, String>;
 
 enum Schema {
     Json,
@@ -78,6 +73,8 @@ struct Reference {
 }
 
 enum Failure {
+    Missing,
+    /// Continues the sentence "its schema ID".
     Lasting(String),
     Transient(String),
 }
@@ -129,32 +126,43 @@ impl Registry {
         Ok(())
     }
 
-    /// Downloads a schema, unless it is kept or there is no registry. Succeeds if the registry lacks it, too.
+    /// Returns the id of the schema of a key or a value, if [`Self::fetch`] should come before [`Self::decode`].
+    pub fn due(&self, bytes: &[u8]) -> Option<u32> {
+        schema_frame(bytes).map(|(id, _)| id).filter(|id| self.is_due(*id))
+    }
+
+    /// Downloads a schema, unless that was done recently or there is no registry. Succeeds if the registry lacks it, too.
+    /// While the registry does not answer, a kept schema stays in use.
     pub async fn fetch(&self, id: u32) -> Result<(), Unavailable> {
-        let Some((address, download)) = self.server.as_ref().filter(|_| self.schema(id).is_none()) else {
+        let Some((address, download)) = self.server.as_ref().filter(|_| self.is_due(id)) else {
             return Ok(());
         };
-        let fetched = match Box::pin(Server { address, download }.schema(id)).await {
-            Ok(schema) => Ok(Arc::new(schema)),
-            Err(Failure::Lasting(problem)) => Err(problem),
-            Err(Failure::Transient(problem)) => {
+        let server = Server { address, download };
+        let (request, is_kept) = (Box::pin(server.schema(id)), matches!(self.schema(id), Some(Ok(_))));
+        let result = if is_kept { timeout(CONFIRM_LIMIT, request).await.ok() } else { Some(request.await) };
+        let (mut kept, now) = (self.kept.lock(), Instant::now());
+        match result {
+            Some(Ok(schema)) => kept.note_answer(id, Ok(Arc::new(schema)), now),
+            // Nothing else has the id, and a registry that is starting may not have loaded it yet.
+            Some(Err(Failure::Missing)) if is_kept => kept.confirm(id, now),
+            Some(Err(Failure::Missing)) => {
+                kept.note_answer(id, Err("is not in the registry".to_owned()), now)
+            }
+            Some(Err(Failure::Lasting(problem))) => kept.note_answer(id, Err(problem), now),
+            Some(Err(Failure::Transient(problem))) if !is_kept => {
                 return Err(Unavailable { id, address: address.to_string(), problem });
             }
-        };
-        let Kept { by_id, order } = &mut *self.kept.lock();
-        if by_id.insert(id, (Instant::now(), fetched)).is_none() {
-            order.push_back(id);
-        }
-        if order.len() > SCHEMAS_MAX {
-            order.pop_front().and_then(|oldest| by_id.remove(&oldest));
+            Some(Err(Failure::Transient(_))) | None => kept.note_failure(now),
         }
         Ok(())
     }
 
-    fn schema(&self, id: u32) -> Option<Fetched> {
-        let kept = self.kept.lock();
-        let (at, fetched) = kept.by_id.get(&id)?;
-        (fetched.is_ok() || at.elapsed() < PROBLEM_KEPT).then(|| fetched.clone())
+    fn is_due(&self, id: u32) -> bool {
+        self.is_set() && self.kept.lock().is_due(id, Instant::now())
+    }
+
+    fn schema(&self, id: u32) -> Option<Answer<Arc<Schema>>> {
+        self.kept.lock().get(id).cloned()
     }
 }
 
@@ -166,7 +174,7 @@ struct Server<'a> {
 impl Server<'_> {
     async fn schema(&self, id: u32) -> Result<Schema, Failure> {
         let Document { schema, kind, references } =
-            self.get(&format!("schemas/ids/{id}"), "is not in the registry").await?;
+            self.get(&format!("schemas/ids/{id}"), Failure::Missing).await?;
         let parsed = match kind.as_deref().unwrap_or("AVRO") {
             "JSON" => Ok(Schema::Json),
             "PROTOBUF" => ProtobufSchema::parse(schema, self.resolve(references).await?.into_iter())
@@ -199,16 +207,15 @@ impl Server<'_> {
             }
             // A schema stays in use after the soft deletion of a version that it refers to.
             let path = format!("subjects/{}/versions/{version}?deleted=true", escaped(subject));
-            let document =
-                self.get(&path, &format!("refers to {name:?}, which is not in the registry")).await?;
+            let missing = Failure::Lasting(format!("refers to {name:?}, which is not in the registry"));
+            let document = self.get(&path, missing).await?;
             open.push((reference, Some(document.schema)));
             open.extend(document.references.into_iter().flatten().map(|reference| (reference, None)));
         }
         Ok(resolved)
     }
 
-    /// `if_missing` continues the sentence "its schema ID".
-    async fn get(&self, path: &str, if_missing: &str) -> Result<Document, Failure> {
+    async fn get(&self, path: &str, if_missing: Failure) -> Result<Document, Failure> {
         #[derive(Deserialize)]
         struct Refusal {
             error_code: u32,
@@ -217,9 +224,7 @@ impl Server<'_> {
         let url = url.map_err(|error| Failure::Lasting(format!("can't be requested: {error}")))?;
         let body = self.download.get(&url, self.address.headers()).await.map_err(|error| {
             match serde_json::from_slice(&error.body) {
-                Ok(Refusal { error_code }) if NOT_FOUND_CODES.contains(&error_code) => {
-                    Failure::Lasting(if_missing.to_owned())
-                }
+                Ok(Refusal { error_code }) if NOT_FOUND_CODES.contains(&error_code) => if_missing,
                 _ => Failure::Transient(error.to_string()),
             }
         })?;

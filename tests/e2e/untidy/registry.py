@@ -18,7 +18,7 @@ class Registry:
         self.is_down = False
 
     @contextlib.contextmanager
-    def running(self):
+    def running(self, tls=None):
         registry = self
 
         class Handler(QuietHandler):
@@ -39,7 +39,7 @@ class Registry:
             def do_POST(self):
                 self.do_GET(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
 
-        with serve(Handler) as self.plain_url:
+        with serve(Handler, tls) as self.plain_url:
             self.url = self.plain_url.replace("//", f"//{USER}:{PASSWORD}@")
             yield self
 

@@ -22,12 +22,16 @@ def wait_for_warning(grid, text):
 
 def test_rows_leave_a_window_without_a_new_record(grid):
     topic = create(grid, "--retain=forever")
-    window = f"select _key as key from topics.{topic} where _time > now() - interval 6 seconds"
+    window = f"select distinct _key as key from topics.{topic} where _time > now() - interval 6 seconds"
     result = follow(grid, window)
     later = int(1_000 * (time.time() + 3_600))
-    produce(grid, topic, [("old", "{}"), {"key": "new", "value": "{}", "timestamp": later}])
-    # A slow machine may never show the old row.
-    wait_for_rows(grid, f"select _key from {result} where _key = 'new'", [("new",)])
+    produce(grid, topic, [{"key": "new", "value": "{}", "timestamp": later}])
+
+    def has_shown_an_old_row():
+        produce(grid, topic, [("old", "{}")])
+        return '"old"' in grid.output("topic", "read", result.removeprefix("topics."), "-ojson")
+
+    grid.wait("the result has had the old row", has_shown_an_old_row)
     wait_for_rows(grid, f"select _key from {result}", [("new",)])
 
 

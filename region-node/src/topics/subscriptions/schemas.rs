@@ -5,7 +5,7 @@ use afdg_schemas::{Content, DecodeError, Registry};
 use bytes::Bytes;
 use std::cell::Cell;
 
-/// Notes a schema that has to be downloaded first. The route of that record is then wrong, and must not be used.
+/// Notes a schema that has to be downloaded first, or again. The route of that record may then be wrong, and must not be used.
 pub(super) struct KnownSchemas<'a> {
     registry: &'a Registry,
     missing: Cell<Option<u32>>,
@@ -22,6 +22,7 @@ impl<'a> KnownSchemas<'a> {
     }
 
     fn decode<'b>(&self, framed: &'b [u8]) -> Result<Content<'b>, String> {
+        self.missing.set(self.missing.get().or_else(|| self.registry.due(framed)));
         self.registry.decode(framed).ok_or("it has none")?.map_err(|error| match error {
             DecodeError::NotFetched(id) => {
                 self.missing.set(Some(id));
