@@ -68,7 +68,7 @@ pub const WORKER_HANG_MS: &str = "AFDG_WORKER_HANG_MS";
 /// Points at which a region node aborts, for tests: `POINT` or `POINT:AGENT`, separated by commas. Rejected
 /// by builds without debug assertions.
 pub const FAIL_POINTS: &str = "AFDG_FAIL_POINTS";
-/// Lets a catalog server or region node imitate a program of the previous format version, for tests of upgrades.
+/// Lets a catalog server or region node imitate a program of an earlier format version, for tests of upgrades.
 pub const TEST_FORMAT_VERSION: &str = "AFDG_TEST_FORMAT_VERSION";
 /// Set by `cargo run`, under which an author's program starts a development grid by default.
 pub const CARGO_MANIFEST_DIR: &str = "CARGO_MANIFEST_DIR";

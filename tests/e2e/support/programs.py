@@ -40,15 +40,13 @@ def binary_of(earlier: str) -> Path:
     return install_once(f"afdg-{commit}", build) / "afdg"
 
 
-def imitate_earlier(afdg: Path, folder: Path) -> Path:
-    """Returns a script that runs `afdg` as a program of the previous format version."""
-    version = int(
+def imitate_earlier(afdg: Path, folder: Path, version: int | None = None) -> Path:
+    """Returns a script that runs `afdg` with an earlier format version, by default the previous one."""
+    newest = int(
         re.search(r" FORMAT_VERSION: u32 = (\d+)", (ROOT / "crates/types/src/limits.rs").read_text())[1]
     )
-    script = folder / "earlier"
-    script.write_text(
-        f'#!/bin/sh\nAFDG_TEST_FORMAT_VERSION={version - 1} exec {shlex.quote(str(afdg))} "$@"\n'
-    )
+    script, version = folder / "earlier", newest - 1 if version is None else version
+    script.write_text(f'#!/bin/sh\nAFDG_TEST_FORMAT_VERSION={version} exec {shlex.quote(str(afdg))} "$@"\n')
     script.chmod(0o755)
     return script
 

@@ -12,6 +12,7 @@ from support.grid import NODES, REASON, SERVERS, Grid
 
 WAL_BYTES = 4 << 20
 ROUNDS = 6
+LAST_FORMAT_WITH_A_LONG_LOG = 13
 
 pytestmark = pytest.mark.release
 
@@ -65,7 +66,7 @@ def test_the_log_stays_short_and_the_region_returns_whole(afdg: Path) -> None:
 def test_before_the_upgrade_the_node_hands_over_and_the_status_names_the_cause(
     afdg: Path, scratch: Path
 ) -> None:
-    with create_grid(programs.imitate_earlier(afdg, scratch)) as grid:
+    with create_grid(programs.imitate_earlier(afdg, scratch, LAST_FORMAT_WITH_A_LONG_LOG)) as grid:
         survivor, lost, partition = lose_majority(grid)
         for _ in range(ROUNDS):
             publish(grid, partition)
