@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -32,6 +33,7 @@ def test_a_query_over_a_million_agents_has_bounded_memory(afdg: Path, pytestconf
         print(check_query(grid, agents))
         with slow_nodes(grid):
             print(f"on a loaded machine: {check_query(grid, agents)}")
+        check_stall(grid, agents)
 
 
 @contextlib.contextmanager
@@ -48,6 +50,27 @@ def slow_nodes(grid: Grid) -> Iterator[None]:
     grid.kill(*hogs)
 
 
+def check_stall(grid: Grid, agents: int) -> None:
+    """Freezes the nodes until the usual retries of a page have failed."""
+    nodes, result = [grid.running[node] for node in grid.nodes], grid.folder / "stalled.jsonl"
+    for node in nodes:
+        node.send_signal(signal.SIGSTOP)
+    try:
+        with result.open("w") as file:
+            grid.spawn("stalled", grid.command("sql", QUERY, "-ojson"), stdout=file)
+        grid.wait("the query waits", lambda: "waiting for the grid" in grid.log("stalled"))
+    finally:
+        for node in nodes:
+            node.send_signal(signal.SIGCONT)
+    grid.finish("stalled")
+    check_result(result, agents)
+
+
+def check_result(result: Path, agents: int) -> None:
+    expected = {"agents": agents, "keys": agents, "last": agents - 1, "cents": agents * CENTS}
+    assert json_lines(result.read_text()) == [expected], result.read_text()
+
+
 def check_query(grid: Grid, agents: int) -> str:
     result, began, peak_kib = grid.folder / "result.jsonl", time.monotonic(), 0
     with result.open("w") as file:
@@ -59,8 +82,7 @@ def check_query(grid: Grid, agents: int) -> str:
         time.sleep(SAMPLE_SECONDS)
     seconds = time.monotonic() - began
     grid.finish("sql")
-    expected = {"agents": agents, "keys": agents, "last": agents - 1, "cents": agents * CENTS}
-    assert json_lines(result.read_text()) == [expected], result.read_text()
+    check_result(result, agents)
     summary = f"{agents:,} agents in {seconds:.1f} s, with at most {peak_kib // 1_024} MiB"
     assert peak_kib <= MEMORY_MIB_MAX * 1_024, summary
     return summary
