@@ -33,7 +33,7 @@ impl<S> Kept<S> {
         self.by_id.get(&id).map(|(_, answer)| answer)
     }
 
-    /// Returns `true` if the registry should be asked. During an outage, one attempt stands for all usable schemas.
+    /// Returns `true` if the registry should be asked. After a failure, it is not asked for any usable schema for a while.
     pub(crate) fn is_due(&self, id: u32, now: Instant) -> bool {
         let is_recent = |at: Instant| now.saturating_duration_since(at) < TRUSTED_FOR;
         let is_down = self.failed_at.is_some_and(is_recent);

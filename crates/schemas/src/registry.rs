@@ -74,7 +74,7 @@ struct Reference {
 
 enum Failure {
     Missing,
-    /// Continues the sentence "its schema ID".
+    /// Why the schema can't be used. Errors show this text after "its schema 7".
     Lasting(String),
     Transient(String),
 }
@@ -143,7 +143,7 @@ impl Registry {
         let (mut kept, now) = (self.kept.lock(), Instant::now());
         match result {
             Some(Ok(schema)) => kept.note_answer(id, Ok(Arc::new(schema)), now),
-            // Nothing else has the id, and a registry that is starting may not have loaded it yet.
+            // The id has no other meaning, and a starting registry may not have loaded the schema yet.
             Some(Err(Failure::Missing)) if is_kept => kept.confirm(id, now),
             Some(Err(Failure::Missing)) => {
                 kept.note_answer(id, Err("is not in the registry".to_owned()), now)

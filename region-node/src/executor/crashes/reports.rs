@@ -46,7 +46,7 @@ pub fn spawn_reporter(
     let tell = move |event: &CrashEvent| -> Result<(), Box<dyn std::error::Error>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let told = runtime.block_on(async {
-            // One silent server would use up the time, so a report begins at each. The catalog ignores the repeats.
+            // A silent server would use up the time, so each server is asked first by one client. Repeats change nothing.
             let (mut addresses, mut clients) = (catalog.addresses(), Vec::new());
             for _ in 0..addresses.len() {
                 clients.push(CatalogClient::new(Arc::clone(&net), addresses.clone(), token.clone())?);
