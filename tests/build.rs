@@ -17,6 +17,7 @@ fn main() -> Result<(), afdg_agent_build::Error> {
             "proto/errand/v1/errand.proto",
             "proto/tally/v1/tally.proto",
             "conformance/proto/conformance/v1/conformance.proto",
+            "conformance/proto/rust/v1/flows.proto",
         ],
         &["proto", "conformance/proto"],
     )

@@ -1,20 +1,26 @@
 //! The interface between a handler and the grid.
 
 mod actions;
+mod batches;
 mod encoded;
 mod entities;
 mod events;
 mod named_promises;
 mod named_sends;
 mod outside;
+mod overlapping;
+mod patches;
 mod publish;
 mod record_info;
+mod signals;
 mod steps;
 mod waits;
 
 pub use entities::{ENTITIES_LISTED_MAX, EntityPage};
 pub use outside::Promise;
+pub use overlapping::Ended;
 pub use record_info::RecordInfo;
+pub use signals::check_signal_position;
 
 use crate::{
     call::{Call, Target},
@@ -36,7 +42,7 @@ use afdg_types::{
     },
 };
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use prost::Message;
 use std::{
     collections::VecDeque,
@@ -54,7 +60,7 @@ use std::{
 ///
 /// Methods with an effect take `&mut self`, so a handler runs them one at a time and in the same order on
 /// every run. That order determines the ids of its calls. To call several agents in parallel, use
-/// [`Context::call_all`].
+/// [`Context::call_all`] or [`Tasks`](crate::Tasks).
 ///
 /// The turn's changes take effect together when the handler returns `Ok`. They are discarded if the
 /// handler returns `Err`, or if any method of the context failed for a reason of the grid (storage, a
@@ -69,6 +75,8 @@ pub struct Context {
     /// See [`Context::is_personal`].
     is_personal: AtomicBool,
     now_ms: u64,
+    /// The first state of `random` in this turn.
+    seed: u64,
     random: u64,
     read_only: bool,
     /// Number of calls and sends so far.
@@ -99,6 +107,7 @@ impl Context {
             origin: turn.origin.clone(),
             is_personal: AtomicBool::new(false),
             now_ms: turn.now_ms,
+            seed: turn.seed,
             random: turn.seed,
             read_only: turn.read_only,
             messages: 0,
@@ -250,13 +259,13 @@ impl Context {
     ) -> Vec<Result<R, CallError>> {
         self.mark_personal();
         if self.read_only {
-            self.check_reads(&calls);
+            self.check_reads(calls.iter().filter_map(|call| call.target().ok()));
         }
         let Some(first) = self.number_messages(calls.len()) else {
             // A failed turn can't commit, so it must not cause further changes in other agents.
             return calls.into_iter().map(|_| Err(self.failure_error())).collect();
         };
-        let view = self.store.view();
+        let (view, count) = (Arc::clone(self.store.view()), calls.len());
         let answers = (first..).zip(calls).map(|(ordinal, call)| {
             let view = view.clone();
             async move {
@@ -268,20 +277,30 @@ impl Context {
                 Ok((method, answer))
             }
         });
+        let answers = stream::iter(answers).buffered(parallel_max.clamp(1, TURN_CALLS_PARALLEL_MAX));
         let answers: Vec<Result<(String, Bytes), CallError>> =
-            stream::iter(answers).buffered(parallel_max.clamp(1, TURN_CALLS_PARALLEL_MAX)).collect().await;
+            match self.outside(true, answers.collect().map(Ok)).await {
+                Ok(answers) => answers,
+                Err(failure) => vec![Err(CallError::Agent(self.fail(failure))); count],
+            };
         let given = answers.iter().flatten().map(|(_, answer)| answer.len()).sum();
         if let Err(failure) = self.store.count_given(given) {
             self.fail(failure);
         }
-        let answers = answers.into_iter().map(|answer| {
-            let (method, answer) = answer?;
-            let response = R::decode(answer).map_err(|error| error.to_string());
-            response.map_err(|error| {
-                CallError::Agent(self.fail_unless_handled(TurnFailure::ResponseMalformed { method, error }))
-            })
-        });
-        answers.collect()
+        let decode =
+            |answer: Result<_, _>| answer.and_then(|(method, answer)| self.decode_response(method, answer));
+        answers.into_iter().map(decode).collect()
+    }
+
+    pub(crate) fn decode_response<R: Message + Default>(
+        &mut self,
+        method: String,
+        response: Bytes,
+    ) -> Result<R, CallError> {
+        R::decode(response).map_err(|error| {
+            let failure = TurnFailure::ResponseMalformed { method, error: error.to_string() };
+            CallError::Agent(self.fail_unless_handled(failure))
+        })
     }
 
     /// Sends a message to another agent, or to this one, and returns without waiting for a response.
@@ -435,10 +454,9 @@ impl Context {
 
     /// Fails a read-only turn that calls a writing method. Read-only turns leave no record, so repeating the
     /// message would write again.
-    fn check_reads<R: Message + Default>(&mut self, calls: &[Call<R>]) {
-        let targets = calls.iter().filter_map(|call| call.target().ok());
+    fn check_reads(&mut self, mut targets: impl Iterator<Item = Target>) {
         let view = self.store.view();
-        let writing = targets.into_iter().find(|to| view.may_write(to.agent.agent_type(), &to.method));
+        let writing = targets.find(|to| view.may_write(to.agent.agent_type(), &to.method));
         if let Some(Target { agent, method, .. }) = writing {
             let (method, called) = (self.method.clone(), format!("{}/{method}", agent.agent_type()));
             self.fail(TurnFailure::ReadOnlyCalls { method, called });
@@ -447,6 +465,9 @@ impl Context {
 
     /// Returns the error for calls and sends after the turn has failed.
     fn failure_error(&self) -> CallError {
+        if let Some(error) = self.exhaustion() {
+            return CallError::Agent(error);
+        }
         match &self.failure {
             Some(failure) => CallError::Grid(GridError::from(failure)),
             None => CallError::grid(Reason::Internal, "the turn has failed"),
@@ -492,7 +513,11 @@ impl Context {
     ///
     /// Returns the reply and the turn's effects, or the failure if the turn has failed. If the reply is a
     /// refusal, the effects are discarded and the output contains none.
-    pub fn finish(self, reply: Result<Bytes, AgentError>) -> Result<TurnOutput, TurnFailure> {
+    pub fn finish(mut self, mut reply: Result<Bytes, AgentError>) -> Result<TurnOutput, TurnFailure> {
+        // A failure would leave the turn stuck, although no other program could finish it.
+        if let Some(error) = self.exhaustion() {
+            (self.failure, reply) = (None, Err(error));
+        }
         if let Some(failure) = self.failure {
             return Err(failure);
         }

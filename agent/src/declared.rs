@@ -1,7 +1,10 @@
 //! The entities that an agent type declares, with the types of their items.
 
-use crate::{host::ItemCheck, item, promise::Settled};
-use afdg_types::{access::fits, waits::PROMISE_ENTITY_PREFIX};
+use crate::{context::check_signal_position, host::ItemCheck, item, promise::Settled};
+use afdg_types::{
+    access::fits,
+    waits::{SIGNAL_ENTITY_PREFIX, has_promised_items},
+};
 use serde::{
     Deserialize, Deserializer,
     de::{DeserializeOwned, IgnoredAny},
@@ -38,7 +41,10 @@ impl Declared {
         match self.find(entity) {
             Some(declaration) => (declaration.check)(item),
             None if self.0.is_none() => ItemCheck::Unchecked,
-            None if entity.starts_with(PROMISE_ENTITY_PREFIX) => check_named_promise(item),
+            None if has_promised_items(entity) => {
+                checked(item::decode::<Settled<IgnoredAny>>(item).map(drop))
+            }
+            None if entity.starts_with(SIGNAL_ENTITY_PREFIX) => checked(check_signal_position(item)),
             None => ItemCheck::Undeclared,
         }
     }
@@ -54,15 +60,16 @@ impl Declared {
     }
 
     fn find(&self, entity: &str) -> Option<&Declaration> {
-        // A pattern such as `*` is not meant for named promises.
-        let declarations = self.0.as_ref().filter(|_| !entity.starts_with(PROMISE_ENTITY_PREFIX))?;
+        // A pattern such as `*` is not meant for named promises and signals.
+        let is_own = has_promised_items(entity) || entity.starts_with(SIGNAL_ENTITY_PREFIX);
+        let declarations = self.0.as_ref().filter(|_| !is_own)?;
         declarations.iter().find(|declaration| fits(&declaration.pattern, entity))
     }
 }
 
-fn check_named_promise(item: &[u8]) -> ItemCheck {
-    match item::decode::<Settled<IgnoredAny>>(item) {
-        Ok(_) => ItemCheck::Readable { ignored: Vec::new() },
+fn checked(decoded: Result<(), String>) -> ItemCheck {
+    match decoded {
+        Ok(()) => ItemCheck::Readable { ignored: Vec::new() },
         Err(error) => ItemCheck::Unreadable { error },
     }
 }

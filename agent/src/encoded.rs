@@ -4,6 +4,7 @@
 
 pub use crate::{
     action::{Attempted, checked_result},
+    context::{Ended, check_signal_position},
     error::shorten,
     promise::Source,
 };

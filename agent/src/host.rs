@@ -6,7 +6,10 @@
 
 mod promise_names;
 mod steps;
+mod workflow_view;
 
+#[doc(hidden)] // For region nodes.
+pub use crate::journal::whole_journal;
 use crate::{context::Context, row::Row};
 pub use crate::{import::import_agent, journal::original_request, keyed_record::KeyedRecord};
 use afdg_types::{
@@ -19,6 +22,8 @@ use futures::future::BoxFuture;
 pub use promise_names::completed_names;
 use std::{sync::Arc, time::Duration};
 pub use steps::{AwaitedPromise, FirstWait, TimedAction, WaitState};
+#[doc(hidden)] // For region nodes.
+pub use workflow_view::{Beside, CheckedWait, OpenWaits, Reached, WorkflowView};
 
 /// Runs turns of the agent types that it provides.
 #[async_trait]
@@ -317,6 +322,12 @@ pub trait TurnView: Send + Sync + 'static {
         Err(unsupported())
     }
 
+    /// Returns `None` unless the cluster has [`Feature::Overlap`](afdg_types::Feature::Overlap).
+    #[doc(hidden)] // For region nodes.
+    fn workflows(&self) -> Option<&dyn WorkflowView> {
+        None
+    }
+
     /// Reports whether the handler repeats what it has done before its last wait, so that its log lines are dropped.
     fn set_replaying(&self, _is_replaying: bool) {}
 
@@ -330,6 +341,15 @@ pub trait TurnView: Send + Sync + 'static {
     /// Reports that the handler begins or ends a wait for the host's capacity. That time counts as the node's load, and not
     /// towards the handler's time limit.
     fn set_queued(&self, _is_queued: bool) {}
+}
+
+/// Returns [`TurnView::workflows`], or the failure of a turn that uses `what` without it.
+pub(crate) fn workflows_of<'a>(
+    view: &'a dyn TurnView,
+    what: &str,
+) -> Result<&'a dyn WorkflowView, TurnFailure> {
+    let text = || format!("{what} need a newer format version; run 'afdg cluster upgrade'");
+    view.workflows().ok_or_else(|| TurnFailure::Step(text()))
 }
 
 fn unsupported() -> TurnFailure {

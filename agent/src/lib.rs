@@ -36,7 +36,8 @@
 //! A method with the option `(afdg.subscribe)` handles the records of a topic: see [`Context::record`].
 //! [`EventSourced`] keeps an agent's state as a list of events.
 //!
-//! A workflow runs [`Action`]s, and waits for the outside world ([`TypedPromise`]) or for other handlers ([`NamedPromise`]).
+//! A workflow runs [`Action`]s, and waits for the outside world ([`TypedPromise`]) or for other handlers ([`NamedPromise`],
+//! [`Signal`]). [`Tasks`] lets them overlap.
 //! A method that `returns (stream ..)` pushes an agent's changes to clients: see [`Updates`].
 //!
 //! Region nodes use [`host`] to run agents. Tools read stored data
@@ -68,14 +69,17 @@ mod keyed_record;
 mod labels;
 mod list;
 pub mod native;
+mod overlap;
 mod promise;
 #[doc(hidden)] // For region nodes.
 pub mod read_set;
+mod releasing;
 #[doc(hidden)] // For region nodes.
 pub mod row;
 mod schedule;
 mod store;
 mod stream;
+mod tasks;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -91,11 +95,12 @@ pub use error::{CallError, REFUSAL_MESSAGE_BYTES_MAX, REFUSAL_METADATA_BYTES_MAX
 #[doc(inline)]
 pub use events::{EventSourced, PastEvent};
 pub use native::{AgentType, NativeHost};
-pub use promise::{Awaitable, Branch, NamedPromise, TypedPromise};
+pub use promise::{Awaitable, Branch, NamedPromise, Signal, TypedPromise};
 pub use schedule::{Schedule, ScheduleError};
 #[doc(hidden)] // For generated code.
 pub use stream::StreamRun;
 pub use stream::{Cursor, StreamCall, Updates};
+pub use tasks::Tasks;
 // Re-exported for generated code, so that an agent crate needs no direct dependency on them.
 pub use {bytes, prost, prost_types};
 

@@ -4,16 +4,18 @@ use crate::{
     context::Context,
     declared::Declared,
     events::{self, EventSourced},
-    host::{AgentHost, ItemCheck, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
+    host::{AgentHost, ItemCheck, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription, WorkflowView},
     journal::{Journal, Stored},
     labels::Labels,
+    releasing::{Kept, Running},
 };
 use afdg_types::{AgentError, limits::TYPE_VERSIONS_MAX, steps::Resumed};
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use prost::Message;
 use serde::de::DeserializeOwned;
-use std::{collections::BTreeMap, fmt, future::poll_fn, sync::Arc, task::Poll};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// Runs the agent types that were registered with [`NativeHost::with`].
 #[derive(Default)]
@@ -72,7 +74,10 @@ impl AgentHost for NativeHost {
         let name = turn.agent.agent_type();
         let agent_type =
             self.find(name, turn.version).ok_or_else(|| TurnFailure::UnknownType(name.to_owned()))?;
-        agent_type.run_with(&*agent_type.handlers, turn, view).await
+        if let Some(continued) = agent_type.continue_kept(&turn, &view) {
+            return continued.await;
+        }
+        agent_type.run_with(&agent_type.handlers, turn, view).await
     }
 
     fn check_item(&self, agent_type: &str, entity: &str, item: &[u8]) -> ItemCheck {
@@ -99,17 +104,25 @@ impl AgentHost for NativeHost {
 /// An agent type: its description and its handlers.
 pub struct AgentType {
     description: TypeDescription,
-    handlers: Box<dyn Handlers>,
+    handlers: Arc<dyn Handlers>,
     entities: Declared,
     labels: Labels,
     releases: bool,
+    kept: Kept,
 }
 
 impl AgentType {
     /// Creates an agent type. Called by generated code.
     pub fn new(description: TypeDescription, handlers: impl Handlers) -> Self {
         let (entities, labels) = (Declared::default(), Labels::default());
-        Self { description, handlers: Box::new(handlers), entities, labels, releases: false }
+        Self {
+            description,
+            handlers: Arc::new(handlers),
+            entities,
+            labels,
+            releases: false,
+            kept: Kept::default(),
+        }
     }
 
     /// Sets the option `release_while_waiting`: see [`Context::wait`]. Called by generated code.
@@ -168,11 +181,22 @@ impl AgentType {
         &self.description
     }
 
+    /// Returns the turn of a suspended message if its handler is still in memory, so that it needs no replay.
+    #[doc(hidden)] // For workers.
+    pub fn continue_kept<'a>(
+        &'a self,
+        turn: &'a Turn,
+        view: &Arc<dyn TurnView>,
+    ) -> Option<BoxFuture<'a, Result<TurnOutput, TurnFailure>>> {
+        Resumed::parse(&turn.method)?;
+        Some(Box::pin(self.kept.run(self.kept.resume(turn, view)?, turn)))
+    }
+
     /// Runs a turn of this type with the given handlers.
     #[doc(hidden)] // For workers.
     pub async fn run_with(
         &self,
-        handlers: &dyn Handlers,
+        handlers: &Arc<dyn Handlers>,
         mut turn: Turn,
         view: Arc<dyn TurnView>,
     ) -> Result<TurnOutput, TurnFailure> {
@@ -200,26 +224,24 @@ impl AgentType {
     /// Runs a handler until it ends or releases its agent.
     async fn run_with_journal(
         &self,
-        handlers: &dyn Handlers,
+        handlers: &Arc<dyn Handlers>,
         turn: Turn,
         resumed: Option<Stored>,
         view: Arc<dyn TurnView>,
     ) -> Result<TurnOutput, TurnFailure> {
-        let stored = resumed.unwrap_or_else(|| Stored::new(turn.request.clone()));
-        let request = stored.request.clone();
-        let journal = Arc::new(Journal::new(stored, &turn, view));
+        let overlaps = view.workflows().is_some_and(WorkflowView::overlaps);
+        let stored = resumed.unwrap_or_else(|| Stored::new(turn.request.clone(), overlaps));
+        let (journal, request) = Journal::open(stored, &turn, view)?;
+        let (journal, may_stay) = (Arc::new(journal), handlers.may_stay_in_memory());
         let mut context = Context::with_journal(&turn, Arc::clone(&journal));
         self.declare(&mut context);
-        // A handler asks for its suspension only while it is polled, so this needs no waker.
-        let suspended = poll_fn(|_| journal.suspension().transpose().map_or(Poll::Pending, Poll::Ready));
-        tokio::select! {
-            biased;
-            reply = handlers.handle(&mut context, &turn.method, request) => {
-                let output = context.finish(reply?)?;
-                journal.check_end().map(|()| output)
-            }
-            suspension = suspended => context.suspend(suspension?),
-        }
+        let (handlers, method, own) = (Arc::clone(handlers), turn.method.clone(), Arc::clone(&journal));
+        let handler = Box::pin(async move {
+            let reply = handlers.handle(&mut context, &method, request).await?;
+            let output = context.finish(reply)?;
+            own.check_end().map(|()| output)
+        });
+        self.kept.run(Running { journal, handler, may_stay }, &turn).await
     }
 }
 
@@ -238,6 +260,12 @@ pub trait Handlers: Send + Sync + 'static {
     /// Decodes the request and runs the method's handler.
     async fn handle(&self, context: &mut Context, method: &str, request: Bytes)
     -> Result<Reply, TurnFailure>;
+
+    /// Returns `false` if the host must drop a handler when it is suspended, because it occupies something scarce.
+    #[doc(hidden)] // For workers.
+    fn may_stay_in_memory(&self) -> bool {
+        true
+    }
 }
 
 /// Decodes a request. `message` is the full name of its type, for the error. Called by generated code.

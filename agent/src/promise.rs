@@ -70,6 +70,62 @@ impl<T> fmt::Debug for NamedPromise<T> {
     }
 }
 
+/// A queue of values that handlers of an agent send, and for which other handlers of that agent wait.
+///
+/// ```text
+/// const APPROVED: Signal<String> = Signal::new("approved");
+///
+/// ctx.signal(&APPROVED, &request.name).await?;      // in `Approve`
+/// let name = ctx.wait_for(&APPROVED, HOUR).await?;  // in `Review`
+/// ```
+///
+/// Unlike the result of a [`NamedPromise`], each value ends exactly one wait, and leaves the queue with the commit of that
+/// wait's turn. The values are data of the agent, in entities whose keys begin with `afdg.signal`. Waiting needs the option
+/// `release_while_waiting`, and names follow the rules of named promises.
+pub struct Signal<T> {
+    name: Cow<'static, str>,
+    value: PhantomData<fn() -> T>,
+}
+
+impl<T> Signal<T> {
+    /// Creates the signal with a constant name.
+    pub const fn new(name: &'static str) -> Self {
+        Self { name: Cow::Borrowed(name), value: PhantomData }
+    }
+
+    /// Creates the signal with a computed name.
+    pub fn named(name: impl Into<String>) -> Self {
+        Self { name: Cow::Owned(name.into()), value: PhantomData }
+    }
+
+    /// Returns the name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl<T: DeserializeOwned> Signal<T> {
+    /// Returns a branch for [`Context::wait_for_first`](crate::Context::wait_for_first).
+    pub fn map<'a, O: 'a>(&self, outcome: impl FnOnce(T) -> O + Send + 'a) -> Branch<'a, O>
+    where
+        T: 'a,
+    {
+        Branch::new(self.source(), outcome)
+    }
+}
+
+impl<T> Clone for Signal<T> {
+    fn clone(&self) -> Self {
+        Self { name: self.name.clone(), value: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for Signal<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Signal({})", self.name)
+    }
+}
+
 /// A value of the type `T` that a system outside of the grid provides later. Created by
 /// [`Context::promise_of`](crate::Context::promise_of).
 #[must_use = "a promise ends with its message unless the handler waits for it"]
@@ -110,7 +166,7 @@ impl<T> fmt::Debug for TypedPromise<T> {
     }
 }
 
-/// A [`TypedPromise`] or a [`NamedPromise`]. Other crates can't implement this trait.
+/// A [`TypedPromise`], a [`NamedPromise`] or a [`Signal`]. Other crates can't implement this trait.
 pub trait Awaitable {
     /// The type of the promise's value.
     type Value: DeserializeOwned;
@@ -124,6 +180,14 @@ impl<T: DeserializeOwned> Awaitable for NamedPromise<T> {
 
     fn source(&self) -> Source {
         Source::Named(self.name().to_owned())
+    }
+}
+
+impl<T: DeserializeOwned> Awaitable for Signal<T> {
+    type Value = T;
+
+    fn source(&self) -> Source {
+        Source::Signal(self.name().to_owned())
     }
 }
 
@@ -175,13 +239,24 @@ pub enum Source {
     },
     /// A named promise of the agent. Its value is the stored item.
     Named(String),
+    /// A signal of the agent. Its value is an item like that of a named promise.
+    Signal(String),
 }
 
 impl Source {
+    /// Returns a text that tells the source from others. Its digest is stored, so it must not change.
+    pub(crate) fn identity(&self) -> String {
+        match self {
+            Self::Own { number, .. } => format!("own {number}\n"),
+            Self::Named(name) => format!("named {name}\n"),
+            Self::Signal(name) => format!("signal {name}\n"),
+        }
+    }
+
     pub(crate) fn decode<T: DeserializeOwned>(&self, value: &[u8]) -> Result<T, AgentError> {
         let decoded = match self {
             Self::Own { .. } => serde_json::from_slice(value).map_err(|error| error.to_string()),
-            Self::Named(_) => match item::decode::<Settled<T>>(value) {
+            Self::Named(_) | Self::Signal(_) => match item::decode::<Settled<T>>(value) {
                 Ok(Settled::Value(value)) => Ok(value),
                 Ok(Settled::Rejection(text)) => return Err(self.name_in(rejected(&text))),
                 Err(error) => Err(error),
@@ -196,7 +271,9 @@ impl Source {
     /// Adds the promise's name or label to an error, because a wait can have several promises.
     pub(crate) fn name_in(&self, error: AgentError) -> AgentError {
         match self {
-            Self::Named(name) | Self::Own { label: Some(name), .. } => error.with("promise", name),
+            Self::Named(name) | Self::Signal(name) | Self::Own { label: Some(name), .. } => {
+                error.with("promise", name)
+            }
             Self::Own { label: None, .. } => error,
         }
     }

@@ -21,7 +21,8 @@
 //! - Messages have no deadline. If a handler drops an unfinished call, the called turn ends without any changes.
 //! - A send whose turn fails is not retried. The test can check it with [`TestGrid::take_failed_sends`].
 //! - The attempts of an [`Action`](crate::Action) follow each other without pauses, and the grid's time stands still
-//!   meanwhile. Their time limits use tokio's clock, which `#[tokio::test(start_paused = true)]` makes virtual.
+//!   meanwhile. Their time limits use tokio's clock, which `#[tokio::test(start_paused = true)]` makes virtual. So
+//!   do the timers of [`Tasks`](crate::Tasks) while an action runs beside them.
 //! - A topic has one partition, and keeps all records.
 //! - A panic of a handler propagates to the test.
 
@@ -359,14 +360,20 @@ impl TestGrid {
             chain,
             is_inner,
             one_call: Default::default(),
+            resets: Arc::default(),
+            is_busy: Default::default(),
         };
+        let resets = Arc::clone(&caller.resets);
         let seen = Arc::new(Mutex::new(Seen { rows, reads: ReadSet::default() }));
         let view = Arc::new(TestView { seen: Arc::clone(&seen), caller: Some(caller) });
         let held = holds_agent.then(|| Held::new(self, &agent, seen));
         let output = self.host.run(turn, view).await;
         drop(held);
         let output = output.map_err(|failure| CallError::Grid(GridError::from(&failure)))?;
-        self.state().commit(agent, message_id, &origin, now_ms, output)
+        let mut state = self.state();
+        let committed = state.commit(agent.clone(), message_id, &origin, now_ms, output)?;
+        resets.lock().drain(..).for_each(|reset| state.waits.keep(&agent, message_id, reset));
+        Ok(committed)
     }
 
     fn lets_in(&self, agent_type: &str) -> bool {

@@ -9,23 +9,27 @@ mod events;
 mod host;
 mod limits;
 mod listing;
+mod long;
 mod outside;
 mod publish;
 mod reports;
 mod sends;
+mod signals;
 mod streams;
 mod subscriptions;
+mod tasks;
 mod values;
 mod waits;
 
 use crate::{
     AgentType, Context,
-    host::{MethodDescription, RowWrite, Turn, TurnBounds, TurnView, TypeDescription},
-    native::Handlers,
+    host::{MethodDescription, RowWrite, Turn, TurnBounds, TurnFailure, TurnView, TypeDescription},
+    native::{Handlers, Reply, decode, encode},
     testing::{AgentRows, apply, view_of},
 };
-use afdg_types::{AgentRef, MessageId, Origin};
+use afdg_types::{AgentError, AgentRef, MessageId, Origin};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use std::sync::Arc;
 
@@ -90,6 +94,21 @@ fn agent_type(name: &str, descriptors: Bytes, methods: &[&str], handlers: impl H
         is_eager: false,
     };
     AgentType::new(description, handlers)
+}
+
+/// The code of a handler that takes and returns a text.
+type Code = for<'a> fn(&'a mut Context, String) -> BoxFuture<'a, Result<String, AgentError>>;
+
+#[async_trait::async_trait]
+impl Handlers for Code {
+    async fn handle(&self, ctx: &mut Context, _: &str, request: Bytes) -> Result<Reply, TurnFailure> {
+        Ok(encode(self(ctx, decode(request, "text")?).await))
+    }
+}
+
+/// Returns the type `t.T`, whose method `Do` has this code.
+fn type_with(releases: bool, code: Code) -> AgentType {
+    agent_type("t.T", Bytes::new(), &["Do"], code).with_release_while_waiting(releases)
 }
 
 /// Compiles `body` as the package `t`, and returns its descriptor set.

@@ -4,6 +4,7 @@
 
 mod actions;
 mod agents;
+mod flows;
 mod interpreter;
 mod promises;
 
@@ -18,5 +19,6 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let letter = std::env::var("CONFORMANCE_RUST").unwrap_or_default();
-    afdg_program::run(agents::types(&letter).into_iter().fold(NativeHost::new(), NativeHost::with))
+    let types = agents::types(&letter).into_iter().chain(flows::types());
+    afdg_program::run(types.fold(NativeHost::new(), NativeHost::with))
 }

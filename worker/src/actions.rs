@@ -5,6 +5,7 @@ use crate::{
     handler::{Runs, exception},
     items::{first_value, storable},
     link::{AttemptId, Link},
+    worker::Run,
 };
 use afdg_agent::{
     Action, AgentError, Attempt, Context, RetryPolicy,
@@ -40,6 +41,17 @@ impl Wanted {
         let (retry, timeout) = (attempts.backoff(time()?, time()?), time()?);
         Ok(Self { index, name, retry, timeout, is_recorded: input.bool()? })
     }
+
+    /// Returns the action that the run's worker executes, and whether it is recorded. `is_lost` is set if an attempt loses
+    /// that worker.
+    pub fn into_action(self, run: &Run, is_lost: &Arc<AtomicBool>) -> (Action<'static, Bytes>, bool) {
+        let Self { index, name, retry, timeout, is_recorded } = self;
+        let (link, is_lost) = (Arc::clone(&run.worker.link), Arc::clone(is_lost));
+        let remote =
+            Arc::new(Remote { link, run: run.number, index, name: name.clone(), is_recorded, is_lost });
+        let action = Action::encoded(name, move |attempt| Box::pin(Arc::clone(&remote).execute(attempt)));
+        (action.retry(retry).timeout(timeout), is_recorded)
+    }
 }
 
 /// Runs actions in parallel, and returns their results in the same order.
@@ -48,18 +60,15 @@ pub(crate) async fn run_all(
     runs: &mut Runs,
     wanted: Vec<Wanted>,
 ) -> Result<Vec<StepResult>, Stop> {
-    let Runs { run, view, .. } = runs;
-    run.begin_actions(&**view).await?;
+    let run = &mut runs.run;
+    run.begin_actions(&*context.live_view()).await?;
     let is_lost = Arc::new(AtomicBool::new(false));
     let kinds: Vec<bool> = wanted.iter().map(|wanted| wanted.is_recorded).collect();
     let (mut recorded, mut unrecorded) = (Vec::new(), Vec::new());
-    for Wanted { index, name, retry, timeout, is_recorded } in wanted {
-        let (link, number, is_lost) = (Arc::clone(&run.worker.link), run.number, Arc::clone(&is_lost));
-        let remote = Arc::new(Remote { link, run: number, index, name: name.clone(), is_recorded, is_lost });
-        let action = Action::encoded(name, move |attempt| Box::pin(Arc::clone(&remote).execute(attempt)));
-        match (is_recorded, action.retry(retry).timeout(timeout)) {
-            (true, action) => recorded.push(action),
-            (false, action) => unrecorded.push(context.run_unrecorded(action)),
+    for wanted in wanted {
+        match wanted.into_action(run, &is_lost) {
+            (action, true) => recorded.push(action),
+            (action, false) => unrecorded.push(context.run_unrecorded(action)),
         }
     }
     let (recorded, unrecorded) = tokio::select! {

@@ -79,6 +79,9 @@ impl AgentHost for AttachedHost {
     async fn run(&self, turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
         let name = turn.agent.agent_type();
         let remote = self.find(name).ok_or_else(|| TurnFailure::UnknownType(name.to_owned()))?;
+        if let Some(result) = remote.continue_kept(&turn, &view).await {
+            return result;
+        }
         let mut twin = if self.twice { Some(self.open().await?) } else { None };
         twin.iter_mut().for_each(|twin| twin.is_muted = true);
         remote.run(self.open().await?, twin, turn, &view).await.unwrap_or(Err(TurnFailure::Abandoned))

@@ -8,11 +8,16 @@ use crate::{
     worker::Run,
 };
 use afdg_agent::{
+    encoded::check_signal_position,
     events::{EVENTS_ENTITY, STATE_ENTITY, VERSION_ENTITY},
     host::ItemCheck,
     item,
 };
-use afdg_types::{access::fits, limits::REJECTION_BYTES_MAX, waits::PROMISE_ENTITY_PREFIX};
+use afdg_types::{
+    access::fits,
+    limits::REJECTION_BYTES_MAX,
+    waits::{SIGNAL_ENTITY_PREFIX, has_promised_items},
+};
 use afdg_worker_api::{
     Api,
     hello::TypeShape,
@@ -82,10 +87,13 @@ pub(crate) async fn ask(
     Ok(read_answer(&answer.bytes).unwrap_or_else(|error| Checked::unreadable(error.to_string())))
 }
 
-/// Checks the entities of events and of named promises, whose form the grid defines. Returns `None` for all others.
+/// Checks the entities of events, named promises and signals, whose form the grid defines. Returns `None` for all others.
 fn check_own_entity(api: &Api, shape: &TypeShape, entity: &str, item: &[u8]) -> Option<Result<(), String>> {
     let is_value = || Reader::new(item).value().map(drop).map_err(|error| error.to_string());
-    if entity.starts_with(PROMISE_ENTITY_PREFIX) {
+    if entity.starts_with(SIGNAL_ENTITY_PREFIX) {
+        return Some(check_signal_position(item));
+    }
+    if has_promised_items(entity) {
         let is_rejection = item::decode::<std::collections::BTreeMap<String, String>>(item)
             .is_ok_and(|fields| fields.keys().eq(["rejection"]));
         return Some(if is_rejection {

@@ -23,7 +23,7 @@ use afdg_worker_api::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// Maximum total size of the values that a run gets in advance.
 const VALUES_BYTES_MAX: usize = 16 << 10;
@@ -54,6 +54,21 @@ impl RemoteType {
         self.agent_type.description()
     }
 
+    /// Runs a turn of a handler that has stayed in its worker since its last one. Returns `None` if there is no such handler,
+    /// or if its worker is lost. The turn then needs a new run.
+    pub async fn continue_kept(
+        &self,
+        turn: &Turn,
+        view: &Arc<dyn TurnView>,
+    ) -> Option<Result<TurnOutput, TurnFailure>> {
+        let result = self.agent_type.continue_kept(turn, view)?.await;
+        if matches!(result, Err(TurnFailure::Abandoned)) {
+            view.report_restart();
+            return None;
+        }
+        Some(result)
+    }
+
     /// Runs a turn. A `twin` gets the same messages as `run`, and has to give the same answers.
     pub async fn run(
         &self,
@@ -63,15 +78,17 @@ impl RemoteType {
         view: &Arc<dyn TurnView>,
     ) -> Result<Result<TurnOutput, TurnFailure>, Interruption> {
         let TypeDescription { version, reentrancy, .. } = *self.description();
-        let handler = Handler {
-            runs: Mutex::new(Some(Runs { run, twin, view: Arc::clone(view) })),
+        let handler = Arc::new(Handler {
+            is_alone: run.worker.is_spare,
+            runs: Mutex::new(Some(Runs { run, twin })),
             version,
             // Read sets and journals would record values that the handler never asks for.
             prefetches: !self.releases && reentrancy == Reentrancy::None,
-            interruption: OnceLock::new(),
-        };
-        let result = self.agent_type.run_with(&handler, turn, Arc::clone(view)).await;
-        handler.interruption.into_inner().map_or(Ok(result), Err)
+            interruption: Mutex::default(),
+        });
+        let handlers: Arc<dyn Handlers> = handler.clone();
+        let result = self.agent_type.run_with(&handlers, turn, Arc::clone(view)).await;
+        handler.interruption.lock().take().map_or(Ok(result), Err)
     }
 }
 
@@ -89,7 +106,6 @@ impl Handlers for Absent {
 pub(crate) struct Runs {
     pub run: Run,
     twin: Option<Run>,
-    pub view: Arc<dyn TurnView>,
 }
 
 impl Runs {
@@ -98,7 +114,7 @@ impl Runs {
         context: &Context,
         write: &(dyn Fn(&mut Writer, u64) + Sync),
     ) -> Result<Answer, Stop> {
-        let answer = self.run.ask(Some(&*self.view), write).await?;
+        let answer = self.run.ask(Some(&*context.live_view()), write).await?;
         if let Some(twin) = &mut self.twin {
             Box::pin(twin::compare(twin, context, write, &answer)).await?;
         }
@@ -110,7 +126,9 @@ struct Handler {
     runs: Mutex<Option<Runs>>,
     version: u32,
     prefetches: bool,
-    interruption: OnceLock<Interruption>,
+    /// The run has a spare worker, which other suspects need.
+    is_alone: bool,
+    interruption: Mutex<Option<Interruption>>,
 }
 
 #[async_trait]
@@ -128,11 +146,15 @@ impl Handlers for Handler {
             Err(Stop::Refused(error)) => Ok(Err(error)),
             Err(Stop::Failed(failure)) => Err(failure),
             Err(Stop::Interrupted(interruption)) => {
-                self.interruption.get_or_init(|| interruption);
+                *self.interruption.lock() = Some(interruption);
                 // Nobody sees this failure: `RemoteType::run` returns the interruption instead.
                 Err(TurnFailure::Abandoned)
             }
         }
+    }
+
+    fn may_stay_in_memory(&self) -> bool {
+        !self.is_alone
     }
 }
 
@@ -156,18 +178,23 @@ impl Handler {
         let cursor = stream.as_ref().and_then(StreamRun::cursor);
         let request = method.request.to_payload(&request).map_err(|error| malformed(method, error))?;
         let values = if self.prefetches { &shape.values[..] } else { &[] };
-        let start = write_start(context, &request, values, cursor.as_ref()).await?;
+        let overlaps = api.hello().overlaps && context.overlaps();
+        let mut start = write_start(context, &request, values, cursor.as_ref()).await?;
+        start.bool(overlaps);
         let mut answer = runs
             .ask(context, &|out, run| {
-                _ = out.list(11).text("start").unsigned(run).unsigned(id as u64).raw(&start.0)
+                _ = out.list(12).text("start").unsigned(run).unsigned(id as u64).raw(&start.0)
             })
             .await?;
-        let mut rounds = Rounds::new(&api, shape, cursor.clone());
+        let mut rounds = Rounds::new(&api, shape, cursor.clone(), overlaps);
         while !answer.is_end {
             // Boxed, because most turns have no such round.
             let results = Box::pin(rounds.answer(context, runs, &answer.bytes)).await?;
+            if let Some(error) = context.exhaustion() {
+                return Ok(Err(error));
+            }
             answer = runs
-                .ask(context, &|out, run| _ = out.list(4).text("results").unsigned(run).raw(&results.0))
+                .ask(context, &|out, run| _ = out.list(5).text("results").unsigned(run).raw(&results.0))
                 .await?;
         }
         let mut input = Reader::new(&answer.bytes);

@@ -1,6 +1,7 @@
 //! Executes the operations of a run on its turn's [`Context`], in the order that the protocol defines.
 
 mod effects;
+mod overlap;
 mod questions;
 
 pub(crate) use questions::decode_event;
@@ -33,19 +34,22 @@ pub(crate) struct Rounds<'a> {
     /// By handle.
     promises: Vec<Source>,
     actions: u64,
+    /// Present if the run's calls, actions and waits overlap.
+    overlap: Option<overlap::Operations<'a>>,
 }
 
-/// The questions of a round that come after its data operations, each with its position among the results.
-#[derive(Default)]
-struct Deferred<'a> {
-    calls: Vec<(usize, Reader<'a>)>,
-    actions: Vec<(usize, Reader<'a>)>,
-    waits: Vec<(usize, &'a str, Reader<'a>)>,
+/// A call, an action or a wait. It comes after the data operations of its round.
+struct Deferred<'r> {
+    name: &'r str,
+    input: Reader<'r>,
+    /// Its position among the round's questions.
+    position: usize,
 }
 
 impl<'a> Rounds<'a> {
-    pub fn new(api: &'a Api, shape: &'a TypeShape, cursor: Option<Cursor>) -> Self {
-        Self { api, shape, cursor, sends: Vec::new(), promises: Vec::new(), actions: 0 }
+    pub fn new(api: &'a Api, shape: &'a TypeShape, cursor: Option<Cursor>, overlaps: bool) -> Self {
+        let overlap = overlaps.then(Default::default);
+        Self { api, shape, cursor, sends: Vec::new(), promises: Vec::new(), actions: 0, overlap }
     }
 
     /// Executes a round, and returns the elements of `results` after the run's number.
@@ -55,45 +59,60 @@ impl<'a> Rounds<'a> {
         runs: &mut Runs,
         round: &[u8],
     ) -> Result<Writer, Stop> {
-        let (mut operations, mut deferred) = (Reader::new(round), Deferred::default());
+        let (mut operations, mut deferred) = (Reader::new(round), Vec::new());
         let mut results: Vec<Answered> = Vec::new();
         for _ in 0..operations.list()? {
             let (name, mut input) = next(&mut operations)?;
             if self.apply(context, name, &mut input).await? {
                 continue;
             }
-            let position = results.len();
-            results.push(Ok(Writer::default()));
-            match name {
-                "call" => deferred.calls.push((position, input)),
-                "run" => deferred.actions.push((position, input)),
-                "wait" | "wait_first" => deferred.waits.push((position, name, input)),
-                _ => results[position] = answered(self.ask(context, name, input).await)?,
+            if !matches!(name, "call" | "run" | "wait" | "wait_first") {
+                results.push(answered(self.ask(context, name, input).await)?);
+                continue;
+            }
+            deferred.push(Deferred { name, input, position: results.len() });
+            if self.overlap.is_none() {
+                results.push(Ok(Writer::default()));
             }
         }
-        if !deferred.calls.is_empty() {
-            runs.run.begin_wait();
-        }
-        self.call_all(context, deferred.calls, &mut results).await?;
-        self.run_all(context, runs, deferred.actions, &mut results).await?;
-        let clock = (context.now_ms(), context.seed());
-        for (position, name, input) in deferred.waits {
-            runs.run.begin_wait();
-            results[position] = answered(self.ask(context, name, input).await)?;
+        let (clock, mut ended) = ((context.now_ms(), context.seed()), Vec::new());
+        match self.overlap {
+            Some(_) => ended = self.overlap(context, runs, deferred, results.is_empty()).await?,
+            None => self.finish_all(context, runs, deferred, &mut results).await?,
         }
         let mut out = Writer::default();
-        out.list(results.len());
-        for result in results {
-            match result {
-                Ok(value) => _ = out.list(2).bool(true).raw(&value.0),
-                Err(error) => write_error(out.list(2).bool(false), &error),
-            }
-        }
+        results.iter().fold(out.list(results.len()), write_result);
         let new_clock = Some((context.now_ms(), context.seed())).filter(|new| *new != clock);
         out.optional(new_clock, |out, (now_ms, seed)| {
             out.list(2).unsigned(now_ms).bytes(&seed.to_be_bytes())
         });
+        out.list(ended.len());
+        for (number, result) in &ended {
+            write_result(out.list(2).unsigned(*number), result);
+        }
         Ok(out)
+    }
+
+    /// Executes all calls in parallel, then all actions in parallel, and then the waits.
+    async fn finish_all(
+        &mut self,
+        context: &mut Context,
+        runs: &mut Runs,
+        deferred: Vec<Deferred<'_>>,
+        results: &mut [Answered],
+    ) -> Result<(), Stop> {
+        let (calls, others): (Vec<_>, Vec<_>) = deferred.into_iter().partition(|one| one.name == "call");
+        let (actions, waits): (Vec<_>, Vec<_>) = others.into_iter().partition(|one| one.name == "run");
+        if !calls.is_empty() {
+            runs.run.begin_wait();
+        }
+        self.call_all(context, calls, results).await?;
+        self.run_all(context, runs, actions, results).await?;
+        for Deferred { name, input, position } in waits {
+            runs.run.begin_wait();
+            results[position] = answered(self.ask(context, name, input).await)?;
+        }
+        Ok(())
     }
 
     /// Executes the effects that come with a handler's response.
@@ -112,14 +131,14 @@ impl<'a> Rounds<'a> {
     async fn call_all(
         &self,
         context: &mut Context,
-        wanted: Vec<(usize, Reader<'_>)>,
+        wanted: Vec<Deferred<'_>>,
         results: &mut [Answered],
     ) -> Result<(), Stop> {
         if wanted.is_empty() {
             return Ok(());
         }
         let (mut calls, mut timeouts_ms, mut methods) = (Vec::new(), Vec::new(), Vec::new());
-        for (position, mut input) in wanted {
+        for Deferred { mut input, position, .. } in wanted {
             let (method, call) = self.read_call(&mut input)?;
             calls.push(call);
             timeouts_ms.push(input.optional(Reader::number)?);
@@ -128,14 +147,7 @@ impl<'a> Rounds<'a> {
         for ((position, method), response) in
             methods.into_iter().zip(context.call_each(calls, &timeouts_ms).await)
         {
-            results[position] = response.and_then(|Encoded(response)| {
-                let method = method.ok_or_else(|| grid_error(Reason::Internal, "a call has no method"))?;
-                let payload = method.response.to_payload(&response).map_err(|error| {
-                    let failure = TurnFailure::ResponseMalformed { method: method.name.clone(), error };
-                    CallError::Agent(context.recoverable_error(failure))
-                })?;
-                Ok(written(|out| out.bytes(&payload)))
-            });
+            results[position] = response.and_then(|Encoded(response)| payload_of(context, method, &response));
         }
         Ok(())
     }
@@ -144,14 +156,14 @@ impl<'a> Rounds<'a> {
         &mut self,
         context: &mut Context,
         runs: &mut Runs,
-        actions: Vec<(usize, Reader<'_>)>,
+        actions: Vec<Deferred<'_>>,
         results: &mut [Answered],
     ) -> Result<(), Stop> {
         if actions.is_empty() {
             return Ok(());
         }
         let (mut positions, mut wanted) = (Vec::new(), Vec::new());
-        for (position, mut input) in actions {
+        for Deferred { mut input, position, .. } in actions {
             positions.push(position);
             wanted.push(Wanted::read(self.actions, &mut input)?);
             self.actions += 1;
@@ -190,6 +202,24 @@ fn next<'a>(operations: &mut Reader<'a>) -> Result<(&'a str, Reader<'a>), Stop> 
     let mut input = Reader::new(operations.value()?);
     input.list()?;
     Ok((input.text()?, input))
+}
+
+/// Converts the response of a call.
+fn payload_of(context: &mut Context, method: Option<&BoundMethod>, response: &[u8]) -> Answered {
+    let method = method.ok_or_else(|| grid_error(Reason::Internal, "a call has no method"))?;
+    let payload = method.response.to_payload(response).map_err(|error| {
+        let failure = TurnFailure::ResponseMalformed { method: method.name.clone(), error };
+        CallError::Agent(context.recoverable_error(failure))
+    })?;
+    Ok(written(|out| out.bytes(&payload)))
+}
+
+fn write_result<'a>(out: &'a mut Writer, result: &Answered) -> &'a mut Writer {
+    match result {
+        Ok(value) => _ = out.list(2).bool(true).raw(&value.0),
+        Err(error) => write_error(out.list(2).bool(false), error),
+    }
+    out
 }
 
 /// Separates the errors that the handler gets from those that end its run.

@@ -108,6 +108,9 @@ impl Workers {
             let program = self.program();
             let pooled =
                 program.find(name, turn.version).ok_or_else(|| TurnFailure::UnknownType(name.to_owned()))?;
+            if let Some(result) = pooled.remote.continue_kept(&turn, &view).await {
+                return result;
+            }
             let Some(run) = placement.open(&pooled.pool, (name, &turn.method), Some(&*view)).await else {
                 continue;
             };

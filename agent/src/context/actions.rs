@@ -61,13 +61,13 @@ impl Context {
         for (name, action) in names.iter().zip(&mut actions) {
             timed.push(action.timed(name, Attempt::first(self, name), &*view));
         }
-        let results = view.run_actions(timed).await;
+        let results = self.outside(false, view.run_actions(timed)).await;
         let results = self.end_step(results)?;
         if results.len() == names.len() { Ok(results) } else { Err(self.fail(lacks_results())) }
     }
 
     /// Decodes an action's recorded value. The first run decodes it too, so that all runs get the same value.
-    pub(super) fn decode_result<T: DeserializeOwned>(
+    pub(crate) fn decode_result<T: DeserializeOwned>(
         &mut self,
         name: &str,
         value: &[u8],

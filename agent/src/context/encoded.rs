@@ -15,7 +15,6 @@ use crate::{
 use afdg_types::{AgentError, Origin, limits::TURN_CALLS_PARALLEL_MAX, steps::StepResult};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use std::sync::Arc;
 
 #[doc(hidden)] // For workers.
 impl Context {
@@ -66,7 +65,7 @@ impl Context {
         &self,
         action: Action<'static, Bytes>,
     ) -> BoxFuture<'static, Result<StepResult, TurnFailure>> {
-        let (mut action, view) = (action.into_encoded(), Arc::clone(self.store.view()));
+        let (mut action, view) = (action.into_encoded(), self.live_view());
         let (name, first) = (action.name().to_owned(), Attempt::first(self, action.name()));
         Box::pin(async move { action.timed(&name, first, &*view).run.await })
     }

@@ -72,12 +72,33 @@ impl Context {
 
     /// Deletes the result of a named promise, so that it can be completed again.
     ///
-    /// A woken handler reads the result in its next turn. If the promise is reset before that turn, the handler keeps
-    /// waiting. So let the handler that has waited reset the promise.
+    /// The handlers that have been waiting for the result still get it. One that begins to wait later does not.
     pub async fn reset<T>(&mut self, promise: &NamedPromise<T>) -> Result<(), AgentError> {
-        self.check_promise_name(promise.name())?;
-        let key = promise_entity(promise.name());
-        self.entity(&key).clear().await
+        let name = promise.name();
+        self.check_promise_name(name)?;
+        // Clearing reads the same row, so a replay finds this read in older journals too. A result that can't be read must
+        // not prevent its reset.
+        let head = self.head_result(name).await;
+        if let Some(result) = head.map_err(|failure| self.fail(failure))? {
+            if self.steps.overlap.is_some() {
+                for wait in self.overlap().waits().filter(|wait| wait.awaits(name)) {
+                    wait.resets.entry(name.to_owned()).or_insert_with(|| result.clone());
+                }
+            }
+            if !self.is_replaying() {
+                self.live_view().workflows().inspect(|workflows| workflows.report_reset(name, result));
+            }
+        }
+        self.entity(&promise_entity(name)).clear().await
+    }
+
+    /// Returns the result of a named promise if it is in the entity's head, as all are that handlers have written.
+    async fn head_result(&self, name: &str) -> Result<Option<StepResult>, TurnFailure> {
+        let key = promise_entity(name);
+        let entity = EntityKey::new(&key).map_err(|error| TurnFailure::Step(error.to_string()))?;
+        let head = self.store.head(entity).await?;
+        let item = head.tail.first().filter(|item| head.tail_first == 0 && check_size(name, item).is_ok());
+        Ok(item.map(|item| result_of_item(item.clone()).map_err(truncated)))
     }
 
     pub(super) fn check_promise_name(&mut self, name: &str) -> Result<(), AgentError> {
@@ -118,7 +139,7 @@ pub(super) async fn read_named(store: &Store, name: &str) -> Result<Option<StepR
 }
 
 /// Fails if the item is too large to be recorded as the end of a wait.
-fn check_size(name: &str, item: &[u8]) -> Result<(), TurnFailure> {
+pub(super) fn check_size(name: &str, item: &[u8]) -> Result<(), TurnFailure> {
     if item.len() <= STEP_RESULT_BYTES_MAX {
         return Ok(());
     }

@@ -9,7 +9,7 @@ use crate::{
 };
 use afdg_types::{
     AgentError, MessageId,
-    steps::{PromiseId, action_step},
+    steps::{PromiseId, action_step, timed_out},
 };
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -74,7 +74,8 @@ impl Context {
     /// the failed action again.
     ///
     /// The turn fails if `T` can't encode the result or read it back, if the method is read-only, if the handler uses
-    /// `name` twice, or if it exceeds [`ACTION_NAME_BYTES_MAX`], [`STEP_RESULT_BYTES_MAX`] or [`MESSAGE_STEPS_MAX`].
+    /// `name` twice, or if it exceeds [`ACTION_NAME_BYTES_MAX`] or [`STEP_RESULT_BYTES_MAX`]. Beyond
+    /// [`MESSAGE_STEPS_MAX`], the message ends with `WORKFLOW_TOO_LONG`.
     ///
     /// [`ACTION_NAME_BYTES_MAX`]: afdg_types::limits::ACTION_NAME_BYTES_MAX
     /// [`STEP_RESULT_BYTES_MAX`]: afdg_types::limits::STEP_RESULT_BYTES_MAX
@@ -113,7 +114,7 @@ impl Context {
     /// # Errors
     ///
     /// `TOO_MANY_WAITING` if the region has no room for more suspended messages. The turn fails if the method
-    /// is read-only, or if the handler exceeds [`MESSAGE_STEPS_MAX`](afdg_types::limits::MESSAGE_STEPS_MAX).
+    /// is read-only. Each promise counts towards [`MESSAGE_STEPS_MAX`](afdg_types::limits::MESSAGE_STEPS_MAX).
     pub async fn promise(&mut self) -> Result<Promise, AgentError> {
         let number = self.steps.add_promise();
         self.step(Step::Create(number)).await?;
@@ -145,10 +146,29 @@ impl Context {
     /// [`Context::wait`] for the promise with this number, without decoding.
     #[doc(hidden)] // For workers.
     pub async fn wait_json(&mut self, promise: u16, timeout: Duration) -> Result<Bytes, AgentError> {
+        if self.has_open_operations() {
+            return self
+                .wait_and_close(promise, &Source::Own { number: promise, label: None }, timeout)
+                .await;
+        }
         let wait = PromiseWait { promise, timeout_ms: self.check_timeout(timeout)? };
         match self.steps.journal() {
             None => Ok(self.step(Step::Wait(wait)).await?.unwrap_or_default()),
             Some(journal) => self.wait_releasing(&journal, wait).await,
+        }
+    }
+
+    /// [`Context::wait_json`] by means of a wait that leaves the promise open.
+    #[doc(hidden)] // For workers.
+    pub async fn wait_and_close(
+        &mut self,
+        number: u16,
+        source: &Source,
+        timeout: Duration,
+    ) -> Result<Bytes, AgentError> {
+        match self.wait_encoded(std::slice::from_ref(source), timeout).await? {
+            Some((_, value)) => Ok(value),
+            None => self.close_encoded(number, source).await?.ok_or_else(timed_out),
         }
     }
 
@@ -158,20 +178,23 @@ impl Context {
         Promise { id: id.to_string(), number }
     }
 
-    /// Returns the promise's value if the message was suspended at this wait before. Otherwise, suspends it.
+    /// Ends the turn, and returns the promise's value in a later one.
     async fn wait_releasing(&mut self, journal: &Journal, wait: PromiseWait) -> Result<Bytes, AgentError> {
-        if self.end_turn(journal, wait)?
-            && let Some(value) = self.step(Step::Check(wait.promise)).await?
-        {
-            return Ok(value);
+        // The order of results so far need not be recorded, because the journal has it.
+        let mut was_suspended = self.end_turn(journal, wait.promise)?;
+        loop {
+            if was_suspended && let Some(value) = self.step(Step::Check(wait.promise)).await? {
+                return Ok(value);
+            }
+            self.release(journal, wait, dropped_step(&Step::Wait(wait))).await?;
+            was_suspended = true;
         }
-        let if_dropped = dropped_step(&Step::Wait(wait));
-        match self.release(journal, wait, if_dropped).await {}
     }
 
     async fn step(&mut self, step: Step<'_>) -> Result<Option<Bytes>, AgentError> {
         let view = self.begin_step(dropped_step(&step))?;
-        let result = view.step(step).await;
+        let is_waiting = matches!(step, Step::Wait(_));
+        let result = self.outside(is_waiting, view.step(step)).await;
         self.end_step(result)?.map(|result| self.count_result(result)).transpose()
     }
 }

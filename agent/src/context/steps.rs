@@ -2,17 +2,23 @@
 
 use super::Context;
 use crate::{
-    host::{PromiseWait, Suspension, Turn, TurnFailure, TurnOutput, TurnView},
-    journal::{Journal, Start},
+    host::{PromiseWait, Turn, TurnFailure, TurnOutput, TurnView},
+    journal::{Journal, Start, Unstored},
+    overlap::Overlap,
     store::Store,
 };
 use afdg_types::{
-    AgentError,
+    AgentError, RequestDigest,
     limits::{ACTION_NAME_BYTES_MAX, HOLDING_WAIT_MS_MAX, MESSAGE_STEPS_MAX, SEND_DELAY_MS_MAX},
     steps::StepResult,
 };
 use bytes::Bytes;
-use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+use parking_lot::Mutex;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// The steps of the handler so far.
 #[derive(Default)]
@@ -22,6 +28,12 @@ pub(super) struct Steps {
     waits: u16,
     /// Present if waits release the agent.
     journal: Option<Arc<Journal>>,
+    /// Present once the handler has begun an overlapping operation. Never locked: the mutex only makes the context `Sync`.
+    pub overlap: Option<Box<Mutex<Overlap>>>,
+    /// The answers of [`Context::patched`].
+    pub patches: BTreeMap<String, bool>,
+    /// See [`Context::exhaustion`].
+    exhaustion: Option<Box<AgentError>>,
 }
 
 impl Steps {
@@ -45,7 +57,7 @@ impl Steps {
     }
 
     fn count(&self) -> usize {
-        self.actions.len() + usize::from(self.promises) + usize::from(self.waits)
+        self.actions.len() + usize::from(self.promises) + usize::from(self.waits) + self.patches.len()
     }
 }
 
@@ -108,36 +120,99 @@ impl Context {
         Ok(value)
     }
 
-    fn check_step(&mut self) -> Result<(), AgentError> {
+    pub(super) fn check_step(&mut self) -> Result<(), AgentError> {
         self.check_writable()?;
         if self.steps.count() > MESSAGE_STEPS_MAX {
-            let text = format!("a handler can have at most {MESSAGE_STEPS_MAX} actions, promises and waits");
-            self.fail_hopeless(TurnFailure::TooLarge(text));
+            self.exhaust(&format!("it has more than {MESSAGE_STEPS_MAX} actions, promises and waits"));
         }
-        // A failed turn can't commit, so it must have no further effects.
+        self.check_failure()
+    }
+
+    /// A failed turn can't commit, so it must have no further effects.
+    pub(super) fn check_failure(&self) -> Result<(), AgentError> {
         if self.failure.is_some() { Err(self.failure_error().into()) } else { Ok(()) }
     }
 
-    /// Ends a turn at a releasing wait. Returns `true` if the message was suspended there before, so that the next turn
-    /// has begun.
-    pub(super) fn end_turn(&mut self, journal: &Journal, wait: PromiseWait) -> Result<bool, AgentError> {
+    /// Ends a handler that has outgrown a limit, and returns the error with which its message ends.
+    pub(super) fn exhaust(&mut self, why: &str) -> AgentError {
+        if self.failure.is_none() {
+            let text = format!(
+                "the workflow is too long: {why}. Its actions and calls so far have taken effect. To go on, let the handler \
+                 store its progress before that limit, send a message to its own agent, and return"
+            );
+            self.fail_hopeless(TurnFailure::TooLarge(text.clone()));
+            self.steps.exhaustion = Some(Box::new(AgentError::refused("WORKFLOW_TOO_LONG", text)));
+        }
+        self.failure_error().into()
+    }
+
+    /// Returns the error with which the message ends, whatever the handler returns, if that has outgrown a limit.
+    #[doc(hidden)] // For workers.
+    pub fn exhaustion(&self) -> Option<AgentError> {
+        self.steps.exhaustion.as_deref().cloned()
+    }
+
+    /// Returns the view of the current turn, which neither replays nor records a journal.
+    #[doc(hidden)] // For workers.
+    pub fn live_view(&self) -> Arc<dyn TurnView> {
+        self.steps.journal.as_ref().map_or_else(|| Arc::clone(self.store.view()), |journal| journal.live())
+    }
+
+    pub(super) fn is_replaying(&self) -> bool {
+        self.steps.journal.as_ref().is_some_and(|journal| journal.is_replaying())
+    }
+
+    /// Identifies the runs of a turn that have to take the same course. A refusal changes the parent, and a suspension
+    /// changes the seed.
+    pub(super) fn course(&self) -> u64 {
+        RequestDigest::of(self.parent.as_bytes()).0 ^ self.seed
+    }
+
+    /// Ends a turn at the releasing wait for `promise`. Returns `true` if the message was suspended there before, so that
+    /// the next turn has begun.
+    pub(super) fn end_turn(&mut self, journal: &Journal, promise: u16) -> Result<bool, AgentError> {
         self.check_step()?;
-        let next = journal.end_turn(wait.promise, self.messages).map_err(|failure| self.fail(failure))?;
+        let next = journal.end_turn(promise, self.messages).map_err(|failure| self.fail(failure))?;
         let Some(start) = next else { return Ok(false) };
         // The effects so far were committed when the message was suspended.
         self.begin(start);
         Ok(true)
     }
 
-    /// Asks the host to suspend the message. The turn fails with `if_dropped` if the handler drops this future.
+    /// Asks the host to suspend the message. Returns in the next turn if the host keeps the handler in memory, and never
+    /// otherwise. The turn fails with `if_dropped` if the handler drops this future.
     pub(super) async fn release(
         &mut self,
         journal: &Journal,
         wait: PromiseWait,
         if_dropped: TurnFailure,
-    ) -> Infallible {
+    ) -> Result<(), AgentError> {
         self.failure = Some(if_dropped);
-        journal.suspend(wait).await
+        let suspension = match journal.store(wait).await {
+            Ok(suspension) => suspension,
+            Err(Unstored::Failed(failure)) => return self.end_step(Err(failure)),
+            Err(Unstored::TooLarge { bytes, max }) => {
+                self.failure = None;
+                let why = format!(
+                    "it has read {bytes} bytes of requests, entities and results, and at most {max} fit"
+                );
+                return Err(self.exhaust(&why));
+            }
+        };
+        let empty = Store::new(Arc::clone(self.store.view()), self.store.bounds());
+        let output = TurnOutput {
+            reply: Ok(Bytes::new()),
+            writes: std::mem::replace(&mut self.store, empty).into_writes(),
+            sends: std::mem::take(&mut self.sends),
+            schedules: std::mem::take(&mut self.schedules),
+            records: std::mem::take(&mut self.records),
+            suspension: Some(Box::new(suspension)),
+        };
+        let next = journal.suspend(output).await;
+        self.store = Store::new(Arc::clone(self.store.view()), next.bounds);
+        (self.failure, self.origin) = (None, next.origin);
+        self.begin(journal.start());
+        Ok(())
     }
 
     /// Creates the context of a handler whose waits release the agent.
@@ -150,16 +225,13 @@ impl Context {
 
     /// Begins one of the handler's turns, without any effects.
     fn begin(&mut self, Start { parent, now_ms, seed, messages }: Start) {
-        (self.parent, self.now_ms, self.random, self.messages) = (parent, now_ms, seed, messages);
+        (self.parent, self.now_ms, self.messages) = (parent, now_ms, messages);
+        (self.seed, self.random) = (seed, seed);
         (self.sends, self.schedules, self.send_bytes) = (Vec::new(), Vec::new(), 0);
         self.records.clear();
         self.store = Store::new(Arc::clone(self.store.view()), self.store.bounds());
-    }
-
-    /// Ends the turn of a handler that waits.
-    pub(crate) fn suspend(mut self, suspension: Suspension) -> Result<TurnOutput, TurnFailure> {
-        self.failure = None;
-        Ok(TurnOutput { suspension: Some(Box::new(suspension)), ..self.finish(Ok(Bytes::new()))? })
+        let course = self.course();
+        self.steps.overlap.iter_mut().for_each(|overlap| overlap.get_mut().begin_turn(course));
     }
 }
 

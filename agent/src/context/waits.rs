@@ -1,20 +1,27 @@
 //! Typed promises, and the waits that leave their promises open.
 
-use super::{Context, named_promises::read_named, steps::dropped};
+use super::{Context, Ended, named_promises::read_named, signals::first_value, steps::dropped};
 use crate::{
     host::{AwaitedPromise, FirstWait, PromiseWait, TurnFailure, WaitState},
     promise::{Awaitable, Branch, Source, TypedPromise},
-    store::Store,
 };
 use afdg_types::{
     AgentError,
     limits::WAIT_PROMISES_MAX,
-    steps::timed_out,
+    steps::{StepResult, timed_out},
     waits::{WAIT_BIT, WaitEnd},
 };
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
+
+/// What follows from the recorded end of a wait.
+pub(super) enum Waited {
+    /// The index and the value of the first source with a result, or `None` at the timeout.
+    Ended(Option<(usize, Bytes)>),
+    /// Another wait has received the signal's value meanwhile, so this one has to go on.
+    SignalTaken,
+}
 
 impl Context {
     /// Creates a promise whose completions must have a value of the label's type.
@@ -39,7 +46,8 @@ impl Context {
         Ok(TypedPromise::new(self.promise_with(number), label))
     }
 
-    /// Waits for a [`TypedPromise`] or a [`NamedPromise`](crate::NamedPromise), and returns its value.
+    /// Waits for a [`TypedPromise`], a [`NamedPromise`](crate::NamedPromise) or a [`Signal`](crate::Signal), and returns
+    /// its value.
     ///
     /// Returns `None` at the timeout. The promise then stays open, so the handler can wait again or
     /// [close](Context::close) it.
@@ -122,7 +130,7 @@ impl Context {
         }
         let number = self.steps.add_promise();
         let view = self.begin_step(dropped("Context::promise_of", "await it to its end"))?;
-        let created = view.create_promise(number, label).await;
+        let created = self.outside(false, view.create_promise(number, label)).await;
         self.end_step(created)?.map(|()| number)
     }
 
@@ -130,7 +138,7 @@ impl Context {
     #[doc(hidden)] // For workers.
     pub async fn close_encoded(&mut self, number: u16, source: &Source) -> Result<Option<Bytes>, AgentError> {
         let view = self.begin_step(dropped("Context::close", "await it to its end"))?;
-        let result = view.close_promise(number).await;
+        let result = self.outside(false, view.close_promise(number)).await;
         match self.end_step(result)? {
             Err(error) if error.reason == timed_out().reason => Ok(None),
             result => self.count_result(result.map_err(|error| source.name_in(error))).map(Some),
@@ -144,32 +152,75 @@ impl Context {
         sources: &[Source],
         timeout: Duration,
     ) -> Result<Option<(usize, Bytes)>, AgentError> {
+        if self.has_open_operations() {
+            let handle = self.begin_wait(sources.to_vec(), timeout)?;
+            return match Box::pin(self.await_ended(|other| other == handle)).await? {
+                (_, Ended::Wait(result)) => result,
+                _ => {
+                    Err(self
+                        .fail(TurnFailure::Step("a wait has got the result of another operation".to_owned())))
+                }
+            };
+        }
         self.check_writable()?;
         self.check_sources(sources)?;
-        let (timeout_ms, journal) = (self.check_timeout(timeout)?, self.steps.journal());
-        let (number, holds_agent) = (self.steps.add_wait(), journal.is_none());
-        let mut wait = FirstWait { number, promises: Vec::new(), timeout_ms, holds_agent };
-        let mut state = self.ask_view(&mut wait, sources).await?;
-        // The wait ends the turn even if it is over, so that the handler's commits don't depend on timing.
-        if let Some(journal) = journal
-            && !matches!(state, WaitState::Refused(_))
-        {
-            let suspension = PromiseWait { promise: WAIT_BIT | number, timeout_ms };
-            state = match self.end_turn(&journal, suspension)? {
-                true => self.ask_view(&mut wait, sources).await?,
-                false => WaitState::Open,
-            };
-            if state == WaitState::Open {
-                match self.release(&journal, suspension, dropped_wait()).await {}
+        let until_ms = self.check_timeout(timeout)?.saturating_add(self.now_ms);
+        loop {
+            let number = self.steps.add_wait();
+            let state = self.wait_alone(sources, number, until_ms.saturating_sub(self.now_ms)).await?;
+            if let Waited::Ended(first) = self.end_wait(sources, number, state).await? {
+                return Ok(first);
             }
         }
+    }
+
+    /// Waits while no other operation is open, and returns the wait's last state.
+    async fn wait_alone(
+        &mut self,
+        sources: &[Source],
+        number: u16,
+        timeout_ms: u64,
+    ) -> Result<WaitState, AgentError> {
+        let journal = self.steps.journal();
+        let mut wait = FirstWait { number, promises: Vec::new(), timeout_ms, holds_agent: journal.is_none() };
+        let state = self.ask_view(&mut wait, sources, false).await?;
+        // The wait ends the turn even if it is over, so that the handler's commits don't depend on timing.
+        let Some(journal) = journal.filter(|_| !matches!(state, WaitState::Refused(_))) else {
+            return Ok(state);
+        };
+        let suspension = PromiseWait { promise: WAIT_BIT | number, timeout_ms };
+        let mut was_suspended = self.end_turn(&journal, suspension.promise)?;
+        loop {
+            if was_suspended {
+                let state = self.ask_view(&mut wait, sources, true).await?;
+                if state != WaitState::Open {
+                    return Ok(state);
+                }
+            }
+            self.release(&journal, suspension, dropped_wait()).await?;
+            was_suspended = true;
+        }
+    }
+
+    /// Takes the value with which a wait has ended.
+    pub(super) async fn end_wait(
+        &mut self,
+        sources: &[Source],
+        number: u16,
+        state: WaitState,
+    ) -> Result<Waited, AgentError> {
         match state {
             WaitState::Refused(error) => Err(error),
-            WaitState::Ended(WaitEnd::TimedOut) => Ok(None),
+            WaitState::Ended(WaitEnd::TimedOut) => Ok(Waited::Ended(None)),
             WaitState::Ended(WaitEnd::First { index, result }) if usize::from(index) < sources.len() => {
                 let index = usize::from(index);
+                // The end is recorded before the turn's commit, so only the queue can tell whose value it is.
+                if let Source::Signal(name) = &sources[index] {
+                    let value = self.receive(name).await?;
+                    return Ok(value.map_or(Waited::SignalTaken, |value| Waited::Ended(Some((index, value)))));
+                }
                 let value = self.count_result(result.map_err(|error| sources[index].name_in(error)))?;
-                Ok(Some((index, value)))
+                Ok(Waited::Ended(Some((index, value))))
             }
             WaitState::Ended(WaitEnd::First { .. }) | WaitState::Open => {
                 let text = format!(
@@ -181,52 +232,71 @@ impl Context {
         }
     }
 
-    fn check_sources(&mut self, sources: &[Source]) -> Result<(), AgentError> {
+    pub(super) fn check_sources(&mut self, sources: &[Source]) -> Result<(), AgentError> {
         if sources.len() > WAIT_PROMISES_MAX {
             let text = format!("a wait has at most {WAIT_PROMISES_MAX} promises; got {}", sources.len());
             return Err(self.fail_hopeless(TurnFailure::TooLarge(text)));
         }
         sources.iter().try_for_each(|source| match source {
             Source::Named(name) => self.check_promise_name(name),
+            Source::Signal(name) => self.check_signal(name),
             Source::Own { .. } => Ok(()),
         })
     }
 
     /// Reads the named promises into `wait`, and lets the view begin or continue it.
-    async fn ask_view(&mut self, wait: &mut FirstWait, sources: &[Source]) -> Result<WaitState, AgentError> {
+    async fn ask_view(
+        &mut self,
+        wait: &mut FirstWait,
+        sources: &[Source],
+        is_resumed: bool,
+    ) -> Result<WaitState, AgentError> {
         self.begin_step(dropped_wait())?;
-        let promises = read_promises(&self.store, sources).await;
+        let promises = self.read_promises(sources, is_resumed, &BTreeMap::new()).await;
         wait.promises = self.end_step(promises)?;
         if let Some(name) = blocked_name(wait) {
-            let text = format!(
-                "the handler waits for the named promise '{name}' while it holds its agent, so no other handler can \
-                 complete it; give the type the option release_while_waiting"
-            );
-            return Err(self.fail_hopeless(TurnFailure::Step(text)));
+            return Err(self.fail_hopeless(blocked_failure(name)));
         }
         let view = self.begin_step(dropped_wait())?;
-        let state = view.wait_for_first(wait).await;
+        let state = self.outside(true, view.wait_for_first(wait)).await;
         self.end_step(state)
     }
-}
 
-async fn read_promises(store: &Store, sources: &[Source]) -> Result<Vec<AwaitedPromise>, TurnFailure> {
-    let mut promises = Vec::with_capacity(sources.len());
-    for source in sources {
-        let promise = match source.clone() {
-            Source::Own { number, label } => AwaitedPromise::Own { number, label },
-            Source::Named(name) => {
-                let result = read_named(store, &name).await?;
-                AwaitedPromise::Named { name, result }
-            }
-        };
-        promises.push(promise);
+    /// Returns the sources of a wait with the results that they have now, or have had before a reset. `resets` are those of
+    /// the handler itself.
+    pub(super) async fn read_promises(
+        &self,
+        sources: &[Source],
+        is_resumed: bool,
+        resets: &BTreeMap<String, StepResult>,
+    ) -> Result<Vec<AwaitedPromise>, TurnFailure> {
+        let view = self.live_view();
+        let resumed = view.workflows().filter(|_| is_resumed && !self.is_replaying());
+        let mut promises = Vec::with_capacity(sources.len());
+        for source in sources {
+            promises.push(match source.clone() {
+                Source::Own { number, label } => AwaitedPromise::Own { number, label },
+                Source::Named(name) => {
+                    let current = read_named(&self.store, &name).await?;
+                    let earlier = match resumed {
+                        Some(workflows) => workflows.result_before_reset(&name).await?,
+                        None => None,
+                    };
+                    let result = earlier.or_else(|| resets.get(&name).cloned()).or(current);
+                    AwaitedPromise::Named { name, result }
+                }
+                Source::Signal(name) => {
+                    let result = first_value(&self.store, &name).await?.map(Ok);
+                    AwaitedPromise::Named { name, result }
+                }
+            });
+        }
+        Ok(promises)
     }
-    Ok(promises)
 }
 
 /// Returns a named promise that can't be completed during the wait, unless the wait ends at once.
-fn blocked_name(wait: &FirstWait) -> Option<&str> {
+pub(super) fn blocked_name(wait: &FirstWait) -> Option<&str> {
     let has_result =
         |promise: &AwaitedPromise| matches!(promise, AwaitedPromise::Named { result: Some(_), .. });
     if !wait.holds_agent || wait.timeout_ms == 0 || wait.promises.iter().any(has_result) {
@@ -238,6 +308,13 @@ fn blocked_name(wait: &FirstWait) -> Option<&str> {
     })
 }
 
+pub(super) fn blocked_failure(name: &str) -> TurnFailure {
+    TurnFailure::Step(format!(
+        "the handler waits for the named promise '{name}' while it holds its agent, so no other handler can complete it; \
+         give the type the option release_while_waiting"
+    ))
+}
+
 fn dropped_wait() -> TurnFailure {
-    dropped("a wait", "pass the timeout and all promises to Context::wait_for_first")
+    dropped("a wait", "pass the timeout and all promises to Context::wait_for_first, or use Tasks")
 }

@@ -52,14 +52,18 @@ pub(super) struct Promises {
     /// The promises of unfinished messages. The result is `None` while a promise is open.
     results: BTreeMap<PromiseId, Option<StepResult>>,
     labels: BTreeMap<PromiseId, String>,
-    /// Set by the running message when it begins to wait.
-    announced: Option<Wait>,
-    waiting: Vec<(Wait, BoxFuture<'static, ()>)>,
+    /// The waits of the running message, and of those that it has called.
+    announced: Vec<Wait>,
+    /// Number of its turns that are [busy](crate::host::WorkflowView::set_busy).
+    pub(super) busy_turns: usize,
+    /// The messages that are set aside until one of their waits is over.
+    waiting: Vec<(Vec<Wait>, BoxFuture<'static, ()>)>,
+    pub(super) notes: BTreeMap<MessageId, BTreeMap<String, Bytes>>,
 }
 
 impl Promises {
     pub(super) fn first_deadline_ms(&self) -> Option<u64> {
-        self.waiting.iter().filter_map(|(wait, _)| wait.until_ms).min()
+        self.waiting.iter().flat_map(|(waits, _)| waits).filter_map(|wait| wait.until_ms).min()
     }
 
     pub(super) fn create_labelled(&mut self, id: PromiseId, label: &str) {
@@ -93,12 +97,25 @@ impl Promises {
     fn remove(&mut self, message_id: MessageId) {
         self.results.retain(|id, _| id.message_id != message_id);
         self.labels.retain(|id, _| id.message_id != message_id);
+        self.notes.remove(&message_id);
+    }
+
+    /// Returns the waits of the running message if it can't continue before one of them is over.
+    fn take_blocking(&mut self) -> Option<Vec<Wait>> {
+        // A handler may have dropped a wait.
+        self.announced.retain(|wait| !wait.waker.is_canceled());
+        let is_blocked = self.busy_turns == 0 && self.announced.iter().any(|wait| !wait.is_beside_call);
+        is_blocked.then(|| std::mem::take(&mut self.announced))
     }
 }
 
+type Condition = Arc<dyn Fn(&State) -> bool + Send + Sync>;
+
 struct Wait {
     until_ms: Option<u64>,
-    is_over: Box<dyn Fn(&State) -> bool + Send>,
+    is_over: Condition,
+    /// The handler also awaits a call, so this wait alone is no reason to set the message aside.
+    is_beside_call: bool,
     /// Dropping it wakes the message.
     waker: oneshot::Sender<()>,
 }
@@ -264,26 +281,36 @@ impl TestGrid {
     pub(super) async fn wait_until(
         &self,
         until_ms: Option<u64>,
-        is_over: impl Fn(&State) -> bool + Send + 'static,
+        is_over: impl Fn(&State) -> bool + Send + Sync + 'static,
     ) {
-        if !is_over(&self.state()) {
-            let (waker, woken) = oneshot::channel();
-            self.state().promises.announced = Some(Wait { until_ms, is_over: Box::new(is_over), waker });
+        self.announce(until_ms, Arc::new(is_over), false).await;
+    }
+
+    /// [`TestGrid::wait_until`] for a handler that also awaits a call.
+    pub(super) async fn wait_beside_call(
+        &self,
+        until_ms: Option<u64>,
+        is_over: impl Fn(&State) -> bool + Send + Sync + 'static,
+    ) {
+        self.announce(until_ms, Arc::new(is_over), true).await;
+    }
+
+    async fn announce(&self, until_ms: Option<u64>, is_over: Condition, is_beside_call: bool) {
+        // Another wait of the message may be the one that is over.
+        while !is_over(&self.state()) {
+            let ((waker, woken), is_over) = (oneshot::channel(), Arc::clone(&is_over));
+            self.state().promises.announced.push(Wait { until_ms, is_over, is_beside_call, waker });
             let _ = woken.await;
         }
     }
 
     /// Runs a message until it ends or has to wait.
     pub(super) async fn drive(&self, mut message: BoxFuture<'static, ()>) {
-        let announced = poll_fn(|_| {
-            // A handler may have dropped the wait.
-            let wait = self.state().promises.announced.take().filter(|wait| !wait.waker.is_canceled());
-            wait.map_or(Poll::Pending, Poll::Ready)
-        });
+        let blocked = poll_fn(|_| self.state().promises.take_blocking().map_or(Poll::Pending, Poll::Ready));
         tokio::select! {
             biased;
             () = &mut message => {}
-            wait = announced => self.state().promises.waiting.push((wait, message)),
+            waits = blocked => self.state().promises.waiting.push((waits, message)),
         }
     }
 
@@ -291,7 +318,8 @@ impl TestGrid {
     pub(super) async fn resume_waiting(&self) {
         let next = || {
             let mut state = self.state();
-            let index = state.promises.waiting.iter().position(|(wait, _)| (wait.is_over)(&state))?;
+            let is_over = |waits: &[Wait]| waits.iter().any(|wait| (wait.is_over)(&state));
+            let index = state.promises.waiting.iter().position(|(waits, _)| is_over(waits))?;
             Some(state.promises.waiting.remove(index).1)
         };
         while let Some(message) = next() {

@@ -3,7 +3,10 @@
 use super::{AgentRows, TestGrid};
 use crate::{
     call::Target,
-    host::{FirstWait, Step, TimedAction, TurnFailure, TurnView, WaitState},
+    host::{
+        Beside, CheckedWait, FirstWait, OpenWaits, Step, TimedAction, TurnFailure, TurnView, WaitState,
+        WorkflowView,
+    },
     read_set::ReadSet,
     row::Row,
 };
@@ -15,7 +18,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+const INNER_TURN: &str = "a message that has entered while a turn of its agent waits calls nobody";
 
 /// Returns a view of these rows that refuses calls.
 pub(crate) fn view_of(rows: Arc<AgentRows>) -> Arc<dyn TurnView> {
@@ -48,6 +59,16 @@ pub(super) struct Caller {
     /// Allows one call at a time. All running turns then form a single call chain, so the check for cycles in
     /// that chain detects every deadlock.
     pub one_call: tokio::sync::Mutex<()>,
+    /// The named promises that the turn resets, with their results.
+    pub resets: Arc<Mutex<Vec<(String, StepResult)>>>,
+    /// See [`WorkflowView::set_busy`].
+    pub is_busy: AtomicBool,
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        self.set_busy(false);
+    }
 }
 
 impl Caller {
@@ -137,6 +158,64 @@ impl TurnView for TestView {
         let caller = self.caller_of_step()?;
         Ok(caller.grid.wait_for_first(&caller.agent, caller.message_id, wait).await)
     }
+
+    fn workflows(&self) -> Option<&dyn WorkflowView> {
+        Some(self.caller.as_ref()?)
+    }
+}
+
+#[async_trait]
+impl WorkflowView for Caller {
+    fn overlaps(&self) -> bool {
+        true
+    }
+
+    fn is_repeating(&self) -> bool {
+        false
+    }
+
+    fn clock_ms(&self) -> u64 {
+        self.grid.state().clock_ms(self.message_id)
+    }
+
+    fn note(&self, name: &str) -> Result<Option<Bytes>, TurnFailure> {
+        Ok(self.grid.state().promises.notes.get(&self.message_id).and_then(|notes| notes.get(name).cloned()))
+    }
+
+    async fn record_note(&self, name: &str, value: Bytes) -> Result<Bytes, TurnFailure> {
+        let notes = &mut self.grid.state().promises.notes;
+        Ok(notes.entry(self.message_id).or_default().entry(name.to_owned()).or_insert(value).clone())
+    }
+
+    async fn check_wait(&self, wait: &FirstWait) -> Result<CheckedWait, TurnFailure> {
+        if self.is_inner {
+            return Err(TurnFailure::Step(INNER_TURN.to_owned()));
+        }
+        Ok(self.grid.state().check_wait(&self.agent, self.message_id, wait))
+    }
+
+    async fn await_waits(&self, waits: &OpenWaits<'_>, beside: Beside) {
+        self.grid.await_waits(self.message_id, waits, beside).await;
+    }
+
+    fn suspend_for(&self, waits: &OpenWaits<'_>) {
+        self.grid.state().waits.set_awaited(self.message_id, waits);
+    }
+
+    fn set_busy(&self, is_busy: bool) {
+        if self.is_busy.swap(is_busy, Ordering::Relaxed) != is_busy {
+            let busy_turns = &mut self.grid.state().promises.busy_turns;
+            *busy_turns = if is_busy { *busy_turns + 1 } else { *busy_turns - 1 };
+        }
+    }
+
+    fn report_reset(&self, name: &str, result: StepResult) {
+        self.resets.lock().push((name.to_owned(), result));
+    }
+
+    async fn result_before_reset(&self, name: &str) -> Result<Option<StepResult>, TurnFailure> {
+        Ok(self.grid.state().waits.kept(self.message_id, name))
+    }
 }
 
 impl TestView {
@@ -149,8 +228,7 @@ impl TestView {
             return Err(GridError::new(Reason::Internal, "a view for inspection makes no calls"));
         };
         if caller.is_inner {
-            let text = "a message that has entered while a turn of its agent waits calls nobody";
-            return Err(GridError::new(Reason::ReentrantCall, text));
+            return Err(GridError::new(Reason::ReentrantCall, INNER_TURN));
         }
         Ok(caller)
     }

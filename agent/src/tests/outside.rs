@@ -49,11 +49,6 @@ impl Cases {
                     let _ = ctx.run("a", async { Ok(()) }).await;
                 }
             }
-            "many" => {
-                for _ in 0..257 {
-                    let _ = ctx.promise().await;
-                }
-            }
             "large" => drop(ctx.run("a", async { Ok("x".repeat(300_000)) }).await),
             "dropped" => drop(ctx.run::<()>("a", std::future::pending()).now_or_never()),
             _ => {
@@ -123,7 +118,6 @@ async fn a_handler_keeps_its_variables_through_waits_and_sees_other_turns_only_i
 async fn a_broken_rule_fails_the_turn_even_if_the_handler_ignores_the_error() {
     for (case, text) in [
         ("same name", "has run 'a' before"),
-        ("many", "at most 256"),
         ("large", "at most 262144"),
         ("dropped", "stopped awaiting"),
         ("long", "too long"),

@@ -9,6 +9,7 @@ use crate::{
 };
 use afdg_types::{
     AgentRef, CallError,
+    limits::MESSAGE_STEPS_MAX,
     steps::{Resumed, StepResult},
     waits::{WAIT_BIT, WaitEnd},
 };
@@ -95,7 +96,7 @@ impl Case {
                 ctx.wait_for_first([promise.map::<(), _>(drop)], MINUTE).await?;
             }
             "many steps" => {
-                for _ in 0..256 {
+                for _ in 0..MESSAGE_STEPS_MAX {
                     drop(ctx.promise().await?);
                 }
                 ctx.sleep(MINUTE).await?;
@@ -188,11 +189,9 @@ async fn a_wait_without_room_returns_its_error_and_does_not_suspend() {
 #[tokio::test]
 async fn a_broken_rule_is_hopeless() {
     for (case, text) in [
-        ("many steps", "at most 256"),
         ("many promises", "at most 64"),
         ("same name", "has run 'a' before"),
         ("large result", "at most 262144"),
-        ("large journal", "before a wait that releases"),
         ("large value", "at most 262144"),
         ("bad name", "control characters"),
         ("undeclared", "with_promise"),
@@ -201,6 +200,16 @@ async fn a_broken_rule_is_hopeless() {
         let (output, reports) = run(case, None, WaitState::Open).await;
         let failure = output.unwrap_err().to_string();
         assert!(failure.contains(text) && reports.contains(&"hopeless"), "{case}: {failure} {reports:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_handler_that_is_too_long_refuses_and_is_hopeless() {
+    for (case, text) in [("many steps", "more than 25000 actions"), ("large journal", "at most 4177920 fit")]
+    {
+        let (output, reports) = run(case, None, WaitState::Open).await;
+        let error = output.unwrap().reply.unwrap_err();
+        assert!(error.message.contains(text) && reports.contains(&"hopeless"), "{case}: {error} {reports:?}");
     }
 }
 

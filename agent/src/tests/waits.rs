@@ -85,6 +85,10 @@ async fn run(ctx: &mut Context, script: &str) -> Result<String, AgentError> {
                 seen.push(is_first.to_string());
             }
             "reset" => ctx.reset(&CANCELLED).await?,
+            "write nothing" => {
+                ctx.entity("afdg.promise/cancelled").push(&0).await?;
+                ctx.entity("afdg.promise/cancelled").clear().await?;
+            }
             "refuse" => return Err(AgentError::refused("NO", "no")),
             "drop sleep" => drop(ctx.sleep(MINUTE).now_or_never()),
             _ => panic!("no such step: {step}"),
@@ -144,7 +148,7 @@ async fn a_handler_that_is_woken_in_vain_has_no_effects_and_keeps_its_deadline()
     let grid = grid_of(true);
     let started = grid.start(call("a", "add, await cancel, time")).await;
     grid.advance(MINUTE / 2).await;
-    grid.call(call("a", "cancel, reset")).await.unwrap();
+    grid.call(call("a", "write nothing")).await.unwrap();
     assert!(started.is_waiting());
     grid.advance(MINUTE).await;
     assert_eq!(started.result().unwrap(), "None, 60 s");

@@ -53,6 +53,8 @@ pub enum Feature {
     LastingPauses,
     /// The properties that Kafka clients have set on a topic.
     TopicProperties,
+    /// Turns whose waits, actions and calls overlap, the notes of messages, and signals.
+    Overlap,
 }
 
 impl Feature {
@@ -77,6 +79,7 @@ impl Feature {
             Self::Provenance => 13,
             Self::CarriedEntries | Self::Cancellations => 14,
             Self::ChosenTombstones | Self::Replays | Self::LastingPauses | Self::TopicProperties => 15,
+            Self::Overlap => 16,
         }
     }
 

@@ -80,7 +80,17 @@ pub const STUCK_ERROR_BYTES_MAX: usize = 1_024;
 /// Longest name of an action of `Context::run`.
 pub const ACTION_NAME_BYTES_MAX: usize = 128;
 /// Maximum number of actions, promises and waits of one message.
-pub const MESSAGE_STEPS_MAX: usize = 256;
+pub const MESSAGE_STEPS_MAX: usize = 25_000;
+/// Maximum size of a handler's journal, which has the request, the reads and the results of all of its turns.
+pub const JOURNAL_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum number of running actions of one handler. Further ones wait in the order of their beginning.
+pub const ACTIONS_PARALLEL_MAX: usize = 256;
+/// Maximum number of promises and signals in all open waits of one handler.
+pub const OPEN_WAITS_PROMISES_MAX: usize = 1_024;
+/// Maximum number of values that wait in one signal.
+pub const SIGNAL_VALUES_MAX: u64 = 100_000;
+/// Maximum total size of the copies of named promises' results that one turn leaves to waiting handlers.
+pub const RESET_COPIES_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Largest result of an action, and largest value of a promise.
 pub const STEP_RESULT_BYTES_MAX: usize = 256 * 1024;
 /// Longest text with which a promise is rejected.
@@ -161,7 +171,7 @@ pub const SERIES_INTERVALS: usize = 90;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 15;
+pub const FORMAT_VERSION: u32 = 16;
 /// Maximum number of agents that one request imports.
 pub const IMPORT_AGENTS_MAX: usize = 1_000;
 /// Maximum number of versions of one agent type in one program.

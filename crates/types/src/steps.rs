@@ -17,6 +17,7 @@ use std::{fmt, str::FromStr};
 pub const COMPLETE_METHOD: &str = "$complete";
 
 const ACTION_PREFIX: &str = "$run ";
+const NOTE_PREFIX: &str = "$note ";
 const PROMISE_PREFIX: &str = "$promise ";
 const PROMISE_ID_PREFIX: &str = "p1_";
 const RESUMED_CALL_PREFIX: &str = "$resume-call ";
@@ -34,6 +35,16 @@ pub fn action_step(name: &str) -> String {
 /// Returns the name of a promise's step. Rows contain the promise's number, and operators see its id.
 pub fn promise_step(promise: impl fmt::Display) -> String {
     format!("{PROMISE_PREFIX}{promise}")
+}
+
+/// Returns the name of a note's row. A *note* is a value that is stored like a step, but that no handler has asked for.
+pub fn note_step(name: &str) -> String {
+    format!("{NOTE_PREFIX}{name}")
+}
+
+/// Returns `true` for the name of a note's row.
+pub fn is_note(step: &str) -> bool {
+    step.starts_with(NOTE_PREFIX)
 }
 
 /// Returns the number of a promise from the name of its step.

@@ -12,10 +12,13 @@ use serde::{Deserialize, Serialize};
 
 /// The entity with the result of a named promise has this key, followed by the name.
 pub const PROMISE_ENTITY_PREFIX: &str = "afdg.promise/";
+/// The entity with the position of a signal's queue has this key, followed by the name.
+pub const SIGNAL_ENTITY_PREFIX: &str = "afdg.signal/";
 /// Set in the promise's number of a suspension that is for a wait. The other bits are the wait's number.
 pub const WAIT_BIT: u16 = 1 << 15;
 
 pub(crate) const WAIT_PREFIX: &str = "$wait ";
+const SIGNAL_LIST_PREFIX: &str = "afdg.signal.";
 const END_VERSION: u8 = 1;
 
 /// Returns the name of a wait's step. Waits are numbered from 0 for each message.
@@ -26,6 +29,22 @@ pub fn wait_step(number: u16) -> String {
 /// Returns `true` for the name of a wait's step.
 pub fn is_wait(step: &str) -> bool {
     step.starts_with(WAIT_PREFIX)
+}
+
+/// Returns the name of the [note](crate::steps::note_step) with the result that a named promise had before its reset.
+/// `suspensions` counts those of the waiting message.
+pub fn reset_note(suspensions: u32, name: &str) -> String {
+    format!("reset {suspensions} {name}")
+}
+
+/// Returns the key of one of the two lists with a signal's values.
+pub fn signal_list_entity(list: u8, name: &str) -> String {
+    format!("{SIGNAL_LIST_PREFIX}{list}/{name}")
+}
+
+/// Returns `true` for an entity whose items are results of a named promise or values of a signal.
+pub fn has_promised_items(entity: &str) -> bool {
+    entity.starts_with(PROMISE_ENTITY_PREFIX) || entity.starts_with(SIGNAL_LIST_PREFIX)
 }
 
 /// Returns the key of the entity with a named promise's result.
@@ -59,11 +78,11 @@ impl WaitEnd {
 /// What a suspended message waits for. Stored with the message, so the fields must not change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Awaiting {
-    /// The wait's number.
+    /// The wait's number. Among several waits, that of the first one to end.
     pub number: u16,
     /// Numbers of the message's own promises.
     pub promises: Vec<u16>,
-    /// Names of the agent's named promises.
+    /// Names of the agent's named promises and signals.
     pub names: Vec<String>,
     /// Deadline in milliseconds since the Unix epoch.
     pub until_ms: u64,

@@ -115,6 +115,11 @@ impl Admission {
         Feature::Workflows.is_in(self.cluster.format_version)
     }
 
+    /// Returns `true` if new turns may [overlap](Feature::Overlap).
+    pub fn may_overlap(&self) -> bool {
+        Feature::Overlap.is_in(self.cluster.format_version)
+    }
+
     /// See [`Condition::is_paused`].
     pub fn is_paused(&self) -> bool {
         self.condition.is_paused

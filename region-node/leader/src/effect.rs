@@ -120,6 +120,10 @@ pub struct StartTurn {
     pub digest: u128,
     /// The ordinal of the turn's first call or send. Above 0 only after a suspension.
     pub first_ordinal: u32,
+    /// Number of the message's suspensions so far.
+    pub suspensions: u32,
+    /// See [`RecordedTurn::overlaps`](afdg_region_machine::table::recorded_turns::RecordedTurn::overlaps).
+    pub overlaps: bool,
     /// Calls of earlier runs, which this run must repeat.
     pub past_calls: CallsMade,
     /// Nobody waits for the turn, so it is retried later instead of at once.

@@ -320,6 +320,7 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
             }
             _ => 0,
         },
+        Op::KeepResult(op) => op.message_ids.len() * (OP_BYTES + result_bytes(op.result.clone())),
         Op::WakeMessages(_) => match then {
             Then::MessagesWoken { bytes, .. } => *bytes,
             _ => 0,

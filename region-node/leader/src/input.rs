@@ -23,6 +23,7 @@ use afdg_types::{
     definitions::Definitions,
     holds::Holds,
     shift::Ownership,
+    steps::StepResult,
     timeline::{EventEnd, Timeline},
     topics::{PartitionId, Topics},
     waits::{Awaiting, WAIT_BIT},
@@ -261,6 +262,8 @@ pub struct TurnNotes {
     pub awaiting: Option<Awaiting>,
     /// The name of that wait's event.
     pub wait_name: String,
+    /// The names and results of the named promises that the turn has reset.
+    pub resets: Vec<(String, StepResult)>,
     /// If the turn has failed, another attempt with the same code would fail too.
     pub is_hopeless: bool,
 }

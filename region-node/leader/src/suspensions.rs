@@ -30,8 +30,10 @@ struct Suspension {
     due_ms: u64,
     /// See [`Suspended::version`].
     version: Option<u32>,
-    /// The message's keys in `by_name`.
+    /// The named promises and signals of the message's waits.
     names: Vec<String>,
+    /// The message is on its way to a turn, so `by_name` does not list it.
+    is_woken: bool,
     /// The agent was deleted, so the handler must not continue.
     is_deleted: bool,
 }
@@ -100,13 +102,24 @@ impl Suspensions {
         self.quota.add(agent.agent_type(), Amount::new(1, bytes));
         if let Some(known) = self.messages.get_mut(&id) {
             self.quota.remove(agent.agent_type(), Amount::new(1, known.bytes));
-            (known.bytes, known.version, known.names) = (bytes, version, names);
+            (known.bytes, known.version, known.names, known.is_woken) = (bytes, version, names, false);
             return;
         }
         self.by_agent.entry(agent.clone()).or_default().insert(id);
         let agent = agent.clone();
-        self.messages
-            .insert(id, Suspension { agent, bytes, count: 0, due_ms: 0, version, names, is_deleted: false });
+        self.messages.insert(
+            id,
+            Suspension {
+                agent,
+                bytes,
+                count: 0,
+                due_ms: 0,
+                version,
+                names,
+                is_woken: false,
+                is_deleted: false,
+            },
+        );
     }
 
     /// Takes over a row of the inbox, if its message is suspended.
@@ -142,17 +155,30 @@ impl Suspensions {
         let Some(awaited) = self.by_name.get(agent) else { return BTreeSet::new() };
         let waiters: BTreeSet<_> =
             names.iter().filter_map(|name| awaited.get(name)).flatten().copied().collect();
-        waiters.iter().for_each(|id| self.stop_waiting(*id));
+        waiters.iter().for_each(|id| self.mark_woken(*id));
         waiters
+    }
+
+    /// Returns the messages that wait for a named promise, including those that are woken and have had no turn since.
+    pub fn unserved(&self, agent: &AgentRef, name: &str) -> impl Iterator<Item = MessageId> {
+        let waits = move |known: &Suspension| known.names.iter().any(|awaited| awaited == name);
+        let ids = self.by_agent.get(agent).into_iter().flatten().copied();
+        ids.filter(move |id| self.messages.get(id).is_some_and(waits))
     }
 
     /// Named promises no longer wake the message, until it is suspended again.
     pub fn stop_waiting(&mut self, id: MessageId) {
+        self.mark_woken(id);
+        self.messages.entry(id).and_modify(|known| known.names.clear());
+    }
+
+    fn mark_woken(&mut self, id: MessageId) {
         let Some(known) = self.messages.get_mut(&id) else { return };
+        known.is_woken = true;
         let Some(awaited) = self.by_name.get_mut(&known.agent) else { return };
-        for name in std::mem::take(&mut known.names) {
-            if awaited.get_mut(&name).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-                awaited.remove(&name);
+        for name in &known.names {
+            if awaited.get_mut(name).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+                awaited.remove(name);
             }
         }
         if awaited.is_empty() {
@@ -192,7 +218,11 @@ impl Suspensions {
 
     pub fn validate(&self) -> Result<(), Miscount> {
         let indexed = self.by_name.values().flat_map(BTreeMap::values).map(BTreeSet::len).sum();
-        let names = self.messages.values().map(|known| known.names.iter().collect::<BTreeSet<_>>().len());
+        let names = self
+            .messages
+            .values()
+            .filter(|known| !known.is_woken)
+            .map(|known| known.names.iter().collect::<BTreeSet<_>>().len());
         Miscount::compare("awaited names", "the region", indexed, names.sum())?;
         self.quota.validate()
     }

@@ -33,7 +33,26 @@ const VERSION_WITH_PUBLICATIONS: u8 = 4;
 const VERSION_WITH_EXTENSIONS: u8 = 5;
 
 /// The fields that follow those of version 4, in ascending order of their tags. A tag is never reused.
-const EXTENSIONS: &[Extension<Command>] = &[];
+const EXTENSIONS: &[Extension<Command>] = &[OVERLAPS];
+
+/// The positions of the operations whose turns [overlap](Op::overlaps).
+const OVERLAPS: Extension<Command> = Extension {
+    tag: 1,
+    write: |command| {
+        let positions: Vec<u32> =
+            (0..).zip(&command.ops).filter(|(_, op)| op.overlaps()).map(|(position, _)| position).collect();
+        (!positions.is_empty()).then(|| encoding::encode(1, &positions)).transpose()
+    },
+    read: |command, bytes| {
+        let what = "the list of overlapping turns";
+        for position in encoding::decode::<Vec<u32>>(1, what, bytes)? {
+            let field = command.ops.get_mut(position as usize).and_then(Op::overlaps_mut);
+            *field.ok_or_else(|| DecodeError::malformed(what, "it names an operation without a turn"))? =
+                true;
+        }
+        Ok(())
+    },
+};
 
 /// The parts of version 4.
 type Parts = (((Command, Vec<Origin>), Vec<Option<u32>>), Vec<Vec<Publication>>);

@@ -114,6 +114,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         stuck: None,
         origin: Origin::EMPTY,
         version: None,
+        overlaps: false,
     };
     let record = RecordTurn { agent: turn.agent.clone(), turn: recorded };
     let stuck = Stuck {

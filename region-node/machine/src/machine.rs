@@ -184,6 +184,7 @@ impl RegionMachine {
             }
             Op::CompletePromise(op) => op.apply(rows)?,
             Op::WakeMessages(op) => op.apply(rows)?,
+            Op::KeepResult(op) => op.apply(term, has_refusals, rows)?,
             Op::RecordTurn(op) => op.apply(term, has_refusals, rows)?,
             Op::MarkStuck(op) => op.apply(term, has_refusals, rows)?,
             Op::AcceptSend(op) => op.apply(numbers, rows)?,

@@ -8,6 +8,7 @@ mod actions;
 mod cancel;
 mod new_program;
 mod notes;
+mod overlap;
 mod promises;
 mod reruns;
 mod steps;
@@ -63,6 +64,9 @@ pub struct Caller {
     pub digest: u128,
     /// The ordinal of the turn's first call or send.
     pub first_ordinal: u32,
+    /// See [`afdg_region_leader::StartTurn`].
+    pub suspensions: u32,
+    pub overlaps: bool,
     /// The agents that wait for the turn, outermost first.
     pub chain: Vec<AgentRef>,
     /// Those calls of the chain during which messages of the chain may enter the waiting agent, outermost first.
@@ -108,6 +112,8 @@ struct Inner {
     seed: u64,
     digest: u128,
     first_ordinal: u32,
+    suspensions: u32,
+    overlaps: bool,
     /// Notified when a promise of the turn is completed.
     completions: Notify,
 }
@@ -123,6 +129,12 @@ struct Runs {
     last_ordinal: Option<u32>,
     /// Names of the steps that this run has reached.
     steps: BTreeSet<String>,
+    /// This run has reached all steps of earlier ones, and has begun another.
+    has_caught_up: bool,
+    /// The turn can be recorded without a listed call or step: for a note, or for an operation that was cancelled.
+    may_lack_calls: bool,
+    /// Number of steps that the leader has been shown.
+    shown_steps: u32,
     panics: u32,
     /// Why the turn can't continue.
     stopped: Option<GridError>,
@@ -180,6 +192,9 @@ impl Calls {
             repeated: BTreeSet::new(),
             last_ordinal: None,
             steps: BTreeSet::new(),
+            has_caught_up: false,
+            may_lack_calls: false,
+            shown_steps: 0,
             panics: 0,
             stopped: None,
             waiting: 0,
@@ -211,6 +226,8 @@ impl Calls {
             seed: caller.seed,
             digest: caller.digest,
             first_ordinal: caller.first_ordinal,
+            suspensions: caller.suspensions,
+            overlaps: caller.overlaps,
             completions: Notify::new(),
         };
         Self { inner: Arc::new(inner) }

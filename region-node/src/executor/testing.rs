@@ -58,6 +58,8 @@ pub fn caller_of(agent: &AgentRef) -> Caller {
         reentries: Vec::new(),
         is_recorded: false,
         turn_ms: 0,
+        suspensions: 0,
+        overlaps: false,
         past: CallsMade::default(),
         is_inner: false,
         fail_points: FailPoints::default(),

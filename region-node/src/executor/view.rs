@@ -1,10 +1,12 @@
 //! What one turn sees: its agent's uncommitted rows over the node's cache over the replica's rows, and
 //! the way to other agents.
 
+mod workflows;
+
 use super::reentry::Reentry;
 use crate::{executor::calls::Calls, store::cache::RowCache};
 use afdg_agent::{
-    host::{FirstWait, Step, TimedAction, TurnFailure, TurnView, WaitState},
+    host::{FirstWait, Step, TimedAction, TurnFailure, TurnView, WaitState, WorkflowView},
     read_set::ReadSet,
     row::Row,
 };
@@ -396,6 +398,10 @@ impl TurnView for View {
 
     async fn wait_for_first(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
         self.calls.wait_for_first(self.rows.rows.as_ref(), wait).await
+    }
+
+    fn workflows(&self) -> Option<&dyn WorkflowView> {
+        self.calls.has_notes().then_some(self)
     }
 
     fn set_replaying(&self, is_replaying: bool) {

@@ -23,6 +23,7 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         Op::SuspendTurn(op) => (Step::Suspend, &op.turn.agent),
         Op::CompletePromise(op) => (Step::Complete, &op.key.agent),
         Op::WakeMessages(op) => (Step::Complete, &op.agent),
+        Op::KeepResult(op) => (Step::Complete, &op.agent),
         Op::AcceptSend(op) if op.send.due_ms > op.send.accepted_ms => (Step::AcceptHeld, &op.agent),
         Op::AcceptSend(op) => (Step::Accept, &op.agent),
         Op::FailAttempt(op) => match op.next {

@@ -165,6 +165,8 @@ async fn read_committed<T, F: Future<Output = Result<T, InspectError>>>(
             seed: 0,
             digest: 0,
             first_ordinal: 0,
+            suspensions: 0,
+            overlaps: false,
             past: CallsMade::default(),
             is_inner: false,
             fail_points: node_context.fail_points,

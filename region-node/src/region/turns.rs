@@ -125,6 +125,8 @@ impl RunningTask {
             seed: turn.seed,
             digest: start.digest,
             first_ordinal: start.first_ordinal,
+            suspensions: start.suspensions,
+            overlaps: start.overlaps,
             chain,
             reentries,
             is_recorded: role == Role::Recorded,
@@ -393,6 +395,9 @@ impl RunningRead {
                 seed: 0,
                 digest: 0,
                 first_ordinal: 0,
+                suspensions: 0,
+                // It never runs again, so the order of its results needs no record.
+                overlaps: true,
                 past: CallsMade::default(),
                 is_inner: false,
                 fail_points: here.fail_points,

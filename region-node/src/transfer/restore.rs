@@ -16,7 +16,7 @@ use afdg_proto::{
 use afdg_region_machine::{
     op::{Restore, RestoreStep},
     table::{
-        backup_row::{BackupRow, is_of_compaction, is_of_workflow},
+        backup_row::{BackupRow, is_of_compaction, is_of_workflow, is_overlapping},
         ownership,
         restore::{self, Gap},
     },
@@ -147,7 +147,9 @@ fn check_row(
     if is_of_compaction(&row.key, &row.value) {
         check_options_version("a backup with compacted or deleted records", routes.format_version)?;
     }
-    if !routes.has(Feature::Workflows) && is_of_workflow(&row.key, &row.value) {
+    if !routes.has(Feature::Workflows) && is_of_workflow(&row.key, &row.value)
+        || !routes.has(Feature::Overlap) && is_overlapping(&row.key, &row.value)
+    {
         let text = "a backup with waiting messages needs a newer format version; run 'afdg cluster upgrade'";
         return Err(GridError::new(Reason::NotReady, text));
     }

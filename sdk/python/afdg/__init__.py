@@ -9,7 +9,7 @@ from ._entities import List, Value
 from ._errors import CallError, Code, DeclarationError, GridError, ItemUnreadable, ItemUnwritable, Refused
 from ._events import Events, PastEvent
 from ._method import Subscribe, method
-from ._promises import NamedPromise, OpenPromise, Promise
+from ._promises import NamedPromise, OpenPromise, Promise, Signal
 from ._records import Header, Record, RecordInfo
 from ._updates import Updates
 
@@ -43,6 +43,7 @@ __all__ = [
     "RecordInfo",
     "Refused",
     "Sent",
+    "Signal",
     "Started",
     "Stream",
     "Subscribe",

@@ -17,7 +17,7 @@ from ._codec import CODEC_ERRORS, codec_of
 from ._entities import NO_DEFAULT, Items, List, Value
 from ._errors import ItemUnreadable, ItemUnwritable
 from ._plain import to_json
-from ._promises import NamedPromise, OpenPromise, source_of, wait_first
+from ._promises import Awaited, NamedPromise, OpenPromise, source_of, wait_first
 from ._records import RecordInfo
 from ._run import Run, active, must_await
 
@@ -313,9 +313,7 @@ class Context:
         return promise._decode(await self._run.ask(["wait", source, remaining_ms(timeout, "the timeout")]))
 
     @must_await
-    async def wait_first(
-        self, *promises: OpenPromise[Any] | NamedPromise[Any], timeout: Duration
-    ) -> tuple[int, Any] | None:
+    async def wait_first(self, *promises: Awaited, timeout: Duration) -> tuple[int, Any] | None:
         """Returns the position and the value of the first promise with a result, or `None` at the timeout."""
         return await wait_first(self._run, promises, timeout)
 
@@ -323,6 +321,14 @@ class Context:
     async def sleep(self, duration: Duration) -> None:
         """Waits until a deadline that survives failures. Holds or releases the agent like any other wait."""
         await self._run.ask(["wait_first", [], remaining_ms(duration, "the duration")])
+
+    @must_await
+    async def patched(self, name: str) -> bool:
+        """Returns `False` if the message may have passed this point before the code had the change `name`.
+
+        Put new reads, calls, actions and waits under it, so that waiting workflows can continue.
+        """
+        return bool(await self._run.ask(["patched", text(name, "the name")]))
 
     def publish(self, topic: str, message: object, *, key: str | bytes | None = None) -> None:
         """Publishes a message as protobuf when the turn is committed. The key defaults to the agent's."""

@@ -97,7 +97,7 @@ class Host:
     def _continue(self, run: Run, message: list[Any]) -> None:
         name = message[0]
         if name == "results":
-            run.resume(message[2], message[3])
+            run.resume(message[2], message[3], message[4] if len(message) > 4 else [])
         elif name == "drop":
             run.drop()
         elif name == "execute":

@@ -5,8 +5,10 @@ import contextvars
 import logging
 from collections import deque
 from collections.abc import Callable
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from ._overlap import Overlap
 from ._traces import current_traceback
 
 ADVICE = "a handler can await only its context, so do this in an action: await self.ctx.run(name, function)"
@@ -15,7 +17,7 @@ ADVICE = "a handler can await only its context, so do this in an action: await s
 _CANCELS_MAX = 8
 
 _OUTSIDE = {
-    "a timer, as asyncio.sleep and asyncio.timeout do (use ctx.sleep, or the timeout of ctx.call)": (
+    "a timer, as asyncio.sleep and asyncio.timeout do (use ctx.sleep, also as a task in asyncio.wait)": (
         "call_at call_later"
     ),
     "a thread": "run_in_executor set_default_executor",
@@ -55,12 +57,26 @@ class _Handle:
         return self.callback is None
 
 
+class _Task(asyncio.Task[Any]):
+    """asyncio keeps tasks in sets, whose order would otherwise depend on addresses in memory."""
+
+    def __init__(self, coroutine: Any, loop: Any, digest: int, **options: Any) -> None:
+        self._digest = digest
+        super().__init__(coroutine, loop=loop, **options)
+
+    def __hash__(self) -> int:
+        return self._digest
+
+
 class Loop(_Base):
     """Runs callbacks in the order in which they were scheduled. That suffices for tasks, locks and queues."""
 
     defect: BaseException | None = None
     """Fails the turn, even if the handler has caught its exception."""
     now_ms = 0
+    seed = b""
+    overlap: Overlap | None = None
+    """Absent until it is needed, and if the node answers each round as a whole."""
 
     def __init__(self) -> None:
         self.ready: deque[_Handle] = deque()
@@ -96,7 +112,12 @@ class Loop(_Base):
         handle = _Handle()
         handle.callback, handle.args = callback, args
         handle.context = contextvars.copy_context() if context is None else context
-        self.ready.append(handle)
+        if not (
+            args
+            and self.overlap
+            and self.overlap.holds(callback, args[0], partial(self.ready.append, handle))
+        ):
+            self.ready.append(handle)
         return handle
 
     def call_soon_threadsafe(self, *args: Any, **options: Any) -> _Handle:
@@ -107,7 +128,12 @@ class Loop(_Base):
         return asyncio.Future(loop=self)  # type: ignore[arg-type]
 
     def create_task(self, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
-        task: asyncio.Task[Any] = asyncio.Task(coroutine, loop=self, **options)  # type: ignore[arg-type]
+        task: asyncio.Task[Any]
+        if self.tasks:
+            # The seed spreads the tasks of all runs over asyncio's own set.
+            task = _Task(coroutine, self, hash((int.from_bytes(self.seed), len(self.tasks))), **options)
+        else:
+            task = asyncio.Task(coroutine, loop=self, **options)  # type: ignore[arg-type]
         self.tasks.append(task)
         return task
 
@@ -143,3 +169,19 @@ def _forbidden(what: str) -> Callable[..., NoReturn]:
 for _what, _names in _OUTSIDE.items():
     for _name in _names.split():
         setattr(Loop, _name, _forbidden(_what))
+
+
+def _in_order(as_completed: Callable[..., Any]) -> Callable[..., Any]:
+    """`asyncio.as_completed` would start coroutines in the order of their addresses in memory."""
+
+    @wraps(as_completed)
+    def ordered(fs: Any, **options: Any) -> Any:
+        is_handlers = isinstance(asyncio._get_running_loop(), Loop)
+        if is_handlers and not (asyncio.isfuture(fs) or asyncio.iscoroutine(fs)):
+            fs = [asyncio.ensure_future(one) for one in dict.fromkeys(fs)]
+        return as_completed(fs, **options)
+
+    return ordered
+
+
+asyncio.as_completed = asyncio.tasks.as_completed = _in_order(asyncio.as_completed)

@@ -55,7 +55,7 @@ class Program:
     def hello(self) -> Shape:
         messages, sdk = self._shapes.messages, f"python {__version__}"
         hello = {"protocol": _PROTOCOL, "sdk": sdk, "messages": messages, "types": self._types}
-        return hello | {"has_stop_hooks": self.hooks.has_stop_hooks}
+        return hello | {"has_stop_hooks": self.hooks.has_stop_hooks, "overlaps": True}
 
     def check_called(self) -> None:
         """Raises the first defect in the declarations of types that are only called."""

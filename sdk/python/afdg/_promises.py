@@ -102,7 +102,7 @@ class NamedPromise(Member, Generic[T]):
         return None if first is None else first[1]
 
     def reset(self) -> None:
-        """Deletes the result. Let the handler that has waited do this, or it may miss the result."""
+        """Deletes the result. The handlers that have been waiting for it still get it."""
         self._active().operations.append(["reset", self._key])
 
     @property
@@ -115,18 +115,56 @@ class NamedPromise(Member, Generic[T]):
         return _decoded(decode, payload, self._key)
 
 
-async def wait_first(
-    run: Run, promises: Sequence[OpenPromise[Any] | NamedPromise[Any]], timeout: Duration
-) -> tuple[int, Any] | None:
+class Signal(Member, Generic[T]):
+    """A queue of values that handlers of an agent send, and others wait for: `afdg.Signal(str)`.
+
+    Each value ends exactly one wait. The queue is part of the agent's data. Waiting needs
+    `release_while_waiting`.
+    """
+
+    __slots__ = ()
+
+    @overload
+    def __init__(self, type: type[T], *, key: str | None = None) -> None: ...
+    @overload
+    def __init__(self: "Signal[Any]", type: object, *, key: str | None = None) -> None: ...
+    def __init__(self, type: Any, *, key: str | None = None) -> None:
+        super().__init__(type, key)
+
+    @must_await
+    async def send(self, value: T) -> None:
+        """Adds the value when the turn is committed. Raises `SIGNAL_FULL` if too many values wait."""
+        await self._active().ask(["signal", self._key, self._encode(value)])
+
+    @must_await
+    async def wait(self, timeout: Duration) -> T | None:
+        """Removes the oldest value and returns it, or returns `None` at the timeout."""
+        first = await wait_first(self._active(), [self], timeout)
+        return None if first is None else first[1]
+
+    @property
+    def _source(self) -> list[str]:
+        self._active()
+        return [self._key]
+
+    def _decode(self, payload: bytes) -> T:
+        decode: Callable[[bytes], T] = self._items.codec.decode
+        return _decoded(decode, payload, self._key)
+
+
+Awaited = OpenPromise[Any] | NamedPromise[Any] | Signal[Any]
+
+
+async def wait_first(run: Run, promises: Sequence[Awaited], timeout: Duration) -> tuple[int, Any] | None:
     sources = [source_of(promise) for promise in promises]
     first = await run.ask(["wait_first", sources, _arguments.remaining_ms(timeout, "the timeout")])
     return None if first is None else (first[0], promises[first[0]]._decode(first[1]))
 
 
-def source_of(promise: object) -> int | str:
-    if not isinstance(promise, OpenPromise | NamedPromise):
+def source_of(promise: object) -> int | str | list[str]:
+    if not isinstance(promise, OpenPromise | NamedPromise | Signal):
         raise TypeError(
-            f"expected a NamedPromise, or the result of 'await promise.create()'; got {promise!r}"
+            f"expected a NamedPromise, a Signal, or the result of 'await promise.create()'; got {promise!r}"
         )
     active(promise._owner)
     return promise._source

@@ -5,13 +5,13 @@ import functools
 import inspect
 from asyncio import _get_running_loop
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from . import _traces
 from ._codec import CODEC_ERRORS
 from ._errors import CallError, ItemUnreadable, ItemUnwritable, encodable, error_from_wire, error_to_wire
 from ._loop import ADVICE, Loop
+from ._overlap import JOBS, WAITS, Operation, Overlap, Question
 
 if TYPE_CHECKING:
     from ._actions import Action
@@ -21,23 +21,15 @@ if TYPE_CHECKING:
     from ._program import Hosted
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
-Operation = list[Any]
 
 _PERSONAL = ["personal"]
+_OVERLAPPING = (*JOBS, *WAITS)
 # Parts of asyncio's own messages for a future of another loop, and for a nested `asyncio.run`.
 _OTHER_LOOP = ("a different loop", "a different event loop", "from a running event loop")
 
 
 class MisusedContext(RuntimeError):
     """The context or an entity was used outside of its handler."""
-
-
-@dataclass(slots=True)
-class _Question:
-    future: asyncio.Future[Any]
-    operation: Operation | None
-    """`None` if the worker has the answer."""
-    action: "Action | None" = None
 
 
 class Run(Loop):
@@ -63,7 +55,7 @@ class Run(Loop):
         self.key: str = start[3]
         self.message_id: str = start[4]
         self.now_ms: int = start[5]
-        self.seed: bytes = start[6]
+        self.seed = start[6]
         self.cursor: str | None = start[10]
         # The values that are known without asking: a payload, `None` if there is none, or `False`.
         self.values: dict[str, Any] = dict(zip(hosted.values, start[8], strict=False))
@@ -73,17 +65,20 @@ class Run(Loop):
         self.requests: list[Request] = []
         self._host = host
         self._origin = start[9]
-        self._questions: list[_Question] = []
-        self._waits: list[_Question] = []
+        self._questions: list[Question] = []
+        self._waits: list[Question] = []
+        self._overlaps: bool = len(start) > 11 and start[11]
 
     def begin(self) -> None:
         """Runs the first task, which is the handler."""
         self._advance()
 
-    def resume(self, results: list[Any], clock: list[Any] | None) -> None:
+    def resume(self, results: list[Any], clock: list[Any] | None, ended: list[Any]) -> None:
         if clock is not None:
             self.now_ms, self.seed, self.draws = clock[0], clock[1], 0
         self._deliver(results)
+        if self.overlap:
+            self.overlap.receive(ended)
         self._advance()
 
     def drop(self) -> None:
@@ -114,6 +109,9 @@ class Run(Loop):
 
     def end(self, outcome: list[Any]) -> None:
         self.drop()
+        if self.overlap:
+            # The node cancels what is left.
+            self.operations = [one for one in self.operations if one[0] not in (*_OVERLAPPING, "abandon")]
         self._send(["end", self.number, self.operations, outcome])
 
     def origin(self) -> list[Any]:
@@ -126,13 +124,18 @@ class Run(Loop):
     async def ask(self, operation: Operation, action: "Action | None" = None) -> Any:
         """Returns the answer to a question, or raises its error."""
         active(self)
-        future = self.create_future()
-        if operation[0] in ("wait", "wait_first"):
-            self._waits.append(_Question(future, operation))
+        question = Question(self.create_future(), operation, action)
+        if operation[0] in WAITS and not self._overlaps:
+            self._waits.append(question)
         else:
             self.operations.append(operation)
-            self._questions.append(_Question(future, operation, action=action))
-        is_ok, value = (await future)[:2]
+            self._questions.append(question)
+        try:
+            is_ok, value = (await question.future)[:2]
+        except asyncio.CancelledError:
+            if self.overlap and self.overlap.close(question.number):
+                self.operations.append(["abandon", question.number])
+            raise
         if not is_ok:
             self._has_refusal = True
             raise error_from_wire(value)
@@ -145,7 +148,7 @@ class Run(Loop):
     async def pass_round(self) -> None:
         """Waits for a round without asking, so that a known value does not change the order of tasks."""
         future = self.create_future()
-        self._questions.append(_Question(future, None))
+        self._questions.append(Question(future, None))
         await future
 
     def _advance(self) -> None:
@@ -153,20 +156,52 @@ class Run(Loop):
             self.drain()
             if self.defect is not None:
                 return self.fail(self.defect)
+            if self.overlap and not self._has_failed() and self.overlap.deliver():
+                continue
             if self.tasks[0].done() and self._finish():
                 return None
             self._forget_cancelled()
-            if not self._questions:
-                if not self._waits:
-                    text = f"the handler waits for something that can't end within its turn; {ADVICE}"
-                    return self.fail(self._error_at_waiting_task(text))
+            if not self._is_asking():
+                text = f"the handler waits for something that can't end within its turn; {ADVICE}"
+                return self.fail(self._error_at_waiting_task(text))
+            if not self._questions and self._waits:
                 self._questions.append(wait := self._waits.pop(0))
                 self.operations.append(cast(Operation, wait.operation))
-            if any(question.operation for question in self._questions):
-                self.actions += [question.action for question in self._questions if question.action]
+            self.actions += [question.action for question in self._questions if question.action]
+            if self._overlaps:
+                self._begin_overlapping()
+            if not self._questions or any(question.operation for question in self._questions):
                 operations, self.operations = self.operations, []
                 return self._send(["round", self.number, operations])
             self._deliver([])
+
+    def _begin_overlapping(self) -> None:
+        """Leaves only the questions that the node answers at once."""
+        questions, self._questions = self._questions, []
+        for question in questions:
+            if question.name in _OVERLAPPING:
+                self.overlap = self.overlap or Overlap()
+                self.overlap.begin(question)
+            else:
+                self._questions.append(question)
+
+    def _has_failed(self) -> bool:
+        handler = self.tasks[0]
+        return handler.done() and (handler.cancelled() or getattr(handler, "_exception", None) is not None)
+
+    def _awaits_jobs(self) -> bool:
+        """Returns `True` if the handler has ended before calls or actions that it has not raced."""
+        if not self.overlap or not self.overlap.jobs or self.overlap.has_raced:
+            return False
+        self.overlap.has_lingered = True
+        if self._has_failed():
+            self._cancel_questions()
+        return True
+
+    def _cancel_questions(self) -> None:
+        for question in self._questions:
+            question.future.cancel()
+        self._forget_cancelled()
 
     def _deliver(self, results: list[Any]) -> None:
         questions, self._questions, answers = self._questions, [], iter(results)
@@ -186,16 +221,16 @@ class Run(Loop):
     def _finish(self) -> bool:
         """Ends the run after its handler has, unless other tasks go on. Returns `True` if it has ended."""
         try:
+            if self._has_failed() and self._awaits_jobs():
+                return False
             if self._returned is None:
                 outcome = self._outcome(self.tasks[0].result())
                 self._returned = (outcome, [task for task in self.tasks if not task.done()])
             outcome, others = self._returned
-            if others:
-                self._forget_cancelled()
-                if (self._questions or self._waits) and self._has_caught():
-                    return False
-                _raise_first_defect(others)
-            if self._questions or self._waits or self.to_await:
+            if others and self._must_go_on():
+                return False
+            _raise_first_defect(others)
+            if self._questions or self._waits or self.to_await or self.overlap:
                 self._check_nothing_is_left()
             for request in self.requests:
                 request.warn_if_unused(self._host.warn)
@@ -207,13 +242,26 @@ class Run(Loop):
             self.end(outcome)
         return True
 
-    def _has_caught(self) -> bool:
-        """`asyncio.gather` raises the first error of its branches, and the others go on."""
-        return self._has_refusal or any(getattr(task, "_exception", None) for task in self.tasks)
+    def _must_go_on(self) -> bool:
+        """Returns `True` if the handler has returned, and its other tasks have to run to their end."""
+        self._forget_cancelled()
+        overlap = self.overlap
+        if overlap and overlap.has_raced:
+            self._cancel_questions()
+            overlap.open.clear()
+            return False
+        if self._awaits_jobs():
+            return True
+        # `asyncio.gather` raises the first error of its branches, and the others go on.
+        has_caught = self._has_refusal or any(getattr(task, "_exception", None) for task in self.tasks)
+        return self._is_asking() and (has_caught or (overlap is not None and overlap.has_lingered))
+
+    def _is_asking(self) -> bool:
+        return bool(self._questions or self._waits or (self.overlap and self.overlap.open))
 
     def _check_nothing_is_left(self) -> None:
         self._forget_cancelled()
-        if self._questions or self._waits:
+        if self._is_asking():
             raise self._error_at_waiting_task(
                 f"{self.method.place} has returned while one of its tasks still waits; await all tasks, as "
                 "asyncio.TaskGroup and asyncio.gather(..., return_exceptions=True) do, or use ctx.send"

@@ -149,7 +149,7 @@ const IMPLEMENTATION_OPTIONS = [
   ...["version", "eager", "reentrant", "releaseWhileWaiting", "topics", "indexes", "publishes"],
   ...["sendAttemptsMax", "sendRetryMsMin", "sendRetryMsMax", "onStart", "onStop"],
 ];
-const DECLARATION_KINDS = ["value", "list", "promise", "namedPromise", "eventSourced"];
+const DECLARATION_KINDS = ["value", "list", "promise", "namedPromise", "signal", "eventSourced"];
 
 /** Declares an agent type, such as `bank.v1.Wallet`. The declaration is enough to call its agents. */
 export function agent<const Ms extends Methods>(

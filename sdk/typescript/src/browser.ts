@@ -25,9 +25,10 @@ export type {
   List,
   NamedPromise,
   PromiseType,
+  Signal,
   Value,
 } from "./declarations.js";
-export { eventSourced, list, namedPromise, promise, value } from "./declarations.js";
+export { eventSourced, list, namedPromise, promise, signal, value } from "./declarations.js";
 export type { Code, Outcome, RefusalOptions } from "./errors.js";
 export { CallError, CODES, GridError, Refused } from "./errors.js";
 export type {

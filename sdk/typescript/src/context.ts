@@ -8,6 +8,7 @@ import {
   type List,
   type NamedPromise,
   type PromiseType,
+  type Signal,
   type Value,
 } from "./declarations.js";
 import type {
@@ -35,14 +36,13 @@ import {
   remainingMsOf,
   textOf,
 } from "./runtime/payloads.js";
-import { decodePromised, handleOf, sourceOf } from "./runtime/promises.js";
+import { type Awaitable, decodePromised, handleOf, sourceOf } from "./runtime/promises.js";
 import type { Run } from "./runtime/run.js";
 import { compile } from "./schema/compile.js";
 import { ANY, type Input, type Output, type Schema, type Type } from "./schema/type.js";
 import { Updates } from "./updates.js";
 
-type Awaitable = OpenPromise | NamedPromise;
-type Promised<P> = P extends NamedPromise<infer S> ? Output<S> : P extends OpenPromise<infer T> ? T : never;
+type Promised<P> = P extends NamedPromise<infer S> | Signal<infer S> ? Output<S> : P extends OpenPromise<infer T> ? T : never;
 type First<Ps> = { [Name in keyof Ps]: { name: Name; value: Promised<Ps[Name]> } }[keyof Ps];
 type Stored<S extends Schema> = undefined extends Input<S> ? Output<S> : Output<S> | undefined;
 
@@ -306,7 +306,7 @@ export class Context {
     return this.#run.wait(["wait", handleOf(promise), remainingMsOf("the timeout", timeoutMs)], decode);
   }
 
-  /** Waits for a promise. Returns `undefined` at the timeout, and leaves the promise open. */
+  /** Waits for a promise or a signal. Returns `undefined` at the timeout, and leaves the promise open. */
   async waitFor<P extends Awaitable>(promise: P, timeoutMs: number): Promise<Promised<P> | undefined> {
     return (await this.waitForFirst({ promise }, timeoutMs))?.value;
   }
@@ -357,9 +357,24 @@ export class Context {
     return this.#run.ask(["peek", keyOf(promise, "namedPromise")], decode);
   }
 
-  /** Deletes the result of a named promise. Let the handler that has waited do so. */
+  /** Deletes the result of a named promise. The handlers that have been waiting for it still get it. */
   reset(promise: NamedPromise): void {
     this.#run.effect(["reset", keyOf(promise, "namedPromise")]);
+  }
+
+  /** Adds a value to a signal's queue with this turn's commit. Throws `SIGNAL_FULL` if too many values wait. */
+  signal<S extends Schema>(signal: Signal<S>, value: Input<S>): Promise<void> {
+    const name = keyOf(signal, "signal");
+    const payload = encodeItem(signal.type, value, `the value of the signal '${name}'`);
+    return this.#run.ask(["signal", name, payload], () => undefined);
+  }
+
+  /**
+   * Returns `false` if the message may have passed this point before the code had the change `name`. Put new
+   * reads, calls, actions and waits under it, so that waiting workflows can continue.
+   */
+  patched(name: string): Promise<boolean> {
+    return this.#run.ask(["patched", textOf("the name of a patch", name)]);
   }
 
   /** Publishes a protobuf message with this turn's commit. The type lists the schema in `publishes`. */

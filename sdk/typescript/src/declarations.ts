@@ -44,9 +44,10 @@ export type Value<S extends Schema = Schema> = Keyed<"value", S>;
 export type List<S extends Schema = Schema> = Keyed<"list", S>;
 export type PromiseType<S extends Schema = Schema> = Keyed<"promise", S>;
 export type NamedPromise<S extends Schema = Schema> = Keyed<"namedPromise", S>;
+export type Signal<S extends Schema = Schema> = Keyed<"signal", S>;
 
 /** What `implement` takes in its list. */
-export type Declaration = Value | List | PromiseType | NamedPromise | EventSourced;
+export type Declaration = Value | List | PromiseType | NamedPromise | Signal | EventSourced;
 
 /** Declares an entity with a single value. While the entity is empty, the schema's default applies. */
 export function value<S extends Schema>(key: string, schema: S): Value<S> {
@@ -66,6 +67,11 @@ export function promise<S extends Schema>(label: string, schema: S): PromiseType
 /** Declares a promise that one handler of an agent completes, and for which its other handlers wait. */
 export function namedPromise<S extends Schema>(name: string, schema: S): NamedPromise<S> {
   return new Keyed("namedPromise", name, schema);
+}
+
+/** Declares a queue of values that handlers of an agent send, and others wait for. Each value ends one wait. */
+export function signal<S extends Schema>(name: string, schema: S): Signal<S> {
+  return new Keyed("signal", name, schema);
 }
 
 export interface EventSourcedOptions<State extends Schema, Event extends Schema> {

@@ -5,6 +5,10 @@ import type { Target } from "./agent.js";
 export interface Observer {
   onCall(call: Target): void;
   onRefusal(): void;
+  /** The handler has called `Promise.race` or `Promise.any`. */
+  onRace(): void;
+  /** The handler has called `Promise.all`. Returns the promise that it gets instead, if any. */
+  onAll(gathered: Promise<unknown>): Promise<unknown> | undefined;
 }
 
 const KEY = Symbol.for("afdg.observer");

@@ -18,7 +18,7 @@ async fn sends_are_refused_for_good_replaced_and_cancelled() -> Result<()> {
     a_final_refusal_is_the_result_of_a_send(&api).await?;
     a_final_refusal_lets_the_next_send_continue(&api).await?;
     assert_eq!(api.dead_letters().await?, []);
-    too_many_steps_reach_the_caller_of_a_suspended_handler(&api).await?;
+    too_many_steps_end_the_message_and_free_the_agent(&api).await?;
     for receiver in ["owner", "other"] {
         a_named_send_is_replaced_or_cancelled(&api, &Flow::releasing(receiver)).await?;
     }
@@ -59,10 +59,17 @@ async fn a_final_refusal_lets_the_next_send_continue(api: &Api) -> Result<()> {
     Ok(())
 }
 
-async fn too_many_steps_reach_the_caller_of_a_suspended_handler(api: &Api) -> Result<()> {
+async fn too_many_steps_end_the_message_and_free_the_agent(api: &Api) -> Result<()> {
     let failed = refusal(api.call(&Flow::releasing("endless"), &[Sleep(1), TooManySteps]).await)?;
-    assert_eq!(failed.reason(), "TURN_ABANDONED", "{failed}");
-    assert!(failed.message().contains(&format!("at most {MESSAGE_STEPS_MAX} actions")), "{failed}");
+    assert_eq!(failed.reason(), "WORKFLOW_TOO_LONG", "{failed}");
+    assert!(failed.message().contains(&format!("more than {MESSAGE_STEPS_MAX} actions")), "{failed}");
+    let holding = Flow::holding("endless");
+    assert_eq!(refusal(api.call(&holding, &[Sleep(1), TooManySteps]).await)?.reason(), "WORKFLOW_TOO_LONG");
+    api.call(&holding, &[Note("the agent is free")]).await?;
+    assert!(api.dead_letters().await?.is_empty());
+
+    let sent = api.send(&holding, &[TooManySteps]).await?;
+    assert_eq!(refusal(api.attach(&sent).await)?.reason(), "WORKFLOW_TOO_LONG");
     assert_eq!(Vec::from_iter(api.dead_letters().await?.iter().map(|letter| letter.attempts)), [1]);
     Ok(())
 }

@@ -34,6 +34,10 @@ impl Rounds<'_> {
             }
             "emit" => Box::pin(self.emit(context, input)).await?,
             "reset" => context.reset(&NamedPromise::<()>::named(input.text()?)).await?,
+            "abandon" => {
+                let number = input.number()?;
+                self.overlap.iter_mut().for_each(|operations| operations.abandon(context, number));
+            }
             "personal" => _ = context.caller(),
             _ => return Ok(false),
         }

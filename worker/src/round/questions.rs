@@ -12,11 +12,10 @@ use afdg_agent::{
     host::TurnFailure,
     item,
 };
-use afdg_types::steps::timed_out;
 use afdg_worker_api::{
     Api,
     hello::EventsShape,
-    wire::{Reader, Writer},
+    wire::{Reader, Token, Writer},
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -92,14 +91,8 @@ impl Rounds<'_> {
                 out.bytes(&wait(context, promise, timeout).await?)
             }
             "wait_first" => {
-                let sources = (0..input.list()?).map(|_| self.source(&mut input));
-                let sources = sources.collect::<Result<Vec<_>, _>>()?;
-                match context.wait_encoded(&sources, Duration::from_millis(input.number()?)).await? {
-                    Some((index, value)) => {
-                        out.list(2).unsigned(index as u64).bytes(value_of(&sources[index], &value)?)
-                    }
-                    None => out.nil(),
-                }
+                let (sources, timeout) = (self.sources(&mut input)?, Duration::from_millis(input.number()?));
+                return Ok(write_first(&sources, context.wait_encoded(&sources, timeout).await?)?);
             }
             "close" => {
                 let (number, source) = self.promise(&mut input)?;
@@ -109,6 +102,12 @@ impl Rounds<'_> {
                 let (name, value) = (input.text()?, storable(input.bytes()?)?);
                 out.bool(context.complete_encoded(name, settled(&value)).await?)
             }
+            "signal" => {
+                let (name, value) = (input.text()?, storable(input.bytes()?)?);
+                context.signal_encoded(name, settled(&value)).await?;
+                out.nil()
+            }
+            "patched" => out.bool(context.patched(input.text()?).await?),
             "reject" => {
                 let (promise, text) = (NamedPromise::<()>::named(input.text()?), lossy_text(&mut input)?);
                 out.bool(context.reject(&promise, &text).await?)
@@ -138,20 +137,29 @@ impl Rounds<'_> {
     }
 
     /// Reads a handle, and returns its promise with that promise's number.
-    fn promise(&self, input: &mut Reader<'_>) -> Result<(u16, &Source), Stop> {
+    pub(super) fn promise(&self, input: &mut Reader<'_>) -> Result<(u16, &Source), Stop> {
         match self.promises.get(input.number::<usize>()?) {
             Some(source @ Source::Own { number, .. }) => Ok((*number, source)),
             _ => Err(Stop::unexpected("an unknown promise")),
         }
     }
 
-    /// Reads a handle, or the name of a named promise.
-    fn source(&self, input: &mut Reader<'_>) -> Result<Source, Stop> {
-        match input.clone().text() {
-            Ok(_) => Ok(Source::Named(input.text()?.to_owned())),
-            Err(_) => Ok(self.promise(input)?.1.clone()),
-        }
+    /// Reads the sources of a wait: handles, names of named promises, and lists with the name of a signal.
+    pub(super) fn sources(&self, input: &mut Reader<'_>) -> Result<Vec<Source>, Stop> {
+        let source = |mut input: Reader<'_>| match input.clone().token()? {
+            Token::Text(_) => Ok(Source::Named(input.text()?.to_owned())),
+            Token::List(_) => Ok(Source::Signal(input.list().and_then(|_| input.text())?.to_owned())),
+            _ => Ok(self.promise(&mut input)?.1.clone()),
+        };
+        input.each(Reader::value)?.into_iter().map(Reader::new).map(source).collect()
     }
+}
+
+/// Returns the value of `wait_first`.
+pub(super) fn write_first(sources: &[Source], first: Option<(usize, Bytes)>) -> Result<Writer, AgentError> {
+    let Some((index, value)) = first else { return Ok(written(Writer::nil)) };
+    let value = value_of(&sources[index], &value)?;
+    Ok(written(|out| out.list(2).unsigned(index as u64).bytes(value)))
 }
 
 /// Waits for a promise, which ends at the timeout.
@@ -164,10 +172,7 @@ async fn wait(
         return context.wait_json(number, timeout).await;
     }
     // A plain wait would record the promise without its label, so that values were no longer checked.
-    match context.wait_encoded(std::slice::from_ref(source), timeout).await? {
-        Some((_, value)) => Ok(value),
-        None => context.close_encoded(number, source).await?.ok_or_else(timed_out),
-    }
+    context.wait_and_close(number, source, timeout).await
 }
 
 /// Returns the time and the payload of a stored event.
@@ -185,7 +190,7 @@ pub(crate) fn decode_event(api: &Api, events: &EventsShape, item: &[u8]) -> Resu
 
 /// Returns the JSON of a message's own promise, or the value in the item of a named one.
 fn value_of<'a>(source: &Source, result: &'a [u8]) -> Result<&'a [u8], AgentError> {
-    let Source::Named(name) = source else { return Ok(result) };
+    let (Source::Named(name) | Source::Signal(name)) = source else { return Ok(result) };
     settled_value(result).map_err(|error| {
         AgentError::invalid("PROMISE_UNREADABLE", format!("the promise's value can't be read: {error}"))
             .with("promise", name)

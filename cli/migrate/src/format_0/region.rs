@@ -207,6 +207,7 @@ impl From<RecordedTurn> for recorded_turns::RecordedTurn {
             stuck: None,
             origin: Origin::EMPTY,
             version: None,
+            overlaps: false,
         }
     }
 }

@@ -20,6 +20,8 @@ pub(crate) struct RunningTurn {
     pub now_ms: u64,
     /// Seed of the turn's randomness.
     pub seed: u64,
+    /// See [`RecordedTurn::overlaps`].
+    pub overlaps: bool,
     /// Monotonic time at which the turn started.
     pub started: Duration,
     /// The turn is recorded, or will be with one of the next entries. So it may have called other agents.
@@ -66,6 +68,7 @@ impl RunningTurn {
             stuck: None,
             origin: message.origin.clone(),
             version: message.version,
+            overlaps: self.overlaps,
         };
         RecordTurn { agent: agent.clone(), turn }
     }
@@ -88,7 +91,8 @@ impl RunningTurn {
         // A version that has failed does not keep the send, so that a fix can finish it.
         let version =
             self.message.version.filter(|_| self.lacks_version || matches!(failure, TurnReply::Refused(_)));
-        let run = PastRun { parent, now_ms: self.now_ms, seed: self.seed, calls, version };
+        let run =
+            PastRun { parent, now_ms: self.now_ms, seed: self.seed, calls, version, overlaps: self.overlaps };
         (!run.calls.is_empty()).then(|| Box::new(run))
     }
 }

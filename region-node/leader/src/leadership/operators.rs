@@ -120,10 +120,11 @@ impl<R> Leadership<R> {
         self.load.add(agent.agent_type(), bytes);
         self.unblock(agent, send.as_ref().and_then(|send| send.sender.as_ref()), message_id);
         let (calls, now_ms, seed) = (calls_of(&turn, send.as_ref()), turn.now_ms, turn.seed);
+        let overlaps = turn.overlaps;
         let message = Message::of_recorded(agent, turn, send);
         if message.send.is_some() {
             let parent = message.parent();
-            let run = Some(Box::new(PastRun { parent, now_ms, seed, calls, version: None }));
+            let run = Some(Box::new(PastRun { parent, now_ms, seed, calls, version: None, overlaps }));
             let (agent, next, now_ms) = (agent.clone(), Next::GiveUp { expires_at_s }, self.now.wall_ms());
             return self.commit_failure(
                 FailAttempt { agent, message_id, failure: reply, had_turn: true, next, now_ms, run },

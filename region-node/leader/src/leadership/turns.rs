@@ -22,7 +22,7 @@ use crate::{
 use afdg_agent::host::{Turn, TurnBounds, TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, Op, Suspended,
-    op::{CommitTurn, FailAttempt, Next},
+    op::{CommitTurn, FailAttempt, KeepResult, Next},
     table::{recorded_turns::RecordedTurn, replies::TurnReply},
 };
 use afdg_types::{
@@ -41,6 +41,8 @@ struct Run {
     /// The turn's time, milliseconds since the Unix epoch.
     now_ms: u64,
     seed: u64,
+    /// See [`RecordedTurn::overlaps`].
+    overlaps: bool,
     /// The calls of earlier runs.
     past_calls: CallsMade,
 }
@@ -121,6 +123,7 @@ impl<R> Leadership<R> {
                 number: self.agents.next_turn(),
                 now_ms: past.now_ms,
                 seed: past.seed,
+                overlaps: past.overlaps,
                 past_calls: past.calls,
             },
             None => self.first_run(message.inherited_calls()),
@@ -143,18 +146,19 @@ impl<R> Leadership<R> {
         }
         self.load.add(agent.agent_type(), turn.request.len());
         let past_calls = calls_of(&turn, send.as_ref());
-        let run = Run { number: self.agents.next_turn(), now_ms: turn.now_ms, seed: turn.seed, past_calls };
+        let RecordedTurn { now_ms, seed, overlaps, .. } = turn;
+        let run = Run { number: self.agents.next_turn(), now_ms, seed, overlaps, past_calls };
         self.start_turn(agent, Message::of_recorded(agent, turn, send), run, Role::Recorded);
     }
 
     /// Returns a run with the current time and a new seed.
     fn first_run(&mut self, past_calls: CallsMade) -> Run {
-        let number = self.agents.next_turn();
-        Run { number, now_ms: self.now.wall_ms(), seed: self.seed_of(number), past_calls }
+        let (number, overlaps) = (self.agents.next_turn(), self.admission.may_overlap());
+        Run { number, now_ms: self.now.wall_ms(), seed: self.seed_of(number), overlaps, past_calls }
     }
 
     fn start_turn(&mut self, agent: &AgentRef, mut message: Message, run: Run, role: Role) {
-        let Run { number, now_ms, seed, past_calls } = run;
+        let Run { number, now_ms, seed, overlaps, past_calls } = run;
         let agent_type = agent.agent_type();
         let limits = self.load.limits_of(agent_type);
         let is_inner = matches!(role, Role::Inner { .. });
@@ -191,6 +195,8 @@ impl<R> Leadership<R> {
             is_send: message.send.is_some(),
             digest: message.digest,
             first_ordinal: suspended.map_or(0, |suspended| suspended.next_ordinal),
+            suspensions: suspended.map_or(0, |suspended| suspended.count),
+            overlaps,
             lacks_version,
             age_from_ms: self.gap.skip(message.calls_since_ms(now_ms)),
             overlay: self.agents.overlay(agent),
@@ -202,6 +208,7 @@ impl<R> Leadership<R> {
             message,
             now_ms,
             seed,
+            overlaps,
             started: self.now.elapsed(),
             is_recorded: role == Role::Recorded,
             lacks_version,
@@ -283,6 +290,8 @@ impl<R> Leadership<R> {
     fn finish(&mut self, agent: &AgentRef, mut turn: RunningTurn, mut end: TurnEnd) {
         let (calls, mut notes, trace) = (end.calls.take(), end.notes.take(), end.trace);
         let (calls, caused) = (calls.as_deref(), self.caused_by(&turn, &end.result));
+        let resets = notes.as_mut().map(|notes| std::mem::take(&mut notes.resets)).unwrap_or_default();
+        let copies = self.copies_for_waiters(agent, turn.message.id, resets, &mut end);
         let decision = self.decide(agent, &turn, end, calls);
         turn.timeline = self.timeline_after(&turn, notes.as_deref_mut(), caused, &decision);
         match decision {
@@ -297,11 +306,12 @@ impl<R> Leadership<R> {
             Decision::Suspend(changes, suspension) => {
                 let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
                 let commit = self.take_over(agent, &turn, changes, turn.message.origin.with_trace(trace));
-                self.entries.begin_group(!cancelled.is_empty());
+                self.entries.begin_group(!cancelled.is_empty() || !copies.is_empty());
                 self.suspend(commit, &turn, *suspension, calls, notes.as_deref());
+                self.keep_results(copies);
                 self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
             }
-            Decision::Commit(changes) => self.commit_turn(agent, &turn, changes, trace),
+            Decision::Commit(changes) => self.commit_turn(agent, &turn, changes, trace, copies),
         }
     }
 
@@ -311,13 +321,17 @@ impl<R> Leadership<R> {
         turn: &RunningTurn,
         changes: Changes,
         trace: Option<TraceContext>,
+        mut copies: Vec<KeepResult>,
     ) {
+        // A turn that has refused or failed has reset nothing.
+        copies.retain(|_| matches!(changes.output.reply, TurnReply::Response(_)));
         let has_messages = !changes.output.sends.is_empty() || !changes.schedules.is_empty();
         let origin = if has_messages { turn.message.origin.with_trace(trace) } else { Origin::EMPTY };
         let (cancelled, is_deletion) = (cancelled_names(&changes.schedules), changes.is_deletion);
         let commit = self.take_over(agent, turn, changes, origin);
-        self.entries.begin_group(!cancelled.is_empty());
+        self.entries.begin_group(!cancelled.is_empty() || !copies.is_empty());
         self.commit(commit, &turn.message, Some(turn));
+        self.keep_results(copies);
         self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
     }
 
@@ -526,7 +540,9 @@ fn is_hopeless(turn: &RunningTurn, failure: &TurnReply, is_reported: bool) -> bo
         TurnReply::Failed { reason, .. } => {
             (is_reported || *reason == Reason::RequestMalformed) && !turn.has_other_version()
         }
-        TurnReply::Response(_) | TurnReply::Refused(_) => false,
+        // The host has ended a handler that is too long.
+        TurnReply::Refused(_) => is_reported,
+        TurnReply::Response(_) => false,
     }
 }
 

@@ -5,14 +5,26 @@
 //! message's next turn.
 
 use super::Leadership;
-use crate::{effect::Effect, entries::Then, input::Ticket};
-use afdg_agent::host::{RowWrite, completed_names};
-use afdg_region_machine::{Op, op::WakeMessages};
+use crate::{
+    effect::Effect,
+    entries::Then,
+    input::{RunFailure, Ticket, TurnEnd},
+};
+use afdg_agent::host::{RowWrite, TurnFailure, completed_names};
+use afdg_region_machine::{
+    Op,
+    op::{KeepResult, WakeMessages},
+};
 use afdg_types::{
     AgentRef, MessageId,
-    limits::ENTRY_BYTES_TARGET,
+    limits::{ENTRY_BYTES_TARGET, RESET_COPIES_BYTES_MAX},
     planted::{Bug, planted},
+    steps::StepResult,
 };
+
+/// Maximum size of the operations that copy the results of one turn's reset promises. Enough for the ids of all suspended
+/// messages of a region, and small enough to share a frame with the largest turn.
+const COPY_OPS_BYTES_MAX: usize = 5 * ENTRY_BYTES_TARGET / 2;
 
 impl<R> Leadership<R> {
     /// Wakes the messages that wait for the named promises in `writes`.
@@ -36,6 +48,41 @@ impl<R> Leadership<R> {
         if !ids.is_empty() {
             self.propose_wake(agent.clone(), ids, None);
         }
+    }
+
+    /// Returns the operations that pass the results of reset promises on to the messages that have waited for them. If
+    /// those are too large, the turn of the message `by` fails instead.
+    pub(super) fn copies_for_waiters(
+        &self,
+        agent: &AgentRef,
+        by: MessageId,
+        resets: Vec<(String, StepResult)>,
+        end: &mut TurnEnd,
+    ) -> Vec<KeepResult> {
+        let copy = |(name, result): (String, StepResult)| {
+            let message_ids: Vec<_> =
+                self.suspensions.unserved(agent, &name).filter(|id| *id != by).collect();
+            (!message_ids.is_empty()).then(|| KeepResult { agent: agent.clone(), message_ids, name, result })
+        };
+        let copies: Vec<_> = resets.into_iter().filter_map(copy).collect();
+        let size = |copy: &KeepResult| copy.result.as_ref().map_or(0, |value| value.len());
+        let written: usize = copies.iter().map(|copy| copy.message_ids.len() * size(copy)).sum();
+        let logged: usize =
+            copies.iter().map(|copy| copy.message_ids.len() * (MessageId::BYTES + 1) + size(copy)).sum();
+        if written > RESET_COPIES_BYTES_MAX || logged > COPY_OPS_BYTES_MAX {
+            let text = format!(
+                "the turn resets promises whose results other handlers have not got yet, and their copies would have \
+                 {written} bytes; reset them later, or let the last handler do it"
+            );
+            end.result = Err(RunFailure::Turn(TurnFailure::TooLarge(text)));
+            return Vec::new();
+        }
+        copies
+    }
+
+    /// Must follow the operation that commits the resets, in its group.
+    pub(super) fn keep_results(&mut self, copies: Vec<KeepResult>) {
+        copies.into_iter().for_each(|copy| self.entries.push(Op::KeepResult(copy), Then::Nothing));
     }
 
     /// Ends the backoff of a failed send, at an operator's request.

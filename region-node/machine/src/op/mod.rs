@@ -21,6 +21,7 @@ mod fire_schedule;
 mod follow_definitions;
 mod forget_ids;
 mod keep_id;
+mod keep_result;
 mod mark_stuck;
 mod publication;
 mod record_step;
@@ -52,6 +53,7 @@ pub use fire_schedule::{FireSchedule, Placed};
 pub use follow_definitions::FollowDefinitions;
 pub use forget_ids::{FORGET_IDS_PER_OP, ForgetIds};
 pub use keep_id::KeepId;
+pub use keep_result::KeepResult;
 pub use mark_stuck::MarkStuck;
 pub(crate) use publication::EventBatches;
 pub use publication::{Appended, Content, Event, KeyedEvent, Publication};
@@ -114,12 +116,15 @@ pub enum Op {
     WakeMessages(WakeMessages),
     RemoveChosenTombstones(RemoveChosenTombstones),
     ReplayRecords(ReplayRecords),
+    KeepResult(KeepResult),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::KeepResult(_) => Feature::Overlap.version(),
+            op if op.overlaps() => Feature::Overlap.version(),
             Self::RemoveChosenTombstones(_) => Feature::ChosenTombstones.version(),
             Self::ReplayRecords(_) => Feature::Replays.version(),
             Self::WakeMessages(_) => Feature::Workflows.version(),
@@ -192,6 +197,7 @@ impl Op {
             Self::FireSchedule(op) => Some(&op.agent),
             Self::CancelSchedule(op) => Some(&op.agent),
             Self::WakeMessages(op) => Some(&op.agent),
+            Self::KeepResult(op) => Some(&op.agent),
             Self::KeepId(_)
             | Self::ForgetIds(_)
             | Self::CollectGarbage(_)
@@ -242,6 +248,23 @@ impl Op {
         if let Self::CommitTurn(turn) = self { Some(turn) } else { None }
     }
 
+    /// See [`RecordedTurn::overlaps`](crate::table::recorded_turns::RecordedTurn::overlaps).
+    pub(crate) fn overlaps(&self) -> bool {
+        match self {
+            Self::RecordTurn(op) => op.turn.overlaps,
+            Self::FailAttempt(op) => op.run.as_ref().is_some_and(|run| run.overlaps),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn overlaps_mut(&mut self) -> Option<&mut bool> {
+        match self {
+            Self::RecordTurn(op) => Some(&mut op.turn.overlaps),
+            Self::FailAttempt(op) => Some(&mut op.run.as_mut()?.overlaps),
+            _ => None,
+        }
+    }
+
     /// Returns the operation's field for the version of an agent type, if it has one.
     pub(crate) fn version(&self) -> Option<&Option<u32>> {
         match self {
@@ -271,6 +294,7 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::WakeMessages(_)
+            | Self::KeepResult(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -305,6 +329,7 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::WakeMessages(_)
+            | Self::KeepResult(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -341,6 +366,7 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::WakeMessages(_)
+            | Self::KeepResult(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -375,6 +401,7 @@ impl Op {
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
             | Self::WakeMessages(_)
+            | Self::KeepResult(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }

@@ -65,6 +65,24 @@ pub fn is_of_subscription(key: &[u8]) -> bool {
     matches!(key.first().copied(), Some(ACCEPTED_OFFSETS | POSITIONS))
 }
 
+/// Returns `true` if the row needs [`Feature::Overlap`](afdg_types::Feature::Overlap).
+pub fn is_overlapping(key: &Bytes, value: &Bytes) -> bool {
+    if !matches!(key.first().copied(), Some(STEPS | RECORDED_TURNS | INBOX | DEAD_LETTERS)) {
+        return false;
+    }
+    let has_journal = |method: &str, request: &[u8]| {
+        Suspended::of(method, request).is_some_and(|suspended| suspended.journal.first() > Some(&1))
+    };
+    match BackupRow::decode(key, value) {
+        Ok(BackupRow::Step { key, .. }) => afdg_types::steps::is_note(&key.name),
+        Ok(BackupRow::RecordedTurn { turn, .. }) => turn.overlaps || has_journal(&turn.method, &turn.request),
+        Ok(BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. }) => {
+            send.begun().overlaps || has_journal(&send.method, &send.request)
+        }
+        _ => false,
+    }
+}
+
 /// Returns `true` if the row contains a wait, a promise with a label, or a timeline.
 pub fn is_of_workflow(key: &Bytes, value: &Bytes) -> bool {
     if !matches!(key.first().copied(), Some(STEPS | RECORDED_TURNS | INBOX | DEAD_LETTERS)) {

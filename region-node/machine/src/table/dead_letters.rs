@@ -34,8 +34,8 @@ pub fn get(rows: &dyn Rows, agent: &AgentRef, number: u64) -> Result<Option<Dead
 }
 
 pub(super) fn decode(value: &[u8]) -> Result<DeadLetter, RowsError> {
-    let (mut letter, origin, version): (DeadLetter, _, _) = decode_with_version("dead letter", value)?;
-    letter.send.complete(origin, version);
+    let (mut letter, origin, begun): (DeadLetter, _, _) = decode_with_version("dead letter", value)?;
+    letter.send.complete(origin, begun);
     Ok(letter)
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn put(
 ) -> Result<(), RowsError> {
     rows.put(
         put_numbered(DEAD_LETTERS, agent, number),
-        encode_with_version(letter, &letter.send.origin, letter.send.version())?,
+        encode_with_version(letter, &letter.send.origin, letter.send.begun())?,
     );
     Ok(())
 }

@@ -4,8 +4,8 @@
 //! A second table finds a send by its message id. Key: `0x22`, the message id. Value: [`Place`].
 
 use super::{
-    ACCEPTED, INBOX, decode_value, decode_with_version, encode_value, encode_with_version, put_numbered,
-    replies::TurnReply, take_numbered,
+    ACCEPTED, Begun, INBOX, decode_value, decode_with_version, encode_value, encode_with_version,
+    put_numbered, replies::TurnReply, take_numbered,
 };
 use crate::CallsMade;
 use afdg_types::{AgentRef, MessageId, Origin, Rows, RowsError, RowsMut};
@@ -49,11 +49,15 @@ impl AcceptedSend {
         self.run.as_ref()?.version
     }
 
+    pub(super) fn begun(&self) -> Begun {
+        Begun { version: self.version(), overlaps: self.run.as_ref().is_some_and(|run| run.overlaps) }
+    }
+
     /// Sets the fields that are encoded separately.
-    pub(super) fn complete(&mut self, origin: Origin, version: Option<u32>) {
+    pub(super) fn complete(&mut self, origin: Origin, Begun { version, overlaps }: Begun) {
         self.origin = origin;
         if let Some(run) = &mut self.run {
-            run.version = version;
+            (run.version, run.overlaps) = (version, overlaps);
         }
     }
 }
@@ -72,6 +76,9 @@ pub struct PastRun {
     /// The version of the agent type that should make the next attempt, or `None` if any may. Encoded separately.
     #[serde(skip)]
     pub version: Option<u32>,
+    /// See [`RecordedTurn::overlaps`](super::recorded_turns::RecordedTurn::overlaps). Encoded separately.
+    #[serde(skip)]
+    pub overlaps: bool,
 }
 
 impl PastRun {
@@ -121,14 +128,14 @@ pub fn find(rows: &dyn Rows, id: MessageId) -> Result<Option<(AgentRef, Accepted
 }
 
 pub(super) fn decode(value: &[u8]) -> Result<AcceptedSend, RowsError> {
-    let (mut send, origin, version): (AcceptedSend, _, _) = decode_with_version("accepted send", value)?;
-    send.complete(origin, version);
+    let (mut send, origin, begun): (AcceptedSend, _, _) = decode_with_version("accepted send", value)?;
+    send.complete(origin, begun);
     Ok(send)
 }
 
 pub(crate) fn put(rows: &mut dyn RowsMut, place: &Place, send: &AcceptedSend) -> Result<(), RowsError> {
     rows.put(Bytes::copy_from_slice(&id_key(send.message_id)), encode_value(place)?);
-    rows.put(place.key(), encode_with_version(send, &send.origin, send.version())?);
+    rows.put(place.key(), encode_with_version(send, &send.origin, send.begun())?);
     Ok(())
 }
 

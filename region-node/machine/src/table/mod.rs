@@ -86,6 +86,9 @@ const VALUE_VERSION_WITH_ORIGIN: u8 = 2;
 const VALUE_VERSION_WITH_TYPE_VERSION: u8 = 3;
 /// First byte of a partition's head that is followed by its [`partitions::Front`].
 const VALUE_VERSION_WITH_FRONT: u8 = 4;
+/// First byte of a value whose turn [overlaps](recorded_turns::RecordedTurn::overlaps). An [`Origin`] and the optional
+/// version of an agent type follow the value.
+const VALUE_VERSION_OVERLAPPING: u8 = 5;
 
 /// Appends the key prefix of an agent: `table, slot (u16 BE), type length (u8), type, key length (u16 BE),
 /// key`. No agent's prefix is the beginning of another agent's prefix.
@@ -172,12 +175,23 @@ fn decode_with_origin<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<(
     value.map_err(|error| RowsError(error.to_string()))
 }
 
+/// The code that has begun a turn, and that should finish it.
+#[derive(Clone, Copy, Default)]
+struct Begun {
+    version: Option<u32>,
+    overlaps: bool,
+}
+
 /// Encodes a message whose turn has begun. Without a version, the bytes are those of [`encode_with_origin`].
 fn encode_with_version<T: Serialize>(
     value: &T,
     origin: &Origin,
-    version: Option<u32>,
+    Begun { version, overlaps }: Begun,
 ) -> Result<Bytes, RowsError> {
+    if overlaps {
+        return encoding::encode(VALUE_VERSION_OVERLAPPING, &(value, origin, version))
+            .map_err(|error| RowsError(error.to_string()));
+    }
     let Some(version) = version else { return encode_with_origin(value, origin) };
     encoding::encode(VALUE_VERSION_WITH_TYPE_VERSION, &(value, origin, version))
         .map_err(|error| RowsError(error.to_string()))
@@ -186,12 +200,16 @@ fn encode_with_version<T: Serialize>(
 fn decode_with_version<T: DeserializeOwned>(
     what: &str,
     bytes: &[u8],
-) -> Result<(T, Origin, Option<u32>), RowsError> {
-    if bytes.first() < Some(&VALUE_VERSION_WITH_TYPE_VERSION) {
-        return decode_with_origin(what, bytes).map(|(value, origin)| (value, origin, None));
-    }
-    let decoded = encoding::decode(VALUE_VERSION_WITH_TYPE_VERSION, format_args!("a stored {what}"), bytes);
-    decoded
-        .map(|(value, origin, version)| (value, origin, Some(version)))
-        .map_err(|error| RowsError(error.to_string()))
+) -> Result<(T, Origin, Begun), RowsError> {
+    let overlaps = bytes.first() == Some(&VALUE_VERSION_OVERLAPPING);
+    let decoded = if bytes.first() < Some(&VALUE_VERSION_WITH_TYPE_VERSION) {
+        return decode_with_origin(what, bytes).map(|(value, origin)| (value, origin, Begun::default()));
+    } else if overlaps {
+        encoding::decode(VALUE_VERSION_OVERLAPPING, format_args!("a stored {what}"), bytes)
+    } else {
+        encoding::decode(VALUE_VERSION_WITH_TYPE_VERSION, format_args!("a stored {what}"), bytes)
+            .map(|(value, origin, version)| (value, origin, Some(version)))
+    };
+    let (value, origin, version) = decoded.map_err(|error| RowsError(error.to_string()))?;
+    Ok((value, origin, Begun { version, overlaps }))
 }

@@ -5,7 +5,9 @@
 //! that agent. With the same time and seed, the turn makes the same calls with the same ids. An agent runs
 //! one turn at a time, so it has at most one row. A stuck turn keeps its row, which then contains the reason.
 
-use super::{RECORDED_TURNS, decode_with_version, encode_with_version, put_agent, take_agent};
+use super::{
+    Begun, RECORDED_TURNS, decode_with_version, encode_value, encode_with_version, put_agent, take_agent,
+};
 use crate::CallsMade;
 use afdg_types::{
     AgentRef, MessageId, Origin, Reason, Rows, RowsError, RowsMut, limits::STUCK_ERROR_BYTES_MAX,
@@ -37,6 +39,10 @@ pub struct RecordedTurn {
     /// The version of the agent type that should finish the turn, or `None` if any may. Encoded separately too.
     #[serde(skip)]
     pub version: Option<u32>,
+    /// The turn has begun with [`Feature::Overlap`](afdg_types::Feature::Overlap). Otherwise, a worker's handler gets its
+    /// results in rounds, and would make its calls in another order if that changed. Encoded separately too.
+    #[serde(skip)]
+    pub overlaps: bool,
 }
 
 /// The reason why a turn is stuck, and the calls that it has made.
@@ -77,16 +83,19 @@ pub fn get(rows: &dyn Rows, agent: &AgentRef) -> Result<Option<RecordedTurn>, Ro
 
 /// Returns `true` if the agent's recorded turn is that of this message.
 pub(crate) fn contains(rows: &dyn Rows, agent: &AgentRef, id: MessageId) -> Result<bool, RowsError> {
-    Ok(get(rows, agent)?.is_some_and(|turn| turn.message_id == id))
+    // The id follows the version byte. Each step asks, so the request, which may be large, is not decoded.
+    let id = encode_value(&id)?;
+    Ok(rows.get(&key(agent))?.is_some_and(|value| value.get(1..id.len()) == id.get(1..)))
 }
 
 fn decode(value: &[u8]) -> Result<RecordedTurn, RowsError> {
-    let (turn, origin, version) = decode_with_version("recorded turn", value)?;
-    Ok(RecordedTurn { origin, version, ..turn })
+    let (turn, origin, Begun { version, overlaps }) = decode_with_version("recorded turn", value)?;
+    Ok(RecordedTurn { origin, version, overlaps, ..turn })
 }
 
 pub(crate) fn put(rows: &mut dyn RowsMut, agent: &AgentRef, turn: &RecordedTurn) -> Result<(), RowsError> {
-    rows.put(key(agent).into(), encode_with_version(turn, &turn.origin, turn.version)?);
+    let begun = Begun { version: turn.version, overlaps: turn.overlaps };
+    rows.put(key(agent).into(), encode_with_version(turn, &turn.origin, begun)?);
     Ok(())
 }
 

@@ -5,7 +5,9 @@
 
 use super::{STEPS, decode_value, encode_value, put_agent, take_agent};
 use afdg_types::{
-    AgentError, AgentRef, MessageId, Rows, RowsError, RowsMut, prefix_end, steps::StepResult, waits::is_wait,
+    AgentError, AgentRef, MessageId, Rows, RowsError, RowsMut, prefix_end,
+    steps::{StepResult, note_step},
+    waits::is_wait,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -124,10 +126,28 @@ pub(crate) fn first(rows: &dyn Rows, limit: usize) -> Result<Steps, RowsError> {
 
 /// Deletes all steps of a message.
 pub(crate) fn delete(rows: &mut dyn RowsMut, agent: &AgentRef, id: MessageId) -> Result<(), RowsError> {
-    for (key, _) in of_message(rows, agent, id)? {
-        rows.delete(key.encode());
+    /// A long message has many rows, and each may be large.
+    const ROWS_AT_ONCE: usize = 64;
+    let prefix = [&prefix(agent)[..], id.as_bytes()].concat();
+    let (end, mut from) = (prefix_end(&prefix), prefix);
+    loop {
+        let found = rows.scan(&from, end.as_deref(), ROWS_AT_ONCE)?;
+        let next = found.get(ROWS_AT_ONCE - 1).map(|(last, _)| [&last[..], &[0]].concat());
+        found.into_iter().for_each(|(key, _)| rows.delete(key));
+        let Some(next) = next else { return Ok(()) };
+        from = next;
     }
-    Ok(())
+}
+
+/// Returns the value of a message's [note](note_step).
+pub fn note(
+    rows: &dyn Rows,
+    agent: &AgentRef,
+    message_id: MessageId,
+    name: &str,
+) -> Result<Option<StepResult>, RowsError> {
+    let step = get(rows, &StepKey { agent: agent.clone(), message_id, name: note_step(name) })?;
+    Ok(step.and_then(|step| if let StepState::Done(value) = step.state { Some(value) } else { None }))
 }
 
 fn scan(rows: &dyn Rows, prefix: &[u8], limit: usize) -> Result<Steps, RowsError> {

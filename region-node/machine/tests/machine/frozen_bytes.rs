@@ -94,6 +94,7 @@ pub fn recorded() -> RecordedTurn {
         stuck: None,
         origin: Origin::EMPTY,
         version: None,
+        overlaps: false,
     }
 }
 

@@ -101,6 +101,7 @@ fn commands() {
         seed: 300,
         calls: CallsMade::unknown(),
         version: None,
+        overlaps: false,
     };
     op_is(fail(Next::TryAgain { due_ms: 1_700_000_000_500 }, Some(Box::new(run))), TRY_AGAIN_AFTER_CALLS);
     let given_up = GivenUp { number: 9, attempts: 16, failure: failed() };

@@ -125,6 +125,7 @@ fn recorded_turn(number: u64, seed: u64) -> RecordedTurn {
         stuck: None,
         origin: Origin::EMPTY,
         version: None,
+        overlaps: false,
     }
 }
 

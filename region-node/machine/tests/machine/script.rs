@@ -134,6 +134,7 @@ fn parse_op(text: &str) -> Op {
                 stuck: None,
                 origin: Origin::EMPTY,
                 version: None,
+                overlaps: false,
             };
             Op::RecordTurn(RecordTurn { agent, turn })
         }
@@ -233,8 +234,14 @@ fn fail(agent: AgentRef, message_id: MessageId, rest: &[&str]) -> Op {
         ["refused", next] => (refused(), next),
         ["called", next] => {
             let calls = called(message_id);
-            run =
-                Some(Box::new(PastRun { parent: message_id, now_ms: 1_000, seed: 7, calls, version: None }));
+            run = Some(Box::new(PastRun {
+                parent: message_id,
+                now_ms: 1_000,
+                seed: 7,
+                calls,
+                version: None,
+                overlaps: false,
+            }));
             (panicked(), next)
         }
         [next] => (panicked(), next),

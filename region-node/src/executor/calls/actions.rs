@@ -2,7 +2,7 @@
 
 use super::{
     Calls, Inner,
-    steps::{RunningStep, STEP_ORDINAL, missing_result},
+    steps::{RunningStep, missing_result},
 };
 use crate::fail_points::{Moment, Step};
 use afdg_agent::host::{TimedAction, TurnFailure};
@@ -83,9 +83,9 @@ impl Calls {
             self.check_steps(rows)?;
         }
         let mut running = Vec::with_capacity(entered.len());
-        for (index, (step, recorded, action)) in entered.into_iter().enumerate() {
+        for (step, recorded, action) in entered {
             step.list();
-            running.push(step.run_timed(STEP_ORDINAL - index as u32, recorded, action));
+            running.push(step.run_timed(recorded, action));
         }
         // If one action fails the turn, the others are still recorded, and need not run again.
         join_all(running).await.into_iter().collect()
@@ -97,13 +97,12 @@ impl RunningStep<'_> {
     pub(super) async fn run(&self, name: &str, work: Work<'_>) -> Result<StepResult, TurnFailure> {
         match self.begin().await? {
             Some(state) => self.repeat(name, state),
-            None => self.perform(STEP_ORDINAL, name, None, work).await,
+            None => self.perform(name, None, work).await,
         }
     }
 
     async fn run_timed(
         self,
-        ordinal: u32,
         recorded: Option<StepState>,
         action: TimedAction<'_>,
     ) -> Result<StepResult, TurnFailure> {
@@ -116,19 +115,18 @@ impl RunningStep<'_> {
             let _timing = timing;
             run.await
         });
-        self.perform(ordinal, name, Some(attempts), work).await
+        self.perform(name, Some(attempts), work).await
     }
 
-    /// Runs the action and records its result. The leader shows it under `ordinal` meanwhile.
+    /// Runs the action and records its result. The leader shows it meanwhile.
     async fn perform(
         &self,
-        ordinal: u32,
         name: &str,
         attempts: Option<Arc<AtomicU32>>,
         work: Work<'_>,
     ) -> Result<StepResult, TurnFailure> {
         let (inner, StepKey { agent, name: step, .. }) = (&self.calls.inner, &self.key);
-        let _shown = self.turn.start_call(ordinal, self.id, agent.clone(), step);
+        let _shown = self.turn.start_call(inner.step_ordinal(), self.id, agent.clone(), step);
         let span = inner.tracer.start(Hop::Call, &inner.origin, agent, step).with_message_id(self.id);
         inner.begin_action_event(name, attempts);
         inner.fail_points.reach(Moment::Before, Step::Action, agent);

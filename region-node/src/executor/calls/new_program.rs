@@ -25,7 +25,7 @@ impl Calls {
             )
         };
         // A turn is recorded only when it makes a call or has a step.
-        if listed.is_empty() {
+        if listed.is_empty() && !inner.runs().may_lack_calls {
             return self.stop(self.omission("call another agent or run an action"));
         }
         let _in_progress = inner.start_waiting();

@@ -18,6 +18,17 @@ pub(super) struct Notes {
     notes: Option<Box<TurnNotes>>,
     /// The actions in progress that count their own attempts.
     attempts: Vec<(String, Arc<AtomicU32>)>,
+    /// The overlapping waits that hold the agent just now. Each gets its own event when it ends.
+    holding: Option<Box<Event>>,
+}
+
+/// Shows overlapping waits until it is dropped.
+pub(super) struct Holding<'a>(&'a Inner);
+
+impl Drop for Holding<'_> {
+    fn drop(&mut self) {
+        self.0.runs().notes.holding = None;
+    }
 }
 
 impl Notes {
@@ -49,6 +60,7 @@ impl Calls {
             }
             timeline.append(notes.events.clone());
         }
+        runs.notes.holding.iter().for_each(|event| timeline.push((**event).clone()));
         timeline
     }
 
@@ -81,6 +93,11 @@ impl Inner {
             let notes: &mut TurnNotes = runs.notes.notes.get_or_insert_default();
             change(notes);
         }
+    }
+
+    pub(super) fn show_holding(&self, event: Event) -> Holding<'_> {
+        self.runs().notes.holding = Some(Box::new(event));
+        Holding(self)
     }
 
     /// Returns an event that begins now.

@@ -2,7 +2,7 @@
 
 use super::{
     Calls, Inner,
-    steps::{RunningStep, STEP_ORDINAL, missing_result, result_of},
+    steps::{RunningStep, missing_result, result_of},
 };
 use afdg_agent::host::{PromiseWait, TurnFailure};
 use afdg_region_machine::table::steps::StepState;
@@ -70,7 +70,8 @@ impl RunningStep<'_> {
         let (inner, agent) = (&self.calls.inner, &self.key.agent);
         let promise = PromiseId { agent: agent.clone(), message_id: inner.message_id, number: wait.promise };
         let _in_progress = inner.start_waiting();
-        let _shown = self.turn.start_call(STEP_ORDINAL, self.id, agent.clone(), &promise_step(promise));
+        let _shown =
+            self.turn.start_call(inner.step_ordinal(), self.id, agent.clone(), &promise_step(promise));
         let event = inner.event(EventKind::Wait, unlabelled(wait.promise));
         let until_ms = self.state()?.until_ms().unwrap_or(event.started_ms + wait.timeout_ms);
         let started_ms = until_ms.saturating_sub(wait.timeout_ms);

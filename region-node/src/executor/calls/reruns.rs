@@ -55,6 +55,7 @@ impl Runs {
         self.known = self.made.calls().len();
         self.repeated.clear();
         self.steps.clear();
+        self.has_caught_up = false;
         self.notes = Default::default();
         self.last_ordinal = None;
         self.waited = Some(Instant::now() + pause);

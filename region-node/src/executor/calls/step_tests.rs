@@ -55,6 +55,7 @@ impl Region {
             stuck: None,
             origin: Origin::EMPTY,
             version: None,
+            overlaps: false,
         };
         let region = Arc::<Self>::default();
         region.apply(Op::RecordTurn(RecordTurn { agent: agent("a"), turn }));

@@ -16,13 +16,11 @@ use afdg_region_machine::{
 };
 use afdg_types::{
     Feature, MessageId, RequestDigest, Rows, RowsError,
-    steps::{StepResult, action_step, promise_step},
+    steps::{StepResult, action_step, is_note, promise_step},
 };
 use bytes::Bytes;
 use std::time::Duration;
 
-/// The ordinal under which the leader shows a step in progress. Parallel actions count down from it, so no call has theirs.
-pub(super) const STEP_ORDINAL: u32 = u32::MAX;
 /// Time for the routes to catch up with a cluster that has just been created or upgraded.
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -74,13 +72,16 @@ impl Calls {
     /// would take effect twice.
     pub fn check_steps(&self, rows: &dyn Rows) -> Result<(), TurnFailure> {
         let inner = &self.inner;
-        let has_run_before = inner.is_recorded || inner.runs().known > 0;
-        let Some(turn) = inner.turn.as_ref().filter(|_| has_run_before) else { return Ok(()) };
+        let Some(turn) = inner.turn.as_ref().filter(|_| self.is_repeating()) else { return Ok(()) };
         let recorded = steps::of_message(rows, &turn.agent, inner.message_id).map_err(storage)?;
-        let omitted = recorded
-            .iter()
-            .find(|(key, step)| step.course == inner.course() && !inner.runs().steps.contains(&key.name));
-        let Some((key, _)) = omitted else { return Ok(()) };
+        let is_omitted = |(key, step): &&(StepKey, StoredStep)| {
+            step.course == inner.course() && !is_note(&key.name) && !inner.runs().steps.contains(&key.name)
+        };
+        let Some((key, _)) = recorded.iter().find(is_omitted) else {
+            // Reading all steps before each further one would cost time that grows with their square.
+            inner.runs().has_caught_up = true;
+            return Ok(());
+        };
         Err(TurnFailure::Step(self.omission(&format!("reach '{}'", key.name)).message))
     }
 }
@@ -101,6 +102,13 @@ impl Inner {
             _ => "waits, typed promises and actions with a time limit",
         };
         Err(TurnFailure::Step(format!("{what} need a newer format version; run 'afdg cluster upgrade'")))
+    }
+
+    /// Returns a new ordinal under which the leader shows a step in progress. They count down, so no call has one of them.
+    pub(super) fn step_ordinal(&self) -> u32 {
+        let mut runs = self.runs();
+        runs.shown_steps += 1;
+        u32::MAX - (runs.shown_steps - 1)
     }
 
     /// See [`StoredStep::course`]. A refusal changes the parent, and a suspension changes the seed.

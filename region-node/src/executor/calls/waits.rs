@@ -5,7 +5,7 @@
 use super::{
     Calls,
     promises::unlabelled,
-    steps::{RunningStep, STEP_ORDINAL, result_of, storage},
+    steps::{RunningStep, result_of, storage},
 };
 use afdg_agent::{
     host::{AwaitedPromise, FirstWait, TurnFailure, WaitState},
@@ -43,14 +43,15 @@ impl RunningStep<'_> {
     /// Returns once the wait has ended.
     async fn hold(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
         let inner = &self.calls.inner;
-        let event = inner.event(EventKind::Wait, name_of_wait(wait));
+        let event = inner.event(EventKind::Wait, name_of_waits(&[wait]));
         let mut state = self.begin_wait(wait).await?;
         // An earlier run may have begun the wait.
         let until_ms = state.until_ms();
         let started_ms =
             until_ms.map_or(event.started_ms, |until_ms| until_ms.saturating_sub(wait.timeout_ms));
         inner.note(|notes| notes.events.push(Event { started_ms, until_ms, ..event }));
-        let _shown = self.turn.start_call(STEP_ORDINAL, self.id, self.key.agent.clone(), &self.key.name);
+        let _shown =
+            self.turn.start_call(inner.step_ordinal(), self.id, self.key.agent.clone(), &self.key.name);
         while let Some(until_ms) = state.until_ms() {
             match self.find_end(wait, until_ms)? {
                 Some(ended) => state = self.record(ended).await?,
@@ -64,8 +65,12 @@ impl RunningStep<'_> {
         Ok(state)
     }
 
-    /// Begins the wait, or checks it in a later turn. Notes what a suspension would be for.
-    async fn release(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
+    /// Begins the wait, or checks it. Returns its state, its deadline unless it had ended before, and whether an earlier
+    /// turn or attempt has begun it.
+    pub(super) async fn check_once(
+        &self,
+        wait: &FirstWait,
+    ) -> Result<(WaitState, Option<u64>, bool), TurnFailure> {
         let inner = &self.calls.inner;
         // Each turn of a message has its own course.
         let earlier = steps::get(self.rows, &self.key).map_err(storage)?.filter(|step| {
@@ -86,8 +91,15 @@ impl RunningStep<'_> {
         {
             state = self.record(ended).await?;
         }
-        let state = wait_state(wait, self.end(state))?;
-        let (event, end) = (inner.event(EventKind::Wait, name_of_wait(wait)), self.end_of_wait(wait, &state));
+        Ok((wait_state(wait, self.end(state))?, until_ms, is_resumed))
+    }
+
+    /// Begins the wait, or checks it in a later turn. Notes what a suspension would be for.
+    async fn release(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
+        let inner = &self.calls.inner;
+        let (state, until_ms, is_resumed) = self.check_once(wait).await?;
+        let (event, end) =
+            (inner.event(EventKind::Wait, name_of_waits(&[wait])), self.end_of_wait(wait, &state));
         inner.note(|notes| {
             if matches!(state, WaitState::Refused(_)) {
                 return notes.events.push(Event { end, ..event });
@@ -95,7 +107,7 @@ impl RunningStep<'_> {
             if is_resumed {
                 notes.wait_end = end;
             }
-            notes.awaiting = Some(awaiting(wait, until_ms.unwrap_or(event.started_ms)));
+            notes.awaiting = Some(awaiting(wait.number, &[wait], until_ms.unwrap_or(event.started_ms)));
             notes.wait_name = event.name;
         });
         Ok(state)
@@ -136,7 +148,7 @@ impl RunningStep<'_> {
     }
 
     /// Returns the end of the wait's event, or `None` while the wait is open.
-    fn end_of_wait(&self, wait: &FirstWait, state: &WaitState) -> Option<EventEnd> {
+    pub(super) fn end_of_wait(&self, wait: &FirstWait, state: &WaitState) -> Option<EventEnd> {
         let inner = &self.calls.inner;
         Some(match state {
             WaitState::Open => return None,
@@ -191,9 +203,10 @@ fn wait_state(wait: &FirstWait, result: Option<StepResult>) -> Result<WaitState,
     }
 }
 
-fn awaiting(wait: &FirstWait, until_ms: u64) -> Awaiting {
-    let mut awaiting = Awaiting { number: wait.number, promises: Vec::new(), names: Vec::new(), until_ms };
-    for promise in &wait.promises {
+/// `number` and `until_ms` are those of the wait that ends first.
+pub(super) fn awaiting(number: u16, waits: &[&FirstWait], until_ms: u64) -> Awaiting {
+    let mut awaiting = Awaiting { number, promises: Vec::new(), names: Vec::new(), until_ms };
+    for promise in waits.iter().flat_map(|wait| &wait.promises) {
         match promise {
             AwaitedPromise::Own { number, .. } => awaiting.promises.push(*number),
             AwaitedPromise::Named { name, .. } => awaiting.names.push(name.clone()),
@@ -202,9 +215,9 @@ fn awaiting(wait: &FirstWait, until_ms: u64) -> Awaiting {
     awaiting
 }
 
-fn name_of_wait(wait: &FirstWait) -> String {
+pub(super) fn name_of_waits(waits: &[&FirstWait]) -> String {
     let (mut names, mut bytes) = (Vec::new(), 0);
-    for promise in &wait.promises {
+    for promise in waits.iter().flat_map(|wait| &wait.promises) {
         if bytes >= NAME_BYTES_TARGET {
             names.push("…".to_owned());
             break;

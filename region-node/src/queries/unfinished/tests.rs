@@ -74,6 +74,7 @@ impl Region {
             stuck: None,
             origin,
             version: None,
+            overlaps: false,
         };
         self.apply(Op::RecordTurn(RecordTurn { agent: agent("t.T/a"), turn }));
     }

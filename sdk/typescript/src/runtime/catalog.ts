@@ -51,7 +51,7 @@ export class Catalog {
 
   hello(): Message {
     const hello = { protocol: PROTOCOL, sdk: SDK, messages: this.messages.shapes, types: this.types };
-    return ["hello", { ...hello, has_stop_hooks: this.hooks.hasStopHooks }];
+    return ["hello", { ...hello, has_stop_hooks: this.hooks.hasStopHooks, overlaps: true }];
   }
 
   idOf(method: Method): number {

@@ -1,6 +1,6 @@
-// The two kinds of promises: those of a message have JSON as their value, and named ones have an item.
+// The sources of waits: the promises of a message have JSON as their value, and named ones and signals have an item.
 
-import { keyOf, type NamedPromise } from "../declarations.js";
+import { keyOf, type NamedPromise, type Signal } from "../declarations.js";
 import { Refused } from "../errors.js";
 import type { OpenPromise } from "../operations.js";
 import { describe, problemOf } from "../schema/conversion.js";
@@ -8,6 +8,8 @@ import { fromJson } from "../schema/json.js";
 import { read } from "../schema/read.js";
 import type { Type } from "../schema/type.js";
 import { unpack } from "./msgpack.js";
+
+export type Awaitable = OpenPromise | NamedPromise | Signal;
 
 /** What `ctx.promise` really returns. */
 interface Opened extends OpenPromise {
@@ -23,11 +25,12 @@ export function handleOf(promise: OpenPromise): number {
 }
 
 /** Returns the handle or the name by which a wait refers to a promise. */
-export function sourceOf(promise: OpenPromise | NamedPromise): number | string {
-  return isNamed(promise) ? keyOf(promise, "namedPromise") : handleOf(promise);
+export function sourceOf(promise: Awaitable): number | string | [signal: string] {
+  if (!isNamed(promise)) return handleOf(promise);
+  return promise.kind === "signal" ? [keyOf(promise, "signal")] : keyOf(promise, "namedPromise");
 }
 
-export function decodePromised(promise: OpenPromise | NamedPromise, value: Uint8Array): unknown {
+export function decodePromised(promise: Awaitable, value: Uint8Array): unknown {
   try {
     if (isNamed(promise)) return read(promise.type, unpack(value), "item");
     return fromJson((promise as Opened).type, Buffer.from(value).toString(), "json");
@@ -44,6 +47,7 @@ export function decodePromised(promise: OpenPromise | NamedPromise, value: Uint8
   }
 }
 
-function isNamed(promise: OpenPromise | NamedPromise): promise is NamedPromise {
-  return (promise as NamedPromise | undefined)?.kind === "namedPromise";
+function isNamed(promise: Awaitable): promise is NamedPromise | Signal {
+  const kind = (promise as NamedPromise | Signal | undefined)?.kind;
+  return kind === "namedPromise" || kind === "signal";
 }

@@ -12,6 +12,7 @@ import { Actions } from "./actions.js";
 import type { Catalog, Hosted } from "./catalog.js";
 import type { Message } from "./link.js";
 import { unpack } from "./msgpack.js";
+import { mayOverlap, Overlap, type Question } from "./overlap.js";
 import { encodeMessage, fromWire, outcomeOf, type Result } from "./payloads.js";
 import { framesOf, summaryOf } from "./trace.js";
 
@@ -49,16 +50,8 @@ export type Start = [
   values: (Uint8Array | null | false)[],
   origin: Origin | null,
   cursor: string | null,
+  overlaps?: boolean,
 ];
-
-interface Question {
-  readonly operation: Message;
-  /** The result, if the worker knows it without the node. */
-  readonly known: Result | undefined;
-  readonly decode: (value: never) => unknown;
-  readonly resolve: (value: never) => void;
-  readonly reject: (error: unknown) => void;
-}
 
 const RUN_ADVICE = 'put timers and I/O into an action: await ctx.run("name", () => fetch(..))';
 
@@ -76,8 +69,9 @@ export class Run implements Observer {
   private questions: Question[] = [];
   /** The questions of the round that is being answered. */
   private asked: Question[] = [];
-  /** Waits that are held back until a round has no other questions. */
+  /** Without overlap, waits are held back until a round has no other questions. */
   private readonly waits: Question[] = [];
+  private startedOverlap: Overlap | undefined;
   private outcome: unknown[] | undefined;
   private failure: { thrown: unknown } | undefined;
   private unhandled: Map<Promise<unknown>, unknown> | undefined;
@@ -105,6 +99,12 @@ export class Run implements Observer {
   get actions(): Actions {
     this.startedActions ??= new Actions(this);
     return this.startedActions;
+  }
+
+  /** Absent if the node answers each round as a whole. */
+  private get overlap(): Overlap | undefined {
+    if (this.start[11]) this.startedOverlap ??= new Overlap();
+    return this.startedOverlap;
   }
 
   /** Calls the handler. */
@@ -142,6 +142,7 @@ export class Run implements Observer {
 
   /** Adds a question that may release the agent. */
   wait<T>(operation: Message, decode: (value: never) => unknown): Promise<T> {
+    if (this.overlap) return this.ask(operation, decode);
     this.checkTurn();
     return new Promise((resolve, reject) => {
       this.waits.push({ operation, known: undefined, decode, resolve, reject });
@@ -182,44 +183,55 @@ export class Run implements Observer {
     return z ^ (z >> 31n);
   }
 
-  /** Answers the round's questions in their order. */
-  deliver(results: Result[], clock?: [nowMs: number, seed: Buffer] | null): void {
+  /** Answers the round's questions in their order, and then those of earlier rounds that have `ended`. */
+  deliver(results: Result[], clock?: [nowMs: number, seed: Buffer] | null, ended?: [number, Result][]): void {
+    if (this.isOver) return;
     if (clock) [this.nowMs, this.seed] = clock;
     let next = 0;
-    for (const { known, decode, resolve, reject } of this.isOver ? [] : this.asked) {
-      try {
-        const [isOk, value] = known ?? (results[next++] as Result);
-        if (isOk) resolve(decode(value as never) as never);
-        else reject(fromWire(value));
-      } catch (error) {
-        reject(error);
-      }
-    }
+    for (const question of this.asked) answer(question, question.known ?? (results[next++] as Result));
     this.asked = [];
+    if (ended) this.startedOverlap?.receive(ended);
+    if (!this.failure) this.startedOverlap?.deliver(answer);
   }
 
   /** Ends the round or the run. Called when the microtask queue is empty. */
   settle(): void {
     if (this.isOver) return;
-    // `Promise.all` rejects with the first refusal of its branches, and the others go on.
-    if (
-      (this.outcome && !this.hasRefusal) ||
-      this.failure ||
-      this.questions.length + this.waits.length === 0
-    ) {
+    if (!this.failure && this.startedOverlap?.isReady) {
+      this.host.resume(this);
+      return;
+    }
+    if (!this.mustGoOn()) {
       this.end();
       return;
     }
+    if (this.failure) this.discardQuestions();
     const wait = this.questions.length === 0 ? this.waits.shift() : undefined;
     if (wait) this.operations.push(wait.operation);
-    this.asked = wait ? [wait] : this.questions;
+    this.asked = wait ? [wait] : this.questions.filter((question) => !this.beginsToOverlap(question));
     this.questions = [];
-    if (this.asked.every(({ known }) => known)) {
+    if (this.asked.length > 0 && this.asked.every(({ known }) => known)) {
       this.host.resume(this);
     } else {
       this.host.send(["round", this.number, this.operations]);
       this.operations = [];
     }
+  }
+
+  onRace(): void {
+    const { overlap } = this;
+    if (overlap) overlap.hasRaced = true;
+  }
+
+  onAll(gathered: Promise<unknown>): Promise<unknown> | undefined {
+    const { overlap } = this;
+    if (!overlap) return undefined;
+    return new Promise((resolve, reject) => {
+      gathered.then(resolve, (error) => {
+        if (this.host.current === this) overlap.hold(() => reject(error));
+        else reject(error);
+      });
+    });
   }
 
   /** Fails the turn, even if the handler catches the error. Returns that error. */
@@ -273,7 +285,44 @@ export class Run implements Observer {
     throw this.fail(thrown);
   }
 
+  /** Returns `true` if the run needs another round. */
+  private mustGoOn(): boolean {
+    const overlap = this.startedOverlap;
+    if (!this.outcome && !this.failure) return this.openQuestion() !== undefined;
+    if (overlap?.hasRaced) return false;
+    if (overlap?.hasJobs) {
+      overlap.hasLingered = true;
+      return true;
+    }
+    // `Promise.all` rejects with the first refusal of its branches, and the others go on.
+    const mayGoOn = this.hasRefusal || overlap?.hasLingered === true;
+    return !this.failure && mayGoOn && this.openQuestion() !== undefined;
+  }
+
+  private openQuestion(): Question | undefined {
+    return this.questions[0] ?? this.waits[0] ?? this.startedOverlap?.open.values().next().value;
+  }
+
+  private beginsToOverlap(question: Question): boolean {
+    const overlap = mayOverlap(question.operation) ? this.overlap : undefined;
+    overlap?.begin(question);
+    return overlap !== undefined;
+  }
+
+  /** Forgets the questions that the handler has asked since the last round. */
+  private discardQuestions(): void {
+    const discarded = new Set(this.questions.map(({ operation }) => operation));
+    this.operations = this.operations.filter((operation) => !discarded.has(operation));
+    this.questions = [];
+  }
+
   private end(): void {
+    if (this.startedOverlap?.hasRaced) {
+      // The node cancels what is left.
+      this.discardQuestions();
+      this.operations = this.operations.filter((operation) => !mayOverlap(operation));
+      this.startedOverlap.open.clear();
+    }
     const failure = this.failure ?? this.mistake();
     if (!failure) {
       for (const [call, origin] of this.created.filter(([call]) => isUnused(call))) {
@@ -296,7 +345,7 @@ export class Run implements Observer {
 
   /** Returns the error of a handler that has not thrown, but can't end well. */
   private mistake(): { thrown: unknown } | undefined {
-    const open = this.questions[0] ?? this.waits[0];
+    const open = this.openQuestion();
     if (this.outcome && !open && !this.unhandled?.size) return undefined;
     const name = nameOf(this.method);
     for (const cause of this.unhandled?.values() ?? []) {
@@ -306,7 +355,7 @@ export class Run implements Observer {
     }
     const text = open
       ? `${name} has returned while its operation '${open.operation[0]}' was still open; await each operation, ` +
-        "use ctx.send for a message without a response, and timeoutMs or ctx.waitForFirst instead of Promise.race"
+        "pass it to Promise.race, or use ctx.send for a message without a response"
       : `${name} awaits something other than its context; use ctx.sleep for a pause, and ${RUN_ADVICE}`;
     return { thrown: new Error(text) };
   }
@@ -340,6 +389,15 @@ export class Run implements Observer {
     }
     const messages = updates.messages.map(([cursor, message]) => [cursor, this.response(message)]);
     return ["updates", messages, updates.isEnd && !updates.hasMore];
+  }
+}
+
+function answer({ decode, resolve, reject }: Question, [isOk, value]: Result): void {
+  try {
+    if (isOk) resolve(decode(value as never) as never);
+    else reject(fromWire(value));
+  } catch (error) {
+    reject(error);
   }
 }
 

@@ -11,6 +11,7 @@ import { Mismatch } from "../schema/conversion.js";
 import { fromJson } from "../schema/json.js";
 import { read } from "../schema/read.js";
 import type { Catalog } from "./catalog.js";
+import { watchCombinators } from "./combinators.js";
 import type { Link, Message } from "./link.js";
 import { unpack } from "./msgpack.js";
 import type { Result } from "./payloads.js";
@@ -41,7 +42,9 @@ export class Runner implements Host {
     readonly catalog: Catalog,
     private readonly link: Link,
     private readonly onException?: (thrown: unknown) => void,
-  ) {}
+  ) {
+    watchCombinators();
+  }
 
   get current(): Run | undefined {
     return this.running;
@@ -142,7 +145,7 @@ export class Runner implements Host {
         break;
       case "results":
         this.current = this.runs.get(number);
-        this.current?.deliver(step[2] as Result[], step[3] as [number, Buffer] | null);
+        this.current?.deliver(step[2] as Result[], step[3] as [number, Buffer] | null, step[4] as [number, Result][]);
         break;
       case "execute":
         void this.runs

@@ -161,6 +161,10 @@ impl Region {
                 let ids: Vec<_> = op.message_ids.iter().map(|id| self.name(*id)).collect();
                 format!("wake {} {}", op.agent.key(), ids.join(" "))
             }
+            Op::KeepResult(op) => {
+                let ids: Vec<_> = op.message_ids.iter().map(|id| self.name(*id)).collect();
+                format!("keep {} for {}", op.name, ids.join(" "))
+            }
             Op::ReleaseVersion(_) => "release version".to_owned(),
             Op::CompactRecords(op) => format!("compact {:?}", op.offsets),
             Op::TrimPartition(op) => {

@@ -1,0 +1,134 @@
+"""Waits, actions and calls overlap, signals arrive and workflows run long: in three languages, under faults."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from support.waiting import SECONDS_MAX
+from workers.client import CallError, in_parallel
+from workers.flows import Agent, Flows
+from workers.grid import check_nothing_is_left
+
+WORKERS = ["python", "typescript"]
+STEPS_MAX = 25_000
+
+
+@pytest.fixture
+def flows(afdg: Path, scratch: Path) -> Iterator[Flows]:
+    with Flows(afdg, scratch / "project").running() as running:
+        yield running
+        check_nothing_is_left(running.grid)
+
+
+def sleeps_end_at_their_own_times(agent: Agent) -> None:
+    assert agent.run("sleeps", 300) == "1 2 3"
+    assert agent.run("first", 50) == "timer"
+
+
+def a_free_slot_starts_the_next_action(agent: Agent) -> None:
+    result = agent.start("slots")
+    agent.until_asked("a", "b")
+    assert not agent.keys("c")
+    agent.allow("b", "c")
+    agent.until_asked("d")
+    agent.allow("a", "d")
+    assert result.result(SECONDS_MAX) in ["b c a d", "b c d a"]
+
+
+def a_timer_beats_what_does_not_end(agent: Agent) -> None:
+    assert [agent.run(flow, 200) for flow in ["action-or-timer", "call-or-timer"]] == ["timer", "timer"]
+    agent.allow("action", "call")
+    assert [agent.run(flow, 600_000) for flow in ["action-or-timer", "call-or-timer"]] == ["action", "call"]
+
+
+def an_error_waits_for_the_other_branches(agent: Agent) -> None:
+    result = agent.start("undo")
+    agent.until_noted("refused")
+    agent.allow("call")
+    assert result.result(SECONDS_MAX) == "call undone"
+
+
+def an_action_that_nobody_awaits_still_ends(agent: Agent) -> None:
+    result = agent.start("forget")
+    agent.until_noted("awaited")
+    agent.until_asked("forgotten")
+    assert not result.done()
+    agent.allow("forgotten")
+    assert result.result(SECONDS_MAX) == "False"
+
+
+def all_waiters_get_a_completion_although_each_resets_it(agent: Agent) -> None:
+    waiters = [agent.start("wait") for _ in range(5)]
+    agent.until_waiting(len(waiters))
+    agent.run("complete", 7)
+    assert [waiter.result(SECONDS_MAX) for waiter in waiters] == ["7"] * len(waiters)
+
+
+def ten_signals_at_once_are_ten(agent: Agent) -> None:
+    receivers = [agent.start("receive", 5) for _ in range(2)]
+    in_parallel(lambda number: agent.run("send", number), range(10))
+    received = [number for receiver in receivers for number in receiver.result(SECONDS_MAX).split()]
+    assert sorted(map(int, received)) == list(range(10))
+
+
+def too_many_steps_end_the_message_and_free_the_agent(agent: Agent) -> None:
+    agent.allow("first")
+    with pytest.raises(CallError, match="WORKFLOW_TOO_LONG.*send a message to its own agent"):
+        agent.run("too-many", STEPS_MAX)
+    assert agent.run("loop", 3) == "3"
+
+
+def test_workflows_behave_alike_in_all_languages(flows: Flows, subtests: pytest.Subtests) -> None:
+    for case, agents in [
+        (sleeps_end_at_their_own_times, flows.agents()),
+        (a_free_slot_starts_the_next_action, flows.agents()),
+        (a_timer_beats_what_does_not_end, flows.agents()),
+        (an_error_waits_for_the_other_branches, flows.agents(languages=WORKERS)),
+        (an_action_that_nobody_awaits_still_ends, flows.agents(languages=WORKERS)),
+        (all_waiters_get_a_completion_although_each_resets_it, flows.agents(["Releasing"])),
+        (ten_signals_at_once_are_ten, flows.agents(["Releasing"])),
+        (too_many_steps_end_the_message_and_free_the_agent, flows.agents(["Holding"])),
+    ]:
+        for agent, running in [(agent, flows.pool.submit(case, agent)) for agent in agents]:
+            with subtests.test(case.__name__, agent=agent.name):
+                running.result()
+
+
+@pytest.mark.parametrize("fault", [Flows.kill_leader, Flows.kill_workers])
+def test_the_order_of_results_survives_a_fault_after_each(flows: Flows, fault) -> None:
+    agents, ended = flows.agents(), []
+    results = [agent.start("order") for agent in agents]
+    for agent in agents:
+        agent.until_asked("a", "b", "call")
+    for name in ["b", "promise", "call", "a"]:
+        # A turn that loses three workers in a row rightly fails.
+        if fault is Flows.kill_leader or name == "promise":
+            fault(flows)
+        ended.append(name)
+        for agent in agents:
+            agent.complete_promise('"promise"') if name == "promise" else agent.allow(name)
+        for agent in agents:
+            agent.until_noted(" ".join(ended))
+    assert [result.result(SECONDS_MAX) for result in results] == [" ".join(ended)] * len(agents)
+    for agent in agents:
+        assert len(set(agent.keys("a"))) == 1 and agent.notes() == " ".join(ended)
+
+
+def test_loops_polls_and_signals_survive_faults_on_their_way(flows: Flows) -> None:
+    rounds, stops = 300, ["round-100", "round-200", "round-300"]
+    loops, polls, receivers = flows.agents(["Holding"]), flows.agents(["Releasing"]), flows.agents(["Releasing"])
+    sums = [agent.start("loop", rounds) for agent in loops] + [agent.start("poll", rounds) for agent in polls]
+    received = [agent.start("receive", 4 * len(stops)) for agent in receivers]
+    for index, fault in enumerate([flows.kill_workers, flows.kill_leader, flows.kill_leader]):
+        for agent in loops + polls:
+            agent.until_asked(stops[index])
+        for number in range(4 * index, 4 * index + 4):
+            in_parallel(lambda agent, number=number: agent.run("send", number), receivers)
+        fault()
+        for agent in loops + polls:
+            agent.allow(stops[index])
+    assert {result.result(SECONDS_MAX) for result in sums} == {str(sum(range(rounds)))}
+    assert {result.result(SECONDS_MAX) for result in received} == {" ".join(map(str, range(4 * len(stops))))}
+    for agent in loops + polls:
+        assert len(agent.keys(stops[0])) <= 2, "a recorded action has run again"
