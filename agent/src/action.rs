@@ -240,7 +240,9 @@ impl EncodedAction<'_> {
                 return Ok(Err(truncated(error)));
             }
             let paused = Instant::now();
+            view.workflows().inspect(|workflows| workflows.report_retry(&self.name, number, &error, pause));
             view.pause_action(pause).await;
+            view.workflows().inspect(|workflows| workflows.report_attempt(&self.name));
             // A pause counts in full even if a test's view has skipped it.
             left = left.saturating_sub(paused.elapsed().max(pause));
         }

@@ -8,10 +8,10 @@ mod promise_names;
 mod steps;
 mod workflow_view;
 
-#[doc(hidden)] // For region nodes.
-pub use crate::journal::whole_journal;
 use crate::{context::Context, row::Row};
 pub use crate::{import::import_agent, journal::original_request, keyed_record::KeyedRecord};
+#[doc(hidden)] // For region nodes.
+pub use crate::{journal::whole_journal, replay::replay};
 use afdg_types::{
     AgentError, AgentRef, Backoff, CallError, GridError, MessageId, Missed, Origin, Reason, TypeLimit,
     TypeLimits, When, limits, steps::StepResult,

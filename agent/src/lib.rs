@@ -74,6 +74,7 @@ mod promise;
 #[doc(hidden)] // For region nodes.
 pub mod read_set;
 mod releasing;
+mod replay;
 #[doc(hidden)] // For region nodes.
 pub mod row;
 mod schedule;

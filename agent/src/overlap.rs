@@ -179,6 +179,20 @@ impl Overlap {
         waits.filter(move |(handle, _)| self.open.contains(handle) && !ended.contains(handle))
     }
 
+    /// Returns how many older waits there are for the same signal, by the handle of a wait and the index of its source.
+    pub fn places_in_queues(&self) -> BTreeMap<(u32, usize), u64> {
+        let (mut places, mut lengths) = (BTreeMap::new(), BTreeMap::<&str, u64>::new());
+        for (handle, wait) in &self.waits {
+            for (index, source) in wait.sources.iter().enumerate() {
+                let Source::Signal(name) = source else { continue };
+                let length = lengths.entry(name).or_default();
+                places.insert((*handle, index), *length);
+                *length += 1;
+            }
+        }
+        places
+    }
+
     /// Takes the results of checks. Among the waits that have ended, results precede timeouts, and those are in the order
     /// of their deadlines.
     pub fn set_checked(&mut self, mut checked: Vec<(u32, CheckedWait)>) {

@@ -58,10 +58,14 @@ use crate::{
     inspect, list,
     native::{AgentType, NativeHost},
     read_set::{ReadSet, entity_of},
+    replay::replay,
     row::EntityKey,
     store::Store,
 };
-use afdg_types::{AgentRef, GridError, MessageId, Origin, Reason, limits::CALL_CHAIN_AGENTS_MAX};
+use afdg_types::{
+    AgentRef, GridError, MessageId, Origin, Reason, limits::CALL_CHAIN_AGENTS_MAX,
+    saved_workflow::SavedWorkflow,
+};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
@@ -221,6 +225,19 @@ impl TestGrid {
     pub async fn deliver_due(&self) {
         let _one_message = self.one_message.lock().await;
         self.deliver().await;
+    }
+
+    /// Checks that the newest code could continue a waiting message. `saved` is the output of `afdg message save`.
+    ///
+    /// The handler runs up to its wait, and gets the recorded data and results. Only actions that are not recorded run.
+    ///
+    /// # Errors
+    ///
+    /// `REQUEST_MALFORMED` if the text is no saved message. `INTERNAL` with the reason if the handler departs from it.
+    pub async fn replay(&self, saved: &str) -> Result<(), GridError> {
+        let saved = SavedWorkflow::from_text(saved).map_err(|error| GridError::malformed("saved", error))?;
+        let _one_message = self.one_message.lock().await;
+        replay(&*self.host, saved, None).await.map_err(|why| GridError::new(Reason::Internal, why))
     }
 
     /// Returns the number of sends that are not yet due. Named sends are among the [schedules](TestGrid::schedules).

@@ -13,6 +13,7 @@ mod long;
 mod outside;
 mod publish;
 mod reports;
+mod review;
 mod sends;
 mod signals;
 mod streams;

@@ -156,18 +156,27 @@ impl From<Start> for afdg_client::Start {
 
 /// Parses `beginning`, `end`, an offset, a time with its zone, a date in UTC, or a duration before now.
 pub fn start(text: &str) -> Result<Start, String> {
-    let is_date = text.parse().is_ok_and(|date: Date| date.to_string() == text);
-    let time: Result<Timestamp, _> = if is_date { format!("{text}T00:00Z").parse() } else { text.parse() };
-    match (text, text.parse(), duration(text), time) {
+    match (text, text.parse(), past_time_ms(text)) {
         ("beginning", ..) => Ok(Start::Beginning),
         ("end", ..) => Ok(Start::End),
-        (_, Ok(offset), ..) => Ok(Start::Offset(offset)),
-        (_, _, Ok(age), _) => Ok(Start::Time(SystemClock.now_ms().saturating_sub(age.as_millis() as u64))),
-        (.., Ok(time)) => Ok(Start::Time(time.as_millisecond().try_into().unwrap_or(0))),
+        (_, Ok(offset), _) => Ok(Start::Offset(offset)),
+        (.., Ok(time_ms)) => Ok(Start::Time(time_ms)),
         _ => {
             Err("give 'beginning', 'end', an offset, an age such as 10m, or a time such as 2026-12-17T09:00Z"
                 .to_owned())
         }
+    }
+}
+
+/// Parses a time with its zone, a date in UTC, or a duration before now.
+pub fn past_time_ms(text: &str) -> Result<u64, String> {
+    let is_date = text.parse().is_ok_and(|date: Date| date.to_string() == text);
+    let time: Result<Timestamp, _> = if is_date { format!("{text}T00:00Z").parse() } else { text.parse() };
+    match (duration(text), time) {
+        (Ok(age), _) => Ok(SystemClock.now_ms().saturating_sub(age.as_millis() as u64)),
+        (_, Ok(time)) => Ok(time.as_millisecond().try_into().unwrap_or(0)),
+        _ => Err("give an age such as 2d, a date such as 2026-12-17, or a time such as 2026-12-17T09:00Z"
+            .to_owned()),
     }
 }
 

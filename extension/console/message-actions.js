@@ -8,7 +8,8 @@ import { stateOf, UNFINISHED } from "./messages.js";
 import { settleButtons } from "./pages/dead-letters.js";
 import { button, json, labelled, muted, table } from "./widgets.js";
 
-const COMPLETION_EFFECT = "The first result counts, and can't be changed. The audit log does not record it.";
+const COMPLETION_EFFECT =
+  "The first result counts, and can't be changed. The timeline shows who has sent it.";
 const CANCEL_EFFECT =
   "A cancelled call fails, and a cancelled send becomes a dead letter. What its handler has already committed, " +
   "called or done outside the grid remains.";
@@ -21,7 +22,7 @@ export function messageActions({ message, letter }) {
   if (letter) return row(settleButtons({ ...message, name: letter, stuck: state === "stuck" }));
   if (!UNFINISHED.includes(state)) return false;
   return row(
-    state === "retrying" && button("Retry now", () => retry(message)),
+    state === "retrying" && !message.action && button("Retry now", () => retry(message)),
     button("Cancel message", () => (message.name ? cancelNamed(message) : cancel(message))),
   );
 }
@@ -52,13 +53,23 @@ function subject({ method, agent, receiver }, promise) {
   );
 }
 
+/** Administrators leave a record in the audit log. Others need the right to complete the agent's promises. */
+async function sendResult(request) {
+  try {
+    await change("Messages/CompletePromise", request);
+  } catch (error) {
+    if (!error.isDenial && !error.isOutdated) throw error;
+    await submit("Complete", request);
+  }
+}
+
 function complete(message, promise) {
   const editor = jsonEditor("Value as JSON", "");
   editor.element.required = true;
   const text = [subject(message, promise), `The handler gets this value. ${COMPLETION_EFFECT}`];
   const input = labelled("Value as JSON", editor.element);
   askChange({ title: "Complete this promise?", text, input, verb: "Complete" }, async () => {
-    await submit("Complete", { promise: promise.id, value_json: editor.read() });
+    await sendResult({ promise: promise.id, value_json: editor.read() });
     return "Completed the promise.";
   });
 }
@@ -73,7 +84,7 @@ function reject(message, promise) {
   askChange(
     { title: "Reject this promise?", text, input, verb: "Reject", isDangerous: true },
     async ({ rejection }) => {
-      await submit("Complete", { promise: promise.id, rejection });
+      await sendResult({ promise: promise.id, rejection });
       return "Rejected the promise.";
     },
   );

@@ -1,4 +1,4 @@
-// Lists of unfinished messages, and the elements that show a message's state.
+// Lists of unfinished messages and of finished workflows, and the elements that show a message's state.
 
 import { readPages } from "./api.js";
 import { h } from "./dom.js";
@@ -71,6 +71,31 @@ export function messagesPanel({ type, agent, state }, { everyMs, size = PAGE_SIZ
   return pager("Unfinished messages", load, { everyMs });
 }
 
+/** Returns a panel with the finished workflows that match a filter, newest first. Each part of the filter is optional. */
+export function finishedPanel({ type, agent, result, day }, size = PAGE_SIZE) {
+  const dayMs = Date.parse(`${day}T00:00`);
+  const request = {
+    type,
+    agent,
+    ...(result && { state: STATE_PREFIX + result.toUpperCase() }),
+    ...(dayMs > 0 && { since_ms: `${dayMs}`, until_ms: `${new Date(dayMs).setHours(24)}` }),
+  };
+  const cells = {
+    ...(!agent && { Agent: (row) => agentLink(row.agent) }),
+    Message: (row) => messageCell(row, { ended: row.since_ms }),
+    Result: (row) => (row.reason ? failure(row.reason, row.error) : stateBadge(row)),
+    Ended: (row) => since(row.since_ms),
+  };
+  async function load(token) {
+    const options = { field: "messages", token, rowsMax: size };
+    const { rows, next, silent } = await readPages("Messages/ListFinishedMessages", request, options);
+    const none = silent.length === 0 && ifEmpty("No finished workflow is kept.", token, next);
+    const messages = table(rows, { key: (row) => `${row.message_id} ${row.since_ms}`, none }, cells);
+    return { content: [silentRegions(silent), messages], next };
+  }
+  return pager("Finished workflows", load, { everyMs: agent ? undefined : RARELY_MS });
+}
+
 /** Returns a panel with the number of messages in each state. The numbers lead to the lists. */
 export function countsPanel(type) {
   async function load() {
@@ -95,17 +120,21 @@ function list(request, token, rowsMax) {
   return readPages("Messages/ListMessages", request, { field: "messages", token, rowsMax });
 }
 
+function messageCell(row, more) {
+  return [
+    h("strong", {}, row.method),
+    row.receiver ? [muted(" to "), agentLink(row.receiver)] : [muted(" from "), sender(row.sender)],
+    messageId(row.message_id, row.agent, more),
+  ];
+}
+
 function messageTable(rows, none, knownAgent) {
   return table(
     rows,
     { key: (row) => row.message_id, none },
     {
       ...(!knownAgent && { Agent: (row) => agentLink(row.agent) }),
-      Message: (row) => [
-        h("strong", {}, row.method),
-        row.receiver ? [muted(" to "), agentLink(row.receiver)] : [muted(" from "), sender(row.sender)],
-        messageId(row.message_id, row.agent),
-      ],
+      Message: (row) => messageCell(row),
       State: (row) => [stateBadge(row), row.attempts > 0 && detail(plural(row.attempts, "failed attempt"))],
       Since: (row) => since(row.since_ms),
       "Waits for": (row) => [

@@ -19,7 +19,7 @@ import {
 } from "./widgets.js";
 
 /** The words for the events that only hand something over. The others succeed with `OK`. */
-const SUCCESSES = { send: "sent", publish: "published", promise: "created" };
+const SUCCESSES = { send: "sent", publish: "published", promise: "created", completion: "accepted" };
 
 /** Returns the timeline of a response of `DescribeMessage`. */
 export async function timeline({ message, events, events_omitted, is_partial }) {
@@ -51,14 +51,24 @@ function spanOf({ started_ms, ended_ms }, isUnfinished) {
   return { start, end: Math.max(start, isOpen ? Date.now() : Number(ended_ms)), isOpen };
 }
 
-function nameOf({ kind, name, agent, message_id, attempts }) {
+function nameOf(event) {
+  const { kind, name, agent, message_id, caller } = event;
   return [
     badge(kind),
     h("strong", {}, name),
     agent !== "" && [muted(" to "), agentLink(agent)],
-    attempts > 1 && muted(kind === "turn" ? ` attempt ${attempts}` : ` ${plural(attempts, "attempt")}`),
+    Boolean(caller) && [muted(" from "), caller],
+    repetitions(event),
     messageId(message_id, agent),
   ];
+}
+
+function repetitions({ kind, attempts, folded }) {
+  if (kind === "retry") return muted(` ${plural(attempts, "failure")}`);
+  if (attempts <= 1) return false;
+  if (kind === "completion") return muted(` ${attempts} times`);
+  if (kind !== "turn") return muted(` ${plural(attempts, "attempt")}`);
+  return muted(folded > 0 ? ` attempts ${attempts - folded} to ${attempts}` : ` attempt ${attempts}`);
 }
 
 function bar({ start, end, isOpen, reason }, first, totalMs) {
@@ -76,7 +86,7 @@ function lengthOf({ kind, start, end, ended_ms, isOpen, until_ms, is_repeated })
   const length = end > start ? duration(end - start) : "under 1\u00a0ms";
   return detail(
     isOpen ? `${length} so far` : ended_ms === "0" ? "unknown" : length,
-    until_ms !== "0" && [kind === "send" ? ", due " : ", deadline ", deadline(until_ms)],
+    until_ms !== "0" && kind !== "retry" && [kind === "send" ? ", due " : ", deadline ", deadline(until_ms)],
     is_repeated && ", repeated from its record",
   );
 }

@@ -30,10 +30,10 @@ export const button = (text, onclick, attributes) =>
 export const timeOf = (ms) => h("time", { title: new Date(Number(ms)).toJSON() }, time(ms));
 
 /** Returns a link to the page of a message. `agent` is its receiver. Some clients may not see ids. */
-export function messageId(message, agent) {
+export function messageId(message, agent, more = {}) {
   if (!message) return false;
   return detail(
-    link(h("code", { class: "id", title: "Message id" }, message), "message", { message, agent }),
+    link(h("code", { class: "id", title: "Message id" }, message), "message", { message, agent, ...more }),
   );
 }
 

@@ -5,7 +5,9 @@ mod v1 {
     afdg_agent::include_agent!("rust.v1");
 }
 
-use afdg_agent::{Action, AgentError, AgentType, Call, Context, NamedPromise, Signal, Tasks, async_trait};
+use afdg_agent::{
+    Action, AgentError, AgentType, Call, Context, NamedPromise, RetryPolicy, Signal, Tasks, async_trait,
+};
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -74,6 +76,14 @@ async fn run(ctx: &mut Context, RunRequest { flow, text, number, .. }: RunReques
                 values.extend(ctx.wait_for(&NUMBERS, LONG).await?.map(|value| value.to_string()));
             }
             return Ok(values);
+        }
+        "book" => {
+            let promise = ctx.promise_of::<String>("answer").await?;
+            let policy =
+                RetryPolicy::attempts(1_000).backoff(Duration::from_millis(50), Duration::from_millis(200));
+            ctx.run_action(ask(url, "flaky").retry(policy)).await?;
+            let answer = ctx.wait_for(&promise, time).await?;
+            return Ok(vec![answer.ok_or_else(|| AgentError::refused("EXPIRED", "no answer"))?]);
         }
         "changing" => return changing(ctx).await,
         _ => return count(ctx, &flow, url, number).await,
@@ -160,9 +170,14 @@ fn ask(url: &str, name: &str) -> Action<'static, String> {
             let asked = async {
                 let mut stream = TcpStream::connect(address).await?;
                 stream.write_all(request.as_bytes()).await?;
-                stream.read_to_end(&mut Vec::new()).await
+                let mut response = String::new();
+                stream.read_to_string(&mut response).await?;
+                match response.split(' ').nth(1).unwrap_or_default() {
+                    "200" => Ok(()),
+                    status => Err(std::io::Error::other(format!("status {status}"))),
+                }
             };
-            asked.await.map(|_| name).map_err(|error| AgentError::refused("NO_ANSWER", error.to_string()))
+            asked.await.map(|()| name).map_err(|error| AgentError::refused("NO_ANSWER", error.to_string()))
         }
     })
 }

@@ -38,6 +38,7 @@ pub(crate) struct RemoteType {
     pub index: usize,
     agent_type: AgentType,
     releases: bool,
+    overlaps: bool,
 }
 
 impl RemoteType {
@@ -47,7 +48,7 @@ impl RemoteType {
         // The workers check the values, so their type does not matter here.
         let labels = api.hello().types[index].promises.iter();
         let agent_type = labels.fold(plain, |agent_type, label| agent_type.with_promise::<()>(label));
-        Self { index, agent_type, releases }
+        Self { index, agent_type, releases, overlaps: api.hello().overlaps }
     }
 
     pub fn description(&self) -> &TypeDescription {
@@ -80,6 +81,7 @@ impl RemoteType {
         let TypeDescription { version, reentrancy, .. } = *self.description();
         let handler = Arc::new(Handler {
             is_alone: run.worker.is_spare,
+            overlaps: self.overlaps,
             runs: Mutex::new(Some(Runs { run, twin })),
             version,
             // Read sets and journals would record values that the handler never asks for.
@@ -128,11 +130,17 @@ struct Handler {
     prefetches: bool,
     /// The run has a spare worker, which other suspects need.
     is_alone: bool,
+    /// The SDK can overlap operations.
+    overlaps: bool,
     interruption: Mutex<Option<Interruption>>,
 }
 
 #[async_trait]
 impl Handlers for Handler {
+    fn overlaps(&self) -> bool {
+        self.overlaps
+    }
+
     async fn handle(
         &self,
         context: &mut Context,
@@ -178,7 +186,7 @@ impl Handler {
         let cursor = stream.as_ref().and_then(StreamRun::cursor);
         let request = method.request.to_payload(&request).map_err(|error| malformed(method, error))?;
         let values = if self.prefetches { &shape.values[..] } else { &[] };
-        let overlaps = api.hello().overlaps && context.overlaps();
+        let overlaps = self.overlaps && context.overlaps();
         let mut start = write_start(context, &request, values, cursor.as_ref()).await?;
         start.bool(overlaps);
         let mut answer = runs
@@ -230,7 +238,10 @@ async fn write_start(
 ) -> Result<Writer, TurnFailure> {
     let mut out = Writer(Vec::with_capacity(256 + request.len()));
     out.text(context.key()).text(&context.message_id().to_string());
-    out.unsigned(context.now_ms()).bytes(&context.seed().to_be_bytes()).bytes(request).list(values.len());
+    out.unsigned(context.now_ms())
+        .bytes(&context.random_state().to_be_bytes())
+        .bytes(request)
+        .list(values.len());
     let mut room = VALUES_BYTES_MAX;
     for key in values {
         match context.prefetch(key).await? {

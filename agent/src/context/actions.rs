@@ -57,9 +57,9 @@ impl Context {
             self.add_action(name)?;
         }
         let view = self.begin_step(dropped(&format!("the action '{first}'"), "use Action::timeout"))?;
-        let mut timed = Vec::with_capacity(names.len());
+        let (live, mut timed) = (self.live_view(), Vec::with_capacity(names.len()));
         for (name, action) in names.iter().zip(&mut actions) {
-            timed.push(action.timed(name, Attempt::first(self, name), &*view));
+            timed.push(action.timed(name, Attempt::first(self, name), &*live));
         }
         let results = self.outside(false, view.run_actions(timed)).await;
         let results = self.end_step(results)?;

@@ -6,10 +6,13 @@
 use super::{
     Context,
     overlapping::{WHAT, dropped_next},
+    signals::values_waiting,
     waits::{blocked_failure, blocked_name},
 };
 use crate::{
-    host::{Beside, OpenWaits, PromiseWait, TurnFailure, TurnView, WorkflowView, workflows_of},
+    host::{
+        AwaitedPromise, Beside, OpenWaits, PromiseWait, TurnFailure, TurnView, WorkflowView, workflows_of,
+    },
     journal::{Batch, Journal, OVERLAPPING_WAITS},
     overlap::{Choice, Outcome},
 };
@@ -106,21 +109,16 @@ impl Context {
         workflows: &dyn WorkflowView,
         patience: Patience,
     ) -> Result<Vec<u32>, TurnFailure> {
+        let turn = self.steps.journal().map_or(0, |journal| journal.length().0);
         let overlap = self.overlap();
         let (begun, is_choice) = (overlap.begun(), patience != Patience::Ending && overlap.open_count() > 1);
-        if is_choice && let Some(earlier) = overlap.order().next_earlier(workflows)? {
-            if earlier.begun != begun || !overlap.are_open(&earlier.handles) {
-                return Err(other_operations());
-            }
-            // The others start once the turn has caught up. It would otherwise seem to have omitted its later steps.
-            loop {
-                let missing = self.overlap().unended(&earlier.handles);
-                self.advance(view, workflows, Some(&missing)).await?;
-                let missing = self.overlap().unended(&missing);
-                if missing.is_empty() {
-                    return Ok(earlier.handles);
+        if is_choice && let Some((earlier, is_own)) = overlap.order().next_earlier(workflows, turn)? {
+            match (overlap.are_open(&earlier.handles), is_own) {
+                (true, _) if !is_own || earlier.begun == begun => {
+                    return self.follow(view, workflows, earlier.handles, is_own).await;
                 }
-                self.hold(view, workflows, Some(&missing)).await?;
+                (_, true) => return Err(other_operations()),
+                (_, false) => overlap.order().depart(),
             }
         }
         loop {
@@ -134,6 +132,31 @@ impl Context {
                 return Ok(handles);
             }
             self.hold(view, workflows, None).await?;
+        }
+    }
+
+    /// Waits until the operations of an earlier choice have ended. `is_own` says that this attempt has made it.
+    async fn follow(
+        &mut self,
+        view: &Arc<dyn TurnView>,
+        workflows: &dyn WorkflowView,
+        handles: Vec<u32>,
+        is_own: bool,
+    ) -> Result<Vec<u32>, TurnFailure> {
+        // The others start once the turn has caught up. It would otherwise seem to have omitted its later steps.
+        let is_behind = is_own || workflows.is_repeating();
+        loop {
+            let missing = self.overlap().unended(&handles);
+            self.advance(view, workflows, is_behind.then_some(&missing)).await?;
+            if !is_behind {
+                // These must not wait behind jobs that don't end.
+                missing.iter().for_each(|handle| self.overlap().jobs().start(*handle, view));
+            }
+            let missing = self.overlap().unended(&missing);
+            if missing.is_empty() {
+                return Ok(handles);
+            }
+            self.hold(view, workflows, Some(&missing)).await?;
         }
     }
 
@@ -168,12 +191,28 @@ impl Context {
         handles: Vec<u32>,
     ) -> Result<(), TurnFailure> {
         let (journal, mut checks) = (self.steps.journal(), Vec::with_capacity(handles.len()));
+        let places = self.overlap().places_in_queues();
         for handle in handles {
             let Some(wait) = self.overlap().wait(handle) else { continue };
             let (sources, is_resumed, resets) = (wait.sources.clone(), wait.is_resumed, wait.resets.clone());
+            let is_due =
+                wait.until_ms.map_or(wait.first.timeout_ms == 0, |until_ms| until_ms <= workflows.clock_ms());
             // A replay gets the wait's end instead of these reads.
             journal.iter().for_each(|journal| journal.set_muted(true));
-            let promises = self.read_promises(&sources, is_resumed, &resets).await;
+            let promises = async {
+                let mut promises = self.read_promises(&sources, is_resumed, &resets).await?;
+                // A wait that ends for a value which an older one takes would cost a step and a turn.
+                for (index, promise) in promises.iter_mut().enumerate().filter(|_| !is_due) {
+                    if let (Some(&place @ 1..), AwaitedPromise::Named { name, result: result @ Some(_) }) =
+                        (places.get(&(handle, index)), promise)
+                        && values_waiting(&self.store, name).await? <= place
+                    {
+                        *result = None;
+                    }
+                }
+                Ok(promises)
+            };
+            let promises: Result<_, TurnFailure> = promises.await;
             journal.iter().for_each(|journal| journal.set_muted(false));
             let Some(wait) = self.overlap().wait(handle) else { continue };
             wait.first.promises = promises?;
@@ -216,7 +255,6 @@ impl Context {
     /// Suspends the message until one of the open waits may have ended.
     async fn release_for_waits(&mut self, journal: &Journal) -> Result<(), AgentError> {
         let (view, overlap) = (self.live_view(), self.overlap());
-        overlap.jobs().drop_removed();
         let announced = view.workflows().zip(overlap.open_waits(None)).map(|(workflows, waits)| {
             workflows.suspend_for(&waits);
             PromiseWait { promise: WAIT_BIT | waits.first, timeout_ms: 0 }

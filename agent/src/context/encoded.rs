@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 #[doc(hidden)] // For workers.
 impl Context {
     /// Returns the state of the generator of [`Context::random_u64`].
-    pub fn seed(&self) -> u64 {
+    pub fn random_state(&self) -> u64 {
         self.random
     }
 

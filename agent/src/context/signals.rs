@@ -105,6 +105,11 @@ pub(super) async fn first_value(store: &Store, name: &str) -> Result<Option<Byte
     check_size(name, &item).map(|()| Some(item))
 }
 
+/// Returns the number of values in a signal's queue.
+pub(super) async fn values_waiting(store: &Store, name: &str) -> Result<u64, TurnFailure> {
+    Ok(position_of(store, name).await?.map_or(0, |position| position.waiting))
+}
+
 /// Checks the item of the entity `afdg.signal/NAME`.
 pub fn check_signal_position(item: &[u8]) -> Result<(), String> {
     item::decode::<Position>(item).map(drop)

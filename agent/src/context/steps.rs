@@ -187,6 +187,10 @@ impl Context {
         wait: PromiseWait,
         if_dropped: TurnFailure,
     ) -> Result<(), AgentError> {
+        if let Some(overlap) = &mut self.steps.overlap {
+            overlap.get_mut().abandon_dropped();
+            overlap.get_mut().jobs().drop_removed();
+        }
         self.failure = Some(if_dropped);
         let suspension = match journal.store(wait).await {
             Ok(suspension) => suspension,

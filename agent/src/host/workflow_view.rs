@@ -1,9 +1,10 @@
 //! The part of a view that needs [`Feature::Overlap`](afdg_types::Feature::Overlap).
 
 use super::{FirstWait, TurnFailure, WaitState};
-use afdg_types::steps::StepResult;
+use afdg_types::{AgentError, steps::StepResult};
 use async_trait::async_trait;
 use bytes::Bytes;
+use std::time::Duration;
 
 /// What a turn needs for overlapping operations, long journals, patches and signals.
 #[async_trait]
@@ -25,6 +26,12 @@ pub trait WorkflowView: Send + Sync {
 
     /// Reports an operation that the handler has asked for. It may start later, or never.
     fn reach(&self, _operation: Reached<'_>) {}
+
+    /// Reports that an attempt of an action has failed, and that the next one follows after `pause`.
+    fn report_retry(&self, _action: &str, _attempt: u32, _error: &AgentError, _pause: Duration) {}
+
+    /// Reports that the next attempt of an action begins.
+    fn report_attempt(&self, _action: &str) {}
 
     /// Begins a wait unless it has begun, and records its end if it has one. Does not wait for that end.
     async fn check_wait(&self, wait: &FirstWait) -> Result<CheckedWait, TurnFailure>;

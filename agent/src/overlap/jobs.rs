@@ -56,9 +56,11 @@ impl Jobs {
         }
     }
 
-    /// Drops the removed jobs now. No other job may be left.
+    /// Drops the removed jobs now, unless others are running.
     pub fn drop_removed(&mut self) {
-        self.running.clear();
+        if !self.has_running_actions() && !self.has_running_calls() {
+            self.running.clear();
+        }
     }
 
     pub fn has_running_actions(&self) -> bool {

@@ -29,6 +29,8 @@ impl Core {
             Action::DeleteGroup => ManyAction::DeleteGroup,
             Action::DeleteRecords => ManyAction::DeleteRecords,
             Action::RetryMessages => ManyAction::RetryMessages,
+            Action::CompletePromises => ManyAction::CompletePromises,
+            Action::RejectPromises => ManyAction::RejectPromises,
             Action::Unspecified => {
                 let text = "the action to be recorded is missing, or this catalog is too old to know it";
                 return Err(GridError::new(Reason::InvalidRequest, text).with("field", "action"));

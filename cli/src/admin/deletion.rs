@@ -1,11 +1,15 @@
 //! Selects the agents of a deletion, request by request.
 
-use super::schedule;
+use super::{
+    gaps::{Gaps, is_unknown_type},
+    schedule,
+};
 use crate::client::{Client, response_of_read};
 use afdg_client::internal::Pages;
-use afdg_proto::pb::admin::{ListAgentsRequest, ScheduleFilter};
-use afdg_types::limits::LIST_AGENTS_MAX;
+use afdg_proto::pb::admin::{ListAgentsRequest, ListFinishedMessagesRequest, ScheduleFilter};
+use afdg_types::limits::{LIST_AGENTS_MAX, LIST_MESSAGES_MAX};
 use std::collections::BTreeSet;
+use tonic::Code;
 
 /// Agents per request: few enough that the request ends before its deadline.
 const DELETED_AT_ONCE: usize = 100;
@@ -14,25 +18,26 @@ const DELETED_AT_ONCE: usize = 100;
 pub struct Selection {
     /// The remaining agents that are known by name. They are returned before those of `listing`.
     named: Vec<String>,
-    /// The agents with schedules. They may have no data, so `listing` can miss them.
-    with_schedules: BTreeSet<String>,
+    /// The agents with schedules or finished workflows. They may have no data, so `listing` can miss them.
+    without_data: BTreeSet<String>,
     /// The remaining agents with data, if a type is selected.
     listing: Option<Pages<ListAgentsRequest>>,
 }
 
 impl Selection {
     pub fn named(agents: Vec<String>) -> Self {
-        Self { named: agents, with_schedules: BTreeSet::new(), listing: None }
+        Self { named: agents, without_data: BTreeSet::new(), listing: None }
     }
 
-    /// Selects the agents of a type that have data or schedules.
+    /// Selects the agents of a type that have data, schedules or finished workflows.
     pub async fn of_type(client: &Client, agent_type: &str) -> anyhow::Result<Self> {
         let filter = ScheduleFilter { r#type: agent_type.to_owned(), ..ScheduleFilter::default() };
         let schedules = schedule::fetch(client, filter, usize::MAX).await?;
-        let with_schedules: BTreeSet<_> = schedules.into_iter().map(|schedule| schedule.agent).collect();
+        let mut without_data = with_history(client, agent_type).await?;
+        without_data.extend(schedules.into_iter().map(|schedule| schedule.agent));
         let listing =
             Some(Pages::new(ListAgentsRequest { r#type: agent_type.to_owned(), ..Default::default() }));
-        Ok(Self { named: with_schedules.iter().cloned().collect(), with_schedules, listing })
+        Ok(Self { named: without_data.iter().cloned().collect(), without_data, listing })
     }
 
     /// Returns the number of agents that are left.
@@ -54,7 +59,7 @@ impl Selection {
         self.next_page(client, DELETED_AT_ONCE as u32).await
     }
 
-    /// Returns the next page of the agents without schedules. A silent region is an error.
+    /// Returns the next page of the agents that are not named. A silent region is an error.
     async fn next_page(&mut self, client: &Client, page_size: u32) -> anyhow::Result<Option<Vec<String>>> {
         let Some(listing) = &mut self.listing else { return Ok(None) };
         let fetch = async |request| {
@@ -62,7 +67,29 @@ impl Selection {
             response_of_read(page, client, "list agents")
         };
         let Some(mut page) = listing.next(fetch).await? else { return Ok(None) };
-        page.agents.retain(|agent| !self.with_schedules.contains(agent));
+        page.agents.retain(|agent| !self.without_data.contains(agent));
         Ok(Some(page.agents))
     }
+}
+
+/// Returns the agents that have finished workflows. A silent region is an error.
+async fn with_history(client: &Client, agent_type: &str) -> anyhow::Result<BTreeSet<String>> {
+    let mut pages = Pages::new(ListFinishedMessagesRequest {
+        r#type: agent_type.to_owned(),
+        page_size: LIST_MESSAGES_MAX,
+        ..Default::default()
+    });
+    let fetch = async |request| match client.messages().list_finished_messages(request).await {
+        // Earlier servers keep no history.
+        Err(status) if status.code() == Code::Unimplemented || is_unknown_type(&status) => {
+            Ok(Default::default())
+        }
+        page => response_of_read(page, client, "list workflows"),
+    };
+    let (mut agents, mut gaps) = (BTreeSet::new(), Gaps::default());
+    while let Some(page) = pages.next(&fetch).await? {
+        gaps.add(&page.silent_regions, &[]);
+        agents.extend(page.messages.into_iter().map(|message| message.agent));
+    }
+    gaps.check().map(|_| agents)
 }

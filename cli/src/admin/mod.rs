@@ -15,7 +15,7 @@ mod deletion;
 mod events;
 mod export;
 mod failed_record;
-mod gaps;
+pub(crate) mod gaps;
 pub mod group;
 pub mod history;
 pub mod index;

@@ -10,7 +10,7 @@ use crate::{
 };
 use afdg_agent::host::AgentHost;
 use afdg_program::workers::{self, WorkerFiles};
-use afdg_proto::pb::admin::{InspectTypeRequest, ListIndexesRequest, ListTopicsRequest};
+use afdg_proto::pb::admin::{InspectTypeRequest, InspectTypeResponse, ListIndexesRequest, ListTopicsRequest};
 use afdg_region_node::type_check::{self, Existing, Input, Report};
 use afdg_runtime::process;
 use clap::{Args, value_parser};
@@ -28,9 +28,10 @@ const PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 #[command(after_help = "Compares the program's .proto files with those of the grid, and lets the
-program read a sample of the stored data. Also checks the declared topics,
-subscriptions and indexes. Changes nothing. Exits with 1 if a change would break
-callers or stored data, or if a declaration is invalid.
+program read a sample of the stored data, and replay a sample of the waiting
+workflows. Also checks the declared topics, subscriptions and indexes. Changes
+nothing. Exits with 1 if a change would break callers, stored data or waiting
+workflows, or if a declaration is invalid.
 
 With --worker, checks the agents of files in Python or TypeScript. Their .proto
 files must be up to date: see `afdg proto`. Pass the same files and examples as
@@ -72,8 +73,9 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
             .inspect_type(InspectTypeRequest { r#type: found.name.clone(), agents: args.sample })
             .await;
         let inspected = response_of_read(inspected, &client, format_args!("read data of {}", found.name))?;
-        let (deployed, items, is_of_all_types) = (inspected.r#type, inspected.items, args.types.is_empty());
-        Input { deployed, items, existing: existing.take(), is_of_all_types }
+        let InspectTypeResponse { r#type: deployed, items, workflows, workflows_too_large } = inspected;
+        let (existing, is_of_all_types) = (existing.take(), args.types.is_empty());
+        Input { deployed, items, workflows, workflows_too_large, existing, is_of_all_types }
             .encode_length_delimited(&mut input)?;
     }
     let reports: Vec<Report> = match &args.program {
@@ -148,8 +150,12 @@ async fn run_program(program: &Path, workers: &WorkerFiles, input: &[u8]) -> any
 
 fn print(report: &Report, output: &mut Output) -> std::io::Result<()> {
     let verdict = if report.errors.is_empty() { "compatible" } else { "INCOMPATIBLE" };
+    let workflows = match report.workflows_checked {
+        0 => String::new(),
+        count => format!(", waiting messages: {}", grouped(count as u64)),
+    };
     output.line(format_args!(
-        "{}: {verdict} (stored items checked: {})",
+        "{}: {verdict} (stored items checked: {}{workflows})",
         report.agent_type,
         grouped(report.items_checked as u64)
     ))?;

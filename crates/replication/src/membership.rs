@@ -114,6 +114,15 @@ impl AnyReplica {
         &'a self,
         wanted: &'a BTreeSet<u64>,
     ) -> BoxFuture<'a, Result<(), MembersUnchanged>> {
+        self.approach_members_when(wanted, &|| true)
+    }
+
+    /// Like [`AnyReplica::approach_members`], but gives the lead away only if `may_give_lead` agrees.
+    pub fn approach_members_when<'a>(
+        &'a self,
+        wanted: &'a BTreeSet<u64>,
+        may_give_lead: &'a (dyn Fn() -> bool + Sync),
+    ) -> BoxFuture<'a, Result<(), MembersUnchanged>> {
         async move {
             if !self.leads_for_sure() {
                 return Ok(());
@@ -125,6 +134,9 @@ impl AnyReplica {
             });
             let up_to_date = followers.map(|follower| follower.server).collect();
             let step = next_step(self.server_id(), wanted, &self.membership(), &up_to_date);
+            if matches!(step, Step::TransferLead(_)) && !may_give_lead() {
+                return Ok(());
+            }
             let group = self.group();
             if step != Step::None {
                 tracing::info!(group, ?step, "the members of the group change");

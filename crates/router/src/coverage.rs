@@ -50,6 +50,8 @@ covering!(
     ListBlockedAgentsResponse,
     RegionActivityResponse,
     SampleItemsResponse,
+    ListFinishedMessagesResponse,
+    SaveMessagesResponse,
     SettleDeadLettersResponse
 );
 

@@ -1,17 +1,20 @@
-//! Samples of stored items, against which a new program is checked.
+//! Samples of stored items and of waiting messages, against which a new program is checked.
 
-use crate::{Router, coverage::ask_part, split_by_region};
+use crate::{Router, ask_slots, coverage::ask_part, split_by_region};
 use afdg_proto::{
-    pb::{admin::SampledItem, internal::SampleItemsRequest},
+    pb::{
+        admin::SampledItem,
+        internal::{SampleItemsRequest, SaveMessagesRequest},
+    },
     shifts::slots_to_wire,
 };
 use afdg_region_client::RegionClient;
-use afdg_types::{CallError, FailedAttempts, RegionId, SlotSet};
-use futures::{FutureExt, future::BoxFuture};
+use afdg_types::{CallError, FailedAttempts, Reason, RegionId, SlotSet};
+use futures::{FutureExt, StreamExt, future::BoxFuture};
 use prost::Message;
 use tokio::time::Instant;
 
-/// A sample ends once it has this size. With one more item and the type's descriptors, it fits into a gRPC message.
+/// A sample ends once it has this size. Two samples, one more item and the type's descriptors fit into a gRPC message.
 const SAMPLE_BYTES_TARGET: u32 = 1536 * 1024;
 
 impl Router {
@@ -43,6 +46,40 @@ impl Router {
                 items.extend(sample.items);
             }
             Ok(items)
+        }
+        .boxed()
+    }
+
+    /// Returns some suspended messages of a type as saved workflows, and the number of others that did not fit.
+    pub fn sample_workflows<'a>(
+        &'a self,
+        agent_type: &'a str,
+        until: Instant,
+    ) -> BoxFuture<'a, Result<(Vec<String>, u32), CallError>> {
+        async move {
+            let bytes_max = SAMPLE_BYTES_TARGET / self.routes().regions.len().max(1) as u32;
+            let ask = move |node: RegionClient, time, region: RegionId, slots: SlotSet| async move {
+                let (region, r#type, slots) = (region.0, agent_type.to_owned(), slots_to_wire(&slots));
+                node.save_messages(
+                    SaveMessagesRequest { region, r#type, bytes_max, slots, ..Default::default() },
+                    time,
+                )
+                .await
+            };
+            let (all, mut texts, mut too_large) = (SlotSet::all(), Vec::new(), 0);
+            let mut parts = ask_slots(self, &all, move || until, &ask);
+            while let Some(part) = parts.next().await {
+                match part.answer {
+                    Ok((_, saved)) => {
+                        texts.extend(saved.texts);
+                        too_large += saved.too_large;
+                    }
+                    // An earlier node can't tell, and the check of the deployment that updates it must still work.
+                    Err(CallError::Grid(error)) if error.reason == Reason::UnknownMethod => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok((texts, too_large))
         }
         .boxed()
     }

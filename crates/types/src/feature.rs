@@ -55,6 +55,8 @@ pub enum Feature {
     TopicProperties,
     /// Turns whose waits, actions and calls overlap, the notes of messages, and signals.
     Overlap,
+    /// Stored timelines of finished workflows, and the completions of promises in timelines and in the audit log.
+    WorkflowHistory,
 }
 
 impl Feature {
@@ -79,7 +81,7 @@ impl Feature {
             Self::Provenance => 13,
             Self::CarriedEntries | Self::Cancellations => 14,
             Self::ChosenTombstones | Self::Replays | Self::LastingPauses | Self::TopicProperties => 15,
-            Self::Overlap => 16,
+            Self::Overlap | Self::WorkflowHistory => 16,
         }
     }
 

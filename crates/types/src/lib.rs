@@ -31,6 +31,7 @@ mod rate_limiter;
 mod remote;
 mod request_digest;
 mod rows;
+pub mod saved_workflow;
 mod schedule;
 pub mod segments;
 pub mod shift;

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub const TIMELINE_EVENTS_MAX: usize = 256;
 /// A larger result is left out, and a longer error is cut.
 pub const EVENT_RESULT_BYTES_MAX: usize = 256;
+/// Maximum number of a message's [`CompletionEvent`]s.
+pub const COMPLETION_EVENTS_MAX: usize = 64;
 const FIRST_KEPT: usize = 32;
 
 /// The events of one message, in the order of their beginning. Stored with a suspended message, so the fields must not
@@ -52,6 +54,45 @@ pub enum EventKind {
     Wait,
     /// A record. The name is the topic.
     Publish,
+    /// The failed attempts of the action with this name, with the last error. The deadline is the time of the next attempt.
+    /// Requires [`Feature::Overlap`](crate::Feature::Overlap).
+    Retry,
+}
+
+/// Requests that have tried to complete a promise, all with the same caller and the same outcome. Stored, so the fields
+/// must not change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompletionEvent {
+    /// The promise's number.
+    pub promise: u16,
+    /// The client's identity. Empty if it is anonymous.
+    pub caller: String,
+    pub count: u32,
+    /// The time of the first request, in milliseconds since the Unix epoch.
+    pub first_ms: u64,
+    /// The outcome of the last request. Has the value also if that was refused.
+    pub end: EventEnd,
+}
+
+impl CompletionEvent {
+    /// Adds the event to a message's list, or counts it as a repetition. In a full list, it replaces the newest refusal.
+    pub fn add_to(self, list: &mut Vec<Self>) {
+        let repeats = |known: &&mut Self| {
+            (known.promise, &known.caller, &known.end.reason)
+                == (self.promise, &self.caller, &self.end.reason)
+        };
+        if let Some(known) = list.iter_mut().find(repeats) {
+            (known.count, known.end) = (known.count.saturating_add(self.count), self.end);
+            return;
+        }
+        if list.len() >= COMPLETION_EVENTS_MAX {
+            // Anybody who knows an id can cause refusals, which must not evict a success.
+            let refusal = list.iter().rposition(|known| !known.end.reason.is_empty());
+            let Some(evicted) = refusal.or(self.end.reason.is_empty().then_some(0)) else { return };
+            list.remove(evicted);
+        }
+        list.push(self);
+    }
 }
 
 /// The result of an event.
@@ -107,6 +148,22 @@ impl Timeline {
     /// Returns the newest event in progress that `is_wanted` accepts.
     pub fn in_progress(&mut self, is_wanted: impl Fn(&Event) -> bool) -> Option<&mut Event> {
         self.events.iter_mut().rev().find(|event| event.end.is_none() && is_wanted(event))
+    }
+
+    /// Adds a failed attempt of an action. It replaces the action's earlier ones.
+    pub fn push_retry(&mut self, retry: Event) {
+        let mut of_turn = self.events.iter_mut().rev().take_while(|event| event.kind != EventKind::Turn);
+        match of_turn.find(|event| event.kind == EventKind::Retry && event.name == retry.name) {
+            Some(earlier) => *earlier = Event { started_ms: earlier.started_ms, ..retry },
+            None => self.push(retry),
+        }
+    }
+
+    /// Returns `true` if the handler has used an action, a promise or a wait.
+    pub fn has_steps(&self) -> bool {
+        self.events
+            .iter()
+            .any(|event| matches!(event.kind, EventKind::Action | EventKind::Promise | EventKind::Wait))
     }
 
     /// Returns an estimate of the timeline's memory.

@@ -23,6 +23,8 @@ pub enum TypeLimit {
     WaitMs,
     SendAgeS,
     HistoryMessages,
+    WorkflowHistoryS,
+    WorkflowHistoryBytes,
 }
 
 /// Name, range, default and description of a limit or setting.
@@ -53,7 +55,7 @@ pub(crate) const fn facts(
 }
 
 impl TypeLimit {
-    pub const COUNT: usize = 12;
+    pub const COUNT: usize = 14;
 
     pub const ALL: [Self; Self::COUNT] = [
         Self::MailboxMessages,
@@ -68,6 +70,8 @@ impl TypeLimit {
         Self::WaitMs,
         Self::SendAgeS,
         Self::HistoryMessages,
+        Self::WorkflowHistoryS,
+        Self::WorkflowHistoryBytes,
     ];
 
     pub const fn facts(self) -> LimitFacts {
@@ -148,12 +152,28 @@ impl TypeLimit {
                 (0, 100),
                 "turns that the history of one agent contains; 0 turns the history off",
             ),
+            Self::WorkflowHistoryS => facts(
+                "workflow_history_s_max",
+                7 * 24 * 60 * 60,
+                (0, 10 * limits::SEND_DELAY_MS_MAX / 1_000),
+                "seconds for which a message with actions, promises or waits is stored after its end; 0 stores none",
+            ),
+            Self::WorkflowHistoryBytes => facts(
+                "workflow_history_bytes_max",
+                256 * 1024 * 1024,
+                (0, 1024 * 1024 * 1024 * 1024),
+                "bytes of such messages of the type in one region; beyond it, the oldest are deleted early",
+            ),
         }
     }
 
     /// Returns the first [format version](limits::FORMAT_VERSION) in which the limit can be set.
     pub const fn format_version(self) -> u32 {
-        if matches!(self, Self::HistoryMessages) { Feature::HistoryLimit.version() } else { 1 }
+        match self {
+            Self::HistoryMessages => Feature::HistoryLimit.version(),
+            Self::WorkflowHistoryS | Self::WorkflowHistoryBytes => Feature::WorkflowHistory.version(),
+            _ => 1,
+        }
     }
 
     /// Returns `true` if the limit grows with a region's slots: see [`LimitScale`].

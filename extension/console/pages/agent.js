@@ -6,7 +6,7 @@ import { h } from "../dom.js";
 import { count, duration, plural } from "../format.js";
 import { ifEmpty, PAGE_SIZE, pager, panel, refresh } from "../live.js";
 import { logPreview } from "../logs.js";
-import { messagesPanel } from "../messages.js";
+import { finishedPanel, messagesPanel } from "../messages.js";
 import { bytesOf } from "../records.js";
 import {
   agentLink,
@@ -52,6 +52,7 @@ export function agentPage({ agent, prefix, entity }) {
     messagesPanel({ agent }, { size: MESSAGES_DEFAULT }),
     activityPanel(agent),
     data,
+    finishedPanel({ agent }, MESSAGES_DEFAULT),
     panel("Recent messages", () => history(agent)),
     logPreview({ agent }),
   ];

@@ -25,8 +25,10 @@ import {
 import { RECORD_METHOD } from "./dead-letters.js";
 
 /** `message` is the id, or the idempotency key if `by` is `key`. Without `agent`, all regions are searched. */
-export function messagePage({ message, agent, by }) {
-  const describe = describer({ agent, [by === "key" ? "idempotency_key" : "message_id"]: message });
+export function messagePage({ message, agent, by, ended }) {
+  const name = by === "key" ? "idempotency_key" : "message_id";
+  // An id can end several times. `ended` selects one of these workflows.
+  const describe = describer({ agent, [name]: message, ...(ended && { ended_ms: ended }) });
   const part = (title, render, unknown = () => empty("Not known.")) =>
     panel(title, async () => {
       const found = await describe();

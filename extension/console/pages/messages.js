@@ -1,22 +1,26 @@
-// The list of unfinished messages, and the search for one message.
+// The lists of unfinished messages and of finished workflows, and the search for one message.
 
 import { wholeAgent } from "../api.js";
 import { h } from "../dom.js";
-import { messagesPanel, UNFINISHED } from "../messages.js";
+import { finishedPanel, messagesPanel, UNFINISHED } from "../messages.js";
 import { card, choice, columns, detail, filterForm, form, href, labelled, typeChoice } from "../widgets.js";
 
 const ID_PATTERN = String.raw`\s*(-?[0-9a-fA-F]){32}\s*`;
+const RESULTS = ["succeeded", "failed"];
 
-export function messagesPage({ type, agent, state }) {
-  const states = [["", "All states"], ...UNFINISHED.map((name) => [name, name])];
+export function messagesPage({ type, agent, state, day }) {
+  const states = [["", "All states"], ...[...UNFINISHED, ...RESULTS].map((name) => [name, name])];
   const fields = {
     type: typeChoice(type),
     agent: "Agent, or a key of this type",
     state: choice("State", "state", states, state),
+    day: labelled("Ended on", h("input", { name: "day", type: "date", value: day ?? "" })),
   };
+  const filter = { type, agent: wholeAgent(type, agent) };
   return [
-    filterForm("messages", { type, agent, state }, fields),
-    messagesPanel({ type, agent: wholeAgent(type, agent), state }),
+    filterForm("messages", { type, agent, state, day }, fields),
+    !day && !RESULTS.includes(state) && messagesPanel({ ...filter, state }),
+    !UNFINISHED.includes(state) && finishedPanel({ ...filter, result: state, day }),
     card(
       "Find a message",
       columns(keyForm(wholeAgent(type, agent)), idForm()),

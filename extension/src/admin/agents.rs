@@ -198,7 +198,10 @@ impl AgentsAdmin {
         let agents = bounded("agents", request.agents, SAMPLED_AGENTS_DEFAULT, SAMPLED_AGENTS_MAX)?;
         let known = self.router.agent_type(&request.r#type, until).await?;
         let items = self.router.sample_items(&known.name, agents, until).await?;
+        let (workflows, workflows_too_large) = self.router.sample_workflows(&known.name, until).await?;
         Ok(InspectTypeResponse {
+            workflows,
+            workflows_too_large,
             r#type: Some(with_versions(known.as_ref().into(), &self.router.routes())),
             items,
         })

@@ -5,24 +5,27 @@ use crate::{
     admin::{
         agents::{may_see, readable},
         cluster::time_for,
-        log_lines, redact,
+        finished, log_lines, redact,
         region_questions::{Position, bounded, is_outdated, listing, region_deadline},
         senders::name_partitions,
         series,
     },
     caller::Caller,
-    grpc::headers::check_idempotency_key,
+    grpc::{complete, headers::check_idempotency_key},
 };
 use afdg_catalog_client::CatalogClient;
 use afdg_proto::{
     pb::{
         admin::{
-            DescribeMessageRequest, DescribeMessageResponse, GetSeriesRequest, GetSeriesResponse,
+            CompletePromiseRequest, CompletePromiseResponse, DescribeMessageRequest, DescribeMessageResponse,
+            GetSeriesRequest, GetSeriesResponse, ListFinishedMessagesRequest, ListFinishedMessagesResponse,
             ListLogLinesRequest, ListLogLinesResponse, ListMessagesRequest, ListMessagesResponse,
-            MessageState, MessageSummary, RetryMessageRequest, RetryMessageResponse,
-            describe_message_request::Message as Named, messages_server::Messages,
+            MessageState, MessageSummary, RetryMessageRequest, RetryMessageResponse, SaveMessageRequest,
+            SaveMessageResponse, complete_promise_request, describe_message_request::Message as Named,
+            messages_server::Messages,
         },
         internal::{self, RecordActionRequest, record_action_request::Action},
+        v1::{CompleteRequest, complete_request},
     },
     shifts::slots_to_wire,
     status::of_call_error,
@@ -31,7 +34,7 @@ use afdg_region_client::RegionClient;
 use afdg_router::{Router, ask_slots, change_at_slot_leader};
 use afdg_types::{
     AgentRef, CallError, Feature, GridError, MessageId, MessageIdKind, Reason, RegionId, SLOTS, Slot,
-    SlotSet, limits::LIST_MESSAGES_MAX, topics::is_system_type,
+    SlotSet, limits::LIST_MESSAGES_MAX, steps::PromiseId, topics::is_system_type,
 };
 use bytes::Bytes;
 use futures::StreamExt;
@@ -54,15 +57,50 @@ impl Messages for MessagesAdmin {
     ) -> Result<Response<ListMessagesResponse>, Status> {
         let until = Instant::now() + time_for(request.metadata())?;
         let caller = self.caller.of(request.extensions());
-        let mut response = self.list(&caller, request.into_inner(), until).await.map_err(to_status)?;
-        let senders = response.messages.iter_mut().map(|message| &mut message.sender);
-        name_partitions(&self.router.routes().topics, senders);
-        if !caller.access.may_observe(&caller.who) {
-            for message in &mut response.messages {
-                redact::summary(message, |name| may_see(&caller, name));
-            }
-        }
-        Ok(Response::new(response))
+        let page = self.list(&caller, request.into_inner(), until).await.map_err(to_status)?;
+        Ok(Response::new(self.as_seen_by(&caller, page)))
+    }
+
+    async fn list_finished_messages(
+        &self,
+        request: Request<ListFinishedMessagesRequest>,
+    ) -> Result<Response<ListFinishedMessagesResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        let caller = self.caller.of(request.extensions());
+        let page = self.list_finished(&caller, request.into_inner(), until).await.map_err(to_status)?;
+        let ListMessagesResponse { messages, next_page_token, silent_regions } =
+            self.as_seen_by(&caller, page);
+        Ok(Response::new(ListFinishedMessagesResponse { messages, next_page_token, silent_regions }))
+    }
+
+    async fn save_message(
+        &self,
+        request: Request<SaveMessageRequest>,
+    ) -> Result<Response<SaveMessageResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        let caller = self.caller.of(request.extensions());
+        let SaveMessageRequest { agent, message_id } = request.into_inner();
+        let request =
+            DescribeMessageRequest { agent, message: Some(Named::MessageId(message_id)), ended_ms: 0 };
+        let saved = async {
+            let found = self.describe(&caller, request, until).await?.message.unwrap_or_default();
+            let id = parse_id(&found.message_id)?;
+            let agent = parse_agent(&found.agent)
+                .map_err(|_| not_found(format!("the message {id} has ended"), &found.message_id))?;
+            finished::save(&self.router, &agent, id, until).await
+        };
+        Ok(Response::new(SaveMessageResponse { text: saved.await.map_err(to_status)? }))
+    }
+
+    async fn complete_promise(
+        &self,
+        request: Request<CompletePromiseRequest>,
+    ) -> Result<Response<CompletePromiseResponse>, Status> {
+        let until = Instant::now() + time_for(request.metadata())?;
+        let caller = self.caller.of(request.extensions());
+        let request = signed(request, |request| &mut request.actor);
+        self.complete(&caller, request, until).await.map_err(|error| of_call_error(&error, ""))?;
+        Ok(Response::new(CompletePromiseResponse {}))
     }
 
     async fn describe_message(
@@ -110,6 +148,90 @@ impl Messages for MessagesAdmin {
 }
 
 impl MessagesAdmin {
+    fn as_seen_by(&self, caller: &Caller, mut page: ListMessagesResponse) -> ListMessagesResponse {
+        let senders = page.messages.iter_mut().map(|message| &mut message.sender);
+        name_partitions(&self.router.routes().topics, senders);
+        if !caller.access.may_observe(&caller.who) {
+            for message in &mut page.messages {
+                redact::summary(message, |name| may_see(caller, name));
+            }
+        }
+        page
+    }
+
+    async fn list_finished(
+        &self,
+        caller: &Caller,
+        request: ListFinishedMessagesRequest,
+        until: Instant,
+    ) -> Result<ListMessagesResponse, CallError> {
+        let agent = permitted_agent(caller, &request.agent)?;
+        let page_size = bounded("page_size", request.page_size, PAGE_SIZE_DEFAULT, LIST_MESSAGES_MAX)?;
+        if ![MessageState::Unspecified, MessageState::Succeeded, MessageState::Failed]
+            .map(i32::from)
+            .contains(&request.state)
+        {
+            let text = "a finished message has either succeeded or failed";
+            return Err(GridError::new(Reason::InvalidRequest, text).with("field", "state").into());
+        }
+        if caller.access.may_observe(&caller.who) {
+            self.check_type(&request.r#type, until).await?;
+        }
+        self.check_type(agent.as_ref().map_or("", AgentRef::agent_type), until).await?;
+        // Before the upgrade, no region has any, and some nodes may not know the request.
+        if !self.router.routes().has(Feature::WorkflowHistory) {
+            return Ok(ListMessagesResponse::default());
+        }
+        // A position contains a message's id.
+        let tokens = &caller.access.page_tokens;
+        let filter = ListFinishedMessagesRequest {
+            page_size,
+            page_token: tokens.open(&request.page_token)?,
+            ..request
+        };
+        let page = finished::list(&self.router, agent.as_ref(), filter, until).await?;
+        Ok(ListMessagesResponse { next_page_token: tokens.seal(page.next_page_token)?, ..page })
+    }
+
+    async fn complete(
+        &self,
+        caller: &Caller,
+        request: CompletePromiseRequest,
+        until: Instant,
+    ) -> Result<(), CallError> {
+        let CompletePromiseRequest { promise, result, actor, reason } = request;
+        let (action, result) = match result {
+            Some(complete_promise_request::Result::Rejection(text)) => {
+                (Action::RejectPromises, Some(complete_request::Result::Rejection(text)))
+            }
+            Some(complete_promise_request::Result::ValueJson(json)) => {
+                (Action::CompletePromises, Some(complete_request::Result::ValueJson(json)))
+            }
+            None => (Action::CompletePromises, None),
+        };
+        let PromiseId { agent, message_id, number } = promise.parse()?;
+        let message = complete::message_of(
+            caller,
+            CompleteRequest { promise, result },
+            Some(actor.as_str().into()),
+            until,
+        )?;
+        // The audit log comes first, so that nothing is completed without a record.
+        if self.router.routes().has(Feature::WorkflowHistory) {
+            let record = RecordActionRequest {
+                actor,
+                reason: if reason.trim().is_empty() { "none given".to_owned() } else { reason },
+                action: action.into(),
+                count: 1,
+                first: format!("number {number} of the message {message_id} to {agent}"),
+                filter: String::new(),
+                command: None,
+            };
+            self.catalog.record_action(record, until.saturating_duration_since(Instant::now())).await?;
+        }
+        complete::send(caller, message).await
+    }
+
     async fn list(
         &self,
         caller: &Caller,
@@ -165,14 +287,14 @@ impl MessagesAdmin {
     ) -> Result<DescribeMessageResponse, CallError> {
         let agent = permitted_agent(caller, &request.agent)?;
         let id = message_id(agent.as_ref(), request.message)?;
-        if let Some(found) = find(&self.router, agent.as_ref(), id, until).await? {
+        if let Some(found) = find(&self.router, agent.as_ref(), (id, request.ended_ms), until).await? {
             return Ok(found);
         }
         // A send of an agent may still be in its sender's region.
         if let Some(agent) = &agent
             && id.kind() == MessageIdKind::Derived
             && caller.access.may_observe(&caller.who)
-            && let Some(found) = find(&self.router, None, id, until).await?
+            && let Some(found) = find(&self.router, None, (id, 0), until).await?
             && found
                 .message
                 .as_ref()
@@ -199,7 +321,7 @@ impl MessagesAdmin {
             );
             return Err(GridError::new(Reason::InvalidRequest, text).into());
         }
-        let found = find(&self.router, Some(&agent), id, until).await?;
+        let found = find(&self.router, Some(&agent), (id, 0), until).await?;
         let found = found.ok_or_else(|| not_known(Some(&agent), id))?;
         check_retrying(&found.message.unwrap_or_default(), &found.letter)?;
         // The audit log comes first, so that nothing is retried without a record.
@@ -235,7 +357,7 @@ impl MessagesAdmin {
 async fn find(
     router: &Router,
     agent: Option<&AgentRef>,
-    id: MessageId,
+    (id, ended_ms): (MessageId, u64),
     until: Instant,
 ) -> Result<Option<DescribeMessageResponse>, CallError> {
     let ask = |node: RegionClient, time, region: RegionId, slots: SlotSet| {
@@ -244,6 +366,7 @@ async fn find(
             agent: agent.map(AgentRef::to_string).unwrap_or_default(),
             message_id: Bytes::copy_from_slice(id.as_bytes()),
             slots: slots_to_wire(&slots),
+            ended_ms,
         };
         async move { node.describe_message(ask, time).await }
     };
@@ -304,7 +427,8 @@ fn listed_states(states: &[i32]) -> Result<Vec<i32>, GridError> {
 /// Fails unless the message is in backoff. `letter` is its name as a dead letter or stuck turn.
 fn check_retrying(message: &MessageSummary, letter: &str) -> Result<(), GridError> {
     let instead = match message.state() {
-        MessageState::Retrying => return Ok(()),
+        MessageState::Retrying if message.action.is_empty() => return Ok(()),
+        MessageState::Retrying => format!("its action '{}' follows its own retry policy", message.action),
         MessageState::Dead => format!("it is a dead letter; run 'afdg dead-letter retry {letter}'"),
         MessageState::Stuck => format!("its turn is stuck; run 'afdg stuck-turn retry {letter}'"),
         MessageState::Waiting => "its handler waits for a promise, or sleeps".to_owned(),

@@ -8,6 +8,7 @@ mod bulk_calls;
 pub(crate) mod cluster;
 pub(crate) mod data;
 pub(crate) mod dead_letters;
+mod finished;
 pub(crate) mod indexes;
 mod inspection;
 mod log_lines;

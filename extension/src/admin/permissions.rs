@@ -54,6 +54,9 @@ const METHODS: &[(&str, &[(&str, Permission)])] = &[
     ("afdg.admin.v1.Messages", &[
         ("ListMessages", Filtered),
         ("DescribeMessage", Filtered),
+        ("ListFinishedMessages", Filtered),
+        ("SaveMessage", Observe),
+        ("CompletePromise", Administer),
         ("RetryMessage", Administer),
         ("ListLogLines", Observe),
         ("GetSeries", Observe),

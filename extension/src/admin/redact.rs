@@ -54,6 +54,7 @@ pub(super) fn description(found: &mut DescribeMessageResponse, may_see: impl Fn(
     }
     for event in &mut found.events {
         (event.message_id, event.text, event.result_json, event.response) = Default::default();
+        event.caller.clear();
         hide(&mut event.agent, &may_see);
         // The name is a topic, which the caller may not know.
         if event.kind == "publish" {

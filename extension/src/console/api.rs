@@ -12,13 +12,14 @@ use tonic::{Code, Status, body::Body};
 use tower::Service;
 
 /// The methods that the page uses besides the reads of the administration API. A defect in the page can't reach any others.
-const OTHER_METHODS: [&str; 8] = [
+const OTHER_METHODS: [&str; 9] = [
     "afdg.v1.Grid.Call",
     "afdg.v1.Grid.Send",
     "afdg.v1.Grid.Complete",
     "afdg.v1.Topics.Read",
     "afdg.admin.v1.Agents.CancelMessages",
     "afdg.admin.v1.DeadLetters.SettleDeadLetters",
+    "afdg.admin.v1.Messages.CompletePromise",
     "afdg.admin.v1.Messages.RetryMessage",
     "afdg.admin.v1.Schedules.CancelSchedules",
 ];

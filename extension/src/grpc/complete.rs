@@ -4,12 +4,13 @@ use crate::{caller::Caller, grpc::key_field::check_public};
 use afdg_proto::pb::v1::{CompleteRequest, complete_request};
 use afdg_router::OutgoingMessage;
 use afdg_types::{
-    CallError, GridError, Reason,
+    CallError, Feature, GridError, Origin, Reason,
     access::Target,
     limits::{REJECTION_BYTES_MAX, STEP_RESULT_BYTES_MAX},
     steps::{COMPLETE_METHOD, Completion, PromiseId, StepResult, rejected},
 };
 use serde::de::IgnoredAny;
+use std::sync::Arc;
 use tokio::time::Instant;
 
 pub(crate) async fn complete(
@@ -17,6 +18,16 @@ pub(crate) async fn complete(
     request: CompleteRequest,
     deadline: Instant,
 ) -> Result<(), CallError> {
+    send(caller, message_of(caller, request, caller.who.identity(), deadline)?).await
+}
+
+/// Checks a request and the caller's rights. `identity` is the name under which the timeline shows the completion.
+pub(crate) fn message_of(
+    caller: &Caller,
+    request: CompleteRequest,
+    identity: Option<Arc<str>>,
+    deadline: Instant,
+) -> Result<OutgoingMessage, CallError> {
     let promise: PromiseId = request.promise.parse()?;
     check_public(&promise.agent)?;
     caller.access.check_call(&caller.who, Target::Agent(promise.agent.as_str()), COMPLETE_METHOD)?;
@@ -27,7 +38,15 @@ pub(crate) async fn complete(
     };
     let id = promise.completion_id();
     let request = completion.encode().map_err(|error| GridError::malformed("result", error))?;
-    let message = OutgoingMessage::call(promise.agent, COMPLETE_METHOD, request, id, deadline);
+    let identity = identity.filter(|_| caller.router.routes().has(Feature::WorkflowHistory));
+    let origin = Origin::new(identity, Default::default())?;
+    Ok(OutgoingMessage {
+        origin,
+        ..OutgoingMessage::call(promise.agent, COMPLETE_METHOD, request, id, deadline)
+    })
+}
+
+pub(crate) async fn send(caller: &Caller, message: OutgoingMessage) -> Result<(), CallError> {
     match caller.router.call(message).await {
         Err(CallError::Grid(error)) if error.reason == Reason::IdReused => {
             Err(GridError::new(Reason::IdReused, "the promise already has another result, which remains")

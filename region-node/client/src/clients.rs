@@ -17,12 +17,13 @@ use afdg_proto::{
         Forwarded, GetActivityRequest, GetProgressRequest, GetProgressResponse, GetSeriesRequest,
         GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
         ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-        ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
-        ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, ReadAgentDataRequest,
-        ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest,
-        ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse,
-        RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest,
-        SampleItemsResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
+        ListFinishedMessagesRequest, ListFinishedMessagesResponse, ListHistoryRequest, ListMessagesRequest,
+        ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
+        OfferLeadershipResponse, ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest,
+        ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest,
+        ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse,
+        RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, SaveMessagesRequest,
+        SaveMessagesResponse, ScatterStart, SearchAgentsRequest, SearchAgentsResponse,
         SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest, TransferLeaderResponse,
     },
     peer_auth::PeerToken,
@@ -159,6 +160,8 @@ requests! {
     offer_leadership(OfferLeadershipRequest) -> OfferLeadershipResponse;
     /// Returns stored items of some agents of a type.
     sample_items(SampleItemsRequest) -> SampleItemsResponse;
+    list_finished_messages(ListFinishedMessagesRequest) -> ListFinishedMessagesResponse;
+    save_messages(SaveMessagesRequest) -> SaveMessagesResponse;
     /// Carries out one step in the life of a region's snapshot.
     change_snapshot(ChangeSnapshotRequest) -> ChangeSnapshotResponse;
     /// Reads rows of a snapshot that the node keeps.

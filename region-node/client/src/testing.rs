@@ -12,14 +12,15 @@ use afdg_proto::pb::internal::{
     Forwarded, GetActivityRequest, GetProgressRequest, GetProgressResponse, GetSeriesRequest,
     GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
     ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-    ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
-    ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, Outcome, OutcomeFrame,
-    ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
-    ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
-    RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest,
-    SampleItemsRequest, SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart,
-    SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse,
-    TransferLeaderRequest, TransferLeaderResponse, outcome,
+    ListFinishedMessagesRequest, ListFinishedMessagesResponse, ListHistoryRequest, ListMessagesRequest,
+    ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
+    OfferLeadershipResponse, Outcome, OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse,
+    ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
+    ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
+    RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse, SaveMessagesRequest,
+    SaveMessagesResponse, ScatterRequest, ScatterResponse, ScatterStart, SearchAgentsRequest,
+    SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse, TransferLeaderRequest,
+    TransferLeaderResponse, outcome,
     region_node_server::{RegionNode, RegionNodeServer},
 };
 use afdg_runtime::{Audience, Http2Limits, Incoming, Net, TcpNet};
@@ -272,6 +273,20 @@ impl RegionNode for Service {
         _: Request<OfferLeadershipRequest>,
     ) -> Result<Response<OfferLeadershipResponse>, Status> {
         Ok(Response::new(OfferLeadershipResponse::default()))
+    }
+
+    async fn list_finished_messages(
+        &self,
+        _: Request<ListFinishedMessagesRequest>,
+    ) -> Result<Response<ListFinishedMessagesResponse>, Status> {
+        Ok(Response::new(ListFinishedMessagesResponse::default()))
+    }
+
+    async fn save_messages(
+        &self,
+        _: Request<SaveMessagesRequest>,
+    ) -> Result<Response<SaveMessagesResponse>, Status> {
+        Ok(Response::new(SaveMessagesResponse::default()))
     }
 
     async fn sample_items(

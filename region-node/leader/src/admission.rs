@@ -120,6 +120,10 @@ impl Admission {
         Feature::Overlap.is_in(self.cluster.format_version)
     }
 
+    pub fn has_workflow_history(&self) -> bool {
+        Feature::WorkflowHistory.is_in(self.cluster.format_version)
+    }
+
     /// See [`Condition::is_paused`].
     pub fn is_paused(&self) -> bool {
         self.condition.is_paused

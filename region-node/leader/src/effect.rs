@@ -14,8 +14,9 @@ use afdg_region_machine::{
     op::{ForgetIds, SettleDeadLetter},
     table::steps::StepKey,
 };
-use afdg_types::{AgentRef, CallError, GridError, MessageId, Slot, topics::PartitionId};
+use afdg_types::{AgentRef, CallError, GridError, MessageId, Slot, TypeLimits, topics::PartitionId};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// An action outside of the leader. Effects must be carried out in order.
@@ -212,6 +213,11 @@ pub enum ReadRows {
         agent: AgentRef,
     },
     Housekeeping(ForgetIds),
+    /// Finds the types with finished messages beyond their `limits`, or beyond the default ones.
+    Finished {
+        now_ms: u64,
+        limits: BTreeMap<String, TypeLimits>,
+    },
     Partitions(Review),
 }
 

@@ -9,12 +9,15 @@ use crate::{
 };
 use afdg_region_machine::{
     Command, Op,
-    op::{CommitTurn, ForgetIds, Next, ReplayRecords, RowChange, ScheduleChange, TrimPartition},
+    op::{
+        CommitTurn, ForgetFinished, ForgetIds, Next, ReplayRecords, RowChange, ScheduleChange, TrimPartition,
+    },
     table::{fence::Fence, replies::TurnReply, schedules::Schedule, steps::StepState},
 };
 use afdg_types::{
     AgentRef, FairQueue, MessageId, Origin, limits,
     steps::{PromiseId, StepResult},
+    timeline::EVENT_RESULT_BYTES_MAX,
 };
 use std::{collections::VecDeque, time::Duration};
 
@@ -107,6 +110,8 @@ pub(crate) enum Then {
     },
     IdsForgotten(ForgetIds),
     GarbageCollected,
+    FinishedForgotten(ForgetFinished),
+    RefusalNoted,
     PartitionTrimmed(TrimPartition),
     Compacted {
         ticket: Ticket,
@@ -168,7 +173,10 @@ impl Entries {
             next_sequence: Fence::first_of(leadership) + 1,
             waiting: FairQueue::new(
                 |waiting| agent_type_of(&waiting.op),
-                |waiting| bytes_of(&waiting.op, &waiting.then),
+                |waiting| {
+                    let attached = waiting.attached.iter().map(|(op, then)| bytes_of(op, then));
+                    bytes_of(&waiting.op, &waiting.then) + attached.sum::<usize>()
+                },
             ),
             group: None,
             waiting_keep_ids: 0,
@@ -183,6 +191,17 @@ impl Entries {
         match &mut self.group {
             Some(group) => group.push((op, then)),
             None => self.waiting.push(Waiting { op, then, attached: Vec::new() }),
+        }
+    }
+
+    /// [`Entries::push`] with an operation that precedes this one in the same entry, and needs no follow-up.
+    pub fn push_after(&mut self, first: Option<Op>, op: Op, then: Then) {
+        match (first, &mut self.group) {
+            (None, _) => self.push(op, then),
+            (Some(first), Some(group)) => group.extend([(first, Then::Nothing), (op, then)]),
+            (Some(first), None) => {
+                self.waiting.push(Waiting { op: first, then: Then::Nothing, attached: vec![(op, then)] })
+            }
         }
     }
 
@@ -320,6 +339,11 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
             }
             _ => 0,
         },
+        Op::RecordFinished(op) => {
+            let bodies = op.finished.request.iter().chain(&op.finished.response);
+            op.finished.timeline.bytes() + bodies.map(|body| body.len()).sum::<usize>()
+        }
+        Op::NoteCompletion(op) => op.event.caller.len() + 2 * EVENT_RESULT_BYTES_MAX,
         Op::KeepResult(op) => op.message_ids.len() * (OP_BYTES + result_bytes(op.result.clone())),
         Op::WakeMessages(_) => match then {
             Then::MessagesWoken { bytes, .. } => *bytes,
@@ -329,6 +353,7 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
         | Op::CancelSchedule(_)
         | Op::KeepId(_)
         | Op::ForgetIds(_)
+        | Op::ForgetFinished(_)
         | Op::CollectGarbage(_)
         | Op::Upkeep(_)
         | Op::Recover(_)

@@ -4,6 +4,7 @@ use crate::{lane::LaneKey, offers::Offer, overlay::TurnNumber, review::Reviewed}
 use afdg_agent::host::{PromiseWait, TurnFailure, TurnOutput};
 use afdg_region_machine::{
     CallsMade, OpOutcome,
+    op::ForgetFinished,
     op::{
         CancelSchedule, CompactRecords, RecordStep, RemoveChosenTombstones, SavePositions, SettleDeadLetter,
         ShiftStep,
@@ -361,6 +362,7 @@ pub enum RowsRead {
         needs_upkeep: bool,
     },
     Partitions(Vec<Reviewed>),
+    Finished(Vec<ForgetFinished>),
 }
 
 /// The result of sending a lane's first messages.

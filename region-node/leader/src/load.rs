@@ -162,6 +162,11 @@ impl Load {
         }
     }
 
+    /// Returns the limits of the types that do not have the default ones.
+    pub fn all_limits(&self) -> &BTreeMap<String, TypeLimits> {
+        &self.limits
+    }
+
     /// Returns the type's limits as they are set, without the region's scale.
     pub fn limits_of(&self, agent_type: &str) -> TypeLimits {
         self.limits.get(agent_type).copied().unwrap_or_default()

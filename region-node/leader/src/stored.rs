@@ -8,10 +8,12 @@ use afdg_region_machine::table::{
     inbox::{self, AcceptedSend},
     outbox, ownership, partitions, recorded_turns, replies, schedules, steps,
 };
+use afdg_region_machine::{op::ForgetFinished, table::finished};
 use afdg_types::{
-    MessageId, Rows, RowsError,
+    MessageId, Rows, RowsError, TypeLimit, TypeLimits,
     planted::{Bug, planted},
 };
+use std::collections::BTreeMap;
 
 /// Waiting sends that are checked when their receiver is deleted.
 const OWN_SENDS_MAX: usize = 10_000;
@@ -83,6 +85,7 @@ impl ReadRows {
                 RowsRead::OwnSends { agent, sends }
             }
             Self::Partitions(review) => RowsRead::Partitions(review.read(rows)?),
+            Self::Finished { now_ms, limits } => RowsRead::Finished(finished_beyond(rows, now_ms, &limits)?),
             Self::Housekeeping(forget) => RowsRead::Housekeeping {
                 has_expired_ids: replies::any_expired(rows, &forget)?,
                 has_garbage: garbage::any(rows)?,
@@ -90,6 +93,23 @@ impl ReadRows {
             },
         })
     }
+}
+
+/// Returns an operation for each type that has finished messages beyond its limits.
+fn finished_beyond(
+    rows: &dyn Rows,
+    now_ms: u64,
+    limits: &BTreeMap<String, TypeLimits>,
+) -> Result<Vec<ForgetFinished>, RowsError> {
+    let mut due = Vec::new();
+    for (agent_type, _) in finished::sizes(rows)? {
+        let limits = limits.get(&agent_type).copied().unwrap_or_default();
+        let before_ms = now_ms.saturating_sub(1_000 * limits.get(TypeLimit::WorkflowHistoryS));
+        let bytes_max = limits.get(TypeLimit::WorkflowHistoryBytes);
+        let forget = ForgetFinished { scope: finished::Scope::Type(agent_type), before_ms, bytes_max };
+        due.extend(forget.is_due(rows)?.then_some(forget));
+    }
+    Ok(due)
 }
 
 /// Returns the send with this id if it is in the inbox.

@@ -36,6 +36,8 @@ struct Suspension {
     is_woken: bool,
     /// The agent was deleted, so the handler must not continue.
     is_deleted: bool,
+    /// An operator has deleted it, so the message leaves no history.
+    is_forgotten: bool,
 }
 
 /// The parts of a [`Suspended`] that stay in memory.
@@ -118,6 +120,7 @@ impl Suspensions {
                 names,
                 is_woken: false,
                 is_deleted: false,
+                is_forgotten: false,
             },
         );
     }
@@ -210,6 +213,17 @@ impl Suspensions {
             Some((*id, known.due_ms))
         });
         marked.collect()
+    }
+
+    /// Marks the messages of an agent that an operator deletes.
+    pub fn mark_forgotten(&mut self, agent: &AgentRef) {
+        for id in self.by_agent.get(agent).into_iter().flatten() {
+            self.messages.entry(*id).and_modify(|known| known.is_forgotten = true);
+        }
+    }
+
+    pub fn is_forgotten(&self, id: MessageId) -> bool {
+        self.messages.get(&id).is_some_and(|known| known.is_forgotten)
     }
 
     pub fn is_deleted(&self, id: MessageId) -> bool {

@@ -1,8 +1,8 @@
 //! The invariants of a region's rows, which hold after every entry.
 
 use crate::table::{
-    dead_letters, entities, inbox, indexes, owned_rows::OwnedRows, ownership, partitions, recorded_turns,
-    replies, restore, schedules, steps,
+    dead_letters, entities, finished, inbox, indexes, owned_rows::OwnedRows, ownership, partitions,
+    recorded_turns, replies, restore, schedules, steps,
 };
 use afdg_types::{Rows, RowsError, SlotSet, limits::STUCK_ERROR_BYTES_MAX};
 
@@ -25,6 +25,8 @@ pub enum Violation {
     UnmatchedSegments(String),
     #[error("an index and the entities don't match: {0}")]
     UnmatchedIndex(String),
+    #[error("finished messages and their indexes don't match: {0}")]
+    UnmatchedFinished(String),
     #[error("a step has outlived its message: {0}")]
     OrphanedStep(String),
     #[error("an entity row's key can't be read or lies in a wrong slot: {0}")]
@@ -40,6 +42,9 @@ pub fn validate(rows: &dyn Rows) -> Result<(), Violation> {
     }
     if let Some(what) = indexes::unmatched(rows)? {
         return Err(Violation::UnmatchedIndex(what));
+    }
+    if let Some(what) = finished::unmatched(rows)? {
+        return Err(Violation::UnmatchedFinished(what));
     }
     // The rows of other slots may be incomplete.
     let slots = ownership::get(rows)?.map_or_else(SlotSet::all, |ownership| ownership.held_slots());

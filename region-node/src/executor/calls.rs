@@ -16,7 +16,7 @@ mod waits;
 
 pub use cancel::cancel_call;
 
-use super::{RunFailure, RunResult, turn_handle::TurnHandle};
+use super::{RunFailure, RunResult, running_actions::RunningActions, turn_handle::TurnHandle};
 use crate::fail_points::{FailPoints, Moment, Step};
 use afdg_agent::host::TurnFailure;
 use afdg_region_leader::{CYCLE_BROKEN, CallSummary, Program};
@@ -27,7 +27,7 @@ use afdg_region_machine::{
 use afdg_router::{Found, OutgoingMessage, Router, Whereabouts};
 use afdg_runtime::{Hop, Tracer};
 use afdg_types::{
-    AgentRef, Backoff, CallError, GridError, MessageId, Origin, Purpose, Reason, Retry,
+    AgentRef, Backoff, CallError, GridError, MessageId, Origin, Purpose, Reason, RegionId, Retry,
     planted::{Bug, planted},
 };
 use bytes::Bytes;
@@ -85,9 +85,12 @@ pub struct Caller {
     /// The origin of the calls, with the turn's span.
     pub origin: Origin,
     pub tracer: Tracer,
+    /// Where the turn's actions count as running. `None` for a turn that can have none.
+    pub running_actions: Option<(RunningActions, RegionId)>,
 }
 
 struct Inner {
+    running_actions: Option<(RunningActions, RegionId)>,
     origin: Origin,
     tracer: Tracer,
     message_id: MessageId,
@@ -206,6 +209,7 @@ impl Calls {
         };
         let inner = Inner {
             lacks_version: caller.lacks_version,
+            running_actions: caller.running_actions,
             origin,
             tracer,
             message_id,

@@ -6,6 +6,7 @@ pub mod handler_log;
 pub mod hosted;
 pub mod promise_check;
 pub mod reentry;
+pub mod running_actions;
 pub mod system_types;
 pub mod tenure;
 pub mod threads;

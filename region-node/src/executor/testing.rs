@@ -58,6 +58,7 @@ pub fn caller_of(agent: &AgentRef) -> Caller {
         reentries: Vec::new(),
         is_recorded: false,
         turn_ms: 0,
+        running_actions: None,
         suspensions: 0,
         overlaps: false,
         past: CallsMade::default(),

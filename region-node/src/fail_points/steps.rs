@@ -24,6 +24,8 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         Op::CompletePromise(op) => (Step::Complete, &op.key.agent),
         Op::WakeMessages(op) => (Step::Complete, &op.agent),
         Op::KeepResult(op) => (Step::Complete, &op.agent),
+        // Each shares its entry with an operation that has a step, or changes no message.
+        Op::RecordFinished(_) | Op::ForgetFinished(_) | Op::NoteCompletion(_) => return None,
         Op::AcceptSend(op) if op.send.due_ms > op.send.accepted_ms => (Step::AcceptHeld, &op.agent),
         Op::AcceptSend(op) => (Step::Accept, &op.agent),
         Op::FailAttempt(op) => match op.next {

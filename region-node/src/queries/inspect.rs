@@ -165,6 +165,7 @@ async fn read_committed<T, F: Future<Output = Result<T, InspectError>>>(
             seed: 0,
             digest: 0,
             first_ordinal: 0,
+            running_actions: None,
             suspensions: 0,
             overlaps: false,
             past: CallsMade::default(),

@@ -63,6 +63,8 @@ pub async fn before_stopping(
     let next = best_follower(here, region, &handle.replica)?;
     let program = here.programs(region).0.remove(&next).filter(|program| *program != here.hosted.versions)?;
     let hold = handle.hold(Hold::Admission);
+    // These turns can't end without their next actions.
+    here.actions.reopen(region);
     finish_turns(here, &handle.replica, &program).await;
     Some(hold)
 }

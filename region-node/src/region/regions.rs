@@ -10,7 +10,7 @@ use crate::{
 };
 use afdg_catalog_client::{RouteRegion, Routes};
 use afdg_replication::{Addresses, ReplicaHost, StartError};
-use afdg_runtime::{OnEnd, Tasks};
+use afdg_runtime::OnEnd;
 use afdg_types::{
     ClusterSetting, Epoch, Feature, NodeId, RegionId,
     planted::{Bug, planted},
@@ -214,7 +214,7 @@ pub async fn reconcile(
                 recover(&regions, &node_context, route).await;
             }
             if let Some(handle) = regions.get(route.id).filter(|_| are_current && !route.creating) {
-                membership.approach(route, &handle, &node_context.tasks);
+                membership.approach(route, &handle, &node_context);
             }
             let is_live = |node: &NodeId| now.nodes.get(node).is_some_and(|node| node.live);
             // A shift fails if its source changes its leader.
@@ -300,6 +300,7 @@ async fn is_moved_away(
     }
     let successor = handle.replica.followers_in_step().into_iter().find(|node| others.contains(node));
     if let Some(to) = successor
+        && node_context.actions.wind_down(region)
         && let Err(error) = handle.replica.transfer_leader(to).await
     {
         tracing::debug!(%region, %error, "the lead could not be handed over");
@@ -443,15 +444,18 @@ struct MembershipChanges(Arc<Mutex<BTreeSet<RegionId>>>);
 impl MembershipChanges {
     /// Makes the next step towards the members that the routes ask for, if this node leads the region. Does not wait
     /// for the result, which may take long without a majority.
-    fn approach(&self, route: &RouteRegion, handle: &RegionHandle, tasks: &Tasks) {
+    fn approach(&self, route: &RouteRegion, handle: &RegionHandle, node_context: &NodeContext) {
         let wanted: BTreeSet<u64> = route.wanted_replicas().map(|node| node.0).collect();
         let leads = handle.status().lead.is_mine;
         if !leads || handle.replica.membership().are(&wanted) || !self.0.lock().insert(route.id) {
             return;
         }
         let (running, region, replica) = (Arc::clone(&self.0), route.id, handle.replica.clone());
-        tasks.spawn("change members", OnEnd::Finish, async move {
-            match tokio::time::timeout(MEMBERS_CHANGE_WITHIN, replica.approach_members(&wanted)).await {
+        let actions = node_context.actions.clone();
+        node_context.tasks.spawn("change members", OnEnd::Finish, async move {
+            let may_give_lead = || actions.wind_down(region);
+            let changed = replica.approach_members_when(&wanted, &may_give_lead);
+            match tokio::time::timeout(MEMBERS_CHANGE_WITHIN, changed).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::debug!(%region, %error, "the region keeps its members for now"),
                 Err(_) => tracing::debug!(%region, "a change of members takes long"),
@@ -528,13 +532,30 @@ async fn hand_back_lead(
     }
     let since = *in_step_since.entry(route.id).or_insert_with(Instant::now);
     if since.elapsed() >= IN_STEP_BEFORE_TRANSFER {
+        let is_worse = handover::is_worse(node_context, route.id, &handle.replica, *preferred).await;
+        if !is_worse && !node_context.actions.wind_down(route.id) {
+            return;
+        }
         in_step_since.remove(&route.id);
-        if handover::is_worse(node_context, route.id, &handle.replica, *preferred).await {
+        if is_worse {
             return;
         }
         if let Err(error) = handle.replica.transfer_leader(preferred.0).await {
             tracing::debug!(region = %route.id, %error, "the lead could not be handed back");
         }
+    }
+}
+
+/// Lets the running actions end before the node stops. A node that fails may be unable to serve a region that it leads, so it
+/// doesn't wait.
+pub async fn finish_actions(regions: &Regions, node_context: &NodeContext) {
+    let all = regions.all();
+    let has_actions = |(region, handle): &(RegionId, RegionHandle)| {
+        handle.status().lead.is_mine && !node_context.actions.wind_down(*region)
+    };
+    // Each round asks all regions, so that none begins new actions while another finishes its own.
+    while !node_context.tasks.is_failing() && all.iter().filter(|region| has_actions(region)).count() > 0 {
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 

@@ -110,6 +110,7 @@ impl RunningRegionNode {
     pub fn drain(self) -> BoxFuture<'static, ()> {
         // Boxed, so that programs which start a server don't compile its code again.
         Box::pin(async move {
+            regions::finish_actions(&self.regions, &self.node_context).await;
             regions::give_up_leads(&self.regions, &self.node_context, Instant::now() + TRANSFER_LIMIT).await;
             self.stop().await;
         })
@@ -221,6 +222,7 @@ async fn start(
     let clients = RegionClients::new(Arc::clone(&world.net), config.peer_token.clone(), tasks.clone());
     let gate = crashes::start(&config, &world, tasks, node, enrollment.catalog().clone(), routes.clone());
     let here = NodeContext {
+        actions: Default::default(),
         node,
         gate,
         router: Arc::new(Router::new(routes.clone(), clients, &world)),

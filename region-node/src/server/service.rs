@@ -6,9 +6,9 @@ mod forwarding;
 use crate::{
     executor::handler_log,
     queries::{
-        agent_data, dead_letters, history, inspect, messages,
+        agent_data, dead_letters, finished, history, inspect, messages,
         questions::{self, Paged},
-        schedules, search, unfinished,
+        saved, schedules, search, unfinished,
     },
     region::{NodeContext, RegionHandle, not_leader, regions::Regions},
     scatter::{self, Scatters},
@@ -33,12 +33,13 @@ use afdg_proto::{
         ForwardFrame, GetActivityRequest, GetProgressRequest, GetProgressResponse, GetSeriesRequest,
         GetSeriesResponse, InspectAgentRequest, InspectAgentResponse, ListAgentsRequest, ListAgentsResponse,
         ListBlockedAgentsRequest, ListBlockedAgentsResponse, ListDeadLettersRequest, ListDeadLettersResponse,
-        ListHistoryRequest, ListMessagesRequest, ListMessagesResponse, ListSchedulesRequest,
-        ListSchedulesResponse, OfferLeadershipRequest, OfferLeadershipResponse, OutcomeFrame,
-        ReadAgentDataRequest, ReadAgentDataResponse, ReadEntityRequest, ReadEntityResponse,
-        ReadPartitionsRequest, ReadPartitionsResponse, ReceiveShiftRequest, ReceiveShiftResponse,
-        RegionActivityResponse, RestoreRegionRequest, RestoreRegionResponse, RetryMessageRequest,
-        SampleItemsRequest, SampleItemsResponse, ScatterRequest, ScatterResponse, ScatterStart,
+        ListFinishedMessagesRequest, ListFinishedMessagesResponse, ListHistoryRequest, ListMessagesRequest,
+        ListMessagesResponse, ListSchedulesRequest, ListSchedulesResponse, OfferLeadershipRequest,
+        OfferLeadershipResponse, OutcomeFrame, ReadAgentDataRequest, ReadAgentDataResponse,
+        ReadEntityRequest, ReadEntityResponse, ReadPartitionsRequest, ReadPartitionsResponse,
+        ReceiveShiftRequest, ReceiveShiftResponse, RegionActivityResponse, RestoreRegionRequest,
+        RestoreRegionResponse, RetryMessageRequest, SampleItemsRequest, SampleItemsResponse,
+        SaveMessagesRequest, SaveMessagesResponse, ScatterRequest, ScatterResponse, ScatterStart,
         SearchAgentsRequest, SearchAgentsResponse, SettleDeadLettersRequest, SettleDeadLettersResponse,
         TransferLeaderRequest, TransferLeaderResponse, region_node_server::RegionNode,
     },
@@ -559,6 +560,45 @@ impl RegionNode for RegionService {
                 let _permit = permit;
                 let found = questions::confirmed(&owned, search.describe(owned.rows(), now_ms))?;
                 Ok(DescribeMessageResponse { covered: questions::coverage(&owned), ..found })
+            })
+            .await
+        })
+        .await
+    }
+
+    async fn list_finished_messages(
+        &self,
+        request: Request<ListFinishedMessagesRequest>,
+    ) -> Result<Response<ListFinishedMessagesResponse>, Status> {
+        respond(request, |request| async move {
+            let handle = self.confirmed(request.region).await?;
+            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
+            let owned = questions::of_slots(&self.here, &handle, &request.slots)?;
+            self.read(move || {
+                let _permit = permit;
+                let page = questions::confirmed(&owned, finished::list(owned.rows(), &request))?;
+                Ok(ListFinishedMessagesResponse { covered: questions::coverage(&owned), ..page })
+            })
+            .await
+        })
+        .await
+    }
+
+    async fn save_messages(
+        &self,
+        request: Request<SaveMessagesRequest>,
+    ) -> Result<Response<SaveMessagesResponse>, Status> {
+        respond(request, |request| async move {
+            // A node that starts asks for a sample, and may be the leader that its region is waiting for.
+            let handle =
+                self.regions.get(RegionId(request.region)).filter(|handle| handle.replica.is_of_use());
+            let handle = handle.ok_or_else(|| not_here(request.region))?;
+            let permit = Arc::clone(&self.message_reads).acquire_owned().await;
+            let owned = questions::of_slots(&self.here, &handle, &request.slots)?;
+            self.read(move || {
+                let _permit = permit;
+                let saved = questions::confirmed(&owned, saved::read(owned.rows(), &request))?;
+                Ok(SaveMessagesResponse { covered: questions::coverage(&owned), ..saved })
             })
             .await
         })

@@ -1,4 +1,5 @@
-//! Compares a program with a running grid: can the program serve the grid's callers, and read its stored data?
+//! Compares a program with a running grid: can the program serve the grid's callers, read its stored data, and continue
+//! its waiting messages?
 //!
 //! The check runs inside the program, because only the program knows the Rust types of its items. `afdg type check` starts
 //! the program with [`ARGUMENT`], and a region node runs the check when it starts.
@@ -10,6 +11,7 @@ mod sample;
 mod startup;
 #[cfg(test)]
 mod tests;
+mod workflows;
 
 #[doc(hidden)] // For development grids.
 pub use contradictions::{SCHEMAS_FILE, Schemas};
@@ -38,6 +40,10 @@ pub struct Input {
     pub deployed: Option<AgentType>,
     #[prost(message, repeated, tag = "2")]
     pub items: Vec<SampledItem>,
+    #[prost(string, repeated, tag = "3")]
+    pub workflows: Vec<String>,
+    #[prost(uint32, tag = "4")]
+    pub workflows_too_large: u32,
     /// Absent if it is unknown.
     #[prost(message, optional, tag = "100")]
     pub existing: Option<Existing>,
@@ -52,7 +58,10 @@ pub struct Report {
     pub agent_type: String,
     /// Number of stored items that the program has tried to read.
     pub items_checked: usize,
-    /// Changes that break callers or stored data.
+    /// Number of waiting messages that the program has tried to continue.
+    #[serde(default)]
+    pub workflows_checked: usize,
+    /// Changes that break callers, stored data or waiting messages.
     pub errors: Vec<String>,
     pub warnings: Vec<String>,
 }
@@ -92,7 +101,17 @@ pub fn serve(host: &dyn AgentHost, mut input: impl io::Read, mut output: impl io
     let (types, mut existing, mut is_of_all_types) = (host.types(), None::<Existing>, true);
     while !rest.is_empty() {
         let one = Input::decode_length_delimited(&mut rest)?;
-        reports.push(check(host, &one.deployed.unwrap_or_default(), &one.items));
+        let mut report = check(host, &one.deployed.unwrap_or_default(), &one.items);
+        let is_hosted = types.iter().any(|hosted| hosted.name == report.agent_type);
+        if is_hosted && (!one.workflows.is_empty() || one.workflows_too_large > 0) {
+            futures::executor::block_on(workflows::check(
+                host,
+                &one.workflows,
+                one.workflows_too_large,
+                &mut report,
+            ));
+        }
+        reports.push(report);
         (existing, is_of_all_types) = (existing.or(one.existing), one.is_of_all_types);
     }
     let deployed: BTreeSet<_> = reports.iter().map(|report| report.agent_type.clone()).collect();

@@ -4,7 +4,9 @@
 //! deployed ones has any error. Everything else is logged, so that the check blocks no restart and no rollback. Without
 //! the catalog, the program is compared with the one that has last run on this data folder.
 
-use super::{Existing, Report, SCHEMAS_FILE, Schemas, check_async, contradictions::Schema, declarations};
+use super::{
+    Existing, Report, SCHEMAS_FILE, Schemas, check_async, contradictions::Schema, declarations, workflows,
+};
 use crate::{RegionNodeConfig, executor::hosted, server::declared::InvalidDeclaration};
 use afdg_agent::host::AgentHost;
 use afdg_catalog_client::{CatalogClient, Routes, TypeInfo};
@@ -97,7 +99,7 @@ async fn compare_with_grid(
     let clients = RegionClients::new(Arc::clone(&world.net), config.peer_token.clone(), tasks.clone());
     let router = Router::new(watch::channel(Arc::new(routes)).1, clients, world);
 
-    let (types, until) = (host.types(), Instant::now() + SAMPLE_TIMEOUT);
+    let (types, mut until) = (host.types(), Instant::now() + SAMPLE_TIMEOUT);
     let newest = hosted::newest(&types);
     for &agent_type in newest.keys() {
         for finding in declarations::unfulfilled(&types, agent_type, &existing) {
@@ -115,7 +117,17 @@ async fn compare_with_grid(
         };
         let items =
             items.inspect_err(|error| tracing::warn!(agent_type, %error, "stored data can't be checked"));
-        let report = check_async(host, &deployed, &items.unwrap_or_default()).await;
+        let is_answered = items.is_ok();
+        let mut report = check_async(host, &deployed, &items.unwrap_or_default()).await;
+        if is_new && is_answered {
+            let began = Instant::now();
+            match router.sample_workflows(agent_type, began + SAMPLE_TIMEOUT).await {
+                Ok((saved, too_large)) => workflows::check(host, &saved, too_large, &mut report).await,
+                Err(error) => tracing::warn!(agent_type, %error, "waiting messages can't be checked"),
+            }
+            // The other types keep their time for the stored data.
+            until += began.elapsed();
+        }
         if is_new && !report.errors.is_empty() && !config.accept_incompatible_types {
             return Err(Incompatible::with_grid(&report, version));
         }

@@ -192,7 +192,8 @@ fn new_types_are_checked_unless_the_input_selects_types_or_is_of_an_earlier_cli(
         reports.into_iter().map(|report| report.agent_type).collect::<Vec<_>>()
     };
     let deployed = Some(AgentType { name: "t.S".to_owned(), ..Default::default() });
-    let earlier = afdg_proto::pb::admin::InspectTypeResponse { r#type: deployed.clone(), items: Vec::new() };
+    let earlier =
+        afdg_proto::pb::admin::InspectTypeResponse { r#type: deployed.clone(), ..Default::default() };
     assert_eq!(reported(earlier.encode_length_delimited_to_vec()), ["t.S"]);
     let some = Input { deployed, existing: Some(Existing::default()), ..Input::default() };
     assert_eq!(reported(some.encode_length_delimited_to_vec()), ["t.S"]);

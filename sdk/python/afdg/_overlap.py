@@ -1,6 +1,7 @@
 """The calls, actions and waits of a run whose results come as they end."""
 
 import asyncio
+import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -17,6 +18,7 @@ WAITS = ("wait", "wait_first")
 _RACES = ("_wait.", "as_completed.", "_AsCompletedIterator.")
 _GATHER = "gather."
 _TASK_GROUP = "TaskGroup."
+_LEAVING_TASK_GROUP = ("TaskGroup.__aexit__", "TaskGroup._aexit")
 
 
 @dataclass(slots=True)
@@ -88,18 +90,34 @@ class Overlap:
 
     def holds(self, callback: object, argument: object, release: Callable[[], None]) -> bool:
         """Looks at a callback that is about to be scheduled. Returns `True` if `release` will do that."""
+        is_cancelled = self.jobs > 0 and isinstance(argument, asyncio.Future) and argument.cancelled()
+        if is_cancelled and _is_leaving_task_group():
+            self._held.append(release)
+            return True
         name = getattr(callback, "__qualname__", "")
         if not (getattr(callback, "__module__", None) or "").startswith("asyncio."):
             return False
-        self.has_raced |= name.startswith(_RACES)
+        self.has_raced |= (
+            name.startswith(_RACES) and _option(callback, "return_when") != asyncio.ALL_COMPLETED
+        )
         has_failed = self.jobs > 0 and getattr(argument, "_exception", None) is not None
-        if has_failed and (name.startswith(_TASK_GROUP) or (name.startswith(_GATHER) and _raises(callback))):
+        is_gather = has_failed and name.startswith(_GATHER) and not _option(callback, "return_exceptions")
+        if is_gather or (has_failed and name.startswith(_TASK_GROUP)):
             self._held.append(release)
             return True
         return False
 
 
-def _raises(gathered: Any) -> bool:
-    """Returns `False` for the callback of `gather(..., return_exceptions=True)`."""
-    cells = dict(zip(gathered.__code__.co_freevars, gathered.__closure__ or (), strict=True))
-    return "return_exceptions" not in cells or not cells["return_exceptions"].cell_contents
+def _option(callback: object, name: str) -> object:
+    """Returns an argument of the function of asyncio that has created the callback, or `None`."""
+    names = getattr(getattr(callback, "__code__", None), "co_freevars", ())
+    cells = dict(zip(names, getattr(callback, "__closure__", None) or (), strict=True))
+    return cells[name].cell_contents if name in cells else None
+
+
+def _is_leaving_task_group() -> bool:
+    """Returns `True` while a `TaskGroup` cancels its tasks because its own body has raised an error."""
+    frame = inspect.currentframe()
+    while frame and frame.f_code.co_qualname not in _LEAVING_TASK_GROUP:
+        frame = frame.f_back
+    return frame is not None and not isinstance(frame.f_locals.get("exc"), asyncio.CancelledError | None)

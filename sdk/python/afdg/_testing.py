@@ -152,6 +152,10 @@ class TestGrid:
     def deliver_due(self) -> None:
         self._command("deliver_due")
 
+    def replay(self, saved: str) -> None:
+        """Raises `CallError` unless the code could continue this output of `afdg message save`."""
+        self._command("replay", text(saved, "the saved workflow"))
+
     def set_seed(self, seed: int) -> None:
         self._command("set_seed", seed.to_bytes(8))
 

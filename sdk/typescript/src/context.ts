@@ -42,7 +42,11 @@ import { compile } from "./schema/compile.js";
 import { ANY, type Input, type Output, type Schema, type Type } from "./schema/type.js";
 import { Updates } from "./updates.js";
 
-type Promised<P> = P extends NamedPromise<infer S> | Signal<infer S> ? Output<S> : P extends OpenPromise<infer T> ? T : never;
+type Promised<P> = P extends NamedPromise<infer S> | Signal<infer S>
+  ? Output<S>
+  : P extends OpenPromise<infer T>
+    ? T
+    : never;
 type First<Ps> = { [Name in keyof Ps]: { name: Name; value: Promised<Ps[Name]> } }[keyof Ps];
 type Stored<S extends Schema> = undefined extends Input<S> ? Output<S> : Output<S> | undefined;
 

@@ -65,6 +65,20 @@ def a_promise_is_completed_with_json(console):
     expect(console.page.locator("main img")).to_have_count(0)
 
 
+def what_has_happened_to_a_booking(console):
+    console.open_agent(BOOKING)
+    open_message(console, console.row("Finished workflows", "succeeded"))
+    shows(console.row("Timeline", "completion"), "from", "accepted")
+    console.follow("Messages")
+    console.choose("State", "succeeded")
+    console.press("Filter")
+    shows(console.row("Finished workflows", BOOKING), "Buy")
+    expect(console.card(UNFINISHED)).to_have_count(0)
+    console.fill({"Ended on": "2020-02-02"})
+    console.press("Filter")
+    shows(console.card("Finished workflows"), "No finished workflow")
+
+
 def a_promise_is_rejected(console):
     agent = "checkout.v1.Holding/rejected"
     buy(console, agent)
@@ -187,6 +201,7 @@ STEPS = [
     where_is_a_booking_stuck_and_since_when,
     a_waiting_agent_is_not_idle,
     a_promise_is_completed_with_json,
+    what_has_happened_to_a_booking,
     a_promise_is_rejected,
     a_waiting_message_is_cancelled_and_dropped,
     a_dead_letter_is_retried_from_its_page,

@@ -82,6 +82,12 @@ OF_HANDLERS = [
         "region-node/leader/src/leadership/steps.rs",
         "The region has [no room](limits.md#actions-and-promises) for another suspended message.",
     ),
+    (
+        "WORKFLOW_TOO_LONG",
+        "agent/src/context/steps.rs",
+        "The message has [too many steps](../agents/workflows.md#waits), or its journal is too large.",
+    ),
+    ("SIGNAL_FULL", "agent/src/context/signals.rs", "Too many values wait in the signal."),
     ("AGENT_EXISTS", "agent/src/import.rs", "The agent that is imported has data already."),
     ("CURSOR_MALFORMED", "agent/src/stream/cursor.rs", "The stream needs a number as its cursor."),
     (

@@ -142,12 +142,12 @@ SECTIONS = [
         of(
             LIMITS,
             "ACTION_NAME_BYTES_MAX ACTION_MS_MAX PROMISE_NAME_BYTES_MAX WAIT_PROMISES_MAX "
-            "STEP_RESULT_BYTES_MAX REJECTION_BYTES_MAX",
+            "STEP_RESULT_BYTES_MAX REJECTION_BYTES_MAX JOURNAL_BYTES_MAX ACTIONS_PARALLEL_MAX "
+            "OPEN_WAITS_PROMISES_MAX SIGNAL_VALUES_MAX RESET_COPIES_BYTES_MAX",
             MESSAGE_STEPS_MAX="Maximum number of actions, promises and waits of one message.",
             HOLDING_WAIT_MS_MAX="Longest wait or sleep that holds the agent.",
         ),
-        "A wait that releases the agent may last {SEND_DELAY_MS_MAX}. Its journal, which contains the "
-        "request and all data and results that the handler has got, has at most {MESSAGE_BYTES_MAX}.\n\n"
+        "A wait that releases the agent may last {SEND_DELAY_MS_MAX}.\n\n"
         "Each unit of a region has room for {REGION_INBOX_MESSAGES_MAX / 4} suspended messages or "
         "{REGION_INBOX_BYTES_MAX / 4} of one type, and for twice that of all types. Beyond that, "
         "a new promise or a message's first wait returns `TOO_MANY_WAITING`.",
@@ -378,6 +378,8 @@ BEYOND = {
     "wait_ms_max": "`OVERLOADED`",
     "send_age_s_max": "a dead letter",
     "history_messages_max": "the oldest is dropped",
+    "workflow_history_s_max": "the workflow is deleted",
+    "workflow_history_bytes_max": "the oldest is deleted",
 }
 TYPE_TITLE = "Limits of an agent type"
 TYPE_INTRODUCTION = """

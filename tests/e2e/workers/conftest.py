@@ -1,10 +1,21 @@
-"""The SDKs that the programs of all tests use."""
+"""The SDKs that the programs of all tests use, and the grid of the tests of workflows."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
+from workers.flows import Flows
+from workers.grid import check_nothing_is_left
 
 
 @pytest.fixture(autouse=True)
 def sdks(python_sdk: Path, node_sdk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AFDG_PYTHON", str(python_sdk))
+
+
+@pytest.fixture
+def flows(afdg: Path, scratch: Path) -> Iterator[Flows]:
+    with Flows(afdg, scratch / "project").running() as running:
+        yield running
+        check_nothing_is_left(running.grid)

@@ -4,15 +4,16 @@ import collections
 import concurrent.futures
 import contextlib
 import itertools
+import json
 import shutil
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from http import HTTPStatus
 from pathlib import Path
 
 import psutil
 
-from support.grid import NODES, PEER_TOKEN, Grid
+from support.grid import PEER_TOKEN, Grid
 from support.servers import QuietHandler, serve
 from support.tools import ROOT
 from workers.client import Client
@@ -25,7 +26,7 @@ RUST_PROTO = ROOT / "tests/conformance/proto/rust"
 
 
 class Provider:
-    """Answers `GET /WORKFLOW/ACTION?KEY` once the test has allowed it."""
+    """Answers `GET /WORKFLOW/ACTION?KEY` once the test has allowed it. Until then, `flaky` gets a 503."""
 
     def __init__(self) -> None:
         self.keys = collections.defaultdict[str, list[str]](list)
@@ -39,8 +40,8 @@ class Provider:
 
         class Handler(QuietHandler):
             def do_GET(self) -> None:
-                provider._wait(*self.path.split("?"))
-                self.send_response(HTTPStatus.OK)
+                is_allowed = provider._wait(*self.path.split("?"))
+                self.send_response(HTTPStatus.OK if is_allowed else HTTPStatus.SERVICE_UNAVAILABLE)
                 self.end_headers()
 
         with serve(Handler) as url:
@@ -55,39 +56,48 @@ class Provider:
             self._allowed.add(path)
             self._changed.notify_all()
 
-    def _wait(self, path: str, key: str) -> None:
+    def _wait(self, path: str, key: str) -> bool:
         with self._changed:
             self.keys[path].append(key)
-            self._changed.wait_for(lambda: path in self._allowed or self._is_closed)
+            self._changed.wait_for(
+                lambda: path in self._allowed or self._is_closed or path.endswith("/flaky")
+            )
+            return path in self._allowed
 
 
 class Flows:
-    """The grid has one region, so that a fault of its leader hits all workflows."""
+    """By default, the grid has one region, so that a fault of its leader hits all workflows."""
 
-    def __init__(self, afdg: Path, folder: Path) -> None:
+    def __init__(self, afdg: Path, folder: Path, regions: int = 1, spare: Sequence[str] = ()) -> None:
         self.program, self.provider, self.url = afdg.with_name("afdg-conformance"), Provider(), ""
         self.project = Project(afdg, folder, "flows.py", "flows.ts")
         self.project.write_proto()
         shutil.copytree(RUST_PROTO, self.project.proto / "rust")
-        self.grid = Grid(afdg, tls=False, regions=1, is_ready=self._has_all_types, pause_seconds=0.05)
+        self.grid = Grid(
+            afdg, spare=spare, tls=False, regions=regions, is_ready=self._has_all_types, pause_seconds=0.05
+        )
         self.set_environment()
         self.client = Client(self.grid.listen["extension"], self.project)
         self.pool = concurrent.futures.ThreadPoolExecutor(64)
         self._numbers = itertools.count()
 
     @contextlib.contextmanager
-    def running(self) -> Iterator["Flows"]:
+    def running(self, format_version: int | None = None) -> Iterator["Flows"]:
         with self.provider.serve() as self.url, self.grid:
-            self.grid.wait_for_newest_format()
+            if format_version:
+                self.grid.answer("status", until=lambda status: status["format_version"] == format_version)
+            else:
+                self.grid.wait_for_newest_format()
             yield self
         self.pool.shutdown(wait=False, cancel_futures=True)
 
     def set_environment(self, **variables: str) -> None:
         """Takes effect at the next start of each node."""
         words = [f"{name}={value}" for name, value in {"AFDG_PEER_TOKEN": PEER_TOKEN, **variables}.items()]
-        for node in NODES:
+        for node in [*self.grid.nodes, *self.grid.spare]:
             flags = ["--config", self.grid.folder / f"{node}.toml", "--workers=1", *self.project.flags]
-            self.grid.commands[node] = ["env", *words, self.program, *flags]
+            commands = self.grid.spare if node in self.grid.spare else self.grid.commands
+            commands[node] = ["env", *words, self.program, *flags]
 
     def agents(self, kinds: list[str] = KINDS, languages: list[str] = LANGUAGES) -> list["Agent"]:
         """Returns a new agent for each language and kind."""
@@ -95,7 +105,9 @@ class Flows:
         return [Agent(self, f"{language}.v1.{kind}", f"key{next(self._numbers)}") for language, kind in pairs]
 
     def leader(self) -> str:
-        return str(self.grid.answer("region", "list", until=lambda all_: all_[0]["leader_name"])[0]["leader_name"])
+        return str(
+            self.grid.answer("region", "list", until=lambda all_: all_[0]["leader_name"])[0]["leader_name"]
+        )
 
     def kill_leader(self) -> None:
         node = self.leader()
@@ -120,10 +132,19 @@ class Agent:
 
     def run(self, flow: str, number: int = 0, asks: bool = True) -> str:
         text = f"{self._flows.url}/{self._key}" if asks else ""
-        return str(self._flows.client.call_with_retries(self.name, "Run", flow=flow, text=text, number=number).value)
+        return str(
+            self._flows.client.call_with_retries(self.name, "Run", flow=flow, text=text, number=number).value
+        )
 
     def start(self, flow: str, number: int = 0) -> concurrent.futures.Future[str]:
         return self._flows.pool.submit(self.run, flow, number)
+
+    def send(self, flow: str) -> None:
+        request = {"flow": flow, "text": f"{self._flows.url}/{self._key}"}
+        self._flows.grid.output("send", self.name, "Run", json.dumps(request))
+
+    def until(self, condition: Callable[[], object]) -> None:
+        self._flows.grid.wait(f"{self.name} has gone on", condition)
 
     def allow(self, *actions: str) -> None:
         for action in actions:
@@ -148,8 +169,17 @@ class Agent:
         command = ["message", "list", "--agent", self.name, "--state", "waiting"]
         return self._flows.grid.lines(*command, until=lambda messages: len(messages) == count)
 
-    def complete_promise(self, json: str) -> None:
+    def open_promise(self) -> str:
         grid = self._flows.grid
-        [message] = grid.lines("message", "list", "--agent", self.name, until=lambda messages: len(messages) == 1)
-        [promise] = grid.answer("message", "describe", message["message_id"])["promises"]
-        grid.repeat("complete", promise["id"], json)
+        [message] = grid.lines(
+            "message", "list", "--agent", self.name, until=lambda messages: len(messages) == 1
+        )
+        described = grid.answer("message", "describe", message["message_id"], until=lambda it: it["promises"])
+        return str(described["promises"][0]["id"])
+
+    def complete_promise(self, value: str) -> None:
+        self._flows.grid.repeat("complete", self.open_promise(), value)
+
+    def history(self) -> list[dict]:
+        """Returns the finished workflows with their timelines, newest first."""
+        return self._flows.grid.lines("message", "history", "--agent", self.name, "--full")

@@ -1,24 +1,15 @@
-"""Waits, actions and calls overlap, signals arrive and workflows run long: in three languages, under faults."""
+"""Operations overlap, signals arrive and workflows run long: in three languages, under faults."""
 
-from collections.abc import Iterator
-from pathlib import Path
+import concurrent.futures
 
 import pytest
 
 from support.waiting import SECONDS_MAX
 from workers.client import CallError, in_parallel
 from workers.flows import Agent, Flows
-from workers.grid import check_nothing_is_left
 
 WORKERS = ["python", "typescript"]
 STEPS_MAX = 25_000
-
-
-@pytest.fixture
-def flows(afdg: Path, scratch: Path) -> Iterator[Flows]:
-    with Flows(afdg, scratch / "project").running() as running:
-        yield running
-        check_nothing_is_left(running.grid)
 
 
 def sleeps_end_at_their_own_times(agent: Agent) -> None:
@@ -49,11 +40,46 @@ def an_error_waits_for_the_other_branches(agent: Agent) -> None:
     assert result.result(SECONDS_MAX) == "call undone"
 
 
-def an_action_that_nobody_awaits_still_ends(agent: Agent) -> None:
-    result = agent.start("forget")
+def an_error_in_the_body_of_a_task_group_waits_too(agent: Agent) -> None:
+    result = agent.start("undo-body")
+    agent.until_noted("refusing")
+    assert not concurrent.futures.wait([result], timeout=1).done and agent.notes() == "refusing"
+    agent.allow("call")
+    result.result(SECONDS_MAX)
+    assert agent.notes() == "refusing undone"
+
+
+def waiting_for_all_is_no_race(agent: Agent) -> None:
+    an_action_that_nobody_awaits_still_ends(agent, "wait-for-all")
+
+
+def a_retried_send_gives_each_branch_its_earlier_promise(agent: Agent) -> None:
+    agent.send("branches")
+    for name in "ba":
+        agent.allow(name, f"told-{name}")
+        agent.until_asked(f"told-{name}")
+    agent.until_asked("flaky")
+    agent.allow("flaky")
+    agent.until(lambda: agent.notes())
+    assert agent.notes() == "[True, True]"
+
+
+def a_value_costs_only_one_of_many_waits_a_step(agent: Agent) -> None:
+    count = 8
+    result = agent.start("gather-signals", count)
+    for number in range(count):
+        agent.until_waiting()
+        agent.run("send", number)
+    assert result.result(SECONDS_MAX).split() == list(map(str, range(count)))
+    [workflow] = agent.history()
+    assert sum(event["kind"] == "turn" for event in workflow["events"]) <= 2 * count
+
+
+def an_action_that_nobody_awaits_still_ends(agent: Agent, flow: str = "forget") -> None:
+    result = agent.start(flow)
     agent.until_noted("awaited")
     agent.until_asked("forgotten")
-    assert not result.done()
+    assert not concurrent.futures.wait([result], timeout=1).done
     agent.allow("forgotten")
     assert result.result(SECONDS_MAX) == "False"
 
@@ -86,6 +112,10 @@ def test_workflows_behave_alike_in_all_languages(flows: Flows, subtests: pytest.
         (a_timer_beats_what_does_not_end, flows.agents()),
         (an_error_waits_for_the_other_branches, flows.agents(languages=WORKERS)),
         (an_action_that_nobody_awaits_still_ends, flows.agents(languages=WORKERS)),
+        (an_error_in_the_body_of_a_task_group_waits_too, flows.agents(languages=["python"])),
+        (waiting_for_all_is_no_race, flows.agents(languages=["python"])),
+        (a_retried_send_gives_each_branch_its_earlier_promise, flows.agents(["Releasing"], ["python"])),
+        (a_value_costs_only_one_of_many_waits_a_step, flows.agents(["Releasing"], ["python"])),
         (all_waiters_get_a_completion_although_each_resets_it, flows.agents(["Releasing"])),
         (ten_signals_at_once_are_ten, flows.agents(["Releasing"])),
         (too_many_steps_end_the_message_and_free_the_agent, flows.agents(["Holding"])),
@@ -117,7 +147,11 @@ def test_the_order_of_results_survives_a_fault_after_each(flows: Flows, fault) -
 
 def test_loops_polls_and_signals_survive_faults_on_their_way(flows: Flows) -> None:
     rounds, stops = 300, ["round-100", "round-200", "round-300"]
-    loops, polls, receivers = flows.agents(["Holding"]), flows.agents(["Releasing"]), flows.agents(["Releasing"])
+    loops, polls, receivers = (
+        flows.agents(["Holding"]),
+        flows.agents(["Releasing"]),
+        flows.agents(["Releasing"]),
+    )
     sums = [agent.start("loop", rounds) for agent in loops] + [agent.start("poll", rounds) for agent in polls]
     received = [agent.start("receive", 4 * len(stops)) for agent in receivers]
     for index, fault in enumerate([flows.kill_workers, flows.kill_leader, flows.kill_leader]):

@@ -109,6 +109,7 @@ impl Session {
             "open_promises" => open_promises(grid, api, input, out)?,
             "complete" => grid.complete_json(input.text()?, input.bytes()?).await?,
             "reject" => grid.reject(input.text()?, input.text()?).await?,
+            "replay" => grid.replay(input.text()?).await?,
             "create_topic" => grid.create_topic(input.text()?),
             "publish" => topics::publish(grid, api, input).await?,
             "records" => topics::records(grid, api, input, out)?,

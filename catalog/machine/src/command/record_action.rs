@@ -50,6 +50,8 @@ pub enum ManyAction {
     DeleteGroup,
     DeleteRecords,
     RetryMessages,
+    CompletePromises,
+    RejectPromises,
 }
 
 impl ManyAction {
@@ -71,6 +73,8 @@ impl ManyAction {
             Self::DeleteGroup => ["delete", "group", "groups"],
             Self::DeleteRecords => ["delete records of", "partition", "partitions"],
             Self::RetryMessages => ["retry", "message", "messages"],
+            Self::CompletePromises => ["complete", "promise", "promises"],
+            Self::RejectPromises => ["reject", "promise", "promises"],
         }
     }
 }
@@ -108,6 +112,9 @@ impl RecordAction {
             } => Feature::Topics.version(),
             AdminAction::Many { kind: ManyAction::DeleteRecords, .. } => Feature::TopicOptions.version(),
             AdminAction::Many { kind: ManyAction::RetryMessages, .. } => Feature::Workflows.version(),
+            AdminAction::Many { kind: ManyAction::CompletePromises | ManyAction::RejectPromises, .. } => {
+                Feature::WorkflowHistory.version()
+            }
             AdminAction::Many { .. } | AdminAction::TransferLeader { .. } => 1,
         }
     }

@@ -176,6 +176,7 @@ impl<'a> LineWriter<'a> {
             | BackupRow::DeadLetter { .. }
             | BackupRow::Reply { .. }
             | BackupRow::Step { .. }
+            | BackupRow::Finished { .. }
             | BackupRow::Partition { .. }
             | BackupRow::Subscription { .. }
             | BackupRow::Segment { .. }

@@ -17,6 +17,7 @@ pub fn of(found: &DescribeMessageResponse, message: &MessageSummary) -> Vec<(&'s
         MessageState::Queued | MessageState::Running | MessageState::Waiting | MessageState::Delayed => {
             vec![("cancel it", cancel)]
         }
+        MessageState::Retrying if !message.action.is_empty() => vec![("cancel it", cancel)],
         MessageState::Retrying => {
             vec![("retry it now", format!("afdg message retry {id} --reason TEXT")), ("cancel it", cancel)]
         }

@@ -12,7 +12,9 @@ use crate::{
     client::Client,
     output::{Output, Table, grouped, utc},
 };
-use afdg_proto::pb::admin::{DescribeMessageResponse, MessageSummary, describe_message_request::Message};
+use afdg_proto::pb::admin::{
+    DescribeMessageRequest, DescribeMessageResponse, MessageSummary, describe_message_request::Message,
+};
 use afdg_runtime::{Clock, SystemClock, process};
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
@@ -22,7 +24,8 @@ use serde_json::{Value, json};
   afdg message describe 01980a0e-6c1c-7b60-8b1e-0f4d7c1f2a33
   afdg message describe --agent bank.v1.Account/alice --idempotency-key order-17
 
-The region's leader keeps the timelines of recent messages in memory, so a message that has ended may have none.")]
+Workflows keep their timelines: see 'afdg message history'. Other messages that have ended only have one while it is in \
+the memory of their region's leader.")]
 #[command(group(ArgGroup::new("which").args(["id", "idempotency_key"]).required(true)))]
 pub struct DescribeArgs {
     /// Message id, as printed by 'afdg message list'
@@ -46,7 +49,7 @@ pub async fn run(args: DescribeArgs, output: &mut Output) -> anyhow::Result<u8> 
         None => Message::MessageId(id_field(&args.id.unwrap_or_default())?),
     };
     let client = Client::connect(&args.endpoint).await?;
-    let found = fetch(&client, agent, message).await?;
+    let found = fetch(&client, DescribeMessageRequest { agent, message: Some(message), ended_ms: 0 }).await?;
     let types = fetch_types(&client).await?;
     match args.output.output {
         Format::Json => output.json(&as_json(&found, &types))?,

@@ -15,11 +15,11 @@ use crate::{
     client::{Client, Purpose},
     output::{Output, Table, counted},
 };
-use afdg_client::internal::Pages;
+use afdg_client::internal::{Page, PageRequest, Pages};
 use afdg_proto::pb::admin::{ListMessagesRequest, MessageState, MessageSummary};
 use afdg_runtime::{Clock, SystemClock};
 use clap::{Args, ValueEnum};
-use tonic::Response;
+use tonic::{Response, Status};
 
 /// The limit of `ListMessages`.
 const PAGE_SIZE_MAX: usize = 1_000;
@@ -30,7 +30,7 @@ const PAGE_SIZE_MAX: usize = 1_000;
   afdg message list --type bank.v1.Account --state waiting,retrying
 
 FOR is the time in the current state. 'afdg message describe ID' shows more. \
-'afdg agent history' and 'afdg dead-letter list' show messages that have ended.
+'afdg message history' and 'afdg dead-letter list' show messages that have ended.
 
 If a region does not respond, the messages of the others are listed, and the exit code is 1. \
 With -o json, prints one JSON object per line.")]
@@ -85,7 +85,11 @@ pub async fn run(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
     };
     let limit = limit_of(args.limit);
     let client = Client::connect(&args.endpoint).await?;
-    let (mut messages, gaps) = fetch(&client, request, limit).await?;
+    let send = async |request, page_size| {
+        client.messages().list_messages(ListMessagesRequest { page_size, ..request }).await
+    };
+    let names = (request.agent.as_str(), request.r#type.as_str());
+    let (mut messages, gaps) = fetch(&client, request.clone(), names, limit, send).await?;
     let has_more = messages.len() > limit;
     messages.truncate(limit);
     print(&messages, args.output.output, output)?;
@@ -95,33 +99,30 @@ pub async fn run(args: ListArgs, output: &mut Output) -> anyhow::Result<u8> {
     gaps.check()
 }
 
-/// Returns the matching messages: all of them, or more than `limit`.
-async fn fetch(
+/// Returns the matching messages: all of them, or more than `limit`. `send` gets a request and its page size.
+pub async fn fetch<Q: PageRequest<Page: Page<Item = MessageSummary>>>(
     client: &Client,
-    request: ListMessagesRequest,
+    request: Q,
+    (agent, agent_type): (&str, &str),
     limit: usize,
+    send: impl AsyncFn(Q, u32) -> Result<Response<Q::Page>, Status>,
 ) -> anyhow::Result<(Vec<MessageSummary>, Gaps)> {
     // Not a `Listing`: the service skips silent regions by itself, and fails for the one region of an agent.
-    let mut pages = Pages::new(request.clone());
+    let mut pages = Pages::new(request);
     let mut gaps = Gaps::default();
     let send = async |request, wanted| {
-        let page_size = page_size_for(wanted, PAGE_SIZE_MAX);
-        client
-            .messages()
-            .list_messages(ListMessagesRequest { page_size, ..request })
-            .await
-            .map(Response::into_inner)
+        send(request, page_size_for(wanted, PAGE_SIZE_MAX)).await.map(Response::into_inner)
     };
     let mut messages = Vec::new();
     while messages.len() <= limit
         && let Some(page) = pages.next(|request| send(request, limit - messages.len())).await.transpose()
     {
         if page.as_ref().is_err_and(is_unknown_type) {
-            check_names(client, &request.agent, &request.r#type, "").await?;
+            check_names(client, agent, agent_type, "").await?;
         }
         let page = response_of_new_service(page.map(Response::new), Purpose::Read, client, "list messages")?;
-        gaps.add(&page.silent_regions, &[]);
-        messages.extend(page.messages);
+        gaps.add(page.silent_regions(), &[]);
+        messages.extend(page.into_items());
     }
     Ok((messages, gaps))
 }
@@ -161,7 +162,7 @@ fn age(since_ms: u64, now_ms: u64) -> String {
     }
 }
 
-fn details(message: &MessageSummary) -> String {
+pub fn details(message: &MessageSummary) -> String {
     let parts = [
         known(&message.method).map(str::to_owned),
         known(&message.receiver).map(|receiver| format!("to {receiver}")),

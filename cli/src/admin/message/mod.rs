@@ -1,9 +1,11 @@
-//! `afdg message`: unfinished messages, and the timeline of one message.
+//! `afdg message`: unfinished messages, finished workflows, and the timeline of one message.
 
 mod commands;
 mod describe;
+mod history;
 mod list;
 mod retry;
+mod save;
 mod summary;
 mod timeline;
 
@@ -13,7 +15,7 @@ use crate::{
     failure::Usage,
     output::Output,
 };
-use afdg_proto::pb::admin::{DescribeMessageRequest, DescribeMessageResponse, describe_message_request};
+use afdg_proto::pb::admin::{DescribeMessageRequest, DescribeMessageResponse};
 use afdg_types::{AgentRef, MessageId};
 use clap::{Args, Subcommand};
 
@@ -29,15 +31,21 @@ pub struct MessageArgs {
 enum MessageCommand {
     /// List unfinished messages, and what they wait for
     List(list::ListArgs),
+    /// List finished workflows, newest first
+    History(history::HistoryArgs),
     /// Show a message's state, request and timeline
     Describe(describe::DescribeArgs),
     /// Retry a failed send now, instead of after its backoff
     Retry(retry::RetryArgs),
+    /// Print a waiting workflow, for a test that replays it with new code
+    Save(save::SaveArgs),
 }
 
 pub async fn run(args: MessageArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
         MessageCommand::List(args) => list::run(args, output).await,
+        MessageCommand::History(args) => history::run(args, output).await,
+        MessageCommand::Save(args) => save::run(args, output).await,
         MessageCommand::Describe(args) => describe::run(args, output).await,
         MessageCommand::Retry(args) => retry::run(args, output).await,
     }
@@ -58,13 +66,8 @@ pub(super) fn id_field(id: &str) -> anyhow::Result<String> {
     Ok(id.parse::<MessageId>().map_err(wrong)?.to_string())
 }
 
-/// Returns one message. If `agent` is empty, all regions are searched.
-async fn fetch(
-    client: &Client,
-    agent: String,
-    message: describe_message_request::Message,
-) -> anyhow::Result<DescribeMessageResponse> {
-    let request = DescribeMessageRequest { agent, message: Some(message) };
+/// Returns one message. Without an agent, all regions are searched.
+async fn fetch(client: &Client, request: DescribeMessageRequest) -> anyhow::Result<DescribeMessageResponse> {
     let found = client.messages().describe_message(request).await;
     response_of_new_service(found, Purpose::Read, client, "find the message")
 }

@@ -8,7 +8,9 @@ use crate::{
     failure::{tell, usage},
     output::Output,
 };
-use afdg_proto::pb::admin::{MessageState, RetryMessageRequest, describe_message_request::Message};
+use afdg_proto::pb::admin::{
+    DescribeMessageRequest, MessageState, RetryMessageRequest, describe_message_request::Message,
+};
 use afdg_runtime::process;
 use clap::Args;
 use serde_json::json;
@@ -40,10 +42,15 @@ pub async fn run(args: RetryArgs, output: &mut Output) -> anyhow::Result<u8> {
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
     let client = Client::connect(&args.endpoint).await?;
-    let found = fetch(&client, agent, Message::MessageId(message_id.clone())).await?;
+    let message = Some(Message::MessageId(message_id.clone()));
+    let found = fetch(&client, DescribeMessageRequest { agent, message, ended_ms: 0 }).await?;
     let message = found.message.unwrap_or_default();
     if let Some(refusal) = refusal(message.state(), &found.letter) {
         return usage(refusal);
+    }
+    if !message.action.is_empty() {
+        let action = message.action.escape_debug();
+        return usage(format!("its action '{action}' follows its own retry policy; nothing was done"));
     }
     if dry_run {
         list::print(&[message], args.output.output, output)?;

@@ -57,6 +57,7 @@ pub fn as_json(message: &MessageSummary) -> Value {
         "waits_for": known(&message.waits_for), "attempts": message.attempts,
         "reason": known(&message.reason), "error": known(&message.error), "sender": known(&message.sender),
         "sent": message.sent, "name": known(&message.name), "receiver": known(receiver(message)),
+        "action": known(&message.action),
     })
 }
 

@@ -1,4 +1,4 @@
-use super::{commands, describe, list, retry, shell_word};
+use super::{commands, describe, list, retry, shell_word, timeline};
 use crate::{
     call::Types,
     output::{Terminal, testing::printed},
@@ -118,4 +118,30 @@ fn each_state_leads_to_the_command_that_applies() {
 fn a_key_stays_one_word_of_a_command() {
     assert_eq!(shell_word("a.B/山田-1"), "a.B/山田-1");
     assert_eq!(shell_word(r"a.B/it's $x\"), r"'a.B/it'\''s $x'\\''");
+}
+
+#[test]
+fn a_timeline_folds_failures_and_names_who_has_completed_a_promise() {
+    let failed = |event| TimelineEvent { reason: "DOWN".to_owned(), text: "503".to_owned(), ..event };
+    let late =
+        TimelineEvent { reason: "NOT_FOUND".to_owned(), ..event("completion", "payment", 9_000, 9_000) };
+    let found = DescribeMessageResponse {
+        events: vec![
+            TimelineEvent { attempts: 9, folded: 8, ..failed(event("turn", "", 1_000, 1_000)) },
+            TimelineEvent { attempts: 40, ..failed(event("retry", "pay", 2_000, 8_000)) },
+            TimelineEvent { attempts: 2, caller: "token:shop".to_owned(), ..late },
+        ],
+        ..Default::default()
+    };
+    let types = Types::new(Vec::new()).unwrap();
+    let text = printed(|output| Ok(timeline::print(&found, &types, 0, output)?));
+    for expected in [
+        "turn (attempts 1 to 9)",
+        "retry pay (40 failures)",
+        "completion payment (2 times)  NOT_FOUND (from token:shop)",
+    ] {
+        assert!(text.contains(expected), "{text}");
+    }
+    let retrying = MessageSummary { action: "pay".to_owned(), ..booking(MessageState::Retrying) };
+    assert!(commands::of(&found, &retrying).iter().all(|(_, command)| !command.contains("retry")));
 }

@@ -63,7 +63,12 @@ fn title(event: &TimelineEvent) -> String {
         };
     }
     match event.attempts {
+        count if event.kind == "retry" => format!("{title} ({})", counted(count.into(), "failure")),
         0 | 1 => title,
+        count if event.kind == "completion" => format!("{title} ({count} times)"),
+        last if event.folded > 0 => {
+            format!("{title} (attempts {} to {last})", last.saturating_sub(event.folded))
+        }
         number if event.kind == "turn" => format!("{title} (attempt {number})"),
         number => format!("{title} ({number} attempts)"),
     }
@@ -81,7 +86,8 @@ fn outcome(event: &TimelineEvent, types: &Types) -> String {
     ];
     let outcome = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
     let repeated = if event.is_repeated { " (from an earlier run)" } else { "" };
-    format!("{}{repeated}", known(&outcome).unwrap_or("ok"))
+    let caller = known(&event.caller).map(|caller| format!(" (from {caller})")).unwrap_or_default();
+    format!("{}{repeated}{caller}", known(&outcome).unwrap_or("ok"))
 }
 
 /// Returns the response of a call, or the result of an action or a wait.
@@ -104,6 +110,6 @@ pub fn as_json(event: &TimelineEvent, types: &Types) -> Value {
         "message_id": known(&event.message_id), "started_ms": known_ms(event.started_ms),
         "ended_ms": known_ms(event.ended_ms), "until_ms": known_ms(event.until_ms), "attempts": event.attempts,
         "reason": known(&event.reason), "text": known(&event.text), "result": result(event, types),
-        "is_repeated": event.is_repeated,
+        "is_repeated": event.is_repeated, "caller": known(&event.caller), "folded": event.folded,
     })
 }

@@ -35,12 +35,13 @@ impl<R> Leadership<R> {
     /// Queues the operation that commits a turn's effects.
     pub(super) fn commit(&mut self, commit: CommitTurn, message: &Message, turn: Option<&RunningTurn>) {
         let handled = self.describe(message, turn, false);
+        let record = self.record_if_workflow(&commit.agent, message, &handled, &commit.reply);
         let turn = self.expect_commit(&commit, message, turn.map_or(0, |turn| turn.number), handled);
         let then = match commit.has_batch() {
             true => Then::BatchAppended(turn),
             false => Then::TurnCommitted { turn, reply: commit.reply.clone() },
         };
-        self.entries.push(Op::CommitTurn(commit), then);
+        self.entries.push_after(record, Op::CommitTurn(commit), then);
     }
 
     /// Counts a turn's events towards their partitions, and returns what the follow-up of its operation needs.
@@ -79,14 +80,19 @@ impl<R> Leadership<R> {
         // A named promise must not end the backoff. The next attempt reads it anyway.
         self.suspensions.stop_waiting(fail.message_id);
         self.agents.add_uncommitted(&fail.agent);
+        let handled = self.describe(message, turn, false);
+        let record = match fail.next {
+            Next::GiveUp { .. } => self.record_if_workflow(&fail.agent, message, &handled, &fail.failure),
+            Next::TryAgain { .. } => None,
+        };
         let then = Then::AttemptFailed {
             agent: fail.agent.clone(),
-            handled: self.describe(message, turn, false),
+            handled,
             failure: fail.failure.clone(),
             next: fail.next,
             bytes: message.bytes(),
         };
-        self.entries.push(Op::FailAttempt(fail), then);
+        self.entries.push_after(record, Op::FailAttempt(fail), then);
     }
 
     /// Proposes the operations that wait, as many entries as may be in flight.
@@ -230,6 +236,8 @@ impl<R> Leadership<R> {
         match then {
             Then::Nothing => {}
             Then::DefinitionsFollowed { revision } => self.definitions_followed(revision, more),
+            Then::FinishedForgotten(forget) => self.finished_forgotten(forget, more),
+            Then::RefusalNoted => self.refusal_noted(),
             Then::UpkeepDone => self.upkeep_done(more),
             Then::IdsForgotten(forget) => {
                 self.housekeeping.ids_forgotten(more);

@@ -17,6 +17,7 @@
 //! | `commits` | operations are applied: replies are sent, and sends leave |
 //! | `due` | what happens at a set time: delayed sends, retries, deliveries, schedules |
 //! | `waits` | turns that wait for calls: re-entrant messages, deadlocks, cancelled calls |
+//! | `finished` | the stored timelines of workflows that have ended |
 //! | `requests` | read-only calls, attached callers, housekeeping |
 //! | `output` | the effects of an ended turn, and their conversion to the types of the log |
 //! | `operators` | operators' commands |
@@ -27,6 +28,7 @@ mod commits;
 mod decision;
 mod definitions;
 mod due;
+mod finished;
 mod messages;
 mod operators;
 mod output;
@@ -81,8 +83,8 @@ use afdg_region_machine::table::{
     outbox::StoredSend, partitions::Head, recorded_turns::RecordedTurn, restore::Gap, schedules::Progress,
 };
 use afdg_types::{
-    AgentRef, CallError, GridError, MessageId, NodeId, Reason, RegionId, subscriptions::RECORD_METHOD,
-    topics::PartitionId,
+    AgentRef, CallError, GridError, MessageId, NodeId, Reason, RegionId, steps::COMPLETE_METHOD,
+    subscriptions::RECORD_METHOD, topics::PartitionId,
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -116,6 +118,7 @@ pub struct Leadership<R> {
     waits: waits::Waits,
     resumed: pauses::ResumedAgents,
     housekeeping: requests::Housekeeping,
+    finished: finished::InFlight,
     copy: definitions::DefinitionsCopy,
 }
 
@@ -185,6 +188,7 @@ impl<R> Leadership<R> {
             waits: waits::Waits::default(),
             resumed: BTreeMap::new(),
             housekeeping: requests::Housekeeping::default(),
+            finished: finished::InFlight::default(),
             copy: definitions::DefinitionsCopy::new(backlog.definitions_revision),
         };
         // Turn numbers count up from 1, so no turn has the seed of these inverted numbers.
@@ -359,6 +363,7 @@ impl<R> Leadership<R> {
                 }
                 self.start_next(&agent);
             }
+            RowsRead::Finished(due) => self.finished_reviewed(due),
             RowsRead::Partitions(results) => self.partitions_reviewed(results),
             RowsRead::Housekeeping { has_expired_ids, has_garbage, needs_upkeep } => {
                 self.start_housekeeping(has_expired_ids, has_garbage);
@@ -372,6 +377,9 @@ impl<R> Leadership<R> {
     fn refuse(&mut self, arrival: Arrival<R>, error: GridError) {
         if error.reason == Reason::Overloaded {
             self.load.record_refused();
+        }
+        if arrival.method == COMPLETE_METHOD {
+            self.note_refused(&arrival, &error);
         }
         self.history.add_refused(&arrival, &error, self.now);
         self.effects.push(refuse(arrival.caller.reply_to, error));

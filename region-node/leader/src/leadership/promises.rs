@@ -123,11 +123,18 @@ impl<R> Leadership<R> {
     }
 
     fn propose_completion(&mut self, PendingCompletion { arrival, promise, op }: PendingCompletion<R>) {
+        // See `end_check` for the empty name.
+        let late = GridError::new(Reason::NotFound, "the promise was closed, or its message had ended");
+        let note = self.note_of(&arrival, op.key.name.is_empty().then_some(&late));
         let Arrival { agent, message_id, request, digest, caller, .. } = arrival;
         self.callers.insert(message_id, &agent, digest, Acceptance::None);
         self.callers.add_caller(message_id, caller);
         let op = CompletePromise { now_ms: self.now.wall_ms(), ..op };
-        self.entries.push(Op::CompletePromise(op), Then::PromiseCompleted { promise, bytes: request.len() });
+        self.entries.push_after(
+            note,
+            Op::CompletePromise(op),
+            Then::PromiseCompleted { promise, bytes: request.len() },
+        );
     }
 
     /// The completion of a promise is applied. `bytes` is the size of its request.

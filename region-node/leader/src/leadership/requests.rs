@@ -227,6 +227,7 @@ impl<R> Leadership<R> {
         let (cluster, is_disk_full) = (self.admission.cluster(), self.admission.disk_full().is_some());
         let review = self.partitions.next_review(cluster, retained_ms, is_disk_full);
         self.effects.extend(review.map(|review| Effect::ReadRows(ReadRows::Partitions(review))));
+        self.review_finished(retained_ms);
         let kept_ms =
             self.admission.settings().id_kept_ms(MessageIdKind::Router) + 2 * limits::CLOCK_SKEW_MS_MAX;
         let routers_until_ms = retained_ms.saturating_sub(kept_ms);

@@ -332,6 +332,9 @@ impl<R> Leadership<R> {
         self.entries.begin_group(!cancelled.is_empty() || !copies.is_empty());
         self.commit(commit, &turn.message, Some(turn));
         self.keep_results(copies);
+        if is_deletion && turn.message.kind == MessageKind::Delete {
+            self.forget_agent(agent);
+        }
         self.cancel_obsolete(agent, turn.message.id, &cancelled, is_deletion);
     }
 

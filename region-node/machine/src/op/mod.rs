@@ -19,11 +19,14 @@ mod complete_promise;
 mod fail_attempt;
 mod fire_schedule;
 mod follow_definitions;
+mod forget_finished;
 mod forget_ids;
 mod keep_id;
 mod keep_result;
 mod mark_stuck;
+mod note_completion;
 mod publication;
+mod record_finished;
 mod record_step;
 mod record_turn;
 mod recover;
@@ -51,12 +54,15 @@ pub use complete_promise::CompletePromise;
 pub use fail_attempt::{FailAttempt, Next};
 pub use fire_schedule::{FireSchedule, Placed};
 pub use follow_definitions::FollowDefinitions;
+pub use forget_finished::ForgetFinished;
 pub use forget_ids::{FORGET_IDS_PER_OP, ForgetIds};
 pub use keep_id::KeepId;
 pub use keep_result::KeepResult;
 pub use mark_stuck::MarkStuck;
+pub use note_completion::NoteCompletion;
 pub(crate) use publication::EventBatches;
 pub use publication::{Appended, Content, Event, KeyedEvent, Publication};
+pub use record_finished::RecordFinished;
 pub use record_step::RecordStep;
 pub use record_turn::RecordTurn;
 pub use recover::Recover;
@@ -76,7 +82,7 @@ pub use wake_messages::WakeMessages;
 
 use crate::{
     Suspended,
-    table::{backup_row, inbox::AcceptedSend, replies::TurnReply, steps},
+    table::{backup_row, finished::Scope, inbox::AcceptedSend, replies::TurnReply, steps},
 };
 use afdg_types::{AgentRef, Feature, MessageId, Origin, Slot, SlotSet};
 use serde::{Deserialize, Serialize};
@@ -117,12 +123,18 @@ pub enum Op {
     RemoveChosenTombstones(RemoveChosenTombstones),
     ReplayRecords(ReplayRecords),
     KeepResult(KeepResult),
+    RecordFinished(Box<RecordFinished>),
+    ForgetFinished(ForgetFinished),
+    NoteCompletion(NoteCompletion),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::RecordFinished(_) | Self::ForgetFinished(_) | Self::NoteCompletion(_) => {
+                Feature::WorkflowHistory.version()
+            }
             Self::KeepResult(_) => Feature::Overlap.version(),
             op if op.overlaps() => Feature::Overlap.version(),
             Self::RemoveChosenTombstones(_) => Feature::ChosenTombstones.version(),
@@ -198,6 +210,10 @@ impl Op {
             Self::CancelSchedule(op) => Some(&op.agent),
             Self::WakeMessages(op) => Some(&op.agent),
             Self::KeepResult(op) => Some(&op.agent),
+            Self::RecordFinished(op) => Some(&op.key.agent),
+            Self::NoteCompletion(op) => Some(&op.agent),
+            Self::ForgetFinished(ForgetFinished { scope: Scope::Agent(agent), .. }) => Some(agent),
+            Self::ForgetFinished(ForgetFinished { scope: Scope::Type(_), .. }) => None,
             Self::KeepId(_)
             | Self::ForgetIds(_)
             | Self::CollectGarbage(_)
@@ -295,6 +311,9 @@ impl Op {
             | Self::SavePositions(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
+            | Self::RecordFinished(_)
+            | Self::ForgetFinished(_)
+            | Self::NoteCompletion(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -330,6 +349,9 @@ impl Op {
             | Self::SavePositions(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
+            | Self::RecordFinished(_)
+            | Self::ForgetFinished(_)
+            | Self::NoteCompletion(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_)
             | Self::SuspendTurn(_) => None,
@@ -367,6 +389,9 @@ impl Op {
             | Self::SavePositions(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
+            | Self::RecordFinished(_)
+            | Self::ForgetFinished(_)
+            | Self::NoteCompletion(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }
@@ -402,6 +427,9 @@ impl Op {
             | Self::SavePositions(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
+            | Self::RecordFinished(_)
+            | Self::ForgetFinished(_)
+            | Self::NoteCompletion(_)
             | Self::RecordStep(_)
             | Self::CompletePromise(_) => None,
         }

@@ -3,12 +3,12 @@
 
 use super::{
     ACCEPTED, ACCEPTED_OFFSETS, COMPACTED_RECORDS, DEAD_LETTERS, DEFINITIONS, ENTITIES, EXPIRIES, FENCE,
-    GARBAGE, INBOX, INDEX_ENTRIES, INDEX_STATES, INHERITED_GAP, LASTING_REPLIES, NUMBERS, OUTBOX, OWNERSHIP,
-    PARTITION_HEADS, POSITIONS, PURGE_POSITION, RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN,
-    ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS, TOMBSTONES,
-    VALUE_VERSION_WITH_FRONT, accepted_offsets,
+    FINISHED, FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, GARBAGE, INBOX, INDEX_ENTRIES, INDEX_STATES,
+    INHERITED_GAP, LASTING_REPLIES, NUMBERS, OUTBOX, OWNERSHIP, PARTITION_HEADS, POSITIONS, PURGE_POSITION,
+    RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES,
+    SKIPPED_OFFSETS, STEPS, TOMBSTONES, VALUE_VERSION_WITH_FRONT, accepted_offsets,
     dead_letters::{self, DeadLetter},
-    decode_value, decode_with_origin, definitions, entities, garbage,
+    decode_value, decode_with_origin, definitions, entities, finished, garbage,
     inbox::{self, AcceptedSend, Place},
     outbox::{self, OutgoingSend},
     partitions,
@@ -36,6 +36,7 @@ pub fn is_backed_up(key: &[u8]) -> bool {
     match key.first().copied() {
         Some(FENCE | RESTORE | OWNERSHIP | PURGE_POSITION | INHERITED_GAP) => false,
         Some(ACCEPTED | EXPIRIES | REFUSALS) => false,
+        Some(FINISHED_BY_TIME | FINISHED_BY_ID | FINISHED_BYTES) => false,
         Some(DEFINITIONS | INDEX_STATES | INDEX_ENTRIES) => false,
         Some(LASTING_REPLIES) => !planted(Bug::BackupWithoutReplies),
         _ => true,
@@ -65,15 +66,16 @@ pub fn is_of_subscription(key: &[u8]) -> bool {
     matches!(key.first().copied(), Some(ACCEPTED_OFFSETS | POSITIONS))
 }
 
-/// Returns `true` if the row needs [`Feature::Overlap`](afdg_types::Feature::Overlap).
+/// Returns `true` if the row needs [`Feature::Overlap`](afdg_types::Feature::Overlap), or the history that has come with it.
 pub fn is_overlapping(key: &Bytes, value: &Bytes) -> bool {
-    if !matches!(key.first().copied(), Some(STEPS | RECORDED_TURNS | INBOX | DEAD_LETTERS)) {
+    if !matches!(key.first().copied(), Some(FINISHED | STEPS | RECORDED_TURNS | INBOX | DEAD_LETTERS)) {
         return false;
     }
     let has_journal = |method: &str, request: &[u8]| {
         Suspended::of(method, request).is_some_and(|suspended| suspended.journal.first() > Some(&1))
     };
     match BackupRow::decode(key, value) {
+        Ok(BackupRow::Finished { .. }) => true,
         Ok(BackupRow::Step { key, .. }) => afdg_types::steps::is_note(&key.name),
         Ok(BackupRow::RecordedTurn { turn, .. }) => turn.overlaps || has_journal(&turn.method, &turn.request),
         Ok(BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. }) => {
@@ -160,6 +162,10 @@ pub enum BackupRow {
         key: StepKey,
         step: StoredStep,
     },
+    Finished {
+        key: finished::Key,
+        finished: Box<finished::Finished>,
+    },
     Reply {
         id: MessageId,
         reply: Reply,
@@ -241,6 +247,10 @@ impl BackupRow {
                 let (key, step) = steps::read(key, value)?;
                 Self::Step { key, step }
             }
+            FINISHED => Self::Finished {
+                key: finished::Key::decode(key).ok_or_else(malformed)?,
+                finished: Box::new(finished::decode(value)?),
+            },
             ROUTER_REPLIES | LASTING_REPLIES => {
                 let id = MessageId::from_bytes(&key[1..]).map_err(|_| malformed())?;
                 Self::Reply { id, reply: decode_value("reply", value)? }
@@ -294,6 +304,7 @@ impl BackupRow {
             | Self::Schedule { agent, .. }
             | Self::Progress { agent, .. }
             | Self::Step { key: StepKey { agent, .. }, .. }
+            | Self::Finished { key: finished::Key { agent, .. }, .. }
             | Self::Garbage { agent, .. } => Some(agent),
         }
     }
@@ -348,6 +359,7 @@ impl BackupRow {
                 replies::put(rows, id, reply)?;
             }
             Self::Step { key, step } => steps::put(rows, &key, &step)?,
+            Self::Finished { key, finished } => finished::put(rows, &key, &finished)?,
             Self::Garbage { key, value, .. } => rows.put(key, value),
             Self::Partition { key, value, .. } => partitions::restore_row(rows, key, value, gap)?,
             Self::Subscription { id, key, value, .. } => {

@@ -4,9 +4,9 @@
 //! they are purged. Such rows may be incomplete, and must be hidden from everything except the shift.
 
 use super::{
-    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, ENTITIES, GARBAGE, INBOX, INDEX_ENTRIES, LASTING_REPLIES,
-    OUTBOX, PARTITION_HEADS, POSITIONS, RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES, STEPS,
-    SUBSCRIPTION_PREFIX_BYTES, TOMBSTONES, decode_value, inbox::Place, replies::Reply,
+    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, ENTITIES, FINISHED, GARBAGE, INBOX, INDEX_ENTRIES,
+    LASTING_REPLIES, OUTBOX, PARTITION_HEADS, POSITIONS, RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS,
+    SCHEDULES, STEPS, SUBSCRIPTION_PREFIX_BYTES, TOMBSTONES, decode_value, inbox::Place, replies::Reply,
 };
 use afdg_types::{
     Rows, RowsError, RowsMut, Slot, SlotSet, prefix_end,
@@ -45,6 +45,7 @@ fn slot_in(key: &[u8]) -> SlotIn {
             | SCHEDULES
             | SCHEDULE_PROGRESS
             | STEPS
+            | FINISHED
             | PARTITION_HEADS..=TOMBSTONES
             | SEGMENTS
             | CHUNKS,

@@ -1,7 +1,7 @@
 //! Writes and deletes the rows of slots that are shifted. Their bytes stay as they are.
 
 use super::{
-    ACCEPTED_OFFSETS, decode_value,
+    ACCEPTED_OFFSETS, FINISHED, decode_value, finished,
     owned_rows::{is_keyed_by_id, is_reply, slot_of},
     replies::{self, Reply},
 };
@@ -30,6 +30,12 @@ pub(crate) fn put(
     }
     if key[0] == ACCEPTED_OFFSETS && planted(Bug::OffsetsNotShifted) {
         return Ok(true);
+    }
+    if key[0] == FINISHED {
+        let (Some(key), Ok(ended)) = (finished::Key::decode(key), finished::decode(value)) else {
+            return Ok(false);
+        };
+        return finished::put(rows, &key, &ended).map(|()| true);
     }
     // Ids are unique, unless a handler has made other calls when its turn ran again. The region's own row stays then.
     let earlier = if is_keyed_by_id(key) { rows.get(key)? } else { None };
@@ -62,6 +68,9 @@ pub(crate) fn delete(rows: &mut dyn RowsMut, slots: &SlotSet, key: &Bytes) -> Re
 
 /// Deletes a row that exists, with its index or its segment.
 pub(crate) fn delete_found(rows: &mut dyn RowsMut, key: &Bytes) -> Result<(), RowsError> {
+    if let Some(key) = finished::Key::decode(key) {
+        return finished::delete(rows, &key);
+    }
     let segment = SegmentId::from_key(key).filter(|_| key[0] == SEGMENTS);
     match (segment, id_of_reply(key)) {
         (Some((id, _)), _) => segments::delete(rows, id),

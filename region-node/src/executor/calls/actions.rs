@@ -4,22 +4,27 @@ use super::{
     Calls, Inner,
     steps::{RunningStep, missing_result},
 };
-use crate::fail_points::{Moment, Step};
+use crate::{
+    executor::running_actions::RunningAction,
+    fail_points::{Moment, Step},
+};
 use afdg_agent::host::{TimedAction, TurnFailure};
 use afdg_region_machine::table::steps::{StepKey, StepState};
 use afdg_runtime::Hop;
 use afdg_types::{
-    CallError, Feature, Rows,
-    limits::ACTION_MS_MAX,
+    AgentError, CallError, Feature, Rows,
+    limits::{ACTION_MS_MAX, ACTIONS_PARALLEL_MAX},
     planted::{Bug, planted},
     steps::{StepResult, action_step},
     timeline::{Event, EventEnd, EventKind},
 };
 use futures::future::{BoxFuture, join_all};
 use std::{
+    collections::BTreeMap,
     sync::{Arc, atomic::AtomicU32},
     time::Duration,
 };
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 type Work<'a> = BoxFuture<'a, Result<StepResult, TurnFailure>>;
@@ -30,6 +35,17 @@ pub(super) struct TimedActions {
     count: u32,
     /// The time by which all of them should have ended.
     until: Option<Instant>,
+    /// All actions in progress, by name. One that pauses between its attempts does not count as running.
+    running: BTreeMap<String, Option<RunningAction>>,
+}
+
+/// An action from its beginning until it is recorded, or is dropped.
+struct Begun<'a>(&'a Inner, &'a str);
+
+impl Drop for Begun<'_> {
+    fn drop(&mut self) {
+        self.0.runs().actions.running.remove(self.1);
+    }
 }
 
 impl TimedActions {
@@ -82,13 +98,52 @@ impl Calls {
         if entered.iter().any(|(_, recorded, _)| recorded.is_none()) {
             self.check_steps(rows)?;
         }
-        let mut running = Vec::with_capacity(entered.len());
+        let (mut running, slots) = (Vec::with_capacity(entered.len()), &Semaphore::new(ACTIONS_PARALLEL_MAX));
         for (step, recorded, action) in entered {
             step.list();
-            running.push(step.run_timed(recorded, action));
+            running.push(async move {
+                let _slot = slots.acquire().await;
+                step.run_timed(recorded, action).await
+            });
         }
         // If one action fails the turn, the others are still recorded, and need not run again.
         join_all(running).await.into_iter().collect()
+    }
+
+    /// Implements [`afdg_agent::host::WorkflowView::report_retry`].
+    pub fn report_retry(&self, action: &str, attempt: u32, error: &AgentError, pause: Duration) {
+        let inner = &self.inner;
+        let Some(_paused) = inner.runs().actions.running.get_mut(action).map(Option::take) else { return };
+        let event = inner.event(EventKind::Retry, action);
+        let (until_ms, end) =
+            (event.started_ms + pause.as_millis() as u64, inner.event_end(Err(error), false));
+        inner.note(|notes| {
+            notes.events.push_retry(Event {
+                attempts: attempt,
+                until_ms: Some(until_ms),
+                end: Some(end),
+                ..event
+            })
+        });
+    }
+
+    /// Implements [`afdg_agent::host::WorkflowView::report_attempt`].
+    pub fn report_attempt(&self, action: &str) {
+        if let Some(running) = self.inner.runs().actions.running.get_mut(action) {
+            *running = self.inner.running_actions.as_ref().map(|(all, region)| all.resume(*region));
+        }
+    }
+}
+
+impl Inner {
+    /// Waits until an action may begin, which it may not while the leadership is about to move.
+    async fn begin_action<'a>(&'a self, name: &'a str) -> Begun<'a> {
+        if let Some((all, region)) = &self.running_actions {
+            let _in_progress = self.start_waiting();
+            let running = all.begin(*region).await;
+            self.runs().actions.running.insert(name.to_owned(), Some(running));
+        }
+        Begun(self, name)
     }
 }
 
@@ -97,7 +152,10 @@ impl RunningStep<'_> {
     pub(super) async fn run(&self, name: &str, work: Work<'_>) -> Result<StepResult, TurnFailure> {
         match self.begin().await? {
             Some(state) => self.repeat(name, state),
-            None => self.perform(name, None, work).await,
+            None => {
+                let _begun = self.calls.inner.begin_action(name).await;
+                self.perform(name, None, work).await
+            }
         }
     }
 
@@ -110,6 +168,7 @@ impl RunningStep<'_> {
         if let Some(state) = recorded {
             return self.repeat(name, state);
         }
+        let _begun = self.calls.inner.begin_action(name).await;
         let timing = Timing::start(&self.calls.inner, time_max);
         let work: Work<'_> = Box::pin(async move {
             let _timing = timing;

@@ -2,9 +2,10 @@
 
 use super::View;
 use afdg_agent::host::{Beside, CheckedWait, FirstWait, OpenWaits, Reached, TurnFailure, WorkflowView};
-use afdg_types::steps::StepResult;
+use afdg_types::{AgentError, steps::StepResult};
 use async_trait::async_trait;
 use bytes::Bytes;
+use std::time::Duration;
 
 #[async_trait]
 impl WorkflowView for View {
@@ -30,6 +31,14 @@ impl WorkflowView for View {
 
     fn reach(&self, operation: Reached<'_>) {
         self.calls.reach(operation);
+    }
+
+    fn report_retry(&self, action: &str, attempt: u32, error: &AgentError, pause: Duration) {
+        self.calls.report_retry(action, attempt, error, pause);
+    }
+
+    fn report_attempt(&self, action: &str) {
+        self.calls.report_attempt(action);
     }
 
     async fn check_wait(&self, wait: &FirstWait) -> Result<CheckedWait, TurnFailure> {

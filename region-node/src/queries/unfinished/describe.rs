@@ -7,7 +7,7 @@ use super::{
     position::{END, after, end_of},
 };
 use crate::{
-    queries::inspect::open_promise,
+    queries::{finished::summary, inspect::open_promise},
     region::{RegionHandle, not_leader},
     store::{owned::Owned, unreadable},
 };
@@ -22,13 +22,14 @@ use afdg_region_leader::{Handled, LiveMessage, Wanted};
 use afdg_region_machine::table::{
     by_agent::{self, Content, Table, agent_key},
     dead_letters::Side,
+    finished::{self, Finished, Key, Stamp},
     inbox,
     replies::{self, Reply, TurnReply},
     steps,
 };
 use afdg_types::{
     AgentRef, GridError, MessageId, MessageIdKind, Rows, RowsError, Slot, limits,
-    timeline::{Event, EventKind, Timeline},
+    timeline::{CompletionEvent, Event, EventKind, Timeline},
 };
 use prost::Message as _;
 
@@ -40,6 +41,8 @@ pub struct Search {
     pub(super) id: MessageId,
     /// The receiver, or the sender of a message that is not delivered yet.
     pub(super) agent: Option<AgentRef>,
+    /// Selects a finished workflow, unless it is 0.
+    pub(super) ended_ms: u64,
     pub(super) live: Option<LiveMessage>,
     /// The receiver, and the message's entries in its history, newest first.
     pub(super) history: Option<(AgentRef, Vec<Handled>)>,
@@ -61,7 +64,7 @@ impl Search {
         };
         let live = live.messages.into_iter().find(|live| is_wanted(&live.agent));
         let history = history.filter(|(agent, _)| is_wanted(agent));
-        Ok(Self { id, agent, live, history })
+        Ok(Self { id, agent, ended_ms: request.ended_ms, live, history })
     }
 
     /// Returns the response without its coverage. Blocks.
@@ -76,19 +79,42 @@ impl Search {
 
     /// Also returns whether the message was found at its sender.
     fn find(mut self, rows: &dyn Rows, now_ms: u64) -> Result<Option<(Description, bool)>, RowsError> {
-        if let Some(message) = self.unfinished(rows, now_ms)? {
+        let unfinished = self.unfinished(rows, now_ms)?;
+        if let Some(agent) = self.agent.clone().filter(|_| self.ended_ms > 0) {
+            let key = Key { agent, stamp: Stamp { ended_ms: self.ended_ms, message_id: self.id } };
+            let Some(stored) = finished::get(rows, &key)? else { return Ok(None) };
+            // The reply and the leader's memory only know the latest.
+            if unfinished.is_some() || finished::find(rows, self.id)?.is_some_and(|(latest, _)| latest != key)
+            {
+                self.history = None;
+                return Ok(Some((self.finished(&key, stored, None), false)));
+            }
+        }
+        if let Some(message) = unfinished {
             let open =
                 steps::of_message(rows, message.agent(), self.id)?.into_iter().filter_map(open_promise);
             let promises = open.map(|open| CompletablePromise { id: open.id, label: open.label }).collect();
-            return Ok(Some((Description { promises, ..self.without_outcome(message) }, false)));
+            return Ok(Some((Description { promises, ..self.without_outcome(rows, message, None)? }, false)));
         }
         let is_wanted =
             |reply: &Reply| self.agent.as_ref().is_none_or(|agent| replies::is_for(reply.digest, agent));
         let reply = replies::get(rows, self.id)?.filter(is_wanted);
         let slot = reply.as_ref().map(|reply| reply.slot);
         let has_succeeded = reply.as_ref().is_some_and(|reply| matches!(reply.reply, TurnReply::Response(_)));
+        let stored = finished::find(rows, self.id)?
+            .filter(|(key, _)| self.agent.as_ref().is_none_or(|agent| *agent == key.agent));
         if !has_succeeded && let Some((letter, is_at_sender)) = self.scan(rows, Table::DeadLetters, slot)? {
-            return Ok(Some((self.without_outcome(letter), is_at_sender)));
+            let timeline = stored.map(|(_, finished)| finished.timeline);
+            return Ok(Some((self.without_outcome(rows, letter, timeline)?, is_at_sender)));
+        }
+        // A later message with the same id may have been no workflow.
+        let is_newest = |key: &Key| {
+            self.entries(1)
+                .first()
+                .is_none_or(|last| last.details.is_some() || last.at_ms <= key.stamp.ended_ms)
+        };
+        if let Some((key, stored)) = stored.filter(|(key, _)| is_newest(key)) {
+            return Ok(Some((self.finished(&key, stored, reply.map(|reply| reply.reply)), false)));
         }
         if let Some(ended) = self.ended(reply.map(|reply| reply.reply)) {
             return Ok(Some((ended, false)));
@@ -97,7 +123,7 @@ impl Search {
         if self.id.kind() == MessageIdKind::Derived {
             for table in [Table::Outbox, Table::Schedules] {
                 if let Some((message, is_at_sender)) = self.scan(rows, table, None)? {
-                    return Ok(Some((self.without_outcome(message), is_at_sender)));
+                    return Ok(Some((self.without_outcome(rows, message, None)?, is_at_sender)));
                 }
             }
         }
@@ -151,10 +177,31 @@ impl Search {
         Ok(None)
     }
 
-    /// Describes a message that has neither succeeded nor failed for good.
-    fn without_outcome(&self, message: Message) -> Description {
+    /// Describes a message that has neither succeeded nor failed for good. `stored` is the timeline of a dead letter.
+    fn without_outcome(
+        &self,
+        rows: &dyn Rows,
+        mut message: Message,
+        stored: Option<Timeline>,
+    ) -> Result<Description, RowsError> {
+        message.load_request(rows);
+        let completions = finished::completions(rows, message.agent(), self.id)?;
         let (description, timeline) = message.into_description();
-        with_events(description, &timeline, self.entries(0))
+        Ok(with_events(description, &stored.unwrap_or(timeline), self.entries(0), completions))
+    }
+
+    /// Describes a workflow from its stored row. The reply has also a large response, as long as it is kept.
+    fn finished(&self, key: &Key, stored: Finished, reply: Option<TurnReply>) -> Description {
+        let description = Description {
+            message: Some(summary(key, &stored)),
+            request: stored.request,
+            response: stored
+                .response
+                .or_else(|| reply?.into_result().ok().filter(|_| stored.failure.is_none())),
+            caller: stored.caller.unwrap_or_default(),
+            ..Description::default()
+        };
+        with_events(description, &stored.timeline, self.entries(1), stored.completions)
     }
 
     /// Describes a message from its reply, or from the history if the reply has expired or was never recorded.
@@ -195,7 +242,7 @@ impl Search {
             is_partial: last.is_none(),
             ..Description::default()
         };
-        Some(with_events(description, &Timeline::default(), entries))
+        Some(with_events(description, &Timeline::default(), entries, Vec::new()))
     }
 
     /// Returns the message's entries in the history. An expired id can be used again, so a success after the first `own`
@@ -209,7 +256,12 @@ impl Search {
 }
 
 /// Adds the events, and what follows from them.
-fn with_events(mut description: Description, timeline: &Timeline, history: &[Handled]) -> Description {
+fn with_events(
+    mut description: Description,
+    timeline: &Timeline,
+    history: &[Handled],
+    completions: Vec<CompletionEvent>,
+) -> Description {
     let events = events::merge(timeline, history);
     let turns = || events.iter().filter(|event| event.kind == EventKind::Turn);
     let has_failed = |turn: &&Event| turn.end.as_ref().is_some_and(|end| !end.reason.is_empty());
@@ -219,21 +271,25 @@ fn with_events(mut description: Description, timeline: &Timeline, history: &[Han
         if matches!(summary.state(), MessageState::Succeeded | MessageState::Failed) {
             summary.attempts = failures.max(failures_shown);
         }
-        description.is_partial |= failures_shown < failures.max(summary.attempts);
+        let attempts = if summary.action.is_empty() { summary.attempts } else { 0 };
+        description.is_partial |= failures_shown < failures.max(attempts);
     }
     let starts = events.first().map(|first| first.started_ms).into_iter().chain([description.started_ms]);
     description.started_ms = starts.filter(|started_ms| *started_ms > 0).min().unwrap_or(0);
 
     let earlier = history.iter().filter_map(|handled| Some(handled.details.as_ref()?.timeline.omitted()));
+    let omitted = earlier.fold(timeline.omitted(), u32::max);
+    let mut events = events::encode_folded(events);
+    events::add_completions(&mut events, omitted == 0, completions);
     let (count, mut bytes) = (events.len(), 0);
     let fits = |event: &TimelineEvent| {
         bytes += event.encoded_len();
         bytes <= EVENTS_BYTES_MAX
     };
-    description.events = events.into_iter().rev().map(events::encode).take_while(fits).collect();
+    description.events = events.into_iter().rev().take_while(fits).collect();
     description.events.reverse();
     let cut = (count - description.events.len()) as u32;
-    description.events_omitted = earlier.fold(timeline.omitted(), u32::max).saturating_add(cut);
+    description.events_omitted = omitted.saturating_add(cut);
     description
 }
 

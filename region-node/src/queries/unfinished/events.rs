@@ -3,7 +3,7 @@
 use afdg_agent::inspect::item_to_json;
 use afdg_proto::pb::admin::TimelineEvent;
 use afdg_region_leader::Handled;
-use afdg_types::timeline::{Event, EventEnd, EventKind, Timeline};
+use afdg_types::timeline::{CompletionEvent, Event, EventEnd, EventKind, Timeline};
 use std::collections::BTreeMap;
 
 /// The text of what a message waits for names this many events or promises.
@@ -89,7 +89,59 @@ fn join(mut texts: Vec<String>, separator: &str) -> String {
     texts.join(separator)
 }
 
-pub(super) fn encode(event: Event) -> TimelineEvent {
+/// Encodes the events. Of consecutive turns that have failed in the same way, only the last one remains.
+pub(super) fn encode_folded(events: Vec<Event>) -> Vec<TimelineEvent> {
+    let shape = |turn: &[Event]| -> Vec<_> {
+        turn.iter()
+            .map(|event| (event.kind, event.name.clone(), event.end.as_ref().map(|end| end.reason.clone())))
+            .collect()
+    };
+    let has_failed = |turn: &[Event]| {
+        turn[0].kind == EventKind::Turn && turn[0].end.as_ref().is_some_and(|end| !end.reason.is_empty())
+    };
+    let turns: Vec<&[Event]> = events.chunk_by(|_, next| next.kind != EventKind::Turn).collect();
+    let mut shown = Vec::new();
+    for alike in turns.chunk_by(|one, next| has_failed(one) && shape(one) == shape(next)) {
+        let (first, last) = (shown.len(), alike[alike.len() - 1]);
+        shown.extend(last.iter().cloned().map(encode));
+        shown[first].folded = alike.len() as u32 - 1;
+    }
+    shown
+}
+
+/// Inserts the completions of a message's promises among its events, by their times.
+pub(super) fn add_completions(
+    events: &mut Vec<TimelineEvent>,
+    is_whole: bool,
+    completions: Vec<CompletionEvent>,
+) {
+    // Promises are numbered in the order of their creation. Failed turns may have repeated that.
+    let is_clean = is_whole && events.iter().all(|event| event.kind != "turn" || event.attempts <= 1);
+    let created = events.iter().filter(|event| is_clean && event.kind == "promise");
+    let labels: Vec<String> = created.map(|event| event.name.clone()).collect();
+    for CompletionEvent { promise, caller, count, first_ms, end } in completions {
+        let event = TimelineEvent {
+            kind: "completion".to_owned(),
+            name: labels.get(usize::from(promise)).cloned().unwrap_or_else(|| format!("promise {promise}")),
+            started_ms: first_ms,
+            ended_ms: end.at_ms,
+            attempts: count,
+            reason: end.reason,
+            text: end.text,
+            result_json: end
+                .result
+                .map(|json| String::from_utf8_lossy(&json).into_owned())
+                .unwrap_or_default(),
+            caller,
+            ..TimelineEvent::default()
+        };
+        let later =
+            events.iter().rposition(|other| other.started_ms <= first_ms).map_or(0, |earlier| earlier + 1);
+        events.insert(later, event);
+    }
+}
+
+fn encode(event: Event) -> TimelineEvent {
     let Event { kind, name, caused, started_ms, until_ms, attempts, end } = event;
     let word = match kind {
         EventKind::Turn => "turn",
@@ -100,6 +152,7 @@ pub(super) fn encode(event: Event) -> TimelineEvent {
         EventKind::Wait if name.is_empty() => "sleep",
         EventKind::Wait => "wait",
         EventKind::Publish => "publish",
+        EventKind::Retry => "retry",
     };
     let (agent, message_id) =
         caused.map(|(agent, id)| (agent.to_string(), id.to_string())).unwrap_or_default();

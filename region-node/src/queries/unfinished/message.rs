@@ -1,7 +1,7 @@
 //! The state of a message that has no outcome or is a dead letter, from the leader's memory or from a row.
 
 use super::events::{continue_timeline, waits_for};
-use crate::queries::inspect::error_of;
+use crate::queries::{inspect::error_of, saved::journal_of};
 use afdg_agent::host::original_request;
 use afdg_proto::pb::admin::{DescribeMessageResponse, MessageState, MessageSummary};
 use afdg_region_leader::{LiveMessage, LiveState};
@@ -19,7 +19,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, MessageId, Origin, Rows, RowsError,
     steps::Resumed,
-    timeline::{EventKind, Timeline},
+    timeline::{Event, EventKind, Timeline},
 };
 use bytes::Bytes;
 
@@ -222,6 +222,13 @@ impl Message {
         self.request.len()
     }
 
+    /// Reads the rest of a long journal, which may have the request.
+    pub fn load_request(&mut self, rows: &dyn Rows) {
+        if self.is_suspended && original_request(&self.request).is_none() {
+            self.request = journal_of(rows, &self.agent, self.id, self.request.clone()).unwrap_or_default();
+        }
+    }
+
     pub fn into_summary(self) -> MessageSummary {
         self.summary
     }
@@ -271,6 +278,21 @@ impl Message {
             self.set_state(MessageState::Waiting, started_ms);
             self.summary.due_ms = until_ms.unwrap_or(0);
         }
+        self.follow_retries();
+    }
+
+    /// Shows the last failed attempt of an action that is still in progress.
+    fn follow_retries(&mut self) {
+        let turn = || self.timeline.events().iter().rev().take_while(|event| event.kind != EventKind::Turn);
+        let is_open = |name: &str| {
+            turn().any(|event| event.kind == EventKind::Action && event.name == name && event.end.is_none())
+        };
+        let retry = turn().find(|event| event.kind == EventKind::Retry && is_open(&event.name)).cloned();
+        let Some(Event { name, started_ms, until_ms, attempts, end: Some(end), .. }) = retry else { return };
+        self.set_state(MessageState::Retrying, started_ms);
+        let summary = &mut self.summary;
+        (summary.action, summary.attempts, summary.due_ms) = (name, attempts, until_ms.unwrap_or(0));
+        (summary.reason, summary.error) = (end.reason, end.text);
     }
 }
 

@@ -5,7 +5,7 @@
 //! | the leader's memory | queued calls, running turns, stuck turns |
 //! | the inbox | sends and suspended messages without a turn |
 //! | schedules that fire once | named sends that are not due yet |
-//! | dead letters, the outbox, the history, replies | described, but not listed |
+//! | dead letters, the outbox, finished workflows, the history, replies | described, but not listed |
 //!
 //! The leader's memory is read before the rows, so a message that moves from there into a row is not missed.
 

@@ -211,7 +211,7 @@ fn pages_of(page_size: u32) -> ListMessagesRequest {
 }
 
 fn search(number: u32) -> Search {
-    Search { id: id(number), agent: None, live: None, history: None }
+    Search { id: id(number), agent: None, ended_ms: 0, live: None, history: None }
 }
 
 fn state(description: &DescribeMessageResponse) -> MessageState {

@@ -44,6 +44,7 @@ impl Owner {
     /// Begins a leadership in `term`. `early` are messages that wait for it.
     pub(super) fn begin(&mut self, term: u64, early: Vec<Input<ReplyTo>>, first: Option<FirstOp>) {
         self.last_leadership += 1;
+        self.here.actions.reopen(self.region);
         let leadership = self.last_leadership;
         tracing::debug!(region = %self.region, term, leadership, "this node begins to lead");
         self.role = Role::Starting(Starting::new(term, leadership, early));

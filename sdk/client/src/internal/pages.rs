@@ -126,6 +126,8 @@ listing!(admin::ListAuditRequest => admin::ListAuditResponse, records: admin::Au
 listing!(admin::ListBlockedAgentsRequest => admin::ListBlockedAgentsResponse,
     agents: admin::BlockedAgent, silent_regions);
 listing!(admin::ListDeadLettersRequest => admin::ListDeadLettersResponse, letters: admin::DeadLetter);
+listing!(admin::ListFinishedMessagesRequest => admin::ListFinishedMessagesResponse,
+    messages: admin::MessageSummary, silent_regions);
 listing!(admin::ListGroupsRequest => admin::ListGroupsResponse, groups: admin::Group);
 listing!(admin::ListMessagesRequest => admin::ListMessagesResponse,
     messages: admin::MessageSummary, silent_regions);

@@ -145,7 +145,11 @@ export class Runner implements Host {
         break;
       case "results":
         this.current = this.runs.get(number);
-        this.current?.deliver(step[2] as Result[], step[3] as [number, Buffer] | null, step[4] as [number, Result][]);
+        this.current?.deliver(
+          step[2] as Result[],
+          step[3] as [number, Buffer] | null,
+          step[4] as [number, Result][],
+        );
         break;
       case "execute":
         void this.runs

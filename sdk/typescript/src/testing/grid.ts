@@ -146,6 +146,11 @@ export class TestGrid {
     await this.#session.command("deliver_due");
   }
 
+  /** Throws a `CallError` unless the code could continue a waiting workflow, as printed by `afdg message save`. */
+  async replay(saved: string): Promise<void> {
+    await this.#session.command("replay", saved);
+  }
+
   async setSeed(seed: number | bigint): Promise<void> {
     await this.#session.command("set_seed", seed);
   }

@@ -23,9 +23,9 @@ class Flows(afdg.Agent):
         names = await getattr(self, "flow_" + flow.replace("-", "_"))(text, number)
         return " ".join(map(str, names or []))
 
-    async def ask(self, url, name):
+    async def ask(self, url, name, **options):
         """Asks the provider in an action, and returns that action's name."""
-        await self.ctx.run(name, lambda key: DIRECT.open(f"{url}/{name}?{key}").close())
+        await self.ctx.run(name, lambda key: DIRECT.open(f"{url}/{name}?{key}").close(), **options)
         return name
 
     async def helper(self, flow, text):
@@ -66,6 +66,11 @@ class Flows(afdg.Agent):
 
         await asyncio.gather(sleep(3), sleep(2), sleep(1))
         return ended
+
+    async def flow_rounds(self, *_):
+        promise, before = await self.answer.create(), await self.flow_sleeps("", 100)
+        await self.helper("note", "slept")
+        return [*before, await promise.wait(LONG), *await self.flow_sleeps("", 100)]
 
     async def flow_first(self, _, milliseconds):
         return await self.race(self.after(LONG * 1000, "long"), milliseconds)
@@ -115,6 +120,35 @@ class Flows(afdg.Agent):
             done.append("undone")
         return done
 
+    async def flow_undo_body(self, url, _):
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self.ask(url, "call"))
+                await self.helper("note", "refusing")
+                await self.helper("refuse", "")
+        except* afdg.Refused:
+            await self.helper("note", "undone")
+
+    async def flow_wait_for_all(self, url, _):
+        forgotten = asyncio.create_task(self.ask(url, "forgotten"))
+        await asyncio.wait([asyncio.create_task(self.helper("note", "awaited"))])
+        return [forgotten.done()]
+
+    async def flow_branches(self, url, _):
+        async def branch(name):
+            await self.ask(url, name)
+            promise = await self.answer.create()
+            told = await self.ctx.run(f"tell-{name}", lambda: promise.id)
+            await self.ask(url, f"told-{name}")
+            return told == promise.id
+
+        same = await asyncio.gather(branch("a"), branch("b"))
+        await self.ask(url, "flaky")
+        await self.helper("note", str(same))
+
+    async def flow_gather_signals(self, _, count):
+        return await asyncio.gather(*(self.numbers.wait(LONG) for _ in range(count)))
+
     async def flow_forget(self, url, _):
         forgotten = asyncio.create_task(self.ask(url, "forgotten"))
         await self.helper("note", "awaited")
@@ -151,6 +185,16 @@ class Flows(afdg.Agent):
 
         return await self.ctx.run(str(round), compute)
 
+    async def flow_once(self, url, _):
+        return [await self.ask(url, "flaky")]
+
+    async def flow_book(self, url, milliseconds):
+        promise = await self.answer.create()
+        await self.ask(url, "flaky", attempts=1_000, backoff=(0.05, 0.2))
+        if (answer := await promise.wait(milliseconds / 1000)) is None:
+            raise afdg.Refused("EXPIRED", "no answer")
+        return [answer]
+
     async def flow_changing(self, *_):
         is_new = CODE == "broken" or (CODE == "patched" and await self.ctx.patched("count-notes"))
         if is_new:
@@ -163,5 +207,5 @@ class Flows(afdg.Agent):
 class Releasing(Flows): ...
 
 
-@afdg.agent("python.v1.Holding")
+@afdg.agent("python.v1.Holding", send_attempts_max=1)
 class Holding(Flows): ...

@@ -22,8 +22,12 @@ const Releasing = agent("typescript.v1.Releasing", methods);
 const Holding = agent("typescript.v1.Holding", methods);
 
 /** Asks the provider in an action, and returns that action's name. */
-async function ask(ctx: Context, url: string, name: string): Promise<string> {
-  await ctx.run(name, async (key, { signal }) => (await fetch(`${url}/${name}?${key}`, { signal })).status);
+async function ask(ctx: Context, url: string, name: string, options = {}): Promise<string> {
+  const request = async (key: string, { signal }: { signal: AbortSignal }) => {
+    const { ok, status } = await fetch(`${url}/${name}?${key}`, { signal });
+    if (!ok) throw new Error(`status ${status}`);
+  };
+  await ctx.run(name, request, options);
   return name;
 }
 
@@ -33,6 +37,12 @@ async function helper(ctx: Context, flow: string, text: string): Promise<string>
 
 async function race(ctx: Context, work: Promise<string>, ms: number): Promise<string[]> {
   return [await Promise.race([work, ctx.sleep(ms).then(() => "timer")])];
+}
+
+async function sleeps(ctx: Context, ms: number): Promise<number[]> {
+  const ended: number[] = [];
+  await Promise.all([3, 2, 1].map((factor) => ctx.sleep(factor * ms).then(() => ended.push(factor))));
+  return ended;
 }
 
 async function count(ctx: Context, url: string, rounds: number, polls: boolean): Promise<number[]> {
@@ -54,10 +64,11 @@ const flows: Record<string, (ctx: Context, text: string, number: number) => unkn
   },
   complete: async (ctx, _, number) => void (await ctx.complete(ready, number)),
   send: (ctx, _, number) => ctx.signal(numbers, number),
-  async sleeps(ctx, _, ms) {
-    const ended: number[] = [];
-    await Promise.all([3, 2, 1].map((factor) => ctx.sleep(factor * ms).then(() => ended.push(factor))));
-    return ended;
+  sleeps: (ctx, _, ms) => sleeps(ctx, ms),
+  async rounds(ctx) {
+    const [open, before] = [await ctx.promise(answer), await sleeps(ctx, 100)];
+    await helper(ctx, "note", "slept");
+    return [...before, await ctx.waitFor(open, LONG_MS), ...(await sleeps(ctx, 100))];
   },
   first: (ctx, _, ms) =>
     race(
@@ -77,7 +88,12 @@ const flows: Record<string, (ctx: Context, text: string, number: number) => unkn
   },
   async order(ctx, url) {
     const open = await ctx.promise(answer);
-    const work = [ask(ctx, url, "a"), ask(ctx, url, "b"), helper(ctx, "ask", url), ctx.waitFor(open, LONG_MS)];
+    const work = [
+      ask(ctx, url, "a"),
+      ask(ctx, url, "b"),
+      helper(ctx, "ask", url),
+      ctx.waitFor(open, LONG_MS),
+    ];
     const left = new Map(work.map((one, index) => [index, one.then((name) => ({ index, name: `${name}` }))]));
     const names: string[] = [];
     while (left.size > 0) {
@@ -121,6 +137,13 @@ const flows: Record<string, (ctx: Context, text: string, number: number) => unkn
     const all = await Promise.all(Array.from({ length }, (_, round) => ctx.run(String(round), () => round)));
     return [all.reduce((sum, round) => sum + round)];
   },
+  async book(ctx, url, ms) {
+    const open = await ctx.promise(answer);
+    await ask(ctx, url, "flaky", { attempts: 1_000, backoffFirstMs: 50, backoffMaxMs: 200 });
+    const value = await ctx.waitFor(open, ms);
+    if (value === undefined) throw new Refused("EXPIRED", "no answer");
+    return [value];
+  },
   async changing(ctx) {
     const isNew = CODE === "broken" || (CODE === "patched" && (await ctx.patched("count-notes")));
     if (isNew) await ctx.length(notes);
@@ -134,5 +157,9 @@ async function run(ctx: Context, { flow, text, number }: { flow: string; text: s
   return { value: names?.join(" ") ?? "" };
 }
 
-export const releasing = Releasing.implement([notes, answer, ready, numbers], { run }, { releaseWhileWaiting: true });
+export const releasing = Releasing.implement(
+  [notes, answer, ready, numbers],
+  { run },
+  { releaseWhileWaiting: true },
+);
 export const holding = Holding.implement([notes, answer, ready, numbers], { run });

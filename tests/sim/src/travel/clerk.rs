@@ -9,10 +9,11 @@ use super::{
     },
 };
 use afdg_agent::{
-    Action, AgentError, AgentType, Attempt, Call, Context, Cursor, NamedPromise, RetryPolicy, TypedPromise,
-    Updates, async_trait,
+    Action, AgentError, AgentType, Attempt, Call, Context, Cursor, NamedPromise, RetryPolicy, Signal, Tasks,
+    TypedPromise, Updates, async_trait,
 };
 use afdg_types::limits::HOLDING_WAIT_MS_MAX;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -94,8 +95,48 @@ impl Clerk {
         self.agency.reach(trip, SLEEP);
         ctx.sleep(Duration::from_millis(plan.sleep_ms)).await?;
         self.agency.expect_late(trip, SLEEP, plan.sleep_ms);
+        // Earlier programs take part in some runs.
+        if ctx.overlaps() {
+            self.race(ctx, trip).await?;
+        }
         append(ctx, note(trip, ENDED)).await?;
         Ok(Outcome { is_paid: payment.is_some(), is_cancelled: matches!(first, Some(First::Cancelled(_))) })
+    }
+
+    /// Lets actions, a call, a timer and signals overlap. Once an action has seen their order, every run must see the same.
+    async fn race(&self, ctx: &mut Context, trip: u64) -> Result<(), AgentError> {
+        let (numbers, mut tasks) = (Signal::<u64>::named(format!("numbers/{trip}")), Tasks::new());
+        for number in 0..2 {
+            ctx.signal(&numbers, &number).await?;
+            let (agency, name) = (self.agency.clone(), format!("racer {number}"));
+            // Its time differs between runs.
+            let run =
+                move |_| tokio::time::sleep(ATTEMPT_PAUSE * (agency.issue_receipt() % 5) as u32).map(Ok);
+            tasks.run_action(Action::new(name.clone(), run), move |result| result.map(|()| name));
+        }
+        tasks.call(GateCalls::read(&format!("nobody-{trip}"), ReadRequest::default()), |_| {
+            Ok("call".to_owned())
+        });
+        tasks.sleep(2 * ATTEMPT_PAUSE, Ok("timer".to_owned()));
+        let mut order = Vec::new();
+        while let Some(name) = tasks.join_next(ctx).await? {
+            order.push(name?);
+            let (agency, seen) = (self.agency.clone(), order.clone());
+            let tell = move |_| {
+                agency.expect_same(trip, format!("the first {} results", seen.len()), seen.join(", "));
+                async { Ok(()) }
+            };
+            ctx.run_action(Action::new(format!("order {}", order.len()), tell)).await?;
+        }
+        for expected in [Some(0), Some(1), None] {
+            let value = ctx.wait_for(&numbers, ATTEMPT_PAUSE).await?;
+            self.agency.expect(
+                trip,
+                value == expected,
+                format!("a signal is {value:?} instead of {expected:?}"),
+            );
+        }
+        Ok(())
     }
 
     /// Checks the result of the last wait, and that of closing the promise.

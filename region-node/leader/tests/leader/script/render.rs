@@ -165,6 +165,9 @@ impl Region {
                 let ids: Vec<_> = op.message_ids.iter().map(|id| self.name(*id)).collect();
                 format!("keep {} for {}", op.name, ids.join(" "))
             }
+            Op::RecordFinished(op) => format!("finished {}", self.name(op.key.stamp.message_id)),
+            Op::ForgetFinished(_) => "forget finished".to_owned(),
+            Op::NoteCompletion(op) => format!("note completion {}", self.name(op.message_id)),
             Op::ReleaseVersion(_) => "release version".to_owned(),
             Op::CompactRecords(op) => format!("compact {:?}", op.offsets),
             Op::TrimPartition(op) => {
