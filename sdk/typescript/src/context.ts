@@ -36,7 +36,7 @@ import {
   remainingMsOf,
   textOf,
 } from "./runtime/payloads.js";
-import { type Awaitable, decodePromised, handleOf, sourceOf } from "./runtime/promises.js";
+import { type Awaitable, decodePromised, handleOf, isSignal, sourceOf } from "./runtime/promises.js";
 import type { Run } from "./runtime/run.js";
 import { compile } from "./schema/compile.js";
 import { ANY, type Input, type Output, type Schema, type Type } from "./schema/type.js";
@@ -311,7 +311,22 @@ export class Context {
   }
 
   /** Waits for a promise or a signal. Returns `undefined` at the timeout, and leaves the promise open. */
-  async waitFor<P extends Awaitable>(promise: P, timeoutMs: number): Promise<Promised<P> | undefined> {
+  waitFor<P extends Awaitable>(promise: P, timeoutMs: number): Promise<Promised<P> | undefined> {
+    if (!isSignal(promise)) return this.#waitForPromise(promise, timeoutMs);
+    const decode = (first: [number, Uint8Array] | null) =>
+      first ? decodePromised(promise, first[1]) : undefined;
+    const result = this.#run.waitForSignal(
+      [sourceOf(promise)],
+      remainingMsOf("the timeout", timeoutMs),
+      decode,
+    );
+    return result as Promise<Promised<P> | undefined>;
+  }
+
+  async #waitForPromise<P extends Awaitable>(
+    promise: P,
+    timeoutMs: number,
+  ): Promise<Promised<P> | undefined> {
     return (await this.waitForFirst({ promise }, timeoutMs))?.value;
   }
 
@@ -326,7 +341,10 @@ export class Context {
       return entry ? { name: entry[0], value: decodePromised(entry[1], first[1]) } : undefined;
     };
     const sources = entries.map(([, promise]) => sourceOf(promise));
-    return this.#run.wait(["wait_first", sources, remainingMsOf("the timeout", timeoutMs)], decode);
+    const remainingMs = remainingMsOf("the timeout", timeoutMs);
+    if (!Object.values(promises).some(isSignal))
+      return this.#run.wait(["wait_first", sources, remainingMs], decode);
+    return this.#run.waitForSignal(sources, remainingMs, decode) as Promise<First<Ps> | undefined>;
   }
 
   /** Waits for some time. The deadline survives failures. */

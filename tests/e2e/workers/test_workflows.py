@@ -98,6 +98,15 @@ def ten_signals_at_once_are_ten(agent: Agent) -> None:
     assert sorted(map(int, received)) == list(range(10))
 
 
+def a_wait_that_has_lost_its_race_takes_no_value(agent: Agent) -> None:
+    result = agent.start("race-signals")
+    agent.until_noted("lost")
+    for number in range(5):
+        agent.run("send", number)
+    assert result.result(SECONDS_MAX) == "0 1"
+    assert agent.run("receive", 3) == "2 3 4"
+
+
 def too_many_steps_end_the_message_and_free_the_agent(agent: Agent) -> None:
     agent.allow("first")
     with pytest.raises(CallError, match="WORKFLOW_TOO_LONG.*send a message to its own agent"):
@@ -118,6 +127,7 @@ def test_workflows_behave_alike_in_all_languages(flows: Flows, subtests: pytest.
         (a_value_costs_only_one_of_many_waits_a_step, flows.agents(["Releasing"], ["python"])),
         (all_waiters_get_a_completion_although_each_resets_it, flows.agents(["Releasing"])),
         (ten_signals_at_once_are_ten, flows.agents(["Releasing"])),
+        (a_wait_that_has_lost_its_race_takes_no_value, flows.agents(["Releasing"], ["typescript"])),
         (too_many_steps_end_the_message_and_free_the_agent, flows.agents(["Holding"])),
     ]:
         for agent, running in [(agent, flows.pool.submit(case, agent)) for agent in agents]:

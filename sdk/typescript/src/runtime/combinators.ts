@@ -3,6 +3,7 @@
 // Outside of a handler, the replacements only call the original functions.
 
 import { observer } from "../observer.js";
+import { SignalWait } from "./signal-wait.js";
 
 type Combinator = (this: unknown, values: Iterable<unknown>) => Promise<unknown>;
 
@@ -15,8 +16,18 @@ export function watchCombinators(): void {
   const { all, any, race } = combinators;
   const racing = (original: Combinator): Combinator =>
     function (values) {
-      observer.current?.onRace();
-      return original.call(this, values);
+      if (!observer.current) return original.call(this, values);
+      observer.current.onRace();
+      const racers = [...values];
+      const waits = racers.filter((one) => one instanceof SignalWait);
+      const first = original.call(
+        this,
+        racers.map((one) => (one instanceof SignalWait ? one.watch() : one)),
+      );
+      if (waits.length === 0) return first;
+      return first.finally(() => {
+        for (const wait of waits) wait.leave();
+      });
     };
   combinators.any = racing(any);
   combinators.race = racing(race);

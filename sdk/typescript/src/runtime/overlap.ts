@@ -53,6 +53,13 @@ export class Overlap {
     if (isJob(question.operation)) this.jobs++;
   }
 
+  /** Forgets an open wait, and returns its number. */
+  withdraw(wait: Message): number | undefined {
+    const [number] = [...this.open].find(([, { operation }]) => operation === wait) ?? [];
+    if (number !== undefined) this.open.delete(number);
+    return number;
+  }
+
   receive(ended: [number: number, result: Result][]): void {
     for (const [number, result] of ended) {
       const question = this.open.get(number);

@@ -30,6 +30,10 @@ export function sourceOf(promise: Awaitable): number | string | [signal: string]
   return promise.kind === "signal" ? [keyOf(promise, "signal")] : keyOf(promise, "namedPromise");
 }
 
+export function isSignal(promise: Awaitable): boolean {
+  return isNamed(promise) && promise.kind === "signal";
+}
+
 export function decodePromised(promise: Awaitable, value: Uint8Array): unknown {
   try {
     if (isNamed(promise)) return read(promise.type, unpack(value), "item");

@@ -14,6 +14,7 @@ import type { Message } from "./link.js";
 import { unpack } from "./msgpack.js";
 import { mayOverlap, Overlap, type Question } from "./overlap.js";
 import { encodeMessage, fromWire, outcomeOf, type Result } from "./payloads.js";
+import { SignalWait } from "./signal-wait.js";
 import { framesOf, summaryOf } from "./trace.js";
 
 /** What a run needs from its worker. */
@@ -146,6 +147,15 @@ export class Run implements Observer {
     this.checkTurn();
     return new Promise((resolve, reject) => {
       this.waits.push({ operation, known: undefined, decode, resolve, reject });
+    });
+  }
+
+  /** Like `wait`, if one of the sources is a signal. */
+  waitForSignal<T>(sources: unknown[], timeoutMs: number, decode: (value: never) => T): Promise<T> {
+    const untilMs = this.nowMs + timeoutMs;
+    return new SignalWait(() => {
+      const operation: Message = ["wait_first", sources, Math.max(0, untilMs - this.nowMs)];
+      return { result: this.wait<T>(operation, decode), withdraw: () => this.withdraw(operation) };
     });
   }
 
@@ -307,6 +317,19 @@ export class Run implements Observer {
     const overlap = mayOverlap(question.operation) ? this.overlap : undefined;
     overlap?.begin(question);
     return overlap !== undefined;
+  }
+
+  /** Ends a wait without a result. Returns `false` if it has one already. */
+  private withdraw(wait: Message): boolean {
+    const number = this.startedOverlap?.withdraw(wait);
+    if (number !== undefined) {
+      this.operations.push(["abandon", number]);
+      return true;
+    }
+    const isUnsent = this.questions.some(({ operation }) => operation === wait);
+    this.questions = this.questions.filter(({ operation }) => operation !== wait);
+    this.operations = this.operations.filter((operation) => operation !== wait);
+    return isUnsent;
   }
 
   /** Forgets the questions that the handler has asked since the last round. */

@@ -130,6 +130,14 @@ const flows: Record<string, (ctx: Context, text: string, number: number) => unkn
     while (values.length < times) values.push(await ctx.waitFor(numbers, LONG_MS));
     return values;
   },
+  async "race-signals"(ctx) {
+    const early = ctx.waitFor(numbers, LONG_MS);
+    await Promise.race([early, ctx.sleep(0)]);
+    await Promise.race([ctx.waitFor(numbers, LONG_MS), ctx.sleep(0)]);
+    await Promise.race([ctx.waitForFirst({ numbers }, LONG_MS), "at once"]);
+    await helper(ctx, "note", "lost");
+    return [await ctx.waitFor(numbers, LONG_MS), await Promise.race([early, ctx.sleep(LONG_MS)])];
+  },
   loop: (ctx, url, rounds) => count(ctx, url, rounds, false),
   poll: (ctx, url, rounds) => count(ctx, url, rounds, true),
   async "too-many"(ctx, url, length) {
