@@ -10,7 +10,7 @@ use afdg_region_machine::table::steps::{self, StepState};
 use afdg_types::{
     Feature, MessageId, Rows,
     steps::{StepResult, action_step, note_step},
-    timeline::{Event, EventKind},
+    timeline::{Event, EventEnd, EventKind},
     waits::{reset_note, wait_step},
 };
 use bytes::Bytes;
@@ -91,7 +91,12 @@ impl Calls {
         if let Some(end) = step.end_of_wait(wait, &state) {
             inner.note(|notes| match notes.wait_end {
                 // The first one ends the event of the suspension.
-                None if is_resumed && inner.suspensions > 0 => notes.wait_end = Some(end),
+                None if is_resumed && inner.suspensions > 0 => {
+                    // That event is named after the promises of all open waits.
+                    let text =
+                        if wait.promises.is_empty() { "a timer came first".to_owned() } else { end.text };
+                    notes.wait_end = Some(EventEnd { text, ..end });
+                }
                 _ => notes.events.push(Event { end: Some(end), ..event }),
             });
         }

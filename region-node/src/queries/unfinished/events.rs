@@ -135,8 +135,12 @@ pub(super) fn add_completions(
             caller,
             ..TimelineEvent::default()
         };
+        // A turn that begins in the same millisecond is the one that the completion has caused.
+        let is_next_turn = |other: &TimelineEvent| other.kind == "turn" && other.started_ms >= first_ms;
+        let before =
+            &events[..events.iter().skip(1).position(is_next_turn).map_or(events.len(), |next| next + 1)];
         let later =
-            events.iter().rposition(|other| other.started_ms <= first_ms).map_or(0, |earlier| earlier + 1);
+            before.iter().rposition(|other| other.started_ms <= first_ms).map_or(0, |earlier| earlier + 1);
         events.insert(later, event);
     }
 }
@@ -173,5 +177,7 @@ fn encode(event: Event) -> TimelineEvent {
         (EventKind::Call, response) => (String::new(), response),
         _ => (String::new(), None),
     };
+    // A sleep needs no word on what has ended it.
+    let text = if word == "sleep" && reason.is_empty() { String::new() } else { text };
     TimelineEvent { ended_ms: at_ms, reason, text, result_json, response, is_repeated, ..shown }
 }
