@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn a_file_reads_alike_after_an_editor_and_says_when_it_is_cut() {
         let saved = SavedWorkflow {
-            agent: AgentRef::new("a.B", "山田\n1").unwrap(),
+            agent: AgentRef::new("a.B", "山田 1").unwrap(),
             method: "Book".to_owned(),
             message_id: MessageId::from_router(1, 2),
             version: Some(3),

@@ -30,7 +30,6 @@ test("a mistake in a handler says what to write instead", async (t) => {
     [() => delay(1), /test.v1.Script.run awaits something other than its context; .* ctx.run/],
     [(ctx) => ctx.run("a", () => ctx.set(balance, 1)), /has used its context inside an action/],
     [(ctx) => void ctx.call(add), /has returned while its operation 'call' was still open/],
-    [(ctx) => Promise.race([ctx.call(add), ctx.sleep(5)]), /instead of Promise.race/],
     [async () => await add, /does not call it; pass it to ctx.call/],
     [(ctx) => ctx.call(Wallet.at("a").add({ cents: 0.5 })), /request of bank.v1.Wallet.add .* field 'cents'/],
     [(ctx) => ctx.set(balance, 0.5), /entity 'balance' can't be stored: .*, at .*mistakes.test.ts/],

@@ -34,7 +34,7 @@ class Collector:
     """Runs commands and notes their fields. `commands` are those of the program, such as `afdg node list`."""
 
     def __init__(self, grid: Grid, commands: set[str]) -> None:
-        self.grid, self._commands = grid, commands
+        self.grid, self.commands = grid, commands
         self.lines: set[str] = set()
 
     def run(self, *arguments: str, until: Condition = always) -> Any:
@@ -76,7 +76,7 @@ class Collector:
 
         self.grid.wait(f"the output of {arguments} is complete", is_complete)
         prefixes = itertools.accumulate(["afdg", *arguments], lambda words, word: f"{words} {word}")
-        command = max(self._commands.intersection(prefixes), key=len)
+        command = max(self.commands.intersection(prefixes), key=len)
         self.lines |= {f"json {command} {field}" for value in values for field in fields(value)}
         return values[0]
 
@@ -120,6 +120,12 @@ def messages(c: Collector, label: str) -> None:
     waiting = c.run("message", "list", f"--agent=checkout.v1.Releasing/{label}")
     c.run("message", "describe", waiting["message_id"])
     c.run("complete", promise["id"], '"paid"', TIMEOUT)
+    # Earlier releases lack the command.
+    if "afdg message history" in c.commands:
+        history = ["message", "history", f"--agent=checkout.v1.Releasing/{label}"]
+        c.grid.lines(*history, until=bool)
+        c.run(*history)
+        c.run(*history, "--full")
     c.run_failing("call", account, "Withdraw", '{"cents":9000}', TIMEOUT)
     c.run_failing("call", "--no-such-option")
 

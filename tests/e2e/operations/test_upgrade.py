@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from support import forms
+from support import forms, programs
 from support.grid import Grid
 from support.updates import ALL, INDEX, UPGRADE, restart, roll, traffic
 from support.waiting import wait_until
@@ -57,9 +57,7 @@ def change_versions(grid, earlier, current, same_format):
     grid.output("backup", "create", grid.folder / "backups")
     if grid.status()["format_version"] < 14:
         grid.fails(*CANCEL, saying="cluster upgrade")
-        print(grid.output(*UPGRADE), end="")
-    else:
-        upgrade_over_a_tombstone(grid)
+    print(grid.output(*UPGRADE), end="")
     wait_until("cancelling is known", lambda: "nothing to" in " ".join(grid.execute(*CANCEL).stderr.split()))
     wait_until(
         "the repair is known", lambda: "no loss" in " ".join(grid.execute(*ACCEPT_LOSS).stderr.split())
@@ -103,3 +101,11 @@ def test_an_upgrade_fails_no_call_and_loses_nothing(afdg, earlier, pytestconfig)
         restart(grid, "node-1", earlier)
         assert grid.running["node-1"].wait(timeout=60) != 0
         print("the earlier program is refused:", grid.log("node-1").splitlines()[-1])
+
+
+def test_an_expired_tombstone_stays_until_the_upgrade(afdg, scratch):
+    with Grid(programs.imitate_earlier(afdg, scratch, 14), ALL) as grid:
+        grid.afdg = afdg
+        roll(grid, afdg)
+        wait_until("an upgrade is offered", lambda: "afdg cluster upgrade" in grid.execute("status").stdout)
+        upgrade_over_a_tombstone(grid)

@@ -39,12 +39,6 @@ def test_the_review_gets_its_score_and_its_approvals(afdg: Path, scratch: Path, 
         assert subprocess.check_output(command, cwd=scratch, env=variables, text=True).strip() == EXPECTED
 
 
-def test_the_rust_of_the_guides_is_tested_elsewhere() -> None:
-    def squeezed(text: str) -> str:
-        return "".join(text.replace("///", "").split())
-
-    sources = ["agent/src/tests/review.rs", "agent/src/context/patches.rs"]
-    tested = squeezed("".join((ROOT / source).read_text() for source in sources))
-    patched = [block for block in manual.blocks("docs/agents/evolving.md", "rust") if "patched" in block]
-    [review], [patched] = manual.blocks(PAGE, "rust"), patched
-    assert squeezed(review) in tested and squeezed(patched) in tested
+def test_the_review_in_rust_is_that_of_a_unit_test() -> None:
+    [review] = manual.blocks(PAGE, "rust")
+    assert "".join(review.split()) in "".join((ROOT / "agent/src/tests/review.rs").read_text().split())

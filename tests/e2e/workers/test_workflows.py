@@ -104,6 +104,8 @@ def a_wait_that_has_lost_its_race_takes_no_value(agent: Agent) -> None:
     for number in range(5):
         agent.run("send", number)
     assert result.result(SECONDS_MAX) == "0 1"
+    ends = [event["text"] for event in agent.history()[0]["events"] if event["kind"] == "wait"]
+    assert ends == ["a timer came first"] * 2 + ["numbers"] * 2
     assert agent.run("receive", 3) == "2 3 4"
 
 

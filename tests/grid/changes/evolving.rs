@@ -157,7 +157,9 @@ fn the_page_shows_the_tested_code() {
     let blocks = include_str!("../../../docs/agents/evolving.md").split("```rust").skip(1);
     let blocks: Vec<_> = blocks.filter_map(|rest| rest.split("```").next()).collect();
     assert!(blocks.len() >= 5);
+    let doc_test = include_str!("../../../agent/src/context/patches.rs").replace("///", "");
+    let tested = compact(include_str!("evolving.rs")) + &compact(&doc_test);
     for block in blocks {
-        assert!(compact(include_str!("evolving.rs")).contains(&compact(block)), "{block}");
+        assert!(tested.contains(&compact(block)), "{block}");
     }
 }

@@ -64,10 +64,17 @@ async fn a_message_has_one_timeline_until_after_its_end(api: &Api) -> Result<()>
     assert_eq!(api.describe_named(&booking.name(), key).await?, waiting);
     assert_eq!(refusal(api.describe(&seat.name(), &sent.id).await)?.code(), Code::NotFound);
 
-    let first_turn =
-        ["turn", "call Run", "action charge", "promise payment", "send Run", "wait payment, cancelled"];
+    let first_turn = [
+        "turn",
+        "call Run",
+        "action charge",
+        "retry charge",
+        "promise payment",
+        "send Run",
+        "wait payment, cancelled",
+    ];
     assert_eq!(events(&waiting), first_turn);
-    let [_, call, charge, _, send, wait] = &waiting.events[..] else { unreachable!("checked above") };
+    let [_, call, charge, _, _, send, wait] = &waiting.events[..] else { unreachable!("checked above") };
     assert_eq!((charge.attempts, &*charge.result_json), (2, "2"));
     let message = summary(&waiting);
     assert_eq!((wait.started_ms, wait.until_ms, wait.ended_ms), (message.since_ms, message.due_ms, 0));
@@ -89,8 +96,8 @@ async fn a_message_has_one_timeline_until_after_its_end(api: &Api) -> Result<()>
     assert_eq!((summary(&ended).state(), &summary(&ended).agent), (Succeeded, &booking.name()));
     assert_eq!((&ended.request, ended.is_partial), (&waiting.request, false));
     assert_eq!(ended.response, Some(results.encode_to_vec().into()));
-    assert_eq!(events(&ended), [&first_turn[..], &["turn"]].concat());
-    assert_eq!((&*ended.events[5].text, &*ended.events[5].result_json), ("payment", PAID));
+    assert_eq!(events(&ended), [&first_turn[..], &["completion payment", "turn"]].concat());
+    assert_eq!((&*ended.events[6].text, &*ended.events[6].result_json), ("payment", PAID));
     assert!(ended.promises.is_empty() && ended.events.iter().all(|event| event.ended_ms > 0), "{ended:?}");
     Ok(())
 }

@@ -97,14 +97,14 @@ impl Clerk {
         self.agency.expect_late(trip, SLEEP, plan.sleep_ms);
         // Earlier programs take part in some runs.
         if ctx.overlaps() {
-            self.race(ctx, trip).await?;
+            self.race(ctx, trip, kind).await?;
         }
         append(ctx, note(trip, ENDED)).await?;
         Ok(Outcome { is_paid: payment.is_some(), is_cancelled: matches!(first, Some(First::Cancelled(_))) })
     }
 
     /// Lets actions, a call, a timer and signals overlap. Once an action has seen their order, every run must see the same.
-    async fn race(&self, ctx: &mut Context, trip: u64) -> Result<(), AgentError> {
+    async fn race(&self, ctx: &mut Context, trip: u64, kind: Kind) -> Result<(), AgentError> {
         let (numbers, mut tasks) = (Signal::<u64>::named(format!("numbers/{trip}")), Tasks::new());
         for number in 0..2 {
             ctx.signal(&numbers, &number).await?;
@@ -128,7 +128,8 @@ impl Clerk {
             };
             ctx.run_action(Action::new(format!("order {}", order.len()), tell)).await?;
         }
-        for expected in [Some(0), Some(1), None] {
+        // While a gate is held, nobody could send a third value.
+        for expected in [Some(0), Some(1)].into_iter().chain((kind == Kind::Desk).then_some(None)) {
             let value = ctx.wait_for(&numbers, ATTEMPT_PAUSE).await?;
             self.agency.expect(
                 trip,
