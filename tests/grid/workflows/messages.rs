@@ -133,8 +133,8 @@ async fn a_dead_letter_shows_its_attempts(api: &Api) -> Result<()> {
     let dead = api.describe("", &sent.id).await?;
     assert_eq!((summary(&dead).state(), summary(&dead).attempts), (Dead, ATTEMPTS));
     assert_eq!(
-        Vec::from_iter(dead.events.iter().map(|turn| (turn.attempts, &*turn.reason))),
-        Vec::from_iter((1..=ATTEMPTS).map(|attempt| (attempt, "NOT_NOW")))
+        Vec::from_iter(dead.events.iter().map(|turn| (turn.attempts, turn.folded, &*turn.reason))),
+        [(ATTEMPTS, ATTEMPTS - 1, "NOT_NOW")]
     );
     assert_eq!(Vec::from_iter(api.dead_letters().await?.iter().map(|letter| &letter.name)), [&dead.letter]);
     let refused = refusal(api.retry(&sent).await)?;
@@ -174,7 +174,8 @@ async fn create_each_state(api: &Api) -> Result<Vec<(String, MessageState)>> {
     api.call(&delayed, &[SendNamed("reminder", HOUR_MS, delayed.clone(), Vec::new())]).await?;
     api.send(&retrying, &[RefuseUntil("never")]).await?;
     // The promise records the turn, so its failure can't end it. `Api::call` would wait for a fixed program.
-    let (agent, method, request) = stuck.run(&[Promise, TooManySteps]).into_parts()?;
+    let (agent, method, request) =
+        stuck.run(&[Promise, WaitFor("unreachable while held", HOUR_MS)]).into_parts()?;
     let call = CallRequest { agent: agent.to_string(), method, request, ..Default::default() };
     let failed = refusal(api.ask::<_, CallResponse>("/afdg.v1.Grid/Call", call).await)?;
     assert_eq!(to_call_error(&failed).reason(), "TURN_STUCK");
