@@ -20,14 +20,14 @@ use afdg_types::{AgentError, waits::WAIT_BIT};
 use futures::future::try_join_all;
 use std::sync::Arc;
 
-/// How long a turn waits for its next batch.
+/// Decides whether a turn goes on or ends when its handler awaits the next results.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Patience {
-    /// It holds the agent until an operation ends.
+    /// The turn holds the agent until an operation ends.
     Holding,
-    /// It has just been resumed, and is suspended again if no wait has ended.
+    /// The message has just been resumed, and is suspended again if no wait has ended.
     Resumed,
-    /// It ends even if a wait has ended, so that the handler's commits don't depend on timing. Only waits that were
+    /// The turn ends even if a wait has ended, so that the handler's commits don't depend on timing. Only waits that were
     /// refused form a batch.
     Ending,
 }

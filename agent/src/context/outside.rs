@@ -146,7 +146,7 @@ impl Context {
     /// [`Context::wait`] for the promise with this number, without decoding.
     #[doc(hidden)] // For workers.
     pub async fn wait_json(&mut self, promise: u16, timeout: Duration) -> Result<Bytes, AgentError> {
-        if self.has_open_operations() {
+        if self.abandon_dropped_tasks() > 0 {
             return self
                 .wait_and_close(promise, &Source::Own { number: promise, label: None }, timeout)
                 .await;

@@ -74,20 +74,20 @@ impl Context {
         }
         Ok(batch)
     }
-
-    /// Returns `true` if the handler has begun operations whose results it has not got.
-    pub fn has_open_operations(&mut self) -> bool {
-        self.steps.overlap.as_mut().map(|overlap| overlap.get_mut()).is_some_and(|overlap| {
-            overlap.abandon_dropped();
-            overlap.open_count() > 0
-        })
-    }
 }
 
 impl Context {
     pub(crate) fn overlap(&mut self) -> &mut Overlap {
         let course = self.course();
         self.steps.overlap.get_or_insert_with(|| Box::new(Mutex::new(Overlap::new(course)))).get_mut()
+    }
+
+    /// Cancels the operations of dropped [`Tasks`](crate::Tasks), and returns how many operations are still open.
+    pub(super) fn abandon_dropped_tasks(&mut self) -> usize {
+        self.steps.overlap.as_mut().map(|overlap| overlap.get_mut()).map_or(0, |overlap| {
+            overlap.abandon_dropped();
+            overlap.open_count()
+        })
     }
 
     pub(crate) fn begin_encoded(

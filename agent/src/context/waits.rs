@@ -15,7 +15,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use std::{collections::BTreeMap, time::Duration};
 
-/// What follows from the recorded end of a wait.
+/// The result of a wait whose end is recorded, or the reason why it has to begin again.
 pub(super) enum Waited {
     /// The index and the value of the first source with a result, or `None` at the timeout.
     Ended(Option<(usize, Bytes)>),
@@ -152,7 +152,7 @@ impl Context {
         sources: &[Source],
         timeout: Duration,
     ) -> Result<Option<(usize, Bytes)>, AgentError> {
-        if self.has_open_operations() {
+        if self.abandon_dropped_tasks() > 0 {
             let handle = self.begin_wait(sources.to_vec(), timeout)?;
             return match Box::pin(self.await_ended(|other| other == handle)).await? {
                 (_, Ended::Wait(result)) => result,

@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// What a turn needs for overlapping operations, long journals, patches and signals.
+/// The host's functions that store a message's notes and check its waits. Overlapping operations, long journals, patches
+/// and signals need them.
 #[async_trait]
 pub trait WorkflowView: Send + Sync {
     /// Returns `false` if an earlier run of the turn may have delivered its results in rounds.
@@ -83,7 +84,7 @@ pub struct OpenWaits<'a> {
     pub until_ms: u64,
 }
 
-/// What runs while a handler's waits hold its agent.
+/// The kinds of operations that a handler has in progress besides its waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Beside {
     /// Only waits are open.

@@ -1,4 +1,5 @@
-//! What a journal stores of one turn. The fields and variants are stored by position.
+//! The reads and results of one turn, as a journal stores them. The encoding has no names, so never reorder fields or
+//! variants.
 
 use crate::overlap::Outcome;
 use afdg_types::{AgentRef, CallError, MessageId, steps::StepResult};

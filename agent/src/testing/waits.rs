@@ -22,7 +22,7 @@ struct OfMessage {
     ahead_ms: u64,
 }
 
-/// What a message waits for now.
+/// The promises and the earliest deadline of a message's open waits.
 #[derive(Default)]
 struct Awaited {
     until_ms: u64,
