@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "afdg/admin/v1/data.proto",
         "afdg/admin/v1/groups.proto",
         "afdg/admin/v1/indexes.proto",
+        "afdg/admin/v1/limits.proto",
         "afdg/admin/v1/messages.proto",
         "afdg/admin/v1/subscriptions.proto",
         "afdg/admin/v1/topics.proto",

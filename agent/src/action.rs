@@ -1,13 +1,15 @@
-//! Actions with a retry policy and a time limit.
+//! Actions with a retry policy, a time limit and a named limit.
 
 use crate::{
     Context,
     error::truncated,
-    host::{TimedAction, TurnFailure, TurnView},
+    host::{Permit, TimedAction, TurnFailure, TurnView, WantedPermit},
+    output::{Emitter, Output},
 };
 use afdg_types::{
     AgentError, Backoff, Code,
     limits::{ACTION_MS_MAX, STEP_RESULT_BYTES_MAX},
+    named_limits,
     steps::StepResult,
 };
 use bytes::Bytes;
@@ -42,7 +44,7 @@ const TIME_MAX: Duration = Duration::from_millis(ACTION_MS_MAX);
 /// ```
 ///
 /// By default, an action has one attempt of at most 60 s. All attempts and pauses together end after [`ACTION_MS_MAX`] ms
-/// (an hour), whatever the policy allows.
+/// (an hour), whatever the policy allows. The wait for a [named limit](Action::limit) does not count.
 #[must_use = "an action does nothing until it is given to Context::run_action"]
 pub struct Action<'a, T> {
     encoded: EncodedAction<'a>,
@@ -62,17 +64,15 @@ impl<'a, T: Serialize + DeserializeOwned + 'a> Action<'a, T> {
 impl Action<'static, Bytes> {
     /// Creates an action whose attempts return encoded values.
     #[doc(hidden)] // For workers.
-    pub fn encoded(
-        name: String,
-        run: impl FnMut(Attempt) -> BoxFuture<'static, Attempted> + Send + 'static,
-    ) -> Self {
-        Self::with_code(name, Box::new(Encoding(run)))
+    pub fn encoded(name: String, code: impl ActionCode + 'static) -> Self {
+        Self::with_code(name, Box::new(code))
     }
 }
 
 impl<'a, T> Action<'a, T> {
     fn with_code(name: String, code: Box<dyn ActionCode + 'a>) -> Self {
-        let encoded = EncodedAction { name, code, retry: RetryPolicy::attempts(1), timeout: TIMEOUT_DEFAULT };
+        let retry = RetryPolicy::attempts(1);
+        let encoded = EncodedAction { name, code, retry, timeout: TIMEOUT_DEFAULT, limit: None };
         Self { encoded, value: PhantomData }
     }
 
@@ -89,6 +89,16 @@ impl<'a, T> Action<'a, T> {
         self
     }
 
+    /// Lets each attempt wait for a permit of the limit with this name, such as `openai/acme`.
+    ///
+    /// An operator sets how many attempts a limit allows at once and per second in the whole cluster, with `afdg limit set`.
+    /// Until then, attempts fail with `LIMIT_NOT_SET`. Actions get their permits in the order of their arrival, also after a
+    /// failover, and hold their agents meanwhile.
+    pub fn limit(mut self, name: impl Into<String>) -> Self {
+        self.encoded.limit = Some(name.into());
+        self
+    }
+
     pub(crate) fn into_encoded(self) -> EncodedAction<'a> {
         self.encoded
     }
@@ -100,6 +110,8 @@ pub struct Attempt {
     number: u32,
     idempotency_key: String,
     traceparent: Option<String>,
+    /// `None` until the attempt begins.
+    emitter: Option<Arc<Emitter>>,
 }
 
 impl Attempt {
@@ -120,10 +132,28 @@ impl Attempt {
         self.traceparent.as_deref()
     }
 
+    /// Passes a chunk to the streams that [follow the output](crate::Updates::follow_output). Does nothing once the attempt
+    /// has ended.
+    ///
+    /// # Errors
+    ///
+    /// The final error `CHUNK_INVALID` if the value can't be encoded or exceeds
+    /// [`CHUNK_BYTES_MAX`](afdg_types::limits::CHUNK_BYTES_MAX).
+    pub fn emit<T: Serialize>(&self, output: &Output<T>, value: &T) -> Result<(), AgentError> {
+        let encoded = crate::item::encode(value).map(|bytes| Bytes::copy_from_slice(&bytes));
+        self.emit_encoded(output.name(), encoded.map_err(|error| error.to_string()))
+    }
+
+    /// [`Attempt::emit`] with the encoded value, or the reason why there is none.
+    #[doc(hidden)] // For workers.
+    pub fn emit_encoded(&self, output: &str, encoded: Result<Bytes, String>) -> Result<(), AgentError> {
+        self.emitter.as_ref().map_or(Ok(()), |emitter| emitter.emit(output, encoded))
+    }
+
     /// Returns the first attempt of the action with this name.
     pub(crate) fn first(context: &Context, name: &str) -> Self {
         let traceparent = context.origin().trace().map(|trace| trace.traceparent());
-        Self { number: 1, idempotency_key: context.idempotency_key(name), traceparent }
+        Self { number: 1, idempotency_key: context.idempotency_key(name), traceparent, emitter: None }
     }
 }
 
@@ -158,8 +188,14 @@ pub type Attempted = Result<Result<StepResult, TurnFailure>, AgentError>;
 
 /// The author's code. A boxed `FnMut` would name the lifetime in its output, and actions with different lifetimes would then
 /// not fit into one list.
-trait ActionCode: Send {
+pub trait ActionCode: Send {
+    /// Begins an attempt of the action with this name.
     fn begin<'s>(&'s mut self, name: &'s str, attempt: Attempt) -> BoxFuture<'s, Attempted>;
+
+    /// Waits until no attempt can begin any more, because the code's process has ended.
+    fn lost(&self) -> BoxFuture<'static, TurnFailure> {
+        Box::pin(std::future::pending())
+    }
 }
 
 struct Closure<R, F, T>(R, PhantomData<fn() -> (F, T)>);
@@ -176,11 +212,12 @@ where
     }
 }
 
-struct Encoding<R>(R);
+/// Ends the output of an attempt when it is dropped.
+struct Emitting(Arc<Emitter>);
 
-impl<R: FnMut(Attempt) -> BoxFuture<'static, Attempted> + Send> ActionCode for Encoding<R> {
-    fn begin<'s>(&'s mut self, _: &'s str, attempt: Attempt) -> BoxFuture<'s, Attempted> {
-        (self.0)(attempt)
+impl Drop for Emitting {
+    fn drop(&mut self) {
+        self.0.end();
     }
 }
 
@@ -190,6 +227,7 @@ pub(crate) struct EncodedAction<'a> {
     code: Box<dyn ActionCode + 'a>,
     retry: RetryPolicy,
     timeout: Duration,
+    limit: Option<String>,
 }
 
 impl EncodedAction<'_> {
@@ -226,13 +264,15 @@ impl EncodedAction<'_> {
         let mut left = TIME_MAX;
         loop {
             let number = attempts.fetch_add(1, Ordering::Relaxed) + 1;
-            let (began, limit) = (Instant::now(), self.timeout.min(left));
-            let attempt = Attempt { number, ..first.clone() };
-            let attempted = within(limit, self.code.begin(&self.name, attempt)).await;
+            let permit = self.acquire_permit(view, number).await?;
+            let (began, attempt) = (Instant::now(), Attempt { number, ..first.clone() });
+            let attempted = match permit {
+                Ok(permit) => self.attempt(attempt, view, self.timeout.min(left), permit).await,
+                Err(error) => Err(error),
+            };
             let error = match attempted {
-                Some(Ok(result)) => return result,
-                Some(Err(error)) => error,
-                None => timed_out(&self.name, number, limit),
+                Ok(result) => return result,
+                Err(error) => error,
             };
             left = left.saturating_sub(began.elapsed());
             let pause = self.retry.pause(number);
@@ -246,6 +286,43 @@ impl EncodedAction<'_> {
             // A pause counts in full even if a test's view has skipped it.
             left = left.saturating_sub(paused.elapsed().max(pause));
         }
+    }
+
+    /// Waits until the action's limit allows this attempt. The inner error is the attempt's.
+    async fn acquire_permit(
+        &mut self,
+        view: &dyn TurnView,
+        attempt: u32,
+    ) -> Result<Result<Option<Box<dyn Permit>>, AgentError>, TurnFailure> {
+        let Some(limit) = self.limit.as_deref() else { return Ok(Ok(None)) };
+        if let Err(error) = named_limits::check_name(limit) {
+            return Ok(Err(AgentError::invalid("LIMIT_INVALID", error.message).into_final()));
+        }
+        let lost = self.code.lost();
+        tokio::select! {
+            biased;
+            failure = lost => Err(failure),
+            permit = view.acquire_permit(WantedPermit { limit, action: &self.name, attempt }) => permit,
+        }
+    }
+
+    async fn attempt(
+        &mut self,
+        attempt: Attempt,
+        view: &dyn TurnView,
+        time_max: Duration,
+        permit: Option<Box<dyn Permit>>,
+    ) -> Attempted {
+        let (number, emitting) =
+            (attempt.number, Emitting(Arc::new(Emitter::new(view.outputs(), &self.name))));
+        let attempt = Attempt { emitter: Some(Arc::clone(&emitting.0)), ..attempt };
+        let attempted = within(time_max, self.code.begin(&self.name, attempt)).await;
+        // The request of an attempt that has timed out or has lost its worker may still be in progress.
+        let has_returned = !matches!(attempted, None | Some(Ok(Err(TurnFailure::Abandoned))));
+        if let Some(permit) = permit.filter(|_| has_returned) {
+            permit.release();
+        }
+        attempted.unwrap_or_else(|| Err(timed_out(&self.name, number, time_max)))
     }
 }
 

@@ -7,6 +7,7 @@ mod entities;
 mod events;
 mod named_promises;
 mod named_sends;
+mod outputs;
 mod outside;
 mod overlapping;
 mod patches;

@@ -3,7 +3,7 @@
 //! The methods that take them are in `context/encoded.rs`, and beside their typed forms.
 
 pub use crate::{
-    action::{Attempted, checked_result},
+    action::{ActionCode, Attempted, checked_result},
     context::{Ended, check_signal_position},
     error::shorten,
     promise::Source,

@@ -4,11 +4,12 @@
 //! returns the turn's effects. Messages and items are plain bytes, so a host can also run WebAssembly
 //! components or processes in other languages.
 
+mod permits;
 mod promise_names;
 mod steps;
 mod workflow_view;
 
-use crate::{context::Context, row::Row};
+use crate::{context::Context, output::AgentOutputs, row::Row};
 pub use crate::{import::import_agent, journal::original_request, keyed_record::KeyedRecord};
 #[doc(hidden)] // For region nodes.
 pub use crate::{journal::whole_journal, replay::replay};
@@ -19,6 +20,8 @@ use afdg_types::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+#[doc(hidden)] // For region nodes.
+pub use permits::{Permit, WantedPermit};
 pub use promise_names::completed_names;
 use std::{sync::Arc, time::Duration};
 pub use steps::{AwaitedPromise, FirstWait, TimedAction, WaitState};
@@ -326,6 +329,22 @@ pub trait TurnView: Send + Sync + 'static {
     #[doc(hidden)] // For region nodes.
     fn workflows(&self) -> Option<&dyn WorkflowView> {
         None
+    }
+
+    /// Returns the place for the chunks of the agent's actions, or `None` if nobody can watch them.
+    #[doc(hidden)] // For region nodes.
+    fn outputs(&self) -> Option<AgentOutputs> {
+        None
+    }
+
+    /// Waits until a named limit allows an attempt. The inner error fails that attempt. The default implementation knows
+    /// no limits.
+    #[doc(hidden)] // For region nodes.
+    async fn acquire_permit(
+        &self,
+        _wanted: WantedPermit<'_>,
+    ) -> Result<Result<Option<Box<dyn Permit>>, AgentError>, TurnFailure> {
+        Ok(Ok(None))
     }
 
     /// Reports whether the handler repeats what it has done before its last wait, so that its log lines are dropped.

@@ -38,7 +38,8 @@
 //!
 //! A workflow runs [`Action`]s, and waits for the outside world ([`TypedPromise`]) or for other handlers ([`NamedPromise`],
 //! [`Signal`]). [`Tasks`] lets them overlap.
-//! A method that `returns (stream ..)` pushes an agent's changes to clients: see [`Updates`].
+//! A method that `returns (stream ..)` pushes an agent's changes to clients, or the [`Output`] of its actions: see
+//! [`Updates`].
 //!
 //! Region nodes use [`host`] to run agents. Tools read stored data
 //! with [`inspect`].
@@ -69,6 +70,8 @@ mod keyed_record;
 mod labels;
 mod list;
 pub mod native;
+#[doc(hidden)] // For region nodes.
+pub mod output;
 mod overlap;
 mod promise;
 #[doc(hidden)] // For region nodes.
@@ -96,6 +99,8 @@ pub use error::{CallError, REFUSAL_MESSAGE_BYTES_MAX, REFUSAL_METADATA_BYTES_MAX
 #[doc(inline)]
 pub use events::{EventSourced, PastEvent};
 pub use native::{AgentType, NativeHost};
+#[doc(inline)]
+pub use output::{Chunk, Output};
 pub use promise::{Awaitable, Branch, NamedPromise, Signal, TypedPromise};
 pub use schedule::{Schedule, ScheduleError};
 #[doc(hidden)] // For generated code.

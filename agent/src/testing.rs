@@ -10,6 +10,7 @@
 //!   Timeouts and sleeps end when the test moves the time.
 //! - Sends are delivered after the test's call has been answered. Delayed sends and schedules are delivered
 //!   once they are due: move the time with [`TestGrid::advance`].
+//! - The agents of a type with `expire_after` are deleted when the test moves the time that far.
 //! - Records are delivered to subscribers like sends: see [`TestGrid::publish`].
 //! - [`TestGrid::given`] tests an event-sourced agent in the form given, when, then.
 //! - [`TestGrid::follow`] opens a stream.
@@ -23,9 +24,12 @@
 //! - The attempts of an [`Action`](crate::Action) follow each other without pauses, and the grid's time stands still
 //!   meanwhile. Their time limits use tokio's clock, which `#[tokio::test(start_paused = true)]` makes virtual. So
 //!   do the timers of [`Tasks`](crate::Tasks) while an action runs beside them.
+//! - The chunks of an [`Output`](crate::Output) don't expire. A named limit has no rate: see [`TestGrid::set_limit`].
 //! - A topic has one partition, and keeps all records.
 //! - A panic of a handler propagates to the test.
 
+mod expiry;
+mod named_limits;
 mod outside_record;
 mod promises;
 mod scenario;
@@ -42,6 +46,7 @@ pub use streams::TestStream;
 pub(crate) use view::view_of;
 
 use self::{
+    expiry::Expiry,
     promises::Promises,
     schedules::Schedules,
     topics::Topics,
@@ -57,6 +62,7 @@ use crate::{
     },
     inspect, list,
     native::{AgentType, NativeHost},
+    output::Outputs,
     read_set::{ReadSet, entity_of},
     replay::replay,
     row::EntityKey,
@@ -96,6 +102,7 @@ pub struct TestGrid {
     host: Arc<dyn AgentHost>,
     types: Arc<[TypeDescription]>,
     state: Arc<Mutex<State>>,
+    outputs: Arc<Outputs>,
     /// Held while a message from the test is handled, including all calls that it causes.
     one_message: Arc<tokio::sync::Mutex<()>>,
 }
@@ -119,6 +126,8 @@ struct State {
     failed_sends: Vec<FailedSend>,
     refused_sends: Vec<FailedSend>,
     topics: Topics,
+    expiry: Expiry,
+    limits: BTreeMap<String, Arc<tokio::sync::Semaphore>>,
 }
 
 /// A send or a record whose turn failed or refused.
@@ -169,11 +178,14 @@ impl TestGrid {
             failed_sends: Vec::new(),
             refused_sends: Vec::new(),
             topics: Topics::new(&types)?,
+            expiry: Expiry::new(&types)?,
+            limits: BTreeMap::new(),
         };
         Ok(Self {
             types: types.into(),
             host: Arc::new(host),
             state: Arc::new(Mutex::new(state)),
+            outputs: Outputs::new(0, |_, _| {}),
             one_message: Arc::default(),
         })
     }
@@ -266,6 +278,7 @@ impl TestGrid {
     async fn deliver(&self) {
         loop {
             self.resume_waiting().await;
+            self.state().expire();
             let Some((message_id, target, origin)) = self.next_due() else { return };
             let (grid, agent, method) = (self.clone(), target.agent.clone(), target.method.clone());
             let message = async move {
@@ -439,6 +452,9 @@ impl State {
             self.append(record, now_ms);
         }
         self.waits.wake(&agent, &completed_names(&output.writes));
+        if !output.writes.is_empty() {
+            self.expiry.note_change(&agent, self.now_ms);
+        }
         let rows = self.agents.entry(agent).or_default();
         let bytes = apply(Arc::make_mut(rows), output.writes);
         if let Some(outer) = outer {

@@ -76,6 +76,8 @@ enum Command {
     StuckTurn(admin::stuck_turn::StuckTurnArgs),
     /// Show or cancel schedules of agents
     Schedule(admin::schedule::ScheduleArgs),
+    /// Set the named limits of actions, or show their queues
+    Limit(admin::limit::LimitArgs),
     /// Show or change the access rules: who may do what
     Rule(admin::rule::RuleArgs),
     /// Show the audit log: who changed what, and why
@@ -193,6 +195,7 @@ async fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::DeadLetter(args) => admin::dead_letter::run(args, output).await,
         Command::StuckTurn(args) => admin::stuck_turn::run(args, output).await,
         Command::Schedule(args) => admin::schedule::run(args, output).await,
+        Command::Limit(args) => admin::limit::run(args, output).await,
         Command::Status(args) => admin::status::run(args, output).await,
         Command::Top(args) => admin::top::run(args, output).await,
         Command::Errors(args) => admin::history::errors(args, output).await,

@@ -5,8 +5,10 @@
 
 mod config;
 mod executor;
+mod expiry;
 pub mod fail_points;
 mod hops;
+mod named_limits;
 pub mod process;
 mod queries;
 mod region;

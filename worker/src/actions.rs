@@ -5,17 +5,18 @@ use crate::{
     handler::{Runs, exception},
     items::{first_value, storable},
     link::{AttemptId, Link},
+    losses::Interruption,
     worker::Run,
 };
 use afdg_agent::{
     Action, AgentError, Attempt, Context, RetryPolicy,
-    encoded::{Attempted, checked_result},
+    encoded::{ActionCode, Attempted, checked_result},
     host::TurnFailure,
 };
 use afdg_types::steps::StepResult;
 use afdg_worker_api::wire::{Reader, WireError, Writer};
 use bytes::Bytes;
-use futures::future::{join, join_all};
+use futures::future::{BoxFuture, join, join_all};
 use std::{
     sync::{
         Arc,
@@ -32,6 +33,24 @@ pub(crate) struct Wanted {
     retry: RetryPolicy,
     timeout: Duration,
     is_recorded: bool,
+    limit: Option<String>,
+}
+
+/// Tells whether the actions of a run have lost their worker.
+#[derive(Default)]
+pub(crate) struct WorkerLoss {
+    during_attempt: AtomicBool,
+    while_queued: AtomicBool,
+}
+
+impl WorkerLoss {
+    pub fn check(&self, run: &Run) -> Result<(), Interruption> {
+        if self.during_attempt.load(Ordering::Relaxed) {
+            return Err(run.loss());
+        }
+        // An action that waits for its limit has not ended the worker.
+        if self.while_queued.load(Ordering::Relaxed) { Err(Interruption::Unavailable) } else { Ok(()) }
+    }
 }
 
 impl Wanted {
@@ -39,18 +58,20 @@ impl Wanted {
         let (name, attempts) = (input.text()?.to_owned(), RetryPolicy::attempts(input.number()?));
         let mut time = || input.number().map(Duration::from_millis);
         let (retry, timeout) = (attempts.backoff(time()?, time()?), time()?);
-        Ok(Self { index, name, retry, timeout, is_recorded: input.bool()? })
+        let is_recorded = input.bool()?;
+        // Earlier SDKs end here.
+        let limit =
+            if input.rest().is_empty() { None } else { input.optional(Reader::text)?.map(str::to_owned) };
+        Ok(Self { index, name, retry, timeout, is_recorded, limit })
     }
 
-    /// Returns the action that the run's worker executes, and whether it is recorded. `is_lost` is set if an attempt loses
-    /// that worker.
-    pub fn into_action(self, run: &Run, is_lost: &Arc<AtomicBool>) -> (Action<'static, Bytes>, bool) {
-        let Self { index, name, retry, timeout, is_recorded } = self;
-        let (link, is_lost) = (Arc::clone(&run.worker.link), Arc::clone(is_lost));
-        let remote =
-            Arc::new(Remote { link, run: run.number, index, name: name.clone(), is_recorded, is_lost });
-        let action = Action::encoded(name, move |attempt| Box::pin(Arc::clone(&remote).execute(attempt)));
-        (action.retry(retry).timeout(timeout), is_recorded)
+    /// Returns the action that the run's worker executes, and whether it is recorded.
+    pub fn into_action(self, run: &Run, loss: &Arc<WorkerLoss>) -> (Action<'static, Bytes>, bool) {
+        let Self { index, name, retry, timeout, is_recorded, limit } = self;
+        let (link, loss) = (Arc::clone(&run.worker.link), Arc::clone(loss));
+        let remote = Remote { link, run: run.number, index, is_recorded, loss };
+        let action = Action::encoded(name, remote).retry(retry).timeout(timeout);
+        (limit.into_iter().fold(action, Action::limit), is_recorded)
     }
 }
 
@@ -62,11 +83,11 @@ pub(crate) async fn run_all(
 ) -> Result<Vec<StepResult>, Stop> {
     let run = &mut runs.run;
     run.begin_actions(&*context.live_view()).await?;
-    let is_lost = Arc::new(AtomicBool::new(false));
+    let loss = Arc::<WorkerLoss>::default();
     let kinds: Vec<bool> = wanted.iter().map(|wanted| wanted.is_recorded).collect();
     let (mut recorded, mut unrecorded) = (Vec::new(), Vec::new());
     for wanted in wanted {
-        match wanted.into_action(run, &is_lost) {
+        match wanted.into_action(run, &loss) {
             (action, true) => recorded.push(action),
             (action, false) => unrecorded.push(context.run_unrecorded(action)),
         }
@@ -76,9 +97,7 @@ pub(crate) async fn run_all(
         never = run.log_lines() => match never {},
         results = join(context.run_all_encoded(recorded), join_all(unrecorded)) => results,
     };
-    if is_lost.load(Ordering::Relaxed) {
-        return Err(run.loss().into());
-    }
+    loss.check(run)?;
     let (mut recorded, mut unrecorded) = (recorded.into_iter().map(Ok), unrecorded.into_iter());
     let results = kinds
         .into_iter()
@@ -92,15 +111,29 @@ struct Remote {
     link: Arc<Link>,
     run: u64,
     index: u64,
-    name: String,
     is_recorded: bool,
-    is_lost: Arc<AtomicBool>,
+    loss: Arc<WorkerLoss>,
+}
+
+impl ActionCode for Remote {
+    fn begin<'s>(&'s mut self, name: &'s str, attempt: Attempt) -> BoxFuture<'s, Attempted> {
+        Box::pin(self.execute(name, attempt))
+    }
+
+    fn lost(&self) -> BoxFuture<'static, TurnFailure> {
+        let (link, loss) = (Arc::clone(&self.link), Arc::clone(&self.loss));
+        Box::pin(async move {
+            link.ended().await;
+            loss.while_queued.store(true, Ordering::Relaxed);
+            TurnFailure::Abandoned
+        })
+    }
 }
 
 impl Remote {
-    async fn execute(self: Arc<Self>, attempt: Attempt) -> Attempted {
+    async fn execute(&self, name: &str, attempt: Attempt) -> Attempted {
         let id = (self.run, self.index, attempt.number());
-        let (outcome, _cancel) = (self.link.open_attempt(id), Cancel(&self.link, id));
+        let (outcome, _cancel) = (self.link.open_attempt(id, attempt.clone()), Cancel(&self.link, id));
         self.link.send(|out| {
             out.list(6).text("execute").unsigned(self.run).unsigned(self.index);
             out.unsigned(attempt.number().into()).text(attempt.idempotency_key());
@@ -108,16 +141,17 @@ impl Remote {
         });
         let Ok(outcome) = outcome.await else {
             // A failure of the turn, unlike an error of the action, is not recorded.
-            self.is_lost.store(true, Ordering::Relaxed);
+            self.loss.during_attempt.store(true, Ordering::Relaxed);
             return Ok(Err(TurnFailure::Abandoned));
         };
+        let outcome = outcome?;
         if let Some((summary, trace)) = read_exception(&outcome) {
             return Ok(Err(exception(summary, trace)));
         }
         let value = read_outcome(&outcome).unwrap_or_else(|error| Ok(Err(error.to_string())))?;
         Ok(match value {
             Ok(value) if !self.is_recorded => Ok(Ok(value)),
-            value => checked_result(&self.name, value),
+            value => checked_result(name, value),
         })
     }
 }

@@ -1,6 +1,7 @@
 //! The frames on one worker's socket. Collects outgoing messages, and hands incoming ones to their runs.
 
-use crate::{errors::lossy_text, log, losses::Cause};
+use crate::{errors::lossy_text, items::storable, log, losses::Cause};
+use afdg_agent::{AgentError, Attempt};
 use afdg_worker_api::{
     Hello,
     hello::PROTOCOL,
@@ -39,11 +40,15 @@ pub(crate) enum Event {
 /// Identifies an attempt: its run, its action and its number.
 pub(crate) type AttemptId = (u64, u64, u32);
 
+/// The outcome of an attempt, or the error of one of its chunks.
+pub(crate) type Executed = Result<Bytes, AgentError>;
+
 #[derive(Default)]
 pub(crate) struct Link {
     state: Mutex<State>,
     has_output: Notify,
     has_written: Notify,
+    has_ended: Notify,
     was_heard: AtomicBool,
     is_stalled: AtomicBool,
 }
@@ -58,7 +63,7 @@ struct State {
     /// The last run before the ping, while that is unanswered.
     pinged_after: Option<u64>,
     runs: HashMap<u64, mpsc::UnboundedSender<Event>>,
-    attempts: HashMap<AttemptId, oneshot::Sender<Bytes>>,
+    attempts: HashMap<AttemptId, (Attempt, oneshot::Sender<Executed>)>,
     end: Option<Cause>,
 }
 
@@ -113,22 +118,21 @@ impl Link {
     }
 
     /// Returns a receiver for the outcome of an attempt, which fails when the link ends.
-    pub fn open_attempt(&self, id: AttemptId) -> oneshot::Receiver<Bytes> {
+    pub fn open_attempt(&self, id: AttemptId, attempt: Attempt) -> oneshot::Receiver<Executed> {
         let (mut state, (sender, outcome)) = (self.state(), oneshot::channel());
         if state.end.is_none() {
-            state.attempts.insert(id, sender);
+            state.attempts.insert(id, (attempt, sender));
         }
         outcome
     }
 
-    /// Forgets an attempt, and cancels it in the worker unless it has ended there.
-    pub fn close_attempt(&self, id @ (run, action, attempt): AttemptId) {
-        let was_open = self.state().attempts.remove(&id).is_some();
-        if was_open {
-            self.send(|out| {
-                _ = out.list(4).text("cancel").unsigned(run).unsigned(action).unsigned(attempt.into())
-            });
-        }
+    /// Forgets an attempt, and cancels it in the worker unless it has ended there. Returns its sender in that case.
+    pub fn close_attempt(&self, id @ (run, action, attempt): AttemptId) -> Option<oneshot::Sender<Executed>> {
+        let (_, outcome) = self.state().attempts.remove(&id)?;
+        self.send(|out| {
+            _ = out.list(4).text("cancel").unsigned(run).unsigned(action).unsigned(attempt.into())
+        });
+        Some(outcome)
     }
 
     pub fn has_runs(&self) -> bool {
@@ -169,9 +173,18 @@ impl Link {
         self.state().end.clone()
     }
 
+    /// Waits until the link has ended.
+    pub async fn ended(&self) {
+        let ended = self.has_ended.notified();
+        if self.state().end.is_none() {
+            ended.await;
+        }
+    }
+
     /// Ends all runs and attempts.
     pub fn end(&self, cause: Cause) {
         *self.state() = State { end: Some(cause), ..State::default() };
+        self.has_ended.notify_waiters();
         self.has_written.notify_waiters();
     }
 
@@ -240,7 +253,10 @@ impl Link {
             "executed" => {
                 let id = (input.number()?, input.number()?, input.number()?);
                 let attempt = self.state().attempts.remove(&id);
-                _ = attempt.map(|attempt| attempt.send(rest(&input)));
+                _ = attempt.map(|(_, outcome)| outcome.send(Ok(rest(&input))));
+            }
+            "chunk" => {
+                self.emit((input.number()?, input.number()?, input.number()?), input.text()?, input.bytes()?)
             }
             "log" => match input.optional(Reader::number)? {
                 Some(run) => _ = self.state().runs.get(&run).map(|run| run.send(Event::Log(rest(&input)))),
@@ -253,6 +269,16 @@ impl Link {
             _ => other(name, message.clone()),
         }
         Ok(())
+    }
+
+    /// Passes on a chunk. An invalid one ends its attempt.
+    fn emit(&self, id: AttemptId, output: &str, payload: &[u8]) {
+        let Some(attempt) = self.state().attempts.get(&id).map(|(attempt, _)| attempt.clone()) else {
+            return;
+        };
+        if let Err(error) = attempt.emit_encoded(output, storable(payload).map_err(|why| why.to_string())) {
+            _ = self.close_attempt(id).map(|outcome| outcome.send(Err(error)));
+        }
     }
 
     fn hear(&self) {

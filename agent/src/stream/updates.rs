@@ -1,7 +1,11 @@
 //! The result of one run of a streaming method's handler.
 
 use super::Cursor;
-use crate::context::Context;
+use crate::{
+    context::Context,
+    host::TurnFailure,
+    output::{Chunk, Output},
+};
 use afdg_types::{AgentError, Code, RequestDigest, streams::StreamMessage};
 use bytes::Bytes;
 use prost::Message;
@@ -17,7 +21,7 @@ const PAGE_BYTES_TARGET: usize = 256 * 1024;
 ///
 /// The handler of `rpc Watch(WatchRequest) returns (stream Change)` is read-only, and returns without waiting. If it
 /// returns messages, it runs again at once with the cursor of the last one. Otherwise it runs again when the agent's
-/// entities change. Neither time nor a change of another agent causes a run. An error ends the stream.
+/// entities change, or one of its actions emits a chunk. Neither time nor a change of another agent causes a run. An error ends the stream.
 ///
 /// ```text
 /// async fn watch(&self, ctx: &mut Context, _: WatchRequest, cursor: Option<Cursor>) -> Result<Updates<Change>, AgentError> {
@@ -114,6 +118,32 @@ impl<M: Message> Updates<M> {
             index += 1;
         }
         updates.has_more = index < length;
+        Ok(updates)
+    }
+
+    /// Returns a message for each chunk that the agent's actions have emitted after `cursor`. Without a cursor, begins with
+    /// the oldest chunk that is [kept](Output). After a failover, continues with the attempts of the new leader.
+    ///
+    /// # Errors
+    ///
+    /// - `CURSOR_OUT_OF_RANGE` (OUT_OF_RANGE): chunks after the cursor were dropped for lack of room. The client should
+    ///   discard its data and start again without a cursor.
+    /// - `CURSOR_MALFORMED` (INVALID_ARGUMENT) for the cursor of another kind of stream.
+    pub async fn follow_output<T: DeserializeOwned>(
+        ctx: &mut Context,
+        output: &Output<T>,
+        cursor: Option<Cursor>,
+        mut message_of: impl FnMut(Chunk<T>) -> M,
+    ) -> Result<Self, AgentError> {
+        let (chunks, has_more) = ctx.chunks_encoded(output.name(), cursor.as_ref())?;
+        let mut updates = Self { has_more, ..Self::new() };
+        for (cursor, Chunk { value, action, is_first }) in chunks {
+            let value = crate::item::decode(&value).map_err(|error| {
+                let text = format!("a chunk of the output '{}' can't be decoded: {error}", output.name());
+                ctx.fail_unless_handled(TurnFailure::ItemUnreadable(text))
+            })?;
+            updates.push(cursor, &message_of(Chunk { value, action, is_first }));
+        }
         Ok(updates)
     }
 }

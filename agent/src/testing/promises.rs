@@ -225,6 +225,7 @@ impl TestGrid {
         chain: Vec<AgentRef>,
     ) -> Result<Bytes, CallError> {
         let resumed = Resumed { method: &target.method, is_call: true }.to_string();
+        let _unfinished = super::expiry::Unfinished::new(self, &target.agent);
         let mut resumptions = 0;
         let result = loop {
             let turn =

@@ -4,14 +4,15 @@ use super::{AgentRows, TestGrid};
 use crate::{
     call::Target,
     host::{
-        Beside, CheckedWait, FirstWait, OpenWaits, Step, TimedAction, TurnFailure, TurnView, WaitState,
-        WorkflowView,
+        Beside, CheckedWait, FirstWait, OpenWaits, Permit, Step, TimedAction, TurnFailure, TurnView,
+        WaitState, WantedPermit, WorkflowView,
     },
+    output::AgentOutputs,
     read_set::ReadSet,
     row::Row,
 };
 use afdg_types::{
-    AgentError, AgentRef, GridError, MessageId, Origin, Reason, Rows,
+    AgentError, AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows,
     steps::{PromiseId, StepResult},
 };
 use async_trait::async_trait;
@@ -161,6 +162,18 @@ impl TurnView for TestView {
 
     fn workflows(&self) -> Option<&dyn WorkflowView> {
         Some(self.caller.as_ref()?)
+    }
+
+    fn outputs(&self) -> Option<AgentOutputs> {
+        self.caller.as_ref().map(|caller| caller.grid.outputs.of(RegionId(0), caller.agent.clone()))
+    }
+
+    async fn acquire_permit(
+        &self,
+        wanted: WantedPermit<'_>,
+    ) -> Result<Result<Option<Box<dyn Permit>>, AgentError>, TurnFailure> {
+        let Some(caller) = &self.caller else { return Ok(Ok(None)) };
+        Ok(Ok(caller.grid.acquire_permit(wanted.limit).await))
     }
 }
 

@@ -31,6 +31,8 @@ impl Core {
             Action::RetryMessages => ManyAction::RetryMessages,
             Action::CompletePromises => ManyAction::CompletePromises,
             Action::RejectPromises => ManyAction::RejectPromises,
+            Action::SetLimit => ManyAction::SetLimit,
+            Action::DeleteLimit => ManyAction::DeleteLimit,
             Action::Unspecified => {
                 let text = "the action to be recorded is missing, or this catalog is too old to know it";
                 return Err(GridError::new(Reason::InvalidRequest, text).with("field", "action"));

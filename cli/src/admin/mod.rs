@@ -1,6 +1,6 @@
 //! Commands for operators: `status`, `cluster`, `catalog`, `node`, `region`, `type`, `agent`, `dead-letter`,
-//! `stuck-turn`, `message`, `schedule`, `group`, `subscription`, `index`, `rule`, `audit`, `backup`, `restore`, `top`,
-//! `errors`.
+//! `stuck-turn`, `message`, `schedule`, `group`, `subscription`, `index`, `limit`, `rule`, `audit`, `backup`, `restore`,
+//! `top`, `errors`.
 
 mod activity;
 pub mod agent;
@@ -20,6 +20,7 @@ pub mod group;
 pub mod history;
 pub mod index;
 mod inspect;
+pub mod limit;
 mod listing;
 mod logs;
 mod members;

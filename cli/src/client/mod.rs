@@ -16,9 +16,9 @@ use afdg_client::internal::{CONNECT_TIMEOUT, InvalidSetting, ShowToken, transpor
 use afdg_proto::pb::{
     admin::{
         agents_client::AgentsClient, cluster_client::ClusterClient, dead_letters_client::DeadLettersClient,
-        groups_client::GroupsClient, indexes_client::IndexesClient, messages_client::MessagesClient,
-        schedules_client::SchedulesClient, subscriptions_client::SubscriptionsClient,
-        topics_client::TopicsClient as TopicsAdminClient,
+        groups_client::GroupsClient, indexes_client::IndexesClient, limits_client::LimitsClient,
+        messages_client::MessagesClient, schedules_client::SchedulesClient,
+        subscriptions_client::SubscriptionsClient, topics_client::TopicsClient as TopicsAdminClient,
     },
     v1::{grid_client::GridClient, topics_client::TopicsClient},
 };
@@ -93,6 +93,10 @@ impl Client {
 
     pub fn groups(&self) -> GroupsClient<Identified> {
         GroupsClient::new(self.identified())
+    }
+
+    pub fn limits(&self) -> LimitsClient<Identified> {
+        LimitsClient::new(self.identified())
     }
 
     pub fn subscriptions(&self) -> SubscriptionsClient<Identified> {

@@ -2,7 +2,7 @@
 
 use super::position::Position;
 use crate::{
-    admin::{group, index, topology},
+    admin::{group, index, limit, topology},
     arguments::{EndpointArgs, IdentityArgs},
     call::fetch_types,
     client::Client,
@@ -46,6 +46,9 @@ async fn collect(position: &Position<'_>, names: &mut Vec<String>) -> anyhow::Re
         "GROUP" => names.extend(
             group::fetch(&client().await?, String::new()).await?.0.into_iter().map(|group| group.name),
         ),
+        "LIMIT" if position.group() == Some("limit") => {
+            names.extend(limit::fetch(&client().await?).await?.0.into_iter().map(|limit| limit.name));
+        }
         "ENTITY[.field]" => {
             let indexes = index::fetch(&client().await?, position.agent_type().unwrap_or_default()).await?;
             names.extend(indexes.into_iter().map(|index| index.path));

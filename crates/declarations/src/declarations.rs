@@ -7,6 +7,7 @@ use crate::{
 };
 use afdg_types::{
     indexes::TYPE_INDEXES_MAX,
+    limits::EXPIRE_AFTER_MS_MIN,
     parse_duration_ms,
     topics::{TOPIC_PARTITIONS_MAX, check_topic_name},
 };
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 /// The value of `retain` that sets no limit.
 const FOREVER: &str = "forever";
 
-/// The topics, indexes and subscriptions of one agent type.
+/// The topics, indexes, subscriptions and expiry of one agent type.
 #[derive(Clone, Debug, Default)]
 pub struct Declarations {
     pub topics: Vec<DeclaredTopic>,
@@ -24,6 +25,8 @@ pub struct Declarations {
     pub indexes: Vec<String>,
     /// One for each topic, ordered by its name.
     pub subscribers: Vec<Subscriber>,
+    /// The time without changes after which an agent is deleted.
+    pub expire_after_ms: Option<u64>,
 }
 
 /// A topic that the grid creates for an agent type.
@@ -52,6 +55,7 @@ impl Declarations {
         Ok(Self {
             topics: topics(options.topics).map_err(invalid)?,
             indexes: options.indexes,
+            expire_after_ms: expiry(&options.expire_after).map_err(invalid)?,
             subscribers: subscribers(agent_type, descriptors, service.methods)?,
         })
     }
@@ -59,6 +63,17 @@ impl Declarations {
     /// Returns the type's subscriber of a topic.
     pub fn subscriber(&self, topic: &str) -> Option<&Subscriber> {
         self.subscribers.iter().find(|subscriber| subscriber.topic() == topic)
+    }
+}
+
+fn expiry(text: &str) -> Result<Option<u64>, String> {
+    match parse_duration_ms(text) {
+        None if text.is_empty() => Ok(None),
+        Some(time_ms @ EXPIRE_AFTER_MS_MIN..) => Ok(Some(time_ms)),
+        _ => Err(format!(
+            "declares expire_after: {text:?}; write a duration of at least a second, such as \"90m\" or \"30d\", or \
+             remove the option"
+        )),
     }
 }
 

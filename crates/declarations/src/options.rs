@@ -55,6 +55,8 @@ pub(crate) struct AgentOptions {
     pub topics: Vec<TopicOptions>,
     #[prost(string, repeated, tag = "6")]
     pub indexes: Vec<String>,
+    #[prost(string, tag = "7")]
+    pub expire_after: String,
 }
 
 #[derive(Message)]

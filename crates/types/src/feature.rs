@@ -57,6 +57,10 @@ pub enum Feature {
     Overlap,
     /// Stored timelines of finished workflows, and the completions of promises in timelines and in the audit log.
     WorkflowHistory,
+    /// Named limits of actions.
+    NamedLimits,
+    /// The marks by which unchanged agents expire.
+    Expiry,
 }
 
 impl Feature {
@@ -82,6 +86,7 @@ impl Feature {
             Self::CarriedEntries | Self::Cancellations => 14,
             Self::ChosenTombstones | Self::Replays | Self::LastingPauses | Self::TopicProperties => 15,
             Self::Overlap | Self::WorkflowHistory => 16,
+            Self::NamedLimits | Self::Expiry => 17,
         }
     }
 

@@ -24,6 +24,7 @@ pub mod limits;
 pub mod marks;
 mod message_id;
 mod message_kind;
+pub mod named_limits;
 mod origin;
 pub mod planted;
 mod purpose;
@@ -42,6 +43,7 @@ mod standing;
 pub mod steps;
 pub mod streams;
 pub mod subscriptions;
+pub mod tagged_agents;
 pub mod timeline;
 pub mod topic_options;
 pub mod topics;
@@ -57,7 +59,7 @@ pub use call_error::{
     AgentError, CHANGED_OTHERS, CallError, Code, FINAL_REFUSAL, GridError, PER_SECOND, Reason, Retry,
 };
 pub use cluster_settings::{ClusterSetting, ClusterSettings};
-pub use duration::parse_duration_ms;
+pub use duration::{format_duration_ms, parse_duration_ms};
 pub use failed_attempts::FailedAttempts;
 pub use fair_queue::FairQueue;
 pub use feature::Feature;
@@ -65,7 +67,7 @@ pub use ids::{ClusterId, Epoch, IndexId, NodeId, RegionId, SubscriptionId, Term,
 pub use message_id::{MessageId, MessageIdError, MessageIdKind};
 pub use message_kind::{MessageKind, is_built_in};
 pub use origin::Origin;
-pub use purpose::{Cancel, Control, DELETE_METHOD, Probe, ProbeStage, Purpose, Sending, Wait};
+pub use purpose::{Cancel, Control, DELETE_METHOD, EXPIRE_METHOD, Probe, ProbeStage, Purpose, Sending, Wait};
 pub use rate_limiter::RateLimiter;
 pub use remote::{Identity, Remote, Role};
 pub use request_digest::RequestDigest;

@@ -103,8 +103,22 @@ pub const PROMISE_NAME_BYTES_MAX: usize = 128;
 pub const WAIT_PROMISES_MAX: usize = 64;
 /// Maximum time of an action with its own time limit, including all attempts and the pauses between them.
 pub const ACTION_MS_MAX: u64 = 60 * 60 * 1_000;
+/// Longest name of a named limit, and of an output of actions.
+pub const ACTION_RESOURCE_NAME_BYTES_MAX: usize = 128;
+/// Time after which a permit of a named limit expires, if its attempt has not reported its end.
+pub const PERMIT_LEASE_MS: u64 = 10_000;
+/// Largest chunk that an action emits.
+pub const CHUNK_BYTES_MAX: usize = 64 * 1024;
+/// Memory of the chunks of one output. Beyond it, the oldest ones are dropped.
+pub const OUTPUT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Memory of all outputs of one node.
+pub const NODE_OUTPUT_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Time for which the chunks of an attempt are kept after its end.
+pub const OUTPUT_KEPT_MS: u64 = 60_000;
 /// Maximum length of a cursor of a stream.
 pub const CURSOR_BYTES_MAX: usize = 256;
+/// Shortest time without changes after which agents can expire.
+pub const EXPIRE_AFTER_MS_MIN: u64 = 1_000;
 /// Longest delay of a send.
 pub const SEND_DELAY_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// Maximum age of data that a caller can accept.
@@ -171,7 +185,7 @@ pub const SERIES_INTERVALS: usize = 90;
 /// Version of the replicated formats that this program can read. Raise it with every new operation, command or stored value, such as a
 /// [`Reason`](crate::Reason). A leader
 /// may propose them only once the cluster has this version, which means that all of its servers can read them.
-pub const FORMAT_VERSION: u32 = 16;
+pub const FORMAT_VERSION: u32 = 17;
 /// Maximum number of agents that one request imports.
 pub const IMPORT_AGENTS_MAX: usize = 1_000;
 /// Maximum number of versions of one agent type in one program.

@@ -1,7 +1,7 @@
 //! The kinds of messages, which regions handle in different ways.
 
 use crate::{
-    AgentRef, DELETE_METHOD,
+    AgentRef, DELETE_METHOD, EXPIRE_METHOD,
     import::IMPORT_METHOD,
     steps::COMPLETE_METHOD,
     subscriptions::RECORD_METHOD,
@@ -23,6 +23,8 @@ pub enum MessageKind {
     Delete,
     /// A record that its reader could not decode: [`RECORD_METHOD`].
     Record,
+    /// The deletion of an agent that has not changed for a long time: [`EXPIRE_METHOD`].
+    Expire,
 }
 
 impl MessageKind {
@@ -41,6 +43,7 @@ impl MessageKind {
             IMPORT_METHOD => Some(Self::Import),
             DELETE_METHOD => Some(Self::Delete),
             RECORD_METHOD => Some(Self::Record),
+            EXPIRE_METHOD => Some(Self::Expire),
             _ => None,
         }
     }
@@ -63,6 +66,7 @@ mod tests {
             ("t.List", "$import", MessageKind::Import, true),
             ("t.List", "$delete", MessageKind::Delete, true),
             ("t.List", "$record", MessageKind::Record, true),
+            ("t.List", "$expire", MessageKind::Expire, true),
             ("t.List", "Append", MessageKind::Handler, false),
             ("t.List", "Delete", MessageKind::Handler, false),
             ("afdg.internal.v1.Partition", "Append", MessageKind::Append, false),

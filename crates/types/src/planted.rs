@@ -188,6 +188,10 @@ bugs! {
     LostTargetAwaited = "lost-target-awaited";
     /// Shifts start while a replica is being replaced.
     ShiftBeforeRepair = "shift-before-repair";
+    /// A named limit counts only the permits of the node that asks.
+    PermitsPerNode = "permits-per-node";
+    /// A change of an agent leaves its mark, so that it expires too early.
+    IdleMarkKept = "idle-mark-kept";
 }
 
 /// Whether this build supports planted bugs.

@@ -6,6 +6,9 @@ use std::time::Duration;
 /// The method with which an operator deletes an agent. Region nodes handle it themselves, also for agents whose
 /// type no program provides any more. Clients can't call it.
 pub const DELETE_METHOD: &str = "$delete";
+/// The method with which a region node deletes an agent, if that has been idle since the time in the request (milliseconds
+/// since the Unix epoch, u64 BE). Clients can't call it.
+pub const EXPIRE_METHOD: &str = "$expire";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Purpose {

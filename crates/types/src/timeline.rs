@@ -57,6 +57,9 @@ pub enum EventKind {
     /// The failed attempts of the action with this name, with the last error. The deadline is the time of the next attempt.
     /// Requires [`Feature::Overlap`](crate::Feature::Overlap).
     Retry,
+    /// An action's wait for a permit of the limit with this name. Requires
+    /// [`Feature::NamedLimits`](crate::Feature::NamedLimits).
+    Limit,
 }
 
 /// Requests that have tried to complete a promise, all with the same caller and the same outcome. Stored, so the fields

@@ -104,6 +104,12 @@ const METHODS: &[(&str, &[(&str, Permission)])] = &[
         ("ListIndexes", Observe),
         ("DropIndex", Administer),
     ]),
+    ("afdg.admin.v1.Limits", &[
+        ("ListLimits", Observe),
+        ("DescribeLimit", Observe),
+        ("SetLimit", Administer),
+        ("DeleteLimit", Administer),
+    ]),
     ("afdg.admin.v1.Data", &[
         ("ReadAgents", Filtered),
     ]),

@@ -1,15 +1,13 @@
 //! Sends requests to the agents of groups, and waits for rebalances.
 
-use crate::admin::region_questions::{self, listing};
+use crate::admin::tagged_agents::page_of_names;
 use afdg_catalog_client::CatalogClient;
 use afdg_groups::{
     Description, GroupError, JoinRequest, Joined, MemberRef, Offsets, Pause, SyncRequest, Synced,
     wire::{self, CHANGE_METHOD, Change, Progress, QUERY_METHOD, Query},
 };
-use afdg_proto::pb::internal::ListAgentsRequest;
-use afdg_region_client::RegionClient;
 use afdg_router::{OutgoingMessage, Router, grid_error};
-use afdg_types::{Backoff, GridError, RegionId, limits::LIST_AGENTS_MAX, topics::GROUP_TYPE};
+use afdg_types::{Backoff, GridError, limits::LIST_AGENTS_MAX, topics::GROUP_TYPE};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
@@ -154,15 +152,7 @@ impl Groups {
         token: &str,
         wanted: u32,
     ) -> Result<(Vec<String>, String), GridError> {
-        let ask = |node: RegionClient, time, region: RegionId, start: region_questions::Position, limit| async move {
-            let (r#type, first_slot) = (GROUP_TYPE.to_owned(), Some(start.slot.0.into()));
-            let request =
-                ListAgentsRequest { region: region.0, r#type, after: start.after, limit, first_slot };
-            let page = node.list_agents(request, time).await?;
-            let names = page.agents.iter().filter_map(|agent| afdg_groups::name_of(agent));
-            Ok((names.map(str::to_owned).collect(), page.last, page.next_slot))
-        };
-        listing(&self.router, token, wanted, self.deadline(), ask).await.map_err(grid_error)
+        page_of_names(&self.router, GROUP_TYPE, token, wanted, self.deadline()).await
     }
 
     pub(super) fn router(&self) -> &Router {

@@ -5,8 +5,8 @@ use crate::{
     access::{Access, Who},
     admin::{
         agents::AgentsAdmin, backups::BackupsAdmin, cluster::ClusterAdmin, data::DataService,
-        dead_letters::DeadLettersAdmin, indexes::IndexesService, messages::MessagesAdmin,
-        schedules::SchedulesAdmin,
+        dead_letters::DeadLettersAdmin, indexes::IndexesService, limits::LimitsAdmin,
+        messages::MessagesAdmin, schedules::SchedulesAdmin,
     },
     caller::Caller,
     config::{ADMIN_TIME_DEFAULT, ENVELOPE_BYTES_MAX},
@@ -32,7 +32,7 @@ use afdg_proto::{
         admin::{
             agents_server::AgentsServer, backups_server::BackupsServer, cluster_server::ClusterServer,
             data_server::DataServer, dead_letters_server::DeadLettersServer, groups_server::GroupsServer,
-            indexes_server::IndexesServer, messages_server::MessagesServer,
+            indexes_server::IndexesServer, limits_server::LimitsServer, messages_server::MessagesServer,
             schedules_server::SchedulesServer, subscriptions_server::SubscriptionsServer,
             topics_server::TopicsServer as TopicsAdminServer,
         },
@@ -119,6 +119,7 @@ struct MainServices {
     topics_admin: TopicsAdminServer<TopicDirectory>,
     subscriptions: SubscriptionsServer<SubscriptionsService>,
     indexes: IndexesServer<IndexesService>,
+    limits: LimitsServer<LimitsAdmin>,
     data: DataServer<DataService>,
     reflection_v1: ReflectionV1<Reflection>,
     reflection_v1alpha: ReflectionV1Alpha<Reflection>,
@@ -150,6 +151,7 @@ impl Gateway {
         let backups = BackupsAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let subscriptions = SubscriptionsService::new(router.clone(), topics.directory.clone());
         let indexes = IndexesService::new(cluster.catalog.clone(), router.clone());
+        let limits = LimitsAdmin { catalog: cluster.catalog.clone(), router: router.clone() };
         let data = DataService { caller: caller.clone() };
         let main = MainServices {
             access,
@@ -167,6 +169,7 @@ impl Gateway {
             topics_admin: built_in!(TopicsAdminServer::new(topics.directory.clone()), ENVELOPED_BYTES_MAX),
             subscriptions: built_in!(SubscriptionsServer::new(subscriptions), ENVELOPED_BYTES_MAX),
             indexes: built_in!(IndexesServer::new(indexes), ENVELOPED_BYTES_MAX),
+            limits: built_in!(LimitsServer::new(limits), ENVELOPED_BYTES_MAX),
             data: built_in!(DataServer::new(data), ENVELOPED_BYTES_MAX),
             topics: built_in!(TopicsServer::new(topics), BATCH_BYTES_MAX + ENVELOPE_BYTES_MAX),
             reflection_v1: built_in!(ReflectionV1::new(reflection.clone()), REFLECTION_BYTES_MAX),
@@ -336,6 +339,7 @@ impl MainServices {
             "afdg.admin.v1.Topics" => self.topics_admin.clone().call(request),
             "afdg.admin.v1.Subscriptions" => self.subscriptions.clone().call(request),
             "afdg.admin.v1.Indexes" => self.indexes.clone().call(request),
+            "afdg.admin.v1.Limits" => self.limits.clone().call(request),
             "afdg.admin.v1.Data" => self.data.clone().call(request),
             "grpc.reflection.v1.ServerReflection" => self.reflection_v1.clone().call(request),
             "grpc.reflection.v1alpha.ServerReflection" => self.reflection_v1alpha.clone().call(request),

@@ -127,6 +127,9 @@ pub(crate) enum Then {
     PositionsSaved {
         ticket: Ticket,
     },
+    MarkedIdle {
+        ticket: Ticket,
+    },
 }
 
 /// A turn whose effects are in the log.
@@ -327,6 +330,7 @@ fn bytes_of(op: &Op, then: &Then) -> usize {
             sizes.sum::<usize>() + op.records.len() * (RECORD_BYTES + op.topic.len())
         }
         Op::FollowDefinitions(op) => 16 * op.subscriptions.len() + 256 * op.indexes.len(),
+        Op::MarkIdle(op) => op.agents.iter().map(|agent| OP_BYTES + agent.as_str().len()).sum(),
         Op::SavePositions(op) => 48 * op.positions.len(),
         Op::FailAttempt(op) => op.failure.bytes() + op.run.as_ref().map_or(0, |run| run.calls.bytes()),
         Op::SettleSends(op) => {

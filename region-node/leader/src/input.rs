@@ -413,6 +413,8 @@ pub enum OperatorCommand {
     RemoveTombstones(RemoveChosenTombstones),
     /// The progress of subscriptions' readers. Refused while the leader knows no definitions.
     SavePositions(SavePositions),
+    /// Begins the time after which these agents expire. Refused in an earlier format, and while disks are nearly full.
+    MarkIdle(Vec<AgentRef>),
 }
 
 impl OperatorCommand {
@@ -424,7 +426,11 @@ impl OperatorCommand {
             Self::SettleStuck { agent, .. }
             | Self::CancelMessage { agent, .. }
             | Self::RetryNow { agent, .. } => Some(agent),
-            Self::Shift(_) | Self::Compact(_) | Self::RemoveTombstones(_) | Self::SavePositions(_) => None,
+            Self::Shift(_)
+            | Self::Compact(_)
+            | Self::RemoveTombstones(_)
+            | Self::SavePositions(_)
+            | Self::MarkIdle(_) => None,
         }
     }
 }

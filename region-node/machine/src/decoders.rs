@@ -250,6 +250,7 @@ fn with_definitions(mut command: Command) -> Command {
         Op::AcceptRecords(accept.clone()),
         Op::ReplayRecords(ReplayRecords { accept, until: 5 }),
         Op::SavePositions(SavePositions { positions }),
+        Op::MarkIdle(crate::op::MarkIdle { agents: Vec::from_iter("t.T/a".parse()), now_ms: 5 }),
     ]);
     command
 }

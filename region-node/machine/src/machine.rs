@@ -6,6 +6,7 @@ use crate::{
     op::{EventBatches, Op, OpOutcome, ShiftStep},
     table::{
         fence::{self, Fence},
+        idle,
         numbers::Numbers,
         owned_rows::OwnedRows,
         ownership, refusals, restore, steps,
@@ -16,7 +17,7 @@ use afdg_types::{
     planted::{Bug, planted},
     shift::Ownership,
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// The state machine of a region. Its fields are derived from the rows: see [`RegionMachine::restore`].
 #[derive(Debug, Default)]
@@ -26,6 +27,8 @@ pub struct RegionMachine {
     has_refusals: bool,
     /// Whether the table of steps may contain rows. If not, turns need no lookup there.
     has_steps: bool,
+    /// The agent types that may have [marks](idle). The turns of others need no lookup there.
+    marked_types: BTreeSet<String>,
     numbers: Numbers,
     is_restoring: bool,
     /// `None` until the rows list the region's slots.
@@ -74,6 +77,7 @@ impl RegionMachine {
             fence: fence::get(rows)?,
             has_refusals: refusals::any(rows)?,
             has_steps: steps::any(rows)?,
+            marked_types: idle::types(rows)?,
             numbers: Numbers::restore(rows)?,
             is_restoring: restore::is_running(rows)?,
             ownership: None,
@@ -137,6 +141,10 @@ impl RegionMachine {
                 (op.turn(), &outcome)
             {
                 events.add(&turn.agent, &turn.publications);
+                let is_marked_type = self.marked_types.contains(turn.agent.agent_type());
+                if is_marked_type && !turn.changes.is_empty() && !planted(Bug::IdleMarkKept) {
+                    idle::delete(rows, &turn.agent)?;
+                }
             }
             outcomes.push(outcome);
         }
@@ -188,6 +196,7 @@ impl RegionMachine {
             Op::RecordFinished(op) => op.apply(term, has_refusals, rows)?,
             Op::ForgetFinished(op) => op.apply(self.slots.as_ref(), rows)?,
             Op::NoteCompletion(op) => op.apply(rows)?,
+            Op::MarkIdle(op) => op.apply(self.slots.as_ref(), rows)?,
             Op::RecordTurn(op) => op.apply(term, has_refusals, rows)?,
             Op::MarkStuck(op) => op.apply(term, has_refusals, rows)?,
             Op::AcceptSend(op) => op.apply(numbers, rows)?,
@@ -200,7 +209,7 @@ impl RegionMachine {
             Op::ForgetIds(op) => op.apply(rows)?,
             Op::CollectGarbage(op) => {
                 let slots = self.slots.clone().filter(|_| !planted(Bug::GarbageOfUnownedSlot));
-                op.apply(&mut OwnedRows::new(rows, slots.unwrap_or_else(SlotSet::all)))?
+                op.apply(&mut OwnedRows::new(&mut *rows, slots.unwrap_or_else(SlotSet::all)))?
             }
             Op::ReleaseVersion(op) => op.apply(rows)?,
             Op::TrimPartition(op) => op.apply(rows)?,
@@ -241,6 +250,9 @@ impl RegionMachine {
                 outcome
             }
         };
+        if matches!(op, Op::MarkIdle(_) | Op::Shift(_) | Op::Restore(_)) {
+            self.marked_types = idle::types(rows)?;
+        }
         self.note_refusal(&outcome);
         Ok(outcome)
     }

@@ -1,7 +1,7 @@
 //! The invariants of a region's rows, which hold after every entry.
 
 use crate::table::{
-    dead_letters, entities, finished, inbox, indexes, owned_rows::OwnedRows, ownership, partitions,
+    dead_letters, entities, finished, idle, inbox, indexes, owned_rows::OwnedRows, ownership, partitions,
     recorded_turns, replies, restore, schedules, steps,
 };
 use afdg_types::{Rows, RowsError, SlotSet, limits::STUCK_ERROR_BYTES_MAX};
@@ -27,6 +27,8 @@ pub enum Violation {
     UnmatchedIndex(String),
     #[error("finished messages and their indexes don't match: {0}")]
     UnmatchedFinished(String),
+    #[error("the mark of an idle agent has no data, or its type is not listed: {0}")]
+    UnmatchedMark(String),
     #[error("a step has outlived its message: {0}")]
     OrphanedStep(String),
     #[error("an entity row's key can't be read or lies in a wrong slot: {0}")]
@@ -88,6 +90,7 @@ fn validate_served(rows: &dyn Rows) -> Result<(), Violation> {
     }
     if !restore::is_running(rows)? {
         validate_steps(rows)?;
+        idle::unmatched(rows)?.map_or(Ok(()), |what| Err(Violation::UnmatchedMark(what)))?;
         partitions::unmatched(rows)?.map_or(Ok(()), |what| Err(Violation::UnmatchedSegments(what)))?;
     }
     for (key, _) in rows.scan(entities::START, Some(entities::END), usize::MAX)? {

@@ -9,6 +9,7 @@ mod cancel;
 mod new_program;
 mod notes;
 mod overlap;
+mod permits;
 mod promises;
 mod reruns;
 mod steps;
@@ -16,7 +17,7 @@ mod waits;
 
 pub use cancel::cancel_call;
 
-use super::{RunFailure, RunResult, running_actions::RunningActions, turn_handle::TurnHandle};
+use super::{RunFailure, RunResult, action_services::ActionServices, turn_handle::TurnHandle};
 use crate::fail_points::{FailPoints, Moment, Step};
 use afdg_agent::host::TurnFailure;
 use afdg_region_leader::{CYCLE_BROKEN, CallSummary, Program};
@@ -85,12 +86,12 @@ pub struct Caller {
     /// The origin of the calls, with the turn's span.
     pub origin: Origin,
     pub tracer: Tracer,
-    /// Where the turn's actions count as running. `None` for a turn that can have none.
-    pub running_actions: Option<(RunningActions, RegionId)>,
+    /// With the agent's region. `None` for a turn without a handler.
+    pub services: Option<(Arc<ActionServices>, RegionId)>,
 }
 
 struct Inner {
-    running_actions: Option<(RunningActions, RegionId)>,
+    services: Option<(Arc<ActionServices>, RegionId)>,
     origin: Origin,
     tracer: Tracer,
     message_id: MessageId,
@@ -209,7 +210,7 @@ impl Calls {
         };
         let inner = Inner {
             lacks_version: caller.lacks_version,
-            running_actions: caller.running_actions,
+            services: caller.services,
             origin,
             tracer,
             message_id,

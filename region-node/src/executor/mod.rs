@@ -1,5 +1,6 @@
 //! Runs turns: the author's code over the agent's view, to its output or its failure.
 
+pub mod action_services;
 pub mod calls;
 pub mod crashes;
 pub mod handler_log;
@@ -15,7 +16,7 @@ pub mod view;
 
 pub use afdg_region_leader::RunFailure;
 
-use crate::executor::crashes::Watch;
+use crate::{executor::crashes::Watch, expiry::expire_agent};
 use afdg_agent::{
     host::{AgentHost, Turn, TurnFailure, TurnOutput, delete_agent},
     import::import_as_declared,
@@ -51,6 +52,7 @@ pub async fn run(
             match MessageKind::of(&turn.agent, &turn.method) {
                 MessageKind::Import => import_as_declared(host.as_ref(), turn, view).await,
                 MessageKind::Delete => delete_agent(turn, view).await,
+                MessageKind::Expire => expire_agent(turn, view).await,
                 MessageKind::Handler | MessageKind::Append | MessageKind::Complete | MessageKind::Record => {
                     scope.run(host.run(turn, view)).await
                 }

@@ -47,17 +47,23 @@ impl RunningActions {
     /// Waits until an action may begin.
     pub async fn begin(&self, region: RegionId) -> RunningAction {
         loop {
-            {
-                let (mut regions, now) = (self.0.lock(), Instant::now());
-                let own = regions.entry(region).or_default();
-                // A move that keeps failing must not stop the actions for ever.
-                if own.winding_down_since(now).is_none_or(|first| now - first > ACTIONS_GRACE + LEASE) {
-                    own.running += 1;
-                    return RunningAction(self.clone(), region);
-                }
+            if let Some(running) = self.try_begin(region) {
+                return running;
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns `None` if no action may begin now.
+    pub fn try_begin(&self, region: RegionId) -> Option<RunningAction> {
+        let (mut regions, now) = (self.0.lock(), Instant::now());
+        let own = regions.entry(region).or_default();
+        // A move that keeps failing must not stop the actions for ever.
+        if own.winding_down_since(now).is_some_and(|first| now - first <= ACTIONS_GRACE + LEASE) {
+            return None;
+        }
+        own.running += 1;
+        Some(RunningAction(self.clone(), region))
     }
 
     /// Counts a further attempt of an action that has begun.

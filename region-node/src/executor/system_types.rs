@@ -1,6 +1,6 @@
 //! The [agent types that every node hosts](is_system_type) besides those of its program.
 
-use crate::{server::declared::Declared, topics::subscriptions::run_record_turn};
+use crate::{named_limits::limit_type, server::declared::Declared, topics::subscriptions::run_record_turn};
 use afdg_agent::{
     AgentType, Context, NativeHost, async_trait,
     host::{
@@ -29,7 +29,8 @@ pub struct WithSystemTypes {
 
 impl WithSystemTypes {
     pub fn new(program: Arc<dyn AgentHost>, declared: Arc<Declared>, registry: Arc<Registry>) -> Self {
-        let system = NativeHost::new().with(partition_type()).with(afdg_groups::group_type());
+        let system =
+            NativeHost::new().with(partition_type()).with(afdg_groups::group_type()).with(limit_type());
         Self { program, declared, registry, system }
     }
 }
@@ -84,24 +85,29 @@ impl AgentHost for WithSystemTypes {
     }
 }
 
-fn partition_type() -> AgentType {
-    let method = |name: &str| MethodDescription {
+/// Returns a type without descriptors. `methods` has their names, and whether they are read-only.
+pub fn system_type(name: &str, methods: &[(&str, bool)], handlers: impl Handlers) -> AgentType {
+    let method = |&(name, read_only): &(&str, bool)| MethodDescription {
         name: name.to_owned(),
-        read_only: false,
+        read_only,
         key_field: None,
         request: String::new(),
         response: String::new(),
     };
     let description = TypeDescription {
-        name: PARTITION_TYPE.to_owned(),
+        name: name.to_owned(),
         descriptors: Bytes::new(),
-        methods: vec![method(APPEND_METHOD), method(DELETE_RECORDS_METHOD)],
+        methods: methods.iter().map(method).collect(),
         send_retry: Default::default(),
         reentrancy: Default::default(),
         version: 1,
         is_eager: false,
     };
-    AgentType::new(description, CheckBatch)
+    AgentType::new(description, handlers)
+}
+
+fn partition_type() -> AgentType {
+    system_type(PARTITION_TYPE, &[(APPEND_METHOD, false), (DELETE_RECORDS_METHOD, false)], CheckBatch)
 }
 
 /// Only checks that a batch has arrived intact. The leader adds the request to the turn's effects.

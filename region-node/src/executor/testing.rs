@@ -58,7 +58,7 @@ pub fn caller_of(agent: &AgentRef) -> Caller {
         reentries: Vec::new(),
         is_recorded: false,
         turn_ms: 0,
-        running_actions: None,
+        services: None,
         suspensions: 0,
         overlaps: false,
         past: CallsMade::default(),

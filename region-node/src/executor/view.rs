@@ -6,7 +6,10 @@ mod workflows;
 use super::reentry::Reentry;
 use crate::{executor::calls::Calls, store::cache::RowCache};
 use afdg_agent::{
-    host::{FirstWait, Step, TimedAction, TurnFailure, TurnView, WaitState, WorkflowView},
+    host::{
+        FirstWait, Permit, Step, TimedAction, TurnFailure, TurnView, WaitState, WantedPermit, WorkflowView,
+    },
+    output::AgentOutputs,
     read_set::ReadSet,
     row::Row,
 };
@@ -144,6 +147,11 @@ impl View {
             version,
             last_row: Mutex::default(),
         }
+    }
+
+    /// Returns the committed rows of the whole region.
+    pub fn region_rows(&self) -> &dyn Rows {
+        self.rows.rows.as_ref()
     }
 
     /// See [`Calls::check_steps`].
@@ -402,6 +410,17 @@ impl TurnView for View {
 
     fn workflows(&self) -> Option<&dyn WorkflowView> {
         self.calls.has_notes().then_some(self)
+    }
+
+    fn outputs(&self) -> Option<AgentOutputs> {
+        self.calls.outputs()
+    }
+
+    async fn acquire_permit(
+        &self,
+        wanted: WantedPermit<'_>,
+    ) -> Result<Result<Option<Box<dyn Permit>>, AgentError>, TurnFailure> {
+        self.calls.acquire_permit(self.rows.rows.as_ref(), wanted).await
     }
 
     fn set_replaying(&self, is_replaying: bool) {

@@ -58,6 +58,7 @@ fn step_of(op: &Op) -> Option<(Step, &AgentRef)> {
         | Op::Upkeep(_)
         | Op::AcceptRecords(_)
         | Op::SavePositions(_)
+        | Op::MarkIdle(_)
         | Op::ReleaseVersion(_) => {
             return None;
         }

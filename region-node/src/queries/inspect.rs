@@ -34,8 +34,11 @@ use afdg_region_machine::{
     },
 };
 use afdg_types::{
-    AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows, Slot, limits, prefix_end,
+    AgentRef, GridError, MessageId, Origin, Reason, RegionId, Rows, Slot, limits,
+    named_limits::LIMIT_TYPE,
+    prefix_end,
     steps::{PromiseId, Resumed, promise_number},
+    tagged_agents,
     topics::{GROUP_TYPE, is_system_type},
 };
 use bytes::Bytes;
@@ -82,7 +85,8 @@ pub fn list_agents(rows: &dyn Rows, request: &ListAgentsRequest) -> Result<ListA
         return Err(error.with("field", "page_token"));
     };
     let mut agents = Vec::new();
-    let group_slots = (request.r#type == GROUP_TYPE).then(afdg_groups::slots);
+    let tagged_slots =
+        [GROUP_TYPE, LIMIT_TYPE].contains(&&*request.r#type).then(|| tagged_agents::slots(&request.r#type));
     for _ in 0..LOOKED_AT_MAX {
         let Some((key, _)) = rows.scan(&from, Some(entities::END), 1).map_err(unreadable)?.pop() else {
             return Ok(ListAgentsResponse { agents, ..Default::default() });
@@ -93,10 +97,10 @@ pub fn list_agents(rows: &dyn Rows, request: &ListAgentsRequest) -> Result<ListA
         from = prefix_end(&entities::prefix(&agent)).unwrap_or_else(|| entities::END.to_vec());
         if is_selected(&agent, &request.r#type) {
             agents.push(agent.to_string());
-        } else if let Some(slots) = &group_slots {
+        } else if let Some(slots) = &tagged_slots {
             // Groups are listed for metrics, which must not take longer with more agents.
             let mut starts =
-                slots.range(Slot::of(&agent)..).map(|slot| entities::of_type(*slot, GROUP_TYPE, 0, ""));
+                slots.range(Slot::of(&agent)..).map(|slot| entities::of_type(*slot, &request.r#type, 0, ""));
             let Some(start) = starts.find(|start| key < *start) else {
                 return Ok(ListAgentsResponse { agents, ..Default::default() });
             };
@@ -165,7 +169,7 @@ async fn read_committed<T, F: Future<Output = Result<T, InspectError>>>(
             seed: 0,
             digest: 0,
             first_ordinal: 0,
-            running_actions: None,
+            services: None,
             suspensions: 0,
             overlaps: false,
             past: CallsMade::default(),

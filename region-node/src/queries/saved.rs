@@ -92,7 +92,11 @@ fn sample(rows: &dyn Rows, agent_type: &str) -> Result<Vec<(AgentRef, MessageId)
         // A message that fails already may be waiting for just this change.
         let Content::Accepted(send @ AcceptedSend { attempts: 0, .. }) = row.content else { continue };
         let Some(suspended) = Suspended::of(&send.method, &send.request) else { continue };
-        let steps = suspended.timeline.events().iter().filter(|event| event.kind != EventKind::Retry);
+        let steps = suspended
+            .timeline
+            .events()
+            .iter()
+            .filter(|event| !matches!(event.kind, EventKind::Retry | EventKind::Limit));
         let course: Vec<_> = steps
             .map(|event| (event.kind as u8, event.end.as_ref().map(|end| end.reason.is_empty())))
             .collect();

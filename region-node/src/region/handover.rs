@@ -64,7 +64,7 @@ pub async fn before_stopping(
     let program = here.programs(region).0.remove(&next).filter(|program| *program != here.hosted.versions)?;
     let hold = handle.hold(Hold::Admission);
     // These turns can't end without their next actions.
-    here.actions.reopen(region);
+    here.actions.running.reopen(region);
     finish_turns(here, &handle.replica, &program).await;
     Some(hold)
 }

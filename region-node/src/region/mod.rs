@@ -45,3 +45,4 @@ pub use handle::{HoldGuard, RegionHandle, not_leader};
 pub use node_context::NodeContext;
 pub use owner::start;
 pub use reply_to::{Outgoing, ReplyTo};
+pub use retention::RetentionTime;

@@ -1,7 +1,7 @@
 //! What a region needs from its node.
 
 use crate::{
-    executor::{crashes::Gate, hosted::Hosted, running_actions::RunningActions},
+    executor::{action_services::ActionServices, crashes::Gate, hosted::Hosted},
     fail_points::FailPoints,
     hops::Hops,
     store::storage::Storage,
@@ -24,7 +24,7 @@ pub struct NodeContext {
     pub tasks: Tasks,
     pub hosted: Hosted,
     pub gate: Gate,
-    pub actions: RunningActions,
+    pub actions: Arc<ActionServices>,
     pub storage: Storage,
     pub router: Arc<Router>,
     pub routes: watch::Receiver<Arc<Routes>>,

@@ -300,7 +300,7 @@ async fn is_moved_away(
     }
     let successor = handle.replica.followers_in_step().into_iter().find(|node| others.contains(node));
     if let Some(to) = successor
-        && node_context.actions.wind_down(region)
+        && node_context.actions.running.wind_down(region)
         && let Err(error) = handle.replica.transfer_leader(to).await
     {
         tracing::debug!(%region, %error, "the lead could not be handed over");
@@ -453,7 +453,7 @@ impl MembershipChanges {
         let (running, region, replica) = (Arc::clone(&self.0), route.id, handle.replica.clone());
         let actions = node_context.actions.clone();
         node_context.tasks.spawn("change members", OnEnd::Finish, async move {
-            let may_give_lead = || actions.wind_down(region);
+            let may_give_lead = || actions.running.wind_down(region);
             let changed = replica.approach_members_when(&wanted, &may_give_lead);
             match tokio::time::timeout(MEMBERS_CHANGE_WITHIN, changed).await {
                 Ok(Ok(())) => {}
@@ -533,7 +533,7 @@ async fn hand_back_lead(
     let since = *in_step_since.entry(route.id).or_insert_with(Instant::now);
     if since.elapsed() >= IN_STEP_BEFORE_TRANSFER {
         let is_worse = handover::is_worse(node_context, route.id, &handle.replica, *preferred).await;
-        if !is_worse && !node_context.actions.wind_down(route.id) {
+        if !is_worse && !node_context.actions.running.wind_down(route.id) {
             return;
         }
         in_step_since.remove(&route.id);
@@ -551,7 +551,7 @@ async fn hand_back_lead(
 pub async fn finish_actions(regions: &Regions, node_context: &NodeContext) {
     let all = regions.all();
     let has_actions = |(region, handle): &(RegionId, RegionHandle)| {
-        handle.status().lead.is_mine && !node_context.actions.wind_down(*region)
+        handle.status().lead.is_mine && !node_context.actions.running.wind_down(*region)
     };
     // Each round asks all regions, so that none begins new actions while another finishes its own.
     while !node_context.tasks.is_failing() && all.iter().filter(|region| has_actions(region)).count() > 0 {

@@ -125,7 +125,7 @@ impl RunningTask {
             seed: turn.seed,
             digest: start.digest,
             first_ordinal: start.first_ordinal,
-            running_actions: Some((here.actions.clone(), rows.region)),
+            services: Some((Arc::clone(&here.actions), rows.region)),
             suspensions: start.suspensions,
             overlaps: start.overlaps,
             chain,
@@ -396,7 +396,7 @@ impl RunningRead {
                 seed: 0,
                 digest: 0,
                 first_ordinal: 0,
-                running_actions: None,
+                services: Some((Arc::clone(&here.actions), rows.region)),
                 suspensions: 0,
                 // It never runs again, so the order of its results needs no record.
                 overlaps: true,

@@ -4,7 +4,8 @@
 use super::metrics::Measured;
 use crate::{
     RegionNodeConfig,
-    region::regions::Regions,
+    executor::action_services::ActionServices,
+    region::{NodeContext, regions::Regions},
     server::{self, RegionNodeError},
 };
 use afdg_replication::ReplicaHost;
@@ -35,6 +36,7 @@ pub struct Health<S> {
     pub address: Option<SocketAddr>,
     replica_host: Arc<OnceLock<ReplicaHost>>,
     router: Arc<OnceLock<Router>>,
+    actions: Arc<OnceLock<Arc<ActionServices>>>,
 }
 
 /// Serves health checks and metrics on the port for them. Called before the node's data is opened, which takes long if there
@@ -47,6 +49,7 @@ pub async fn start(
     let (reporter, service) = tonic_health::server::health_reporter();
     begin(&reporter).await;
     tasks.spawn("health", OnEnd::StopServer, follow(reporter, measured.regions.clone()));
+    let actions = Arc::clone(&measured.actions);
     let (replica_host, node_router) = (Arc::clone(&measured.replica_host), Arc::clone(&measured.router));
     let address = match &config.health_listen {
         None => None,
@@ -60,13 +63,14 @@ pub async fn start(
             Some(bound)
         }
     };
-    Ok(Health { service, address, replica_host, router: node_router })
+    Ok(Health { service, address, replica_host, router: node_router, actions })
 }
 
 impl<S> Health<S> {
     /// Provides the routes, from which the metrics take the names of topics.
-    pub fn set_router(&self, router: &Router) {
-        self.router.get_or_init(|| router.clone());
+    pub fn set_context(&self, here: &NodeContext) {
+        self.router.get_or_init(|| Router::clone(&here.router));
+        self.actions.get_or_init(|| Arc::clone(&here.actions));
     }
 
     /// The node's data is open, so the metrics can include it.

@@ -5,6 +5,7 @@
 //! labels, because the number of time series must not grow with the number of agents.
 
 use crate::{
+    executor::action_services::ActionServices,
     hops::Hops,
     region::regions::Regions,
     store::storage::Storage,
@@ -80,6 +81,7 @@ pub struct Measured {
     /// Set once the node's data is open.
     pub replica_host: Arc<OnceLock<ReplicaHost>>,
     pub router: Arc<OnceLock<Router>>,
+    pub actions: Arc<OnceLock<Arc<ActionServices>>>,
     pub storage: Storage,
     pub hops: Arc<Hops>,
     pub readers: Arc<ActiveReaders>,
@@ -94,6 +96,7 @@ impl Measured {
             regions: Regions::default(),
             replica_host: Arc::default(),
             router: Arc::default(),
+            actions: Arc::default(),
             storage: storage.clone(),
             hops: Arc::default(),
             readers: Arc::default(),
@@ -118,6 +121,9 @@ impl Measured {
         put_gauge(&mut registry, "afdg_cache_bytes", "Memory of cached rows", self.storage.cache.bytes());
         let help = "Agents whose changes this node reports to extensions, for live streams";
         put_gauge(&mut registry, "afdg_watched_agents", help, self.regions.watches().agents() as u64);
+        if let Some(actions) = self.actions.get() {
+            put_actions(&mut registry, actions);
+        }
         if let Some(replica_host) = self.replica_host.get() {
             replica_host.put_metrics(&mut registry);
         }
@@ -155,6 +161,15 @@ impl Measured {
         put_regions(&mut registry, &leads, &measured);
         registry
     }
+}
+
+fn put_actions(registry: &mut Registry, actions: &ActionServices) {
+    let (running, waiting) = actions.limits.counts();
+    put_gauge(registry, "afdg_limit_permits", "Permits of named limits that this node has", running as u64);
+    let help = "Actions of this node that wait for a named limit: see 'afdg limit list'";
+    put_gauge(registry, "afdg_limit_waiting_actions", help, waiting as u64);
+    let help = "Memory of the chunks that actions have emitted";
+    put_gauge(registry, "afdg_output_bytes", help, actions.outputs.bytes() as u64);
 }
 
 /// Adds the metrics of regions. `leads` contains all replicas of this node, `measured` only regions that it leads.

@@ -12,7 +12,8 @@ pub mod service;
 
 use crate::{
     config::{AdvertisedError, RegionNodeConfig},
-    executor::{crashes, hosted::Hosted},
+    executor::{action_services::ActionServices, crashes, hosted::Hosted},
+    expiry,
     region::{
         NodeContext, handover,
         regions::{self, CatalogHeard, Regions},
@@ -221,11 +222,12 @@ async fn start(
     tasks.spawn("follow addresses", OnEnd::StopServer, following);
     let clients = RegionClients::new(Arc::clone(&world.net), config.peer_token.clone(), tasks.clone());
     let gate = crashes::start(&config, &world, tasks, node, enrollment.catalog().clone(), routes.clone());
+    let router = Arc::new(Router::new(routes.clone(), clients, &world));
     let here = NodeContext {
-        actions: Default::default(),
+        actions: ActionServices::start(&router, regions.watches(), tasks),
         node,
         gate,
-        router: Arc::new(Router::new(routes.clone(), clients, &world)),
+        router,
         routes,
         world,
         tasks: tasks.clone(),
@@ -236,7 +238,7 @@ async fn start(
         hops,
         fail_points: config.fail_points,
     };
-    health.set_router(&here.router);
+    health.set_context(&here);
     let copies = keep_catalog_copy(&config, &here, &enrollment);
     let (catalog, heard) = (enrollment.catalog().clone(), CatalogHeard::default());
     let snapshots = Snapshots::default();
@@ -283,6 +285,10 @@ fn spawn_duties(here: &NodeContext, regions: &Regions, snapshots: &Snapshots, re
     here.tasks.spawn("follow versions", OnEnd::StopServer, following);
     let reading = subscriptions::attend(regions.clone(), here.clone(), Arc::clone(readers));
     here.tasks.spawn("run subscriptions", OnEnd::StopServer, reading);
+    for (agent_type, time_ms) in here.hosted.declared.expiring() {
+        let sweeping = expiry::sweep_type(regions.clone(), here.clone(), agent_type.to_owned(), time_ms);
+        here.tasks.spawn("expire agents", OnEnd::StopServer, sweeping);
+    }
 }
 
 /// Returns the services for other servers.

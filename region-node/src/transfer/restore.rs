@@ -16,7 +16,7 @@ use afdg_proto::{
 use afdg_region_machine::{
     op::{Restore, RestoreStep},
     table::{
-        backup_row::{BackupRow, is_of_compaction, is_of_workflow, is_overlapping},
+        backup_row::{BackupRow, is_of_compaction, is_of_expiry_or_limit, is_of_workflow, is_overlapping},
         ownership,
         restore::{self, Gap},
     },
@@ -151,6 +151,10 @@ fn check_row(
         || !routes.has(Feature::Overlap) && is_overlapping(&row.key, &row.value)
     {
         let text = "a backup with waiting messages needs a newer format version; run 'afdg cluster upgrade'";
+        return Err(GridError::new(Reason::NotReady, text));
+    }
+    if !routes.has(Feature::Expiry) && is_of_expiry_or_limit(&row.key, &row.value) {
+        let text = "a backup with named limits or expiring agents needs a newer format version; run 'afdg cluster upgrade'";
         return Err(GridError::new(Reason::NotReady, text));
     }
     // Topics exist only in clusters with their format version, so this checks that too.

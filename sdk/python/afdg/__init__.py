@@ -9,6 +9,7 @@ from ._entities import List, Value
 from ._errors import CallError, Code, DeclarationError, GridError, ItemUnreadable, ItemUnwritable, Refused
 from ._events import Events, PastEvent
 from ._method import Subscribe, method
+from ._outputs import Chunk, Output
 from ._promises import NamedPromise, OpenPromise, Promise, Signal
 from ._records import Header, Record, RecordInfo
 from ._updates import Updates
@@ -21,6 +22,7 @@ __all__ = [
     "AsyncStream",
     "Call",
     "CallError",
+    "Chunk",
     "Client",
     "Code",
     "Context",
@@ -37,6 +39,7 @@ __all__ = [
     "NamedPromise",
     "NotDeterministic",
     "OpenPromise",
+    "Output",
     "PastEvent",
     "Promise",
     "Record",

@@ -105,6 +105,10 @@ class Attempt:
             self._is_cancelled = True
             real_loop().call_soon_threadsafe(self._abandon)
 
+    def emit(self, output: str, payload: bytes) -> None:
+        """Sends a chunk from any thread. The node ignores those of an attempt that has ended."""
+        self._host.link.send(["chunk", *self._ids, output, payload])
+
     def _begin(self) -> None:
         context = self._action.context.copy()
         context.run(ATTEMPT.set, self)

@@ -9,6 +9,7 @@ from dataclasses import KW_ONLY, asdict, dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeAlias, TypeVar, cast, is_typeddict
 
 from . import _arguments
+from ._arguments import Duration, duration_ms
 from ._codec import CODEC_ERRORS
 from ._entities import Member
 from ._errors import DeclarationError, ItemUnreadable
@@ -64,6 +65,7 @@ def agent(
     eager: bool = False,
     reentrant: bool = False,
     release_while_waiting: bool = False,
+    expire_after: Duration | None = None,
     send_attempts_max: int = 0,
     send_retry_ms_min: int = 0,
     send_retry_ms_max: int = 0,
@@ -77,8 +79,8 @@ def agent(
 
     A `remote` type is only called, and hosted by another program. An `eager` version runs once one replica
     hosts it. `publishes` lists the classes for `ctx.publish`. Each worker runs `on_start` before its first
-    turn, and `on_stop` after its last one; both may be `async`. The other options are those of
-    `afdg/options.proto`, where 0 means the default.
+    turn, and `on_stop` after its last one; both may be `async`. An agent whose data has not changed for
+    `expire_after` is deleted. The other options are those of `afdg/options.proto`, where 0 means the default.
     """
     if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", name, re.ASCII):
         raise DeclarationError(
@@ -106,6 +108,7 @@ def agent(
         "send_retry_ms_max": _arguments.count(send_retry_ms_max, "send_retry_ms_max", 2**32 - 1),
         "topics": [asdict(topic) for topic in topics],
         "indexes": list(indexes),
+        "expire_after_ms": None if expire_after is None else duration_ms(expire_after, "'expire_after'"),
     }
 
     def declare(cls: A) -> A:

@@ -55,6 +55,7 @@ class _ActionOptions(TypedDict, total=False):
     attempts: int
     timeout: Duration
     backoff: tuple[Duration, Duration]
+    limit: str | None
     record: bool
     returns: Any
 
@@ -254,6 +255,7 @@ class Context:
         attempts: int = 1,
         timeout: Duration = 60,
         backoff: tuple[Duration, Duration] = (0.1, 10),
+        limit: str | None = None,
         record: bool = True,
         returns: Any = None,
     ) -> Any:
@@ -265,12 +267,14 @@ class Context:
         read-only methods.
 
         `timeout` limits each attempt, and the pauses between attempts double within `backoff`. An exception
-        of the last attempt is raised as `Refused` with the reason `ACTION_FAILED`.
+        of the last attempt is raised as `Refused` with the reason `ACTION_FAILED`. With `limit`, each
+        attempt waits for a permit of that named limit: see `afdg limit set`.
         """
         action = Action(text(name, "the name"), function, returns)
         pauses = [duration_ms(pause, "the backoff") for pause in (backoff[0], backoff[1])]
         attempts = _arguments.count(attempts, "'attempts'", 2**32 - 1)
         question = ["run", action.name, attempts, *pauses, duration_ms(timeout, "the timeout"), bool(record)]
+        question.append(None if limit is None else text(limit, "the name of a limit"))
         payload = await self._run.ask(question, action)
         try:
             return action.decode(payload)

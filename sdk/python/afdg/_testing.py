@@ -159,6 +159,10 @@ class TestGrid:
     def set_seed(self, seed: int) -> None:
         self._command("set_seed", seed.to_bytes(8))
 
+    def set_limit(self, name: str, *, at_once: int) -> None:
+        """Lets a named limit allow this many attempts at once. One that is not set allows any number."""
+        self._command("set_limit", text(name, "the name"), at_once)
+
     def set_caller(self, caller: str | None, metadata: Mapping[str, str] | None = None) -> None:
         """Sets the identity and the metadata of the following calls."""
         self._command("set_caller", caller, dict(metadata or {}))

@@ -6,6 +6,7 @@ from typing import Any, Generic, Self, TypeVar, overload
 from . import _arguments
 from ._entities import List
 from ._messages import Message
+from ._outputs import Chunk, Output
 
 M = TypeVar("M")
 N = TypeVar("N")
@@ -16,7 +17,7 @@ class Updates(Generic[M]):
     """The messages that a client lacks after its cursor, `ctx.cursor`.
 
     A method that returns `Updates` is read-only. It runs again at once if it has returned messages, and
-    otherwise when the agent's entities change.
+    otherwise when the agent's entities change, or one of its actions emits a chunk.
     """
 
     def __init__(self) -> None:
@@ -47,9 +48,16 @@ class Updates(Generic[M]):
     @overload
     @staticmethod
     async def follow(entity: List[T], convert: Callable[[T], N]) -> "Updates[N]": ...
+    @overload
     @staticmethod
-    async def follow(entity: List[Any], convert: Callable[[Any], Any] | None = None) -> "Updates[Any]":
-        """Returns a message for each item after the cursor. Handlers must only append to the list."""
+    async def follow(entity: Output[T], convert: Callable[[Chunk[T]], N]) -> "Updates[N]": ...
+    @staticmethod
+    async def follow(
+        entity: List[Any] | Output[Any], convert: Callable[[Any], Any] | None = None
+    ) -> "Updates[Any]":
+        """Returns a message for each item or chunk after the cursor. Handlers must only append to a list."""
+        if isinstance(entity, Output):
+            return await _follow_output(entity, convert)
         first, payloads, has_more = await entity._active().ask(["follow", entity._key])
         updates = Updates[Any]()
         updates._has_more = has_more
@@ -61,3 +69,13 @@ class Updates(Generic[M]):
     def _outcome(self, response: Message) -> list[Any]:
         messages = [[cursor, response.encode(message)] for cursor, message in self._messages]
         return ["updates", messages, self._is_end and not self._has_more]
+
+
+async def _follow_output(output: Output[T], convert: Callable[[Chunk[T]], N] | None) -> Updates[N]:
+    if convert is None:
+        raise TypeError("following an output needs a function that converts each afdg.Chunk to a message")
+    updates = Updates[N]()
+    chunks, updates._has_more = await output._page()
+    for cursor, chunk in chunks:
+        updates.push(cursor, convert(chunk))
+    return updates

@@ -41,6 +41,8 @@ export interface ImplementationOptions {
   reentrant?: boolean;
   /** A wait commits the changes so far, and lets other messages run. */
   releaseWhileWaiting?: boolean;
+  /** An agent whose data has not changed for this time is deleted. */
+  expireAfterMs?: number;
   sendAttemptsMax?: number;
   sendRetryMsMin?: number;
   sendRetryMsMax?: number;
@@ -147,9 +149,9 @@ const SUBSCRIPTION_OPTIONS = ["topic", "format", "from", "idHeader", "key"];
 const TOPIC_OPTIONS = ["name", "partitions", "compact", "retain"];
 const IMPLEMENTATION_OPTIONS = [
   ...["version", "eager", "reentrant", "releaseWhileWaiting", "topics", "indexes", "publishes"],
-  ...["sendAttemptsMax", "sendRetryMsMin", "sendRetryMsMax", "onStart", "onStop"],
+  ...["sendAttemptsMax", "sendRetryMsMin", "sendRetryMsMax", "expireAfterMs", "onStart", "onStop"],
 ];
-const DECLARATION_KINDS = ["value", "list", "promise", "namedPromise", "signal", "eventSourced"];
+const DECLARATION_KINDS = ["value", "list", "promise", "namedPromise", "signal", "output", "eventSourced"];
 
 /** Declares an agent type, such as `bank.v1.Wallet`. The declaration is enough to call its agents. */
 export function agent<const Ms extends Methods>(

@@ -19,6 +19,7 @@ export type { Condition } from "./client/conditions.js";
 export type { Follower } from "./client/follower.js";
 export type { Context } from "./context.js";
 export type {
+  ActionOutput as Output,
   Declaration,
   EventSourced,
   EventSourcedOptions,
@@ -28,12 +29,13 @@ export type {
   Signal,
   Value,
 } from "./declarations.js";
-export { eventSourced, list, namedPromise, promise, signal, value } from "./declarations.js";
+export { eventSourced, list, namedPromise, output, promise, signal, value } from "./declarations.js";
 export type { Code, Outcome, RefusalOptions } from "./errors.js";
 export { CallError, CODES, GridError, Refused } from "./errors.js";
 export type {
   Action,
   ActionOptions,
+  Chunk,
   Log,
   OpenPromise,
   PastEvent,

@@ -3,6 +3,7 @@
 import { format } from "node:util";
 import { type Call, checkOptions, methodOfCall } from "./agent.js";
 import {
+  type ActionOutput,
   type EventSourced,
   keyOf,
   type List,
@@ -14,6 +15,7 @@ import {
 import type {
   Action,
   ActionOptions,
+  Chunk,
   Log,
   OpenPromise,
   PastEvent,
@@ -458,11 +460,37 @@ export class Context {
     return this.#historyOf(source).events(countOf("start", start), countOf("end", end));
   }
 
+  /** Returns a message for each chunk that the agent's actions have emitted after the stream's cursor. */
+  follow<S extends Schema, Message>(
+    output: ActionOutput<S>,
+    convert: (chunk: Chunk<Output<S>>) => Message,
+  ): Promise<Updates<Message>>;
   /** Returns a message for each item after the stream's cursor. Handlers may only append to the list. */
   follow<S extends Schema, Message>(
     list: List<S>,
     convert: (item: Output<S>, index: number) => Message,
-  ): Promise<Updates<Message>> {
+  ): Promise<Updates<Message>>;
+  follow<Message>(source: List | ActionOutput, convert: (...of: never[]) => Message): Promise<Updates<Message>> {
+    const converter = convert as (item: unknown, index?: number) => Message;
+    return source?.kind === "output" ? this.#followOutput(source, converter) : this.#followList(source, converter);
+  }
+
+  #followOutput<Message>(output: ActionOutput, convert: (chunk: Chunk<unknown>) => Message): Promise<Updates<Message>> {
+    return this.#run.ask(
+      ["follow_output", keyOf(output, "output")],
+      ([chunks, hasMore]: [[string, string, boolean, Uint8Array][], boolean]) => {
+        const updates = new Updates<Message>();
+        for (const [cursor, action, isFirst, payload] of chunks) {
+          const value = decodeItem(output.type, payload, `a chunk of '${output.key}'`);
+          updates.push(cursor, convert({ value, action, isFirst }));
+        }
+        updates.hasMore = hasMore;
+        return updates;
+      },
+    );
+  }
+
+  #followList<Message>(list: List, convert: (item: unknown, index: number) => Message): Promise<Updates<Message>> {
     return this.#run.ask(
       ["follow", keyOf(list, "list")],
       ([first, items, hasMore]: [number, Uint8Array[], boolean]) => {

@@ -45,9 +45,11 @@ export type List<S extends Schema = Schema> = Keyed<"list", S>;
 export type PromiseType<S extends Schema = Schema> = Keyed<"promise", S>;
 export type NamedPromise<S extends Schema = Schema> = Keyed<"namedPromise", S>;
 export type Signal<S extends Schema = Schema> = Keyed<"signal", S>;
+/** Exported as `Output`. */
+export type ActionOutput<S extends Schema = Schema> = Keyed<"output", S>;
 
 /** What `implement` takes in its list. */
-export type Declaration = Value | List | PromiseType | NamedPromise | Signal | EventSourced;
+export type Declaration = Value | List | PromiseType | NamedPromise | Signal | ActionOutput | EventSourced;
 
 /** Declares an entity with a single value. While the entity is empty, the schema's default applies. */
 export function value<S extends Schema>(key: string, schema: S): Value<S> {
@@ -72,6 +74,14 @@ export function namedPromise<S extends Schema>(name: string, schema: S): NamedPr
 /** Declares a queue of values that handlers of an agent send, and others wait for. Each value ends one wait. */
 export function signal<S extends Schema>(name: string, schema: S): Signal<S> {
   return new Keyed("signal", name, schema);
+}
+
+/**
+ * Declares a channel from an agent's running actions to its streams. Chunks are not stored, and are dropped a
+ * minute after their attempt has ended. So let the action also return its whole result.
+ */
+export function output<S extends Schema>(name: string, schema: S): ActionOutput<S> {
+  return new Keyed("output", name, schema);
 }
 
 export interface EventSourcedOptions<State extends Schema, Event extends Schema> {

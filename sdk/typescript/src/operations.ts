@@ -1,5 +1,8 @@
 // The arguments and results of the context's operations.
 
+import type { ActionOutput } from "./declarations.js";
+import type { Input, Schema } from "./schema/type.js";
+
 /** The code of an action. It can run twice, so pass the key to the service that it calls. */
 export type Action<T> = (
   idempotencyKey: string,
@@ -10,6 +13,8 @@ export type Action<T> = (
     signal: AbortSignal;
     /** The header that continues the message's trace, if the message is traced. */
     traceparent?: string;
+    /** Passes a chunk to the streams that follow the output. Does nothing once the attempt has ended. */
+    emit: <S extends Schema>(output: ActionOutput<S>, value: Input<S>) => void;
   },
 ) => T | PromiseLike<T>;
 
@@ -21,8 +26,19 @@ export interface ActionOptions {
   backoffMaxMs?: number;
   /** The limit of each attempt, by default 60 s. */
   timeoutMs?: number;
+  /** Each attempt waits for a permit of the limit with this name: see `afdg limit set`. */
+  limit?: string;
   /** With `false`, the action runs whenever the handler does. For computations and read-only methods. */
   record?: boolean;
+}
+
+/** A value that an action has emitted to an output. */
+export interface Chunk<T> {
+  value: T;
+  /** The name of the action. */
+  action: string;
+  /** The chunk begins an attempt. A client should discard what it has got from earlier attempts. */
+  isFirst: boolean;
 }
 
 /** A period, or a cron expression with an IANA time zone. */

@@ -139,6 +139,7 @@ pub struct TypeShape {
     pub send_retry_ms_max: u32,
     pub topics: Vec<TopicShape>,
     pub indexes: Vec<String>,
+    pub expire_after_ms: Option<u64>,
     /// The messages that handlers publish.
     pub publishes: Vec<usize>,
     pub events: Option<EventsShape>,

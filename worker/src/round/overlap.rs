@@ -1,21 +1,19 @@
 //! The calls, actions and waits of a run whose results come as they end.
 
 use super::{Answered, Deferred, Rounds, answered, payload_of, questions::write_first, written};
-use crate::{actions::Wanted, errors::Stop, handler::Runs, items::first_value};
+use crate::{
+    actions::{Wanted, WorkerLoss},
+    errors::Stop,
+    handler::Runs,
+    items::first_value,
+};
 use afdg_agent::{
     CallError, Context,
     encoded::{Ended, Source},
 };
 use afdg_types::steps::timed_out;
 use afdg_worker_api::{BoundMethod, wire::Reader};
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The operations of a run that have no result yet.
 #[derive(Default)]
@@ -24,8 +22,7 @@ pub(super) struct Operations<'a> {
     count: u64,
     /// By the context's handle, each with its number.
     open: BTreeMap<u32, (u64, Kind<'a>)>,
-    /// Set if an action has lost its worker.
-    is_lost: Arc<AtomicBool>,
+    loss: Arc<WorkerLoss>,
 }
 
 enum Kind<'a> {
@@ -94,7 +91,7 @@ impl<'a> Rounds<'a> {
             "run" => {
                 let wanted = Wanted::read(self.actions, &mut input)?;
                 self.actions += 1;
-                let (action, is_recorded) = wanted.into_action(&runs.run, &self.operations().is_lost);
+                let (action, is_recorded) = wanted.into_action(&runs.run, &self.operations().loss);
                 (context.begin_action(action, is_recorded)?, Kind::Action)
             }
             "wait" => {
@@ -128,9 +125,7 @@ impl<'a> Rounds<'a> {
             never = run.log_lines(), if has_actions => match never {},
             batch = context.next_ended() => batch,
         };
-        if operations.is_lost.load(Ordering::Relaxed) {
-            return Err(run.loss().into());
-        }
+        operations.loss.check(run)?;
         let mut results = Vec::new();
         // After an error, the turn fails with its cause.
         for (handle, ended) in batch? {

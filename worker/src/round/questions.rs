@@ -55,6 +55,16 @@ impl Rounds<'_> {
                     context.follow_encoded(input.text()?, self.cursor.as_ref()).await?;
                 write_list(out.list(3).unsigned(first), &items, write_item).bool(has_more)
             }
+            "follow_output" => {
+                let (chunks, has_more) = context.chunks_encoded(input.text()?, self.cursor.as_ref())?;
+                let chunks = write_list(out.list(2), &chunks, |out, (cursor, chunk)| {
+                    write_item(
+                        out.list(4).text(cursor).text(&chunk.action).bool(chunk.is_first),
+                        &chunk.value,
+                    )
+                });
+                chunks.bool(has_more)
+            }
             "send_id" => {
                 let id = self
                     .sends

@@ -101,6 +101,7 @@ impl Session {
             "deliver_due" => grid.deliver_due().await,
             "set_seed" => grid.set_seed(read_seed(input)?),
             "set_caller" => set_caller(grid, input)?,
+            "set_limit" => grid.set_limit(input.text()?, input.number()?),
             "items" => items(grid, api, input, out).await?,
             "sends_waiting" => _ = out.unsigned(grid.sends_waiting() as u64),
             "schedules" => write_schedules(out, &grid.schedules(&read_agent(api, input)?.1)),

@@ -52,6 +52,8 @@ pub enum ManyAction {
     RetryMessages,
     CompletePromises,
     RejectPromises,
+    SetLimit,
+    DeleteLimit,
 }
 
 impl ManyAction {
@@ -75,6 +77,8 @@ impl ManyAction {
             Self::RetryMessages => ["retry", "message", "messages"],
             Self::CompletePromises => ["complete", "promise", "promises"],
             Self::RejectPromises => ["reject", "promise", "promises"],
+            Self::SetLimit => ["set", "limit", "limits"],
+            Self::DeleteLimit => ["delete", "limit", "limits"],
         }
     }
 }
@@ -114,6 +118,9 @@ impl RecordAction {
             AdminAction::Many { kind: ManyAction::RetryMessages, .. } => Feature::Workflows.version(),
             AdminAction::Many { kind: ManyAction::CompletePromises | ManyAction::RejectPromises, .. } => {
                 Feature::WorkflowHistory.version()
+            }
+            AdminAction::Many { kind: ManyAction::SetLimit | ManyAction::DeleteLimit, .. } => {
+                Feature::NamedLimits.version()
             }
             AdminAction::Many { .. } | AdminAction::TransferLeader { .. } => 1,
         }

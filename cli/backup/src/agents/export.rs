@@ -177,6 +177,7 @@ impl<'a> LineWriter<'a> {
             | BackupRow::Reply { .. }
             | BackupRow::Step { .. }
             | BackupRow::Finished { .. }
+            | BackupRow::Idle { .. }
             | BackupRow::Partition { .. }
             | BackupRow::Subscription { .. }
             | BackupRow::Segment { .. }

@@ -164,7 +164,10 @@ impl<R> Leadership<R> {
                 self.partitions.end_trim(trim, more);
                 self.trim_next();
             }
-            (Then::Compacted { ticket } | Then::PositionsSaved { ticket }, OpOutcome::Done { .. }) => {
+            (
+                Then::Compacted { ticket } | Then::PositionsSaved { ticket } | Then::MarkedIdle { ticket },
+                OpOutcome::Done { .. },
+            ) => {
                 self.effects.push(Effect::OperatorDone { ticket, is_done: true });
             }
             (Then::PromiseCompleted { promise, bytes }, outcome) => {

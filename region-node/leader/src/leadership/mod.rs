@@ -18,6 +18,7 @@
 //! | `due` | what happens at a set time: delayed sends, retries, deliveries, schedules |
 //! | `waits` | turns that wait for calls: re-entrant messages, deadlocks, cancelled calls |
 //! | `finished` | the stored timelines of workflows that have ended |
+//! | `expiry` | agents without changes are marked and deleted |
 //! | `requests` | read-only calls, attached callers, housekeeping |
 //! | `output` | the effects of an ended turn, and their conversion to the types of the log |
 //! | `operators` | operators' commands |
@@ -28,6 +29,7 @@ mod commits;
 mod decision;
 mod definitions;
 mod due;
+mod expiry;
 mod finished;
 mod messages;
 mod operators;

@@ -49,6 +49,7 @@ impl<R> Leadership<R> {
             OperatorCommand::Compact(op) => self.compact(ticket, op),
             OperatorCommand::RemoveTombstones(op) => self.remove_tombstones(ticket, op),
             OperatorCommand::SavePositions(op) => self.save_positions(ticket, op),
+            OperatorCommand::MarkIdle(agents) => self.mark_idle(ticket, agents),
             OperatorCommand::CancelSchedule(op) => {
                 let then = Then::ScheduleCancelled { agent: op.agent.clone(), name: op.name.clone(), ticket };
                 self.entries.push(Op::CancelSchedule(op), then);

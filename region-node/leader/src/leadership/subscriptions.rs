@@ -109,7 +109,11 @@ impl<R> Leadership<R> {
         let is_hosted = match MessageKind::of(agent, method) {
             MessageKind::Handler => program.is_read_only(agent_type, method).is_ok(),
             MessageKind::Record => program.hosts(agent_type),
-            MessageKind::Append | MessageKind::Complete | MessageKind::Import | MessageKind::Delete => {
+            MessageKind::Append
+            | MessageKind::Complete
+            | MessageKind::Import
+            | MessageKind::Delete
+            | MessageKind::Expire => {
                 return Err(GridError::malformed("records", format!("{method} can't receive records")));
             }
         };

@@ -77,6 +77,10 @@ impl<R> Leadership<R> {
                 self.give_up(agent, &message, error);
                 continue;
             }
+            if let Err(error) = self.check_expiry(agent, &message) {
+                self.reject(agent, &message, error);
+                continue;
+            }
             if message.deadline.is_none_or(|deadline| deadline > self.now.elapsed()) {
                 return self.start_message(agent, message);
             }

@@ -23,6 +23,7 @@ mod forget_finished;
 mod forget_ids;
 mod keep_id;
 mod keep_result;
+mod mark_idle;
 mod mark_stuck;
 mod note_completion;
 mod publication;
@@ -58,6 +59,7 @@ pub use forget_finished::ForgetFinished;
 pub use forget_ids::{FORGET_IDS_PER_OP, ForgetIds};
 pub use keep_id::KeepId;
 pub use keep_result::KeepResult;
+pub use mark_idle::MarkIdle;
 pub use mark_stuck::MarkStuck;
 pub use note_completion::NoteCompletion;
 pub(crate) use publication::EventBatches;
@@ -126,12 +128,14 @@ pub enum Op {
     RecordFinished(Box<RecordFinished>),
     ForgetFinished(ForgetFinished),
     NoteCompletion(NoteCompletion),
+    MarkIdle(MarkIdle),
 }
 
 impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            Self::MarkIdle(_) => Feature::Expiry.version(),
             Self::RecordFinished(_) | Self::ForgetFinished(_) | Self::NoteCompletion(_) => {
                 Feature::WorkflowHistory.version()
             }
@@ -226,6 +230,7 @@ impl Op {
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
+            | Self::MarkIdle(_)
             | Self::Recover(_)
             | Self::Restore(_)
             | Self::Shift(_) => None,
@@ -309,6 +314,7 @@ impl Op {
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
+            | Self::MarkIdle(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
             | Self::RecordFinished(_)
@@ -347,6 +353,7 @@ impl Op {
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
+            | Self::MarkIdle(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
             | Self::RecordFinished(_)
@@ -387,6 +394,7 @@ impl Op {
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
+            | Self::MarkIdle(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
             | Self::RecordFinished(_)
@@ -425,6 +433,7 @@ impl Op {
             | Self::Upkeep(_)
             | Self::AcceptRecords(_)
             | Self::SavePositions(_)
+            | Self::MarkIdle(_)
             | Self::WakeMessages(_)
             | Self::KeepResult(_)
             | Self::RecordFinished(_)

@@ -3,12 +3,13 @@
 
 use super::{
     ACCEPTED, ACCEPTED_OFFSETS, COMPACTED_RECORDS, DEAD_LETTERS, DEFINITIONS, ENTITIES, EXPIRIES, FENCE,
-    FINISHED, FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, GARBAGE, INBOX, INDEX_ENTRIES, INDEX_STATES,
-    INHERITED_GAP, LASTING_REPLIES, NUMBERS, OUTBOX, OWNERSHIP, PARTITION_HEADS, POSITIONS, PURGE_POSITION,
-    RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES, SCHEDULE_PROGRESS, SCHEDULES,
-    SKIPPED_OFFSETS, STEPS, TOMBSTONES, VALUE_VERSION_WITH_FRONT, accepted_offsets,
+    FINISHED, FINISHED_BY_ID, FINISHED_BY_TIME, FINISHED_BYTES, GARBAGE, IDLE, IDLE_TYPES, INBOX,
+    INDEX_ENTRIES, INDEX_STATES, INHERITED_GAP, LASTING_REPLIES, NUMBERS, OUTBOX, OWNERSHIP, PARTITION_HEADS,
+    POSITIONS, PURGE_POSITION, RECORDED_TURNS, REFUSALS, RESTORE, ROUTER_IDS_FORGOTTEN, ROUTER_REPLIES,
+    SCHEDULE_PROGRESS, SCHEDULES, SKIPPED_OFFSETS, STEPS, TOMBSTONES, VALUE_VERSION_WITH_FRONT,
+    accepted_offsets,
     dead_letters::{self, DeadLetter},
-    decode_value, decode_with_origin, definitions, entities, finished, garbage,
+    decode_value, decode_with_origin, definitions, entities, finished, garbage, idle,
     inbox::{self, AcceptedSend, Place},
     outbox::{self, OutgoingSend},
     partitions,
@@ -24,8 +25,10 @@ use super::{
 use crate::Suspended;
 use afdg_types::{
     AgentRef, MessageId, Origin, RowsError, RowsMut, Slot, SubscriptionId,
+    named_limits::LIMIT_TYPE,
     planted::{Bug, planted},
     segments::{self, CHUNKS, Extent, SEGMENTS, SegmentId},
+    timeline::{EventKind, Timeline},
     topics::PartitionId,
 };
 use bytes::Bytes;
@@ -36,7 +39,7 @@ pub fn is_backed_up(key: &[u8]) -> bool {
     match key.first().copied() {
         Some(FENCE | RESTORE | OWNERSHIP | PURGE_POSITION | INHERITED_GAP) => false,
         Some(ACCEPTED | EXPIRIES | REFUSALS) => false,
-        Some(FINISHED_BY_TIME | FINISHED_BY_ID | FINISHED_BYTES) => false,
+        Some(FINISHED_BY_TIME | FINISHED_BY_ID | FINISHED_BYTES | IDLE_TYPES) => false,
         Some(DEFINITIONS | INDEX_STATES | INDEX_ENTRIES) => false,
         Some(LASTING_REPLIES) => !planted(Bug::BackupWithoutReplies),
         _ => true,
@@ -80,6 +83,25 @@ pub fn is_overlapping(key: &Bytes, value: &Bytes) -> bool {
         Ok(BackupRow::RecordedTurn { turn, .. }) => turn.overlaps || has_journal(&turn.method, &turn.request),
         Ok(BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. }) => {
             send.begun().overlaps || has_journal(&send.method, &send.request)
+        }
+        _ => false,
+    }
+}
+
+/// Returns `true` if the row is the mark of an idle agent, belongs to a named limit, or has a wait for one in its timeline.
+pub fn is_of_expiry_or_limit(key: &Bytes, value: &Bytes) -> bool {
+    let has_limit =
+        |timeline: &Timeline| timeline.events().iter().any(|event| event.kind == EventKind::Limit);
+    let has_waited = |method: &str, request: &[u8]| {
+        Suspended::of(method, request).is_some_and(|own| has_limit(&own.timeline))
+    };
+    match BackupRow::decode(key, value) {
+        Ok(BackupRow::Idle { .. }) => true,
+        Ok(BackupRow::Entity { agent, .. }) => agent.agent_type() == LIMIT_TYPE,
+        Ok(BackupRow::Finished { finished, .. }) => has_limit(&finished.timeline),
+        Ok(BackupRow::RecordedTurn { turn, .. }) => has_waited(&turn.method, &turn.request),
+        Ok(BackupRow::Inbox { send, .. } | BackupRow::DeadLetter { letter: DeadLetter { send, .. }, .. }) => {
+            has_waited(&send.method, &send.request)
         }
         _ => false,
     }
@@ -166,6 +188,10 @@ pub enum BackupRow {
         key: finished::Key,
         finished: Box<finished::Finished>,
     },
+    Idle {
+        agent: AgentRef,
+        since_ms: u64,
+    },
     Reply {
         id: MessageId,
         reply: Reply,
@@ -251,6 +277,10 @@ impl BackupRow {
                 key: finished::Key::decode(key).ok_or_else(malformed)?,
                 finished: Box::new(finished::decode(value)?),
             },
+            IDLE => {
+                let (agent, since_ms) = idle::decode(key, value).ok_or_else(malformed)?;
+                Self::Idle { agent, since_ms }
+            }
             ROUTER_REPLIES | LASTING_REPLIES => {
                 let id = MessageId::from_bytes(&key[1..]).map_err(|_| malformed())?;
                 Self::Reply { id, reply: decode_value("reply", value)? }
@@ -305,6 +335,7 @@ impl BackupRow {
             | Self::Progress { agent, .. }
             | Self::Step { key: StepKey { agent, .. }, .. }
             | Self::Finished { key: finished::Key { agent, .. }, .. }
+            | Self::Idle { agent, .. }
             | Self::Garbage { agent, .. } => Some(agent),
         }
     }
@@ -360,6 +391,7 @@ impl BackupRow {
             }
             Self::Step { key, step } => steps::put(rows, &key, &step)?,
             Self::Finished { key, finished } => finished::put(rows, &key, &finished)?,
+            Self::Idle { agent, since_ms } => idle::put(rows, &agent, gap.skip(since_ms))?,
             Self::Garbage { key, value, .. } => rows.put(key, value),
             Self::Partition { key, value, .. } => partitions::restore_row(rows, key, value, gap)?,
             Self::Subscription { id, key, value, .. } => {

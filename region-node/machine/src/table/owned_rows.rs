@@ -4,7 +4,7 @@
 //! they are purged. Such rows may be incomplete, and must be hidden from everything except the shift.
 
 use super::{
-    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, ENTITIES, FINISHED, GARBAGE, INBOX, INDEX_ENTRIES,
+    ACCEPTED, ACCEPTED_OFFSETS, DEAD_LETTERS, ENTITIES, FINISHED, GARBAGE, IDLE, INBOX, INDEX_ENTRIES,
     LASTING_REPLIES, OUTBOX, PARTITION_HEADS, POSITIONS, RECORDED_TURNS, ROUTER_REPLIES, SCHEDULE_PROGRESS,
     SCHEDULES, STEPS, SUBSCRIPTION_PREFIX_BYTES, TOMBSTONES, decode_value, inbox::Place, replies::Reply,
 };
@@ -46,6 +46,7 @@ fn slot_in(key: &[u8]) -> SlotIn {
             | SCHEDULE_PROGRESS
             | STEPS
             | FINISHED
+            | IDLE
             | PARTITION_HEADS..=TOMBSTONES
             | SEGMENTS
             | CHUNKS,

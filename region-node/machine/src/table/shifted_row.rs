@@ -1,7 +1,7 @@
 //! Writes and deletes the rows of slots that are shifted. Their bytes stay as they are.
 
 use super::{
-    ACCEPTED_OFFSETS, FINISHED, decode_value, finished,
+    ACCEPTED_OFFSETS, FINISHED, IDLE, decode_value, finished, idle,
     owned_rows::{is_keyed_by_id, is_reply, slot_of},
     replies::{self, Reply},
 };
@@ -36,6 +36,10 @@ pub(crate) fn put(
             return Ok(false);
         };
         return finished::put(rows, &key, &ended).map(|()| true);
+    }
+    if key[0] == IDLE {
+        let Some((agent, since_ms)) = idle::decode(key, value) else { return Ok(false) };
+        return idle::put(rows, &agent, since_ms).map(|()| true);
     }
     // Ids are unique, unless a handler has made other calls when its turn ran again. The region's own row stays then.
     let earlier = if is_keyed_by_id(key) { rows.get(key)? } else { None };

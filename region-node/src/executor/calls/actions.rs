@@ -1,18 +1,21 @@
 //! The actions of a turn: one that counts towards the handler's time limit, or several in parallel that limit their own time.
 
 use super::{
-    Calls, Inner,
+    Calls, InProgress, Inner,
     steps::{RunningStep, missing_result},
 };
 use crate::{
-    executor::running_actions::RunningAction,
+    executor::running_actions::{RunningAction, RunningActions},
     fail_points::{Moment, Step},
 };
-use afdg_agent::host::{TimedAction, TurnFailure};
+use afdg_agent::{
+    host::{TimedAction, TurnFailure},
+    output::AgentOutputs,
+};
 use afdg_region_machine::table::steps::{StepKey, StepState};
 use afdg_runtime::Hop;
 use afdg_types::{
-    AgentError, CallError, Feature, Rows,
+    AgentError, CallError, Feature, RegionId, Rows,
     limits::{ACTION_MS_MAX, ACTIONS_PARALLEL_MAX},
     planted::{Bug, planted},
     steps::{StepResult, action_step},
@@ -35,6 +38,10 @@ pub(super) struct TimedActions {
     count: u32,
     /// The time by which all of them should have ended.
     until: Option<Instant>,
+    /// The longest time limit among them.
+    time_max: Duration,
+    /// Number of actions that wait for a permit, which has no time limit.
+    queued: u32,
     /// All actions in progress, by name. One that pauses between its attempts does not count as running.
     running: BTreeMap<String, Option<RunningAction>>,
 }
@@ -51,7 +58,7 @@ impl Drop for Begun<'_> {
 impl TimedActions {
     /// Returns the time from which the handler's time limit counts again, although the actions have not ended.
     pub fn until(&self) -> Option<Instant> {
-        self.until
+        self.until.filter(|_| self.queued == 0)
     }
 }
 
@@ -60,10 +67,10 @@ struct Timing<'a>(&'a Inner);
 
 impl<'a> Timing<'a> {
     fn start(inner: &'a Inner, time_max: Duration) -> Self {
-        let until = Instant::now() + time_max.min(Duration::from_millis(ACTION_MS_MAX));
-        let mut runs = inner.runs();
+        let (time_max, mut runs) = (time_max.min(Duration::from_millis(ACTION_MS_MAX)), inner.runs());
         runs.actions.count += 1;
-        runs.actions.until = runs.actions.until.max(Some(until));
+        runs.actions.until = runs.actions.until.max(Some(Instant::now() + time_max));
+        runs.actions.time_max = runs.actions.time_max.max(time_max);
         Self(inner)
     }
 }
@@ -73,8 +80,45 @@ impl Drop for Timing<'_> {
         let mut runs = self.0.runs();
         runs.actions.count = runs.actions.count.saturating_sub(1);
         if runs.actions.count == 0 {
-            runs.actions.until = None;
+            (runs.actions.until, runs.actions.time_max) = (None, Duration::ZERO);
         }
+    }
+}
+
+/// An action while it waits for a permit. It neither counts as running, nor towards any time limit.
+pub(super) struct Queued<'a> {
+    in_progress: InProgress<'a>,
+    name: &'a str,
+    is_recorded: bool,
+}
+
+impl Queued<'_> {
+    pub fn is_recorded(&self) -> bool {
+        self.is_recorded
+    }
+
+    /// Counts the action as running again. Returns `false` instead if the leadership is about to move.
+    pub fn try_begin(&self) -> bool {
+        let inner = self.in_progress.0;
+        let Some((all, region)) = inner.running_actions().filter(|_| self.is_recorded) else { return true };
+        let Some(running) = all.try_begin(region) else { return false };
+        inner.runs().actions.running.insert(self.name.to_owned(), Some(running));
+        true
+    }
+
+    /// Waits until the region's actions may begin again.
+    pub async fn await_reopening(&self) {
+        if let Some((all, region)) = self.in_progress.0.running_actions() {
+            all.begin(region).await;
+        }
+    }
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        let actions = &mut self.in_progress.0.runs().actions;
+        actions.queued = actions.queued.saturating_sub(1);
+        actions.until = actions.until.map(|until| until.max(Instant::now() + actions.time_max));
     }
 }
 
@@ -110,6 +154,12 @@ impl Calls {
         join_all(running).await.into_iter().collect()
     }
 
+    /// Implements [`afdg_agent::host::TurnView::outputs`].
+    pub fn outputs(&self) -> Option<AgentOutputs> {
+        let ((services, region), agent) = self.inner.services.as_ref().zip(self.inner.chain.last())?;
+        Some(services.outputs.of(*region, agent.clone()))
+    }
+
     /// Implements [`afdg_agent::host::WorkflowView::report_retry`].
     pub fn report_retry(&self, action: &str, attempt: u32, error: &AgentError, pause: Duration) {
         let inner = &self.inner;
@@ -130,7 +180,7 @@ impl Calls {
     /// Implements [`afdg_agent::host::WorkflowView::report_attempt`].
     pub fn report_attempt(&self, action: &str) {
         if let Some(running) = self.inner.runs().actions.running.get_mut(action) {
-            *running = self.inner.running_actions.as_ref().map(|(all, region)| all.resume(*region));
+            *running = self.inner.running_actions().map(|(all, region)| all.resume(region));
         }
     }
 }
@@ -138,12 +188,22 @@ impl Calls {
 impl Inner {
     /// Waits until an action may begin, which it may not while the leadership is about to move.
     async fn begin_action<'a>(&'a self, name: &'a str) -> Begun<'a> {
-        if let Some((all, region)) = &self.running_actions {
+        if let Some((all, region)) = self.running_actions() {
             let _in_progress = self.start_waiting();
-            let running = all.begin(*region).await;
+            let running = all.begin(region).await;
             self.runs().actions.running.insert(name.to_owned(), Some(running));
         }
         Begun(self, name)
+    }
+
+    pub(super) fn queue_action<'a>(&'a self, name: &'a str) -> Queued<'a> {
+        let (in_progress, actions) = (self.start_waiting(), &mut self.runs().actions);
+        actions.queued += 1;
+        Queued { in_progress, name, is_recorded: actions.running.get_mut(name).map(Option::take).is_some() }
+    }
+
+    fn running_actions(&self) -> Option<(&RunningActions, RegionId)> {
+        self.services.as_ref().map(|(services, region)| (&services.running, *region))
     }
 }
 

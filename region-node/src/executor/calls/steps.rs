@@ -22,7 +22,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// Time for the routes to catch up with a cluster that has just been created or upgraded.
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One step of a running turn.
 pub(super) struct RunningStep<'a> {
@@ -89,12 +89,9 @@ impl Calls {
 impl Inner {
     /// Fails unless all replicas can read steps of the feature `needed`.
     pub(super) async fn await_format(&self, needed: Feature) -> Result<(), TurnFailure> {
-        let mut routes = self.router.watch_routes();
-        let upgraded = routes.wait_for(|routes| routes.has(needed));
-        let _in_progress = self.start_waiting();
         // A turn that runs again would get stuck, perhaps only because this node has old routes.
-        let timeout = if self.is_recorded { Duration::MAX } else { FORMAT_TIMEOUT };
-        if matches!(tokio::time::timeout(timeout, upgraded).await, Ok(Ok(_))) {
+        if self.has_format_within(needed, if self.is_recorded { Duration::MAX } else { FORMAT_TIMEOUT }).await
+        {
             return Ok(());
         }
         let what = match needed {
@@ -102,6 +99,14 @@ impl Inner {
             _ => "waits, typed promises and actions with a time limit",
         };
         Err(TurnFailure::Step(format!("{what} need a newer format version; run 'afdg cluster upgrade'")))
+    }
+
+    /// Returns `true` once the routes have the feature, or `false` after `timeout`.
+    pub(super) async fn has_format_within(&self, needed: Feature, timeout: Duration) -> bool {
+        let mut routes = self.router.watch_routes();
+        let upgraded = routes.wait_for(|routes| routes.has(needed));
+        let _in_progress = self.start_waiting();
+        matches!(tokio::time::timeout(timeout, upgraded).await, Ok(Ok(_)))
     }
 
     /// Returns a new ordinal under which the leader shows a step in progress. They count down, so no call has one of them.

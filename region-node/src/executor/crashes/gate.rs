@@ -10,6 +10,7 @@ use afdg_catalog_client::Routes;
 use afdg_types::{
     GridError, MessageKind, NodeId,
     holds::{HandlerRun, Verdict},
+    named_limits::LIMIT_TYPE,
     steps::Resumed,
     topics::GROUP_TYPE,
 };
@@ -64,7 +65,7 @@ impl Gate {
         while_waiting: impl Fn() -> G,
     ) -> Result<Watch, GridError> {
         if MessageKind::of(&turn.agent, &turn.method) != MessageKind::Handler
-            || turn.agent.agent_type() == GROUP_TYPE
+            || [GROUP_TYPE, LIMIT_TYPE].contains(&turn.agent.agent_type())
         {
             return Ok(Watch::default());
         }

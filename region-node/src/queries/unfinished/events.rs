@@ -4,7 +4,7 @@ use afdg_agent::inspect::item_to_json;
 use afdg_proto::pb::admin::TimelineEvent;
 use afdg_region_leader::Handled;
 use afdg_types::timeline::{CompletionEvent, Event, EventEnd, EventKind, Timeline};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The text of what a message waits for names this many events or promises.
 const NAMED_MAX: usize = 4;
@@ -78,7 +78,10 @@ pub(super) fn waits_for(newest_first: &[&Event]) -> Option<String> {
         (EventKind::Call, Some((callee, _))) => Some(format!("call {} of {callee}", event.name)),
         _ => None,
     });
-    Some(join(texts.collect(), " and ")).filter(|text| !text.is_empty())
+    // First, because they explain why the actions take so long.
+    let limits = newest_first.iter().filter(|event| event.kind == EventKind::Limit);
+    let limits: BTreeSet<_> = limits.map(|event| format!("limit {}", event.name)).collect();
+    Some(join(limits.into_iter().chain(texts).collect(), " and ")).filter(|text| !text.is_empty())
 }
 
 fn join(mut texts: Vec<String>, separator: &str) -> String {
@@ -157,6 +160,7 @@ fn encode(event: Event) -> TimelineEvent {
         EventKind::Wait => "wait",
         EventKind::Publish => "publish",
         EventKind::Retry => "retry",
+        EventKind::Limit => "limit",
     };
     let (agent, message_id) =
         caused.map(|(agent, id)| (agent.to_string(), id.to_string())).unwrap_or_default();

@@ -35,6 +35,9 @@ impl Owner {
         if lead.is_mine && self.term_led() == Some(lead.term) {
             return;
         }
+        if self.term_led().is_some() {
+            self.here.actions.outputs.forget(self.region);
+        }
         self.stop_leading("another node now leads the region");
         if lead.is_mine {
             self.begin(lead.term, Vec::new(), None);
@@ -44,7 +47,7 @@ impl Owner {
     /// Begins a leadership in `term`. `early` are messages that wait for it.
     pub(super) fn begin(&mut self, term: u64, early: Vec<Input<ReplyTo>>, first: Option<FirstOp>) {
         self.last_leadership += 1;
-        self.here.actions.reopen(self.region);
+        self.here.actions.running.reopen(self.region);
         let leadership = self.last_leadership;
         tracing::debug!(region = %self.region, term, leadership, "this node begins to lead");
         self.role = Role::Starting(Starting::new(term, leadership, early));

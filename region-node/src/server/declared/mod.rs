@@ -33,6 +33,7 @@ pub struct DeclaredType {
     pub topics: Vec<DeclaredTopic>,
     pub subscribers: Vec<Subscriber>,
     pub indexes: Vec<Index>,
+    pub expire_after_ms: Option<u64>,
 }
 
 /// The declarations of the newest version of each type, by its name.
@@ -53,14 +54,15 @@ enum Missing<'a> {
 impl DeclaredType {
     pub fn of(description: &TypeDescription) -> Result<Self, InvalidDeclaration> {
         let agent_type = description.name.as_str();
-        let Declarations { topics, indexes, subscribers } =
+        let Declarations { topics, indexes, subscribers, expire_after_ms } =
             Declarations::of(agent_type, &description.descriptors)?;
         let invalid = |error: GridError| InvalidDeclaration::Index {
             agent_type: agent_type.to_owned(),
             why: error.message,
         };
         let indexes = indexes.iter().map(|text| Path::parse(text).map(|path| path.into_index(agent_type)));
-        Ok(Self { topics, subscribers, indexes: indexes.collect::<Result<_, _>>().map_err(invalid)? })
+        let indexes = indexes.collect::<Result<_, _>>().map_err(invalid)?;
+        Ok(Self { topics, subscribers, indexes, expire_after_ms })
     }
 }
 
@@ -75,6 +77,11 @@ impl Declared {
 
     pub fn subscriber(&self, agent_type: &str, topic: &str) -> Option<&Subscriber> {
         self.0.get(agent_type)?.subscribers.iter().find(|subscriber| subscriber.topic() == topic)
+    }
+
+    /// Returns the types whose agents expire, each with its time in milliseconds.
+    pub fn expiring(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.0.iter().filter_map(|(name, declared)| Some((name.as_str(), declared.expire_after_ms?)))
     }
 
     fn is_empty(&self) -> bool {

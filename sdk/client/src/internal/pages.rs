@@ -128,6 +128,7 @@ listing!(admin::ListBlockedAgentsRequest => admin::ListBlockedAgentsResponse,
 listing!(admin::ListDeadLettersRequest => admin::ListDeadLettersResponse, letters: admin::DeadLetter);
 listing!(admin::ListFinishedMessagesRequest => admin::ListFinishedMessagesResponse,
     messages: admin::MessageSummary, silent_regions);
+listing!(admin::ListLimitsRequest => admin::ListLimitsResponse, limits: admin::NamedLimit);
 listing!(admin::ListGroupsRequest => admin::ListGroupsResponse, groups: admin::Group);
 listing!(admin::ListMessagesRequest => admin::ListMessagesResponse,
     messages: admin::MessageSummary, silent_regions);

@@ -2,6 +2,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import { checkOptions } from "../agent.js";
+import { type ActionOutput, keyOf } from "../declarations.js";
 import { CallError, Refused } from "../errors.js";
 import type { Action, ActionOptions } from "../operations.js";
 import { compile } from "../schema/compile.js";
@@ -14,7 +15,7 @@ import { readResult, writeResult } from "./results.js";
 import type { Run } from "./run.js";
 import { framesOf, reportOf, summaryOf } from "./trace.js";
 
-const OPTIONS = ["attempts", "backoffFirstMs", "backoffMaxMs", "timeoutMs", "record", "result"];
+const OPTIONS = ["attempts", "backoffFirstMs", "backoffMaxMs", "timeoutMs", "limit", "record", "result"];
 
 interface Added {
   name: string;
@@ -56,6 +57,7 @@ export class Actions {
         millisecondsOf("backoffMaxMs", backoffMaxMs),
         millisecondsOf("timeoutMs", timeoutMs),
         options.record !== false,
+        options.limit === undefined ? null : textOf("the name of a limit", options.limit),
       ],
       decode,
     );
@@ -69,11 +71,15 @@ export class Actions {
     const { host, number } = this.run;
     const controller = new AbortController();
     this.running.set(`${index}/${attempt}`, controller);
+    const emit = (output: ActionOutput, value: unknown): void => {
+      const payload = encodeChunk(output, value);
+      if (this.running.has(`${index}/${attempt}`)) host.send(["chunk", number, index, attempt, output.key, payload]);
+    };
     let outcome: unknown[];
     try {
       outcome = outcomeOfValue(
         type,
-        await action(idempotencyKey, { attempt, signal: controller.signal, traceparent }),
+        await action(idempotencyKey, { attempt, signal: controller.signal, traceparent, emit }),
       );
     } catch (thrown) {
       if (controller.signal.aborted) return;
@@ -105,6 +111,16 @@ export class Actions {
     this.running.clear();
     for (const controller of controllers)
       controller.abort(new DOMException("the turn has ended", "AbortError"));
+  }
+}
+
+function encodeChunk(output: ActionOutput, value: unknown): Uint8Array {
+  const name = keyOf(output, "output");
+  try {
+    return pack(write(output.type, value, "item"));
+  } catch (error) {
+    const text = `a chunk of '${name}' can't be encoded: ${problemOf(error)}`;
+    throw new Refused("CHUNK_INVALID", text, { code: "INTERNAL", final: true });
   }
 }
 

@@ -15,6 +15,7 @@ import { ANY, type Type } from "../schema/type.js";
 import { Hooks } from "./hooks.js";
 import type { Message } from "./link.js";
 import { Messages } from "./messages.js";
+import { millisecondsOf } from "./payloads.js";
 import { storedShapes } from "./stored.js";
 
 const PROTOCOL = 1;
@@ -101,6 +102,8 @@ export class Catalog {
         return { name, partitions, compact, retain };
       }),
       indexes: options.indexes ?? [],
+      expire_after_ms:
+        options.expireAfterMs === undefined ? null : millisecondsOf("expireAfterMs", options.expireAfterMs),
       publishes,
       events: events && {
         message: this.messages.addTitled(events.eventType, `the event of ${type.name}`),

@@ -155,6 +155,11 @@ export class TestGrid {
     await this.#session.command("set_seed", seed);
   }
 
+  /** Lets a named limit allow this many attempts at once. One that is not set allows any number. */
+  async setLimit(name: string, options: { atOnce: number }): Promise<void> {
+    await this.#session.command("set_limit", name, options.atOnce);
+  }
+
   /** Sets the client of later calls. */
   async setCaller(caller: string | undefined, metadata: Record<string, string> = {}): Promise<void> {
     await this.#session.command("set_caller", caller, metadata);

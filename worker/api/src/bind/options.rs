@@ -6,6 +6,7 @@ use crate::{
     hello::{MessageShape, MethodShape, SubscribeShape, TopicShape},
 };
 use afdg_agent_build::reading::{list, option, text};
+use afdg_types::{format_duration_ms, parse_duration_ms};
 use prost_reflect::{DynamicMessage, MethodDescriptor, ReflectMessage, Value};
 use std::fmt::Debug;
 
@@ -28,6 +29,10 @@ pub(super) fn of_service(pair: &Pair) -> Vec<String> {
         comparison.equal_if_set(name, code, file);
     }
     let agent = option(&service.options(), service.parent_pool(), "afdg.agent");
+    // Unlike an index, this must not be in the file alone. It would delete agents that the code expects to stay.
+    let expiry = agent.as_ref().map(|agent| text(agent, "expire_after")).filter(|text| !text.is_empty());
+    let expiry = expiry.map(|text| parse_duration_ms(&text).map_or(text, format_duration_ms));
+    comparison.equal_or_unset("expire_after", shape.expire_after_ms.map(format_duration_ms), expiry);
     let items = |name| agent.as_ref().map(|agent| list(agent, name)).unwrap_or_default();
     let (indexes, topics) = (items("indexes"), items("topics"));
     for index in &shape.indexes {

@@ -12,6 +12,7 @@ use crate::{
     hello::{JsonShape, MethodShape, SubscribeShape, TopicShape, TypeShape},
     text::{comment, quoted},
 };
+use afdg_types::format_duration_ms;
 use heck::ToUpperCamelCase;
 use std::collections::BTreeSet;
 
@@ -82,6 +83,8 @@ fn agent_options(shape: &TypeShape) -> Vec<String> {
     lines.extend(shape.releases.then(|| "release_while_waiting: true".to_owned()));
     lines.extend(shape.topics.iter().map(|topic| format!("topics: {}", topic_options(topic))));
     lines.extend(shape.indexes.iter().map(|index| format!("indexes: {}", quoted(index))));
+    lines
+        .extend(shape.expire_after_ms.map(|ms| format!("expire_after: {}", quoted(&format_duration_ms(ms)))));
     lines
 }
 

@@ -141,6 +141,7 @@ impl Region {
             }
             Op::FollowDefinitions(op) => format!("follow {}", op.revision),
             Op::Upkeep(_) => "upkeep".to_owned(),
+            Op::MarkIdle(_) => "mark idle".to_owned(),
             Op::SavePositions(_) => "positions".to_owned(),
             Op::ForgetIds(_) => "forget".to_owned(),
             Op::CollectGarbage(_) => "collect".to_owned(),

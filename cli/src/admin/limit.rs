@@ -1,0 +1,215 @@
+//! `afdg limit`: the named limits for which actions wait.
+
+use super::{activity::span, gaps::Gaps, listing::Listing};
+use crate::{
+    arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
+    client::{CallFailure, Client, response_of, response_of_read},
+    output::{Output, Table, grouped},
+};
+use afdg_proto::pb::admin::{
+    DeleteLimitRequest, DescribeLimitRequest, DescribeLimitResponse, LimitedAction, ListLimitsRequest,
+    NamedLimit, SetLimitRequest,
+};
+use afdg_runtime::process;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+#[derive(Args, Debug)]
+pub struct LimitArgs {
+    #[command(subcommand)]
+    command: LimitCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum LimitCommand {
+    /// List limits with the numbers of running and waiting actions
+    #[command(after_help = "Examples:
+  afdg limit list
+
+With -o json, prints one JSON object per line.")]
+    List {
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Show a limit, its running actions and the front of its queue
+    #[command(after_help = "Examples:
+  afdg limit describe openai/acme")]
+    Describe(Target),
+    /// Create a limit, or change it
+    #[command(after_help = "Examples:
+  afdg limit set openai/acme --at-once 5 --per-second 10 --reason 'plan B'
+  afdg limit set openai/acme --per-second 0 --reason 'no rate any more'
+
+The numbers apply to the whole cluster, and 0 allows any number. Settings that
+are not given stay as they are.")]
+    Set {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        settings: Settings,
+        #[command(flatten)]
+        change: ActorArgs,
+    },
+    /// Delete a limit, so that its actions fail with LIMIT_NOT_SET
+    #[command(after_help = "Examples:
+  afdg limit delete openai/acme --reason 'contract has ended'")]
+    Delete {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        change: ActorArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+struct Target {
+    /// Name of the limit, such as openai/acme
+    #[arg(value_name = "LIMIT")]
+    name: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = true)]
+struct Settings {
+    /// Attempts that may run at the same time
+    #[arg(long, value_name = "NUMBER")]
+    at_once: Option<u32>,
+    /// Attempts that may begin in a second
+    #[arg(long, value_name = "NUMBER")]
+    per_second: Option<u32>,
+    /// Attempts that may begin in a minute
+    #[arg(long, value_name = "NUMBER")]
+    per_minute: Option<u32>,
+}
+
+pub async fn run(args: LimitArgs, output: &mut Output) -> anyhow::Result<u8> {
+    match args.command {
+        LimitCommand::List { endpoint, output: OutputArgs { output: format } } => {
+            let (limits, gaps) = fetch(&Client::connect(&endpoint).await?).await?;
+            print_list(&limits, format, output)?;
+            return gaps.check();
+        }
+        LimitCommand::Describe(target) => describe(target, output).await?,
+        LimitCommand::Set { target, settings, change } => set(target, settings, change, output).await?,
+        LimitCommand::Delete { target, change } => delete(target, change, output).await?,
+    }
+    Ok(process::EXIT_OK)
+}
+
+/// Returns all limits by name, and the regions that did not respond.
+pub async fn fetch(client: &Client) -> anyhow::Result<(Vec<NamedLimit>, Gaps)> {
+    let mut listing = Listing::new(ListLimitsRequest::default());
+    let limits = listing.items(usize::MAX, async |request| client.limits().list_limits(request).await).await;
+    let mut limits = response_of_read(limits, client, "list limits")?;
+    limits.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok((limits, listing.gaps))
+}
+
+fn print_list(limits: &[NamedLimit], format: Format, output: &mut Output) -> std::io::Result<()> {
+    if format == Format::Json {
+        return limits.iter().try_for_each(|limit| output.json_line(&limit_json(limit)));
+    }
+    if limits.is_empty() {
+        return output.line("none found");
+    }
+    let mut table = Table::new(&["LIMIT", "#RUNNING", "#WAITING", "#LONGEST WAIT", "ALLOWS"]);
+    for limit in limits {
+        let waited = if limit.waiting > 0 { span(limit.longest_wait_ms) } else { "-".to_owned() };
+        let [running, waiting] = [limit.running, limit.waiting].map(|count| grouped(count.into()));
+        table.row([limit.name.clone(), running, waiting, waited, allowance(limit)]);
+    }
+    output.table(&table)
+}
+
+async fn describe(target: Target, output: &mut Output) -> anyhow::Result<()> {
+    let client = Client::connect(&target.endpoint).await?;
+    let found = client.limits().describe_limit(DescribeLimitRequest { name: target.name }).await;
+    let DescribeLimitResponse { limit, running, waiting } =
+        response_of_read(found, &client, "describe the limit")?;
+    let limit = limit.unwrap_or_default();
+    if target.output.output == Format::Json {
+        let mut value = limit_json(&limit);
+        value["first_running"] = running.iter().map(action_json).collect();
+        value["first_waiting"] = waiting.iter().map(action_json).collect();
+        return Ok(output.json(&value)?);
+    }
+    let mut fields = Table::fields();
+    fields.field("limit", &limit.name).field("allows", allowance(&limit));
+    fields.field("running", grouped(limit.running.into())).field("waiting", grouped(limit.waiting.into()));
+    output.table(&fields)?;
+    if running.is_empty() && waiting.is_empty() {
+        return Ok(());
+    }
+    let mut table = Table::new(&["STATE", "#FOR", "AGENT", "ACTION", "MESSAGE?"]);
+    for (state, actions) in [("running", &running), ("waiting", &waiting)] {
+        for action in actions {
+            table.row([state, &span(action.elapsed_ms), &action.agent, &action.name, &action.message_id]);
+        }
+    }
+    output.line("")?;
+    output.table(&table)?;
+    if limit.running as usize > running.len() || limit.waiting as usize > waiting.len() {
+        output.prose("only the oldest are shown; 'afdg message list --state running' has all")?;
+    }
+    Ok(())
+}
+
+async fn set(
+    target: Target,
+    settings: Settings,
+    change: ActorArgs,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let (Settings { at_once, per_second, per_minute }, (actor, reason)) = (settings, change.checked()?);
+    let client = Client::connect(&target.endpoint).await?;
+    let request = SetLimitRequest { name: target.name, at_once, per_second, per_minute, actor, reason };
+    let result = client.limits().set_limit(request).await.map_err(|status| CallFailure::of_change(&status));
+    let limit = response_of(result, &client, "set the limit")?.limit.unwrap_or_default();
+    Ok(match target.output.output {
+        Format::Json => output.json(&settings_json(&limit)),
+        Format::Table => output.prose(format_args!("{} allows {}", limit.name, allowance(&limit))),
+    }?)
+}
+
+async fn delete(target: Target, change: ActorArgs, output: &mut Output) -> anyhow::Result<()> {
+    let (name, (actor, reason)) = (target.name, change.checked()?);
+    let client = Client::connect(&target.endpoint).await?;
+    let request = DeleteLimitRequest { name: name.clone(), actor, reason };
+    let result =
+        client.limits().delete_limit(request).await.map_err(|status| CallFailure::of_change(&status));
+    response_of(result, &client, "delete the limit")?;
+    Ok(match target.output.output {
+        Format::Json => output.json(&json!({"name": name, "deleted": true})),
+        Format::Table => output.prose(format_args!("deleted the limit {name}")),
+    }?)
+}
+
+/// Returns the settings in words, such as `5 at once, 10 per second`.
+fn allowance(limit: &NamedLimit) -> String {
+    let settings =
+        [(limit.at_once, "at once"), (limit.per_second, "per second"), (limit.per_minute, "per minute")];
+    let bounded = settings.into_iter().filter(|(count, _)| *count > 0);
+    let words: Vec<_> = bounded.map(|(count, unit)| format!("{} {unit}", grouped(count.into()))).collect();
+    if words.is_empty() { "any number".to_owned() } else { words.join(", ") }
+}
+
+fn settings_json(NamedLimit { name, at_once, per_second, per_minute, .. }: &NamedLimit) -> Value {
+    json!({"name": name, "at_once": at_once, "per_second": per_second, "per_minute": per_minute})
+}
+
+fn limit_json(limit: &NamedLimit) -> Value {
+    let mut value = settings_json(limit);
+    (value["running"], value["waiting"]) = (limit.running.into(), limit.waiting.into());
+    value["longest_wait_ms"] = limit.longest_wait_ms.into();
+    value
+}
+
+fn action_json(LimitedAction { agent, message_id, name, elapsed_ms }: &LimitedAction) -> Value {
+    json!({"agent": agent, "message_id": message_id, "action": name, "elapsed_ms": elapsed_ms})
+}
