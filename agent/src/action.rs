@@ -4,7 +4,7 @@ use crate::{
     Context,
     error::truncated,
     host::{Permit, TimedAction, TurnFailure, TurnView, WantedPermit},
-    output::{Emitter, Output},
+    output::{CHUNK_INVALID, Emitter, Output},
 };
 use afdg_types::{
     AgentError, Backoff, Code,
@@ -196,6 +196,11 @@ pub trait ActionCode: Send {
     fn lost(&self) -> BoxFuture<'static, TurnFailure> {
         Box::pin(std::future::pending())
     }
+
+    /// If the code's process does not respond, returns a future that waits until it does, or has ended.
+    fn blocked(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
 }
 
 struct Closure<R, F, T>(R, PhantomData<fn() -> (F, T)>);
@@ -298,11 +303,17 @@ impl EncodedAction<'_> {
         if let Err(error) = named_limits::check_name(limit) {
             return Ok(Err(AgentError::invalid("LIMIT_INVALID", error.message).into_final()));
         }
-        let lost = self.code.lost();
-        tokio::select! {
-            biased;
-            failure = lost => Err(failure),
-            permit = view.acquire_permit(WantedPermit { limit, action: &self.name, attempt }) => permit,
+        let mut lost = self.code.lost();
+        loop {
+            let permit = tokio::select! {
+                biased;
+                failure = &mut lost => return Err(failure),
+                permit = view.acquire_permit(WantedPermit { limit, action: &self.name, attempt }) => permit?,
+            };
+            // Attempts that pile up in a blocked process would all begin at once.
+            let Some(unblocked) = self.code.blocked() else { return Ok(permit) };
+            permit.into_iter().flatten().for_each(Permit::release);
+            unblocked.await;
         }
     }
 
@@ -317,8 +328,12 @@ impl EncodedAction<'_> {
             (attempt.number, Emitting(Arc::new(Emitter::new(view.outputs(), &self.name))));
         let attempt = Attempt { emitter: Some(Arc::clone(&emitting.0)), ..attempt };
         let attempted = within(time_max, self.code.begin(&self.name, attempt)).await;
-        // The request of an attempt that has timed out or has lost its worker may still be in progress.
-        let has_returned = !matches!(attempted, None | Some(Ok(Err(TurnFailure::Abandoned))));
+        // The request of an attempt that has timed out, has lost its worker or was cancelled there may still be in progress.
+        let has_returned = match &attempted {
+            None | Some(Ok(Err(TurnFailure::Abandoned))) => false,
+            Some(Err(error)) => error.reason != CHUNK_INVALID,
+            Some(Ok(_)) => true,
+        };
         if let Some(permit) = permit.filter(|_| has_returned) {
             permit.release();
         }

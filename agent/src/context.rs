@@ -92,6 +92,8 @@ pub struct Context {
     /// [`TURN_CALLS_MAX`] are kept, which is enough for those of all calls.
     recoverable: VecDeque<(AgentError, TurnFailure)>,
     steps: steps::Steps,
+    /// The outputs that the handler has read, each with the cursor at its end.
+    followed: Vec<(String, Option<crate::Cursor>)>,
     pub(crate) store: Store,
     pub(crate) declared: Declared,
     pub(crate) labels: Labels,
@@ -119,6 +121,7 @@ impl Context {
             failure: None,
             recoverable: VecDeque::new(),
             steps: steps::Steps::default(),
+            followed: Vec::new(),
             store: Store::new(view, turn.bounds),
             declared: Declared::default(),
             labels: Labels::default(),

@@ -92,6 +92,7 @@ pub enum ItemCheck {
 
 /// Runs a turn of [`DELETE_METHOD`](afdg_types::DELETE_METHOD).
 pub async fn delete_agent(turn: Turn, view: Arc<dyn TurnView>) -> Result<TurnOutput, TurnFailure> {
+    view.outputs().iter().for_each(AgentOutputs::clear);
     let mut context = Context::new(&turn, view);
     let deleted = context.delete_self().await;
     context.finish(deleted.map(|()| Bytes::new()))

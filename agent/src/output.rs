@@ -5,7 +5,7 @@
 mod emitter;
 mod store;
 
-pub(crate) use emitter::Emitter;
+pub(crate) use emitter::{CHUNK_INVALID, Emitter};
 pub(crate) use store::Page;
 #[doc(hidden)] // For region nodes.
 pub use store::{AgentOutputs, Outputs};

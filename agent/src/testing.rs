@@ -212,7 +212,9 @@ impl TestGrid {
     /// Sets the time of later turns, in milliseconds since the Unix epoch. Delivers nothing, as during an outage: due
     /// times of schedules count as [missed](crate::Missed).
     pub fn set_now_ms(&self, now_ms: u64) {
-        self.state().now_ms = now_ms;
+        let mut state = self.state();
+        state.now_ms = now_ms;
+        state.expire();
     }
 
     /// Sets the seed for the random numbers of later turns.

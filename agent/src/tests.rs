@@ -6,10 +6,13 @@ mod calls;
 mod declarations;
 mod entities;
 mod events;
+mod expiry;
 mod host;
 mod limits;
 mod listing;
 mod long;
+mod named_limits;
+mod outputs;
 mod outside;
 mod publish;
 mod reports;
@@ -76,11 +79,11 @@ fn turn(method: &str, read_only: bool) -> Turn {
     }
 }
 
-/// Returns a type with writing methods of these names.
+/// Returns a type with methods of these names. Only those that begin with `Follow` are read-only.
 fn agent_type(name: &str, descriptors: Bytes, methods: &[&str], handlers: impl Handlers) -> AgentType {
     let method = |name: &&str| MethodDescription {
         name: (*name).to_owned(),
-        read_only: false,
+        read_only: name.starts_with("Follow"),
         key_field: None,
         request: String::new(),
         response: String::new(),

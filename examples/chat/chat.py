@@ -6,8 +6,8 @@ import os
 import secrets
 import urllib.error
 import urllib.request
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, Literal
 from zoneinfo import ZoneInfo
@@ -38,15 +38,26 @@ class Message:
     tool_call_id: str = ""
 
 
+@dataclass
+class Token:
+    """A piece of the message with this index, while the model writes it."""
+
+    index: int
+    text: str
+    #: The model begins this message, perhaps for the second time. Discard its earlier pieces.
+    is_first: bool = False
+
+
 @afdg.agent("chat.v1.Chat")
 class Chat(afdg.Agent):
     """One conversation."""
 
     messages = afdg.List(Message)
+    tokens = afdg.Output(Token)
 
     @afdg.method
     async def say(self, text: str) -> None:
-        """Adds the user's message. The answer appears in `Watch`."""
+        """Adds the user's message. The answer appears in `Drafts`, and then in `Watch`."""
         if not text.strip():
             raise afdg.Refused("TEXT_EMPTY", "say something", code=afdg.Code.INVALID_ARGUMENT)
         self.messages.push(Message("user", text))
@@ -62,13 +73,15 @@ class Chat(afdg.Agent):
         if number > STEPS_MAX:
             self.messages.push(Message("error", f"the model has not answered within {STEPS_MAX} steps"))
             return
+        index = await self.messages.len()
         try:
             reply = await self.ctx.run(
                 "model",
-                lambda key: ask_model(history, key),
+                lambda key: ask_model(history, key, lambda text: self.tokens.emit(Token(index, text))),
                 returns=Message,
                 attempts=3,
                 timeout=MODEL_SECONDS_MAX,
+                limit=os.environ.get("CHAT_MODEL_LIMIT") or None,
             )
         except afdg.Refused as error:
             self.messages.push(Message("error", error.message))
@@ -83,6 +96,11 @@ class Chat(afdg.Agent):
     async def watch(self) -> afdg.Updates[Message]:
         """Streams the conversation from its beginning, or after the client's cursor."""
         return await afdg.Updates.follow(self.messages)
+
+    @afdg.method
+    async def drafts(self) -> afdg.Updates[Token]:
+        """Streams the model's tokens as it writes them. The message in `Watch` then replaces them."""
+        return await afdg.Updates.follow(self.tokens, lambda chunk: replace(chunk.value, is_first=chunk.is_first))
 
     async def use_tool(self, index: int, call: ToolCall) -> Message:
         try:
@@ -116,8 +134,8 @@ def run_tool(call: ToolCall) -> str:
     return TOOLS[call.name][0](**json.loads(call.arguments))
 
 
-def ask_model(history: list[Message], idempotency_key: str) -> Message:
-    """Requests a chat completion in OpenAI's format."""
+def ask_model(history: list[Message], idempotency_key: str, on_text: Callable[[str], None]) -> Message:
+    """Requests a chat completion in OpenAI's format, and passes each piece of its text to `on_text`."""
     url = os.environ.get("CHAT_MODEL_URL", "http://127.0.0.1:8080/v1").rstrip("/")
     headers = {"Content-Type": "application/json", "Idempotency-Key": idempotency_key}
     if token := os.environ.get("CHAT_MODEL_TOKEN"):
@@ -126,21 +144,35 @@ def ask_model(history: list[Message], idempotency_key: str) -> Message:
         "model": os.environ.get("CHAT_MODEL", "default"),
         "messages": to_openai(history),
         "tools": [describe_tool(name) for name in TOOLS],
+        "stream": True,
     }
     request = urllib.request.Request(f"{url}/chat/completions", json.dumps(body).encode(), headers)
     try:
         with urllib.request.urlopen(request, timeout=MODEL_SECONDS_MAX) as response:
-            message = json.load(response)["choices"][0]["message"]
+            return read_answer(response, on_text)
     except urllib.error.HTTPError as error:
         error.close()
         is_final = error.code < 500 and error.code not in (408, 429)
         text = f"the model has answered with the status {error.code}"
         raise afdg.Refused("MODEL_FAILED", text, final=is_final) from None
-    calls = [
-        ToolCall(call["id"], call["function"]["name"], call["function"]["arguments"])
-        for call in message.get("tool_calls") or []
-    ]
-    return Message("assistant", message.get("content") or "", calls)
+
+
+def read_answer(lines: Iterable[bytes], on_text: Callable[[str], None]) -> Message:
+    """Joins the server-sent events of a completion. Each has a piece of the text, or pieces of tool calls."""
+    text, calls = "", dict[int, ToolCall]()
+    for data in (line.removeprefix(b"data:").strip() for line in lines if line.startswith(b"data:")):
+        if data == b"[DONE]":
+            return Message("assistant", text, list(calls.values()))
+        for choice in json.loads(data).get("choices", []):
+            if piece := choice["delta"].get("content"):
+                on_text(piece)
+                text += piece
+            for part in choice["delta"].get("tool_calls") or []:
+                call = calls.setdefault(part["index"], ToolCall("", "", ""))
+                call.id = part.get("id") or call.id
+                call.name = part["function"].get("name") or call.name
+                call.arguments += part["function"].get("arguments") or ""
+    raise afdg.Refused("MODEL_FAILED", "the model's answer has broken off")
 
 
 def to_openai(history: list[Message]) -> list[dict[str, Any]]:

@@ -10,13 +10,14 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import chat
 import pytest
 from afdg import TestGrid
-from chat import Chat, Message
+from chat import Chat, Message, Token
 
 ANN = Chat.at("ann")
+DONE = "[DONE]"
 
 
 class Model(BaseHTTPRequestHandler):
-    """Answers with the next of the server's `replies`: a message, or an HTTP status."""
+    """Answers with the next of the server's `replies`: a list of events, or an HTTP status."""
 
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
@@ -24,8 +25,9 @@ class Model(BaseHTTPRequestHandler):
         reply = self.server.replies.pop(0)
         self.send_response(reply if isinstance(reply, int) else 200)
         self.end_headers()
-        if not isinstance(reply, int):
-            self.wfile.write(json.dumps({"choices": [{"message": reply}]}).encode())
+        for event in [] if isinstance(reply, int) else reply:
+            data = event if event == DONE else json.dumps({"choices": [{"delta": event}]})
+            self.wfile.write(f": keep-alive\r\n\r\ndata: {data}\r\n\r\n".encode())
 
 
 @pytest.fixture
@@ -46,13 +48,28 @@ def grid():
         yield grid
 
 
+def says(*pieces):
+    return [{"role": "assistant", "content": ""}, *({"content": piece} for piece in pieces), DONE]
+
+
 def asks_for(*calls):
-    functions = [{"name": name, "arguments": json.dumps(arguments)} for name, arguments in calls]
-    return {"content": None, "tool_calls": [{"id": f"c{i}", "function": f} for i, f in enumerate(functions)]}
+    parts = []
+    for index, (name, arguments) in enumerate(calls):
+        parts.append({"index": index, "id": f"c{index}", "function": {"name": name}})
+        parts += [{"index": index, "function": {"arguments": letter}} for letter in json.dumps(arguments)]
+    return [*({"content": None, "tool_calls": [part]} for part in parts), DONE]
+
+
+def test_watchers_get_the_tokens_and_learn_of_a_new_attempt(model, grid):
+    model.replies = [says("Good", "bye")[:-1], says("Hel", "lo")]
+    drafts = grid.follow(ANN.drafts())
+    grid.call(ANN.say("Hello?"))
+    assert drafts.fetch() == [Token(1, "Good", True), Token(1, "bye"), Token(1, "Hel", True), Token(1, "lo")]
+    assert grid.items(ANN.messages)[1] == Message("assistant", "Hello")
 
 
 def test_the_model_gets_the_conversation_and_watchers_get_each_message_once(model, grid):
-    model.replies = [{"content": "Hello, Ann."}, {"content": "Ann."}]
+    model.replies = [says("Hello, Ann."), says("Ann.")]
     watcher = grid.follow(ANN.watch())
     grid.call(ANN.say("I am Ann."))
     assert watcher.fetch() == [Message("user", "I am Ann."), Message("assistant", "Hello, Ann.")]
@@ -63,7 +80,7 @@ def test_the_model_gets_the_conversation_and_watchers_get_each_message_once(mode
 
 
 def test_the_model_gets_the_results_and_the_errors_of_its_tools(model, grid):
-    model.replies = [asks_for(("roll_die", {"sides": 1}), ("fly", {})), {"content": "You rolled 1."}]
+    model.replies = [asks_for(("roll_die", {"sides": 1}), ("fly", {})), says("You rolled 1.")]
     grid.call(ANN.say("Roll a die."))
     assert model.requests[1]["messages"][2:] == [
         {"role": "tool", "content": "1", "tool_call_id": "c0"},
@@ -73,7 +90,7 @@ def test_the_model_gets_the_results_and_the_errors_of_its_tools(model, grid):
 
 
 def test_an_overloaded_model_is_asked_again_with_the_same_key(model, grid):
-    model.replies = [503, {"content": "Hello."}]
+    model.replies = [503, says("Hello.")]
     grid.call(ANN.say("Hello?"))
     assert grid.items(ANN.messages)[-1].text == "Hello."
     assert model.requests[0]["key"] == model.requests[1]["key"]

@@ -1,10 +1,6 @@
 //! The workflows of `tests/e2e/workers/programs/flows.py`, in Rust.
 
-#[allow(dead_code)]
-mod v1 {
-    afdg_agent::include_agent!("rust.v1");
-}
-
+use crate::rust_v1::*;
 use afdg_agent::{
     Action, AgentError, AgentType, Call, Context, NamedPromise, RetryPolicy, Signal, Tasks, async_trait,
 };
@@ -13,7 +9,6 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
 };
-use v1::*;
 
 const LONG: Duration = Duration::from_secs(600);
 const READY: NamedPromise<i64> = NamedPromise::new("ready");

@@ -7,6 +7,13 @@ mod agents;
 mod flows;
 mod interpreter;
 mod promises;
+mod writers;
+
+/// The package of the agents that the end-to-end tests also have in Python and TypeScript.
+#[allow(dead_code)]
+mod rust_v1 {
+    afdg_agent::include_agent!("rust.v1");
+}
 
 /// The package `conformance.v1`. Scripts name their receivers as texts, so the generated callers are not used.
 #[allow(dead_code)]
@@ -19,6 +26,6 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let letter = std::env::var("CONFORMANCE_RUST").unwrap_or_default();
-    let types = agents::types(&letter).into_iter().chain(flows::types());
+    let types = agents::types(&letter).into_iter().chain(flows::types()).chain(writers::types());
     afdg_program::run(types.fold(NativeHost::new(), NativeHost::with))
 }

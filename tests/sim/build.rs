@@ -7,7 +7,7 @@ const MARKED: [&str; 6] =
     ["src", "../../catalog", "../../crates", "../../extension", "../../region-node", "../../agent"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    afdg_agent_build::compile(&["proto/travel/v1/travel.proto"], &["proto"])?;
+    afdg_agent_build::compile(&["proto/travel/v1/travel.proto", "proto/drafts/v1/drafts.proto"], &["proto"])?;
     let mut marks = BTreeSet::new();
     for folder in MARKED {
         println!("cargo::rerun-if-changed={folder}");

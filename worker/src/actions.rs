@@ -25,6 +25,8 @@ use std::{
     time::Duration,
 };
 
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The operation `run`.
 pub(crate) struct Wanted {
     /// The position among the run's actions.
@@ -126,6 +128,17 @@ impl ActionCode for Remote {
             link.ended().await;
             loss.while_queued.store(true, Ordering::Relaxed);
             TurnFailure::Abandoned
+        })
+    }
+
+    fn blocked(&self) -> Option<BoxFuture<'static, ()>> {
+        let link = Arc::clone(&self.link);
+        link.is_stalled().then(|| -> BoxFuture<'static, ()> {
+            Box::pin(async move {
+                while link.is_stalled() && link.cause().is_none() {
+                    tokio::time::sleep(STALL_POLL_INTERVAL).await;
+                }
+            })
         })
     }
 }

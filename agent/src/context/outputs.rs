@@ -27,6 +27,16 @@ impl Context {
         let outputs = self.store.view().outputs();
         let Page { chunks, has_more } =
             outputs.map(|outputs| outputs.page(output, cursor)).transpose()?.unwrap_or_default();
+        let end = chunks.last().map(|(last, _)| last.clone().into()).or_else(|| cursor.cloned());
+        self.followed.extend((!has_more).then(|| (output.to_owned(), end)));
         Ok((chunks, has_more))
+    }
+
+    /// Returns `true` if an output has grown since the handler has read it to its end.
+    pub(crate) fn has_missed_chunks(&self) -> bool {
+        self.followed.iter().any(|(name, end)| {
+            let page = self.store.view().outputs().map(|outputs| outputs.page(name, end.as_ref()));
+            page.is_some_and(|page| !page.is_ok_and(|page| page.chunks.is_empty()))
+        })
     }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+pub(crate) const CHUNK_INVALID: &str = "CHUNK_INVALID";
 /// Maximum number of outputs to which one attempt emits.
 const OUTPUTS_MAX: usize = 256;
 
@@ -29,7 +30,7 @@ impl Emitter {
     pub fn emit(&self, name: &str, encoded: Result<Bytes, String>) -> Result<(), AgentError> {
         let refuse = |why: String| {
             let text = format!("the action '{}' can't emit a chunk: {why}", self.source.action());
-            AgentError::new(Code::Internal, "CHUNK_INVALID", text).into_final()
+            AgentError::new(Code::Internal, CHUNK_INVALID, text).into_final()
         };
         if !(1..=ACTION_RESOURCE_NAME_BYTES_MAX).contains(&name.len()) || name.chars().any(char::is_control) {
             return Err(refuse(format!(

@@ -6,7 +6,7 @@
 use super::Chunk;
 use crate::stream::Cursor;
 use afdg_types::{
-    AgentError, AgentRef, Code, RegionId,
+    AgentError, AgentRef, Code, RegionId, Slot, SlotSet,
     limits::{NODE_OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX, OUTPUT_KEPT_MS},
 };
 use bytes::Bytes;
@@ -25,7 +25,8 @@ const PAGE_BYTES_TARGET: usize = 256 * 1024;
 const CHUNK_OVERHEAD_BYTES: usize = 128;
 /// Memory of an output besides its chunks, with the longest names.
 const OUTPUT_OVERHEAD_BYTES: usize = 1_024;
-/// Replaces [`OUTPUT_KEPT_MS`] while the store is full.
+const KEPT: Duration = Duration::from_millis(OUTPUT_KEPT_MS);
+/// Replaces [`KEPT`] while the store is full.
 const KEPT_WHEN_FULL: Duration = Duration::from_secs(1);
 
 type OnChunk = Box<dyn Fn(RegionId, &AgentRef) + Send + Sync>;
@@ -72,6 +73,7 @@ struct Queue {
     bytes: usize,
     /// The position of the last chunk that was dropped for lack of room, or 0.
     lost_until: u64,
+    lost_at: Option<Instant>,
 }
 
 struct Kept {
@@ -98,12 +100,14 @@ impl Outputs {
 
     /// Drops the chunks of attempts that have ended long enough ago. To be called every few seconds.
     pub fn expire(&self) {
-        self.state.lock().expire(Duration::from_millis(OUTPUT_KEPT_MS));
+        self.state.lock().expire();
     }
 
-    /// Drops the outputs of a region, because another leader may run newer attempts.
-    pub fn forget(&self, region: RegionId) {
-        self.state.lock().retain(|of, _| of != region);
+    /// Drops the outputs of a region's agents outside these slots, because another leader may run newer attempts.
+    pub fn keep_only(&self, region: RegionId, slots: &SlotSet) {
+        let state = &mut *self.state.lock();
+        state.queues.retain(|(of, agent, _), _| *of != region || slots.contains(Slot::of(agent)));
+        state.retain(|_| true);
     }
 
     /// Returns the memory of all chunks.
@@ -135,7 +139,7 @@ impl AgentOutputs {
             let position = state.last_position;
             let queue = state.queues.entry(self.key(name)).or_insert_with(|| {
                 state.bytes += OUTPUT_OVERHEAD_BYTES;
-                Queue { chunks: VecDeque::new(), bytes: OUTPUT_OVERHEAD_BYTES, lost_until: 0 }
+                Queue { chunks: VecDeque::new(), bytes: OUTPUT_OVERHEAD_BYTES, lost_until: 0, lost_at: None }
             });
             state.bytes -= queue.bytes;
             // The whole queue may have been dropped since the attempt's last chunk.
@@ -176,6 +180,16 @@ impl AgentOutputs {
         Ok(page)
     }
 
+    /// Drops all chunks of the agent.
+    pub fn clear(&self) {
+        let (state, first) = (&mut *self.all.state.lock(), self.key(""));
+        let own = state.queues.range(&first..).map(|(key, _)| key);
+        let own: Vec<_> = own.take_while(|key| (key.0, &key.1) == (first.0, &first.1)).cloned().collect();
+        for key in own {
+            state.bytes -= state.queues.remove(&key).map_or(0, |queue| queue.bytes);
+        }
+    }
+
     fn key(&self, name: &str) -> (RegionId, AgentRef, String) {
         (self.region, self.agent.clone(), name.to_owned())
     }
@@ -194,42 +208,56 @@ impl Source {
         self.ended.get().is_some()
     }
 
+    fn has_ended_for(&self, time: Duration) -> bool {
+        self.ended.get().is_some_and(|ended| ended.elapsed() >= time)
+    }
+
     pub fn end(&self) {
         self.ended.get_or_init(Instant::now);
     }
 }
 
 impl State {
-    /// Frees a quarter of the store if it is full: first ended attempts, and then the older half of each output.
+    /// Frees a quarter of the store if it is full: first ended attempts, and then the older half of the larger outputs.
     fn make_room(&mut self, bytes_max: usize) {
         if self.bytes <= bytes_max {
             return;
         }
-        self.expire(KEPT_WHEN_FULL);
+        self.retain(|queue| {
+            while queue.chunks.front().is_some_and(|kept| kept.source.has_ended_for(KEPT_WHEN_FULL)) {
+                queue.shrink_to(queue.bytes - 1);
+            }
+            queue.chunks.shrink_to_fit();
+            true
+        });
         while self.bytes > bytes_max / 4 * 3 {
-            self.retain(|_, queue| {
-                queue.shrink_to(queue.bytes / 2);
-                queue.chunks.shrink_to_fit();
-                !queue.chunks.is_empty()
+            let mean = self.bytes / self.queues.len();
+            // Empty queues only tell of their loss, and are dropped once they are a large part of the store.
+            let keeps_empty = mean > 2 * OUTPUT_OVERHEAD_BYTES;
+            self.retain(|queue| {
+                if queue.bytes >= mean {
+                    queue.shrink_to(queue.bytes / 2);
+                    queue.chunks.shrink_to_fit();
+                }
+                keeps_empty || !queue.chunks.is_empty()
             });
         }
     }
 
-    fn expire(&mut self, kept_for: Duration) {
-        let now = Instant::now();
-        let is_over = |kept: &Kept| kept.source.ended.get().is_some_and(|ended| *ended + kept_for <= now);
-        self.retain(|_, queue| {
+    fn expire(&mut self) {
+        let is_over = |kept: &Kept| kept.source.has_ended_for(KEPT);
+        self.retain(|queue| {
             if queue.chunks.front().is_some_and(is_over) {
                 queue.chunks.retain(|kept| !is_over(kept));
                 queue.chunks.shrink_to_fit();
                 queue.bytes = OUTPUT_OVERHEAD_BYTES + queue.chunks.iter().map(Kept::bytes).sum::<usize>();
             }
-            !queue.chunks.is_empty()
+            !queue.chunks.is_empty() || queue.lost_at.is_some_and(|at| at.elapsed() < KEPT)
         });
     }
 
-    fn retain(&mut self, mut keep: impl FnMut(RegionId, &mut Queue) -> bool) {
-        self.queues.retain(|(region, ..), queue| keep(*region, queue));
+    fn retain(&mut self, mut keep: impl FnMut(&mut Queue) -> bool) {
+        self.queues.retain(|_, queue| keep(queue));
         self.bytes = self.queues.values().map(|queue| queue.bytes).sum();
     }
 }
@@ -251,6 +279,7 @@ impl Queue {
         {
             self.bytes -= oldest.bytes();
             self.lost_until = self.lost_until.max(oldest.position);
+            self.lost_at = Some(Instant::now());
         }
     }
 }

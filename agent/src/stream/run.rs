@@ -47,6 +47,9 @@ impl<'a> StreamRun<'a> {
         result: Result<Updates<M>, AgentError>,
     ) -> Result<Reply, TurnFailure> {
         let is_personal = context.is_personal();
+        // The handler may have seen an action's result, but not its last chunks. These have caused another run.
+        let is_early = |updates: &Updates<M>| updates.is_end() && context.has_missed_chunks();
+        let result = result.map(|updates| if is_early(&updates) { Updates::new() } else { updates });
         let page = result.map(|updates| StreamPage {
             is_end: updates.is_end(),
             messages: updates.messages,

@@ -55,10 +55,7 @@ impl State {
 
 impl<'a> Unfinished<'a> {
     pub fn new(grid: &'a TestGrid, agent: &AgentRef) -> Self {
-        let mut state = grid.state();
-        // The time may have passed since the last delivery.
-        state.expire();
-        *state.expiry.unfinished.entry(agent.clone()).or_default() += 1;
+        *grid.state().expiry.unfinished.entry(agent.clone()).or_default() += 1;
         Self(grid, agent.clone())
     }
 }

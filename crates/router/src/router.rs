@@ -17,6 +17,7 @@ use afdg_types::{
     AgentRef, CallError, GridError, MessageId, NodeId, Purpose, Reason, RegionId, RequestDigest, Slot,
     is_built_in,
     limits::{MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
+    named_limits::LIMIT_TYPE,
     topics::{check_format_version, is_system_type},
 };
 use bytes::Bytes;
@@ -101,7 +102,9 @@ impl Router {
             // The receiver remembers the call until then, so repeating it has no second effect.
             let repeats_end = || Instant::now() + Duration::from_millis(self.routes().settings.repeats_ms());
             let deadline = message.deadline.unwrap_or_else(repeats_end);
-            let _admitted = inner.admit(&message, deadline).await?;
+            // Calls that wait for a named limit can fill the router, and only the messages to that limit let them go on.
+            let is_counted = message.agent.agent_type() != LIMIT_TYPE;
+            let _admitted = if is_counted { Some(inner.admit(&message, deadline).await?) } else { None };
             let until = if message.deadline.is_some() { deadline.min(ready_wait_end()) } else { deadline };
             let table = inner.table_with_type(message.agent.agent_type(), until).await?;
             let info = table.routes.types.get(message.agent.agent_type());

@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn keys_and_messages_never_change() {
-        assert_eq!(agent_of("openai/acme").unwrap().as_str(), "afdg.internal.v1.Limit/{0}openai/acme");
+        assert_eq!(agent_of("openai/acme").unwrap().as_str(), "afdg.internal.v1.Limit/{25}openai/acme");
         let action = LimitedAction {
             arrival: Arrival { at_ms: 3, number: 4 },
             agent: "t.T/a".parse().unwrap(),
@@ -164,7 +164,10 @@ mod tests {
             encode(&Some(Granted { permits: 2, due_in_ms: Some(8) })),
         ];
         let hex = encoded.map(|bytes| format!("{:x}", bytes.unwrap())).join(" ");
-        assert_eq!(hex, "FROZEN");
+        assert_eq!(
+            hex,
+            "01000105000100 0101 0102070200000901030405742e542f610000000000007000800000000000000003706179 010007 0101 0101020108"
+        );
     }
 
     #[test]

@@ -31,6 +31,12 @@ impl RegionPrograms {
         self.0.values().zip(self.0.values().skip(1)).all(|(one, next)| one == next)
     }
 
+    /// Returns `true` if all hosts of the type have the same newest version of it.
+    pub fn agree_on(&self, agent_type: &str) -> bool {
+        let newest = self.0.values().filter_map(|program| program.get(agent_type)?.numbers.last());
+        newest.collect::<BTreeSet<_>>().len() <= 1
+    }
+
     /// Returns the version of each type that should handle new messages.
     pub fn current(&self) -> BTreeMap<String, u32> {
         let names: BTreeSet<&String> = self.0.values().flat_map(|program| program.keys()).collect();
@@ -85,6 +91,8 @@ mod tests {
         assert_eq!(current([&[1, 2], &[1, 2], &[1, 3]]), 1);
         assert_eq!(current([&[], &[], &[2]]), 2);
         assert_eq!(current([&[1], &[1], &[9]]), 9);
+        assert!(region([&[2], &[1, 2], &[]]).agree_on("t"));
+        assert!(!region([&[1], &[1, 2], &[1, 2]]).agree_on("t"));
     }
 
     #[test]

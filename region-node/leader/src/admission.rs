@@ -50,6 +50,7 @@ use afdg_types::{
     AgentRef, ClusterSettings, Feature, GridError, MessageId, MessageIdKind, MessageKind, NodeId, Reason,
     RegionId, Slot,
     limits::{self, LimitScale},
+    named_limits::LIMIT_TYPE,
     planted::{Bug, planted},
 };
 use std::sync::Arc;
@@ -193,6 +194,11 @@ impl Admission {
         self.disk_full().cloned().map_or(Ok(()), Err)
     }
 
+    /// Returns the time, but none before one that the region has seen. A clock may be far behind.
+    pub fn latest_ms(&self, now: Now) -> u64 {
+        now.wall_ms().max(self.forgotten_until_ms)
+    }
+
     /// Checks a message that has arrived.
     pub fn check_arrival<R>(
         &self,
@@ -212,6 +218,10 @@ impl Admission {
         let (is_nested, send) = (waiting > 0, arrival.send.as_ref());
         if !is_nested && self.condition.is_handing_over && !self.is_read(arrival) {
             return Err(handing_over());
+        }
+        // Waiting actions can use up any budget, and only these messages let them go on. A node sends one at a time per limit.
+        if agent_type == LIMIT_TYPE && !is_nested && send.is_none() {
+            return Ok(());
         }
         load.check_in_flight(agent_type, arrival.request.len(), waiting)?;
         if !is_nested && self.condition.is_storage_behind {
@@ -236,6 +246,9 @@ impl Admission {
         }
         if !is_nested {
             load.check_pace(agent_type)?;
+        }
+        // The rate is for the type's handlers.
+        if !is_nested && kind != MessageKind::Expire {
             load.take_rate(agent_type, now)?;
         }
         Ok(())

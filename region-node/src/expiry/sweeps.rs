@@ -52,11 +52,12 @@ pub async fn sweep_type(regions: Regions, here: NodeContext, agent_type: String,
         for region in handles.keys() {
             sweeps.entry(*region).or_insert_with(|| Sweep { from: entities::START.to_vec(), due: now });
         }
-        let due = sweeps
-            .values_mut()
-            .zip(handles.values())
-            .filter(|(sweep, led)| sweep.due <= now && led.status().ready);
-        let steps = due.map(|(sweep, handle)| sweep.step(&here, handle, &agent_type, before_ms, period));
+        // Another version may keep its agents for longer, and a rollback can't undo a deletion.
+        let is_settled = |region: RegionId| here.programs(region).agree_on(&agent_type);
+        let due = sweeps.values_mut().zip(&handles);
+        let due = due
+            .filter(|(sweep, (region, led))| sweep.due <= now && led.status().ready && is_settled(**region));
+        let steps = due.map(|(sweep, (_, handle))| sweep.step(&here, handle, &agent_type, before_ms, period));
         if join_all(steps).await.is_empty() {
             sleep(LOOK_EVERY).await;
         }
@@ -111,10 +112,12 @@ async fn visit(
     }
     let deletions = stream::iter(expired).map(|agent| delete(here, agent, before_ms));
     let failures = deletions.buffer_unordered(DELETIONS_AT_ONCE).filter_map(std::future::ready);
-    // The next sweep repeats those that have failed.
-    if let Some((agent, error)) =
-        failures.collect::<Vec<_>>().await.into_iter().find(|(_, error)| is_lasting(error))
-    {
+    let failures: Vec<_> = failures.collect().await;
+    // The page is repeated, or else the deletions could fall behind for ever. The next sweep repeats other failures.
+    if let Some((_, error)) = failures.iter().find(|(_, error)| error.reason == Reason::Overloaded) {
+        return Err(error.clone());
+    }
+    if let Some((agent, error)) = failures.iter().find(|(_, error)| is_lasting(error)) {
         tracing::warn!(%agent, %error, "an expired agent can't be deleted");
     }
     Ok(next)

@@ -62,12 +62,14 @@ async fn change(ctx: &mut Context, change: Change) -> Reply {
 }
 
 async fn query(ctx: &mut Context, query: Query) -> Reply {
-    let mut limit = load(ctx).await?;
-    limit.iter_mut().for_each(|limit| limit.advance(ctx.now_ms()));
-    match query {
+    match (query, load(ctx).await?) {
+        (Query::Due { session }, Some(mut limit)) => {
+            limit.advance(ctx.now_ms());
+            respond(&limit.due_in_ms(session))
+        }
         // The session's next report tells it that the limit was deleted.
-        Query::Due { session } => respond(&limit.map_or(Some(0), |limit| limit.due_in_ms(session))),
-        Query::Describe => respond(&limit.as_ref().map(Limit::describe)),
+        (Query::Due { .. }, None) => respond(&Some(0_u64)),
+        (Query::Describe, limit) => respond(&limit.map(|limit| limit.describe(ctx.now_ms()))),
     }
 }
 

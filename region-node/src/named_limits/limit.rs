@@ -16,8 +16,6 @@ pub const REPORT_EVERY_MS: u64 = 2_000;
 const OVERTAKEN_AFTER_MS: u64 = 2 * REPORT_EVERY_MS;
 /// Most time that counts between two turns. Nodes can't report while the limit's own region is unavailable.
 const STEP_MS_MAX: u64 = REPORT_EVERY_MS + 500;
-/// A longer time between two turns counts in full, because the limit has probably been unused.
-const OUTAGE_MS_MAX: u64 = 60_000;
 /// A permit may be taken this late without delaying the following ones.
 const CATCH_UP_US: u64 = 25_000;
 /// Added to each period, for [`CATCH_UP_US`] and for the varying time between a permit and its request.
@@ -50,17 +48,23 @@ pub struct Session {
     heard_ms: u64,
 }
 
+impl Session {
+    /// A query can read a session that is newer than its head. It is then run again.
+    fn silence_ms(&self, head: &Head) -> u64 {
+        head.elapsed_ms.saturating_sub(self.heard_ms)
+    }
+}
+
 impl Limit {
     /// Moves on to the time of a turn, and ends the sessions that have been silent for too long.
     pub fn advance(&mut self, now_ms: u64) {
         let (interval_us, head) = (self.interval_us(), &mut self.head);
-        let gap_ms = now_ms.saturating_sub(head.turn_ms);
-        head.elapsed_ms += if gap_ms > OUTAGE_MS_MAX { PERMIT_LEASE_MS + 1 } else { gap_ms.min(STEP_MS_MAX) };
+        head.elapsed_ms += now_ms.saturating_sub(head.turn_ms).min(STEP_MS_MAX);
         head.turn_ms = now_ms;
         // The upper bound applies after the rate was raised, or the clock was set back.
         let now_us = now_ms * 1_000;
         head.next_us = head.next_us.clamp(now_us.saturating_sub(CATCH_UP_US), now_us + interval_us);
-        self.sessions.retain(|_, session| head.elapsed_ms - session.heard_ms <= PERMIT_LEASE_MS);
+        self.sessions.retain(|_, session| session.silence_ms(head) <= PERMIT_LEASE_MS);
     }
 
     /// Takes a node's report, and grants the permits that are due to it.
@@ -101,7 +105,11 @@ impl Limit {
         (ahead == 0).then(|| self.head.next_us.saturating_sub(self.head.turn_ms * 1_000).div_ceil(1_000))
     }
 
-    pub fn describe(&self) -> Description {
+    /// Describes the limit as of its last turn, or without actions if no node has reported for a long time.
+    pub fn describe(&self, now_ms: u64) -> Description {
+        if now_ms.saturating_sub(self.head.turn_ms) > PERMIT_LEASE_MS {
+            return Description { settings: self.head.settings, ..Description::default() };
+        }
         let merged = |part: fn(&Report) -> &Actions| {
             let parts = || self.sessions.values().map(|session| part(&session.report));
             let mut first: Vec<LimitedAction> = parts().flat_map(|part| part.first.clone()).collect();
@@ -115,7 +123,7 @@ impl Limit {
 
     /// Returns the session of each known waiting action, in the order in which they are served.
     fn queue(&self) -> Vec<u64> {
-        let is_heard = |session: &Session| self.head.elapsed_ms - session.heard_ms <= OVERTAKEN_AFTER_MS;
+        let is_heard = |session: &Session| session.silence_ms(&self.head) <= OVERTAKEN_AFTER_MS;
         let mut queue = Vec::new();
         for (id, session) in self.sessions.iter().filter(|(_, session)| is_heard(session)) {
             queue.extend(session.report.waiting.first.iter().map(|action| (action.arrival, *id)));

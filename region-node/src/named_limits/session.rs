@@ -22,6 +22,8 @@ const ANSWER_TIME_MAX: Duration = Duration::from_millis(PERMIT_LEASE_MS / 2);
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(3);
 const WATCH_TIME: Duration = Duration::from_secs(10);
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+/// More than an election causes.
+const FAILURES_PER_WARNING: u32 = 20;
 
 pub(super) struct Session {
     router: Arc<Router>,
@@ -54,8 +56,10 @@ impl Session {
             let granted: Option<Granted> = match answer {
                 Ok(granted) => granted,
                 Err(error) => {
-                    tracing::debug!(limit = %self.limit, %error, "a limit can't be reached; retrying");
                     failures += 1;
+                    if failures % FAILURES_PER_WARNING == 0 {
+                        tracing::warn!(limit = %self.limit, %error, "a limit can't be reached, so its actions wait");
+                    }
                     sleep(RETRIES.pause(failures)).await;
                     continue;
                 }

@@ -7,7 +7,7 @@ use afdg_agent::host::{RowWrite, TurnOutput, TurnSchedule};
 use afdg_catalog_client::DiskReport;
 use afdg_region_machine::table::entities;
 use afdg_replication::DiskSpace;
-use afdg_types::{AgentRef, GridError, Reason, Rows, topics::PARTITION_TYPE};
+use afdg_types::{AgentRef, GridError, Reason, Rows, named_limits::LIMIT_TYPE, topics::PARTITION_TYPE};
 
 /// Delay before a refused message is retried.
 pub const RETRY_AFTER_MS: u64 = 5_000;
@@ -42,6 +42,10 @@ pub fn refusal(space: &DiskSpace) -> GridError {
 /// Returns `true` if a turn adds something and does not reduce the size of the agent's data. Reads the previous rows
 /// to compare their size, so it is called only while disks are nearly full.
 pub fn needs_space(rows: &dyn Rows, agent: &AgentRef, output: &TurnOutput) -> bool {
+    // Turns that have begun need their permits, and a limit's size is bounded.
+    if agent.agent_type() == LIMIT_TYPE {
+        return false;
+    }
     // Its request is stored.
     if agent.agent_type() == PARTITION_TYPE {
         return true;

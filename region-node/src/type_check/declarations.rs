@@ -11,6 +11,7 @@ use afdg_proto::{
     topics::{topic_from_wire, topics_to_wire},
 };
 use afdg_types::{
+    format_duration_ms,
     indexes::{INDEXES_MAX, Index, TYPE_INDEXES_MAX},
     topics::Topic,
 };
@@ -37,13 +38,23 @@ impl Existing {
     }
 }
 
-/// Reports invalid declarations, and the subscriptions that only the deployed type declares.
+/// Reports invalid declarations, an earlier expiry, and the subscriptions that only the deployed type declares.
 pub(super) fn compare(deployed: &AgentType, new: &TypeDescription, report: &mut Report) {
     let declared = match DeclaredType::of(new) {
         Ok(declared) => declared,
         Err(error) => return report.errors.push(error.to_string()),
     };
-    for old in Declarations::of(&deployed.name, &deployed.descriptors).unwrap_or_default().subscribers {
+    let before = Declarations::of(&deployed.name, &deployed.descriptors).unwrap_or_default();
+    if let Some(time_ms) =
+        declared.expire_after_ms.filter(|new| before.expire_after_ms.is_none_or(|old| *new < old))
+    {
+        report.warnings.push(format!(
+            "agents whose data has not changed for {} will be deleted; until now, they were kept for {}",
+            format_duration_ms(time_ms),
+            before.expire_after_ms.map_or("ever".to_owned(), format_duration_ms)
+        ));
+    }
+    for old in before.subscribers {
         if declared.subscribers.iter().all(|new| new.topic() != old.topic()) {
             report.warnings.push(format!(
                 "the subscription to '{}' is removed, so its delivery stops; delete it afterwards with \
@@ -165,6 +176,10 @@ mod tests {
         };
         assert_eq!(findings(description("indexes: 'sum'")), (0, 0));
         assert_eq!(findings(description("indexes: 'sum.'")), (1, 0));
+        assert_eq!(findings(description("expire_after: '30d'")), (0, 1));
+        for wrong in ["30", "999ms", "1 month"] {
+            assert_eq!(findings(description(&format!("expire_after: '{wrong}'"))), (1, 0), "{wrong}");
+        }
         assert_eq!(findings(TypeDescription { descriptors: Default::default(), ..description("") }), (0, 1));
     }
 }

@@ -297,7 +297,8 @@ class Grid:
 
     def check_logs(self, panic: str = "panicked") -> None:
         for server in self.commands:
-            assert panic not in self.log(server), f"{server} has panicked"
+            _, found, rest = self.log(server).partition(panic)
+            assert not found, f"{server} has {found}{rest[:1_000]}"
 
     def metrics_page(self, server: str) -> str:
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))

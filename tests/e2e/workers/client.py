@@ -57,6 +57,15 @@ class Client:
             raise CallError(f"{agent} {method}", error) from None
         return GetMessageClass(described.output_type).FromString(encoded)
 
+    def stream(self, agent: str, method: str, cursor: str = "") -> Any:
+        """Opens a stream, which can be iterated and cancelled."""
+        agent_type, _, key = agent.partition("/")
+        described = self._pool.FindServiceByName(agent_type).methods_by_name[method]
+        request = GetMessageClass(described.input_type)(key=key)
+        decode = GetMessageClass(described.output_type).FromString
+        stub = self._channel.unary_stream(f"/{agent_type}/{method}", None, decode)
+        return stub(request.SerializeToString(), metadata=[("afdg-cursor", cursor)] if cursor else [])
+
     def call_with_retries(self, agent: str, method: str, **fields: Any) -> Any:
         metadata, give_up = {"afdg-idempotency-key": str(uuid.uuid4())}, time.monotonic() + SECONDS_MAX
         while True:

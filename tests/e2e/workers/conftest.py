@@ -7,6 +7,7 @@ import pytest
 
 from workers.flows import Flows
 from workers.grid import check_nothing_is_left
+from workers.writers import Writers
 
 
 @pytest.fixture(autouse=True)
@@ -17,5 +18,12 @@ def sdks(python_sdk: Path, node_sdk: Path, monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.fixture
 def flows(afdg: Path, scratch: Path) -> Iterator[Flows]:
     with Flows(afdg, scratch / "project").running() as running:
+        yield running
+        check_nothing_is_left(running.grid)
+
+
+@pytest.fixture
+def writers(afdg: Path, scratch: Path) -> Iterator[Writers]:
+    with Writers(afdg, scratch / "project").running() as running:
         yield running
         check_nothing_is_left(running.grid)

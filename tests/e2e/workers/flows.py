@@ -68,9 +68,13 @@ class Provider:
 class Flows:
     """By default, the grid has one region, so that a fault of its leader hits all workflows."""
 
+    PROGRAMS = ("flows.py", "flows.ts")
+    # The last agent type of each program.
+    KIND = "Holding"
+
     def __init__(self, afdg: Path, folder: Path, regions: int = 1, spare: Sequence[str] = ()) -> None:
         self.program, self.provider, self.url = afdg.with_name("afdg-conformance"), Provider(), ""
-        self.project = Project(afdg, folder, "flows.py", "flows.ts")
+        self.project = Project(afdg, folder, *self.PROGRAMS)
         self.project.write_proto()
         shutil.copytree(RUST_PROTO, self.project.proto / "rust")
         self.grid = Grid(
@@ -122,7 +126,7 @@ class Flows:
 
     def _has_all_types(self, grid: Grid) -> bool:
         listed = grid.execute("type", "list").stdout
-        return all(f"{language}.v1.Holding" in listed for language in LANGUAGES)
+        return all(f"{language}.v1.{self.KIND}" in listed for language in LANGUAGES)
 
 
 class Agent:

@@ -1,44 +1,113 @@
-"""The programs of the guide on races and signals do what it says."""
+"""The programs of the guides on races, outputs, named limits and expiry do what they say."""
 
 import os
 import subprocess
 from pathlib import Path
+from textwrap import dedent, indent
+from typing import NamedTuple
+
+import pytest
 
 from support import manual, sdks
 from support.tools import ROOT
 
-PAGE = "docs/agents/parallel.md"
-EXPECTED = "score 7, approved by ann and bob"
+
+class Guide(NamedTuple):
+    agent: str
+    # The unit test that has the program in Rust.
+    rust: str | None
+    expected: str
+    python: str
+    typescript: str
+
+
+GUIDES = {
+    "parallel": Guide(
+        "Review",
+        "review",
+        "score 7, approved by ann and bob",
+        """
+        review = grid.start(agent.run())
+        for name in ["ann", "bob"]:
+            grid.call(agent.approve(name))
+        print(review.result())
+        """,
+        """
+        const review = await grid.start(agent.run());
+        for (const name of ["ann", "bob"]) await grid.call(agent.approve({ name }));
+        console.log((await review.result()).value);
+        """,
+    ),
+    "outputs": Guide(
+        "Poet",
+        "outputs",
+        "Ode to joy\n*Ode to joy",
+        """
+        watcher = grid.follow(agent.watch())
+        print(grid.call(agent.write("joy")))
+        print(*("*" * token.is_first + token.text for token in watcher.fetch()))
+        """,
+        """
+        const watcher = await grid.follow(agent.watch());
+        console.log((await grid.call(agent.write({ topic: "joy" }))).value);
+        console.log(...(await watcher.fetch()).map(({ text, isFirst }) => (isFirst ? "*" : "") + text));
+        """,
+    ),
+    "named-limits": Guide(
+        "Translator",
+        "named_limits",
+        "HELLO",
+        """
+        grid.set_limit("openai/acme", at_once=1)
+        print(grid.call(agent.translate("acme", "hello")))
+        """,
+        """
+        await grid.setLimit("openai/acme", { atOnce: 1 });
+        console.log((await grid.call(agent.translate({ customer: "acme", text: "hello" }))).value);
+        """,
+    ),
+    "expiry": Guide(
+        "Cart",
+        None,
+        "1\n2\n3\n1",
+        """
+        for days in [0, 29, 29, 30]:
+            grid.advance(timedelta(days=days))
+            print(grid.call(agent.add("tea")))
+        """,
+        """
+        for (const days of [0, 29, 29, 30]) {
+          await grid.advance(days * 86_400_000);
+          console.log(String((await grid.call(agent.add({ item: "tea" }))).value));
+        }
+        """,
+    ),
+}
 PYTHON = """
-from afdg import TestGrid
-with TestGrid(Review, twice=True) as grid:
-    review = grid.start(Review.at("a").run())
-    for name in ["ann", "bob"]:
-        grid.call(Review.at("a").approve(name))
-    print(review.result())
+with afdg.TestGrid({0}, twice=True) as grid:
+    agent = {0}.at("a")
 """
 TYPESCRIPT = """
-import { TestGrid } from "afdg";
-import implementation, { Review } from "./review.ts";
-const grid = new TestGrid([implementation], { twice: true });
-const review = await grid.start(Review.at("a").run());
-for (const name of ["ann", "bob"]) await grid.call(Review.at("a").approve({ name }));
-console.log((await review.result()).value);
+import {{ TestGrid }} from "afdg";
+import implementation, {{ {0} }} from "./guide.ts";
+const [grid, agent] = [new TestGrid([implementation], {{ twice: true }}), {0}.at("a")];
+{1}
 await grid.close();
 """
 
 
-def test_the_review_gets_its_score_and_its_approvals(afdg: Path, scratch: Path, python_sdk: Path) -> None:
-    (scratch / "review.py").write_text(manual.blocks(PAGE, "python")[0] + PYTHON)
-    (scratch / "review.ts").write_text(manual.blocks(PAGE, "ts")[0])
-    (scratch / "main.ts").write_text(TYPESCRIPT)
+@pytest.mark.parametrize("name", GUIDES)
+def test_the_programs_of_a_guide(name: str, afdg: Path, scratch: Path, python_sdk: Path) -> None:
+    page, guide = f"docs/agents/{name}.md", GUIDES[name]
+    test = PYTHON.format(guide.agent) + indent(dedent(guide.python), "    ")
+    (scratch / "guide.py").write_text(manual.blocks(page, "python")[0] + test)
+    (scratch / "guide.ts").write_text(manual.blocks(page, "ts")[0])
+    (scratch / "main.ts").write_text(TYPESCRIPT.format(guide.agent, guide.typescript))
     (scratch / "node_modules").symlink_to(sdks.node_sdk())
     (scratch / "package.json").write_text('{"type": "module"}')
     variables = os.environ | {"AFDG_PROGRAM": str(afdg)}
-    for command in [[python_sdk, "review.py"], ["node", "--import=tsx", "main.ts"]]:
-        assert subprocess.check_output(command, cwd=scratch, env=variables, text=True).strip() == EXPECTED
-
-
-def test_the_review_in_rust_is_that_of_a_unit_test() -> None:
-    [review] = manual.blocks(PAGE, "rust")
-    assert "".join(review.split()) in "".join((ROOT / "agent/src/tests/review.rs").read_text().split())
+    for command in [[python_sdk, "guide.py"], ["node", "--import=tsx", "main.ts"]]:
+        output = subprocess.check_output(command, cwd=scratch, env=variables, text=True)
+        assert output.strip() == guide.expected
+    for rust in manual.blocks(page, "rust"):
+        assert "".join(rust.split()) in "".join((ROOT / f"agent/src/tests/{guide.rust}.rs").read_text().split())

@@ -15,6 +15,7 @@ mod deliveries;
 mod determinism;
 mod disaster;
 mod disk;
+mod drafts;
 mod events;
 mod faults;
 mod host;

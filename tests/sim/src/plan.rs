@@ -139,10 +139,12 @@ pub enum Kind {
     Mirrors,
     /// Waits, retried actions, named sends, final refusals and streams.
     Waits,
+    /// Named limits, outputs and expiry.
+    Drafts,
 }
 
 impl Kind {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Counters,
         Self::Readers,
         Self::Transfers,
@@ -155,6 +157,7 @@ impl Kind {
         Self::Subscriptions,
         Self::Mirrors,
         Self::Waits,
+        Self::Drafts,
     ];
 }
 
@@ -334,7 +337,10 @@ impl Plan {
     /// Returns `true` if some clients can't work before the cluster is upgraded.
     pub fn needs_upgrade(&self) -> bool {
         let lacks_topics = self.earlier_format_version < Feature::Topics.version();
-        self.has_subscriber() || self.has(Kind::Waits) || (self.has(Kind::Topics) && lacks_topics)
+        self.has_subscriber()
+            || self.has(Kind::Waits)
+            || self.has(Kind::Drafts)
+            || (self.has(Kind::Topics) && lacks_topics)
     }
 }
 

@@ -63,6 +63,7 @@ impl Versions {
         types.extend(has_mail.then(afdg_tests::mail::mail_box));
         types.extend(has(Kind::Alarms).then(afdg_tests::alarm::alarm));
         types.extend(has(Kind::Topics).then(afdg_tests::ticker::ticker));
+        types.extend(has(Kind::Drafts).then(|| self.board.model.writer()));
         if has(Kind::Transfers) {
             types.extend(versions(afdg_example_bank::account));
         }

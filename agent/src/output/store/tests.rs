@@ -2,8 +2,6 @@ use super::*;
 use crate::output::Emitter;
 use afdg_types::limits::CHUNK_BYTES_MAX;
 
-const KEPT: Duration = Duration::from_millis(OUTPUT_KEPT_MS);
-
 fn store(id: u64, bytes_max: usize) -> Arc<Outputs> {
     Outputs::with_room(id, bytes_max, Box::new(|_, _| {}))
 }
@@ -58,7 +56,10 @@ async fn attempts_are_marked_and_kept_for_a_while_after_their_end() {
     assert_eq!((all.bytes(), read(&ann, &mut cursor)), (0, "".into()));
     attempt(&ann, "e");
     assert_eq!(read(&ann, &mut cursor), "|e");
-    all.forget(RegionId(1));
+    all.keep_only(RegionId(1), &SlotSet::all());
+    all.keep_only(RegionId(2), &SlotSet::default());
+    assert_eq!(read(&ann, &mut None), "|e");
+    all.keep_only(RegionId(1), &SlotSet::default());
     assert_eq!(all.bytes(), 0);
 }
 
@@ -95,11 +96,32 @@ fn a_full_node_drops_the_oldest_chunks_and_no_client_misses_them_unawares() {
     emit(&emitter, "b");
     read(&ann, &mut fast);
     for key in 0..1_000 {
-        attempt(&of(&all, &key.to_string()), "some words");
+        attempt(&of(&all, &key.to_string()), "z");
         assert!(all.bytes() <= 100_000);
     }
     emit(&emitter, "c");
     assert_eq!([read(&ann, &mut fast), read(&ann, &mut slow)], ["c", "CURSOR_OUT_OF_RANGE"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_costs_ended_attempts_with_notice_and_spares_small_outputs() {
+    let all = store(1, 1 << 20);
+    let ([ann, bob, flood], mut slow) = (["ann", "bob", "flood"].map(|key| of(&all, key)), None);
+    let ended = attempt(&ann, "a");
+    read(&ann, &mut slow);
+    emit(&ended, "b");
+    ended.end();
+    attempt(&bob, "c d");
+    tokio::time::advance(KEPT_WHEN_FULL).await;
+    attempt(&flood, &format!("{} ", "x".repeat(CHUNK_BYTES_MAX)).repeat(100));
+    all.expire();
+    assert_eq!([read(&ann, &mut slow), read(&bob, &mut None)], ["CURSOR_OUT_OF_RANGE", "|c d"]);
+    flood.clear();
+    assert_eq!(read(&bob, &mut None), "|c d");
+    bob.clear();
+    tokio::time::advance(KEPT).await;
+    all.expire();
+    assert_eq!(all.bytes(), 0);
 }
 
 #[test]

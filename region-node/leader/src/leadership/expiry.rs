@@ -12,7 +12,7 @@ impl<R> Leadership<R> {
         {
             return self.effects.push(Effect::OperatorDone { ticket, is_done: false });
         }
-        let op = MarkIdle { agents, now_ms: self.now.wall_ms() };
+        let op = MarkIdle { agents, now_ms: self.admission.latest_ms(self.now) };
         self.entries.push(Op::MarkIdle(op), Then::MarkedIdle { ticket });
     }
 

@@ -25,6 +25,7 @@ use afdg_region_machine::{
 use afdg_types::{
     CallError, GridError, MessageId, MessageIdKind, MessageKind, Reason, Slot, TypeLimit, TypeLimits, limits,
     planted::{Bug, planted},
+    streams::split_cursor,
 };
 use std::{collections::BTreeSet, time::Duration};
 
@@ -81,7 +82,9 @@ impl<R> Leadership<R> {
             let error = GridError::new(Reason::DeadlineExceeded, text);
             return self.refuse(call, error);
         }
-        if !self.load.has_permit(agent_type, call.chain.len()) {
+        // A stream may follow the output of a running turn, and such turns can have all permits.
+        let is_watching = split_cursor(&call.request).is_some() && self.agents.is_running(&agent);
+        if !is_watching && !self.load.has_permit(agent_type, call.chain.len()) {
             let number = self.reads.wait_for_permit(call);
             return self.load.wait_for_permit(agent_type, PermitWaiter::Read(number));
         }

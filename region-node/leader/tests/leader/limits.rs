@@ -113,3 +113,55 @@ fn a_handler_that_has_begun_is_finished_however_late_it_resumes() {
         ",
     );
 }
+
+#[test]
+fn a_stream_needs_no_permit_to_watch_a_running_turn() {
+    check(
+        "
+        limit turns_concurrent_max 1
+        call a 1 c1
+        > start a 1
+        call a 2 c2 watch
+        > confirm?
+        confirm
+        > start a for c2
+        call b 3 c3 watch
+        > confirm?
+        confirm
+        call a 4 c4 read
+        > confirm?
+        confirm
+        ",
+    );
+}
+
+#[test]
+fn a_full_region_admits_the_messages_of_named_limits() {
+    check(
+        "
+        call a 1 c1 bytes:268435457 chain:x,y,z,u,v,w
+        > start a 1
+        call re 2 c2
+        > reply c2 OVERLOADED
+        call limit 3 c3
+        > start limit 3
+        ",
+    );
+}
+
+#[test]
+fn an_expiry_takes_nothing_of_the_rate_and_does_not_follow_an_uncommitted_turn() {
+    check(
+        "
+        limit turns_per_second_max 1
+        call a 1 c1
+        > start a 1
+        call a 2 c2 expire
+        call b 3 c3 expire
+        > start b 3
+        end a 1 a=1
+        > reply c2 NOT_READY
+        > propose turn a 1 ok
+        ",
+    );
+}

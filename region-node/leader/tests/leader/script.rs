@@ -6,7 +6,7 @@
 //!
 //! | line | input |
 //! | --- | --- |
-//! | `call AGENT ID CALLER [read\|append\|delete\|record\|before:OFFSET] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
+//! | `call AGENT ID CALLER [read\|watch\|append\|delete\|expire\|record\|before:OFFSET] [bytes:N] [chain:AGENT,...] [via:ID] [until:MS]` | a call, which waits until `MS` |
 //! | `send AGENT ID CALLER [from:AGENT] [after:ID] [due:MS] [bytes:N]` | a send |
 //! | `attach AGENT ID CALLER` | a caller that waits for an earlier message |
 //! | `cancel AGENT ID CALLER` | the caller is gone |
@@ -43,7 +43,7 @@
 //! `steps` and `subscriptions` have further lines.
 //!
 //! `ID` is any text. `AGENT` is the key of an agent. Those whose key begins with `re` have a re-entrant type. A key with a tag
-//! is that of a partition.
+//! is that of a partition, and `limit` is a named limit.
 
 mod render;
 mod steps;
@@ -67,11 +67,13 @@ use afdg_region_machine::{
     table::{fence::Fence, replies, schedules},
 };
 use afdg_types::{
-    AgentError, AgentRef, Cancel, DELETE_METHOD, GridError, MessageId, Missed, NodeId, Origin, Reason,
-    RegionId, Sending, SlotSet, Timing, TypeLimit, TypeLimits, When,
+    AgentError, AgentRef, Cancel, DELETE_METHOD, EXPIRE_METHOD, GridError, MessageId, Missed, NodeId, Origin,
+    Reason, RegionId, Sending, SlotSet, Timing, TypeLimit, TypeLimits, When,
     holds::{Pause, Scope},
+    named_limits::LIMIT_TYPE,
     segments::DELETE_RECORDS_METHOD,
     shift::{Ownership, Transfer},
+    streams::with_cursor,
     subscriptions::RECORD_METHOD,
     topics::{APPEND_METHOD, PARTITION_TYPE},
 };
@@ -140,6 +142,8 @@ fn agent(key: &str) -> AgentRef {
     AgentRef::new(
         if key.contains('{') {
             PARTITION_TYPE
+        } else if key == "limit" {
+            LIMIT_TYPE
         } else if key.starts_with("re") {
             "t.Re"
         } else {
@@ -170,8 +174,12 @@ fn program() -> Arc<Program> {
         request: String::new(),
         response: String::new(),
     };
-    let hosted =
-        [("t.T", Reentrancy::None), ("t.Re", Reentrancy::CallChain), (PARTITION_TYPE, Reentrancy::None)];
+    let hosted = [
+        ("t.T", Reentrancy::None),
+        ("t.Re", Reentrancy::CallChain),
+        (PARTITION_TYPE, Reentrancy::None),
+        (LIMIT_TYPE, Reentrancy::None),
+    ];
     Arc::new(Program::new(&hosted.map(|(name, reentrancy)| TypeDescription {
         name: name.to_owned(),
         descriptors: Bytes::new(),
@@ -457,6 +465,8 @@ impl Region {
                 None => {
                     let (method, request) = match *part {
                         "read" => ("Read", call.request),
+                        "watch" => ("Read", with_cursor(None, &call.request)),
+                        "expire" => (EXPIRE_METHOD, call.request),
                         "append" => (APPEND_METHOD, crate::topics::batch()),
                         "delete" => (DELETE_METHOD, call.request),
                         "record" => (RECORD_METHOD, call.request),
@@ -469,6 +479,7 @@ impl Region {
                     call.method = DELETE_RECORDS_METHOD.to_owned();
                     call.request = offset.parse::<u64>().unwrap().to_be_bytes().to_vec().into();
                 }
+                Some(("bytes", count)) => call.request = vec![0; count.parse().unwrap()].into(),
                 Some(("chain", chain)) => call.chain = chain.split(',').map(agent).collect(),
                 Some(("via", id)) => call.reentries.push(self.id(id)),
                 Some(("until", ms)) => {

@@ -9,6 +9,7 @@ mod frozen_bytes;
 mod frozen_bytes_schedules;
 mod frozen_bytes_sends;
 mod frozen_bytes_steps;
+mod idle;
 mod indexes;
 mod partitions;
 mod random;

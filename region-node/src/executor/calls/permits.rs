@@ -5,6 +5,7 @@ use crate::named_limits::{HeldPermit, Waiting};
 use afdg_agent::host::{Permit, TurnFailure, WantedPermit};
 use afdg_types::{
     AgentError, AgentRef, Code, Feature, Rows,
+    limits::ACTION_NAME_BYTES_MAX,
     named_limits::{self, Arrival, LimitedAction},
     timeline::{Event, EventEnd, EventKind},
 };
@@ -31,10 +32,6 @@ impl Calls {
         let (Some((services, _)), Some(agent)) = (&inner.services, inner.chain.last()) else {
             return Ok(Ok(None));
         };
-        let limit = match self.agent_of_limit(wanted.limit).await {
-            Ok(limit) => limit,
-            Err(error) => return Ok(Err(error)),
-        };
         let queued = inner.queue_action(wanted.action);
         // Further attempts go to the end of the queue. After a failover, an action begins with its first one again.
         let note = (wanted.attempt == 1 && queued.is_recorded())
@@ -42,7 +39,14 @@ impl Calls {
         let recorded = note.as_ref().map(|note| self.read_note(rows, note)).transpose()?.flatten();
         let recorded: Option<Arrival> = recorded.and_then(|note| named_limits::decode(&note).ok());
         let arrival = recorded.unwrap_or_else(|| services.limits.arrive());
-        let name = wanted.action.to_owned();
+        // The note proves that the cluster has limits, so only this node's routes can be old.
+        let patience = if recorded.is_some() { Duration::MAX } else { FORMAT_TIMEOUT };
+        let limit = match self.agent_of_limit(wanted.limit, patience).await {
+            Ok(limit) => limit,
+            Err(error) => return Ok(Err(error)),
+        };
+        // The name of an action that is not recorded can have any length.
+        let name = wanted.action.chars().take(ACTION_NAME_BYTES_MAX).collect();
         let action = LimitedAction { arrival, agent: agent.clone(), message_id: inner.message_id, name };
         loop {
             let waiting = services.limits.enqueue(&limit, action.clone());
@@ -60,8 +64,8 @@ impl Calls {
         }
     }
 
-    async fn agent_of_limit(&self, name: &str) -> Result<AgentRef, AgentError> {
-        self.inner.has_format_within(Feature::NamedLimits, FORMAT_TIMEOUT).await;
+    async fn agent_of_limit(&self, name: &str, patience: Duration) -> Result<AgentRef, AgentError> {
+        self.inner.has_format_within(Feature::NamedLimits, patience).await;
         let checked = named_limits::check_format_version(self.inner.router.routes().format_version);
         let agent = checked.and_then(|()| named_limits::agent_of(name));
         agent.map_err(|error| AgentError::new(Code::FailedPrecondition, "LIMIT_NOT_SET", error.message))

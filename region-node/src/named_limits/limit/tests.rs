@@ -43,7 +43,7 @@ fn permits_go_to_the_oldest_actions_of_all_nodes() {
     assert_eq!(script.report(2, 1, 0, &[4, 6]), (1, None), "the other permit is for action 3");
     assert_eq!(script.limit.due_in_ms(2), Some(0));
     assert_eq!(script.report(3, 2, 0, &[3, 5]), (1, None));
-    let Description { running, waiting, .. } = script.limit.describe();
+    let Description { running, waiting, .. } = script.limit.describe(START_MS + 3);
     let since: Vec<_> = waiting.first.iter().map(|action| action.arrival.at_ms).collect();
     assert_eq!((running.count, waiting.count, since), (2, 2, vec![5, 6]));
     script.report(4, 1, 0, &[]);
@@ -79,11 +79,12 @@ fn a_silent_node_is_overtaken_and_then_loses_its_permits() {
 }
 
 #[test]
-fn an_outage_of_the_limit_does_not_expire_permits_but_a_long_silence_does() {
+fn an_outage_of_the_limit_does_not_expire_permits() {
     let mut script = Script::new(1, 0, 0);
     script.report(0, 1, 0, &[1]);
-    assert_eq!(script.report(50_000, 2, 0, &[2]).0, 0);
-    assert_eq!(script.report(50_000 + OUTAGE_MS_MAX + 1, 2, 0, &[2]).0, 1);
+    assert_eq!([1_000, 60_000].map(|at_ms| script.limit.describe(START_MS + at_ms).running.count), [1, 0]);
+    let granted = [0, 2, 4, 6, 8].map(|seconds| script.report(3_600_000 + seconds * 1_000, 2, 0, &[2]).0);
+    assert_eq!(granted, [0, 0, 0, 0, 1]);
 }
 
 #[test]
@@ -109,4 +110,15 @@ fn a_raised_rate_applies_at_once() {
     assert_eq!(script.report(0, 1, 0, &[1, 2]), (1, Some(60_025)));
     script.limit.head.settings.per_minute = 600;
     assert_eq!(script.report(1, 1, 0, &[2]), (0, Some(101)));
+}
+
+#[test]
+fn a_query_survives_a_head_that_is_older_than_its_sessions() {
+    let mut script = Script::new(1, 0, 0);
+    script.report(0, 1, 1, &[]);
+    let head = script.limit.head.clone();
+    script.report(1_000, 2, 0, &[1]);
+    script.limit.head = head;
+    script.limit.advance(START_MS);
+    assert_eq!(script.limit.due_in_ms(2), None);
 }

@@ -12,7 +12,7 @@ use afdg_region_leader::{Effect, Input, Leadership, Start};
 use afdg_region_machine::Op;
 use afdg_replication::{Lead, WriteError};
 use afdg_runtime::OnEnd;
-use afdg_types::{GridError, Reason};
+use afdg_types::{GridError, Reason, SlotSet};
 use std::{sync::Arc, time::Duration};
 
 /// Pause before a leadership begins again that could not begin.
@@ -35,9 +35,7 @@ impl Owner {
         if lead.is_mine && self.term_led() == Some(lead.term) {
             return;
         }
-        if self.term_led().is_some() {
-            self.here.actions.outputs.forget(self.region);
-        }
+        self.here.actions.outputs.keep_only(self.region, &SlotSet::default());
         self.stop_leading("another node now leads the region");
         if lead.is_mine {
             self.begin(lead.term, Vec::new(), None);
@@ -111,6 +109,7 @@ impl Owner {
             }
         };
         self.cluster.ownership = Arc::clone(tenure.ownership());
+        self.here.actions.outputs.keep_only(self.region, &self.cluster.ownership.slots());
         // It may have changed since it was read.
         self.ownership.mark_changed();
         let start = Start {

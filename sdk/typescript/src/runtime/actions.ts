@@ -73,7 +73,9 @@ export class Actions {
     this.running.set(`${index}/${attempt}`, controller);
     const emit = (output: ActionOutput, value: unknown): void => {
       const payload = encodeChunk(output, value);
-      if (this.running.has(`${index}/${attempt}`)) host.send(["chunk", number, index, attempt, output.key, payload]);
+      if (!this.running.has(`${index}/${attempt}`)) return;
+      host.send(["chunk", number, index, attempt, output.key, payload]);
+      host.flush();
     };
     let outcome: unknown[];
     try {

@@ -23,6 +23,8 @@ export interface Host {
   /** The run whose code is executing. */
   readonly current: Run | undefined;
   send(message: Message): void;
+  /** Writes what was sent, although the running code has not yielded. */
+  flush(): void;
   /** Lets a run continue with the answers that it has already. */
   resume(run: Run): void;
   /** Passes an exception that fails a turn on to a test. */

@@ -65,6 +65,10 @@ export class Runner implements Host {
     this.schedule();
   }
 
+  flush(): void {
+    this.link.flush();
+  }
+
   resume(run: Run): void {
     this.waiting.push(run);
   }

@@ -69,6 +69,7 @@ pub async fn restore(world: World, endpoints: Vec<String>, board: Board) {
         return;
     };
     board.agency.forget_results();
+    board.model.retire();
     let grid = connect(&world, &endpoints[0]);
     let actor = Actor { actor: "the simulator".to_owned(), reason: "a test".to_owned() };
     let options = RestoreOptions { actor, allow_missing_types: true, ..RestoreOptions::default() };

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     alarms,
     disaster::{Aftermath, RepairSettings},
+    drafts::Model,
     events::Events,
     invariants::answers::History,
     letters,
@@ -32,6 +33,8 @@ pub struct Board {
     pub ledger: Ledger,
     /// The outside service of the trips.
     pub agency: Agency,
+    /// The outside service of the writers.
+    pub model: Model,
     pub plan: Arc<Plan>,
     pub settings: RepairSettings,
 }
@@ -81,12 +84,13 @@ pub enum Stage {
 
 impl Board {
     pub fn new(events: Events, plan: Arc<Plan>) -> Self {
-        let agency = Agency::new(events.clone());
+        let (agency, model) = (Agency::new(events.clone()), Model::new(events.clone()));
         Self {
             shared: Arc::default(),
             events,
             ledger: Ledger::default(),
             agency,
+            model,
             plan,
             settings: RepairSettings::default(),
         }

@@ -82,7 +82,7 @@ impl Client {
     }
 }
 
-fn check_transient(status: &Status) -> Result<()> {
+pub(super) fn check_transient(status: &Status) -> Result<()> {
     match to_call_error(status) {
         CallError::Grid(error)
             if error.retry() != Retry::Never

@@ -29,6 +29,7 @@ impl Board {
     pub fn begin_repair(&self, aftermath: Aftermath) {
         self.lock().aftermath = Some(aftermath);
         self.agency.retire();
+        self.model.retire();
         self.set_stage(Stage::Settle);
     }
 }

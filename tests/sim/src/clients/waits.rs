@@ -302,7 +302,7 @@ impl Client {
         self.clone().read_all::<Notes>(agent).await.notes
     }
 
-    async fn call_surely(&self, call: &CallRequest) -> Result<(), CallError> {
+    pub(super) async fn call_surely(&self, call: &CallRequest) -> Result<(), CallError> {
         let send = || async {
             self.grids[self.any_extension()].clone().call(limited(call.clone(), TIMEOUT_MS)).await
         };
