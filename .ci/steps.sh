@@ -49,7 +49,7 @@ step_scripts() {
   (cd extension/console && run_npm_tool biome ci --error-on-warnings --colors=off)
   (cd examples/tickets && run_npm_tool biome ci --error-on-warnings --colors=off)
   (cd sdk/typescript && run_npm_tool biome ci --error-on-warnings --colors=off)
-  mapfile -t typescript < <(list_users_of_typescript_sdk)
+  mapfile -t typescript < <(list_users_of_typescript_sdk && git ls-files 'tests/e2e/measure/*.mjs')
   run_npm_tool biome ci --error-on-warnings --colors=off --indent-style=space --line-width=110 "${typescript[@]}"
 }
 

@@ -100,7 +100,9 @@ class Chat(afdg.Agent):
     @afdg.method
     async def drafts(self) -> afdg.Updates[Token]:
         """Streams the model's tokens as it writes them. The message in `Watch` then replaces them."""
-        return await afdg.Updates.follow(self.tokens, lambda chunk: replace(chunk.value, is_first=chunk.is_first))
+        return await afdg.Updates.follow(
+            self.tokens, lambda chunk: replace(chunk.value, is_first=chunk.is_first)
+        )
 
     async def use_tool(self, index: int, call: ToolCall) -> Message:
         try:

@@ -470,12 +470,20 @@ export class Context {
     list: List<S>,
     convert: (item: Output<S>, index: number) => Message,
   ): Promise<Updates<Message>>;
-  follow<Message>(source: List | ActionOutput, convert: (...of: never[]) => Message): Promise<Updates<Message>> {
+  follow<Message>(
+    source: List | ActionOutput,
+    convert: (...of: never[]) => Message,
+  ): Promise<Updates<Message>> {
     const converter = convert as (item: unknown, index?: number) => Message;
-    return source?.kind === "output" ? this.#followOutput(source, converter) : this.#followList(source, converter);
+    return source?.kind === "output"
+      ? this.#followOutput(source, converter)
+      : this.#followList(source, converter);
   }
 
-  #followOutput<Message>(output: ActionOutput, convert: (chunk: Chunk<unknown>) => Message): Promise<Updates<Message>> {
+  #followOutput<Message>(
+    output: ActionOutput,
+    convert: (chunk: Chunk<unknown>) => Message,
+  ): Promise<Updates<Message>> {
     return this.#run.ask(
       ["follow_output", keyOf(output, "output")],
       ([chunks, hasMore]: [[string, string, boolean, Uint8Array][], boolean]) => {
@@ -490,7 +498,10 @@ export class Context {
     );
   }
 
-  #followList<Message>(list: List, convert: (item: unknown, index: number) => Message): Promise<Updates<Message>> {
+  #followList<Message>(
+    list: List,
+    convert: (item: unknown, index: number) => Message,
+  ): Promise<Updates<Message>> {
     return this.#run.ask(
       ["follow", keyOf(list, "list")],
       ([first, items, hasMore]: [number, Uint8Array[], boolean]) => {

@@ -251,6 +251,12 @@ def cluster(c: Collector) -> None:
     c.run("type", "limit", "bank.v1.Account", "history_messages_max=5", REASON)
     c.run("type", "check", "bank.v1.Account")
     c.run("audit", "list")
+    # Earlier releases lack the commands.
+    if "afdg limit set" in c.commands:
+        c.run("limit", "set", "model", "--at-once=1", REASON)
+        c.run("limit", "list")
+        c.run("limit", "describe", "model")
+        c.run("limit", "delete", "model", REASON)
 
 
 def access(c: Collector) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from measure import compare_speed, ratios
+from measure import compare_speed, ratios, workflows
 from support import forms
 
 # The aim for 10,000 idle streams. Unlike times and rates, memory hardly depends on the machine's other jobs.
@@ -58,3 +58,10 @@ def test_an_extension_holds_10_000_idle_streams_within_its_memory(afdg: Path) ->
     figures = ratios.bench(afdg, "--streams")
     print(figures)
     assert figures["idle_streams"] == 10_000 and figures["idle_mib"] <= IDLE_MIB_MAX
+
+
+@forms.long
+def test_workflows_are_measured(afdg: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    sizes = ["--rounds=1", "--seconds=1", "--steps=10", "--waiting=10"]
+    workflows.main([f"--afdg={afdg}", *sizes])
+    assert len(capsys.readouterr().out.splitlines()) == 11

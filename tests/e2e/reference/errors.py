@@ -74,6 +74,17 @@ OF_HANDLERS = [
         "[limit](limits.md#schedules), or it would never fire.",
     ),
     ("ACTION_TIMED_OUT", "agent/src/action.rs", "The last attempt took too long. It may still take effect."),
+    (
+        "LIMIT_NOT_SET",
+        "region-node/src/named_limits/session.rs",
+        "The action's [named limit](../agents/named-limits.md) does not exist.",
+    ),
+    ("LIMIT_INVALID", "agent/src/action.rs", "The name of the action's limit is empty, too long or untidy."),
+    (
+        "CHUNK_INVALID",
+        "agent/src/output/emitter.rs",
+        "The action has emitted a [chunk](../agents/outputs.md) that is too large or can't be encoded.",
+    ),
     ("PROMISE_REJECTED", "crates/types/src/steps.rs", "The promise was rejected."),
     ("PROMISE_TIMED_OUT", "crates/types/src/steps.rs", "`ctx.wait` has got no result in time."),
     ("PROMISE_UNREADABLE", "agent/src/promise.rs", "The promise's value can't be decoded."),
@@ -93,7 +104,7 @@ OF_HANDLERS = [
     (
         "CURSOR_OUT_OF_RANGE",
         "agent/src/stream/updates.rs",
-        "The stream's list no longer has the cursor's item. Start again without a cursor.",
+        "The stream's list or output no longer has the cursor's item. Start again without a cursor.",
     ),
     ("CURSOR_INVALID", "agent/src/stream/run.rs", "A streaming handler has returned a forbidden cursor."),
     (

@@ -71,7 +71,7 @@ SECTIONS = [
         "Data and turns",
         of(
             LIMITS,
-            "ENTITY_KEY_BYTES_MAX",
+            "ENTITY_KEY_BYTES_MAX EXPIRE_AFTER_MS_MIN",
             ITEM_BYTES_MAX="Largest item of an entity: a value or a list item.",
         )
         + of("agent/src/context/entities.rs", "ENTITIES_LISTED_MAX")
@@ -143,7 +143,8 @@ SECTIONS = [
             LIMITS,
             "ACTION_NAME_BYTES_MAX ACTION_MS_MAX PROMISE_NAME_BYTES_MAX WAIT_PROMISES_MAX "
             "STEP_RESULT_BYTES_MAX REJECTION_BYTES_MAX JOURNAL_BYTES_MAX ACTIONS_PARALLEL_MAX "
-            "OPEN_WAITS_PROMISES_MAX SIGNAL_VALUES_MAX RESET_COPIES_BYTES_MAX",
+            "OPEN_WAITS_PROMISES_MAX SIGNAL_VALUES_MAX RESET_COPIES_BYTES_MAX "
+            "ACTION_RESOURCE_NAME_BYTES_MAX PERMIT_LEASE_MS",
             MESSAGE_STEPS_MAX="Maximum number of actions, promises and waits of one message.",
             HOLDING_WAIT_MS_MAX="Longest wait or sleep that holds the agent.",
         ),
@@ -154,7 +155,7 @@ SECTIONS = [
     ),
     Section(
         "Streams",
-        of(LIMITS, "CURSOR_BYTES_MAX")
+        of(LIMITS, "CURSOR_BYTES_MAX CHUNK_BYTES_MAX OUTPUT_BYTES_MAX NODE_OUTPUT_BYTES_MAX OUTPUT_KEPT_MS")
         + of("agent/src/stream/updates.rs", "PAGE_ITEMS_MAX PAGE_BYTES_TARGET")
         + of(
             STREAMS,

@@ -103,6 +103,14 @@ class Flows:
             commands = self.grid.spare if node in self.grid.spare else self.grid.commands
             commands[node] = ["env", *words, self.program, *flags]
 
+    def roll(self, **variables: str) -> None:
+        """Restarts one node after the other, with these variables."""
+        self.set_environment(**variables)
+        for node in self.grid.nodes:
+            self.grid.kill(node)
+            self.grid.start(node)
+            wait_until_ready(self.grid, node)
+
     def agents(self, kinds: list[str] = KINDS, languages: list[str] = LANGUAGES) -> list["Agent"]:
         """Returns a new agent for each language and kind."""
         pairs = itertools.product(languages, kinds)

@@ -33,7 +33,10 @@ class Session:
 def test_only_unchanged_agents_expire(writers: Writers) -> None:
     def check(language: str) -> None:
         waiting, busy = Session(writers, language, "waiting"), Session(writers, language, "busy")
-        began, result = time.monotonic(), writers.pool.submit(waiting.add, "kept", wait_ms=WAIT_SECONDS * 1_000)
+        began, result = (
+            time.monotonic(),
+            writers.pool.submit(waiting.add, "kept", wait_ms=WAIT_SECONDS * 1_000),
+        )
         # Reads don't keep an agent, and it can begin again.
         for text in ["first", "second"]:
             idle = Session(writers, language, "idle")

@@ -3,11 +3,9 @@
 import os
 import subprocess
 
-from support.grid import NODES
 from support.updates import UPGRADE
 from support.waiting import SECONDS_MAX
 from workers.flows import Flows
-from workers.grid import wait_until_ready
 
 # The last format in which waits, actions and calls ran in rounds.
 FORMAT_OF_ROUNDS = 15
@@ -35,14 +33,6 @@ def run_with(flows: Flows, code: str, *command: object) -> subprocess.CompletedP
     )
 
 
-def roll(flows: Flows, **variables: str) -> None:
-    flows.set_environment(**variables)
-    for node in NODES:
-        flows.grid.kill(node)
-        flows.grid.start(node)
-        wait_until_ready(flows.grid, node)
-
-
 def test_code_that_breaks_waiting_workflows_is_found_and_patched_code_continues_them(flows: Flows) -> None:
     grid, earlier, later = flows.grid, flows.agents(["Releasing"]), flows.agents(["Releasing"])
     results = [agent.start("changing") for agent in earlier]
@@ -66,7 +56,7 @@ def test_code_that_breaks_waiting_workflows_is_found_and_patched_code_continues_
         broken = run_with(flows, "broken", *test)
         assert broken.returncode != 0 and "patched" in broken.stdout + broken.stderr, broken
 
-    roll(flows, FLOWS_CODE="patched")
+    flows.roll(FLOWS_CODE="patched")
     results += [agent.start("changing") for agent in later]
     for agent in later:
         agent.until_waiting()
@@ -85,7 +75,7 @@ def test_workflows_that_began_in_rounds_end_in_rounds(afdg, scratch) -> None:
         results = [agent.start("rounds") for agent in agents]
         for agent in agents:
             agent.until_noted("slept")
-        roll(flows)
+        flows.roll()
         flows.grid.repeat(*UPGRADE)
         flows.grid.wait_for_newest_format()
         for agent in agents:

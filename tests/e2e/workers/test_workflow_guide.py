@@ -110,4 +110,6 @@ def test_the_programs_of_a_guide(name: str, afdg: Path, scratch: Path, python_sd
         output = subprocess.check_output(command, cwd=scratch, env=variables, text=True)
         assert output.strip() == guide.expected
     for rust in manual.blocks(page, "rust"):
-        assert "".join(rust.split()) in "".join((ROOT / f"agent/src/tests/{guide.rust}.rs").read_text().split())
+        assert "".join(rust.split()) in "".join(
+            (ROOT / f"agent/src/tests/{guide.rust}.rs").read_text().split()
+        )

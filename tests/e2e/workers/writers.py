@@ -70,7 +70,9 @@ class Model:
         name, _, seconds = handler.path[1:].partition("?")
         with self._lock:
             self._running += 1
-            self.requests.append(request := Request(name, time.monotonic(), self._running, queue.SimpleQueue()))
+            self.requests.append(
+                request := Request(name, time.monotonic(), self._running, queue.SimpleQueue())
+            )
         yield "HTTP/1.0 200 OK\r\n\r"
         if seconds:
             time.sleep(float(seconds))
