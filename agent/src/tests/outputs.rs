@@ -17,6 +17,8 @@ struct Token {
     text: String,
     #[prost(bool, tag = "2")]
     is_first: bool,
+    #[prost(string, tag = "3")]
+    cursor: String,
 }
 
 const TOKENS: Output<String> = Output::new("tokens");
@@ -34,7 +36,7 @@ async fn write(ctx: &mut Context, topic: &str) -> Result<String, AgentError> {
 }
 
 async fn watch(ctx: &mut Context, cursor: Option<Cursor>) -> Result<Updates<Token>, AgentError> {
-    let token = |chunk: Chunk<String>| Token { text: chunk.value, is_first: chunk.is_first };
+    let token = |chunk: Chunk<_>| Token { text: chunk.value, is_first: chunk.is_first, ..Token::default() };
     Updates::follow_output(ctx, &TOKENS, cursor, token).await
 }
 

@@ -194,7 +194,7 @@ impl Admission {
         self.disk_full().cloned().map_or(Ok(()), Err)
     }
 
-    /// Returns the time, but none before one that the region has seen. A clock may be far behind.
+    /// Returns the time, but none before that of the ids which the region has forgotten. This bounds a clock that is behind.
     pub fn latest_ms(&self, now: Now) -> u64 {
         now.wall_ms().max(self.forgotten_until_ms)
     }
@@ -216,12 +216,12 @@ impl Admission {
         let agent_type = arrival.agent.agent_type();
         let waiting = arrival.chain.len() + usize::from(kind == MessageKind::Complete);
         let (is_nested, send) = (waiting > 0, arrival.send.as_ref());
-        if !is_nested && self.condition.is_handing_over && !self.is_read(arrival) {
-            return Err(handing_over());
-        }
-        // Waiting actions can use up any budget, and only these messages let them go on. A node sends one at a time per limit.
+        // Waiting actions can use up any budget or hold up a handover, and only these messages let them go on. A node sends one at a time per limit.
         if agent_type == LIMIT_TYPE && !is_nested && send.is_none() {
             return Ok(());
+        }
+        if !is_nested && self.condition.is_handing_over && !self.is_read(arrival) {
+            return Err(handing_over());
         }
         load.check_in_flight(agent_type, arrival.request.len(), waiting)?;
         if !is_nested && self.condition.is_storage_behind {

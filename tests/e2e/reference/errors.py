@@ -79,7 +79,11 @@ OF_HANDLERS = [
         "region-node/src/named_limits/session.rs",
         "The action's [named limit](../agents/named-limits.md) does not exist.",
     ),
-    ("LIMIT_INVALID", "agent/src/action.rs", "The name of the action's limit is empty, too long or untidy."),
+    (
+        "LIMIT_INVALID",
+        "agent/src/action.rs",
+        "The name of the action's limit is empty or too long, or has control characters or spaces at its ends.",
+    ),
     (
         "CHUNK_INVALID",
         "agent/src/output/emitter.rs",

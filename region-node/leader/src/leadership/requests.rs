@@ -82,8 +82,8 @@ impl<R> Leadership<R> {
             let error = GridError::new(Reason::DeadlineExceeded, text);
             return self.refuse(call, error);
         }
-        // A stream may follow the output of a running turn, and such turns can have all permits.
-        let is_watching = split_cursor(&call.request).is_some() && self.agents.is_running(&agent);
+        // A stream may follow the output of a running turn, and such turns can have all permits. Extensions bound its runs.
+        let is_watching = split_cursor(&call.request).is_some();
         if !is_watching && !self.load.has_permit(agent_type, call.chain.len()) {
             let number = self.reads.wait_for_permit(call);
             return self.load.wait_for_permit(agent_type, PermitWaiter::Read(number));

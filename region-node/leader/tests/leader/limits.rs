@@ -115,7 +115,7 @@ fn a_handler_that_has_begun_is_finished_however_late_it_resumes() {
 }
 
 #[test]
-fn a_stream_needs_no_permit_to_watch_a_running_turn() {
+fn a_stream_does_not_wait_for_the_turns_that_it_may_watch() {
     check(
         "
         limit turns_concurrent_max 1
@@ -128,6 +128,7 @@ fn a_stream_needs_no_permit_to_watch_a_running_turn() {
         call b 3 c3 watch
         > confirm?
         confirm
+        > start b for c3
         call a 4 c4 read
         > confirm?
         confirm
