@@ -82,7 +82,7 @@ OF_HANDLERS = [
     (
         "LIMIT_INVALID",
         "agent/src/action.rs",
-        "The name of the action's limit is empty or too long, or has control characters or spaces at its ends.",
+        "The limit's name is empty or too long, or has control characters or spaces at its ends.",
     ),
     (
         "CHUNK_INVALID",

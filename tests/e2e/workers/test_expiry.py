@@ -1,15 +1,23 @@
 """Agents expire: in three languages, under faults."""
 
 import time
+from pathlib import Path
 
 from support.grid import REASON
 from support.waiting import SECONDS_MAX
 from workers.client import in_parallel
 from workers.flows import LANGUAGES
+from workers.grid import wait_until_ready
 from workers.writers import Writers
 
 EXPIRY_SECONDS = 3
 WAIT_SECONDS = 12
+
+SECOND_VERSION = """
+
+@afdg.agent("python.v1.Session", version=2, expire_after=3, release_while_waiting=True)
+class ShorterSession(Session): ...
+"""
 
 
 class Session:
@@ -66,3 +74,27 @@ def test_agents_expire_after_a_failover_and_not_while_they_are_paused(writers: W
     assert "kept" in writers.grid.output("agent", "inspect", paused.name)
     writers.grid.output("agent", "resume", paused.name, REASON)
     paused.until_expired()
+
+
+def test_a_shorter_time_waits_until_all_replicas_have_its_version(afdg: Path, scratch: Path) -> None:
+    writers = Writers(afdg, scratch / "project")
+    writers.project.edit("writers.py", {"expire_after=3,": "expire_after=3_600,"})
+    writers.project.write_proto()
+    with writers.running():
+        grid, session, leader = writers.grid, Session(writers, "python", "a"), writers.leader()
+        session.add("kept")
+        with (writers.project.folder / "writers.py").open("a") as program:
+            program.write(SECOND_VERSION)
+        writers.project.write_proto()
+        checked = grid.output("type", "check", "python.v1.Session", *writers.project.flags)
+        assert "not changed for 3s will be deleted; until now, they were kept for 1h" in " ".join(
+            checked.split()
+        )
+        grid.kill(leader)
+        grid.start(leader)
+        wait_until_ready(grid, leader)
+        grid.wait("the updated node leads", lambda: writers.leader() == leader)
+        time.sleep(2 * EXPIRY_SECONDS)
+        assert session.get() == "kept"
+        writers.roll()
+        session.until_expired()
