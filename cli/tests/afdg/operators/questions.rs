@@ -32,6 +32,7 @@ const ANSWERS: &[(&str, &str)] = &[
     ("failed for good", "none found"),
     ("can't finish", "none found"),
     ("scheduled", "none found"),
+    ("wait for a limit", "none found"),
     ("topics exist", "orders"),
     ("large is a topic", "PARTITION"),
     ("published lately", "paid"),
