@@ -66,13 +66,16 @@ class Client:
         stub = self._channel.unary_stream(f"/{agent_type}/{method}", None, decode)
         return stub(request.SerializeToString(), metadata=[("afdg-cursor", cursor)] if cursor else [])
 
-    def call_with_retries(self, agent: str, method: str, **fields: Any) -> Any:
+    def call_with_retries(
+        self, agent: str, method: str, *, until: threading.Event | None = None, **fields: Any
+    ) -> Any:
+        """Gives up after the usual time, or else once `until` is set."""
         metadata, give_up = {"afdg-idempotency-key": str(uuid.uuid4())}, time.monotonic() + SECONDS_MAX
         while True:
             try:
                 return self.call(agent, method, metadata, **fields)
             except CallError as error:
-                if error.reason not in TRANSIENT or time.monotonic() > give_up:
+                if error.reason not in TRANSIENT or (until.is_set() if until else time.monotonic() > give_up):
                     raise
             time.sleep(POLL_SECONDS)
 

@@ -83,6 +83,8 @@ class Flows:
         self.set_environment()
         self.client = Client(self.grid.listen["extension"], self.project)
         self.pool = concurrent.futures.ThreadPoolExecutor(64)
+        # A call in the background can last as long as its test.
+        self.ended = threading.Event()
         self._numbers = itertools.count()
 
     @contextlib.contextmanager
@@ -92,7 +94,10 @@ class Flows:
                 self.grid.answer("status", until=lambda status: status["format_version"] == format_version)
             else:
                 self.grid.wait_for_newest_format()
-            yield self
+            try:
+                yield self
+            finally:
+                self.ended.set()
         self.pool.shutdown(wait=False, cancel_futures=True)
 
     def set_environment(self, **variables: str) -> None:
@@ -142,14 +147,12 @@ class Agent:
         self.name, self._flows, self._key = f"{agent_type}/{key}", flows, key
         self._log = f"{agent_type.rpartition('.')[0]}.Holding/{key}-note"
 
-    def run(self, flow: str, number: int = 0, asks: bool = True) -> str:
-        text = f"{self._flows.url}/{self._key}" if asks else ""
-        return str(
-            self._flows.client.call_with_retries(self.name, "Run", flow=flow, text=text, number=number).value
-        )
+    def run(self, flow: str, number: int = 0, asks: bool = True, until: threading.Event | None = None) -> str:
+        fields = {"flow": flow, "text": f"{self._flows.url}/{self._key}" if asks else "", "number": number}
+        return str(self._flows.client.call_with_retries(self.name, "Run", until=until, **fields).value)
 
     def start(self, flow: str, number: int = 0) -> concurrent.futures.Future[str]:
-        return self._flows.pool.submit(self.run, flow, number)
+        return self._flows.pool.submit(self.run, flow, number, until=self._flows.ended)
 
     def send(self, flow: str) -> None:
         request = {"flow": flow, "text": f"{self._flows.url}/{self._key}"}

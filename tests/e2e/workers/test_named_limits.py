@@ -8,7 +8,7 @@ import pytest
 
 from support.grid import REASON
 from support.waiting import SECONDS_MAX
-from workers.client import CallError
+from workers.client import CallError, Load
 from workers.grid import wait_until_ready
 from workers.writers import LIMIT, Writers
 
@@ -80,24 +80,20 @@ def test_the_provider_never_sees_too_many(afdg: Path, scratch: Path) -> None:
     with Writers(afdg, scratch / "project", regions=3).running() as writers:
         grid, model = writers.grid, writers.model
         writers.set_limit("--at-once=5", "--per-second=10")
-        results = [writer.start(0.5, limit=LIMIT, copies=4) for writer in writers.writers(30)]
-
-        def go_on() -> None:
-            count = len(model.requests)
-            grid.wait("the model gets more requests", lambda: len(model.requests) >= count + 10)
-
-        go_on()
-        writers.kill_workers()
-        for node in grid.nodes[:2]:
-            go_on()
-            grid.kill(node)
-            grid.start(node)
-            wait_until_ready(grid, node)
-        go_on()
-        grid.running["node-3"].send_signal(signal.SIGSTOP)
-        time.sleep(4)
-        grid.running["node-3"].send_signal(signal.SIGCONT)
-        assert {result.result(2 * SECONDS_MAX) for result in results} == {"done"}
+        # Each agent has to get its permits after each fault.
+        agents = writers.writers(9)
+        load = Load(len(agents), lambda lane, _: agents[lane].write(0.5, limit=LIMIT, copies=2), 0)
+        with load.running():
+            writers.kill_workers()
+            for node in grid.nodes[:2]:
+                load.wait_for_progress()
+                grid.kill(node)
+                grid.start(node)
+                wait_until_ready(grid, node)
+            load.wait_for_progress()
+            grid.running["node-3"].send_signal(signal.SIGSTOP)
+            time.sleep(4)
+            grid.running["node-3"].send_signal(signal.SIGCONT)
         assert max(request.at_once for request in model.requests) == 5
         writers.until_limit_has(running=0, waiting=0)
 

@@ -119,7 +119,7 @@ class Writer:
         return str(self._all.client.call_with_retries(self.name, "Write", url=url, **fields).value)
 
     def start(self, seconds: float | str = "", **fields: Any) -> concurrent.futures.Future[str]:
-        return self._all.pool.submit(self.write, seconds, **fields)
+        return self._all.pool.submit(self.write, seconds, until=self._all.ended, **fields)
 
     def send(self, seconds: float | str = "") -> None:
         request = {"url": f"{self._all.url}/{self.key}?{seconds}", "limit": LIMIT}
