@@ -61,7 +61,8 @@ impl<'a> Rounds<'a> {
     ) -> Result<Writer, Stop> {
         let (mut operations, mut deferred) = (Reader::new(round), Vec::new());
         let mut results: Vec<Answered> = Vec::new();
-        for _ in 0..operations.list()? {
+        for index in 0..operations.list()? {
+            pause_at(index).await;
             let (name, mut input) = next(&mut operations)?;
             if self.apply(context, name, &mut input).await? {
                 continue;
@@ -118,7 +119,8 @@ impl<'a> Rounds<'a> {
     /// Executes the effects that come with a handler's response.
     pub async fn apply_last(&mut self, context: &mut Context, operations: &[u8]) -> Result<(), Stop> {
         let mut operations = Reader::new(operations);
-        for _ in 0..operations.list()? {
+        for index in 0..operations.list()? {
+            pause_at(index).await;
             let (name, mut input) = next(&mut operations)?;
             if !self.apply(context, name, &mut input).await? {
                 let text = format!("it has ended without awaiting its operation '{name}'");
@@ -194,6 +196,14 @@ impl<'a> Rounds<'a> {
 
     fn events(&self) -> Result<&'a EventsShape, Stop> {
         self.shape.events.as_ref().ok_or_else(|| Stop::unexpected("its type declares no events"))
+    }
+}
+
+/// Lets the thread's other tasks run now and then. A round can have many thousands of operations, and a delay of Raft's
+/// tasks would cost the leadership, after which the turn would begin again.
+async fn pause_at(operation: usize) {
+    if (operation + 1).is_multiple_of(256) {
+        tokio::task::yield_now().await;
     }
 }
 

@@ -1,6 +1,6 @@
 //! The calls, actions and waits of a run whose results come as they end.
 
-use super::{Answered, Deferred, Rounds, answered, payload_of, questions::write_first, written};
+use super::{Answered, Deferred, Rounds, answered, pause_at, payload_of, questions::write_first, written};
 use crate::{
     actions::{Wanted, WorkerLoss},
     errors::Stop,
@@ -65,6 +65,7 @@ impl<'a> Rounds<'a> {
         }
         let mut ended = Vec::new();
         for (number, Deferred { name, input, .. }) in (first..).zip(deferred) {
+            pause_at((number - first) as usize).await;
             match self.begin(context, runs, name, input) {
                 Ok((handle, kind)) => _ = self.operations().open.insert(handle, (number, kind)),
                 Err(stop) => ended.push((number, answered(Err(stop))?)),
