@@ -1,4 +1,4 @@
-//! What actions emit while they run, such as the tokens of a language model.
+//! Outputs pass values from running actions to streams, for example the tokens of a language model.
 //!
 //! Chunks are provisional. They are in the memory of the region's leader, and are neither replicated nor part of a turn.
 

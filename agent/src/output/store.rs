@@ -107,6 +107,7 @@ impl Outputs {
     pub fn keep_only(&self, region: RegionId, slots: &SlotSet) {
         let state = &mut *self.state.lock();
         state.queues.retain(|(of, agent, _), _| *of != region || slots.contains(Slot::of(agent)));
+        // Counts the bytes again.
         state.retain(|_| true);
     }
 

@@ -20,7 +20,7 @@ pub const QUERY_METHOD: &str = "Query";
 pub const LISTED_MAX: usize = 16;
 const VERSION: u8 = 1;
 
-/// What a limit allows. 0 means any number. Stored by the names of its fields.
+/// The maximum numbers of attempts, where 0 means no maximum. The field names are stored, so don't rename them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     pub at_once: u32,
@@ -48,8 +48,8 @@ pub enum Query {
     Describe,
 }
 
-/// The actions of one node. Each report replaces the previous one of its *session*, so a lost one does no harm. Stored by the
-/// names of its fields.
+/// The actions of one node. Each report replaces the previous one of its *session*, so a lost one does no harm. The field
+/// names are stored, so don't rename them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Grows with each report.

@@ -1,4 +1,4 @@
-//! What the actions of all turns of a node share.
+//! The node's state for actions: the counts of running ones, their outputs, and their queues for named limits.
 
 use super::running_actions::RunningActions;
 use crate::{named_limits::NamedLimits, watches::Watches};

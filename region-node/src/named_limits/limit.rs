@@ -27,7 +27,7 @@ pub struct Limit {
     pub sessions: BTreeMap<u64, Session>,
 }
 
-/// Stored by the names of its fields.
+/// The settings and the clocks of a limit. The field names are stored, so don't rename them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub settings: Settings,
@@ -39,7 +39,7 @@ pub struct Head {
     next_us: u64,
 }
 
-/// Stored by the names of its fields.
+/// The last report of one node. The field names are stored, so don't rename them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// Includes the permits that were granted in answer to it.

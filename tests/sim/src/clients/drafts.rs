@@ -37,7 +37,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The clocks of two nodes differ by at most this much.
 const TOLERANCE_MS: u64 = 100;
 
-/// What the stream of one writer has delivered.
+/// The last token from one writer's stream, and the model's requests that it has shown so far.
 #[derive(Default)]
 struct Followed {
     last: Token,
