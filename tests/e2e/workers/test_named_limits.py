@@ -33,8 +33,8 @@ def test_a_limit_is_set_shown_and_deleted(writers: Writers) -> None:
         described = writers.until_limit_has(running=1, waiting=count)
     assert [action["agent"] for action in described["first_waiting"]] == [second.name, third.name]
     assert grid.output("limit", "list").split("\n")[1].endswith("1 at once, 6,000 per minute")
-    [message] = grid.lines("message", "list", "--agent", second.name)
-    grid.repeat("message", "describe", message["message_id"], until=lambda text: LIMIT in text)
+    second.until_wait_is_shown()
+    # Longer than the time limit of the waiting actions.
     time.sleep(1)
     writers.set_limit("--at-once=2")
     assert [result.result(SECONDS_MAX) for result in results[1:]] == ["done", "done"]
@@ -61,8 +61,10 @@ def test_waiting_actions_keep_their_order_when_leaders_and_workers_are_killed(wr
     for count, writer in enumerate(others, 1):
         writer.send(0)
         writers.until_limit_has(running=1, waiting=count)
-    # A waiting action records its arrival after 100 ms.
-    time.sleep(1)
+    # An action records its arrival when its timeline shows the wait. A later update commits after that.
+    for writer in others:
+        writer.until_wait_is_shown()
+    writers.set_limit("--at-once=1")
     writers.kill_workers()
     writers.kill_leader()
     first.request().say(None)

@@ -130,6 +130,12 @@ class Writer:
         self._all.grid.wait(f"{self.name} asks", lambda: len(self._all.model.of(self.key)) >= number)
         return self._all.model.of(self.key)[number - 1]
 
+    def until_wait_is_shown(self) -> None:
+        """Waits until the timeline of the agent's only message shows its wait for the limit."""
+        grid = self._all.grid
+        [message] = grid.lines("message", "list", "--agent", self.name)
+        grid.repeat("message", "describe", message["message_id"], until=lambda text: LIMIT in text)
+
     def watch(self, cursor: str = "") -> "Watcher":
         return Watcher(self._all.client.stream(self.name, "Watch", cursor=cursor))
 
