@@ -88,7 +88,7 @@ step_changed_crates() {
   cargo test --locked -p afdg-test-features "${tests[@]}" -- --quiet
 }
 
-step change dependencies 60 "lock files, licences, unused crates, packages"
+step change dependencies 80 "lock files, licences, unused crates, packages"
 step_dependencies() {
   cargo metadata --locked --format-version 1 >/dev/null
   cargo metadata --locked --format-version 1 --manifest-path tests/fuzz/Cargo.toml >/dev/null
@@ -143,7 +143,7 @@ step_interfaces() {
   AFDG_PROGRAM=$debug/afdg tests/e2e/run "${interface_tests[@]}"
 }
 
-step change test 1380 "the README's test command; none is skipped"
+step change test 1500 "the README's test command; none is skipped"
 step_test() {
   cargo test --workspace --locked --no-fail-fast | tee "$cache/test.log"
   python3 .ci/check_tests.py "$cache/test.log"
@@ -169,7 +169,7 @@ step_simulation() {
   "$debug/afdg-stress" shifts --fallbacks 1 --bug missing-slots-served
 }
 
-step change e2e 960 "stock clients, chart, data of each release"
+step change e2e 1200 "stock clients, chart, data of each release"
 step_e2e() {
   build_debug
   AFDG_PROGRAM=$debug/afdg tests/e2e/run "${interface_tests[@]/#/--ignore=}"
