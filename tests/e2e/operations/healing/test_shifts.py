@@ -75,7 +75,13 @@ def test_a_nearly_full_cluster_accepts_writes_while_it_grows(afdg: Path) -> None
             # A quarter of the data takes about 40 MiB.
             foreign = shutil.disk_usage(folder / node).free - (reserve_mib + 20) * MIB
             (folder / node / "foreign").write_bytes(bytes(foreign))
-        grid.wait("the disks have room", lambda: grid.run("status"))
+
+        def has_room(node: str) -> bool:
+            # A node that notices the file is short of space until it has checkpointed the last import.
+            metrics, free = grid.metrics(node), shutil.disk_usage(folder / node).free
+            return abs(metrics["afdg_disk_free_bytes"] - free) < MIB and not metrics["afdg_disk_is_short"]
+
+        grid.wait("the disks have room", lambda: all(map(has_room, NODES)) and grid.run("status"))
         refusals = sum(grid.log(node).count("nearly full") for node in NODES)
         grid.start("node-4")
         accounts = (f"bank.v1.Account/a{number}" for number in itertools.count())
