@@ -253,7 +253,7 @@ step_soak() {
   timeout 600 "$release/afdg-stress" soak --minutes 5 --ids-kept 10 --node-memory-mib 8 --growth-max 1.3 --rate-min 0.7
 }
 
-step release sim-build 900 "the optimized simulators"
+step release sim-build 1400 "the optimized simulators"
 step_sim_build() {
   build_simulators
 }
