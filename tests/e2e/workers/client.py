@@ -69,7 +69,7 @@ class Client:
     def call_with_retries(
         self, agent: str, method: str, *, until: threading.Event | None = None, **fields: Any
     ) -> Any:
-        """Gives up after the usual time, or else once `until` is set."""
+        """Retries transient errors until the event `until` is set. Without it, for `SECONDS_MAX`."""
         metadata, give_up = {"afdg-idempotency-key": str(uuid.uuid4())}, time.monotonic() + SECONDS_MAX
         while True:
             try:

@@ -79,4 +79,5 @@ def test_suspended_workflows_continue(afdg: Path, earlier: Path, scratch: Path, 
 
 
 def is_at_gate(message: dict) -> bool:
+    """The wait at a gate has a timeout of ten minutes. The workflow's sleeps take milliseconds."""
     return bool(message["due_ms"] - message["since_ms"] > 60_000)

@@ -34,7 +34,7 @@ def test_a_limit_is_set_shown_and_deleted(writers: Writers) -> None:
     assert [action["agent"] for action in described["first_waiting"]] == [second.name, third.name]
     assert grid.output("limit", "list").split("\n")[1].endswith("1 at once, 6,000 per minute")
     second.until_wait_is_shown()
-    # Longer than the time limit of the waiting actions.
+    # Lets the actions wait for longer than their `timeout_ms`.
     time.sleep(1)
     writers.set_limit("--at-once=2")
     assert [result.result(SECONDS_MAX) for result in results[1:]] == ["done", "done"]

@@ -77,7 +77,7 @@ def test_a_nearly_full_cluster_accepts_writes_while_it_grows(afdg: Path) -> None
             (folder / node / "foreign").write_bytes(bytes(foreign))
 
         def has_room(node: str) -> bool:
-            # A node that notices the file is short of space until it has checkpointed the last import.
+            # Once a node has measured its disk, it can be short of space until its next checkpoint.
             metrics, free = grid.metrics(node), shutil.disk_usage(folder / node).free
             return abs(metrics["afdg_disk_free_bytes"] - free) < MIB and not metrics["afdg_disk_is_short"]
 
