@@ -20,6 +20,7 @@ use crate::{
         intake::{Intake, Received},
         outflow::Outflow,
         reflection::Reflection,
+        status_text,
     },
     memory::{Account, Purpose, REQUEST_OVERHEAD_BYTES, pool_is_full},
     request_rest,
@@ -382,7 +383,8 @@ impl Future for Responding {
     type Output = Result<http::Response<Body>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let response = explained(ready!(self.answer.poll_unpin(cx))?);
+        let mut response = explained(ready!(self.answer.poll_unpin(cx))?);
+        status_text::simplify(response.headers_mut());
         self.received = None;
         Poll::Ready(Ok(match self.account.take() {
             Some(account) => response.map(|body| Outflow::wrap(body, account)),

@@ -19,3 +19,4 @@ pub(crate) mod outflow;
 pub(crate) mod pipe;
 pub(crate) mod reflection;
 pub(crate) mod room;
+mod status_text;

@@ -2,6 +2,7 @@
 //!
 //! HTTP/2 keeps a whole message for a client that does not read, and flow control does not limit that.
 
+use super::status_text;
 use crate::memory::{Account, response_dropped};
 use afdg_proto::status::of_grid_error;
 use bytes::Bytes;
@@ -36,7 +37,10 @@ impl http_body::Body for Outflow {
         Poll::Ready(ready!(Pin::new(&mut *body).poll_frame(cx)).map(|frame| {
             let chunk = match frame?.into_data() {
                 Ok(chunk) => chunk,
-                Err(trailers) => return Ok(trailers),
+                Err(mut trailers) => {
+                    trailers.trailers_mut().into_iter().for_each(status_text::simplify);
+                    return Ok(trailers);
+                }
             };
             let held = if std::mem::replace(has_begun, true) {
                 account.hold_chunk(chunk)
