@@ -18,6 +18,7 @@ fn main() -> Result<(), afdg_agent_build::Error> {
             "proto/tally/v1/tally.proto",
             "conformance/proto/conformance/v1/conformance.proto",
             "conformance/proto/rust/v1/flows.proto",
+            "conformance/proto/rust/v1/hooks.proto",
             "conformance/proto/rust/v1/writers.proto",
         ],
         &["proto", "conformance/proto"],

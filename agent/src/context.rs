@@ -122,7 +122,7 @@ impl Context {
             recoverable: VecDeque::new(),
             steps: steps::Steps::default(),
             followed: Vec::new(),
-            store: Store::new(view, turn.bounds),
+            store: Store::new(view, turn.bounds).for_turn(turn.seed, turn.now_ms),
             declared: Declared::default(),
             labels: Labels::default(),
         }
@@ -160,6 +160,15 @@ impl Context {
         self.mark_personal();
         let mut entries = self.origin.metadata().iter();
         entries.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+    }
+
+    /// Returns the values of a claim of the client's JSON web token, such as its roles. The result is empty unless the token
+    /// has the claim and the extension's setting `jwt.claims` lists it.
+    ///
+    /// Claims are verified, and are passed on like [`Context::caller`].
+    pub fn claims(&self, name: &str) -> Vec<&str> {
+        self.mark_personal();
+        self.origin.claims().filter(|(known, _)| *known == name).flat_map(|(_, values)| values).collect()
     }
 
     /// Returns `true` if the handler's result may depend on the client: the handler has read the identity or the
@@ -504,6 +513,12 @@ impl Context {
         }
         self.recoverable.push_back((error.clone(), failure));
         error
+    }
+
+    /// Returns `true` if the turn has failed because it is read-only.
+    #[doc(hidden)] // For workers.
+    pub fn has_tried_change(&self) -> bool {
+        matches!(self.failure, Some(TurnFailure::ReadOnly(_) | TurnFailure::ReadOnlyCalls { .. }))
     }
 
     pub(crate) fn check_writable(&mut self) -> Result<(), AgentError> {

@@ -1,6 +1,11 @@
 //! Entities: the agent's own data, stored as lists of typed items.
 
-use crate::{context::Context, host::TurnFailure, list, row::EntityKey};
+use crate::{
+    context::Context,
+    host::TurnFailure,
+    list,
+    row::{EntityKey, Head},
+};
 use afdg_types::{AgentError, Code, limits::ITEM_BYTES_MAX};
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -47,9 +52,13 @@ impl<'a> Entity<'a> {
 
     /// Returns the number of items.
     pub async fn len(&mut self) -> Result<u64, AgentError> {
+        Ok(self.head().await?.length)
+    }
+
+    pub(crate) async fn head(&mut self) -> Result<Head, AgentError> {
         let entity = self.key()?;
         let head = self.context.store.head(entity).await;
-        Ok(self.checked(head)?.length)
+        self.checked(head)
     }
 
     /// Returns `true` if the entity has no items.

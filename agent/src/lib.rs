@@ -87,9 +87,10 @@ mod tasks;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 pub use action::{Action, Attempt, RetryPolicy};
-pub use afdg_declarations::{Header as RecordHeader, Record};
+pub use afdg_declarations::{Header as RecordHeader, HttpRequest, HttpResponse, Record};
 pub use afdg_types::{AgentError, AgentRef, Code, GridError, MessageId, Missed, Reason};
 pub use async_trait::async_trait;
 pub use call::Call;

@@ -5,10 +5,20 @@ use crate::{
     row::{EntityKey, Head, Page, Row, head_key, page_key, page_prefix, paginate},
     store::Store,
 };
+use afdg_types::RequestDigest;
 use bytes::Bytes;
 
 /// Entities that are listed at once to be cleared.
 const ENTITIES_AT_ONCE: usize = 256;
+/// A new list gets an even generation from this number up to its double.
+const NEW_GENERATION_MIN: u32 = 1 << 30;
+
+/// Returns the generation of the lists that a turn creates. It is random, so that a cursor can tell a list from a deleted
+/// one with the same key, of which no row is left.
+fn new_generation(turn: &[u64]) -> u32 {
+    let bytes: Vec<u8> = turn.iter().flat_map(|number| number.to_le_bytes()).collect();
+    NEW_GENERATION_MIN | (RequestDigest::of(&bytes).0 as u32 % NEW_GENERATION_MIN) & !1
+}
 
 /// Appends an item. Writes the head and at most one page.
 pub(crate) async fn push(store: &mut Store, entity: EntityKey<'_>, item: Bytes) -> Result<(), TurnFailure> {
@@ -16,6 +26,9 @@ pub(crate) async fn push(store: &mut Store, entity: EntityKey<'_>, item: Bytes) 
     let Some(length) = head.length.checked_add(1) else {
         return Err(TurnFailure::TooLarge(format!("entity '{entity}' holds no more items")));
     };
+    if head.length == 0 && head.generation == 0 {
+        head.generation = new_generation(&store.turn());
+    }
     head.length = length;
     head.tail.push(item);
     put_head(store, entity, head)
@@ -146,13 +159,16 @@ pub(crate) async fn clear_all(store: &mut Store) -> Result<(), TurnFailure> {
 }
 
 fn clear_head(store: &mut Store, entity: EntityKey<'_>, head: Head) -> Result<(), TurnFailure> {
-    if head.generation == 0 && head.tail_first == 0 {
+    // A list that was cleared before has an odd generation, or a small one if an earlier release has cleared it.
+    let is_first =
+        head.generation == 0 || head.generation >= NEW_GENERATION_MIN && head.generation.is_multiple_of(2);
+    if is_first && head.tail_first == 0 {
         return store.delete(head_key(entity));
     }
     // Rows of a dropped generation are deleted in the background, so its number must not be reused before. The
     // head remembers it until then.
     store.drop_prefix(page_prefix(entity, head.generation))?;
-    put_head(store, entity, Head { generation: head.generation + 1, ..Head::default() })
+    put_head(store, entity, Head { generation: (head.generation + 1) | 1, ..Head::default() })
 }
 
 /// Moves full pages out of the tail and stores the head.

@@ -8,8 +8,9 @@ use crate::{
     journal::{Journal, Stored},
     labels::Labels,
     releasing::{Kept, Running},
+    trial,
 };
-use afdg_types::{AgentError, limits::TYPE_VERSIONS_MAX, steps::Resumed};
+use afdg_types::{AgentError, http::method_of_route, limits::TYPE_VERSIONS_MAX, steps::Resumed};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -200,19 +201,27 @@ impl AgentType {
         mut turn: Turn,
         view: Arc<dyn TurnView>,
     ) -> Result<TurnOutput, TurnFailure> {
-        let mut resumed = None;
+        let tried = method_of_route(&turn.method).map(str::to_owned);
+        let (is_trial, mut resumed) = (tried.is_some(), None);
+        if let Some(method) = tried {
+            (turn.method, turn.read_only) = (method, true);
+        }
         if let Some(Resumed { method, .. }) = Resumed::parse(&turn.method) {
             (turn.method, resumed) = (method.to_owned(), Some(Stored::decode(&turn.request)?));
         }
         let method = self.description.methods.iter().find(|method| method.name == turn.method);
         let method = method.ok_or_else(|| TurnFailure::UnknownMethod(turn.method.clone()))?;
         turn.read_only |= method.read_only;
+        let is_trial = is_trial && !method.read_only;
         if resumed.is_some() || (self.releases && !turn.read_only) {
             // Boxed, so that the turns of other types don't pay for the larger future.
             return Box::pin(self.run_with_journal(handlers, turn, resumed, view)).await;
         }
         let mut context = Context::new(&turn, view);
         self.declare(&mut context);
+        if is_trial {
+            return Box::pin(trial::run(&**handlers, context, &turn.method, turn.request)).await;
+        }
         let reply = handlers.handle(&mut context, &turn.method, turn.request).await?;
         context.finish(reply)
     }

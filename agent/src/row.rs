@@ -11,7 +11,8 @@
 //! until the tail is full. The next append then seals the full tail as a page. So an append costs the same
 //! for a list of ten items as for one of a million, and a single value of any size is one row.
 //!
-//! Clearing a list increments the generation and deletes all pages of the old generation by their key prefix.
+//! A new list gets a random generation. Clearing a list raises the generation and deletes all pages of the old one by
+//! their key prefix.
 //!
 //! Invariant: the pages of the head's generation never overlap and cover the indexes `0..tail_first`. The
 //! tail covers the rest.
@@ -51,7 +52,7 @@ pub enum Row {
 pub struct Head {
     /// Number of items in the list.
     pub length: u64,
-    /// Incremented when a list with pages is cleared. Pages of other generations are ignored.
+    /// Changes when the list is cleared or created again. Pages of other generations are ignored.
     pub generation: u32,
     /// Index of the tail's first item. All earlier items are in pages.
     pub tail_first: u64,

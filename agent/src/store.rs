@@ -25,11 +25,24 @@ pub(crate) struct Store {
     /// the handler drops them.
     given_bytes: usize,
     bounds: TurnBounds,
+    /// The seed and the time of the turn.
+    turn: [u64; 2],
 }
 
 impl Store {
     pub(crate) fn new(view: Arc<dyn TurnView>, bounds: TurnBounds) -> Self {
-        Self { view, written: BTreeMap::new(), dropped: Vec::new(), effect_bytes: 0, given_bytes: 0, bounds }
+        let (written, dropped) = (BTreeMap::new(), Vec::new());
+        Self { view, written, dropped, effect_bytes: 0, given_bytes: 0, bounds, turn: [0; 2] }
+    }
+
+    /// Returns the store for a turn that may write.
+    pub(crate) fn for_turn(self, seed: u64, now_ms: u64) -> Self {
+        Self { turn: [seed, now_ms], ..self }
+    }
+
+    /// Returns numbers that differ between turns, and are the same if a turn runs again.
+    pub(crate) fn turn(&self) -> [u64; 2] {
+        self.turn
     }
 
     /// Counts bytes that are passed to the handler. Fails if the turn exceeds its memory limit.

@@ -230,6 +230,18 @@ impl TestGrid {
         Ok(())
     }
 
+    /// Gives the current [caller](TestGrid::set_caller) these [claims](crate::Context::claims), as in
+    /// `grid.set_claims(&[("org", "acme"), ("role", "editor"), ("role", "viewer")])`. Fails if they exceed the grid's limits.
+    pub fn set_claims(&self, claims: &[(&str, &str)]) -> Result<(), GridError> {
+        let mut by_name = afdg_types::access::Claims::new();
+        for &(name, value) in claims {
+            by_name.entry(name.to_owned()).or_default().push(value.to_owned());
+        }
+        let mut state = self.state();
+        state.origin = state.origin.with_claims(&by_name)?;
+        Ok(())
+    }
+
     /// Calls an agent as a client would. Before returning, delivers sends until none is due.
     pub async fn call<R: Message + Default>(&self, call: Call<R>) -> Result<R, CallError> {
         self.start(call).await.result()

@@ -1,5 +1,13 @@
 // Creates and updates elements. Strings always become text, never markup.
 
+/** The invisible characters that reorder the text after them, or break its line. */
+const MISLEADING = /[\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
+
+/** Returns the text with escapes in place of the characters by which a key could pose as another one. */
+export function visible(text) {
+  return text.replace(MISLEADING, (one) => `\\u${one.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}
+
 /** Returns an element. Attributes and children that are `false`, `null` or `undefined` are left out. */
 export function h(tag, attributes = {}, ...children) {
   return setUp(document.createElement(tag), attributes, children);
@@ -13,6 +21,7 @@ export function svg(tag, attributes = {}, ...children) {
 function setUp(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (name.startsWith("on")) element[name] = value;
+    else if (name === "title" && typeof value === "string") element.setAttribute(name, visible(value));
     else if (isPresent(value)) element.setAttribute(name, value === true ? "" : value);
   }
   fill(element, children);
@@ -22,7 +31,10 @@ function setUp(element, attributes, children) {
 /** Replaces the children of an element. */
 export function fill(element, ...children) {
   element.replaceChildren();
-  for (const child of children.flat(Infinity).filter(isPresent)) element.append(child);
+  for (const child of children.flat(Infinity).filter(isPresent)) {
+    // The escapes mean the same in JSON, which is all that a text area has.
+    element.append(typeof child === "string" ? visible(child) : child);
+  }
 }
 
 /**

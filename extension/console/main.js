@@ -2,7 +2,7 @@
 
 import { clearCache, read, setToken, token } from "./api.js";
 import { ask } from "./dialogs.js";
-import { fill, h } from "./dom.js";
+import { fill, h, visible } from "./dom.js";
 import { refresh } from "./live.js";
 import { activityPage } from "./pages/activity.js";
 import { agentPage } from "./pages/agent.js";
@@ -51,7 +51,7 @@ function showPage() {
   const entry = ({ name, title }) =>
     title && h("a", { href: href(name), "aria-current": name === current && "page" }, title);
   const title = page.title ?? parameters[name];
-  document.title = `${title} · AFDG`;
+  document.title = visible(`${title} · AFDG`);
   document.querySelector("dialog")?.close();
   clearCache();
   fill(document.querySelector("nav"), PAGES.map(entry));

@@ -2,121 +2,40 @@
 //!
 //! The rules come from the catalog with the routes. See [`afdg_types::access`].
 
+pub(crate) use crate::who::Who;
+
 use crate::{
     admin::{page_tokens::PageTokens, permissions::Permission},
     metrics::Metrics,
-    tokens::{Tokens, time_left},
+    shares::Shares,
+    tokens::{Tokens, Verified},
+    who::bearer,
 };
 use afdg_router::Router;
 use afdg_runtime::LogLimiter;
 use afdg_types::{
-    GridError, Identity, RateLimiter, Reason, Remote, Standing,
-    access::{ANONYMOUS, Access as Decision, AccessRules, LIST_METHOD, Target, TopicUse},
+    GridError, RateLimiter, Reason,
+    access::{Access as Decision, AccessRules, LIST_METHOD, Target, TopicUse},
+    http::route_of,
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use moka::sync::Cache;
 use parking_lot::Mutex;
-use std::{
-    fmt,
-    net::SocketAddr,
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Maximum number of callers whose rate is limited at the same time. Above it, the limit of some starts again.
 const QUOTAS_MAX: u64 = 100_000;
 /// Unused calls accumulate for this time.
 const QUOTA_SAVED_UP: Duration = Duration::from_secs(1);
-/// Prefixes of verified identities.
-const VERIFIED: [&str; 3] = ["cert:", "token:", "jwt:"];
+/// Requests per second of one caller to the routes of HTTP methods, unless their rule has a limit.
+const ROUTE_PER_SECOND_DEFAULT: u32 = 200;
+/// Stands for the number of a rule in the quotas with that default. Rules count from 1.
+const ROUTES: u64 = 0;
 /// A method that no rule can name. Only rules for all methods allow it, and those also allow reading the agents' data.
 const ALL_METHODS: &str = "";
 /// Time for which a request waits for the rules after the start.
 const RULES_TIME_MAX: Duration = Duration::from_secs(5);
-
-static NOBODY: LazyLock<Who> =
-    LazyLock::new(|| Who { name: ANONYMOUS.into(), token: None, address: None, standing: None });
-
-/// A client. Cheap to clone.
-#[derive(Clone, Debug)]
-pub(crate) struct Who {
-    /// The verified identity, such as `cert:alice`.
-    name: Arc<str>,
-    /// The token that has proved it.
-    token: Option<HeaderValue>,
-    address: Option<SocketAddr>,
-    /// `None` for a client without a connection.
-    standing: Option<Standing>,
-}
-
-impl Who {
-    /// Returns the identity that a connection alone proves.
-    pub(crate) fn of_connection(remote: &Remote) -> Self {
-        let name = match &remote.identity {
-            // Escaped, because the name may contain line breaks.
-            Identity::Client(name) => format!("cert:{}", name.escape_debug()).into(),
-            Identity::Unverified | Identity::Anonymous | Identity::Server(_) => Self::nobody().name,
-        };
-        Self { name, token: None, address: remote.address, standing: Some(remote.standing.clone()) }
-    }
-
-    /// Returns the client that the gateway has identified.
-    pub(crate) fn of_request(extensions: &http::Extensions) -> Self {
-        extensions.get().cloned().unwrap_or_else(Self::nobody)
-    }
-
-    pub(crate) fn nobody() -> Self {
-        NOBODY.clone()
-    }
-
-    /// Returns the verified identity, or `None` for an anonymous client.
-    pub(crate) fn identity(&self) -> Option<Arc<str>> {
-        (*self.name != *ANONYMOUS).then(|| Arc::clone(&self.name))
-    }
-
-    pub(crate) fn has_token(&self) -> bool {
-        self.token.is_some()
-    }
-
-    /// Returns the time until the client's token expires, or `None` if it has no token that does.
-    pub(crate) fn token_time_left(&self) -> Option<Duration> {
-        self.token.as_ref().filter(|_| self.name.starts_with("jwt:")).and_then(bearer).and_then(time_left)
-    }
-
-    /// Fails if the identity rests on a certificate that is no longer valid. The connection is being closed then, but a
-    /// client can delay that.
-    fn check_certificate(&self) -> Result<(), GridError> {
-        if self.token.is_none() && self.standing.as_ref().is_some_and(Standing::is_invalidated) {
-            return Err(GridError::new(
-                Reason::Draining,
-                "your certificate is no longer valid; connect again",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Returns `true` if a rule for `pattern` applies to this caller.
-    pub(crate) fn is_meant_by(&self, pattern: &str) -> bool {
-        afdg_types::access::fits(pattern, &self.name)
-    }
-
-    /// Replaces the actor of a change by the verified identity. The name that an anonymous caller gives is kept, but can't
-    /// look like a verified one.
-    pub(crate) fn sign(&self, actor: &mut String) {
-        if *self.name != *ANONYMOUS {
-            *actor = self.name.to_string();
-        } else if VERIFIED.iter().any(|prefix| actor.trim_start().starts_with(prefix)) {
-            *actor = format!("{ANONYMOUS} ({actor})");
-        }
-    }
-}
-
-impl fmt::Display for Who {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
-    }
-}
 
 /// Returns the message of a request that changes something, with the verified identity as its actor.
 pub(crate) fn signed<T>(request: tonic::Request<T>, actor: fn(&mut T) -> &mut String) -> T {
@@ -128,12 +47,6 @@ pub(crate) fn signed<T>(request: tonic::Request<T>, actor: fn(&mut T) -> &mut St
     message
 }
 
-/// Returns the token in the value `Bearer TOKEN`.
-fn bearer(authorization: &HeaderValue) -> Option<&str> {
-    let (scheme, token) = authorization.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-}
-
 /// Checks requests against the rules. Shared by all connections.
 pub(crate) struct Access {
     router: Router,
@@ -142,12 +55,20 @@ pub(crate) struct Access {
     pub(crate) metrics: Metrics,
     /// By the number of the rule and the caller.
     quotas: Cache<(u64, Arc<str>), Arc<Mutex<RateLimiter>>>,
+    /// The connections that are not evicted for new ones.
+    connections: Shares,
     refusals: LogLimiter,
     started: Instant,
 }
 
 impl Access {
-    pub(crate) fn new(router: Router, tokens: Tokens, page_tokens: PageTokens, metrics: Metrics) -> Self {
+    pub(crate) fn new(
+        router: Router,
+        tokens: Tokens,
+        page_tokens: PageTokens,
+        metrics: Metrics,
+        connections_max: usize,
+    ) -> Self {
         let quotas = Cache::builder().max_capacity(QUOTAS_MAX).time_to_idle(QUOTA_SAVED_UP * 2).build();
         Self {
             router,
@@ -155,6 +76,7 @@ impl Access {
             page_tokens,
             metrics,
             quotas,
+            connections: Shares::new("connections", connections_max, Duration::ZERO),
             refusals: LogLimiter::default(),
             started: Instant::now(),
         }
@@ -195,7 +117,7 @@ impl Access {
         Ok(())
     }
 
-    fn rules(&self) -> Arc<AccessRules> {
+    pub(crate) fn rules(&self) -> Arc<AccessRules> {
         Arc::clone(&self.router.routes().rules)
     }
 
@@ -203,30 +125,27 @@ impl Access {
     pub(crate) fn identify(&self, of_connection: &Who, headers: &HeaderMap) -> Result<Who, GridError> {
         let mut who = of_connection.clone();
         if let Some(token) = headers.get(AUTHORIZATION).filter(|_| !self.tokens.are_off()) {
-            (who.name, who.token) = (self.verify(of_connection, token)?, Some(token.clone()));
+            who = who.with_token(token.clone(), self.verify(of_connection, token)?);
         }
         who.check_certificate()?;
+        let who = who.judged_by(&self.rules());
         self.establish(&who);
         Ok(who)
     }
 
-    /// Protects the client's connection from eviction, unless the rules allow the client nothing.
+    /// Protects the client's connection from eviction, unless the rules allow the client nothing, or it has used up its
+    /// share of the connections.
     pub(crate) fn establish(&self, who: &Who) {
-        if let Some(standing) = &who.standing
-            && !standing.is_established()
-            && self.may_anything(who)
-        {
-            standing.establish();
-        }
+        who.establish(|| self.connections.take(who.holder(), 1).ok().filter(|_| self.may_anything(who)));
     }
 
     /// Checks that the client's token, or else its certificate, is still valid. For streams and waits, which can outlive it.
     pub(crate) fn check_token(&self, who: &Who) -> Result<(), GridError> {
         who.check_certificate()?;
-        who.token.as_ref().map_or(Ok(()), |token| self.verify(who, token).map(drop))
+        who.token().map_or(Ok(()), |token| self.verify(who, token).map(drop))
     }
 
-    fn verify(&self, who: &Who, token: &HeaderValue) -> Result<Arc<str>, GridError> {
+    fn verify(&self, who: &Who, token: &HeaderValue) -> Result<Arc<Verified>, GridError> {
         let Some(token) = bearer(token) else {
             return Err(self.refuse_token(who, "the metadata 'authorization' is not 'Bearer TOKEN'"));
         };
@@ -242,31 +161,71 @@ impl Access {
 
     /// Checks a message to an agent, and counts it towards the caller's quota.
     pub(crate) fn check_call(&self, who: &Who, target: Target<'_>, method: &str) -> Result<(), GridError> {
-        let rules = self.rules();
-        match rules.may_call(&who.name, target, method) {
-            Decision::Allowed => Ok(()),
+        match self.rules().may_call(who, target, method) {
             Decision::Denied => Err(self.deny(who, "call this agent")),
-            Decision::Limited { rule, per_second_max } => {
-                let interval = Duration::from_secs(1) / per_second_max;
-                let quota = self.quotas.get_with((rule, Arc::clone(&who.name)), Arc::default);
-                let now = self.started.elapsed();
-                let mut quota = quota.lock();
-                let taken = quota.try_take(now, interval, QUOTA_SAVED_UP);
-                taken.map_err(|wait| {
-                    self.metrics.refused(Reason::Overloaded);
-                    let text =
-                        format!("{who} may send {per_second_max} messages per second, and has sent more");
-                    let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1);
-                    GridError::new(Reason::Overloaded, text).retry_after_ms(wait_ms)
-                })
+            decision => self.count(who.name(), decision),
+        }
+    }
+
+    /// Checks a request to the route of an HTTP method, and counts it towards a quota. Only a rule that names the route
+    /// opens it, because its callers are usually anonymous. Each of their addresses has a quota of its own.
+    pub(crate) fn check_route(
+        &self,
+        who: &Who,
+        agent: &str,
+        method: &str,
+        is_open: bool,
+    ) -> Result<(), GridError> {
+        let route = route_of(method);
+        let decision = match self.rules().names_method(who, agent, &route) {
+            Decision::Denied if !is_open => {
+                return Err(
+                    self.deny(who, &format!("use this route, which needs a rule with --method '{route}'"))
+                );
             }
+            Decision::Denied | Decision::Allowed => {
+                Decision::Limited { rule: ROUTES, per_second_max: ROUTE_PER_SECOND_DEFAULT }
+            }
+            limited @ Decision::Limited { .. } => limited,
+        };
+        self.count(who.name_or_address(), decision)
+    }
+
+    /// Counts one message towards the quota of a rule that has one.
+    fn count(&self, caller: Arc<str>, decision: Decision) -> Result<(), GridError> {
+        let Decision::Limited { rule, per_second_max } = decision else { return Ok(()) };
+        let interval = Duration::from_secs(1) / per_second_max;
+        let quota = self.quotas.get_with((rule, Arc::clone(&caller)), Arc::default);
+        let taken = quota.lock().try_take(self.started.elapsed(), interval, QUOTA_SAVED_UP);
+        taken.map_err(|wait| {
+            self.metrics.refused(Reason::Overloaded);
+            let text = format!("{caller} may send {per_second_max} messages per second, and has sent more");
+            let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1);
+            GridError::new(Reason::Overloaded, text).retry_after_ms(wait_ms)
+        })
+    }
+
+    /// Counts a request that only reads towards the quota for a method, unless the caller is an observer.
+    pub(crate) fn count_read(&self, who: &Who, agent: &str, method: &str) -> Result<(), GridError> {
+        let rules = self.rules();
+        if rules.may_observe(who) {
+            return Ok(());
+        }
+        self.count(who.name(), rules.may_call(who, Target::Agent(agent), method))
+    }
+
+    /// Returns the number of messages per second that the caller may send to a method, if a rule limits it.
+    pub(crate) fn per_second_max(&self, who: &Who, agent: &str, method: &str) -> Option<u32> {
+        match self.rules().may_call(who, Target::Agent(agent), method) {
+            Decision::Limited { per_second_max, .. } => Some(per_second_max),
+            Decision::Allowed | Decision::Denied => None,
         }
     }
 
     /// Checks whether the caller may still call the method of an open stream. Counts nothing towards a quota.
     pub(crate) fn check_stream(&self, who: &Who, agent: &str, method: &str) -> Result<(), GridError> {
         self.check_token(who)?;
-        if self.rules().may_call(&who.name, Target::Agent(agent), method) == Decision::Denied {
+        if self.rules().may_call(who, Target::Agent(agent), method) == Decision::Denied {
             return Err(self.deny(who, "call this agent"));
         }
         Ok(())
@@ -277,11 +236,11 @@ impl Access {
     pub(crate) fn check_scatter(&self, who: &Who, prefix: &str, method: &str) -> Result<(), GridError> {
         self.check_token(who)?;
         let (rules, agents) = (self.rules(), Target::Prefix(prefix));
-        if rules.may_call(&who.name, agents, method) == Decision::Denied {
+        if rules.may_call(who, agents, method) == Decision::Denied {
             return Err(self.deny(who, "call this agent"));
         }
         // The results and the resume token name the agents.
-        if !rules.may_list(&who.name, agents) {
+        if !rules.may_list(who, agents) {
             return Err(
                 self.deny(who, &format!("list these agents, which a scatter does (method {LIST_METHOD})"))
             );
@@ -293,8 +252,8 @@ impl Access {
     /// because a series of them reveals any value. Counts nothing towards a quota.
     pub(crate) fn check_read_all(&self, who: &Who, prefix: &str) -> Result<(), GridError> {
         let rules = self.rules();
-        let may_call = rules.may_call(&who.name, Target::Prefix(prefix), ALL_METHODS) != Decision::Denied;
-        if may_call || rules.may_observe(&who.name) {
+        let may_call = rules.may_call(who, Target::Prefix(prefix), ALL_METHODS) != Decision::Denied;
+        if may_call || rules.may_observe(who) {
             return Ok(());
         }
         Err(self.deny(who, "read the data of all these agents, which needs a rule for all their methods"))
@@ -308,30 +267,18 @@ impl Access {
 
     /// Checks whether the caller may know that an agent type exists.
     pub(crate) fn check_type(&self, who: &Who, agent_type: &str) -> Result<(), GridError> {
-        if self.rules().may_know(&who.name, agent_type) {
-            Ok(())
-        } else {
-            Err(self.deny(who, "call this agent"))
-        }
+        if self.rules().may_know(who, agent_type) { Ok(()) } else { Err(self.deny(who, "call this agent")) }
     }
 
     /// Checks whether the caller may read the data of an agent.
     pub(crate) fn check_read(&self, who: &Who, agent: &str) -> Result<(), GridError> {
-        if self.rules().may_read(&who.name, agent) {
-            Ok(())
-        } else {
-            Err(self.deny(who, "read this agent's data"))
-        }
+        if self.rules().may_read(who, agent) { Ok(()) } else { Err(self.deny(who, "read this agent's data")) }
     }
 
     /// Checks whether the caller may list agents of a type. An empty type means all types.
     pub(crate) fn check_any(&self, who: &Who, agent_type: &str) -> Result<(), GridError> {
         let start = if agent_type.is_empty() { String::new() } else { format!("{agent_type}/") };
-        if self.rules().may_list_some(&who.name, &start) {
-            Ok(())
-        } else {
-            Err(self.deny(who, "list agents"))
-        }
+        if self.rules().may_list_some(who, &start) { Ok(()) } else { Err(self.deny(who, "list agents")) }
     }
 
     /// Checks whether the caller may do anything at all.
@@ -340,7 +287,7 @@ impl Access {
     }
 
     pub(crate) fn check_observe(&self, who: &Who) -> Result<(), GridError> {
-        if self.rules().may_observe(&who.name) { Ok(()) } else { Err(self.deny(who, "observe the cluster")) }
+        if self.rules().may_observe(who) { Ok(()) } else { Err(self.deny(who, "observe the cluster")) }
     }
 
     /// Checks a request to the administration API or to server reflection. Requests that return only what the caller
@@ -362,16 +309,12 @@ impl Access {
     }
 
     pub(crate) fn check_administer(&self, who: &Who) -> Result<(), GridError> {
-        if self.rules().may_administer(&who.name) {
-            Ok(())
-        } else {
-            Err(self.deny(who, "administer the cluster"))
-        }
+        if self.rules().may_administer(who) { Ok(()) } else { Err(self.deny(who, "administer the cluster")) }
     }
 
     pub(crate) fn check_topic(&self, who: &Who, topic: &str, usage: TopicUse) -> Result<(), GridError> {
         match usage {
-            _ if self.rules().may_use_topic(&who.name, topic, usage) => Ok(()),
+            _ if self.rules().may_use_topic(who, topic, usage) => Ok(()),
             TopicUse::Publish => Err(self.deny(who, "publish to this topic")),
             TopicUse::Read => Err(self.deny(who, "read this topic")),
         }
@@ -380,9 +323,7 @@ impl Access {
     /// Returns `true` if the caller may publish to the topic or read it.
     pub(crate) fn may_know_topic(&self, who: &Who, topic: &str) -> bool {
         let rules = self.rules();
-        [TopicUse::Publish, TopicUse::Read]
-            .into_iter()
-            .any(|usage| rules.may_use_topic(&who.name, topic, usage))
+        [TopicUse::Publish, TopicUse::Read].into_iter().any(|usage| rules.may_use_topic(who, topic, usage))
     }
 
     pub(crate) fn check_group(&self, who: &Who, group: &str) -> Result<(), GridError> {
@@ -390,43 +331,46 @@ impl Access {
     }
 
     pub(crate) fn may_use_group(&self, who: &Who, group: &str) -> bool {
-        self.rules().may_use_group(&who.name, group)
+        self.rules().may_use_group(who, group)
     }
 
     /// Returns `true` if the caller may know the agent.
     pub(crate) fn may_see(&self, who: &Who, agent: &str) -> bool {
-        self.rules().may_list(&who.name, Target::Agent(agent))
+        self.rules().may_list(who, Target::Agent(agent))
     }
 
     /// Checks whether the caller may get the result of an earlier message. An empty method means any.
     pub(crate) fn check_attach(&self, who: &Who, agent: &str, method: &str) -> Result<(), GridError> {
-        let calls = || self.rules().may_call(&who.name, Target::Agent(agent), method) != Decision::Denied;
+        let calls = || self.rules().may_call(who, Target::Agent(agent), method) != Decision::Denied;
         if !method.is_empty() && calls() { Ok(()) } else { self.check_read(who, agent) }
     }
 
     pub(crate) fn may_know(&self, who: &Who, agent_type: &str) -> bool {
-        self.rules().may_know(&who.name, agent_type)
+        self.rules().may_know(who, agent_type)
     }
 
     pub(crate) fn may_anything(&self, who: &Who) -> bool {
-        self.rules().may_anything(&who.name)
+        self.rules().may_anything(who)
     }
 
     pub(crate) fn may_observe(&self, who: &Who) -> bool {
-        self.rules().may_observe(&who.name)
+        self.rules().may_observe(who)
     }
 
     /// Returns the error of a denied request. It does not say whether the agent, the type or the method exists.
     fn deny(&self, who: &Who, what: &str) -> GridError {
         self.log_refusal(who, what);
-        self.metrics.refused(Reason::AccessDenied);
-        let text = format!("you are '{who}', and no access rule allows you to {what}");
-        GridError::new(Reason::AccessDenied, text)
+        let (reason, advice) = match who.identity().is_none() && !self.tokens.are_off() {
+            true => (Reason::NotAuthenticated, "; the request has no token"),
+            false => (Reason::AccessDenied, ""),
+        };
+        self.metrics.refused(reason);
+        GridError::new(reason, format!("you are '{who}', and no access rule allows you to {what}{advice}"))
     }
 
     fn log_refusal(&self, who: &Who, what: &str) {
         if self.refusals.may_log() {
-            tracing::warn!(%who, address = who.address.map(tracing::field::display), what, "a request was refused");
+            tracing::warn!(%who, address = who.address().map(tracing::field::display), what, "a request was refused");
         }
     }
 }

@@ -3,7 +3,8 @@
 use crate::{
     access::{Access, Who},
     grpc::{find::Finds, headers, key_field},
-    streams::{StreamRequest, Streams, Subscription, cursor_fields},
+    shares::Shares,
+    streams::{Client, StreamRequest, Streams, Subscription, cursor_fields},
 };
 use afdg_catalog_client::TypeInfo;
 use afdg_proto::{
@@ -14,7 +15,7 @@ use afdg_router::{Found, OutgoingMessage, Router, unknown_method};
 use afdg_runtime::{Span, Tracer};
 use afdg_types::{
     AgentRef, CallError, ClientTrace, Control, Feature, GridError, MessageId, MessageIdKind, Origin, Purpose,
-    Reason, RegionId, access::Target,
+    Reason, RegionId, access::Target, limits::ROUTER_IN_FLIGHT_MESSAGES_MAX,
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
@@ -24,6 +25,7 @@ use tonic::Status;
 /// Domain of an agent's error if the agent's type is unknown, because the request contained
 /// only a message id.
 const UNKNOWN_AGENT_DOMAIN: &str = "agent";
+const FULL_RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// Passes messages to the router and converts the results to gRPC.
 #[derive(Clone)]
@@ -34,6 +36,8 @@ pub(crate) struct Caller {
     pub(crate) finds: Arc<Finds>,
     tracer: Tracer,
     streams: Streams,
+    /// Shares of the router's limits: those on messages, and on their bytes.
+    in_flight: Arc<[Shares; 2]>,
     /// The client's identity and metadata, without a trace.
     origin: Origin,
     trace: ClientTrace,
@@ -51,8 +55,17 @@ pub(crate) struct Call<'a> {
 
 impl Caller {
     /// Returns a caller for an anonymous client.
-    pub(crate) fn new(router: Router, access: Arc<Access>, tracer: Tracer, streams: Streams) -> Self {
+    pub(crate) fn new(
+        router: Router,
+        access: Arc<Access>,
+        tracer: Tracer,
+        streams: Streams,
+        in_flight_bytes_max: usize,
+    ) -> Self {
+        let limits =
+            [("messages in flight", ROUTER_IN_FLIGHT_MESSAGES_MAX), ("bytes in flight", in_flight_bytes_max)];
         Self {
+            in_flight: Arc::new(limits.map(|(what, max)| Shares::new(what, max, FULL_RETRY_AFTER))),
             router,
             access,
             tracer,
@@ -78,6 +91,7 @@ impl Caller {
             finds: Arc::clone(&self.finds),
             tracer: self.tracer.clone(),
             streams: self.streams.clone(),
+            in_flight: Arc::clone(&self.in_flight),
             origin: self.origin.clone(),
             trace: self.trace,
         }
@@ -85,7 +99,10 @@ impl Caller {
 
     /// Returns a caller whose messages carry the client's identity, and the metadata and trace in `headers`.
     pub(crate) fn with_origin(self, headers: &http::HeaderMap) -> Result<Self, GridError> {
-        let origin = Origin::new(self.who.identity(), headers::for_handlers(headers)?)?;
+        let mut origin = Origin::new(self.who.identity(), headers::for_handlers(headers)?)?;
+        if !self.who.claims().is_empty() {
+            origin = origin.with_claims(self.who.claims())?;
+        }
         Ok(Self { origin, trace: headers::client_trace(headers), ..self })
     }
 
@@ -121,22 +138,31 @@ impl Caller {
             Some(key) => MessageId::from_idempotency_key(&call.agent, key),
             None => self.router.new_message_id(),
         };
-        let agent = call.agent.clone();
-        let (span, origin) = self.start_span(agent.agent_type(), call.method).map_err(denied)?;
+        let message = OutgoingMessage::call(call.agent, call.method, call.request, id, call.deadline);
+        self.deliver(OutgoingMessage { purpose: call.purpose, ..message })
+            .await
+            .map(|response| (response, id))
+    }
+
+    /// Passes on a message that the client may send, with the client's origin.
+    pub(crate) async fn deliver(&self, mut message: OutgoingMessage) -> Result<Bytes, Status> {
+        let refused = |error: GridError| of_grid_error(&error);
+        let (agent, id) = (message.agent.clone(), message.id);
+        let _shares = self.take_shares(message.request.len()).map_err(refused)?;
+        let (span, origin) = self.start_span(agent.agent_type(), &message.method).map_err(refused)?;
         let span = span.with_agent(&agent).with_message_id(id);
-        let message = OutgoingMessage {
-            purpose: call.purpose,
-            origin,
-            ..OutgoingMessage::call(call.agent, call.method, call.request, id, call.deadline)
-        };
+        message.origin = origin;
         let began = Instant::now();
         let result = self.router.call(message).await;
         span.end(&result);
         self.access.metrics.called(agent.agent_type(), began.elapsed(), result.as_ref().err());
-        match result {
-            Ok(response) => Ok((response, id)),
-            Err(error) => Err(with_message_id(of_call_error(&error, agent.agent_type()), id)),
-        }
+        result.map_err(|error| failure_of(&error, agent.agent_type(), id))
+    }
+
+    /// Counts a message in flight, if the client has only a share. The router counts the messages of all clients.
+    fn take_shares(&self, bytes: usize) -> Result<Option<impl Sized + use<>>, GridError> {
+        let ([messages, of_bytes], holder) = (&*self.in_flight, self.who.holder());
+        holder.map(|_| Ok((messages.take(holder, 1)?, of_bytes.take(holder, bytes)?))).transpose()
     }
 
     /// Returns `true` for a server-streaming method.
@@ -169,9 +195,14 @@ impl Caller {
         let (span, origin) = self.start_span(&info.name, &method).map_err(refused)?;
         let span = span.with_agent(&agent);
         let (access, who) = (Arc::clone(&self.access), self.who.clone());
-        let check_access = Box::new(move || access.check_stream(&who, agent.as_str(), &method));
+        let client = Client {
+            origin: &origin,
+            holder: self.who.holder(),
+            per_second_max: access.per_second_max(&who, agent.as_str(), &method),
+            check_access: Box::new(move || access.check_stream(&who, agent.as_str(), &method)),
+        };
         let began = Instant::now();
-        let opened = Box::pin(self.streams.open(request, fields, &origin, check_access)).await;
+        let opened = Box::pin(self.streams.open(request, fields, client)).await;
         span.end(&opened);
         self.access.metrics.called(&info.name, began.elapsed(), opened.as_ref().err());
         opened.map_err(|error| of_call_error(&error, &info.name))
@@ -226,7 +257,9 @@ impl Caller {
         let message = message.map_err(|error| of_call_error(&error.into(), &attach.agent))?;
         let (id, agent) = (message.id, message.agent.clone());
         let allowed = self.access.check_attach(&self.who, agent.as_str(), &attach.method);
-        allowed.map_err(|error| of_grid_error(&error))?;
+        let counted =
+            allowed.and_then(|()| self.access.count_read(&self.who, agent.as_str(), &attach.method));
+        let _shares = counted.and_then(|()| self.take_shares(0)).map_err(|error| of_grid_error(&error))?;
         // The id of a message with an idempotency key can be computed from the names of its agent and key. So someone
         // could read the result of another agent's message.
         if matches!(attach.message, Some(attach_request::Message::MessageId(_)))
@@ -240,7 +273,7 @@ impl Caller {
         self.check_after_wait(self.access.check_attach(&self.who, agent.as_str(), &attach.method))?;
         match result {
             Ok(response) => Ok(AttachResponse { response, message_id: id.to_string() }),
-            Err(error) => Err(with_message_id(of_call_error(&error, agent_type), id)),
+            Err(error) => Err(failure_of(&error, agent_type, id)),
         }
     }
 
@@ -258,9 +291,7 @@ impl Caller {
         self.check_after_wait(self.access.check_observe(&self.who))?;
         match result {
             Ok(response) => Ok(AttachResponse { response, message_id: id.to_string() }),
-            Err(error) => {
-                Err(with_message_id(of_call_error(&not_ended(error, "", id), UNKNOWN_AGENT_DOMAIN), id))
-            }
+            Err(error) => Err(failure_of(&not_ended(error, "", id), UNKNOWN_AGENT_DOMAIN, id)),
         }
     }
 
@@ -397,9 +428,10 @@ fn attached(attach: &AttachRequest, deadline: Instant) -> Result<OutgoingMessage
     })
 }
 
-/// Adds the message id to an error. The message may have taken effect under this id, and can be
+/// Returns the status of a message's error, with its id. The message may have taken effect under this id, and can be
 /// repeated with it.
-fn with_message_id(mut status: Status, id: MessageId) -> Status {
+pub(crate) fn failure_of(error: &CallError, agent_type: &str, id: MessageId) -> Status {
+    let mut status = of_call_error(error, agent_type);
     headers::put_message_id(status.metadata_mut().as_mut(), id);
     status
 }

@@ -52,6 +52,8 @@ pub struct HttpConfig {
     /// Host names under which the port is served, besides `localhost` and IP addresses. If there are none, a port that
     /// other machines can reach is served under any name.
     pub hosts: Vec<String>,
+    /// Opens the routes of HTTP methods for as long as there are no access rules.
+    pub is_development: bool,
 }
 
 impl HttpConfig {

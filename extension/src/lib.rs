@@ -30,6 +30,7 @@ mod grpc;
 mod kafka;
 mod memory;
 mod metrics;
+mod outsiders;
 mod port;
 pub mod process;
 #[doc(hidden)]
@@ -38,16 +39,18 @@ mod request_rest;
 mod response_json;
 mod scatter;
 mod server;
+mod shares;
 mod streams;
 mod subscriptions;
 mod tokens;
 mod topics;
 mod web;
+mod who;
 
 pub use config::{
     ConsoleConfig, DRAIN_DELAY_DEFAULT, ExtensionConfig, HttpConfig, KafkaConfig, SCATTER_PARALLEL_MAX,
 };
 pub use memory::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN};
 pub use server::{ExtensionServer, Running, StartError};
-pub use tokens::{JwtSettings, KeySource, KeyUrl, TokenFileError, TokenFiles, token_line};
+pub use tokens::{ChosenClaim, JwtSettings, KeySource, KeyUrl, TokenFileError, TokenFiles, token_line};
 pub use web::HttpOrigin;

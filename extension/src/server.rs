@@ -22,7 +22,7 @@ use afdg_catalog_client::{CatalogClient, InvalidAddresses, RoutesReporter};
 use afdg_region_client::RegionClients;
 use afdg_router::Router;
 use afdg_runtime::{
-    Audience, ClusterClock, Http2Limits, Listener, OnEnd, Tasks, World, close_silent, probe_routes,
+    Audience, ClusterClock, Http2Limits, Listener, OnEnd, OpenFiles, Tasks, World, close_silent, probe_routes,
 };
 use afdg_types::Role;
 use futures::future::BoxFuture;
@@ -258,12 +258,15 @@ impl Running {
         world: World,
     ) {
         let metrics = Metrics::new();
-        let access = Arc::new(Access::new(self.router.clone(), tokens.0, tokens.1, metrics.clone()));
+        let connections_max = world.net.open_files().map_or(usize::MAX, OpenFiles::clients_max);
+        let access =
+            Arc::new(Access::new(self.router.clone(), tokens.0, tokens.1, metrics.clone(), connections_max));
         let directory = TopicDirectory::new(catalog.clone(), self.router.clone(), Arc::clone(&access));
         let streams =
             Streams::new(self.router.clone(), self.serving.clone(), metrics.clone(), &self.sizes.streams());
         let mut pools = vec![self.measured(PoolName::Streams, streams.clone(), Streams::used_bytes)];
-        let caller = Caller::new(self.router.clone(), access, world.tracer.clone(), streams);
+        let caller =
+            Caller::new(self.router.clone(), access, world.tracer.clone(), streams, self.sizes.in_flight());
         if let Some(((listener, config), address)) = listeners.kafka.zip(self.kafka_address) {
             let (brokers, threads) = (Brokers::new(&config, address), Arc::clone(&world.threads));
             brokers.spawn_probes(&self.serving);

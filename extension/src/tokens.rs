@@ -1,5 +1,6 @@
 //! Bearer tokens of clients: static tokens, and JSON web tokens (RFC 7519).
 
+mod claims;
 mod key_set;
 mod key_url;
 mod names;
@@ -7,6 +8,7 @@ mod provider_keys;
 #[cfg(test)]
 mod tests;
 
+pub use claims::ChosenClaim;
 pub(crate) use key_set::time_left;
 pub use key_url::KeyUrl;
 pub use names::token_line;
@@ -14,6 +16,7 @@ pub use names::token_line;
 use afdg_runtime::{FromFiles, Reloads};
 use afdg_text::{FILE_BYTES_MAX, TextError};
 use afdg_tls::Download;
+use afdg_types::access::Claims;
 use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use http::{HeaderMap, HeaderValue, header::ACCEPT};
 use key_set::KeySet;
@@ -43,6 +46,30 @@ pub struct JwtSettings {
     pub issuer: String,
     /// Required value of `aud`.
     pub audience: String,
+    /// The claims that rules and handlers get.
+    pub claims: Vec<ChosenClaim>,
+}
+
+/// What a token or a certificate proves.
+#[derive(Debug)]
+pub(crate) struct Verified {
+    /// The identity, such as `jwt:alice`.
+    pub(crate) name: Arc<str>,
+    /// See [`afdg_types::access::Principal::former_name`].
+    pub(crate) former_name: Option<String>,
+    pub(crate) claims: Claims,
+}
+
+impl Verified {
+    pub(crate) fn new(name: String, claims: Claims) -> Arc<Self> {
+        let escaped = |(prefix, subject): (&str, &str)| format!("{prefix}:{}", subject.escape_debug());
+        let former_name = name.split_once(':').filter(|(prefix, _)| *prefix != "token").map(escaped);
+        Arc::new(Self {
+            former_name: former_name.filter(|former| *former != name),
+            name: name.into(),
+            claims,
+        })
+    }
 }
 
 /// Where the public keys are, as a JSON web key set (RFC 7517).
@@ -115,7 +142,7 @@ impl Tokens {
     }
 
     /// Returns the identity of the holder: `token:NAME` or `jwt:SUBJECT`. The error says what is wrong with the token.
-    pub(crate) fn verify(&self, token: &str) -> Result<Arc<str>, String> {
+    pub(crate) fn verify(&self, token: &str) -> Result<Arc<Verified>, String> {
         let hash = hash(token.as_bytes());
         if let Some(name) = self.names.as_ref().and_then(|names| names.get().get(&hash).cloned()) {
             return Ok(name);

@@ -219,6 +219,7 @@ async fn grid() -> Grid {
         listen: "127.0.0.1:0".to_owned(),
         health_listen: Some("127.0.0.1:0".to_owned()),
         http: Some(HttpConfig {
+            is_development: false,
             listen: "127.0.0.1:0".to_owned(),
             origins: vec![http_client::PAGE.parse().unwrap()],
             hosts: Vec::new(),

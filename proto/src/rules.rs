@@ -3,7 +3,7 @@
 use crate::pb::admin::{Rule, rule};
 use afdg_types::{
     GridError,
-    access::{AccessRule, AccessRules, Permission, SUBJECT},
+    access::{AccessRule, AccessRules, Permission, has_placeholder},
 };
 
 /// Returns all rules, ordered by number.
@@ -39,7 +39,7 @@ pub fn rule_from_wire(wire: Rule) -> Result<AccessRule, GridError> {
         rule::Permission::Call => {
             let (agents, methods) = (wire.agents, wire.methods.into_iter().collect());
             let per_second_max = Some(wire.per_second_max).filter(|max| *max > 0);
-            match wire.has_subject && agents.contains(SUBJECT) {
+            match wire.has_subject && has_placeholder(&agents) {
                 true => Permission::CallOwn { agents, methods, per_second_max },
                 false => Permission::Call { agents, methods, per_second_max },
             }

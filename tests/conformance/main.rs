@@ -5,6 +5,7 @@
 mod actions;
 mod agents;
 mod flows;
+mod hooks;
 mod interpreter;
 mod promises;
 mod writers;
@@ -26,6 +27,10 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let letter = std::env::var("CONFORMANCE_RUST").unwrap_or_default();
-    let types = agents::types(&letter).into_iter().chain(flows::types()).chain(writers::types());
+    let types = agents::types(&letter)
+        .into_iter()
+        .chain(flows::types())
+        .chain(hooks::types())
+        .chain(writers::types());
     afdg_program::run(types.fold(NativeHost::new(), NativeHost::with))
 }

@@ -15,7 +15,7 @@ use afdg_agent::{
     host::{Reentrancy, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
     native::{Handlers, Reply},
 };
-use afdg_types::Origin;
+use afdg_types::{Origin, access::CLAIM_PREFIX};
 use afdg_worker_api::{
     Api, BoundMethod, HostedType,
     wire::{Reader, Writer},
@@ -201,6 +201,10 @@ impl Handler {
             if let Some(error) = context.exhaustion() {
                 return Ok(Err(error));
             }
+            // The turn is over. In the trial of an HTTP method, the handler must not take that for a failure of its action.
+            if context.has_tried_change() {
+                return Ok(Ok(Bytes::new()));
+            }
             answer = runs
                 .ask(context, &|out, run| _ = out.list(5).text("results").unsigned(run).raw(&results.0))
                 .await?;
@@ -264,8 +268,9 @@ fn write_origin(out: &mut Writer, origin: &Origin) {
         out.nil();
         return;
     }
-    out.list(3).optional(origin.caller(), Writer::text).map(metadata.len());
-    for (name, value) in metadata {
+    let given = || metadata.iter().filter(|(name, _)| !name.starts_with(CLAIM_PREFIX));
+    out.list(4).optional(origin.caller(), Writer::text).map(given().count());
+    for (name, value) in given() {
         out.text(&name.to_ascii_lowercase()).text(value);
     }
     out.optional(RecordInfo::of(origin), |out, record| {
@@ -275,6 +280,11 @@ fn write_origin(out: &mut Writer, origin: &Origin) {
             .unsigned(record.offset)
             .signed(record.time_ms)
     });
+    out.map(origin.claims().count());
+    for (name, values) in origin.claims() {
+        let values: Vec<_> = values.collect();
+        values.iter().fold(out.text(name).list(values.len()), |out, value| out.text(value));
+    }
 }
 
 fn response(method: &BoundMethod, payload: &[u8]) -> Result<Bytes, TurnFailure> {
@@ -308,8 +318,7 @@ fn malformed(method: &BoundMethod, error: String) -> TurnFailure {
 
 /// Logs an exception, and returns the turn's failure.
 pub(crate) fn exception(summary: String, trace: String) -> TurnFailure {
-    log::lines("error", &summary);
-    log::lines("error", &trace);
+    log::with_trace("error", &summary, &trace);
     let (summary, trace) = (shortened(summary, SUMMARY_BYTES_MAX), shortened(trace, TRACE_BYTES_MAX));
     TurnFailure::Panicked(format!("{summary}\n{trace}").trim_end().to_owned())
 }

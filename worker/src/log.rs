@@ -7,24 +7,26 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 /// Longer texts are truncated.
 const TEXT_BYTES_MAX: usize = 64 << 10;
-/// The last one of this many lines of a text has all further ones.
-const TEXT_LINES_MAX: usize = 50;
+/// The last one of this many lines of a trace has all further ones.
+const TRACE_LINES_MAX: usize = 50;
 /// Longer lines of a worker's output are split.
 const LINE_BYTES_MAX: u64 = 16 << 10;
 /// Number of lines of its output that the error of a failed start quotes.
 const LAST_LINES_MAX: usize = 20;
 
-/// Logs the level and the text of a `log` message.
+/// Logs the level, the text and the trace of a `log` message.
 pub(crate) fn message(message: &[u8]) {
     let mut input = Reader::new(message);
-    lines(input.text().unwrap_or_default(), &lossy_text(&mut input).unwrap_or_default());
+    let (level, text) = (input.text().unwrap_or_default(), lossy_text(&mut input).unwrap_or_default());
+    with_trace(level, &text, &lossy_text(&mut input).unwrap_or_default());
 }
 
-/// Logs a text line by line, because the log escapes line breaks, which would make a stack trace hard to read. Within a turn,
-/// each line gets the names of its agent and its message.
-pub(crate) fn lines(level: &str, text: &str) {
-    let text = shortened(text.to_owned(), TEXT_BYTES_MAX);
-    for line in text.trim_end().splitn(TEXT_LINES_MAX, '\n').filter(|line| !line.is_empty()).map(printable) {
+/// Logs a text as one line, so that users' text in it can't forge another one. Each frame of the stack trace gets a line of
+/// its own. Within a turn, each line gets the names of its agent and its message.
+pub(crate) fn with_trace(level: &str, text: &str, trace: &str) {
+    let [text, trace] = [text, trace].map(|text| shortened(text.trim_end().to_owned(), TEXT_BYTES_MAX));
+    let lines = [text.as_str()].into_iter().chain(trace.splitn(TRACE_LINES_MAX, '\n'));
+    for line in lines.filter(|line| !line.is_empty()).map(printable) {
         match level {
             "debug" => tracing::debug!(target: "handler", "{line}"),
             "warn" => tracing::warn!(target: "handler", "{line}"),

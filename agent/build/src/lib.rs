@@ -194,6 +194,8 @@ impl Builder {
             .btree_map(["."])
             .prost_path("::afdg_agent::prost")
             .prost_types_path("::afdg_agent::prost_types")
+            .extern_path(".afdg.HttpRequest", "::afdg_agent::HttpRequest")
+            .extern_path(".afdg.HttpResponse", "::afdg_agent::HttpResponse")
             .extern_path(".afdg.Record", "::afdg_agent::Record")
             .extern_path(".afdg.Record.Header", "::afdg_agent::RecordHeader")
             .type_attribute(".", generate::ALLOW)

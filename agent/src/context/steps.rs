@@ -233,7 +233,7 @@ impl Context {
         (self.seed, self.random) = (seed, seed);
         (self.sends, self.schedules, self.send_bytes) = (Vec::new(), Vec::new(), 0);
         self.records.clear();
-        self.store = Store::new(Arc::clone(self.store.view()), self.store.bounds());
+        self.store = Store::new(Arc::clone(self.store.view()), self.store.bounds()).for_turn(seed, now_ms);
         let course = self.course();
         self.steps.overlap.iter_mut().for_each(|overlap| overlap.get_mut().begin_turn(course));
     }

@@ -86,7 +86,7 @@ impl<'a> StreamRun<'a> {
             })?;
         }
         match (page.messages.last(), &self.cursor) {
-            (Some(last), Some(given)) if last.cursor == given.as_str() && !page.is_end => {
+            (Some(last), Some(given)) if last.cursor == given.0 && !page.is_end => {
                 let what = format!(
                     "got the cursor '{given}' and ended with the same one, so it would run forever; return only the \
                      messages after the cursor"

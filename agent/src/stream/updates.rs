@@ -10,7 +10,7 @@ use afdg_types::{AgentError, Code, RequestDigest, streams::StreamMessage};
 use bytes::Bytes;
 use prost::Message;
 use serde::de::DeserializeOwned;
-use std::{fmt, marker::PhantomData};
+use std::{fmt, marker::PhantomData, ops::Range};
 
 /// Maximum number of items that one run of [`Updates::follow`] returns.
 const PAGE_ITEMS_MAX: usize = 256;
@@ -87,17 +87,17 @@ impl<M: Message> Updates<M> {
         }
     }
 
-    /// Returns a message for each item of an entity after `cursor`, or from the first item on. The cursor of a message is
-    /// the index of its item. One run returns at most 256 messages of about 256 KiB together, and the next run continues.
+    /// Returns a message for each item of an entity after `cursor`, or from the first item on. The cursor of a message has
+    /// the index of its item and the generation of the list. An index alone is accepted too. One run returns at most 256 messages of about 256 KiB together, and the next run continues.
     ///
     /// A client gets each item once, provided that handlers only [append](crate::Entity::push) to the entity. It does not
-    /// get an item again that was [replaced](crate::Entity::set). If the list is truncated or cleared and then grows past
-    /// the cursor before the next run, the client misses the new items up to its cursor.
+    /// get an item again that was [replaced](crate::Entity::set). If the list is [truncated](crate::Entity::truncate)
+    /// and then grows past the cursor before the next run, the client misses the new items up to its cursor.
     ///
     /// # Errors
     ///
-    /// - `CURSOR_OUT_OF_RANGE` (OUT_OF_RANGE): the list no longer has the cursor's item, for example because the agent was
-    ///   deleted. The client should discard its data and start again without a cursor.
+    /// - `CURSOR_OUT_OF_RANGE` (OUT_OF_RANGE): the list no longer has the cursor's item, or the list or its agent was
+    ///   deleted and created again. The client should discard its data and start again without a cursor.
     /// - Those of [`Cursor::to_u64`] and of [`Entity`](crate::Entity).
     pub async fn follow<T: DeserializeOwned>(
         ctx: &mut Context,
@@ -105,15 +105,14 @@ impl<M: Message> Updates<M> {
         cursor: Option<Cursor>,
         mut message_of: impl FnMut(T) -> M,
     ) -> Result<Self, AgentError> {
-        let length = ctx.entity(entity).len().await?;
-        let mut index = first_index(cursor.as_ref(), length)?;
+        let (Range { start: mut index, end: length }, suffix) = ctx.rest_of(entity, cursor.as_ref()).await?;
         let (mut updates, mut message_bytes) = (Self::new(), 0_usize);
         let given_before = ctx.store.given_bytes();
         while updates.messages.len() < PAGE_ITEMS_MAX
             && message_bytes.max(ctx.store.given_bytes() - given_before) < PAGE_BYTES_TARGET
         {
             let Some(item) = ctx.entity(entity).get::<T>(index).await? else { break };
-            updates.push(index, &message_of(item));
+            updates.push(format!("{index}{suffix}"), &message_of(item));
             message_bytes += updates.messages.last().map_or(0, |message| message.response.len());
             index += 1;
         }
@@ -149,22 +148,37 @@ impl<M: Message> Updates<M> {
 }
 
 impl Context {
-    /// Returns the items of one run of [`Updates::follow`] with the index of the first one, and whether more follow.
+    /// Returns the items of one run of [`Updates::follow`] with the index of the first one, whether more follow, and the text
+    /// that follows the index in their cursors.
     #[doc(hidden)] // For workers.
     pub async fn follow_encoded(
         &mut self,
         entity: &str,
         cursor: Option<&Cursor>,
-    ) -> Result<(u64, Vec<Bytes>, bool), AgentError> {
-        let length = self.entity(entity).len().await?;
-        let first = first_index(cursor, length)?;
+    ) -> Result<(u64, Vec<Bytes>, bool, String), AgentError> {
+        let (Range { start: first, end: length }, suffix) = self.rest_of(entity, cursor).await?;
         let (mut index, mut items, mut bytes) = (first, Vec::new(), 0);
         while items.len() < PAGE_ITEMS_MAX && bytes < PAGE_BYTES_TARGET {
             let Some(item) = self.entity(entity).get_encoded(index).await? else { break };
             (index, bytes) = (index + 1, bytes + item.len());
             items.push(item);
         }
-        Ok((first, items, index < length))
+        Ok((first, items, index < length, suffix))
+    }
+
+    /// Returns the indexes of a list's items after `cursor`, and the suffix of their cursors.
+    async fn rest_of(
+        &mut self,
+        entity: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<(Range<u64>, String), AgentError> {
+        let head = self.entity(entity).head().await?;
+        let first = first_index(cursor, head.length)?;
+        if cursor.and_then(Cursor::of_list).is_some_and(|(_, generation)| generation != head.generation) {
+            let text = "the cursor belongs to a list that was cleared or deleted since; start again without a cursor";
+            return Err(AgentError::new(Code::OutOfRange, "CURSOR_OUT_OF_RANGE", text));
+        }
+        Ok((first..head.length, Cursor::suffix_of(head.generation)))
     }
 }
 

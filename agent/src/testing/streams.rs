@@ -19,6 +19,8 @@ const FETCH_RUNS_MAX: usize = 1_000;
 pub struct TestStream<R> {
     grid: TestGrid,
     call: StreamCall<R>,
+    /// The cursor as a client gets it. Tests see cursors as handlers do, without the random generation of a list.
+    whole_cursor: Option<String>,
     origin: Origin,
     has_ended: bool,
 }
@@ -29,7 +31,8 @@ impl TestGrid {
     /// To test a client that reconnects, pass the cursor of a message to [`StreamCall::after`].
     pub fn follow<R: Message + Default>(&self, call: StreamCall<R>) -> TestStream<R> {
         let origin = self.state().origin.clone();
-        TestStream { grid: self.clone(), call, origin, has_ended: false }
+        let whole_cursor = call.cursor().map(str::to_owned);
+        TestStream { grid: self.clone(), call, whole_cursor, origin, has_ended: false }
     }
 
     /// Runs the handler of a streaming method once.
@@ -92,15 +95,17 @@ impl<R: Message + Default> TestStream<R> {
         }
         let (agent, method, request) = self.call.parts()?;
         self.cursor().map(check_cursor).transpose().map_err(CallError::Grid)?;
-        let target = Target { agent, method, request: with_cursor(self.cursor(), &request) };
+        let target = Target { agent, method, request: with_cursor(self.whole_cursor.as_deref(), &request) };
         let page = self.grid.next_page(target, self.origin.clone()).await?;
         for message in page.messages {
             let mut response = Call::<R>::response(message.response)?;
+            let cursor = crate::Cursor::from(message.cursor.as_str()).to_string();
             if let Some(field) = self.call.cursor_field(&mut response) {
-                field.clone_from(&message.cursor);
+                field.clone_from(&cursor);
             }
-            self.call.set_cursor(message.cursor.clone());
-            messages.push((message.cursor, response));
+            self.call.set_cursor(cursor.clone());
+            self.whole_cursor = Some(message.cursor);
+            messages.push((cursor, response));
         }
         self.has_ended = page.is_end;
         Ok(())

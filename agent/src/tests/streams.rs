@@ -164,6 +164,25 @@ async fn a_cursor_that_the_list_does_not_have_is_refused() {
 }
 
 #[tokio::test]
+async fn a_cursor_does_not_continue_in_a_list_that_was_created_again() {
+    // A long list has pages, and leaves its head behind when it is cleared.
+    for words in ["a b c", &"a ".repeat(40)] {
+        let grid = grid();
+        for _ in 0..3 {
+            append(&grid, words).await;
+            let mut open = grid.follow(stream("follow"));
+            let length = texts(&mut open).await.len();
+            grid.call(call::<()>("Clear", "")).await.unwrap();
+            append(&grid, &format!("{words} d e")).await;
+            assert_eq!(open.fetch().await.unwrap_err().reason(), "CURSOR_OUT_OF_RANGE");
+            let mut by_index = grid.follow(stream("follow").after((length - 1).to_string()));
+            assert_eq!(texts(&mut by_index).await, ["d", "e"]);
+            grid.call(call::<()>("Clear", "")).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
 async fn current_data_is_sent_only_when_it_differs() {
     let grid = grid();
     let mut open = grid.follow(stream("last"));

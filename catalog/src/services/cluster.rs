@@ -323,6 +323,7 @@ impl Core {
         }
         if let RuleChange::Add(rule) = &change {
             self.state().rules.check_room_for(rule).map_err(|error| GridError::malformed("rule", error))?;
+            rule.check_new().map_err(|error| GridError::new(Reason::InvalidRequest, error.to_string()))?;
         }
         let at_ms = self.world.clock.now_ms();
         self.propose(&Command::ChangeRules(ChangeRules { actor, reason, identity, change, at_ms })).await?;

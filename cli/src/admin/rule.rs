@@ -16,7 +16,8 @@ use afdg_proto::{
 use afdg_runtime::process;
 use afdg_types::{
     AgentRef,
-    access::{Access, SUBJECT, Target},
+    access::{Access, Claims, Principal, Target, has_placeholder},
+    http::is_route,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
@@ -28,12 +29,18 @@ administrator.
 
 A caller is 'cert:NAME' with a client certificate, 'token:NAME' or 'jwt:SUBJECT'
 with a token, and 'anonymous' otherwise. 'afdg rule list' shows who you are.
-In a key, {subject} stands for the caller's NAME or SUBJECT.
+In a key, {subject} stands for the caller's NAME or SUBJECT, and {claim.org}
+for its token's claim 'org'. A rule for 'claim:role=editor' applies to tokens
+with that claim. Claims must be listed in the extensions' 'jwt.claims'.
 
 Examples:
   afdg rule add cert:admin admin --reason 'first rule'
   afdg rule add 'cert:acme-*' call 'bank.v1.Account/acme-*' --reason 'tenant'
   afdg rule add 'jwt:*' call 'bank.v1.Account/{subject}' --reason 'their own'
+  afdg rule add claim:role=editor call 'docs.v1.Page/{claim.org}/*' \\
+    --reason 'editors of an organization'
+  afdg rule add anonymous call shop.v1.Payments/acme --method '$http:Stripe' \\
+    --reason 'a webhook'
   afdg rule add token:report call 'bank.v1.Account/*' --method GetBalance \\
     --per-second 100 --reason 'nightly report'
   afdg rule add token:billing read 'orders*' --reason 'reads these topics'
@@ -74,6 +81,9 @@ enum RuleCommand {
         agent: AgentRef,
         /// Method of the agent's type
         method: String,
+        /// A claim of the caller's token; can be repeated
+        #[arg(long = "claim", value_name = "NAME=VALUE", value_parser = parse_claim)]
+        claims: Vec<(String, String)>,
         #[command(flatten)]
         endpoint: EndpointArgs,
         #[command(flatten)]
@@ -91,7 +101,7 @@ struct AddArgs {
     /// The agents as TYPE/KEY, or the topics or consumer groups; a final '*' stands for any text
     #[arg(required_if_eq_any(["call", "publish", "read", "join"].map(|word| ("allow", word))), default_value = "", hide_default_value = true)]
     names: String,
-    /// With 'call': a method that the callers may use; can be repeated. '$list' allows listings and scatters [default: all]
+    /// With 'call': a method that the callers may use; can be repeated. '$list' allows listings and scatters, and '$http:METHOD' opens an HTTP method's route [default: all]
     #[arg(long = "method", value_name = "METHOD")]
     methods: Vec<String>,
     /// With 'call': messages per second, for each caller and extension [default: unlimited]
@@ -156,7 +166,7 @@ pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
                 if is_call { (args.names, String::new()) } else { (String::new(), args.names) };
             let rule = Rule {
                 number: 0,
-                has_subject: agents.contains(SUBJECT),
+                has_subject: has_placeholder(&agents),
                 who: args.who,
                 allows: allows.into(),
                 agents,
@@ -164,7 +174,7 @@ pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
                 methods: args.methods,
                 per_second_max: args.per_second.unwrap_or(0),
             };
-            if let Err(error) = rule_from_wire(rule.clone())?.check() {
+            if let Err(error) = rule_from_wire(rule.clone())?.check_new() {
                 return usage(error.to_string());
             }
             change(Change::Add(rule), args.actor, &args.endpoint, args.output, output).await?;
@@ -172,14 +182,20 @@ pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
         RuleCommand::Remove { number, actor, endpoint, output: format } => {
             change(Change::Remove(number), actor, &endpoint, format, output).await?;
         }
-        RuleCommand::Test { who, agent, method, endpoint, output: format } => {
+        RuleCommand::Test { who, agent, method, claims: given, endpoint, output: format } => {
             let client = Client::connect(&endpoint).await?;
             let listed = list(&client).await?;
             if listed.partial && who != listed.identity {
                 anyhow::bail!("you are '{}', and may only see the rules for yourself", listed.identity);
             }
             let rules = rules_from_wire(listed.rules);
-            let access = rules.may_call(&who, Target::Agent(agent.as_str()), &method);
+            let mut claims = Claims::new();
+            given.into_iter().for_each(|(name, value)| claims.entry(name).or_default().push(value));
+            let caller = Principal { claims: &claims, ..Principal::from(&who) };
+            let access = match is_route(&method) {
+                true => rules.names_method(caller, agent.as_str(), &method),
+                false => rules.may_call(caller, Target::Agent(agent.as_str()), &method),
+            };
             let text = match access {
                 Access::Allowed if listed.partial && rules.is_empty() => {
                     anyhow::bail!("no rule allows {who} anything");
@@ -200,6 +216,11 @@ pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
         }
     }
     Ok(process::EXIT_OK)
+}
+
+fn parse_claim(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, as in org=acme")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 async fn list(client: &Client) -> anyhow::Result<ListRulesResponse> {

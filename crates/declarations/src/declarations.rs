@@ -1,7 +1,7 @@
 //! All declarations of one agent type.
 
 use crate::{
-    DeclarationError, Subscriber,
+    DeclarationError, HttpRoute, Subscriber,
     options::{self, Method, TopicOptions},
     subscriber::SubscribingMethod,
 };
@@ -52,6 +52,7 @@ impl Declarations {
         let options = service.options.and_then(|options| options.agent).unwrap_or_default();
         let invalid = |problem: String| DeclarationError::new(agent_type, problem);
         check_indexes(&options.indexes).map_err(invalid)?;
+        http_routes(&service.methods).map_err(invalid)?;
         Ok(Self {
             topics: topics(options.topics).map_err(invalid)?,
             indexes: options.indexes,
@@ -60,10 +61,26 @@ impl Declarations {
         })
     }
 
+    /// Returns the type's HTTP methods, by name. It is empty if [`Declarations::of`] would refuse any of them.
+    pub fn http_routes(agent_type: &str, descriptors: &[u8]) -> BTreeMap<String, HttpRoute> {
+        let service = options::find_service(agent_type, descriptors);
+        service.and_then(|service| http_routes(&service.methods).ok()).unwrap_or_default()
+    }
+
     /// Returns the type's subscriber of a topic.
     pub fn subscriber(&self, topic: &str) -> Option<&Subscriber> {
         self.subscribers.iter().find(|subscriber| subscriber.topic() == topic)
     }
+}
+
+fn http_routes(methods: &[Method]) -> Result<BTreeMap<String, HttpRoute>, String> {
+    let mut routes = BTreeMap::new();
+    for method in methods {
+        let route = HttpRoute::of(method)
+            .map_err(|problem| format!("has the HTTP method {}, which {problem}", method.name))?;
+        routes.extend(route.map(|route| (method.name.clone(), route)));
+    }
+    Ok(routes)
 }
 
 fn expiry(text: &str) -> Result<Option<u64>, String> {

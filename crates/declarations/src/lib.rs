@@ -1,4 +1,4 @@
-//! The topics, indexes and subscriptions that an agent type declares in its `.proto`.
+//! The topics, indexes, subscriptions and HTTP methods that an agent type declares in its `.proto`.
 //!
 //! [`Declarations::of`] reads and validates the options of `afdg/options.proto` in the type's descriptors.
 //! [`Subscriber::route`] decides which agent and method get a record. Region nodes and `TestGrid` share both.
@@ -7,6 +7,7 @@
 
 mod declarations;
 mod error;
+mod http;
 mod json;
 mod options;
 mod record;
@@ -15,5 +16,6 @@ mod subscriber;
 
 pub use declarations::{Declarations, DeclaredTopic};
 pub use error::DeclarationError;
+pub use http::{DeliveryId, HttpRequest, HttpResponse, HttpRoute};
 pub use record::{Header, Record};
 pub use subscriber::{Route, Schemas, Subscriber};

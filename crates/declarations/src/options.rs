@@ -78,8 +78,12 @@ pub(crate) struct Method {
     /// The request's full name, after a dot.
     #[prost(string, tag = "2")]
     pub input_type: String,
+    #[prost(string, tag = "3")]
+    pub output_type: String,
     #[prost(message, optional, tag = "4")]
     pub options: Option<MethodOptions>,
+    #[prost(bool, tag = "6")]
+    pub server_streaming: bool,
 }
 
 #[derive(Message)]
@@ -88,6 +92,22 @@ pub(crate) struct MethodOptions {
     pub read_only: bool,
     #[prost(message, optional, tag = "50905")]
     pub subscribe: Option<SubscribeOptions>,
+    #[prost(message, optional, tag = "50908")]
+    pub http: Option<HttpOptions>,
+}
+
+#[derive(Message)]
+pub(crate) struct HttpOptions {
+    #[prost(string, repeated, tag = "1")]
+    pub headers: Vec<String>,
+    #[prost(string, tag = "2")]
+    pub id_header: String,
+    #[prost(string, tag = "3")]
+    pub id_field: String,
+    #[prost(uint32, tag = "4")]
+    pub body_bytes_max: u32,
+    #[prost(uint32, tag = "5")]
+    pub wait_ms: u32,
 }
 
 #[derive(Message)]

@@ -92,7 +92,7 @@ pub(crate) struct SubscribingMethod {
 }
 
 impl SubscribingMethod {
-    pub(crate) fn of(Method { name, input_type, options }: Method) -> Option<Self> {
+    pub(crate) fn of(Method { name, input_type, options, .. }: Method) -> Option<Self> {
         let (options, message) = (options?, input_type.trim_start_matches('.').to_owned());
         Some(Self { name, message, read_only: options.read_only, options: options.subscribe? })
     }

@@ -297,7 +297,7 @@ fn ready_wait_end() -> Instant {
 }
 
 fn check_method(agent_type: &TypeInfo, method: &str, purpose: &Purpose) -> Result<(), GridError> {
-    let info = agent_type.methods.get(method);
+    let info = agent_type.methods.get(afdg_types::http::method_of_route(method).unwrap_or(method));
     if info.is_none() && !is_built_in(method) {
         return Err(unknown_method(agent_type, method));
     }

@@ -2,9 +2,11 @@
 //!
 //! Without any rule, everyone may do everything. Once there is a rule, callers may only do what a rule allows.
 
-mod subject;
+mod placeholders;
+mod principal;
 
-pub use subject::SUBJECT;
+pub use placeholders::{SUBJECT, has_placeholder};
+pub use principal::{CLAIM_PREFIX, Claims, Principal, is_claim_name};
 
 use crate::topics::check_topic_name;
 use serde::{Deserialize, Serialize};
@@ -30,7 +32,7 @@ const METHODS_MAX: usize = 100;
 /// Allows some callers something.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessRule {
-    /// The identity of the callers, such as `cert:alice`. A final `*` stands for any text.
+    /// The identity of the callers, such as `cert:alice`, or `claim:NAME=VALUE`. A final `*` stands for any text.
     pub who: String,
     pub allows: Permission,
 }
@@ -57,8 +59,8 @@ pub enum Permission {
     Read(String),
     /// Join the consumer groups whose names fit this pattern, and read and commit their positions.
     Join(String),
-    /// Like [`Permission::Call`], but [`SUBJECT`] in `agents` stands for the caller's name. In a stored `Call`, that text
-    /// is part of a key.
+    /// Like [`Permission::Call`], but `{subject}` in `agents` stands for the caller's name, and `{claim.NAME}` for each
+    /// value of its claim. In a stored `Call`, these texts are part of a key.
     CallOwn { agents: String, methods: BTreeSet<String>, per_second_max: Option<u32> },
 }
 
@@ -70,19 +72,22 @@ struct Calls<'a> {
 }
 
 impl Permission {
-    /// Returns the calls that the permission allows this caller, unless it is about something else.
-    fn calls(&self, who: &str) -> Option<Calls<'_>> {
-        match self {
+    /// Returns the calls that the permission allows this caller.
+    fn calls<'a>(&'a self, who: Principal<'_>) -> impl Iterator<Item = Calls<'a>> + use<'a> {
+        let (literal, filled) = match self {
             Self::Call { agents, methods, per_second_max } => {
-                Some(Calls { agents: agents.into(), methods, per_second_max: *per_second_max })
+                (Some(Calls { agents: agents.into(), methods, per_second_max: *per_second_max }), Vec::new())
             }
-            Self::CallOwn { agents, methods, per_second_max } => Some(Calls {
-                agents: subject::fill(agents, who)?.into(),
-                methods,
-                per_second_max: *per_second_max,
-            }),
-            Self::Administer | Self::Observe | Self::Publish(_) | Self::Read(_) | Self::Join(_) => None,
-        }
+            Self::CallOwn { agents, methods, per_second_max } => {
+                let calls =
+                    |own: String| Calls { agents: own.into(), methods, per_second_max: *per_second_max };
+                (None, placeholders::fill(agents, who).into_iter().map(calls).collect())
+            }
+            Self::Administer | Self::Observe | Self::Publish(_) | Self::Read(_) | Self::Join(_) => {
+                (None, Vec::new())
+            }
+        };
+        literal.into_iter().chain(filled)
     }
 
     /// Returns the pattern for the names of topics or consumer groups, if the permission is about them.
@@ -107,6 +112,29 @@ pub enum TopicUse {
 pub struct InvalidRule(String);
 
 impl AccessRule {
+    /// [`AccessRule::check`], and the checks for claims. Those can't be part of a replicated command, whose result must be
+    /// the same in all versions.
+    pub fn check_new(&self) -> Result<(), InvalidRule> {
+        self.check()?;
+        if self.who.starts_with(CLAIM_PREFIX) {
+            if !principal::claim_of(&self.who)
+                .is_some_and(|(name, value)| is_claim_name(name) && !value.is_empty())
+            {
+                return invalid(format!(
+                    "'{}' is no claim with a value, such as claim:role=editor",
+                    self.who
+                ));
+            }
+            if self.allows == Permission::Administer {
+                return invalid("a claim can't make an administrator; name the identity, as in jwt:SUBJECT");
+            }
+        }
+        match &self.allows {
+            Permission::CallOwn { agents, .. } => placeholders::check_all(agents).map_err(InvalidRule),
+            _ => Ok(()),
+        }
+    }
+
     pub fn check(&self) -> Result<(), InvalidRule> {
         check_pattern("the identity", &self.who)?;
         self.allows.names().map_or(Ok(()), |names| check_pattern("the name", names))?;
@@ -121,7 +149,7 @@ impl AccessRule {
             return Ok(());
         };
         if matches!(self.allows, Permission::CallOwn { .. }) {
-            subject::check(agents).map_err(InvalidRule)?;
+            placeholders::check_subject(agents).map_err(InvalidRule)?;
         }
         check_pattern("the agent", agents)?;
         if agents != "*" && !agents.contains('/') {
@@ -272,40 +300,55 @@ impl AccessRules {
         self.rules.remove(&number)
     }
 
-    fn of<'a>(&'a self, who: &'a str) -> impl Iterator<Item = (u64, &'a Permission)> {
-        let fitting = self.rules.iter().filter(move |(_, rule)| fits(&rule.who, who));
+    fn of<'a>(&'a self, who: Principal<'a>) -> impl Iterator<Item = (u64, &'a Permission)> {
+        let fitting = self.rules.iter().filter(move |(_, rule)| who.is_meant_by(&rule.who));
         fitting.map(|(number, rule)| (*number, &rule.allows))
     }
 
-    fn calls_of<'a>(&'a self, who: &'a str) -> impl Iterator<Item = Calls<'a>> {
-        self.of(who).filter_map(move |(_, allows)| allows.calls(who))
+    fn calls_of<'a>(&'a self, who: Principal<'a>) -> impl Iterator<Item = Calls<'a>> {
+        self.of(who).flat_map(move |(_, allows)| allows.calls(who))
     }
 
-    pub fn may_administer(&self, who: &str) -> bool {
+    pub fn may_administer<'a>(&self, who: impl Into<Principal<'a>>) -> bool {
+        let who = who.into();
         self.is_empty() || self.of(who).any(|(_, allows)| *allows == Permission::Administer)
     }
 
-    pub fn may_observe(&self, who: &str) -> bool {
+    pub fn may_observe<'a>(&self, who: impl Into<Principal<'a>>) -> bool {
+        let who = who.into();
         let observes = |allows: &Permission| matches!(allows, Permission::Administer | Permission::Observe);
         self.is_empty() || self.of(who).any(|(_, allows)| observes(allows))
     }
 
     /// Returns whether a caller may call a method. Of several rules, the most generous one applies.
-    pub fn may_call(&self, who: &str, target: Target<'_>, method: &str) -> Access {
-        if self.is_empty() {
+    pub fn may_call<'a>(&self, who: impl Into<Principal<'a>>, target: Target<'_>, method: &str) -> Access {
+        let who = who.into();
+        if self.may_administer(who) {
             return Access::Allowed;
         }
+        self.most_generous(who, target, |methods| methods.is_empty() || methods.contains(method))
+    }
+
+    /// Like [`AccessRules::may_call`], but only rules that list the method count.
+    pub fn names_method<'a>(&self, who: impl Into<Principal<'a>>, agent: &str, method: &str) -> Access {
+        let who = who.into();
+        self.most_generous(who, Target::Agent(agent), |methods| methods.contains(method))
+    }
+
+    fn most_generous(
+        &self,
+        who: Principal<'_>,
+        target: Target<'_>,
+        has_method: impl Fn(&BTreeSet<String>) -> bool,
+    ) -> Access {
         let mut best = Access::Denied;
-        for (rule, allows) in self.of(who) {
-            if *allows == Permission::Administer {
-                return Access::Allowed;
-            }
-            let Some(Calls { agents, methods, per_second_max }) = allows.calls(who) else { continue };
+        let all = self.of(who).flat_map(|(rule, allows)| allows.calls(who).map(move |calls| (rule, calls)));
+        for (rule, Calls { agents, methods, per_second_max }) in all {
             let fits = match target {
                 Target::Agent(agent) => fits(&agents, agent),
                 Target::Prefix(start) => fits_all(&agents, start),
             };
-            if !fits || !(methods.is_empty() || methods.contains(method)) {
+            if !fits || !has_method(methods) {
                 continue;
             }
             match (per_second_max, best) {
@@ -319,26 +362,30 @@ impl AccessRules {
 
     /// Returns whether a caller may read the data of an agent, because the caller observes the cluster or may call all
     /// methods of the agent.
-    pub fn may_read(&self, who: &str, agent: &str) -> bool {
+    pub fn may_read<'a>(&self, who: impl Into<Principal<'a>>, agent: &str) -> bool {
+        let who = who.into();
         self.may_observe(who)
             || self.calls_of(who).any(|calls| calls.methods.is_empty() && fits(&calls.agents, agent))
     }
 
     /// Returns whether a caller may know which of these agents exist. A rule for some methods does not allow that,
     /// unless [`LIST_METHOD`] is one of them.
-    pub fn may_list(&self, who: &str, target: Target<'_>) -> bool {
+    pub fn may_list<'a>(&self, who: impl Into<Principal<'a>>, target: Target<'_>) -> bool {
+        let who = who.into();
         self.may_observe(who) || self.may_call(who, target, LIST_METHOD) != Access::Denied
     }
 
     /// Returns whether a caller may list any agents whose names begin with `start`.
-    pub fn may_list_some(&self, who: &str, start: &str) -> bool {
+    pub fn may_list_some<'a>(&self, who: impl Into<Principal<'a>>, start: &str) -> bool {
+        let who = who.into();
         let lists = |Calls { agents, methods, .. }: Calls<'_>| {
             fits_some(&agents, start) && (methods.is_empty() || methods.contains(LIST_METHOD))
         };
         self.may_observe(who) || self.calls_of(who).any(lists)
     }
 
-    pub fn may_use_topic(&self, who: &str, topic: &str, usage: TopicUse) -> bool {
+    pub fn may_use_topic<'a>(&self, who: impl Into<Principal<'a>>, topic: &str, usage: TopicUse) -> bool {
+        let who = who.into();
         let uses = |allows: &Permission| match (allows, usage) {
             (Permission::Administer, _) | (Permission::Observe, TopicUse::Read) => true,
             (Permission::Publish(topics), TopicUse::Publish) | (Permission::Read(topics), TopicUse::Read) => {
@@ -349,21 +396,24 @@ impl AccessRules {
         self.is_empty() || self.of(who).any(|(_, allows)| uses(allows))
     }
 
-    pub fn may_use_group(&self, who: &str, group: &str) -> bool {
+    pub fn may_use_group<'a>(&self, who: impl Into<Principal<'a>>, group: &str) -> bool {
+        let who = who.into();
         let joins = |allows: &Permission| matches!(allows, Permission::Join(groups) if fits(groups, group));
         self.may_administer(who) || self.of(who).any(|(_, allows)| joins(allows))
     }
 
     /// Returns whether a caller may do anything at all.
-    pub fn may_anything(&self, who: &str) -> bool {
+    pub fn may_anything<'a>(&self, who: impl Into<Principal<'a>>) -> bool {
+        let who = who.into();
         let applies = |allows: &Permission| {
-            !matches!(allows, Permission::CallOwn { .. }) || allows.calls(who).is_some()
+            !matches!(allows, Permission::CallOwn { .. }) || allows.calls(who).next().is_some()
         };
         self.is_empty() || self.of(who).any(|(_, allows)| applies(allows))
     }
 
     /// Returns whether a caller may know that an agent type exists.
-    pub fn may_know(&self, who: &str, agent_type: &str) -> bool {
+    pub fn may_know<'a>(&self, who: impl Into<Principal<'a>>, agent_type: &str) -> bool {
+        let who = who.into();
         if self.is_empty() {
             return true;
         }

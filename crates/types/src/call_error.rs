@@ -286,7 +286,7 @@ reasons! {
     ItemUnreadable = "ITEM_UNREADABLE", DataLoss, Never;
     /// The handler can't encode an item, or has used an invalid entity key; the turn's changes are discarded.
     ItemUnwritable = "ITEM_UNWRITABLE", Internal, Never;
-    /// The request's token is invalid or has expired.
+    /// The request's token is invalid or has expired, or the request needs a token and has none.
     NotAuthenticated = "NOT_AUTHENTICATED", Unauthenticated, Never;
     /// No access rule allows this caller's request.
     AccessDenied = "ACCESS_DENIED", PermissionDenied, Never;

@@ -16,6 +16,12 @@ pub const IDENTITY_BYTES_MAX: usize = 1_024;
 pub const METADATA_ENTRIES_MAX: usize = 16;
 /// Maximum total size of the names and values of the metadata that a request passes to handlers.
 pub const METADATA_BYTES_MAX: usize = 1_024;
+/// Largest body of a request to an HTTP method. Default of its option `body_bytes_max`.
+pub const HTTP_BODY_BYTES_DEFAULT: usize = 1024 * 1024;
+/// Highest value of that option.
+pub const HTTP_BODY_BYTES_MAX: usize = 4_000 * 1024;
+/// Time after which a stored request to an HTTP method gets the status 202. Default of its option `wait_ms`.
+pub const HTTP_WAIT_MS_DEFAULT: u64 = 2_500;
 /// Largest gRPC message sent to clients: 4 MiB less the five bytes of its frame. By default, client libraries
 /// reject larger messages, and the client would lose the outcome of a call that has taken effect.
 pub const GRPC_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024 - 5;

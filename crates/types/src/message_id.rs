@@ -54,6 +54,16 @@ impl MessageId {
         Self::hashed(hasher.digest128(), 0)
     }
 
+    /// Returns the id of all requests to an HTTP method that have the id `delivery`. No idempotency key has the same id,
+    /// because none contains the byte 0xff.
+    pub fn from_http_delivery(agent: &AgentRef, method: &str, delivery: &str) -> Self {
+        let mut hasher = Xxh3::new();
+        for part in [agent.as_str().as_bytes(), &[0, 0xff], method.as_bytes(), &[0xff], delivery.as_bytes()] {
+            hasher.update(part);
+        }
+        Self::hashed(hasher.digest128(), 0)
+    }
+
     /// Returns the id of the call number `ordinal` of the turn of message `parent`.
     pub fn derived(parent: MessageId, ordinal: u32) -> Self {
         let mut input = [0; 20];

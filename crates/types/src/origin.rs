@@ -2,6 +2,7 @@
 
 use crate::{
     GridError, TraceContext,
+    access::{CLAIM_PREFIX, Claims},
     limits::{IDENTITY_BYTES_MAX, METADATA_BYTES_MAX, METADATA_ENTRIES_MAX},
     subscriptions::REPLAY_METADATA,
 };
@@ -44,6 +45,20 @@ impl Origin {
         Ok(Self::of(Parts { caller, metadata, trace: None }))
     }
 
+    /// Returns the origin with these claims in place of its own. They are stored among the metadata, under names that no
+    /// header can have, and count towards its limits.
+    pub fn with_claims(&self, claims: &Claims) -> Result<Self, GridError> {
+        let Parts { caller, mut metadata, trace } = self.0.as_deref().cloned().unwrap_or_default();
+        metadata.retain(|name, _| !name.starts_with(CLAIM_PREFIX));
+        metadata
+            .extend(claims.iter().map(|(name, values)| ([CLAIM_PREFIX, name].concat(), values.join("\n"))));
+        let origin = Self::new(caller, metadata).map_err(|error| GridError {
+            message: format!("{}, including the claims of the token", error.message),
+            ..error
+        })?;
+        Ok(origin.with_trace(trace))
+    }
+
     fn of(parts: Parts) -> Self {
         Self((parts != Parts::default()).then(|| Arc::new(parts)))
     }
@@ -61,6 +76,12 @@ impl Origin {
     pub fn metadata(&self) -> &BTreeMap<String, String> {
         static NONE: BTreeMap<String, String> = BTreeMap::new();
         self.0.as_ref().map_or(&NONE, |parts| &parts.metadata)
+    }
+
+    /// Returns the name of each claim of the client's token, with its values.
+    pub fn claims(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = &str>)> {
+        let entries = self.metadata().iter();
+        entries.filter_map(|(name, values)| Some((name.strip_prefix(CLAIM_PREFIX)?, values.lines())))
     }
 
     pub fn trace(&self) -> Option<TraceContext> {

@@ -314,5 +314,6 @@ pub(super) fn may_see(caller: &Caller, name: &str) -> bool {
 pub(super) fn readable(caller: &Caller, agent: &str) -> Result<AgentRef, GridError> {
     let agent = key_field::parse_agent(agent)?;
     caller.access.check_read(&caller.who, agent.as_str())?;
+    caller.access.count_read(&caller.who, agent.as_str(), "")?;
     Ok(agent)
 }

@@ -186,7 +186,7 @@ macro_rules! pass_on {
             ) -> Result<Response<ChangeRulesResponse>, Status> {
                 let (within, caller) = (time_for(request.metadata())?, self.caller.of(request.extensions()));
                 let mut request = signed(request, |request| &mut request.actor);
-                request.identity = caller.who.to_string();
+                request.identity = caller.who.name_as_administrator(&caller.access.rules());
                 reply(self.catalog.change_rules(request, within).await)
             }
         }

@@ -4,26 +4,28 @@ use crate::{
     admin::{region_questions::Position, search},
     caller::Caller,
     scatter::check_prefix,
+    shares::Shares,
 };
 use afdg_proto::pb::{
     admin::SearchAgentsRequest,
     v1::{FindRequest, FindResponse},
 };
 use afdg_types::{CallError, GridError, Reason, definitions::check_definitions_version};
-use tokio::{sync::Semaphore, time::Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Maximum number of pages that one extension searches at the same time.
 const FINDS_MAX: usize = 256;
-const FULL_RETRY_AFTER_MS: u64 = 100;
+const FULL_RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The running searches of one extension's clients.
 pub(crate) struct Finds {
-    permits: Semaphore,
+    permits: Shares,
 }
 
 impl Finds {
     pub(crate) fn new() -> Self {
-        Self { permits: Semaphore::new(FINDS_MAX) }
+        Self { permits: Shares::new("searches", FINDS_MAX, FULL_RETRY_AFTER) }
     }
 
     /// Returns one page. Fails if one of its regions does not answer.
@@ -36,10 +38,7 @@ impl Finds {
         caller.access.check_find(&caller.who, &format!("{}/{}", request.r#type, request.key_prefix))?;
         check_conditions(&request.conditions)?;
         check_prefix(&request.key_prefix)?;
-        let _permit = self.permits.try_acquire().map_err(|_| {
-            let text = format!("{FINDS_MAX} searches run through this server; try again later");
-            GridError::new(Reason::Overloaded, text).retry_after_ms(FULL_RETRY_AFTER_MS)
-        })?;
+        let _permit = self.permits.take(caller.who.holder(), 1)?;
         caller.router.agent_type(&request.r#type, until).await?;
         // An earlier node would ignore the key prefix.
         check_definitions_version("searches with Find", caller.router.routes().format_version)?;

@@ -22,7 +22,7 @@ use crate::{
         reflection::Reflection,
         status_text,
     },
-    memory::{Account, Purpose, REQUEST_OVERHEAD_BYTES, pool_is_full},
+    memory::{Account, Purpose, REQUEST_OVERHEAD_BYTES},
     request_rest,
     subscriptions::SubscriptionsService,
     topics::{TopicDirectory, TopicsService, Unread},
@@ -249,7 +249,7 @@ impl Gateway {
 
 impl OfConnection {
     /// Serves a gRPC request within the limits of memory and time.
-    fn serve<B>(&self, mut request: http::Request<B>) -> Responding
+    fn serve<B>(self: &Arc<Self>, mut request: http::Request<B>) -> Responding
     where
         B: http_body::Body + Send + Unpin + 'static,
         B::Data: Buf,
@@ -264,36 +264,51 @@ impl OfConnection {
         if request.uri().path().ends_with("afdg.v1.Topics/Read") {
             request.extensions_mut().insert(self.unread.clone());
         }
+        let access = &self.main.access;
+        if access.is_ready() && !access.lacks_key(request.headers()) {
+            return self.serve_identified(request);
+        }
+        // The request waits before its client is known, so it counts for the connection's own identity.
+        let waiting = self.account.of(Some(&self.who.name_or_address()));
+        let Some(reservation) = waiting.reserve(Purpose::Running, REQUEST_OVERHEAD_BYTES) else {
+            return Responding::refusal(&waiting.full());
+        };
+        let this = Arc::clone(self);
+        Responding::uncounted(Box::pin(async move {
+            let fetched = this.main.access.fetch_key(request.headers()).await;
+            let ready = this.main.access.ready().await.and(fetched);
+            drop(reservation);
+            ready.map_or_else(|error| Responding::refusal(&error), |()| this.serve_identified(request)).await
+        }))
+    }
+
+    /// Passes the request to the service that its path names, if the client may call it.
+    fn serve_identified<B>(&self, mut request: http::Request<B>) -> Responding
+    where
+        B: http_body::Body + Send + Unpin + 'static,
+        B::Data: Buf,
+        B::Error: Into<tonic::codegen::StdError>,
+    {
+        let (access, (service, method)) = (&self.main.access, service_and_method(&request));
+        let identified = access.identify(&self.who, request.headers());
+        let who = match identified.and_then(|who| access.check_service(&who, service, method).map(|()| who)) {
+            Ok(who) => who,
+            Err(error) => return Responding::refusal(&error),
+        };
+        let (account, is_for_outsider) = (self.account.of(who.holder()), who.is_outsider());
         let (request, received) = if is_stream(request.uri().path()) {
             request.extensions_mut().insert(self.closing.clone());
-            let reservation = self.account.reservation(Purpose::ReceivingStream);
+            let reservation = account.reservation(Purpose::ReceivingStream);
             (request.map(|body| Body::new(Intake::of_stream(body, reservation))), None)
-        } else if let Some(reservation) = self.account.reserve(Purpose::Receiving, REQUEST_OVERHEAD_BYTES) {
+        } else if let Some(reservation) = account.reserve(Purpose::Receiving, REQUEST_OVERHEAD_BYTES) {
             let received = Received::default();
             let intake = |body| Body::new(Intake::of_message(body, Some(reservation), Arc::clone(&received)));
             (request.map(intake), Some(received))
         } else {
-            return Responding::uncounted(
-                std::future::ready(Ok(of_grid_error(&pool_is_full()).into_http())).boxed(),
-            );
+            return Responding::refusal(&account.full());
         };
-        Responding { answer: self.call_service(request), account: Some(Arc::clone(&self.account)), received }
-    }
-
-    /// Passes the request to the service that its path names, if the client may call it.
-    fn call_service(&self, request: http::Request<Body>) -> Answer {
-        if self.main.access.is_ready() && !self.main.access.lacks_key(request.headers()) {
-            return self.main.call(&self.who, &self.closing, &self.account, request);
-        }
-        let (main, who, closing) = (Arc::clone(&self.main), self.who.clone(), self.closing.clone());
-        let account = Arc::clone(&self.account);
-        Box::pin(async move {
-            let fetched = main.access.fetch_key(request.headers()).await;
-            match main.access.ready().await.and(fetched) {
-                Ok(()) => main.call(&who, &closing, &account, request).await,
-                Err(error) => Ok(of_grid_error(&error).into_http()),
-            }
-        })
+        let answer = self.main.call(who, &self.closing, &account, request);
+        Responding { answer, account: Some(account), received, is_for_outsider }
     }
 }
 
@@ -307,19 +322,12 @@ impl MainServices {
     /// Every name other than those of the built-in services is taken as an agent type.
     fn call(
         &self,
-        of_connection: &Who,
+        who: Who,
         closing: &Closing,
         account: &Arc<Account>,
         mut request: http::Request<Body>,
     ) -> Answer {
-        let identified = self.access.identify(of_connection, request.headers());
-        let (service, method) = service_and_method(&request);
-        let checked =
-            identified.and_then(|who| self.access.check_service(&who, service, method).map(|()| who));
-        let who = match checked {
-            Ok(who) => who,
-            Err(error) => return Box::pin(std::future::ready(Ok(of_grid_error(&error).into_http()))),
-        };
+        let (service, _) = service_and_method(&request);
         // Most requests end here, without the allocations for the request's extensions.
         if !BUILT_IN_PREFIXES.iter().any(|prefix| service.starts_with(prefix)) {
             return self.call_agent(who, closing, request);
@@ -371,11 +379,16 @@ pub(crate) struct Responding {
     /// `None` if the response is not counted.
     account: Option<Arc<Account>>,
     received: Option<Received>,
+    is_for_outsider: bool,
 }
 
 impl Responding {
     fn uncounted(answer: Answer) -> Self {
-        Self { answer, account: None, received: None }
+        Self { answer, account: None, received: None, is_for_outsider: false }
+    }
+
+    fn refusal(error: &GridError) -> Self {
+        Self::uncounted(std::future::ready(Ok(of_grid_error(error).into_http())).boxed())
     }
 }
 
@@ -384,10 +397,11 @@ impl Future for Responding {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut response = explained(ready!(self.answer.poll_unpin(cx))?);
-        status_text::simplify(response.headers_mut());
+        let is_for_outsider = self.is_for_outsider;
+        status_text::finish(response.headers_mut(), is_for_outsider);
         self.received = None;
         Poll::Ready(Ok(match self.account.take() {
-            Some(account) => response.map(|body| Outflow::wrap(body, account)),
+            Some(account) => response.map(|body| Outflow::wrap(body, account, is_for_outsider)),
             None => response,
         }))
     }

@@ -109,7 +109,7 @@ impl grid_server::Grid for Grid {
         let results = futures::stream::iter(calls)
             .map(|call| Self::call_before(&caller, call, deadline))
             .buffered(parallel)
-            .map(|result| answer.fit(result))
+            .map(|result| answer.fit(result.map_err(|status| caller.who.screen(status))))
             .collect()
             .await;
         Ok(Response::new(CallManyResponse { results }))

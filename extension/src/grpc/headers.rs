@@ -247,6 +247,10 @@ pub(crate) fn put_message_id(headers: &mut HeaderMap, id: MessageId) {
     }
 }
 
+pub(crate) fn message_id(headers: &HeaderMap) -> Option<&str> {
+    headers.get(MESSAGE_ID)?.to_str().ok()
+}
+
 /// Returns the value of a header that must be visible ASCII and can occur only once.
 fn single<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'a str>, GridError> {
     // A request has few headers. Comparing their names costs less than a lookup, which validates and hashes `name`.

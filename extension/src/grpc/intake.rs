@@ -3,10 +3,7 @@
 //! HTTP/2 windows limit the unread bytes of one connection, but a gRPC message is buffered completely before
 //! it is decoded. Without a total limit, many connections with half a message each could exhaust the memory.
 
-use crate::{
-    config::RECEIVE_TIME_MAX,
-    memory::{Reservation, pool_is_full},
-};
+use crate::{config::RECEIVE_TIME_MAX, memory::Reservation};
 use afdg_proto::status::of_grid_error;
 use afdg_types::{GridError, Reason};
 use bytes::{Buf, Bytes};
@@ -51,17 +48,18 @@ impl<B> Intake<B> {
         Self { body, reservation: Some(reservation), kind: Kind::Stream(Framing::default()) }
     }
 
-    /// Counts a chunk. Returns `false` if the pool is too full.
-    fn count(&mut self, chunk: &[u8]) -> bool {
-        let Some(reservation) = &mut self.reservation else { return true };
+    /// Counts a chunk. Fails if the pool is too full.
+    fn count(&mut self, chunk: &[u8]) -> Result<(), GridError> {
+        let Some(reservation) = &mut self.reservation else { return Ok(()) };
+        let mut bytes = chunk.len();
         if let Kind::Stream(framing) = &mut self.kind
             && let partial = framing.take(chunk)
             && partial <= chunk.len()
         {
             reservation.clear();
-            return reservation.grow(partial);
+            bytes = partial;
         }
-        reservation.grow(chunk.len())
+        if reservation.grow(bytes) { Ok(()) } else { Err(reservation.full()) }
     }
 }
 
@@ -139,7 +137,7 @@ where
             let frame = frame.map_err(|error| Status::from_error(error.into()))?;
             let frame = frame.map_data(|mut data| data.copy_to_bytes(data.remaining()));
             let Some(chunk) = frame.data_ref() else { return Ok(frame) };
-            if this.count(chunk) { Ok(frame) } else { Err(of_grid_error(&pool_is_full())) }
+            this.count(chunk).map(|()| frame).map_err(|error| of_grid_error(&error))
         }))
     }
 

@@ -20,11 +20,12 @@ pub(super) struct Outflow {
     body: Body,
     account: Arc<Account>,
     has_begun: bool,
+    is_for_outsider: bool,
 }
 
 impl Outflow {
-    pub(super) fn wrap(body: Body, account: Arc<Account>) -> Body {
-        Body::new(Self { body, account, has_begun: false })
+    pub(super) fn wrap(body: Body, account: Arc<Account>, is_for_outsider: bool) -> Body {
+        Body::new(Self { body, account, has_begun: false, is_for_outsider })
     }
 }
 
@@ -33,12 +34,15 @@ impl http_body::Body for Outflow {
     type Error = Status;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Self { body, account, has_begun } = self.get_mut();
+        let Self { body, account, has_begun, is_for_outsider } = self.get_mut();
         Poll::Ready(ready!(Pin::new(&mut *body).poll_frame(cx)).map(|frame| {
             let chunk = match frame?.into_data() {
                 Ok(chunk) => chunk,
                 Err(mut trailers) => {
-                    trailers.trailers_mut().into_iter().for_each(status_text::simplify);
+                    trailers
+                        .trailers_mut()
+                        .into_iter()
+                        .for_each(|status| status_text::finish(status, *is_for_outsider));
                     return Ok(trailers);
                 }
             };

@@ -12,7 +12,7 @@
 use crate::{
     caller::Caller,
     grpc::{gateway::Closing, grid::result_of},
-    memory::{Account, Purpose, Reservation, pool_is_full},
+    memory::{Account, Purpose, Reservation},
 };
 use afdg_proto::{
     pb::v1::{CallResponse, PipeRequest, PipeResponse, pipe_request},
@@ -165,7 +165,7 @@ impl Pipe {
         let running = account.reserve(Purpose::Running, request.encoded_len() + CALL_OVERHEAD_BYTES);
         async move {
             let result = match request.message {
-                _ if running.is_none() => Err(of_grid_error(&pool_is_full())),
+                _ if running.is_none() => Err(of_grid_error(&account.full())),
                 Some(pipe_request::Message::Call(call)) => caller.grid_call(call, deadline).await,
                 Some(pipe_request::Message::Send(send)) => {
                     let sent = caller.grid_send(send, deadline).await;
@@ -178,7 +178,7 @@ impl Pipe {
             };
             drop(running);
             let refused = result.as_ref().is_err_and(is_overload);
-            let result = result_of(result);
+            let result = result_of(result.map_err(|status| caller.who.screen(status)));
             let Some(held) = account.reserve(Purpose::Unread, result.encoded_len() + CALL_OVERHEAD_BYTES)
             else {
                 return Queued { result: Err(unread()), refused: false, _held: None };

@@ -102,7 +102,7 @@ impl From<GridError> for Refusal {
             Reason::SequenceRepeated => ErrorCode::DUPLICATE_SEQUENCE_NUMBER,
             Reason::ProducerFenced => ErrorCode::INVALID_PRODUCER_EPOCH,
             Reason::MessageTooLarge => ErrorCode::MESSAGE_TOO_LARGE,
-            Reason::AccessDenied => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            Reason::AccessDenied | Reason::NotAuthenticated => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
             Reason::RequestMalformed | Reason::InvalidRequest => ErrorCode::INVALID_REQUEST,
             Reason::DiskFull => ErrorCode::KAFKA_STORAGE_ERROR,
             // A node that was frozen can cause these, and a new attempt has a new message id.

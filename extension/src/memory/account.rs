@@ -7,10 +7,15 @@
 //! | request | 1/2 | 7/8 |
 //! | response | 3/4 | all |
 //!
-//! So requests are refused before responses have to be dropped, and large messages leave room for small ones.
+//! So requests are refused before responses have to be dropped, and large messages leave room for small ones. A client that
+//! [holds much](holds_much) has three quarters of the levels for large messages, and leaves room for those of others.
 
 use super::{Pool, holding, pool::BufferId};
-use afdg_types::{GridError, Reason};
+use crate::who::Holder;
+use afdg_types::{
+    GridError, Reason,
+    shares::{beyond_share, holds_much, open_part},
+};
 use bytes::Bytes;
 use std::sync::{
     Arc,
@@ -32,6 +37,14 @@ const FULL_RETRY_AFTER_MS: u64 = 200;
 
 pub(crate) struct Account {
     pool: Arc<Pool>,
+    transfer: Arc<Transfer>,
+    /// The client that has only a share of the pool, and the bytes that it holds on all of its connections.
+    client: Option<(Holder, Arc<AtomicUsize>)>,
+}
+
+/// The progress of one connection.
+#[derive(Default)]
+pub(super) struct Transfer {
     /// Bytes that wait for the client to send or to read.
     waiting: AtomicUsize,
     /// Sum of the bytes that have stopped waiting.
@@ -67,7 +80,22 @@ struct Reference {
 impl Account {
     /// Returns an account whose connection the pool can't evict. See [`Pool::open_account`].
     pub(crate) fn new(pool: Arc<Pool>) -> Arc<Self> {
-        Arc::new(Self { pool, waiting: AtomicUsize::new(0), transferred: AtomicU64::new(0) })
+        Arc::new(Self { pool, transfer: Arc::default(), client: None })
+    }
+
+    /// Returns the account for the requests of one client. Behind a proxy, a connection has many clients.
+    pub(crate) fn of(self: &Arc<Self>, holder: Option<&Holder>) -> Arc<Self> {
+        let Some(holder) = holder else { return Arc::clone(self) };
+        let client = Some((Arc::clone(holder), self.pool.held_by(holder)));
+        Arc::new(Self { pool: Arc::clone(&self.pool), transfer: Arc::clone(&self.transfer), client })
+    }
+
+    /// Returns the error for a request that does not fit. It has had no effect.
+    pub(crate) fn full(&self) -> GridError {
+        match self.heavy_client() {
+            Some(holder) => beyond_share(holder, "this port's memory"),
+            None => pool_is_full(),
+        }
     }
 
     /// Returns an empty reservation.
@@ -99,29 +127,54 @@ impl Account {
             return self.hold_chunk(chunk);
         }
         let id = self.pool.add_shared(&chunk, self.level(Purpose::Unread, chunk.len()))?;
-        self.waiting.fetch_add(chunk.len(), Relaxed);
+        self.transfer.waiting.fetch_add(chunk.len(), Relaxed);
+        self.count(chunk.len());
         Some(holding(chunk, Reference { account: Arc::clone(self), id }))
     }
 
-    pub(super) fn waiting(&self) -> usize {
-        self.waiting.load(Relaxed)
+    pub(super) fn transfer(&self) -> &Arc<Transfer> {
+        &self.transfer
     }
 
-    pub(super) fn transferred(&self) -> u64 {
-        self.transferred.load(Relaxed)
+    /// Returns the client if it has to leave the rest of the pool to others.
+    fn heavy_client(&self) -> Option<&Holder> {
+        let ((holder, held), budget) = (self.client.as_ref()?, self.pool.budget());
+        holds_much(held.load(Relaxed), budget.bytes_max().saturating_sub(budget.used())).then_some(holder)
     }
 
     /// Returns the use of the pool up to which a reservation of `bytes` succeeds.
     fn level(&self, purpose: Purpose, bytes: usize) -> usize {
         let bytes_max = self.pool.budget().bytes_max();
-        let is_small = bytes <= SMALL_BYTES_MAX && self.waiting() <= bytes_max / CONNECTION_DIVISOR;
+        let is_heavy = self.heavy_client().is_some();
+        let is_small = !is_heavy
+            && bytes <= SMALL_BYTES_MAX
+            && self.transfer.waiting() <= bytes_max / CONNECTION_DIVISOR;
         let eighths = match (purpose, is_small) {
             (Purpose::Receiving | Purpose::Running, false) => 4,
             (Purpose::Unread | Purpose::ReceivingStream, false) => 6,
             (Purpose::Receiving | Purpose::Running, true) => 7,
             (Purpose::Unread | Purpose::ReceivingStream, true) => 8,
         };
-        bytes_max / 8 * eighths
+        let level = bytes_max / 8 * eighths;
+        if is_heavy { open_part(level) } else { level }
+    }
+
+    fn count(&self, bytes: usize) {
+        self.client.iter().for_each(|(_, held)| _ = held.fetch_add(bytes, Relaxed));
+    }
+
+    fn uncount(&self, bytes: usize) {
+        self.client.iter().for_each(|(_, held)| _ = held.fetch_sub(bytes, Relaxed));
+    }
+}
+
+impl Transfer {
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.load(Relaxed)
+    }
+
+    pub(super) fn transferred(&self) -> u64 {
+        self.transferred.load(Relaxed)
     }
 
     fn end_wait(&self, bytes: usize) {
@@ -138,16 +191,22 @@ impl Reservation {
             return false;
         }
         if *purpose != Purpose::Running {
-            account.waiting.fetch_add(bytes, Relaxed);
+            account.transfer.waiting.fetch_add(bytes, Relaxed);
         }
+        account.count(bytes);
         self.bytes += bytes;
         true
+    }
+
+    /// See [`Account::full`].
+    pub(crate) fn full(&self) -> GridError {
+        self.account.full()
     }
 
     /// Marks a request as received. From now on, it waits for the grid.
     pub(crate) fn start_running(&mut self) {
         if std::mem::replace(&mut self.purpose, Purpose::Running) != Purpose::Running {
-            self.account.end_wait(self.bytes);
+            self.account.transfer.end_wait(self.bytes);
         }
     }
 
@@ -158,8 +217,9 @@ impl Reservation {
             return;
         }
         self.account.pool.budget().remove(bytes);
+        self.account.uncount(bytes);
         if self.purpose != Purpose::Running {
-            self.account.end_wait(bytes);
+            self.account.transfer.end_wait(bytes);
         }
     }
 }
@@ -173,7 +233,8 @@ impl Drop for Reservation {
 impl Drop for Reference {
     fn drop(&mut self) {
         self.account.pool.remove_shared(self.id);
-        self.account.end_wait(self.id.1);
+        self.account.uncount(self.id.1);
+        self.account.transfer.end_wait(self.id.1);
     }
 }
 

@@ -3,7 +3,8 @@
 //! HTTP/2 offers no way to take back the bytes of a stalled stream. So when memory is short, the pool closes whole
 //! connections. Their other calls get one [`SWEEP_EVERY`] to finish.
 
-use super::{Account, Budget, PoolName, Share};
+use super::{Account, Budget, PoolName, Share, account::Transfer};
+use afdg_types::shares::ByCaller;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
@@ -11,7 +12,7 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -33,26 +34,28 @@ pub(crate) struct Pool {
     connections: Mutex<Vec<Connection>>,
     /// The buffers that several responses refer to, each with the number of these.
     shared: Mutex<BTreeMap<BufferId, (usize, Share)>>,
+    /// The bytes of each client that has only a share.
+    held: Mutex<ByCaller<AtomicUsize>>,
 }
 
 /// The address and the length of a buffer.
 pub(super) type BufferId = (usize, usize);
 
 struct Connection {
-    account: Weak<Account>,
+    transfer: Weak<Transfer>,
     /// Makes the connection refuse new requests.
     closing: CancellationToken,
     /// Closes the connection at once.
     cut: CancellationToken,
-    /// The value that [`Account::transferred`] has to reach, and the time at which it was set.
+    /// The value that [`Transfer::transferred`] has to reach, and the time at which it was set.
     goal: (u64, Instant),
     is_evicted: bool,
 }
 
 impl Pool {
     pub(crate) fn new(name: PoolName, bytes_max: usize) -> Arc<Self> {
-        let (has_refused, connections, shared) = Default::default();
-        Arc::new(Self { name, budget: Budget::new(bytes_max), has_refused, connections, shared })
+        let (has_refused, connections, shared, held) = Default::default();
+        Arc::new(Self { name, budget: Budget::new(bytes_max), has_refused, connections, shared, held })
     }
 
     /// Opens the account of a connection. An eviction cancels `closing`, and then `cut`.
@@ -62,14 +65,23 @@ impl Pool {
         cut: CancellationToken,
     ) -> Arc<Account> {
         let (account, goal) = (Account::new(Arc::clone(self)), (0, Instant::now()));
-        let connection =
-            Connection { account: Arc::downgrade(&account), closing, cut, goal, is_evicted: false };
+        let connection = Connection {
+            transfer: Arc::downgrade(account.transfer()),
+            closing,
+            cut,
+            goal,
+            is_evicted: false,
+        };
         self.connections.lock().push(connection);
         account
     }
 
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget
+    }
+
+    pub(super) fn held_by(&self, holder: &str) -> Arc<AtomicUsize> {
+        self.held.lock().get_or_insert_with(holder, AtomicUsize::default)
     }
 
     /// Evicts slow connections whenever memory is short. Never returns.
@@ -125,7 +137,7 @@ impl Pool {
     /// Returns the number of newly evicted connections. Those that hold the most come first.
     fn sweep(&self, now: Instant) -> usize {
         let mut connections = self.connections.lock();
-        connections.retain(|connection| connection.account.strong_count() > 0);
+        connections.retain(|connection| connection.transfer.strong_count() > 0);
         let mut slow: Vec<_> =
             connections.iter_mut().filter_map(|one| Some((one.check(now)?, one))).collect();
         let bytes_max = self.budget.bytes_max();
@@ -153,8 +165,8 @@ impl Connection {
             self.cut.cancel();
             return None;
         }
-        let account = self.account.upgrade()?;
-        let (transferred, waiting) = (account.transferred(), account.waiting());
+        let transfer = self.transfer.upgrade()?;
+        let (transferred, waiting) = (transfer.transferred(), transfer.waiting());
         if transferred >= self.goal.0 || waiting == 0 {
             self.goal = (transferred + waiting as u64, now);
         }

@@ -139,3 +139,17 @@ async fn a_connection_that_keeps_up_stays_but_one_that_trickles_is_evicted() {
     }
     assert!(trickling.cut.is_cancelled() && !busy.closing.is_cancelled());
 }
+
+#[test]
+fn one_client_leaves_room_for_the_large_requests_of_others() {
+    let pool = Pool::new(PoolName::Http, 64 * MIB);
+    let [eve, ann] = ["jwt:eve", "jwt:ann"].map(crate::who::Holder::from);
+    let on_new_connection = |holder| connect(&pool).account.of(Some(holder));
+    let held: Vec<_> =
+        std::iter::from_fn(|| on_new_connection(&eve).reserve(Purpose::Running, 4_096)).collect();
+    assert_eq!(pool.budget().used(), 24 * MIB);
+    assert!(on_new_connection(&eve).full().message.starts_with("'jwt:eve' has used up its share"));
+    assert!(on_new_connection(&ann).reserve(Purpose::Running, 8 * MIB).is_some());
+    drop(held);
+    assert!(on_new_connection(&eve).reserve(Purpose::Running, 8 * MIB).is_some());
+}

@@ -68,6 +68,8 @@ struct JwtFile {
     issuer: Option<String>,
     /// Required value of a token's claim `aud`.
     audience: Option<String>,
+    /// The [claims](../operate/security.md#claims) that rules and handlers get, each as `NAME` or `NAME=PATH`.
+    claims: Option<Vec<String>>,
 }
 
 fn tokens(
@@ -80,10 +82,15 @@ fn tokens(
     let keys: Option<String> = settings.optional("jwt.keys", jwt.keys, None, None)?;
     let issuer: Option<String> = settings.optional("jwt.issuer", jwt.issuer, None, None)?;
     let audience: Option<String> = settings.optional("jwt.audience", jwt.audience, None, None)?;
+    let claims: Vec<String> = settings.optional("jwt.claims", jwt.claims, None, None)?.unwrap_or_default();
+    let claims =
+        claims.iter().map(|claim| claim.parse().or_else(|problem| settings.invalid("jwt.claims", problem)));
+    let claims: Vec<_> = claims.collect::<Result<_, _>>()?;
     let jwt = match (keys, issuer, audience) {
-        (None, None, None) => None,
+        (None, None, None) if claims.is_empty() => None,
+        (None, None, None) => return settings.invalid("jwt.claims", "needs 'jwt.keys'"),
         (Some(keys), Some(issuer), Some(audience)) => {
-            Some(JwtSettings { keys: key_source(keys, protection, settings)?, issuer, audience })
+            Some(JwtSettings { keys: key_source(keys, protection, settings)?, issuer, audience, claims })
         }
         _ => return settings.invalid("jwt.keys", "needs 'jwt.issuer' and 'jwt.audience', and they need it"),
     };
@@ -148,7 +155,7 @@ fn http(
     let Some(listen) = listen else { return Ok(None) };
     settings.check_address("http_listen", &listen)?;
     process.protection.check_listen("http_listen", &listen, settings)?;
-    Ok(Some(HttpConfig { listen, origins, hosts }))
+    Ok(Some(HttpConfig { listen, origins, hosts, is_development: false }))
 }
 
 fn kafka(

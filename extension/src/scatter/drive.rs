@@ -2,6 +2,7 @@
 
 use super::{Page, part::Part, plan::Plan};
 use crate::{
+    access::Who,
     grpc::grid::message_of,
     memory::{Account, Purpose, Reservation},
 };
@@ -29,6 +30,7 @@ type CheckAccess = Box<dyn Fn() -> Result<(), GridError> + Send + Sync>;
 
 pub(super) struct Drive {
     router: Router,
+    who: Who,
     plan: Plan,
     check_access: CheckAccess,
     account: Arc<Account>,
@@ -50,13 +52,14 @@ struct Ready {
 impl Drive {
     pub(super) fn new(
         router: Router,
+        who: Who,
         plan: Plan,
         check_access: CheckAccess,
         account: Arc<Account>,
         draining: CancellationToken,
     ) -> Self {
         let (asked, ready) = (FuturesUnordered::new(), VecDeque::new());
-        Self { router, plan, check_access, account, draining, asked, ready, given: 0 }
+        Self { router, who, plan, check_access, account, draining, asked, ready, given: 0 }
     }
 
     /// Runs until all agents are done, the deadline passes, the client disconnects or a permanent error
@@ -123,7 +126,8 @@ impl Drive {
             None => self.plan.progress.done(part.number),
             Some(Err(error)) => return Err(of_call_error(&error, agent_type)),
             Some(Ok(ScatterPage { outcomes, .. })) => {
-                let results = outcomes.into_iter().map(|(key, result)| result_of(agent_type, &key, result));
+                let results =
+                    outcomes.into_iter().map(|(key, result)| result_of(&self.who, agent_type, &key, result));
                 let results: Vec<_> = results.collect();
                 let bytes = results.iter().map(Message::encoded_len).sum();
                 let held = self.account.reserve(Purpose::Unread, bytes).ok_or_else(unread)?;
@@ -159,10 +163,17 @@ impl Drive {
     }
 }
 
-fn result_of(agent_type: &str, key: &str, result: Result<bytes::Bytes, CallError>) -> ScatterResult {
+fn result_of(
+    who: &Who,
+    agent_type: &str,
+    key: &str,
+    result: Result<bytes::Bytes, CallError>,
+) -> ScatterResult {
     let result = match result {
         Ok(response) => scatter_result::Result::Response(response),
-        Err(error) => scatter_result::Result::Error(message_of(&of_call_error(&error, agent_type))),
+        Err(error) => {
+            scatter_result::Result::Error(message_of(&who.screen(of_call_error(&error, agent_type))))
+        }
     };
     ScatterResult { agent: format!("{agent_type}/{key}"), result: Some(result) }
 }

@@ -23,6 +23,7 @@ use crate::{
     caller::Caller,
     config::SCATTERS_MAX,
     memory::{Account, Reservation},
+    shares::Shares,
 };
 use afdg_proto::{
     pb::v1::{ScatterRequest, ScatterResponse},
@@ -37,18 +38,16 @@ use std::{
     pin::Pin,
     sync::{Arc, OnceLock},
     task::{Context, Poll, ready},
+    time::Duration,
 };
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::Instant,
-};
+use tokio::{sync::mpsc, time::Instant};
 use tonic::Status;
 
-const FULL_RETRY_AFTER_MS: u64 = 500;
+const FULL_RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// The running scatters of one extension.
 pub(crate) struct Scatters {
-    permits: Arc<Semaphore>,
+    permits: Shares,
 }
 
 /// The results of one scatter, page by page.
@@ -93,7 +92,7 @@ fn end(ended: &Ended) -> Option<Status> {
 
 impl Scatters {
     pub(crate) fn new() -> Self {
-        Self { permits: Arc::new(Semaphore::new(SCATTERS_MAX)) }
+        Self { permits: Shares::new("scatters", SCATTERS_MAX, FULL_RETRY_AFTER) }
     }
 
     /// Starts a scatter. `conditions` must be valid, and are empty for all agents.
@@ -106,7 +105,7 @@ impl Scatters {
         conditions: Vec<String>,
         transport_deadline: Option<Instant>,
     ) -> Result<ScatterStream, CallError> {
-        let permit = self.enter()?;
+        let permit = self.permits.take(caller.who.holder(), 1)?;
         let agents = format!("{}/{}", request.r#type, request.key_prefix);
         let (access, who) = (Arc::clone(&caller.access), caller.who.clone());
         let (prefix, method, reads_data) = (agents.clone(), request.method.clone(), !conditions.is_empty());
@@ -121,7 +120,14 @@ impl Scatters {
         plan.start.origin = afdg_proto::origin::to_wire(&origin);
         // One page is queued while the next one is prepared.
         let (sender, pages) = mpsc::channel(1);
-        let drive = Drive::new(caller.router.clone(), plan, check_access, account, tasks.draining());
+        let drive = Drive::new(
+            caller.router.clone(),
+            caller.who.clone(),
+            plan,
+            check_access,
+            account,
+            tasks.draining(),
+        );
         let ended = Ended::default();
         let end = Arc::clone(&ended);
         tasks.spawn_until_done("scatter", OnEnd::Finish, async move {
@@ -133,12 +139,5 @@ impl Scatters {
             drop(sender);
         });
         Ok(ScatterStream { pages, ended, has_ended: false })
-    }
-
-    fn enter(&self) -> Result<OwnedSemaphorePermit, GridError> {
-        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
-            let text = format!("{SCATTERS_MAX} scatters run through this server, which is all it takes");
-            GridError::new(Reason::Overloaded, text).retry_after_ms(FULL_RETRY_AFTER_MS)
-        })
     }
 }

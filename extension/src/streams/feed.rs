@@ -7,15 +7,13 @@
 use super::{
     Hub,
     groups::{Batch, Groups, Identity, Key, Member, Outcome},
+    permits::Permits,
     run::Runner,
 };
 use afdg_types::{AgentRef, Backoff, CallError, Code};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use std::{sync::Arc, time::Duration};
-use tokio::{
-    sync::{Semaphore, mpsc},
-    time::Instant,
-};
+use tokio::{sync::mpsc, time::Instant};
 
 /// Time limit of a watch, before jitter. The average is 30 s.
 const WATCH_TIME_MAX: Duration = Duration::from_secs(40);
@@ -37,7 +35,7 @@ pub(super) struct Feed {
     hub: Arc<Hub>,
     agent: AgentRef,
     /// The permits for runs of the agent's type.
-    of_type: Arc<Semaphore>,
+    of_type: Arc<Permits>,
     groups: Groups,
     /// The token of the last watch, or 0.
     seen: u64,
@@ -48,7 +46,7 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    pub(super) fn new(hub: Arc<Hub>, agent: AgentRef, of_type: Arc<Semaphore>) -> Self {
+    pub(super) fn new(hub: Arc<Hub>, agent: AgentRef, of_type: Arc<Permits>) -> Self {
         Self { hub, agent, of_type, groups: Groups::default(), seen: 0, failures: 0, may_run: false }
     }
 

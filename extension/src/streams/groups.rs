@@ -6,9 +6,11 @@
 //! | in a [`Batch`] | waits for a run that has started after it has asked, so it never sees older data than before |
 //! | idle | a run has found nothing after its cursor, and the agent has not changed since |
 //!
-//! Each group has at most one run at a time. Members that ask meanwhile share the next one.
+//! Each group has at most one run at a time. Members that ask meanwhile share the next one. But a run for a single client
+//! may wait for that client's share, so other clients get a second run beside it.
 
-use super::pages::Page;
+use super::{pages::Page, permits::Payer};
+use crate::who::Holder;
 use afdg_types::{CallError, GridError, Origin};
 use bytes::Bytes;
 use std::{
@@ -68,6 +70,7 @@ pub(super) type Reply = Result<Arc<Page>, CallError>;
 /// A subscription that waits for a page.
 pub(super) struct Member {
     pub(super) identity: Identity,
+    pub(super) payer: Option<Arc<Payer>>,
     pub(super) reply: oneshot::Sender<Reply>,
     /// Reports why the first run is repeated. Dropped when that run has ended, but not before its reply is sent.
     pub(super) opening: Option<watch::Sender<Option<GridError>>>,
@@ -80,6 +83,8 @@ type Members = BTreeMap<u64, Member>;
 pub(super) struct Batch {
     pub(super) key: Key,
     pub(super) members: Members,
+    /// The client whose share the run uses. A run for several clients uses none.
+    pub(super) payer: Option<Arc<Payer>>,
     /// The number of changes before the run.
     changes: u64,
 }
@@ -99,7 +104,9 @@ pub(super) enum Outcome {
 #[derive(Default)]
 pub(super) struct Groups {
     due: BTreeMap<Key, Members>,
+    /// The runs without a payer, and those with one.
     running: BTreeSet<Key>,
+    paid: BTreeMap<Key, Holder>,
     idle: BTreeMap<Key, Members>,
     changes: u64,
 }
@@ -139,18 +146,33 @@ impl Groups {
     pub(super) fn start_runs(&mut self) -> Vec<Batch> {
         let mut batches = Vec::new();
         for (key, members) in std::mem::take(&mut self.due) {
-            if self.running.insert(key.clone()) {
-                batches.push(Batch { key, members, changes: self.changes });
-            } else {
-                self.due.insert(key, members);
+            match self.begin_run(&key, sole_payer(&members)) {
+                Some(payer) => batches.push(Batch { key, members, payer, changes: self.changes }),
+                None => _ = self.due.insert(key, members),
             }
         }
         batches
     }
 
+    /// Returns the payer of the group's new run, or `None` if the members have to wait for a run in progress.
+    fn begin_run(&mut self, key: &Key, payer: Option<&Arc<Payer>>) -> Option<Option<Arc<Payer>>> {
+        match (payer, self.paid.get(key)) {
+            _ if self.running.contains(key) => None,
+            (Some(payer), Some(holder)) if payer.holder == *holder => None,
+            (Some(payer), None) => {
+                self.paid.insert(key.clone(), Arc::clone(&payer.holder));
+                Some(Some(Arc::clone(payer)))
+            }
+            _ => self.running.insert(key.clone()).then_some(None),
+        }
+    }
+
     /// Passes the outcome of a run to the members for which it is valid. The others get a run of their own.
     pub(super) fn end_run(&mut self, batch: Batch, outcome: &Outcome) {
-        self.running.remove(&batch.key);
+        match batch.payer {
+            Some(_) => _ = self.paid.remove(&batch.key),
+            None => _ = self.running.remove(&batch.key),
+        }
         let is_personal = match outcome {
             Outcome::Nothing { is_personal } => *is_personal,
             Outcome::Page(page) => page.is_personal(),
@@ -182,6 +204,13 @@ impl Groups {
             let _ = member.reply.send(reply);
         }
     }
+}
+
+/// Returns the client to which all members belong, if it has only a share.
+fn sole_payer(members: &Members) -> Option<&Arc<Payer>> {
+    let mut payers = members.values().map(|member| member.payer.as_ref());
+    let first = payers.next()??;
+    payers.all(|payer| payer.is_some_and(|payer| payer.holder == first.holder)).then_some(first)
 }
 
 impl Batch {

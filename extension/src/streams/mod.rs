@@ -6,6 +6,7 @@
 //! | `feed` | the task of one agent, which watches the agent and starts runs |
 //! | `groups` | the subscriptions that wait for a page, and which of them share a run |
 //! | `run` | one run, with its retries |
+//! | `permits` | the limits on runs |
 //! | `pages` | the messages that clients have not taken yet |
 //! | `methods` | which methods stream, and their cursor fields |
 //! | `source` | the requests to the grid |
@@ -18,6 +19,7 @@ mod groups;
 mod methods;
 mod metrics;
 mod pages;
+mod permits;
 mod run;
 mod source;
 mod subscription;
@@ -29,15 +31,13 @@ pub(crate) use metrics::StreamMetrics;
 pub(crate) use pages::Pushed;
 pub(crate) use subscription::{CheckAccess, Subscription};
 
-use crate::{
-    memory::{Budget, StreamSizes},
-    metrics::Metrics,
-};
+use crate::{memory::StreamSizes, metrics::Metrics, shares::Shares, who::Holder};
 use afdg_router::Router;
 use afdg_runtime::{OnEnd, Tasks};
 use afdg_types::{
-    AgentRef, CallError, GridError, Origin, Reason,
+    AgentRef, CallError, GridError, Origin,
     planted::{Bug, planted},
+    shares::ByCaller,
     streams::check_cursor,
 };
 use bytes::Bytes;
@@ -45,6 +45,7 @@ use feed::{Command, Commands, Feed};
 use groups::{Identity, Key, Read};
 use pages::Pages;
 use parking_lot::Mutex;
+use permits::{Pace, Payer, Permits};
 use source::Source;
 use std::{
     collections::BTreeMap,
@@ -52,15 +53,16 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 use subscription::Admitted;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 /// Maximum number of open streams of one extension.
 const STREAMS_MAX: usize = 50_000;
 /// Maximum number of runs of one agent type at the same time. So a slow handler does not delay other types.
 const TYPE_RUNS_MAX: usize = 256;
-const FULL_RETRY_AFTER_MS: u64 = 1_000;
+const FULL_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A client's request for a stream.
 pub(crate) struct StreamRequest {
@@ -71,6 +73,17 @@ pub(crate) struct StreamRequest {
     pub(crate) cursor: Option<String>,
 }
 
+/// The client of a stream.
+pub(crate) struct Client<'a> {
+    /// What handlers see.
+    pub(crate) origin: &'a Origin,
+    /// Set if the client has only a share of the limits.
+    pub(crate) holder: Option<&'a Holder>,
+    /// The limit of the client's rule.
+    pub(crate) per_second_max: Option<u32>,
+    pub(crate) check_access: CheckAccess,
+}
+
 /// The streams of one extension. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Streams(Arc<Hub>);
@@ -79,14 +92,15 @@ struct Hub {
     source: Box<dyn Source>,
     tasks: Tasks,
     metrics: StreamMetrics,
-    /// One permit for each open stream.
-    permits: Arc<Semaphore>,
-    requests: Budget,
+    open: Shares,
+    /// The bytes of the open streams' requests.
+    requests: Shares,
+    paces: Mutex<ByCaller<Pace>>,
     pages: Pages,
     /// The agents that have subscriptions. Each task removes its own entry.
     feeds: Mutex<BTreeMap<AgentRef, mpsc::WeakUnboundedSender<Command>>>,
     /// Permits for runs, by agent type.
-    runs: Mutex<BTreeMap<String, Arc<Semaphore>>>,
+    runs: Mutex<BTreeMap<String, Arc<Permits>>>,
     last_subscription: AtomicU64,
 }
 
@@ -107,8 +121,13 @@ impl Streams {
             source,
             tasks,
             metrics,
-            permits: Arc::new(Semaphore::new(streams_max)),
-            requests: Budget::new(sizes.requests),
+            open: Shares::new("open streams", streams_max, FULL_RETRY_AFTER),
+            requests: Shares::new(
+                "memory for the requests of open streams",
+                sizes.requests,
+                FULL_RETRY_AFTER,
+            ),
+            paces: Mutex::default(),
             pages: Pages::new(sizes.pages),
             feeds: Mutex::default(),
             runs: Mutex::default(),
@@ -121,38 +140,33 @@ impl Streams {
         self.0.requests.used() + self.0.pages.bytes()
     }
 
-    /// Opens a stream, and waits until its first run has succeeded. Handlers see `origin`.
+    /// Opens a stream, and waits until its first run has succeeded.
     pub(crate) async fn open(
         &self,
         request: StreamRequest,
         fields: CursorFields,
-        origin: &Origin,
-        check_access: CheckAccess,
+        client: Client<'_>,
     ) -> Result<Subscription, CallError> {
         let StreamRequest { agent, method, request, cursor } = request;
         let (request, in_request) = fields.split_request(&request)?;
         let cursor =
             cursor.filter(|cursor| !cursor.is_empty() && !planted(Bug::CursorHeaderIgnored)).or(in_request);
         cursor.as_deref().map_or(Ok(()), check_cursor)?;
-        let admitted = self.admit(request.len())?;
+        let admitted = self.admit(&client, request.len())?;
         let read = Arc::new(Read { method, request, response_field: fields.response });
         let key = Key { read, cursor, identity: None };
-        let (feed, identity) = (self.feed_of(&agent), Identity::of(origin));
-        Subscription::open(agent, feed, key, identity, admitted, check_access).await
+        let (feed, identity) = (self.feed_of(&agent), Identity::of(client.origin));
+        Subscription::open(agent, feed, key, identity, admitted, client.check_access).await
     }
 
-    fn admit(&self, request_bytes: usize) -> Result<Admitted, GridError> {
-        let full = |what: &str| {
-            let text = format!("this extension has reached its limit of {what}; try again later");
-            GridError::new(Reason::Overloaded, text).retry_after_ms(FULL_RETRY_AFTER_MS)
-        };
-        let permit = Arc::clone(&self.0.permits).try_acquire_owned().map_err(|_| full("open streams"))?;
-        let mut share = self.0.requests.share();
-        if !share.grow(request_bytes) {
-            return Err(full("memory for the requests of open streams"));
-        }
+    fn admit(&self, client: &Client<'_>, request_bytes: usize) -> Result<Admitted, GridError> {
+        let Hub { open, requests, paces, .. } = &*self.0;
+        let held = [open.take(client.holder, 1)?, requests.take(client.holder, request_bytes)?];
+        let payer = client
+            .holder
+            .map(|holder| Payer::new(Arc::clone(holder), client.per_second_max, &mut paces.lock()));
         let id = self.0.last_subscription.fetch_add(1, Relaxed) + 1;
-        Ok(Admitted::new(id, permit, share, self.0.metrics.clone()))
+        Ok(Admitted::new(id, held, payer.map(Arc::new), self.0.metrics.clone()))
     }
 
     /// Returns the queue of the agent's task. Spawns the task if there is none.
@@ -167,7 +181,7 @@ impl Streams {
         drop(feeds);
         let mut runs = self.0.runs.lock();
         let of_type = runs.entry(agent.agent_type().to_owned());
-        let of_type = Arc::clone(of_type.or_insert_with(|| Arc::new(Semaphore::new(TYPE_RUNS_MAX))));
+        let of_type = Arc::clone(of_type.or_insert_with(|| Arc::new(Permits::new(TYPE_RUNS_MAX))));
         drop(runs);
         let feed = Feed::new(Arc::clone(&self.0), agent.clone(), of_type);
         self.0.tasks.spawn("feed streams", OnEnd::Finish, feed.serve(received));

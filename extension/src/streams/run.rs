@@ -3,13 +3,14 @@
 use super::{
     Hub,
     groups::{Batch, Identity, Key, Outcome},
+    permits::{Payer, Permits},
 };
 use afdg_types::{
     AgentRef, Backoff, CallError, GridError, Origin, Reason, Retry,
     streams::{StreamPage, check_cursor, with_cursor},
 };
 use std::{sync::Arc, time::Duration};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 /// Maximum number of runs of one agent at the same time.
 const AGENT_RUNS_MAX: usize = 32;
@@ -20,14 +21,13 @@ const RETRIES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 pub(super) struct Runner {
     hub: Arc<Hub>,
     agent: AgentRef,
-    /// The semaphores are fair, and never closed.
-    of_agent: Semaphore,
-    of_type: Arc<Semaphore>,
+    of_agent: Permits,
+    of_type: Arc<Permits>,
 }
 
 impl Runner {
-    pub(super) fn new(hub: Arc<Hub>, agent: AgentRef, of_type: Arc<Semaphore>) -> Self {
-        Self { hub, agent, of_agent: Semaphore::new(AGENT_RUNS_MAX), of_type }
+    pub(super) fn new(hub: Arc<Hub>, agent: AgentRef, of_type: Arc<Permits>) -> Self {
+        Self { hub, agent, of_agent: Permits::new(AGENT_RUNS_MAX), of_type }
     }
 
     /// Runs the batch's method until the result is final, or until all members have left.
@@ -43,7 +43,7 @@ impl Runner {
         let outcome = tokio::select! {
             biased;
             () = all_have_left => Outcome::Abandoned,
-            outcome = self.until_final(&batch.key, origin, opening) => outcome,
+            outcome = self.until_final(&batch.key, batch.payer.as_deref(), origin, opening) => outcome,
         };
         (batch, outcome)
     }
@@ -51,12 +51,13 @@ impl Runner {
     async fn until_final(
         &self,
         key: &Key,
+        payer: Option<&Payer>,
         origin: Origin,
         opening: Vec<watch::Sender<Option<GridError>>>,
     ) -> Outcome {
         let mut failures = 0_u32;
         loop {
-            let error = match self.attempt(key, origin.clone()).await {
+            let error = match self.attempt(key, payer, origin.clone()).await {
                 Ok(page) if page.messages.is_empty() && !page.is_end => {
                     return Outcome::Nothing { is_personal: page.is_personal };
                 }
@@ -75,7 +76,20 @@ impl Runner {
         }
     }
 
-    async fn attempt(&self, key: &Key, origin: Origin) -> Result<StreamPage, CallError> {
+    async fn attempt(
+        &self,
+        key: &Key,
+        payer: Option<&Payer>,
+        origin: Origin,
+    ) -> Result<StreamPage, CallError> {
+        // The client's own limits come first, so that a run does not wait for them while it has a permit that others need.
+        let mut shares = Vec::new();
+        if let Some(payer) = payer {
+            payer.pace().await;
+            for permits in [&self.of_agent, &self.of_type] {
+                shares.push(permits.share_of(payer).acquire_owned().await);
+            }
+        }
         let _of_agent = self.of_agent.acquire().await;
         let _of_type = self.of_type.acquire().await;
         self.hub.metrics.runs.inc();

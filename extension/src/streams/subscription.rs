@@ -5,8 +5,9 @@ use super::{
     feed::{Command, Commands},
     groups::{Identity, Key, Member, Reply},
     pages::{Page, Pushed},
+    permits::Payer,
 };
-use crate::memory::Share;
+use crate::shares::Taken;
 use afdg_proto::status::of_call_error;
 use afdg_types::{AgentRef, CallError, GridError, Reason};
 use futures::{FutureExt, Stream};
@@ -18,7 +19,6 @@ use std::{
 };
 use tokio::{
     sync::{
-        OwnedSemaphorePermit,
         oneshot::{self, error::TryRecvError},
         watch,
     },
@@ -57,13 +57,14 @@ enum State {
 pub(super) struct Admitted {
     id: u64,
     metrics: StreamMetrics,
-    _held: (OwnedSemaphorePermit, Share),
+    payer: Option<Arc<Payer>>,
+    _held: [Taken; 2],
 }
 
 impl Admitted {
-    pub(super) fn new(id: u64, permit: OwnedSemaphorePermit, request: Share, metrics: StreamMetrics) -> Self {
+    pub(super) fn new(id: u64, held: [Taken; 2], payer: Option<Arc<Payer>>, metrics: StreamMetrics) -> Self {
         metrics.open.inc();
-        Self { id, metrics, _held: (permit, request) }
+        Self { id, metrics, payer, _held: held }
     }
 }
 
@@ -104,7 +105,8 @@ impl Subscription {
     /// Asks for the page after the cursor.
     fn join(&self, opening: Option<watch::Sender<Option<GridError>>>) -> oneshot::Receiver<Reply> {
         let (reply, receiver) = oneshot::channel();
-        let member = Member { identity: self.identity.clone(), reply, opening };
+        let member =
+            Member { identity: self.identity.clone(), payer: self.admitted.payer.clone(), reply, opening };
         // If the feed has ended, the receiver is closed.
         let _ = self.feed.send(Command::Join(Box::new((self.key.clone(), self.admitted.id, member))));
         receiver

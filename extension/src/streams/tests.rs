@@ -3,7 +3,7 @@
 use super::*;
 use afdg_proto::status::to_call_error;
 use afdg_types::{
-    AgentError,
+    AgentError, Reason,
     streams::{StreamMessage, StreamPage, split_cursor},
 };
 use futures::{
@@ -112,7 +112,10 @@ impl Extension {
             false => Ok(()),
         });
         let origin = Origin::new(Some(caller.into()), BTreeMap::new()).unwrap();
-        self.streams.open(request, CursorFields::default(), &origin, check_access).await
+        let holder = Holder::from(caller);
+        let holder = Some(&holder).filter(|_| caller.starts_with("jwt:"));
+        let client = Client { origin: &origin, holder, per_second_max: holder.map(|_| 1), check_access };
+        self.streams.open(request, CursorFields::default(), client).await
     }
 
     async fn open(&self, method: &str, caller: &str) -> Subscription {
@@ -286,4 +289,22 @@ async fn streams_are_limited_and_leave_nothing_behind() {
     drop(second);
     sleep(SOON).await;
     assert_eq!((hub.feeds.lock().len(), hub.pages.bytes(), hub.metrics.open.get()), (0, 0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_runs_of_one_client_follow_its_rate_and_delay_no_other() {
+    let extension = Extension::new(0, 1_000);
+    let mut of_mallory = Vec::new();
+    for number in 0..100 {
+        of_mallory.push(extension.open(&format!("Method{number}"), "jwt:mallory").await);
+    }
+    let before = extension.runs();
+    extension.append();
+    sleep(SOON).await;
+    // Her rule allows one message per second.
+    assert!(extension.runs() - before <= 21, "{}", extension.runs() - before);
+    // The same request as that of a run which still waits.
+    let mut of_ann = timeout(SOON, extension.open("Method99", "jwt:ann")).await.unwrap();
+    assert_eq!(take(&mut of_ann, SOON).await, "1");
+    assert_eq!(take(&mut of_mallory[99], LONG).await, "1");
 }

@@ -1,6 +1,9 @@
 //! A JSON web key set (RFC 7517), and the verification of JSON web tokens (RFC 7519) with its keys.
 
-use super::{Content, Hash, JwtSettings, KeySource, TokenFileError};
+use super::{
+    Content, Hash, JwtSettings, KeySource, TokenFileError, Verified,
+    claims::{self, ChosenClaim},
+};
 use afdg_runtime::Loaded;
 use jsonwebtoken::{
     Algorithm, DecodingKey, Validation,
@@ -10,7 +13,7 @@ use jsonwebtoken::{
 };
 use moka::sync::Cache;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::{
     path::Path,
     sync::Arc,
@@ -25,9 +28,10 @@ const LEEWAY_S: u64 = 60;
 
 pub(super) struct KeySet {
     keys: Vec<Key>,
+    chosen: Vec<ChosenClaim>,
     /// Identity and expiry, in seconds since the Unix epoch, by the hash of the token. Belongs to the keys, so that a
     /// token is verified again after they have changed.
-    verified: Cache<Hash, (Arc<str>, u64)>,
+    verified: Cache<Hash, (Arc<Verified>, u64)>,
 }
 
 struct Key {
@@ -48,6 +52,8 @@ struct Claims {
     sub: String,
     /// May have a fraction.
     exp: f64,
+    #[serde(flatten)]
+    others: Map<String, Value>,
 }
 
 impl KeySet {
@@ -67,7 +73,7 @@ impl KeySet {
             Err(problem) if is_start => Err(error(problem)),
             Err(problem) => {
                 let problem = format!("{}. All JSON web tokens are refused", error(problem));
-                Ok(Loaded { value: Self::new(Vec::new()), problem: Some(problem) })
+                Ok(Loaded { value: Self::new(Vec::new(), settings), problem: Some(problem) })
             }
         }
     }
@@ -89,18 +95,19 @@ impl KeySet {
                 }
             }
         }
-        Ok(Loaded { value: Self::new(keys), problem })
+        Ok(Loaded { value: Self::new(keys, settings), problem })
     }
 
-    fn new(keys: Vec<Key>) -> Self {
+    fn new(keys: Vec<Key>, settings: &JwtSettings) -> Self {
         Self {
             keys,
+            chosen: settings.claims.clone(),
             verified: Cache::builder().max_capacity(VERIFIED_MAX).time_to_live(VERIFIED_TIME_MAX).build(),
         }
     }
 
     /// Returns `jwt:SUBJECT`. The error says what is wrong with the token.
-    pub(super) fn verify(&self, token: &str, hash: Hash) -> Result<Arc<str>, String> {
+    pub(super) fn verify(&self, token: &str, hash: Hash) -> Result<Arc<Verified>, String> {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(u64::MAX, |since| since.as_secs());
         if let Some((identity, expires_at_s)) = self.verified.get(&hash)
             && expires_at_s > now_s
@@ -117,9 +124,11 @@ impl KeySet {
                 break;
             }
         }
-        let claims = claims?.claims;
-        let identity: Arc<str> = format!("jwt:{}", claims.sub.escape_debug()).into();
-        self.verified.insert(hash, (Arc::clone(&identity), claims.exp as u64));
+        let Claims { sub, exp, mut others } = claims?.claims;
+        let name = format!("jwt:{sub}");
+        others.insert("sub".to_owned(), sub.into());
+        let identity = Verified::new(name, claims::choose(&self.chosen, &others));
+        self.verified.insert(hash, (Arc::clone(&identity), exp as u64));
         Ok(identity)
     }
 

@@ -1,12 +1,12 @@
 //! The file of static tokens. Each line has a name and the SHA-256 hash of a token.
 
-use super::{Content, Hash, TokenFileError, hash};
+use super::{Content, Hash, TokenFileError, Verified, hash};
 use afdg_runtime::Loaded;
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use std::{collections::HashMap, path::Path, sync::Arc};
 
 /// Identities by the hash of their token.
-pub(super) type Names = HashMap<Hash, Arc<str>>;
+pub(super) type Names = HashMap<Hash, Arc<Verified>>;
 
 /// Returns the line of the file with static tokens for this name and token.
 pub fn token_line(name: &str, token: &str) -> String {
@@ -36,7 +36,9 @@ fn parse(text: &str) -> (Names, Option<String>) {
             .split_once(char::is_whitespace)
             .and_then(|(name, hash)| Some((name, parse_hash(hash.trim())?)))
         {
-            Some((name, hash)) => drop(names.insert(hash, format!("token:{name}").into())),
+            Some((name, hash)) => {
+                drop(names.insert(hash, Verified::new(format!("token:{name}"), Default::default())))
+            }
             None => invalid.push(number),
         }
     }
@@ -68,8 +70,8 @@ mod tests {
         let text = format!("# comment\n\n{line}\n ops   {}\n", &token_line("x", "other")[2..]);
         let known = loaded(&text, true).unwrap().value;
         assert_eq!(known.len(), 2);
-        assert_eq!(known[&hash(b"s3cret")].as_ref(), "token:ci");
-        assert_eq!(known[&hash(b"other")].as_ref(), "token:ops");
+        assert_eq!(known[&hash(b"s3cret")].name.as_ref(), "token:ci");
+        assert_eq!(known[&hash(b"other")].name.as_ref(), "token:ops");
         for bad in ["ci", "ci s3cret", &line[..line.len() - 1], &format!("{line}00")] {
             let error = loaded(bad, true).err().unwrap().to_string();
             assert!(error.starts_with("tokens: line 1 ") && !error.contains("s3cret"), "{error}");

@@ -41,10 +41,10 @@ async fn json_web_tokens_need_a_known_key_and_all_claims() {
     };
     let es256 = || Header::new(Algorithm::ES256);
     for _ in 0..2 {
-        assert_eq!(tokens.verify(&signed(es256(), &good, &key)).as_deref(), Ok("jwt:ann"));
+        assert_eq!(tokens.verify(&signed(es256(), &good, &key)).unwrap().name, "jwt:ann".into());
     }
     let without_id = encode(&es256(), &with("exp", json!(now_s as f64 + 600.5)), &key).unwrap();
-    assert_eq!(tokens.verify(&without_id).as_deref(), Ok("jwt:ann"));
+    assert_eq!(tokens.verify(&without_id).unwrap().name, "jwt:ann".into());
     let mut wrong = vec![
         signed(es256(), &good, &other),
         signed(es256(), &with("exp", json!(now_s - 600)), &key),
@@ -99,7 +99,7 @@ fn key_set(keys: &[Value]) -> String {
 }
 
 fn settings(keys: KeySource) -> JwtSettings {
-    JwtSettings { keys, issuer: "login".to_owned(), audience: "grid".to_owned() }
+    JwtSettings { keys, issuer: "login".to_owned(), audience: "grid".to_owned(), claims: Vec::new() }
 }
 
 fn open(keys: PathBuf, reloads: &Reloads) -> Result<Tokens, TokenFileError> {

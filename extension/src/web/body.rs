@@ -3,7 +3,7 @@
 use super::{Exchange, failure::Failure};
 use crate::{
     config::RECEIVE_TIME_MAX,
-    memory::{Purpose, Reservation, pool_is_full},
+    memory::{Purpose, Reservation},
     request_rest,
 };
 use afdg_types::{GridError, Reason};
@@ -39,11 +39,19 @@ impl RequestBody {
         bytes_max: usize,
     ) -> Result<Content, Failure> {
         let is_gzip = is_gzip(exchange.headers, header::CONTENT_ENCODING)?;
+        let content = self.receive_unchanged(exchange, bytes_max).await?;
+        if is_gzip { content.decompress(exchange, bytes_max).await } else { Ok(content) }
+    }
+
+    /// Receives the body without decompressing it.
+    pub(super) async fn receive_unchanged(
+        &mut self,
+        exchange: &Exchange<'_>,
+        bytes_max: usize,
+    ) -> Result<Content, Failure> {
         let deadline = exchange.deadline.min(Instant::now() + RECEIVE_TIME_MAX);
         let reservation = exchange.account.reservation(Purpose::Receiving);
-        let content =
-            timeout_at(deadline, self.collect(bytes_max, reservation)).await.map_err(|_| too_slow())??;
-        if is_gzip { content.decompress(exchange, bytes_max).await } else { Ok(content) }
+        timeout_at(deadline, self.collect(bytes_max, reservation)).await.map_err(|_| too_slow())?
     }
 
     /// Disposes of what has not been received.
@@ -73,6 +81,12 @@ impl RequestBody {
 }
 
 impl Content {
+    /// Counts a request that has arrived in a URL.
+    pub(super) fn of_query(exchange: &Exchange<'_>, bytes: Vec<u8>) -> Result<Self, GridError> {
+        let reservation = exchange.account.reserve(Purpose::Running, bytes.len());
+        Ok(Self { bytes, reservation: reservation.ok_or_else(|| exchange.account.full())? })
+    }
+
     /// Returns the text without a byte order mark, and without white space at its ends.
     pub(super) fn text(&self) -> Result<&str, GridError> {
         let text = str::from_utf8(&self.bytes).map_err(|error| {
@@ -111,20 +125,21 @@ impl Content {
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<(), GridError> {
-        self.reservation.grow(bytes).then_some(()).ok_or_else(pool_is_full)
+        self.reservation.grow(bytes).then_some(()).ok_or_else(|| self.reservation.full())
     }
 }
 
 /// Returns whether the header `name` announces gzip. Fails for other encodings.
 pub(super) fn is_gzip(headers: &HeaderMap, name: HeaderName) -> Result<bool, Failure> {
-    match headers.get(&name).map(|value| value.as_bytes()) {
+    names_gzip(headers.get(&name).map(|value| value.as_bytes()), name.as_str())
+}
+
+/// Returns whether the value of the header or parameter `field` is gzip. Fails for other encodings.
+pub(super) fn names_gzip(encoding: Option<&[u8]>, field: &str) -> Result<bool, Failure> {
+    match encoding {
         None | Some(b"" | b"identity") => Ok(false),
         Some(encoding) if encoding.eq_ignore_ascii_case(b"gzip") => Ok(true),
-        Some(_) => {
-            let error = GridError::malformed(&name, format!("{name} is 'gzip', 'identity' or absent"));
-            let failure = Failure::with_http(error, StatusCode::UNSUPPORTED_MEDIA_TYPE);
-            Err(failure.with_header(header::ACCEPT_ENCODING, "gzip"))
-        }
+        Some(_) => Err(Failure::of_encoding(field)),
     }
 }
 

@@ -2,21 +2,21 @@
 
 use super::{
     Exchange, JSON,
-    body::RequestBody,
+    body::{Content, RequestBody},
     failure::Failure,
     media::{self, Format},
     methods::AgentMethod,
     response,
 };
 use crate::{
-    caller::Call,
+    caller::{Call, failure_of},
     config::{ENVELOPE_BYTES_MAX, HTTP_INLINE_BYTES_MAX, HTTP_JSON_BYTES_MAX},
     grpc::{headers, key_field},
     memory::{self, response_dropped},
 };
 use afdg_proto::{
     pb::v1::{AttachRequest, attach_request},
-    status::{of_grid_error, to_call_error},
+    status::to_call_error,
 };
 use afdg_types::{CallError, GridError, MessageId, Purpose, Reason};
 use bytes::Bytes;
@@ -41,12 +41,22 @@ pub(super) async fn call(
     method: &AgentMethod,
     body: &mut RequestBody,
 ) -> Result<Response<Body>, Failure> {
+    let format = Format::of_call(exchange.headers)?;
+    let content = body.receive(exchange, HTTP_JSON_BYTES_MAX).await?;
+    call_with(exchange, method, format, content).await
+}
+
+/// Like [`call`], for a request that has been received.
+pub(super) async fn call_with(
+    exchange: &Exchange<'_>,
+    method: &AgentMethod,
+    format: Format,
+    content: Content,
+) -> Result<Response<Body>, Failure> {
     let Exchange { web, caller, headers, deadline, .. } = exchange;
-    let format = Format::of_call(headers)?;
     let idempotency_key = headers::idempotency_key(headers)?;
     let purpose = headers::purpose(headers, || caller.router.now_ms())?;
     let is_send = matches!(purpose, Purpose::Send(_));
-    let content = body.receive(exchange, HTTP_JSON_BYTES_MAX).await?;
     let request = web.converter.request(&method.request, (format, exchange.dialect), content).await?;
     let agent = method.agent(&request, headers)?;
     let call = Call { agent, method: &method.name, request, idempotency_key, deadline: *deadline, purpose };
@@ -92,11 +102,7 @@ async fn respond(
         drop(queued);
         exchange.response(format.media_type(), content)
     };
-    let mut response = converted.await.map_err(|error| {
-        let mut status = of_grid_error(&error);
-        headers::put_message_id(status.metadata_mut().as_mut(), id);
-        status
-    })?;
+    let mut response = converted.await.map_err(|error| failure_of(&error.into(), "", id))?;
     headers::put_message_id(response.headers_mut(), id);
     Ok(response)
 }

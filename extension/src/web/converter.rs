@@ -91,7 +91,7 @@ impl Converter {
     }
 
     /// Runs `work`, whose input has `bytes`.
-    async fn run<T: Send + 'static>(
+    pub(super) async fn run<T: Send + 'static>(
         &self,
         bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,

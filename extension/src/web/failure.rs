@@ -1,11 +1,11 @@
 //! Writes errors as the Connect protocol defines them.
 
-use super::{JSON, response};
-use crate::grpc::grid::message_of;
+use super::{JSON, media, response};
+use crate::{access::Who, grpc::grid::message_of};
 use afdg_proto::status::{of_grid_error, to_call_error};
 use afdg_types::{CallError, GridError, Retry};
 use data_encoding::BASE64_NOPAD;
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tonic::{Code, Status, body::Body};
@@ -59,6 +59,18 @@ impl Failure {
         Self { http: Some(http), ..error.into() }
     }
 
+    /// Returns the failure for a compression that the port lacks. Connect prescribes the code `unimplemented`.
+    pub(super) fn of_encoding(field: &str) -> Self {
+        let error = GridError::malformed(field, format!("{field} is 'gzip', 'identity' or absent"));
+        let details = of_grid_error(&error).get_error_details();
+        Self::from(Status::with_error_details(Code::Unimplemented, error.message, details))
+            .with_header(header::ACCEPT_ENCODING, "gzip")
+    }
+
+    pub(super) fn screened_for(self, who: &Who) -> Self {
+        Self { status: who.screen(self.status), ..self }
+    }
+
     pub(super) fn with_header(self, name: HeaderName, value: &'static str) -> Self {
         Self { header: Some((name, value)), ..self }
     }
@@ -101,7 +113,14 @@ impl Failure {
         format!(r#"{{"code":"{}","message":{message},"details":{details}}}"#, self.code().0)
     }
 
-    pub(super) fn into_response(self) -> Response<Body> {
+    /// `request` has the headers of the request.
+    pub(super) fn into_response(mut self, request: &HeaderMap) -> Response<Body> {
+        // Other clients expect the status of RFC 9110, and would repeat their request after a 501.
+        if self.header.as_ref().is_some_and(|(name, _)| name == header::ACCEPT_ENCODING)
+            && !media::is_connect(request)
+        {
+            self.http = Some(StatusCode::UNSUPPORTED_MEDIA_TYPE);
+        }
         let mut response = response(JSON, self.to_json().into());
         let of_code = StatusCode::from_u16(self.code().1).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         *response.status_mut() = self.http.unwrap_or(of_code);
@@ -111,7 +130,10 @@ impl Failure {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
         if self.status.code() == Code::Unauthenticated {
-            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            // As in RFC 6750, section 3.1.
+            let has_token = request.contains_key(header::AUTHORIZATION);
+            let challenge = if has_token { r#"Bearer error="invalid_token""# } else { "Bearer" };
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         }
         if let Some((name, value)) = self.header {
             headers.insert(name, HeaderValue::from_static(value));
@@ -153,7 +175,7 @@ mod tests {
         let value = BASE64_NOPAD.decode(first["value"].as_str().unwrap().as_bytes()).unwrap();
         assert_eq!(tonic_types::pb::ErrorInfo::decode(value.as_slice()).unwrap().reason, "OVERLOADED");
         assert!(failure.is_transient());
-        let response = failure.into_response();
+        let response = failure.into_response(&HeaderMap::new());
         assert_eq!(response.status(), StatusCode::TOO_MANY_REQUESTS);
         assert_eq!(response.headers()[header::RETRY_AFTER], "2");
     }

@@ -4,10 +4,16 @@
 //! the page why. So:
 //!
 //! - After a transient error, the stream just closes. The browser continues at its last cursor.
-//! - A final error is the event `failure`, and the end of the stream is the event `end`. Both have the id [`LAST_ID`].
-//! - A request with that id gets the status 204, which stops a page that has not closed its `EventSource`.
+//! - A final error is the event `failure`, and the end of the stream is the event `end`. Both keep the last cursor as their
+//!   id, so that a page can continue there.
+//! - The event `closed` follows, with the id [`LAST_ID`]. A request with that id gets the status 204, which stops a page
+//!   that has not closed its `EventSource`.
 
-use super::{failure::Failure, media::Format, metadata::LAST_EVENT_ID};
+use super::{
+    failure::Failure,
+    media::Format,
+    metadata::{LAST_EVENT_ID, is_get},
+};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::Full;
@@ -36,7 +42,7 @@ pub(super) enum Framing {
 impl Framing {
     /// Returns the framing that a request asks for, or `None` for a call.
     pub(super) fn of(verb: &Method, headers: &HeaderMap) -> Option<Self> {
-        if *verb == Method::GET { Some(Self::Events) } else { Format::of_stream(headers).map(Self::Connect) }
+        if is_get(verb) { Some(Self::Events) } else { Format::of_stream(headers).map(Self::Connect) }
     }
 
     pub(super) fn format(self) -> Format {
@@ -103,16 +109,18 @@ impl Framing {
                 let json = format!("{{{}}}", error.unwrap_or_default());
                 [&prefix(END_OF_STREAM, json.len())[..], json.as_bytes()].concat().into()
             }
-            (Self::Events, None) => format!("event: end\nid: {LAST_ID}\ndata: {{}}\n\n").into(),
+            (Self::Events, None) => last_event("end", "{}"),
             (Self::Events, Some(failure)) if failure.is_transient() => {
                 let wait_ms = failure.retry_after().unwrap_or_default().as_millis().max(retry_ms().into());
                 format!(": {}\nretry: {wait_ms}\n\n", failure.to_json()).into()
             }
-            (Self::Events, Some(failure)) => {
-                format!("event: failure\nid: {LAST_ID}\ndata: {}\n\n", failure.to_json()).into()
-            }
+            (Self::Events, Some(failure)) => last_event("failure", &failure.to_json()),
         }
     }
+}
+
+fn last_event(name: &str, json: &str) -> Bytes {
+    format!("event: {name}\ndata: {json}\n\nevent: closed\nid: {LAST_ID}\ndata: {{}}\n\n").into()
 }
 
 pub(super) fn is_after_last_event(headers: &HeaderMap) -> bool {
@@ -163,7 +171,8 @@ mod tests {
         };
         let (transient, last) = (end(Reason::Draining), end(Reason::AccessDenied));
         assert!(transient.starts_with(": {") && transient.ends_with("}\nretry: 9000\n\n"), "{transient}");
-        assert!(last.starts_with("event: failure\nid: the end\ndata: {"), "{last}");
-        assert_eq!((transient.lines().count(), last.lines().count()), (3, 4));
+        assert!(last.starts_with("event: failure\ndata: {"), "{last}");
+        assert!(last.ends_with("}\n\nevent: closed\nid: the end\ndata: {}\n\n"), "{last}");
+        assert_eq!((transient.lines().count(), last.lines().count()), (3, 7));
     }
 }

@@ -117,7 +117,10 @@ pub(super) fn preflight(request: &HeaderMap) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
-    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST"));
+    headers.insert(
+        header::ACCESS_CONTROL_ALLOW_METHODS,
+        HeaderValue::from_static("GET, POST, PUT, PATCH, DELETE"),
+    );
     headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(PREFLIGHT_SECONDS));
     headers.insert(header::VARY, HeaderValue::from_static("access-control-request-headers"));
     for names in request.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS) {
@@ -139,6 +142,7 @@ mod tests {
             listen: address.to_owned(),
             origins: origins.iter().map(|origin| origin.parse().unwrap()).collect(),
             hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
+            is_development: false,
         };
         Guard::new(config, address.parse().unwrap(), Metrics::new())
     }

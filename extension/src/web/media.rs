@@ -5,6 +5,7 @@ use afdg_plain_json::Dialect;
 use afdg_types::GridError;
 use http::{HeaderMap, StatusCode, header};
 
+pub(super) const CONNECT_VERSION: &str = "connect-protocol-version";
 const PROTO: &str = "application/proto";
 const STREAM_JSON: &str = "application/connect+json";
 const STREAM_PROTO: &str = "application/connect+proto";
@@ -72,14 +73,19 @@ pub(super) fn is_form(headers: &HeaderMap) -> bool {
 
 /// Returns the kind of JSON that a client reads and writes.
 pub(super) fn dialect(headers: &HeaderMap) -> Dialect {
-    // Connect's clients are generated from the `.proto`. They send this header, except perhaps in streams.
-    if headers.contains_key("connect-protocol-version") || Format::of_stream(headers).is_some() {
+    // Connect's clients are generated from the `.proto`.
+    if is_connect(headers) {
         Dialect::Generated
     } else if headers.get_all("prefer").iter().any(|value| value == "json=protobuf") {
         Dialect::Protobuf
     } else {
         Dialect::Plain
     }
+}
+
+/// Connect's clients send their version, except perhaps in streams.
+pub(super) fn is_connect(headers: &HeaderMap) -> bool {
+    headers.contains_key(CONNECT_VERSION) || Format::of_stream(headers).is_some()
 }
 
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
@@ -93,7 +99,7 @@ pub(super) fn not_a_stream() -> Failure {
     ))
 }
 
-fn unsupported(text: String) -> Failure {
+pub(super) fn unsupported(text: String) -> Failure {
     Failure::with_http(GridError::malformed("content-type", text), StatusCode::UNSUPPORTED_MEDIA_TYPE)
 }
 

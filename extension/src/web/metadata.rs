@@ -1,6 +1,10 @@
 //! Translates the query and the headers of an HTTP request to the metadata of the gRPC port.
 
-use super::{query::Query, route::Route};
+use super::{
+    media::CONNECT_VERSION,
+    query::{CONNECT, Query},
+    route::Route,
+};
 use crate::grpc::headers::{IDEMPOTENCY_KEY, stream_cursor};
 use afdg_types::GridError;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
@@ -28,8 +32,11 @@ pub(super) fn translate(
     translate_idempotency_key(headers)?;
     match route {
         // An `EventSource` can't set headers.
-        Route::Method(_) if *verb == Method::GET => {
+        Route::Method(_) if is_get(verb) => {
             translate_token(&mut query, headers)?;
+            if query.has(CONNECT, "v1") {
+                headers.insert(CONNECT_VERSION, HeaderValue::from_static("1"));
+            }
             if let Some(key) = query.take(KEY)? {
                 let encoded: String = key.bytes().flat_map(percent_encoded).collect();
                 headers.append(KEY, value_of(KEY, &encoded)?);
@@ -49,9 +56,14 @@ pub(super) fn translate(
         }
         Route::Find { .. } => query.check_empty()?,
         Route::Method(_) | Route::Attach(_) if *verb == Method::POST => query.check_empty()?,
-        Route::Method(_) | Route::Attach(_) | Route::OpenApi => {}
+        Route::Method(_) | Route::Attach(_) | Route::Raw(_) | Route::OpenApi => {}
     }
     Ok(query)
+}
+
+/// Returns `true` for a GET, and for a HEAD, which differs only in the response's body.
+pub(super) fn is_get(verb: &Method) -> bool {
+    matches!(*verb, Method::GET | Method::HEAD)
 }
 
 /// Returns the cursor of a stream. That of a reconnecting `EventSource` is newer than any in its URL.
@@ -98,7 +110,11 @@ fn translate_idempotency_key(headers: &mut HeaderMap) -> Result<(), GridError> {
 }
 
 fn translate_token(query: &mut Query, headers: &mut HeaderMap) -> Result<(), GridError> {
-    if let Some(token) = query.take(ACCESS_TOKEN)? {
+    put_token(query.take(ACCESS_TOKEN)?, headers)
+}
+
+pub(super) fn put_token(token: Option<String>, headers: &mut HeaderMap) -> Result<(), GridError> {
+    if let Some(token) = token {
         let mut value = value_of(ACCESS_TOKEN, &format!("Bearer {token}"))?;
         value.set_sensitive(true);
         headers.insert(header::AUTHORIZATION, value);

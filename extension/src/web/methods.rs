@@ -6,6 +6,7 @@ use crate::{
     grpc::{headers, key_field},
 };
 use afdg_catalog_client::TypeInfo;
+use afdg_declarations::{Declarations, HttpRoute};
 use afdg_plain_json::Form;
 use afdg_router::{Router, unknown_method};
 use afdg_types::{AgentRef, GridError, Reason};
@@ -34,7 +35,10 @@ pub(super) struct AgentMethod {
     pub(super) name: String,
     /// Number of the request's field with the agent's key.
     pub(super) key_field: Option<u32>,
+    pub(super) is_read_only: bool,
     pub(super) is_streaming: bool,
+    /// Set for an HTTP method.
+    pub(super) route: Option<HttpRoute>,
     pub(super) descriptor: MethodDescriptor,
     pub(super) request: Form,
     pub(super) response: Form,
@@ -67,10 +71,13 @@ impl Methods {
 
     /// Returns the current version of a method's response message. A stream can outlive a deployment that adds fields.
     pub(super) fn current_response(&self, method: &AgentMethod) -> Form {
-        let routes = self.router.routes();
-        let methods = routes.types.get(&method.agent_type).and_then(|info| self.of_type(info).ok());
-        let current = methods.as_ref().and_then(|methods| methods.get(&method.name));
-        current.map_or(&method.response, |current| &current.response).clone()
+        let current = self.current(MethodName { agent_type: &method.agent_type, method: &method.name });
+        current.as_deref().unwrap_or(method).response.clone()
+    }
+
+    /// Returns a method of the routing table, whoever asks.
+    pub(super) fn current(&self, name: MethodName<'_>) -> Option<Arc<AgentMethod>> {
+        self.of_type(self.router.routes().types.get(name.agent_type)?).ok()?.get(name.method).cloned()
     }
 
     pub(super) fn of_type(&self, info: &Arc<TypeInfo>) -> Result<ByName, GridError> {
@@ -112,14 +119,17 @@ fn decode(info: &TypeInfo) -> Result<ByName, GridError> {
         DescriptorPool::decode(info.descriptors.clone()).map_err(|error| invalid(error.to_string()))?;
     let service =
         pool.get_service_by_name(&info.name).ok_or_else(|| invalid("the service is missing".to_owned()))?;
-    let mut methods = BTreeMap::new();
+    let (mut methods, mut routes) =
+        (BTreeMap::new(), Declarations::http_routes(&info.name, &info.descriptors));
     for method in service.methods() {
         let Some(registered) = info.methods.get(method.name()) else { continue };
         let decoded = AgentMethod {
             agent_type: info.name.clone(),
             name: method.name().to_owned(),
             key_field: registered.key_field,
+            is_read_only: registered.read_only || method.is_server_streaming(),
             is_streaming: method.is_server_streaming(),
+            route: routes.remove(method.name()),
             request: Form::of(method.input()),
             response: Form::of(method.output()),
             descriptor: method.clone(),

@@ -4,11 +4,12 @@
 //! | request | response |
 //! | --- | --- |
 //! | `POST /TYPE/METHOD` | the response of a call, or a Connect stream |
-//! | `GET /TYPE/METHOD` | a stream as server-sent events |
+//! | `GET /TYPE/METHOD` | the response of a read-only call, or a stream as server-sent events |
 //! | `POST /send/TYPE/METHOD` | the id of the sent message |
 //! | `POST /attach/TYPE/METHOD` | the response to an earlier message |
 //! | `POST /find/TYPE` | a page of the keys whose agents meet conditions |
 //! | `POST /promises/ID`, `POST /promises/ID/reject` | `{}`, once the promise has its result |
+//! | `/http/TYPE/METHOD/KEY` | whatever the handler of an HTTP method returns |
 //! | `GET /openapi.json` | a description of all this |
 //!
 //! A request's query and headers are first translated to the metadata of the gRPC port, whose rules then apply. The
@@ -21,6 +22,7 @@ mod converter;
 mod failure;
 mod find;
 mod framing;
+mod get;
 mod guard;
 mod media;
 mod metadata;
@@ -29,6 +31,7 @@ mod openapi;
 mod origin;
 mod promises;
 mod query;
+mod raw;
 mod route;
 mod streaming;
 
@@ -39,12 +42,12 @@ use crate::{
     caller::Caller,
     config::HttpConfig,
     grpc::{gateway::Gateway, headers},
-    memory::{Account, Purpose, REQUEST_OVERHEAD_BYTES, pool_is_full, response_dropped},
+    memory::{Account, Purpose, REQUEST_OVERHEAD_BYTES, Reservation, response_dropped},
     metrics::Metrics,
 };
 use afdg_plain_json::Dialect;
 use afdg_router::Router;
-use afdg_runtime::Blocking;
+use afdg_runtime::{Blocking, LogLimiter};
 use afdg_types::GridError;
 use body::RequestBody;
 use bytes::Bytes;
@@ -52,11 +55,11 @@ use converter::Converter;
 use failure::Failure;
 use framing::Framing;
 use guard::Guard;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, Version, header, request::Parts};
 use http_body_util::Full;
 use methods::Methods;
 use query::Query;
-use route::Route;
+use route::{RawName, Route};
 use std::{net::SocketAddr, sync::Arc};
 use tokio::time::Instant;
 use tonic::{Status, body::Body};
@@ -68,6 +71,9 @@ pub(crate) struct Web {
     guard: Guard,
     methods: Methods,
     converter: Converter,
+    /// See [`HttpConfig::is_development`].
+    is_development: bool,
+    invalid_responses: LogLimiter,
 }
 
 /// What the requests of one connection share.
@@ -80,7 +86,8 @@ pub(crate) struct Connection {
 struct Exchange<'a> {
     web: &'a Arc<Web>,
     caller: Caller,
-    account: &'a Arc<Account>,
+    account: Arc<Account>,
+    _running: Reservation,
     /// With the names of the gRPC port.
     headers: &'a HeaderMap,
     dialect: Dialect,
@@ -97,6 +104,8 @@ impl Web {
         metrics: Metrics,
     ) -> Self {
         Self {
+            is_development: config.is_development,
+            invalid_responses: LogLimiter::default(),
             guard: Guard::new(config, address, metrics),
             methods: Methods::new(router),
             converter: Converter::new(threads),
@@ -122,7 +131,10 @@ impl Web {
             Err(error) => (Err(error.into()), guard::Cors::NoOrigin),
         };
         body.discard();
-        let mut response = result.unwrap_or_else(Failure::into_response);
+        let mut response = result.unwrap_or_else(|failure| failure.into_response(&head.headers));
+        if head.method == Method::HEAD {
+            response = without_body(response);
+        }
         cors.add_headers(response.headers_mut());
         response
     }
@@ -136,6 +148,9 @@ impl Web {
     ) -> Result<Response<Body>, Failure> {
         let Parts { method, uri, headers, .. } = head;
         let route = Route::of(method, uri.path())?;
+        if let Route::Raw(name) = route {
+            return Box::pin(self.serve_raw(connection, name, method, uri, headers, body)).await;
+        }
         let framing = if matches!(route, Route::Method(_)) { Framing::of(method, headers) } else { None };
         if framing == Some(Framing::Events) && framing::is_after_last_event(headers) {
             return Ok(framing::stop_reconnecting());
@@ -143,11 +158,13 @@ impl Web {
         if framing.is_some() {
             metadata::copy_token(headers);
         }
-        let result = match metadata::translate(route, method, uri.query(), headers) {
-            Ok(query) => self.serve(connection, route, method, query, headers, body).await,
-            Err(error) => Err(error.into()),
+        let served = async {
+            let query = metadata::translate(route, method, uri.query(), headers)?;
+            let exchange = self.begin(connection, headers).await?;
+            let result = exchange.serve(route, method, query, body).await;
+            result.map_err(|failure| failure.screened_for(&exchange.caller.who))
         };
-        match (result, framing) {
+        match (served.await, framing) {
             (Err(failure), Some(framing)) if framing.carries(&failure, headers) => {
                 Ok(framing.refusal(&failure))
             }
@@ -155,45 +172,77 @@ impl Web {
         }
     }
 
-    async fn serve(
+    async fn serve_raw(
         self: &Arc<Self>,
         connection: &Connection,
-        route: Route<'_>,
+        name: RawName<'_>,
         verb: &Method,
-        query: Query,
-        headers: &HeaderMap,
+        uri: &Uri,
+        headers: &mut HeaderMap,
         body: &mut RequestBody,
     ) -> Result<Response<Body>, Failure> {
+        let method = self.methods.current(name.of);
+        let mut received =
+            raw::take_headers(method.as_ref().and_then(|known| known.route.as_ref()), verb, uri, headers);
+        metadata::put_token(received.token.take(), headers)?;
+        let exchange = self.begin(connection, headers).await?;
+        let result = raw::respond(&exchange, name, method, received, body).await;
+        result.map_err(|failure| failure.screened_for(&exchange.caller.who))
+    }
+
+    /// Identifies and admits the client. This precedes reading the body, so that strangers can't fill the pool.
+    async fn begin<'a>(
+        self: &'a Arc<Self>,
+        connection: &Connection,
+        headers: &'a HeaderMap,
+    ) -> Result<Exchange<'a>, Failure> {
         let deadline = headers::deadline_after(headers::timeout(headers)?);
-        // Before the body is read, so that strangers can't fill the pool.
         let caller = connection.gateway.caller_for(headers).await?;
         connection.admission.admit().inspect_err(|error| caller.access.metrics.refused(error.reason))?;
         let caller = caller.with_origin(headers)?;
-        let account = connection.gateway.account();
-        let _running = account.reserve(Purpose::Running, REQUEST_OVERHEAD_BYTES).ok_or_else(pool_is_full)?;
-        let exchange =
-            Exchange { web: self, caller, account, headers, dialect: media::dialect(headers), deadline };
-        // The rarer routes are boxed, so that the future of a call stays small.
-        let (Route::Method(name) | Route::Send(name) | Route::Attach(name)) = route else {
-            return match route {
-                Route::Promise { id, is_rejection } => {
-                    Box::pin(promises::complete(&exchange, id, is_rejection, body)).await
-                }
-                Route::Find { agent_type } => Box::pin(find::respond(&exchange, agent_type, body)).await,
-                _ => Box::pin(openapi::respond(&exchange)).await,
-            };
-        };
-        let method = self.methods.find(&exchange.caller, name, deadline).await?;
-        route.check_fits(verb, &method)?;
-        match route {
-            Route::Attach(_) => Box::pin(calls::attach(&exchange, &method, body)).await,
-            _ if method.is_streaming => Box::pin(streaming::open(&exchange, method, verb, query, body)).await,
-            _ => calls::call(&exchange, &method, body).await,
-        }
+        let account = connection.gateway.account().of(caller.who.holder());
+        let _running =
+            account.reserve(Purpose::Running, REQUEST_OVERHEAD_BYTES).ok_or_else(|| account.full())?;
+        Ok(Exchange {
+            web: self,
+            caller,
+            account,
+            _running,
+            headers,
+            dialect: media::dialect(headers),
+            deadline,
+        })
     }
 }
 
 impl Exchange<'_> {
+    async fn serve(
+        &self,
+        route: Route<'_>,
+        verb: &Method,
+        query: Query,
+        body: &mut RequestBody,
+    ) -> Result<Response<Body>, Failure> {
+        // The rarer routes are boxed, so that the future of a call stays small.
+        let (Route::Method(name) | Route::Send(name) | Route::Attach(name)) = route else {
+            return match route {
+                Route::Promise { id, is_rejection } => {
+                    Box::pin(promises::complete(self, id, is_rejection, body)).await
+                }
+                Route::Find { agent_type } => Box::pin(find::respond(self, agent_type, body)).await,
+                _ => Box::pin(openapi::respond(self)).await,
+            };
+        };
+        let method = self.web.methods.find(&self.caller, name, self.deadline).await?;
+        route.check_fits(verb, &method)?;
+        match route {
+            Route::Attach(_) => Box::pin(calls::attach(self, &method, body)).await,
+            _ if method.is_streaming => Box::pin(streaming::open(self, method, verb, query, body)).await,
+            _ if verb != Method::POST => Box::pin(get::call(self, &method, query)).await,
+            _ => calls::call(self, &method, body).await,
+        }
+    }
+
     /// Returns a response that counts against the pool until the client has read it.
     fn response(&self, media_type: &'static str, content: Bytes) -> Result<Response<Body>, GridError> {
         let content = self.account.hold(content).ok_or_else(response_dropped)?;
@@ -205,4 +254,13 @@ fn response(media_type: &'static str, content: Bytes) -> Response<Body> {
     let mut response = Response::new(Body::new(Full::new(content)));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     response
+}
+
+/// Returns the response to a HEAD. Dropping the body closes a stream.
+fn without_body(response: Response<Body>) -> Response<Body> {
+    let (mut head, body) = response.into_parts();
+    if let Some(length) = http_body::Body::size_hint(&body).exact().filter(|length| *length > 0) {
+        head.headers.insert(header::CONTENT_LENGTH, length.into());
+    }
+    Response::from_parts(head, Body::empty())
 }

@@ -1,4 +1,4 @@
-//! The parameters of a URL, and the request of a stream that they describe.
+//! The parameters of a URL, and the request that they describe.
 
 use crate::grpc::headers::percent_decoded;
 use afdg_types::GridError;
@@ -7,6 +7,9 @@ use serde_json::{Map, Value};
 
 /// The parameter with the whole request as JSON.
 pub(super) const MESSAGE: &str = "message";
+
+/// The parameter with the version of the Connect protocol.
+pub(super) const CONNECT: &str = "connect";
 
 /// Decoded names and values.
 pub(super) struct Query(Vec<(String, String)>);
@@ -30,11 +33,19 @@ impl Query {
         Ok(Self(parameters))
     }
 
+    pub(super) fn has(&self, name: &str, value: &str) -> bool {
+        self.0.iter().any(|(given, its_value)| given == name && its_value == value)
+    }
+
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.0.iter().any(|(given, _)| given == name)
+    }
+
     /// Removes a parameter, and returns its value.
     pub(super) fn take(&mut self, name: &str) -> Result<Option<String>, GridError> {
         let Some(index) = self.0.iter().position(|(given, _)| given == name) else { return Ok(None) };
         let (_, value) = self.0.remove(index);
-        if self.0.iter().any(|(given, _)| given == name) { Err(repeated(name)) } else { Ok(Some(value)) }
+        if self.contains(name) { Err(repeated(name)) } else { Ok(Some(value)) }
     }
 
     /// Fails if any parameter is left.

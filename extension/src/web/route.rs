@@ -17,7 +17,16 @@ pub(super) enum Route<'a> {
         id: &'a str,
         is_rejection: bool,
     },
+    Raw(RawName<'a>),
     OpenApi,
+}
+
+/// The names in the path of an HTTP method.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct RawName<'a> {
+    pub(super) of: MethodName<'a>,
+    /// Percent-encoded.
+    pub(super) key: &'a str,
 }
 
 /// The names in a path, which may be unknown.
@@ -45,6 +54,14 @@ impl<'a> Route<'a> {
             [Some("attach"), Some(agent_type), Some(method), None] => {
                 Self::Attach(MethodName { agent_type, method })
             }
+            // Further segments are for the handler.
+            [Some("http"), Some(agent_type), Some(method), Some(key)] => {
+                Self::Raw(RawName { of: MethodName { agent_type, method }, key })
+            }
+            [Some("http"), Some(_), Some(_), None] => {
+                let text = "the path names no agent: use /http/TYPE/METHOD/KEY";
+                return Err(GridError::new(Reason::KeyMissing, text).with("field", "key").into());
+            }
             [Some(agent_type), Some(method), None, _] => Self::Method(MethodName { agent_type, method }),
             _ => {
                 let text = "there is nothing at this path: call a method with POST /TYPE/METHOD, or see /openapi.json";
@@ -54,6 +71,7 @@ impl<'a> Route<'a> {
         match route {
             // The answer depends on the agent's method: see `check_fits`.
             Self::Method(_) => {}
+            Self::Raw(_) => allow(verb, "GET, HEAD, POST, PUT, PATCH, DELETE")?,
             Self::OpenApi => allow(verb, "GET, HEAD")?,
             Self::Send(_) | Self::Attach(_) | Self::Find { .. } | Self::Promise { .. } => {
                 allow(verb, "POST")?
@@ -65,8 +83,8 @@ impl<'a> Route<'a> {
     /// Checks that the agent's method can be used in this way.
     pub(super) fn check_fits(self, verb: &Method, method: &AgentMethod) -> Result<(), Failure> {
         match self {
+            Self::Method(_) if method.is_read_only => allow(verb, "GET, HEAD, POST"),
             _ if !method.is_streaming => allow(verb, "POST"),
-            Self::Method(_) => allow(verb, "GET, POST"),
             _ => {
                 let AgentMethod { agent_type, name, .. } = method;
                 let text = format!(
@@ -97,6 +115,7 @@ mod tests {
         assert_eq!(of("/a.B/C"), Some(Route::Method(name)));
         assert_eq!(of("/send/a.B/C"), Some(Route::Send(name)));
         assert_eq!(of("/attach/a.B/C"), Some(Route::Attach(name)));
+        assert_eq!(of("/http/a.B/C/k%2F/more"), Some(Route::Raw(RawName { of: name, key: "k%2F" })));
         assert_eq!(of("/find/a.B"), Some(Route::Find { agent_type: "a.B" }));
         assert_eq!(of("/promises/p"), Some(Route::Promise { id: "p", is_rejection: false }));
         assert_eq!(of("/promises/p/reject"), Some(Route::Promise { id: "p", is_rejection: true }));

@@ -12,9 +12,10 @@ use super::{
     query::Query,
 };
 use crate::{
+    access::Who,
     config::{HTTP_HEARTBEAT_EVERY, HTTP_INLINE_BYTES_MAX, HTTP_JSON_BYTES_MAX},
     grpc::headers,
-    memory::{Account, pool_is_full},
+    memory::Account,
     streams::{Pushed, StreamRequest, Subscription},
 };
 use afdg_plain_json::Dialect;
@@ -34,6 +35,7 @@ const ENCODING: HeaderName = HeaderName::from_static("connect-content-encoding")
 struct Watcher {
     web: Arc<Web>,
     account: Arc<Account>,
+    who: Who,
     method: Arc<AgentMethod>,
     framing: Framing,
     dialect: Dialect,
@@ -65,6 +67,7 @@ pub(super) async fn open(
     let watcher = Watcher {
         web: Arc::clone(web),
         account: Arc::clone(account),
+        who: caller.who.clone(),
         framing,
         // Watchers share the JSON of a message, if they can.
         dialect: if method.response.has_plain_parts() { exchange.dialect } else { Dialect::Protobuf },
@@ -116,7 +119,10 @@ impl Watcher {
             let next = watcher.next_chunks().await;
             Some(match next {
                 ControlFlow::Continue(chunks) => (chunks, Some(watcher)),
-                ControlFlow::Break(failure) => (vec![watcher.framing.end(failure.as_ref())], None),
+                ControlFlow::Break(failure) => {
+                    let failure = failure.map(|failure| failure.screened_for(&watcher.who));
+                    (vec![watcher.framing.end(failure.as_ref())], None)
+                }
             })
         });
         let frames =
@@ -144,7 +150,7 @@ impl Watcher {
         };
         let held = content.and_then(|content| {
             let chunks = self.framing.message(&pushed.cursor, content).into_iter();
-            chunks.map(|chunk| self.account.hold_shared(chunk).ok_or_else(pool_is_full)).collect()
+            chunks.map(|chunk| self.account.hold_shared(chunk).ok_or_else(|| self.account.full())).collect()
         });
         match held {
             Ok(chunks) => ControlFlow::Continue(chunks),
@@ -170,7 +176,7 @@ async fn shared_json(
 ) -> Result<Bytes, GridError> {
     if pushed.json(dialect).get().is_none() && pushed.response.len() > HTTP_INLINE_BYTES_MAX {
         // The message can outlive its page while it queues for the conversion.
-        let _queued = account.hold_shared(pushed.response.clone()).ok_or_else(pool_is_full)?;
+        let _queued = account.hold_shared(pushed.response.clone()).ok_or_else(|| account.full())?;
         Box::pin(convert_on_thread(web, method, dialect, Arc::clone(pushed))).await?;
     }
     let json = pushed

@@ -139,6 +139,7 @@ impl DevArgs {
                 listen,
                 origins: self.http_origin.clone(),
                 hosts: self.http_host.clone(),
+                is_development: true,
             }),
             kafka: Some(self.kafka_listen.clone().unwrap_or_else(|| self.kafka_default())),
             kafka_advertise: self.kafka_advertise.clone(),

@@ -30,6 +30,8 @@
 //! ¹ Not checked for calls from agents and completions of promises, because a waiting agent has already used up resources.
 //! ² Not checked for read-only calls, nor for sends from agents, because the outbox may be this region's own.
 //!
+//! Once there are access rules, a client also gets only its share of these limits: see `leadership::shares`.
+//!
 //! Limits of the region, and those of a type in the region, grow with the region's slots: see [`LimitScale`]. A region that is
 //! above one of them after a shift refuses only what would add to the excess.
 //!

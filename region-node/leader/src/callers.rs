@@ -4,6 +4,7 @@
 
 use crate::{
     effect::{Effect, Known},
+    holdings::Held,
     input::{Arrival, Attach, Caller, Ticket},
     load::overloaded,
 };
@@ -40,6 +41,7 @@ struct InFlight<R> {
     operators: Vec<Ticket>,
     /// Failed attempts that are committed.
     failures: u32,
+    held: Held,
 }
 
 /// Whether a message is in the replicated inbox.
@@ -89,7 +91,14 @@ impl<R> Callers<R> {
         self.messages.contains_key(&id)
     }
 
-    pub fn insert(&mut self, id: MessageId, agent: &AgentRef, digest: u128, acceptance: Acceptance) {
+    pub fn insert(
+        &mut self,
+        id: MessageId,
+        agent: &AgentRef,
+        digest: u128,
+        acceptance: Acceptance,
+        held: Held,
+    ) {
         let known = Known { slot: Slot::of(agent), digest };
         let (callers, senders) = (Vec::new(), Vec::new());
         let message = InFlight {
@@ -101,8 +110,16 @@ impl<R> Callers<R> {
             stuck: None,
             operators: Vec::new(),
             failures: 0,
+            held,
         };
         self.messages.insert(id, message);
+    }
+
+    /// The message is suspended, and its request has this size from now on.
+    pub fn set_bytes(&mut self, id: MessageId, bytes: usize) {
+        if let Some(message) = self.messages.get_mut(&id) {
+            message.held.set_bytes(bytes);
+        }
     }
 
     /// Adds the first caller of a new message.

@@ -21,6 +21,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentRef, CallError, Cancel, ClusterSettings, GridError, MessageId, Origin, Probe, Sending, TraceContext,
     TypeLimits,
+    access::AccessRules,
     definitions::Definitions,
     holds::Holds,
     shift::Ownership,
@@ -451,6 +452,8 @@ pub struct Cluster {
     pub topics: Arc<Topics>,
     pub definitions: Arc<Definitions>,
     pub holds: Arc<Holds>,
+    /// Once there are rules, each caller gets only a share of the limits.
+    pub rules: Arc<AccessRules>,
 }
 
 /// The state of this node, and of the disks of the region's other nodes.

@@ -38,6 +38,7 @@ mod compactions;
 mod effect;
 mod entries;
 mod history;
+mod holdings;
 mod inbox;
 mod input;
 mod lane;

@@ -4,9 +4,11 @@
 //! reached, and waiting turns can finish.
 
 use crate::{
+    holdings::Holder,
     miscount::{Miscount, Underflow},
     now::Now,
     pace::{Hop, INTERVAL, Pace, PaceLimit, RunningHandlers},
+    quota::Amount,
 };
 use afdg_types::{
     AgentRef, GridError, PER_SECOND, RateLimiter, Reason, TypeLimit, TypeLimits,
@@ -273,6 +275,34 @@ impl Load {
             return Ok(());
         };
         Err(at_limit(agent_type, limit, load.limits, self.scale))
+    }
+
+    /// Checks whether a client may add a message, within its share of the limits on messages in flight.
+    pub fn check_share(&self, agent_type: &str, bytes: usize, client: Holder<'_>) -> Result<(), GridError> {
+        let of_region = (
+            Amount::new(self.messages + 1, self.bytes + bytes),
+            Amount::new(self.messages_max(), self.bytes_max()),
+        );
+        client.check(of_region.0, of_region.1, || "the region's messages in flight".to_owned())?;
+        let of_node = [self.node.0.bytes.load(Relaxed) + bytes, limits::NODE_IN_FLIGHT_BYTES_MAX];
+        let [used, max] = of_node.map(|bytes| Amount::new(0, bytes));
+        client.check(used, max, || "the node's messages in flight".to_owned())?;
+        let Some(load) = self.types.get(agent_type) else { return Ok(()) };
+        let what = || format!("the messages of {agent_type} in flight in this region");
+        let scaled = |limit| load.limits.scaled(limit, self.scale);
+        let max = Amount::new(scaled(TypeLimit::InFlightMessages), scaled(TypeLimit::InFlightBytes));
+        client.check(Amount::new(load.messages + 1, load.bytes + bytes), max, what)?;
+        if let Some((waiting, max)) = load.pace.use_of_limit(load.messages) {
+            client.check(Amount::new(waiting + 1, 0), Amount::new(max, 0), what)?;
+        }
+        // An operator who lowers this limit wants messages to wait.
+        if load.limits.get(TypeLimit::TurnsConcurrent) < TypeLimits::default().get(TypeLimit::TurnsConcurrent)
+        {
+            return Ok(());
+        }
+        let [used, max] =
+            [load.running_turns + 1, scaled(TypeLimit::TurnsConcurrent)].map(|turns| Amount::new(turns, 0));
+        client.check(used, max, || format!("the running turns of {agent_type} in this region"))
     }
 
     /// Checks that messages of the type do not wait for the region for too long.

@@ -199,6 +199,11 @@ impl Pace {
         if wait_max.is_zero() { usize::MAX } else { half.saturating_sub(self.waiting(in_flight)) }
     }
 
+    /// Returns the number of messages that wait for the region, and their limit. `None` while there is no limit.
+    pub fn use_of_limit(&self, in_flight: usize) -> Option<(usize, usize)> {
+        self.limit.map(|limit| (self.waiting(in_flight), limit.messages))
+    }
+
     fn waiting(&self, in_flight: usize) -> usize {
         in_flight.saturating_sub(self.handlers.running())
     }

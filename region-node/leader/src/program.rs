@@ -2,11 +2,16 @@
 
 use afdg_agent::host::{Reentrancy, SendRetry, TypeDescription};
 use afdg_types::{
-    AgentRef, GridError, Reason, is_built_in,
+    AgentRef, GridError, Reason,
+    http::{REQUEST_MESSAGE, method_of_route},
+    is_built_in,
     limits::CALL_CHAIN_AGENTS_MAX,
     planted::{Bug, planted},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The hosted agent types. Other nodes of the region may run a program with other types or versions.
 #[derive(Clone, Debug, Default)]
@@ -22,6 +27,7 @@ struct HostedType {
     version: u32,
     /// Whether each method is read-only.
     methods: BTreeMap<String, bool>,
+    http_methods: BTreeSet<String>,
     send_retry: SendRetry,
     reentrancy: Reentrancy,
 }
@@ -32,9 +38,12 @@ impl Program {
         let mut versions: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for description in types {
             let methods = description.methods.iter().map(|method| (method.name.clone(), method.read_only));
+            let methods = methods.collect();
+            let http_methods = description.methods.iter().filter(|method| method.request == REQUEST_MESSAGE);
+            let http_methods = http_methods.map(|method| method.name.clone()).collect();
             let &TypeDescription { version, send_retry, reentrancy, .. } = description;
             let hosted = versions.entry(description.name.clone()).or_default();
-            hosted.push(Arc::new(HostedType { version, methods: methods.collect(), send_retry, reentrancy }));
+            hosted.push(Arc::new(HostedType { version, methods, http_methods, send_retry, reentrancy }));
             hosted.sort_by_key(|hosted| hosted.version);
         }
         Self { types: BTreeMap::new(), versions: Arc::new(versions) }.with_current(&BTreeMap::new())
@@ -63,7 +72,11 @@ impl Program {
         self.types.contains_key(agent_type)
     }
 
-    /// Returns whether the method is read-only. Fails if the program has no such type or method.
+    pub(crate) fn is_http_method(&self, agent_type: &str, method: &str) -> bool {
+        self.types.get(agent_type).is_some_and(|hosted| hosted.http_methods.contains(method))
+    }
+
+    /// Returns whether the method is read-only, as the trial of an HTTP method is. Fails if the program has no such type or method.
     pub fn is_read_only(&self, agent_type: &str, method: &str) -> Result<bool, GridError> {
         if is_built_in(method) {
             return Ok(false);
@@ -73,7 +86,8 @@ impl Program {
             let error = GridError::new(Reason::UnknownType, text).with("resource_type", "agent type");
             return Err(error.with("resource_name", agent_type));
         };
-        hosted.methods.get(method).copied().ok_or_else(|| {
+        let tried = method_of_route(method).and_then(|method| hosted.methods.get(method)).map(|_| true);
+        hosted.methods.get(method).copied().or(tried).ok_or_else(|| {
             let text = format!("{agent_type} has no method {method}");
             let error = GridError::new(Reason::UnknownMethod, text).with("resource_type", "method");
             error.with("resource_name", format!("{agent_type}/{method}"))

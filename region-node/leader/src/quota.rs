@@ -61,9 +61,14 @@ impl Quota {
 
     /// Returns `true` if the type may store `amount` more.
     pub fn has_room(&self, agent_type: &str, amount: Amount) -> bool {
+        self.uses_with(agent_type, amount).iter().all(|(used, max)| used.is_within(*max))
+    }
+
+    /// Returns what the type and what all types would use with `amount` more, each with its limit.
+    pub fn uses_with(&self, agent_type: &str, amount: Amount) -> [(Amount, Amount); 2] {
         let used = self.types.get(agent_type).copied().unwrap_or_default();
         let half = Amount::new(self.max.messages / 2, self.max.bytes / 2);
-        self.has_room_in_total(amount) && used.plus(amount).is_within(half)
+        [(used.plus(amount), half), (self.total.plus(amount), self.max)]
     }
 
     pub fn has_room_in_total(&self, amount: Amount) -> bool {
@@ -101,7 +106,7 @@ impl Amount {
         underflow.subtract("stored bytes", &mut self.bytes, other.bytes);
     }
 
-    fn is_within(self, max: Self) -> bool {
+    pub fn is_within(self, max: Self) -> bool {
         self.messages <= max.messages && self.bytes <= max.bytes
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::{
     history::Handled,
+    holdings::Held,
     input::{Arrival, Attach},
     load::Census,
     overlay::TurnNumber,
@@ -17,7 +18,7 @@ pub(crate) struct Reads<R> {
     /// Requests that wait for the confirmation in flight.
     confirming: Option<Vec<Read<R>>>,
     /// Confirmed calls that wait for a permit of their type, by number.
-    without_permit: BTreeMap<u64, Arrival<R>>,
+    without_permit: BTreeMap<u64, (Arrival<R>, Held)>,
     last_number: u64,
     running: BTreeMap<TurnNumber, RunningRead>,
 }
@@ -31,6 +32,7 @@ pub(crate) struct RunningRead {
     pub started: Duration,
     /// Boxed, because the map moves its values.
     pub handled: Box<Handled>,
+    pub _held: Held,
 }
 
 /// A request that needs a confirmed leader.
@@ -71,14 +73,14 @@ impl<R> Reads<R> {
     }
 
     /// Stores a call until there is a permit for it. Returns its number.
-    pub fn wait_for_permit(&mut self, call: Arrival<R>) -> u64 {
+    pub fn wait_for_permit(&mut self, call: Arrival<R>, held: Held) -> u64 {
         self.last_number += 1;
-        self.without_permit.insert(self.last_number, call);
+        self.without_permit.insert(self.last_number, (call, held));
         self.last_number
     }
 
     pub fn take_with_permit(&mut self, number: u64) -> Option<Arrival<R>> {
-        self.without_permit.remove(&number)
+        self.without_permit.remove(&number).map(|(call, _)| call)
     }
 
     pub fn start(&mut self, number: TurnNumber, read: RunningRead) {
@@ -96,7 +98,7 @@ impl<R> Reads<R> {
                 census.add_message(&call.agent, call.request.len());
             }
         }
-        for call in self.without_permit.values() {
+        for (call, _) in self.without_permit.values() {
             census.add_message(&call.agent, call.request.len());
             census.add_waiting_turn(&call.agent);
         }
@@ -109,6 +111,7 @@ impl<R> Reads<R> {
     /// Removes all requests that have not started.
     pub fn take_all(&mut self) -> impl Iterator<Item = Read<R>> + use<R> {
         let waiting = std::mem::take(&mut self.waiting).into_iter().chain(self.take_confirmed());
-        waiting.chain(std::mem::take(&mut self.without_permit).into_values().map(Read::Call))
+        waiting
+            .chain(std::mem::take(&mut self.without_permit).into_values().map(|(call, _)| Read::Call(call)))
     }
 }

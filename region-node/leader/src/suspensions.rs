@@ -1,13 +1,15 @@
 //! The unfinished messages that have been suspended, from the end of their first turn until they have their result.
 
 use crate::{
+    holdings::{Holder, Holdings},
     miscount::Miscount,
     quota::{Amount, Quota},
 };
 use afdg_region_machine::{Suspended, table::inbox::AcceptedSend};
 use afdg_types::{
-    AgentRef, MessageId,
+    AgentError, AgentRef, Code, MessageId,
     limits::{self, LimitScale},
+    shares::open_part,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,8 +82,35 @@ impl Suspensions {
         self.messages.contains_key(&id)
     }
 
-    pub fn has_room(&self, agent_type: &str, bytes: usize) -> bool {
-        self.quota.has_room(agent_type, Amount::new(1, bytes))
+    /// Fails if there is no room for another message with a request of this size.
+    pub fn check_room(
+        &self,
+        agent_type: &str,
+        bytes: usize,
+        holder: Option<Holder<'_>>,
+        holdings: &Holdings,
+    ) -> Result<(), AgentError> {
+        let refusal = |text: String| AgentError::new(Code::ResourceExhausted, "TOO_MANY_WAITING", text);
+        let mut uses = self.quota.uses_with(agent_type, Amount::new(1, bytes));
+        if let Some(holder) = holder {
+            // Later waits are never refused, so journals can grow beyond a caller's share. That must not lock out others.
+            if uses.iter().any(|(used, max)| used.bytes() > max.bytes() / 8 * 7) {
+                let largest = holdings.bytes_of_largest_other(holder);
+                for (used, max) in &mut uses {
+                    let excess = largest.min(used.bytes()).saturating_sub(open_part(max.bytes()) + 1);
+                    *used = Amount::new(used.messages(), used.bytes() - excess);
+                }
+            }
+            let what = || format!("the room for suspended messages of {agent_type} in this region");
+            let checked = uses.iter().try_for_each(|(used, max)| holder.check(*used, *max, what));
+            checked.map_err(|error| AgentError { metadata: error.metadata, ..refusal(error.message) })?;
+        }
+        match uses.iter().all(|(used, max)| used.is_within(*max)) {
+            true => Ok(()),
+            false => {
+                Err(refusal(format!("the region has no room for more suspended messages of {agent_type}")))
+            }
+        }
     }
 
     /// Returns the size of a message's request, or 0 if it is not suspended.
@@ -239,5 +268,41 @@ impl Suspensions {
             .map(|known| known.names.iter().collect::<BTreeSet<_>>().len());
         Miscount::compare("awaited names", "the region", indexed, names.sum())?;
         self.quota.validate()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_types::{
+        Origin,
+        access::{AccessRule, AccessRules, Permission},
+    };
+
+    #[test]
+    fn journals_that_grow_beyond_the_limit_lock_out_only_their_own_caller() {
+        let rules: AccessRules =
+            [(1, AccessRule { who: "*".into(), allows: Permission::Observe })].into_iter().collect();
+        let [eve, ann] =
+            ["jwt:eve", "jwt:ann"].map(|name| Origin::new(Some(name.into()), [].into()).unwrap());
+        let (mut suspensions, mut holdings) = (Suspensions::new(), Holdings::default());
+        let bytes = limits::REGION_INBOX_BYTES_MAX;
+        let outline = Outline { count: 1, version: None, names: Vec::new() };
+        suspensions.insert(&"t.T/eve".parse().unwrap(), MessageId::from_router(1, 1), bytes, outline);
+        let _held = [holdings.add(&eve, bytes), holdings.add(&ann, 1_000)];
+        let check =
+            |origin, rules| suspensions.check_room("t.T", 1_000, holdings.holder(origin, rules), &holdings);
+        assert!(
+            check(&eve, &rules)
+                .unwrap_err()
+                .message
+                .starts_with("'jwt:eve' has used up its share of the room")
+        );
+        assert_eq!(check(&ann, &rules), Ok(()));
+        let eve_administers: AccessRules =
+            [(1, AccessRule { who: "jwt:eve".into(), allows: Permission::Administer })].into_iter().collect();
+        assert!(check(&eve, &eve_administers).unwrap_err().message.contains("has no room"));
+        let no_rules = AccessRules::default();
+        assert_eq!(check(&ann, &no_rules).unwrap_err().reason, "TOO_MANY_WAITING");
     }
 }

@@ -521,6 +521,7 @@ impl Owner {
             self.cluster.topics = Arc::clone(&routes.topics);
             self.cluster.definitions = Arc::clone(&routes.definitions);
             self.cluster.holds = Arc::clone(&routes.holds);
+            self.cluster.rules = Arc::clone(&routes.rules);
             self.cluster.limit_units = routes.limit_units;
             self.is_repairing = routes.region_in_repair().is_some();
             let limited = routes.types.iter().filter(|(_, known)| known.limits != TypeLimits::default());

@@ -8,6 +8,7 @@ from ._context import Context, EntityPage, Sent
 from ._entities import List, Value
 from ._errors import CallError, Code, DeclarationError, GridError, ItemUnreadable, ItemUnwritable, Refused
 from ._events import Events, PastEvent
+from ._http_methods import Http, HttpRequest, HttpResponse
 from ._method import Subscribe, method
 from ._outputs import Chunk, Output
 from ._promises import NamedPromise, OpenPromise, Promise, Signal
@@ -33,6 +34,9 @@ __all__ = [
     "Follower",
     "GridError",
     "Header",
+    "Http",
+    "HttpRequest",
+    "HttpResponse",
     "ItemUnreadable",
     "ItemUnwritable",
     "List",

@@ -175,7 +175,7 @@ class Attempt:
         if isinstance(error, CallError):
             return error
         text = f"the action '{self._action.name}' has failed: {_traces.summary(error)}"
-        logging.getLogger("afdg").warning("%s\n%s", text, _traces.trace(error))
+        logging.getLogger("afdg").warning("the action '%s' has failed", self._action.name, exc_info=error)
         self._host.on_action_exception(error)
         return Refused("ACTION_FAILED", text, code=Code.ABORTED)
 

@@ -105,6 +105,10 @@ class Context:
         """The client's metadata `afdg-meta-NAME`, by `NAME` in lower case. Nothing verifies the values."""
         return MappingProxyType(self._run.origin()[1] or {})
 
+    def claims(self, name: str) -> list[str]:
+        """Returns the values of a claim of the client's token, if the setting `jwt.claims` lists it."""
+        return list((self._run.origin()[3] or {}).get(name, ()))
+
     @property
     def record(self) -> RecordInfo | None:
         """The record that has caused this turn, or `None` if a client's request has."""

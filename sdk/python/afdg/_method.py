@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Callable, Coroutine
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, asdict, dataclass
 from functools import cached_property
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints, overload
 
@@ -12,6 +12,7 @@ from . import _pydantic
 from ._codec import CODEC_ERRORS
 from ._errors import DeclarationError
 from ._events import union_name
+from ._http_methods import Http, HttpRequest, HttpResponse
 from ._messages import Fields, Message, OneOf, classes_of, response_message
 from ._shapes import Shape, Shapes, doc_of
 from ._updates import Updates
@@ -42,13 +43,18 @@ class Options:
     name: str | None
     read_only: bool
     subscribe: Subscribe | None
+    http: Http | None
 
 
 @overload
 def method(function: F, /) -> F: ...
 @overload
 def method(
-    *, name: str | None = None, read_only: bool = False, subscribe: str | Subscribe | None = None
+    *,
+    name: str | None = None,
+    read_only: bool = False,
+    subscribe: str | Subscribe | None = None,
+    http: Http | None = None,
 ) -> Callable[[F], F]: ...
 def method(
     function: Any = None,
@@ -57,13 +63,17 @@ def method(
     name: str | None = None,
     read_only: bool = False,
     subscribe: str | Subscribe | None = None,
+    http: Http | None = None,
 ) -> Any:
     """Makes an `async def` a method of its agent type.
 
     The parameters are the request's fields. A result that is no structure is the response's field `value`.
     The method streams if it returns `Updates`. `name` defaults to the function's name in PascalCase.
     """
-    options = Options(name, read_only, Subscribe(subscribe) if isinstance(subscribe, str) else subscribe)
+    if http is not None and (not isinstance(http, Http) or isinstance(http.headers, str)):
+        raise DeclarationError('afdg.method takes http as in http=afdg.Http(headers=["stripe-signature"])')
+    subscribe = Subscribe(subscribe) if isinstance(subscribe, str) else subscribe
+    options = Options(name, read_only, subscribe, http)
 
     def mark(function: Any) -> Any:
         if not callable(function):
@@ -98,13 +108,13 @@ class Method:
             # The .proto may have another default.
             bound.apply_defaults()
             values = {name: _given(value) for name, value in bound.arguments.items()}
-            return request.encode(next(iter(values.values())) if self.options.subscribe else values)
+            return request.encode(next(iter(values.values())) if self._takes_message else values)
         except CODEC_ERRORS as error:
             raise TypeError(f"the arguments don't fit {self.place}: {error}") from None
 
     def decode_request(self, payload: bytes) -> dict[str, Any]:
         """Returns the handler's arguments."""
-        if self.options.subscribe is None:
+        if not self._takes_message:
             arguments: dict[str, Any] = self.request.codec.decode(payload)
             return arguments
         if (message := self.request.decode(payload)) is None:
@@ -123,6 +133,8 @@ class Method:
         if subscribe := self.options.subscribe:
             options = {name: getattr(subscribe, name) for name in ("topic", "format", "id_header", "key")}
             described["subscribe"] = {**options, "from": subscribe.start}
+        if http := self.options.http:
+            described["http"] = {**asdict(http), "headers": list(http.headers)}
         return described
 
     @cached_property
@@ -141,6 +153,13 @@ class Method:
                 raise DeclarationError(f"{self.place}: annotate the parameter '{name}', as in '{name}: int'")
             has_default = parameter.default is not parameter.empty
             fields[name] = (self._hints[name], parameter.default if has_default else msgspec.NODEFAULT)
+        if self.options.http:
+            if [hint for hint, _ in fields.values()] != [HttpRequest] or self._returned is not HttpResponse:
+                raise DeclarationError(
+                    f"{self.place} is an HTTP method, so it takes one afdg.HttpRequest and returns an "
+                    "afdg.HttpResponse"
+                )
+            return Message(HttpRequest, self.place, "request")
         if self.options.subscribe is None:
             return Fields(fields, self.place, "request")
         if len(fields) != 1:
@@ -162,6 +181,11 @@ class Method:
     @cached_property
     def streams(self) -> bool:
         return (get_origin(self._returned) or self._returned) is Updates
+
+    @property
+    def _takes_message(self) -> bool:
+        """Whether the only parameter is the whole request, instead of one of its fields."""
+        return self.options.subscribe is not None or self.options.http is not None
 
     def _record(self, annotation: Any, subscribe: Subscribe) -> Message:
         classes = classes_of(annotation, self.place)

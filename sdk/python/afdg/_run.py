@@ -119,7 +119,7 @@ class Run(Loop):
         if not self._is_personal:
             self._is_personal = True
             self.operations.append(_PERSONAL)
-        return self._origin or [None, {}, None]
+        return self._origin or [None, {}, None, {}]
 
     async def ask(self, operation: Operation, action: "Action | None" = None) -> Any:
         """Returns the answer to a question, or raises its error."""

@@ -2,7 +2,7 @@
 
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Generic, Self, TypeVar, overload
@@ -166,6 +166,11 @@ class TestGrid:
     def set_caller(self, caller: str | None, metadata: Mapping[str, str] | None = None) -> None:
         """Sets the identity and the metadata of the following calls."""
         self._command("set_caller", caller, dict(metadata or {}))
+
+    def set_claims(self, claims: Mapping[str, str | Sequence[str]]) -> None:
+        """Gives the current caller the claims of a token: `{"org": "acme", "role": ["editor", "viewer"]}`."""
+        lists = {name: [values] if isinstance(values, str) else values for name, values in claims.items()}
+        self._command("set_claims", [[name, value] for name, values in lists.items() for value in values])
 
     def value(self, entity: Value[T]) -> T:
         """Returns what a handler's `get` would: `grid.value(Wallet.at("ann").balance)`."""

@@ -35,8 +35,11 @@ class _NodeLog(logging.Handler):
         number = run.number if run else attempt.run if attempt else None
         level = next((name for least, name in _LEVELS if record.levelno >= least), "debug")
         try:
+            text, trace = record.getMessage(), record.stack_info or ""
+            if record.exc_info and (error := record.exc_info[1]):
+                text, trace = f"{text}: {_traces.summary(error)}", _traces.trace(error)
             # At once, so that a handler that hangs or crashes loses no line.
-            self._link.send(["log", number, level, encodable(self.format(record)[:_LOG_CHARACTERS_MAX])])
+            self._link.send(["log", number, level, encodable(text[:_LOG_CHARACTERS_MAX]), encodable(trace)])
         except Exception:
             self.handleError(record)
 

@@ -2,6 +2,13 @@
 
 import type { Context } from "./context.js";
 import type { Declaration } from "./declarations.js";
+import {
+  HTTP_SCHEMAS,
+  type HttpOptions,
+  type HttpRequest,
+  type HttpResponse,
+  type HttpResult,
+} from "./http.js";
 import { observer } from "./observer.js";
 import { compile } from "./schema/compile.js";
 import { describe } from "./schema/conversion.js";
@@ -20,6 +27,8 @@ export interface MethodOptions {
   /** The method is read-only, and its handler returns `Updates`. */
   stream?: boolean;
   subscribe?: Subscription;
+  /** The request is then an `HttpRequest`, and the response an `HttpResponse`. */
+  http?: HttpOptions;
 }
 
 /** Delivers the records of a topic to a method. */
@@ -61,10 +70,26 @@ export interface ImplementationOptions {
 export type Methods = Record<string, MethodOptions>;
 
 type Empty = Record<string, never>;
-type RequestIn<M> = M extends { request: infer S extends Schema } ? Input<S> : Empty;
-type RequestOut<M> = M extends { request: infer S extends Schema } ? Output<S> : Empty;
-type ResponseIn<M> = M extends { response: infer S extends Schema } ? Input<S> : Empty;
-type ResponseOut<M> = M extends { response: infer S extends Schema } ? Output<S> : Empty;
+type RequestIn<M> = M extends { http: HttpOptions }
+  ? Partial<HttpRequest>
+  : M extends { request: infer S extends Schema }
+    ? Input<S>
+    : Empty;
+type RequestOut<M> = M extends { http: HttpOptions }
+  ? HttpRequest
+  : M extends { request: infer S extends Schema }
+    ? Output<S>
+    : Empty;
+type ResponseIn<M> = M extends { http: HttpOptions }
+  ? HttpResult
+  : M extends { response: infer S extends Schema }
+    ? Input<S>
+    : Empty;
+type ResponseOut<M> = M extends { http: HttpOptions }
+  ? HttpResponse
+  : M extends { response: infer S extends Schema }
+    ? Output<S>
+    : Empty;
 type Returned<T> = T | Promise<T>;
 
 export type Handlers<Ms extends Methods> = {
@@ -77,7 +102,9 @@ export type Handlers<Ms extends Methods> = {
     : (
         ctx: Context,
         request: RequestOut<Ms[Name]>,
-      ) => Returned<Ms[Name] extends { response: Schema } ? ResponseIn<Ms[Name]> : unknown>;
+      ) => Returned<
+        Ms[Name] extends { response: Schema } | { http: HttpOptions } ? ResponseIn<Ms[Name]> : unknown
+      >;
 };
 
 declare const RESPONSE: unique symbol;
@@ -144,7 +171,8 @@ export interface Implemented {
 export const IMPLEMENTED: unique symbol = Symbol.for("afdg.implemented");
 const TYPES = Symbol.for("afdg.types");
 
-const METHOD_OPTIONS = ["request", "response", "name", "doc", "readOnly", "stream", "subscribe"];
+const METHOD_OPTIONS = ["request", "response", "name", "doc", "readOnly", "stream", "subscribe", "http"];
+const HTTP_OPTIONS = ["headers", "idHeader", "idField", "bodyBytesMax", "waitMs"];
 const SUBSCRIPTION_OPTIONS = ["topic", "format", "from", "idHeader", "key"];
 const TOPIC_OPTIONS = ["name", "partitions", "compact", "retain"];
 const IMPLEMENTATION_OPTIONS = [
@@ -291,9 +319,16 @@ function methodOf(agentType: string, property: string, options: MethodOptions): 
   checkOptions(place, options, METHOD_OPTIONS);
   if (options.subscribe)
     checkOptions(`the subscription of ${place}`, options.subscribe, SUBSCRIPTION_OPTIONS);
+  if (options.http !== undefined) {
+    checkOptions(`the option http of ${place}`, options.http, HTTP_OPTIONS);
+    if ("request" in options || "response" in options || !Array.isArray(options.http.headers ?? [])) {
+      throw new TypeError(`${place} is an HTTP method, so it has no schemas, and its headers are a list`);
+    }
+  }
+  const schemas = options.http ? HTTP_SCHEMAS : options;
   const typeOf = (part: "request" | "response") =>
-    part in options
-      ? compile(options[part] as Schema, `the ${part} of ${place}`, part === "request" ? "input" : part)
+    part in schemas
+      ? compile(schemas[part] as Schema, `the ${part} of ${place}`, part === "request" ? "input" : part)
       : EMPTY;
   const name = options.name ?? property.replace(/(?:^|_+)(.)/g, (_, letter: string) => letter.toUpperCase());
   return { agentType, property, name, request: typeOf("request"), response: typeOf("response"), options };

@@ -32,6 +32,7 @@ export type {
 export { eventSourced, list, namedPromise, output, promise, signal, value } from "./declarations.js";
 export type { Code, Outcome, RefusalOptions } from "./errors.js";
 export { CallError, CODES, GridError, Refused } from "./errors.js";
+export type { HttpOptions, HttpRequest, HttpResponse, HttpResult } from "./http.js";
 export type {
   Action,
   ActionOptions,

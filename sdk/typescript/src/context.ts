@@ -95,6 +95,11 @@ export class Context {
     return this.#run.origin()?.[1].get(name.toLowerCase());
   }
 
+  /** Returns the values of a claim of the client's token, if the setting `jwt.claims` lists the claim. */
+  claims(name: string): string[] {
+    return [...(this.#run.origin()?.[3].get(name) ?? [])];
+  }
+
   /** The record of a topic that has caused this turn. */
   get record(): RecordInfo | undefined {
     const record = this.#run.origin()?.[2];
@@ -504,10 +509,10 @@ export class Context {
   ): Promise<Updates<Message>> {
     return this.#run.ask(
       ["follow", keyOf(list, "list")],
-      ([first, items, hasMore]: [number, Uint8Array[], boolean]) => {
+      ([first, items, hasMore, suffix]: [number, Uint8Array[], boolean, string]) => {
         const updates = new Updates<Message>();
         let index = first;
-        for (const item of items) updates.push(index, convert(itemOf(list, index, item), index++));
+        for (const item of items) updates.push(index + suffix, convert(itemOf(list, index, item), index++));
         updates.hasMore = hasMore;
         return updates;
       },

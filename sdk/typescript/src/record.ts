@@ -1,5 +1,5 @@
 import { builtIn } from "./schema/compile.js";
-import type { ObjectType, Schema, Type } from "./schema/type.js";
+import { messageOf, type Schema, type Type } from "./schema/type.js";
 
 /** A record as its topic stores it. */
 export interface TopicRecord {
@@ -25,18 +25,13 @@ const OPTIONAL_BYTES: Type = {
 
 /** The schema of `afdg.Record`, for subscribers that take whole records. */
 export const TopicRecord: Schema<TopicRecord, TopicRecord> = builtIn(
-  message("afdg.Record", {
+  messageOf("afdg.Record", {
     topic: TEXT,
     partition: INTEGER,
     offset: INTEGER,
     timeMs: INTEGER,
     key: OPTIONAL_BYTES,
     value: OPTIONAL_BYTES,
-    headers: { kind: "list", item: message("afdg.Record.Header", { name: TEXT, value: OPTIONAL_BYTES }) },
+    headers: { kind: "list", item: messageOf("afdg.Record.Header", { name: TEXT, value: OPTIONAL_BYTES }) },
   }),
 );
-
-function message(title: string, types: Record<string, Type>): ObjectType {
-  const fields = Object.entries(types).map(([name, type]) => ({ name, type, doc: "", oneof: undefined }));
-  return { kind: "object", identity: types, title, doc: "", fields, rest: "drop" };
-}

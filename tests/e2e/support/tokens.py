@@ -18,16 +18,16 @@ def accept_tokens(grid: Grid, *names: str) -> None:
     new.replace(grid.folder / "tokens")
 
 
-def accept_jwts(grid: Grid) -> None:
+def accept_jwts(grid: Grid, **settings: object) -> None:
     key = {"kty": "oct", "alg": "HS256", "k": _encode(JWT_SECRET)}
     (grid.folder / "keys.json").write_text(json.dumps({"keys": [key]}))
     extensions = grid.of_role("extension")
-    grid.configure(*extensions, jwt={"keys": "keys.json", "issuer": "login", "audience": "grid"})
+    grid.configure(*extensions, jwt={"keys": "keys.json", "issuer": "login", "audience": "grid", **settings})
 
 
-def jwt(seconds: float, subject: str = "ann") -> str:
+def jwt(seconds: float, subject: str = "ann", **others: object) -> str:
     """Returns a token that expires after this time. The extension accepts it for another minute."""
-    claims = {"sub": subject, "iss": "login", "aud": "grid", "exp": int(time.time() + seconds)}
+    claims = {"sub": subject, "iss": "login", "aud": "grid", "exp": int(time.time() + seconds), **others}
     signed = ".".join(_encode(json.dumps(part).encode()) for part in [{"alg": "HS256"}, claims])
     return f"{signed}.{_encode(hmac.digest(JWT_SECRET, signed.encode(), 'sha256'))}"
 

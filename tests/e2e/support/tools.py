@@ -76,6 +76,10 @@ def kcat() -> Path:
     return INSTALLER.unpacked_debian_packages("kcat")
 
 
+def nginx() -> Path:
+    return INSTALLER.unpacked_debian_packages("nginx") / "usr/sbin/nginx"
+
+
 def buf() -> Path:
     return npm_packages(f"buf-{BUF_VERSION}", f"@bufbuild/buf@{BUF_VERSION}") / ".bin/buf"
 
@@ -162,6 +166,6 @@ def npm_packages(name: str, *packages: str) -> Path:
 
 
 if __name__ == "__main__":
-    programs = [helm, buf, duckdb, grpcurl, jest, prometheus, weed, chromium, postgres]
+    programs = [helm, buf, duckdb, grpcurl, jest, prometheus, weed, chromium, nginx, postgres]
     for install in [*programs, node_connect, node_grpc, kafka_3]:
         install()

@@ -5,8 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from support.tokens import jwt
 from workers.flows import Flows
 from workers.grid import check_nothing_is_left
+from workers.public import TOKEN_SECONDS
 from workers.writers import Writers
 
 
@@ -27,3 +29,9 @@ def writers(afdg: Path, scratch: Path) -> Iterator[Writers]:
     with Writers(afdg, scratch / "project").running() as running:
         yield running
         check_nothing_is_left(running.grid)
+
+
+@pytest.fixture
+def as_administrator(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gives commands the identity that `PublicGrid` makes its administrator."""
+    monkeypatch.setenv("AFDG_TOKEN", jwt(TOKEN_SECONDS, "admin"))

@@ -119,6 +119,10 @@ impl<'a> Binder<'a> {
                 &rpc,
             ));
         }
+        let may_be_mock = self.strictness == Strictness::Test && method.http.is_none();
+        if self.is_newest_handler(pair.shape, &method.name) && !may_be_mock {
+            differences.extend(options::of_http(pair, method, &rpc));
+        }
         if self.is_generated(pair.shape) {
             differences.extend(options::of_generated_fields(pair, method, &self.hello.messages, &rpc));
         }

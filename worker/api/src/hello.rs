@@ -196,6 +196,19 @@ pub struct MethodShape {
     pub streams: bool,
     /// The request is then the record's own message, or the one named `afdg.Record`.
     pub subscribe: Option<SubscribeShape>,
+    /// The request is then the message named `afdg.HttpRequest`, and the response `afdg.HttpResponse`.
+    pub http: Option<HttpShape>,
+}
+
+/// See `afdg.HttpOptions`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HttpShape {
+    pub headers: Vec<String>,
+    pub id_header: String,
+    pub id_field: String,
+    pub body_bytes_max: u32,
+    pub wait_ms: u32,
 }
 
 /// See `afdg.SubscribeOptions`.

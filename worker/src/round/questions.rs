@@ -51,9 +51,9 @@ impl Rounds<'_> {
                     .optional(next.as_deref(), Writer::text)
             }
             "follow" => {
-                let (first, items, has_more) =
+                let (first, items, has_more, suffix) =
                     context.follow_encoded(input.text()?, self.cursor.as_ref()).await?;
-                write_list(out.list(3).unsigned(first), &items, write_item).bool(has_more)
+                write_list(out.list(4).unsigned(first), &items, write_item).bool(has_more).text(&suffix)
             }
             "follow_output" => {
                 let (chunks, has_more) = context.chunks_encoded(input.text()?, self.cursor.as_ref())?;

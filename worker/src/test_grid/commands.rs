@@ -101,6 +101,7 @@ impl Session {
             "deliver_due" => grid.deliver_due().await,
             "set_seed" => grid.set_seed(read_seed(input)?),
             "set_caller" => set_caller(grid, input)?,
+            "set_claims" => set_claims(grid, input)?,
             "set_limit" => grid.set_limit(input.text()?, input.number()?),
             "items" => items(grid, api, input, out).await?,
             "sends_waiting" => _ = out.unsigned(grid.sends_waiting() as u64),
@@ -176,6 +177,15 @@ fn set_caller(grid: &TestGrid, input: &mut Reader) -> Result<(), CommandError> {
     let metadata: Result<Vec<_>, WireError> =
         (0..entries).map(|_| Ok((input.text()?, input.text()?))).collect();
     Ok(grid.set_caller(caller, &metadata?)?)
+}
+
+fn set_claims(grid: &TestGrid, input: &mut Reader) -> Result<(), CommandError> {
+    let mut claims = Vec::new();
+    for _ in 0..input.list()? {
+        input.list()?;
+        claims.push((input.text()?, input.text()?));
+    }
+    Ok(grid.set_claims(&claims)?)
 }
 
 async fn items(

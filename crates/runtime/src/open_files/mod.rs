@@ -64,6 +64,11 @@ impl OpenFiles {
         }
     }
 
+    /// Returns the limit on the connections of clients.
+    pub fn clients_max(&self) -> usize {
+        self.clients.connections_max()
+    }
+
     /// Logs how many connections a server with this role accepts. Warns if the limit is low.
     pub fn log(&self, role: Role) {
         let pool = if role == Role::Extension { &self.clients } else { &self.servers };

@@ -26,7 +26,7 @@ const STREAMS: &str = "streams";
 /// A handler's error can have any code, and so any of Connect's statuses.
 const ERRORS: [(&str, &str); 15] = [
     ("400", "The request is invalid, or the agent refuses it"),
-    ("401", "The token is not valid"),
+    ("401", "The token is missing or not valid"),
     ("403", "No rule allows the request, or its origin or host is not listed"),
     ("404", "The type, method, message or promise is not known"),
     ("405", "The path does not allow this HTTP method"),
@@ -49,7 +49,7 @@ const ERRORS: [(&str, &str); 15] = [
 pub(super) fn of_method(method: &AgentMethod, schemas: &mut Schemas) -> Map<String, Value> {
     let AgentMethod { agent_type, name, .. } = method;
     let (mut request, response) =
-        (schemas.of_message(method.request.descriptor()), schemas.of_message(method.response.descriptor()));
+        (schemas.of_request(method.request.descriptor()), schemas.of_message(method.response.descriptor()));
     let key_field = method.key_field.and_then(|number| method.request.descriptor().get_field(number));
     if let Some(field) = &key_field {
         let key = object([(field.json_name(), text(AGENT_KEY_BYTES_MAX))]);
@@ -74,8 +74,20 @@ pub(super) fn of_method(method: &AgentMethod, schemas: &mut Schemas) -> Map<Stri
         operation(method, "attach", "Waits for the response to an earlier message", "200", &response);
     attach["requestBody"] = json_body(&reference(ATTACH));
     let post = |operation: Value| json!({ "post": operation });
+    let mut call = post(call);
+    if method.is_read_only {
+        call["get"] = operation(
+            method,
+            "get",
+            "Calls the read-only method with the request in the URL",
+            "200",
+            &response,
+        );
+        call["get"]["parameters"] = query_parameters(method, &request, schemas).into();
+        call["get"]["security"] = security_with_query();
+    }
     object([
-        (path.as_str(), post(call)),
+        (path.as_str(), call),
         (format!("/send{path}").as_str(), post(send)),
         (format!("/attach{path}").as_str(), post(attach)),
     ])
@@ -175,7 +187,8 @@ pub(super) fn error_responses() -> Map<String, Value> {
     )
 }
 
-fn events(method: &AgentMethod, request: &Value, response: &Value, schemas: &mut Schemas) -> Value {
+/// Returns the parameters that describe a request in a URL.
+fn query_parameters(method: &AgentMethod, request: &Value, schemas: &mut Schemas) -> Vec<Value> {
     let whole = json!({ "in": "query", "name": MESSAGE, "content": content(JSON, request) });
     let mut parameters = vec![whole];
     for field in method.request.descriptor().fields() {
@@ -187,6 +200,11 @@ fn events(method: &AgentMethod, request: &Value, response: &Value, schemas: &mut
         }
     }
     parameters.extend(key_parameter(method, "query"));
+    parameters
+}
+
+fn events(method: &AgentMethod, request: &Value, response: &Value, schemas: &mut Schemas) -> Value {
+    let mut parameters = query_parameters(method, request, schemas);
     parameters.push(parameter("query", CURSOR, text(CURSOR_BYTES_MAX)));
     parameters.push(parameter("header", "Last-Event-ID", text(CURSOR_BYTES_MAX)));
     let mut stream = content(EVENT_STREAM, &json!({ "type": "string" }));
@@ -197,7 +215,7 @@ fn events(method: &AgentMethod, request: &Value, response: &Value, schemas: &mut
         "operationId": format!("watch_{}.{}", method.agent_type, method.name),
         "summary": "Streams the responses as server-sent events",
         "description": "The request is either the parameter 'message', or one parameter per field. The id of an event \
-            is its cursor. The last event is 'end', or 'failure' with an error.",
+            is its cursor. The stream ends with the event 'end', or 'failure' with an error, and then 'closed'.",
         "tags": [method.agent_type, STREAMS],
         "security": security_with_query(),
         "parameters": parameters,

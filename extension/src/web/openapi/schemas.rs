@@ -22,6 +22,21 @@ impl Schemas {
         Self { prefix, by_name: Map::new(), pending: Vec::new() }
     }
 
+    /// Returns the schema of a request. Only here are unknown fields forbidden: a message's own schema also describes
+    /// responses, which may get new fields.
+    pub(super) fn of_request(&mut self, message: &MessageDescriptor) -> Value {
+        let (schema, json) = (self.of_message(message), JsonOptions::of(message));
+        if json.unwrap || !json.tag.is_empty() || schema.get("$ref").is_none() {
+            return schema;
+        }
+        let fields = message.fields().filter(|field| field.number() != marks::FIELD);
+        let names = Vec::from_iter(fields.map(|field| field.json_name().to_owned()));
+        match names.is_empty() {
+            true => json!({ "allOf": [schema], "maxProperties": 0 }),
+            false => json!({ "allOf": [schema], "propertyNames": { "enum": names } }),
+        }
+    }
+
     /// Returns all schemas that were referred to, by name.
     pub(super) fn finish(mut self) -> Map<String, Value> {
         while let Some(message) = self.pending.pop() {
@@ -198,7 +213,7 @@ impl Schemas {
                 exclusions.insert(field.json_name().to_owned(), json!({ "not": { "anyOf": others } }));
             }
         }
-        let mut schema = json!({ "type": "object", "properties": properties, "additionalProperties": false });
+        let mut schema = json!({ "type": "object", "properties": properties });
         if !required.is_empty() {
             schema["required"] = required.into();
         }

@@ -171,6 +171,10 @@ impl Agents {
         self.get_or_insert(agent).queue.push_back(message);
     }
 
+    pub fn queue_of(&self, agent: &AgentRef) -> Option<&Queue> {
+        self.agents.get(agent).map(|agent| &agent.queue)
+    }
+
     /// Checks the limits on waiting messages. Returns the limit that another message would exceed. `chain_agents` agents
     /// wait for the message.
     pub fn check_queue(

@@ -392,7 +392,8 @@ impl<R> Leadership<R> {
 
     fn count_firing(&mut self, agent: &AgentRef, send: &AcceptedSend) {
         self.inbox.add(agent.agent_type(), send.sender.as_ref(), send.request.len());
-        self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
+        let held = self.holdings.add(&send.origin, send.request.len());
+        self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed, held);
     }
 
     /// Cancels a schedule's message to its own agent, which this leader has not counted yet.

@@ -36,7 +36,9 @@ impl<R> Leadership<R> {
             self.entries.record_wait(waited);
             self.load.record_wait(agent_type, Hop::Admission, waited);
         }
-        let checked = self.admission.check_arrival(self.now, &arrival, kind, &mut self.load, &self.outbox);
+        let checked = self.check_share_in_flight(&arrival, kind).and_then(|()| {
+            self.admission.check_arrival(self.now, &arrival, kind, &mut self.load, &self.outbox)
+        });
         if let Err(error) = checked {
             return self.refuse(arrival, error);
         }
@@ -119,6 +121,7 @@ impl<R> Leadership<R> {
     /// Returns `true` if the message is in flight now.
     fn admit_new(&mut self, arrival: Arrival<R>, kind: MessageKind, is_previous_known: bool) -> bool {
         let checked = self.admission.check_new(self.now, &arrival, is_previous_known);
+        let checked = checked.and_then(|()| self.check_share_of_queues(&arrival, kind));
         let admitted = match checked.and_then(|()| self.check_append(&arrival)) {
             Err(error) => Err((arrival, error)),
             Ok(()) if kind == MessageKind::Complete => return self.complete_promise(arrival),
@@ -177,7 +180,8 @@ impl<R> Leadership<R> {
             return Err((arrival, error));
         }
         let message = Message::of_call(&arrival, kind);
-        self.callers.insert(message.id, &agent, message.digest, Acceptance::None);
+        let held = self.holdings.add(&arrival.origin, bytes);
+        self.callers.insert(message.id, &agent, message.digest, Acceptance::None, held);
         self.callers.add_caller(message.id, arrival.caller);
         if enters {
             self.agents.enqueue_inner(&agent, message);
@@ -218,7 +222,8 @@ impl<R> Leadership<R> {
         let is_deferred = !is_delayed && sending.sender.is_none();
         let acceptance = if is_deferred { Acceptance::Deferred } else { Acceptance::Queued };
         self.inbox.add(agent.agent_type(), sending.sender.as_ref(), request.len());
-        self.callers.insert(message_id, &agent, digest, acceptance);
+        let held = self.holdings.add(&origin, request.len());
+        self.callers.insert(message_id, &agent, digest, acceptance, held);
         if planted(Bug::AcceptBeforeCommit) {
             self.effects.push(accept(caller.reply_to));
         } else {

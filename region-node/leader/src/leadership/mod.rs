@@ -37,6 +37,7 @@ mod output;
 mod pauses;
 mod promises;
 mod requests;
+mod shares;
 mod steps;
 mod stuck;
 mod subscriptions;
@@ -65,6 +66,7 @@ use crate::{
     effect::Effect,
     entries::Entries,
     history::History,
+    holdings::Holdings,
     inbox::{Inbox, unfinished::UnfinishedSend},
     input::{Arrival, Cluster, Condition, Input, RowsRead},
     lane::LaneKey,
@@ -110,6 +112,7 @@ pub struct Leadership<R> {
     outbox: Outbox,
     schedules: Schedules,
     suspensions: Suspensions,
+    holdings: Holdings,
     promise_checks: PromiseChecks<R>,
     partitions: Partitions,
     compactions: Compactions,
@@ -181,6 +184,7 @@ impl<R> Leadership<R> {
             outbox: Outbox::new(),
             schedules: Schedules::default(),
             suspensions: Suspensions::new(),
+            holdings: Holdings::default(),
             promise_checks: PromiseChecks::new(),
             partitions: Partitions::new(&backlog),
             compactions: Compactions::of_segments(),
@@ -383,7 +387,12 @@ impl<R> Leadership<R> {
         if arrival.method == COMPLETE_METHOD {
             self.note_refused(&arrival, &error);
         }
-        self.history.add_refused(&arrival, &error, self.now);
+        // The repeats of an HTTP request differ from it. The extension answers them with its result.
+        let is_http_repeat = error.reason == Reason::IdReused
+            && self.admission.program().is_http_method(arrival.agent.agent_type(), &arrival.method);
+        if !is_http_repeat {
+            self.history.add_refused(&arrival, &error, self.now);
+        }
         self.effects.push(refuse(arrival.caller.reply_to, error));
     }
 
@@ -426,7 +435,8 @@ impl<R> Leadership<R> {
         let mut states: BTreeMap<_, _> = recorded.iter().map(|(_, turn)| (turn.message_id, None)).collect();
         for UnfinishedSend { receiver: agent, send, bytes, suspended } in &sends {
             self.inbox.add(agent.agent_type(), send.sender.as_ref(), *bytes);
-            self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed);
+            let held = self.holdings.add(&send.origin, *bytes);
+            self.callers.insert(send.message_id, agent, send.digest, Acceptance::Committed, held);
             self.callers.set_failures(send.message_id, send.attempts);
             if let Some(outline) = suspended.as_deref() {
                 self.suspensions.insert_committed(agent, send, *bytes, outline.clone());

@@ -74,7 +74,14 @@ impl<R> Leadership<R> {
         }
         if let Some(letter) = received {
             // Until the message is in the inbox, a repeated one must not be taken for a new one.
-            self.callers.insert(letter.send.message_id, &op.agent, letter.send.digest, Acceptance::Proposed);
+            let held = self.holdings.add(&letter.send.origin, letter.send.request.len());
+            self.callers.insert(
+                letter.send.message_id,
+                &op.agent,
+                letter.send.digest,
+                Acceptance::Proposed,
+                held,
+            );
         }
         let then = Then::LetterSettled { agent: op.agent.clone(), number: op.number, ticket };
         self.entries.push(Op::SettleDeadLetter(op), then);

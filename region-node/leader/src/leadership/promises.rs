@@ -126,8 +126,9 @@ impl<R> Leadership<R> {
         // See `end_check` for the empty name.
         let late = GridError::new(Reason::NotFound, "the promise was closed, or its message had ended");
         let note = self.note_of(&arrival, op.key.name.is_empty().then_some(&late));
-        let Arrival { agent, message_id, request, digest, caller, .. } = arrival;
-        self.callers.insert(message_id, &agent, digest, Acceptance::None);
+        let Arrival { agent, message_id, request, digest, caller, origin, .. } = arrival;
+        let held = self.holdings.add(&origin, request.len());
+        self.callers.insert(message_id, &agent, digest, Acceptance::None, held);
         self.callers.add_caller(message_id, caller);
         let op = CompletePromise { now_ms: self.now.wall_ms(), ..op };
         self.entries.push_after(

@@ -82,10 +82,11 @@ impl<R> Leadership<R> {
             let error = GridError::new(Reason::DeadlineExceeded, text);
             return self.refuse(call, error);
         }
+        let held = self.holdings.add(&call.origin, bytes);
         // A stream may follow the output of a running turn, and such turns can have all permits. Extensions bound its runs.
         let is_watching = split_cursor(&call.request).is_some();
         if !is_watching && !self.load.has_permit(agent_type, call.chain.len()) {
-            let number = self.reads.wait_for_permit(call);
+            let number = self.reads.wait_for_permit(call, held);
             return self.load.wait_for_permit(agent_type, PermitWaiter::Read(number));
         }
         let number = self.agents.next_turn();
@@ -96,7 +97,8 @@ impl<R> Leadership<R> {
             if planted(Bug::ReadUncommitted) { self.agents.overlay(&agent) } else { Overlay::default() };
         let turn_ms_max = limits.get(TypeLimit::TurnMs);
         let handled = Box::new(self.history.describe_arrival(&call));
-        self.reads.start(number, RunningRead { agent, bytes, started: self.now.elapsed(), handled });
+        self.reads
+            .start(number, RunningRead { agent, bytes, started: self.now.elapsed(), handled, _held: held });
         self.effects.push(Effect::StartRead(StartRead {
             number,
             message: call,
@@ -114,7 +116,7 @@ impl<R> Leadership<R> {
         again: Option<Arrival<R>>,
         error: Option<Box<CallError>>,
     ) {
-        if let Some(RunningRead { agent, bytes, started, handled }) = self.reads.end(number) {
+        if let Some(RunningRead { agent, bytes, started, handled, .. }) = self.reads.end(number) {
             let agent_type = agent.agent_type();
             self.load.record_wait(agent_type, Hop::Turn, waited);
             self.load.return_permit(agent_type);

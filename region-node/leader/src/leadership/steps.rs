@@ -19,7 +19,7 @@ use afdg_region_machine::{
         steps::StepState,
     },
 };
-use afdg_types::{AgentError, Code, MessageId, Reason, steps::Resumed};
+use afdg_types::{MessageId, Reason, steps::Resumed};
 
 impl<R> Leadership<R> {
     /// See [`crate::Input::TurnWantsStep`].
@@ -30,10 +30,12 @@ impl<R> Leadership<R> {
             matches!(op.step.state, StepState::Open { until_ms: None } | StepState::Labelled { .. });
         let needs_room = is_new_promise || suspends && running.message.suspended.is_none();
         let (agent_type, bytes) = (op.key.agent.agent_type(), running.message.bytes());
-        if needs_room && !self.suspensions.has_room(agent_type, bytes) {
-            let text = format!("the region has no room for more suspended messages of {agent_type}");
-            op.step.state =
-                StepState::Failed(AgentError::new(Code::ResourceExhausted, "TOO_MANY_WAITING", text));
+        if needs_room {
+            let holder = self.holdings.holder(&running.message.origin, &self.admission.cluster().rules);
+            let holder = holder.map(|holder| holder.without(bytes));
+            if let Err(error) = self.suspensions.check_room(agent_type, bytes, holder, &self.holdings) {
+                op.step.state = StepState::Failed(error);
+            }
         }
         self.entries.push(Op::RecordStep(op), Then::TurnRecorded { turn });
     }
@@ -67,6 +69,7 @@ impl<R> Leadership<R> {
         let Ok(request) = suspended.encode() else {
             return self.start_over("a suspended message could not be encoded");
         };
+        self.callers.set_bytes(message.id, request.len());
         self.suspensions.insert(&commit.agent, message.id, request.len(), Outline::of(&suspended));
         let handled = self.describe(message, Some(turn), true);
         let then = Then::TurnSuspended(self.expect_commit(&commit, message, turn.number, handled));

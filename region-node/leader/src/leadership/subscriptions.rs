@@ -246,7 +246,8 @@ impl<R> Leadership<R> {
             if self.callers.contains(send.message_id) {
                 return self.start_over("a record has the id of a message in flight");
             }
-            self.callers.insert(send.message_id, &agent, send.digest, Acceptance::Committed);
+            let held = self.holdings.add(&send.origin, send.request.len());
+            self.callers.insert(send.message_id, &agent, send.digest, Acceptance::Committed, held);
             match part.has_room {
                 true => self.enqueue_record(agent, send),
                 false => self.enqueue_due(agent, send),

@@ -146,7 +146,8 @@ impl<R> Leadership<R> {
     /// if that is in the inbox.
     pub(super) fn run_again(&mut self, agent: &AgentRef, turn: RecordedTurn, send: Option<SendState>) {
         if !self.callers.contains(turn.message_id) {
-            self.callers.insert(turn.message_id, agent, turn.digest, Acceptance::None);
+            let held = self.holdings.add(&turn.origin, turn.request.len());
+            self.callers.insert(turn.message_id, agent, turn.digest, Acceptance::None, held);
         }
         self.load.add(agent.agent_type(), turn.request.len());
         let past_calls = calls_of(&turn, send.as_ref());

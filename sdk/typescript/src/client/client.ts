@@ -115,7 +115,11 @@ export class Client {
     return responseOf(method, await this.#transport.request(exchange, options)) as Response;
   }
 
-  /** Follows a stream, and continues at its cursor after interruptions. `timeoutMs` limits each opening. */
+  /**
+   * Follows a stream, and continues at its cursor after interruptions, with a new token if that is a function.
+   *
+   * `timeoutMs` limits each opening. Unless this call or the client sets it, only the first opening has a limit.
+   */
   follow<Message>(
     call: StreamCall<Message>,
     options: RequestOptions & { cursor?: string } = {},
@@ -124,9 +128,9 @@ export class Client {
     const method = methodOfCall(call, true);
     const path = `${pathOf(method)}?message=${encodeURIComponent(requestOf(call))}`;
     const transport = this.#transport;
-    const open = (cursor: string | undefined) => {
+    const open = (cursor: string | undefined, isPatient: boolean) => {
       const headers = { ...keyOf(call), "afdg-cursor": cursor || undefined };
-      return transport.request({ path, headers, kind: "read", accept: connectionOf }, options);
+      return transport.request({ path, headers, kind: "read", isPatient, accept: connectionOf }, options);
     };
     const decode = (json: string) => responseOf(method, json) as Message;
     return new Resuming({ transport, signal: options.signal, open, decode }, options.cursor);

@@ -23,7 +23,8 @@ export interface Connection {
 interface Source<Message> {
   transport: Transport;
   signal: AbortSignal | undefined;
-  open(cursor: string | undefined): Promise<Connection>;
+  /** `wasOpen` says that the stream was interrupted. */
+  open(cursor: string | undefined, wasOpen: boolean): Promise<Connection>;
   decode(json: string): Message;
 }
 
@@ -35,8 +36,8 @@ export class Resuming<Message> implements Follower<Message> {
 
   async *[Symbol.asyncIterator](): AsyncGenerator<Message, void> {
     const { transport, signal, open } = this.source;
-    for (let interruptions = 1; ; interruptions++) {
-      const connection = await open(this.cursor);
+    for (let interruptions = 1, wasOpen = false; ; interruptions++, wasOpen = true) {
+      const connection = await open(this.cursor, wasOpen);
       const openedMs = performance.now();
       let failure: Failure | undefined;
       signal?.addEventListener("abort", connection.abort);

@@ -23,6 +23,8 @@ export interface Exchange<T> {
   /** What a failure says about the effect: a read has none, and that of an awaited message stays unknown. */
   kind: "change" | "read" | "attach";
   idempotencyKey?: string;
+  /** The default timeout then limits each attempt, and not all of them. */
+  isPatient?: boolean;
   /** Takes a successful response, within the attempt's time. `abort` closes the connection later. */
   accept(response: Response, endpoint: string, abort: () => void): Promise<T>;
 }
@@ -42,14 +44,17 @@ export class Transport {
   }
 
   async request<T>(exchange: Exchange<T>, options: RequestOptions): Promise<T> {
-    const timeoutMs = options.timeoutMs ?? this.options.timeoutMs ?? TIMEOUT_MS_DEFAULT;
+    const givenMs = options.timeoutMs ?? this.options.timeoutMs;
+    const timeoutMs = givenMs ?? TIMEOUT_MS_DEFAULT;
     if (!(timeoutMs > 0)) throw new RangeError(`timeoutMs is a positive number, not ${describe(timeoutMs)}`);
-    const deadline = performance.now() + Math.min(timeoutMs, TIMEOUT_MS_MAX);
+    const isEndless = exchange.isPatient && givenMs === undefined;
+    const deadline = isEndless ? Infinity : performance.now() + Math.min(timeoutMs, TIMEOUT_MS_MAX);
+    const attemptMs = Math.min(timeoutMs, this.options.attemptTimeoutMs ?? Infinity);
     let mayHaveEffect = exchange.kind === "attach";
     let telling: Failure | undefined;
     for (let failures = 1; ; failures++) {
       const endpoint = this.endpoints[this.current] as string;
-      const limitMs = Math.min(deadline - performance.now(), this.options.attemptTimeoutMs ?? Infinity);
+      const limitMs = Math.min(deadline - performance.now(), attemptMs);
       const result = await this.attempt(endpoint, exchange, options, Math.max(1, limitMs));
       if (!(result instanceof Failure)) return result.value;
       mayHaveEffect ||= result.mayHaveEffect;

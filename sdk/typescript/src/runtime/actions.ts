@@ -13,7 +13,7 @@ import { pack, unpack } from "./msgpack.js";
 import { countOf, decodeItem, millisecondsOf, textOf, toWire, unreadable } from "./payloads.js";
 import { readResult, writeResult } from "./results.js";
 import type { Run } from "./run.js";
-import { framesOf, reportOf, summaryOf } from "./trace.js";
+import { framesOf, summaryOf } from "./trace.js";
 
 const OPTIONS = ["attempts", "backoffFirstMs", "backoffMaxMs", "timeoutMs", "limit", "record", "result"];
 
@@ -97,7 +97,8 @@ export class Actions {
       return ["exception", `in the action '${name}': ${summaryOf(thrown)}`, framesOf(thrown).join("\n")];
     }
     if (thrown instanceof CallError) return ["refused", toWire(thrown)];
-    host.send(["log", number, "warn", `attempt ${attempt} of '${name}' has failed: ${reportOf(thrown)}`]);
+    const line = `attempt ${attempt} of '${name}' has failed: ${summaryOf(thrown)}`;
+    host.send(["log", number, "warn", line, framesOf(thrown).join("\n")]);
     const text = `the action '${name}' has failed: ${summaryOf(thrown)}`;
     return ["refused", toWire(new Refused("ACTION_FAILED", text, { code: "ABORTED" }))];
   }

@@ -126,7 +126,7 @@ export class Catalog {
   private describe(type: AgentType, hosted: Hosted | undefined) {
     const methods = type.methods.map((method) => {
       this.ids.set(method, this.methods.push({ method, hosted }) - 1);
-      const { doc = "", readOnly = false, stream = false, subscribe } = method.options;
+      const { doc = "", readOnly = false, stream = false, subscribe, http } = method.options;
       const message = (part: string, type: Type) =>
         this.messages.add(type, `the ${part} of ${nameOf(method)}`);
       return {
@@ -142,6 +142,13 @@ export class Catalog {
           from: subscribe.from,
           id_header: subscribe.idHeader ?? "",
           key: subscribe.key,
+        },
+        http: http && {
+          headers: http.headers ?? [],
+          id_header: http.idHeader ?? "",
+          id_field: http.idField ?? "",
+          body_bytes_max: http.bodyBytesMax ?? 0,
+          wait_ms: http.waitMs ?? 0,
         },
       };
     });

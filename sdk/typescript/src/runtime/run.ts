@@ -3,6 +3,7 @@
 import { isUnused, type Method, nameOf, type Target } from "../agent.js";
 import { Context } from "../context.js";
 import { CallError } from "../errors.js";
+import { withBytes } from "../http.js";
 import type { Observer } from "../observer.js";
 import { describe, problemOf } from "../schema/conversion.js";
 import { read } from "../schema/read.js";
@@ -39,6 +40,7 @@ export type Origin = [
   caller: string | null,
   metadata: Map<string, string>,
   record: [topic: string, partition: number, offset: number, timeMs: number] | null,
+  claims: Map<string, string[]>,
 ];
 
 export type Start = [
@@ -399,7 +401,7 @@ export class Run implements Observer {
     const isEmpty = type.kind === "object" && type.fields.length === 0;
     return encodeMessage(
       isEmpty ? EMPTY : type,
-      isEmpty ? {} : value,
+      isEmpty ? {} : this.method.options.http ? withBytes(value) : value,
       `the response of ${nameOf(this.method)}`,
     );
   }

@@ -16,7 +16,7 @@ import type { Link, Message } from "./link.js";
 import { unpack } from "./msgpack.js";
 import type { Result } from "./payloads.js";
 import { type Host, Run, type Start } from "./run.js";
-import { reportOf, summaryOf } from "./trace.js";
+import { framesOf, summaryOf } from "./trace.js";
 
 /** Taken once, so that a test's fake timers don't stop its handlers. */
 const { setImmediate } = timers;
@@ -94,7 +94,8 @@ export class Runner implements Host {
       this.current.addUnhandled(promise, thrown);
       this.runsOfRejections.set(promise, this.current);
     } else {
-      this.send(["log", null, "error", `unhandled rejection outside of a handler: ${reportOf(thrown)}`]);
+      const line = `unhandled rejection outside of a handler: ${summaryOf(thrown)}`;
+      this.send(["log", null, "error", line, framesOf(thrown).join("\n")]);
     }
   }
 

@@ -153,3 +153,9 @@ export const EMPTY: ObjectType = {
   fields: [],
   rest: "drop",
 };
+
+/** Returns the type of a message that the grid defines. */
+export function messageOf(title: string, types: Record<string, Type>): ObjectType {
+  const fields = Object.entries(types).map(([name, type]) => ({ name, type, doc: "", oneof: undefined }));
+  return { kind: "object", identity: types, title, doc: "", fields, rest: "drop" };
+}

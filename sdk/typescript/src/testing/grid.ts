@@ -165,6 +165,12 @@ export class TestGrid {
     await this.#session.command("set_caller", caller, metadata);
   }
 
+  /** Gives the current client the claims of a token, as in `{ org: "acme", role: ["editor", "viewer"] }`. */
+  async setClaims(claims: Record<string, string | readonly string[]>): Promise<void> {
+    const pairs = Object.entries(claims).flatMap(([name, all]) => [all].flat().map((one) => [name, one]));
+    await this.#session.command("set_claims", pairs);
+  }
+
   /** Returns the items of an entity. A value has one, or none. */
   async items<S extends Schema>(agent: AnyAgent, entity: Value<S> | List<S>): Promise<Output<S>[]> {
     const key = keyOf(entity, "value", "list");

@@ -3,7 +3,7 @@
 use super::Pair;
 use crate::{
     codec::find_field,
-    hello::{MessageShape, MethodShape, SubscribeShape, TopicShape},
+    hello::{HttpShape, MessageShape, MethodShape, SubscribeShape, TopicShape},
 };
 use afdg_agent_build::reading::{list, option, text};
 use afdg_types::{format_duration_ms, parse_duration_ms};
@@ -56,6 +56,34 @@ pub(super) fn of_method(pair: &Pair, method: &MethodShape, rpc: &MethodDescripto
     if pair.shape.hosted && comparison.differences.is_empty() {
         let read_only = pair.options.methods.get(&method.name).is_some_and(|options| options.read_only);
         comparison.equal("read_only", method.read_only || method.streams, read_only);
+    }
+    comparison.differences
+}
+
+pub(super) fn of_http(pair: &Pair, method: &MethodShape, rpc: &MethodDescriptor) -> Vec<String> {
+    let in_file = option(&rpc.options(), rpc.parent_pool(), "afdg.http").map(|file| {
+        let number = |name| file.get_field_by_name(name).and_then(|value| value.as_u32()).unwrap_or_default();
+        HttpShape {
+            headers: list(&file, "headers")
+                .iter()
+                .filter_map(|name| Some(name.as_str()?.to_owned()))
+                .collect(),
+            id_header: text(&file, "id_header"),
+            id_field: text(&file, "id_field"),
+            body_bytes_max: number("body_bytes_max"),
+            wait_ms: number("wait_ms"),
+        }
+    });
+    let mut comparison = Comparison::new(pair);
+    match (&method.http, in_file) {
+        (Some(code), Some(file)) => {
+            comparison.equal("the option `headers`", &code.headers, &file.headers);
+            comparison.equal("the option `id_header`", &code.id_header, &file.id_header);
+            comparison.equal("the option `id_field`", &code.id_field, &file.id_field);
+            comparison.equal("the option `body_bytes_max`", code.body_bytes_max, file.body_bytes_max);
+            comparison.equal("the option `wait_ms`", code.wait_ms, file.wait_ms);
+        }
+        (code, file) => comparison.equal("the option `http`", code.is_some(), file.is_some()),
     }
     comparison.differences
 }

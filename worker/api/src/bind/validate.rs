@@ -111,6 +111,13 @@ impl<'a> Validator<'a> {
         }
         self.shape(subject, method.request);
         self.shape(subject, method.response);
+        let name_of =
+            |index: usize| self.hello.messages.get(index).and_then(|message| message.name.as_deref());
+        let has_http_messages = [method.request, method.response].map(name_of)
+            == [Some("afdg.HttpRequest"), Some("afdg.HttpResponse")];
+        if method.http.is_some() && (!has_http_messages || method.streams || method.subscribe.is_some()) {
+            self.add(subject, "an HTTP method takes an HttpRequest and returns an HttpResponse; it neither streams nor subscribes");
+        }
         let Some(subscribe) = method.subscribe.as_ref().filter(|_| is_hosted) else { return };
         for (option, given, [one, other]) in [
             ("format", &subscribe.format, ["protobuf", "json"]),

@@ -8,7 +8,7 @@ use super::{
     folder::Folder,
     identities::{ShapeId, hosted_types, identities, in_package},
     model::{Container, Field, FieldType, Item, Message, Role, Service, Signature},
-    names::{RECORD, TIMESTAMP, VALUE, check_full_name, field_name, package_of, short_name},
+    names::{HTTP_REQUEST, RECORD, TIMESTAMP, VALUE, check_full_name, field_name, package_of, short_name},
     render,
 };
 use crate::{
@@ -203,6 +203,7 @@ impl<'a> Drafter<'a> {
         let request = match (newer, &method.subscribe) {
             (Some(newer), _) => newer.request.clone(),
             (None, Some(_)) => self.identity(owner, method.request),
+            (None, None) if method.http.is_some() => HTTP_REQUEST.to_owned(),
             (None, None) => format!("{prefix}Request"),
         };
         let named = if method.streams { None } else { self.own_name(owner, method.response, &prefix) };

@@ -4,6 +4,7 @@ use crate::text::is_identifier;
 use afdg_agent_build::reading::OPTIONS_PROTO_NAME;
 use heck::ToSnakeCase;
 
+pub(super) const HTTP_REQUEST: &str = afdg_types::http::REQUEST_MESSAGE;
 pub(super) const RECORD: &str = "afdg.Record";
 pub(super) const TIMESTAMP: &str = "google.protobuf.Timestamp";
 pub(super) const VALUE: &str = "google.protobuf.Value";
@@ -40,7 +41,7 @@ pub(super) fn check_full_name(name: &str) -> Result<(), &'static str> {
 
 /// Returns the built-in file that defines a message.
 pub(super) fn built_in_file(name: &str) -> Option<&'static str> {
-    if name == RECORD || name == "afdg.Record.Header" {
+    if [RECORD, "afdg.Record.Header", HTTP_REQUEST, "afdg.HttpResponse"].contains(&name) {
         return Some(OPTIONS_PROTO_NAME);
     }
     Some(match name.strip_prefix("google.protobuf.")? {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     GENERATED_MARK,
-    hello::{JsonShape, MethodShape, SubscribeShape, TopicShape, TypeShape},
+    hello::{HttpShape, JsonShape, MethodShape, SubscribeShape, TopicShape, TypeShape},
     text::{comment, quoted},
 };
 use afdg_types::format_duration_ms;
@@ -60,6 +60,9 @@ pub(super) fn service(shape: &TypeShape, methods: &[&MethodShape], service: &Ser
             let value = subscribe_options(subscribe);
             options += &format!("    option {} = {value};\n", option("subscribe", package));
         }
+        if let Some(http) = &method.http {
+            options += &format!("    option {} = {};\n", option("http", package), http_options(http));
+        }
         let stream = if method.streams { "stream " } else { "" };
         let end = if options.is_empty() { ";".to_owned() } else { format!(" {{\n{options}  }}") };
         let doc = comment("  //", &method.doc);
@@ -104,6 +107,17 @@ fn subscribe_options(subscribe: &SubscribeShape) -> String {
         (!subscribe.id_header.is_empty()).then(|| format!("id_header: {}", quoted(&subscribe.id_header))),
     );
     format!("{{ {} }}", parts.join(" "))
+}
+
+fn http_options(http: &HttpShape) -> String {
+    let headers = http.headers.iter().map(|name| ("headers", name));
+    let texts = headers.chain([("id_header", &http.id_header), ("id_field", &http.id_field)]);
+    let texts = texts.filter(|(name, text)| *name == "headers" || !text.is_empty());
+    let numbers = [("body_bytes_max", http.body_bytes_max), ("wait_ms", http.wait_ms)];
+    let numbers = numbers.into_iter().filter(|(_, number)| *number != 0);
+    let parts = texts.map(|(name, text)| format!(" {name}: {}", quoted(text)));
+    let parts: String = parts.chain(numbers.map(|(name, number)| format!(" {name}: {number}"))).collect();
+    if parts.is_empty() { "{}".to_owned() } else { format!("{{{parts} }}") }
 }
 
 fn json_options(json: &JsonShape) -> String {

@@ -1,0 +1,29 @@
+//! What an extension and a region node exchange for a request to an HTTP method. See
+//! docs/internals/adr/0067-http-methods.md.
+//!
+//! The handler first gets a *trial*: a read-only turn, which stores nothing. Only if it tries to change something does the
+//! extension send the request as a message.
+
+/// Followed by a method's name, this names the method's route in access rules, and its trial in messages.
+const ROUTE_PREFIX: &str = "$http:";
+
+/// The full name of the request message of every HTTP method.
+pub const REQUEST_MESSAGE: &str = "afdg.HttpRequest";
+
+/// The response of a trial in which the handler has tried to change something. It is an `afdg.HttpResponse` with only the
+/// unknown field 127, which no handler can return.
+pub const WOULD_CHANGE: &[u8] = &[0xf8, 0x07, 1];
+
+/// Returns the name of a method's route.
+pub fn route_of(method: &str) -> String {
+    [ROUTE_PREFIX, method].concat()
+}
+
+/// Returns the method of a route, or `None` if the name is that of no route.
+pub fn method_of_route(name: &str) -> Option<&str> {
+    name.strip_prefix(ROUTE_PREFIX)
+}
+
+pub fn is_route(name: &str) -> bool {
+    method_of_route(name).is_some()
+}

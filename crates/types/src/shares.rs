@@ -1,0 +1,102 @@
+//! The rule by which callers share a limit, so that none of them can use up all of it.
+//!
+//! Three quarters of a limit are open to everybody. Beyond that, a caller gets more only while it holds at most a quarter of
+//! what is still free. This is the dynamic threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking, 1998).
+
+use crate::{GridError, Reason};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+/// Metadata key of an [`Overloaded`](Reason::Overloaded) error: the limit of which the caller has used up its share.
+pub const SHARE: &str = "share";
+const RETRY_AFTER_MS: u64 = 200;
+/// Unused entries are not removed from a smaller map.
+const SWEPT_ENTRIES_MIN: usize = 64;
+
+/// Returns the part of a limit that one caller can use alone.
+pub const fn open_part(max: usize) -> usize {
+    max - max / 4
+}
+
+/// Returns `true` if a caller that holds `held` has to leave what is `free` to others.
+pub const fn holds_much(held: usize, free: usize) -> bool {
+    held > free / 4
+}
+
+/// Returns `true` if a caller that holds `held` may raise the use of a limit to `used`. Does not check the limit itself.
+pub const fn is_within_share(held: usize, used: usize, max: usize) -> bool {
+    used <= open_part(max) || !holds_much(held, max.saturating_sub(used))
+}
+
+/// Returns the error for a caller that has used up its share of the limit `what`.
+pub fn beyond_share(caller: &str, what: &str) -> GridError {
+    let text = format!("'{caller}' has used up its share of {what}, and the rest is kept for other callers");
+    GridError::new(Reason::Overloaded, text).with(SHARE, what).retry_after_ms(RETRY_AFTER_MS)
+}
+
+/// One value for each caller, which exists for as long as somebody refers to it.
+#[derive(Debug)]
+pub struct ByCaller<T> {
+    values: BTreeMap<Box<str>, Weak<T>>,
+    /// The number of entries at which the unused ones are removed.
+    sweep_at: usize,
+}
+
+impl<T> Default for ByCaller<T> {
+    fn default() -> Self {
+        Self { values: BTreeMap::new(), sweep_at: SWEPT_ENTRIES_MIN }
+    }
+}
+
+impl<T> ByCaller<T> {
+    pub fn get(&self, caller: &str) -> Option<Arc<T>> {
+        self.values.get(caller)?.upgrade()
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = Arc<T>> {
+        self.values.values().filter_map(Weak::upgrade)
+    }
+
+    pub fn get_or_insert_with(&mut self, caller: &str, create: impl FnOnce() -> T) -> Arc<T> {
+        if let Some(value) = self.get(caller) {
+            return value;
+        }
+        if self.values.len() >= self.sweep_at {
+            self.values.retain(|_, value| value.strong_count() > 0);
+            self.sweep_at = SWEPT_ENTRIES_MIN.max(2 * self.values.len());
+        }
+        let value = Arc::new(create());
+        self.values.insert(caller.into(), Arc::downgrade(&value));
+        value
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn greedy_callers_leave_room_for_the_next_one() {
+        let (max, mut used) = (10_000, 0);
+        let mut take_all = || {
+            let held = (0..).find(|held| !is_within_share(*held, used + held + 1, max)).unwrap();
+            used += held;
+            held
+        };
+        assert_eq!([(); 4].map(|()| take_all()), [7_500, 500, 400, 320]);
+        assert!(is_within_share(0, max, max));
+    }
+
+    #[test]
+    fn callers_that_have_left_need_no_memory() {
+        let mut values = ByCaller::default();
+        let kept = values.get_or_insert_with("kept", || 1);
+        for number in 0..10_000 {
+            values.get_or_insert_with(&number.to_string(), || 2);
+        }
+        assert!(values.values.len() <= SWEPT_ENTRIES_MIN);
+        assert_eq!((values.get("kept"), values.get("0")), (Some(kept), None));
+    }
+}

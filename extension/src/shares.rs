@@ -1,0 +1,105 @@
+//! A limit of which each client gets only a share, by the rule of [`afdg_types::shares`].
+
+use crate::who::Holder;
+use afdg_types::{
+    GridError, Reason,
+    shares::{beyond_share, is_within_share},
+};
+use parking_lot::Mutex;
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+    time::Duration,
+};
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Shares(Arc<Limit>);
+
+struct Limit {
+    /// Names the limit in errors, such as `open streams`.
+    what: &'static str,
+    max: usize,
+    retry_after: Duration,
+    used: Mutex<Used>,
+}
+
+#[derive(Default)]
+struct Used {
+    total: usize,
+    /// Has no zeros.
+    by_holder: BTreeMap<Holder, usize>,
+}
+
+/// A part of a limit. Released when dropped.
+pub(crate) struct Taken {
+    limit: Arc<Limit>,
+    holder: Option<Holder>,
+    amount: usize,
+}
+
+impl Shares {
+    pub(crate) fn new(what: &'static str, max: usize, retry_after: Duration) -> Self {
+        Self(Arc::new(Limit { what, max, retry_after, used: Mutex::default() }))
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        self.0.used.lock().total
+    }
+
+    /// Fails if the limit is reached, or the share of `holder`. A client without a holder can use all of the limit.
+    pub(crate) fn take(&self, holder: Option<&Holder>, amount: usize) -> Result<Taken, GridError> {
+        let Limit { what, max, retry_after, .. } = *self.0;
+        let refused = |error: GridError| Err(error.retry_after_ms(retry_after.as_millis() as u64));
+        let mut used = self.0.used.lock();
+        let (total, holder) = (used.total.saturating_add(amount), holder.filter(|_| amount > 0));
+        if let Some(holder) = holder
+            && !is_within_share(used.by_holder.get(holder).copied().unwrap_or(0), total, max)
+        {
+            return refused(beyond_share(holder, &format!("this extension's {what}")));
+        }
+        if total > max {
+            let text = format!("this extension has reached its limit of {what}; try again later");
+            return refused(GridError::new(Reason::Overloaded, text));
+        }
+        used.total = total;
+        if let Some(holder) = holder {
+            *used.by_holder.entry(Arc::clone(holder)).or_default() += amount;
+        }
+        Ok(Taken { limit: Arc::clone(&self.0), holder: holder.cloned(), amount })
+    }
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        let mut used = self.limit.used.lock();
+        used.total -= self.amount;
+        if let Some(Entry::Occupied(mut held)) = self.holder.take().map(|holder| used.by_holder.entry(holder))
+        {
+            *held.get_mut() -= self.amount;
+            if *held.get() == 0 {
+                held.remove();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_client_leaves_a_quarter_and_an_administrator_nothing() {
+        let shares = Shares::new("things", 100, Duration::from_secs(1));
+        let take_all = |holder: Option<Holder>| {
+            let taken: Vec<_> = std::iter::from_fn(|| shares.take(holder.as_ref(), 1).ok()).collect();
+            (taken, shares.take(holder.as_ref(), 1).err().unwrap().message)
+        };
+        let all = [Some("eve".into()), Some("ann".into()), None].map(take_all);
+        assert_eq!(all.each_ref().map(|(taken, _)| taken.len()), [75, 5, 20]);
+        assert!(all[0].1.starts_with("'eve' has used up its share of this extension's things"));
+        assert!(all[2].1.contains("has reached its limit of things"));
+        drop(all);
+        assert!(shares.used() == 0 && shares.0.used.lock().by_holder.is_empty());
+    }
+}

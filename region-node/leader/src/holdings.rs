@@ -1,0 +1,118 @@
+//! The unfinished messages of each caller, which decide about its [share](afdg_types::shares) of the region's limits.
+
+use crate::quota::Amount;
+use afdg_types::{
+    GridError, Origin,
+    access::{ANONYMOUS, AccessRules},
+    shares::{ByCaller, beyond_share, is_within_share},
+};
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+#[derive(Debug, Default)]
+pub(crate) struct Holdings {
+    identified: ByCaller<Counts>,
+    /// Also has the messages that no client has caused.
+    anonymous: Arc<Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    messages: AtomicUsize,
+    bytes: AtomicUsize,
+}
+
+/// Counts one message for its caller until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Held {
+    counts: Arc<Counts>,
+    bytes: usize,
+}
+
+/// A caller that asks for room, with all that it holds already.
+#[derive(Clone, Copy)]
+pub(crate) struct Holder<'a> {
+    name: &'a str,
+    held: Amount,
+    rules: &'a AccessRules,
+}
+
+impl Holdings {
+    pub fn add(&mut self, origin: &Origin, bytes: usize) -> Held {
+        let counts = match origin.caller() {
+            Some(caller) => self.identified.get_or_insert_with(caller, Counts::default),
+            None => Arc::clone(&self.anonymous),
+        };
+        counts.messages.fetch_add(1, Relaxed);
+        counts.bytes.fetch_add(bytes, Relaxed);
+        Held { counts, bytes }
+    }
+
+    /// Returns the bytes of the caller that has the most, apart from `holder`. Visits all callers.
+    pub fn bytes_of_largest_other(&self, holder: Holder<'_>) -> usize {
+        let own = self.identified.get(holder.name).unwrap_or_else(|| Arc::clone(&self.anonymous));
+        let all = self.identified.values().chain([Arc::clone(&self.anonymous)]);
+        all.filter(|counts| !Arc::ptr_eq(counts, &own))
+            .map(|counts| counts.bytes.load(Relaxed))
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Returns `None` in a cluster without rules, whose callers trust each other.
+    pub fn holder<'a>(&self, origin: &'a Origin, rules: &'a AccessRules) -> Option<Holder<'a>> {
+        if rules.is_empty() {
+            return None;
+        }
+        let amount = |counts: &Counts| Amount::new(counts.messages.load(Relaxed), counts.bytes.load(Relaxed));
+        let held = match origin.caller() {
+            Some(caller) => self.identified.get(caller).as_deref().map(amount).unwrap_or_default(),
+            None => amount(&self.anonymous),
+        };
+        Some(Holder { name: origin.caller().unwrap_or(ANONYMOUS), held, rules })
+    }
+}
+
+impl Held {
+    pub fn set_bytes(&mut self, bytes: usize) {
+        self.counts.bytes.fetch_add(bytes, Relaxed);
+        self.counts.bytes.fetch_sub(std::mem::replace(&mut self.bytes, bytes), Relaxed);
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.counts.messages.fetch_sub(1, Relaxed);
+        self.counts.bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+impl Holder<'_> {
+    pub fn name(&self) -> &str {
+        self.name
+    }
+
+    /// Returns the same caller for a limit of which it holds `held`.
+    pub fn holding(self, held: Amount) -> Self {
+        Self { held, ..self }
+    }
+
+    /// Returns the caller without one of its messages.
+    pub fn without(self, bytes: usize) -> Self {
+        self.holding(Amount::new(
+            self.held.messages().saturating_sub(1),
+            self.held.bytes().saturating_sub(bytes),
+        ))
+    }
+
+    /// Checks whether the caller may raise the use of the limit `what` to `used`. Administrators have no share.
+    pub fn check(&self, used: Amount, max: Amount, what: impl FnOnce() -> String) -> Result<(), GridError> {
+        let is_within = is_within_share(self.held.messages(), used.messages(), max.messages())
+            && is_within_share(self.held.bytes(), used.bytes(), max.bytes());
+        if is_within || self.rules.may_administer(self.name) {
+            return Ok(());
+        }
+        Err(beyond_share(self.name, &what()))
+    }
+}
