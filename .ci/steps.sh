@@ -115,7 +115,7 @@ step change sdk-types 40 "strict mypy and tsc on the SDKs and their users"
 step_sdk_types() {
   local python modules files copy=$work/typescript
   python=$(tests/e2e/run --python -c 'import sys; print(sys.executable)')
-  mapfile -t files < <(git ls-files {cli/template-python,examples/{chat,counter},tests/conformance}'/*.py' ':!*/test_*')
+  mapfile -t files < <(git ls-files {cli/template-python,examples/{chat,counter,webhooks},tests/conformance}'/*.py' ':!*/test_*')
   run_python_tool mypy --strict --cache-dir="$cache/mypy" --python-executable="$python" sdk/python/afdg "${files[@]}"
 
   modules=$(tests/e2e/run --python -m support.sdks)

@@ -120,6 +120,23 @@ fn mistakes_name_the_method_and_the_fix() {
 }
 
 #[test]
+fn wrong_http_methods_are_refused() {
+    let http = "(afdg.HttpRequest) returns (afdg.HttpResponse)";
+    for (messages, options, expected) in [
+        ("(Paid) returns (afdg.HttpResponse)", "", "must take an afdg.HttpRequest"),
+        ("(afdg.HttpRequest) returns (stream afdg.HttpResponse)", "", "return one afdg.HttpResponse"),
+        (http, "headers: 'a: b'", "lists the header \"a: b\""),
+        (http, "id_header: 'a' id_field: 'b'", "has both id_header and id_field"),
+        (http, "body_bytes_max: 5000000", "use at most 4096000"),
+        (http, "wait_ms: 30001", "use at most 30000"),
+    ] {
+        let error = of_service(&format!("rpc A{messages} {{ option (afdg.http) = {{ {options} }}; }}"));
+        let error = error.expect_err(expected);
+        assert!(error.contains("HTTP method A") && error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn wrong_topics_and_indexes_are_refused() {
     let nine = "indexes: 'a' ".repeat(9);
     for (agent, expected) in [

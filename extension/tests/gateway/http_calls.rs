@@ -100,7 +100,7 @@ async fn wrong_requests_are_refused_with_a_status_a_reason_and_advice() {
         ("POST /afdg.admin.v1.Cluster/ListNodes", JSON, "", "404 UNKNOWN_TYPE", "gRPC port"),
         ("POST /send/shop.v1.Cart/Watch", JSON, ANN, "404 NOT_FOUND", "streams"),
         ("GET /shop.v1.Cart/Add", JSON, "", not_allowed, "only POST"),
-        ("PUT /shop.v1.Cart/Watch", JSON, "", not_allowed, "only GET, POST"),
+        ("PUT /shop.v1.Cart/Watch", JSON, "", not_allowed, "only GET, HEAD, POST"),
         ("POST /openapi.json", JSON, "", not_allowed, "only GET, HEAD"),
         ("POST /shop.v1.Cart/Watch", JSON, ANN, unsupported, "use GET"),
         (ADD, ("content-type", "application/connect+json"), ANN, unsupported, "one response"),
@@ -123,6 +123,15 @@ async fn wrong_requests_are_refused_with_a_status_a_reason_and_advice() {
         assert_eq!(reply.headers.contains_key("allow"), reply.status == 405);
     }
     assert!(grid.node.received().is_empty());
+}
+
+#[tokio::test]
+async fn connects_clients_get_unimplemented_for_an_unknown_compression() {
+    let grid = shop().await;
+    let headers = [JSON, ("content-encoding", "br"), ("connect-protocol-version", "1")];
+    let reply = send(&grid, ADD, &headers, ANN).await;
+    assert_eq!((reply.status, &reply.json()["code"]), (501, &json!("unimplemented")));
+    assert_eq!(reply.headers["accept-encoding"], "gzip");
 }
 
 #[tokio::test]

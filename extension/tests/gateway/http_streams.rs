@@ -19,7 +19,7 @@ const WATCH: &str = "GET /shop.v1.Cart/Watch?cartId=ann";
 const CONNECT: &str = "POST /shop.v1.Cart/Watch";
 const EVENT_SOURCE: (&str, &str) = ("accept", "text/event-stream");
 const CONNECT_JSON: (&str, &str) = ("content-type", "application/connect+json");
-const END: &str = "event: end\nid: the end\ndata: {}\n\n";
+const END: &str = "event: end\ndata: {}\n\nevent: closed\nid: the end\ndata: {}\n\n";
 
 /// Returns a grid whose carts have the notes `a` and `b`, with the cursors 1 and 2, and never change.
 async fn with_notes(is_end: bool) -> Grid {
@@ -75,6 +75,14 @@ async fn events_have_cursors_and_their_end_stops_the_browser() {
 }
 
 #[tokio::test]
+async fn head_gets_the_headers_of_a_stream_that_never_ends() {
+    let grid = with_notes(false).await;
+    let reply = send(&grid, "HEAD /shop.v1.Cart/Watch?cartId=ann", &[], "").await;
+    assert_eq!((reply.status, reply.text()), (200, ""));
+    assert_eq!(reply.headers["content-type"], "text/event-stream; charset=utf-8");
+}
+
+#[tokio::test]
 async fn the_query_is_the_request_as_fields_or_as_json() {
     let grid = with_notes(true).await;
     let json =
@@ -102,7 +110,7 @@ async fn a_final_error_is_an_event_for_browsers_and_a_status_for_curl() {
     assert_eq!(send(&grid, WATCH, &[cursor], "").await.refusal(), "400 CURSOR_MALFORMED");
     let reply = send(&grid, WATCH, &[cursor, EVENT_SOURCE], "").await;
     assert_eq!(reply.status, 200);
-    assert!(reply.text().starts_with("event: failure\nid: the end\ndata: {\"code\":\"invalid_argument\""));
+    assert!(reply.text().starts_with("event: failure\ndata: {\"code\":\"invalid_argument\""));
 }
 
 #[tokio::test]

@@ -111,7 +111,7 @@ async fn ask(channel: Channel, agent: String, method: Option<&str>) -> Result<()
         let request = limited(InspectAgentRequest { agent, items_max: 1, ..Default::default() });
         return match AgentsClient::new(channel).inspect_agent(request).await {
             // Access rules from an earlier run must not keep the grid from starting.
-            Err(status) if status.code() == Code::PermissionDenied => Ok(()),
+            Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) => Ok(()),
             answer => answer.map(drop),
         };
     };

@@ -61,7 +61,7 @@ class Echo(afdg.Agent):
 
     @afdg.method(read_only=True)
     async def who(self, name: str = "trace") -> list[str]:
-        return [self.ctx.key, self.ctx.metadata.get(name, "")]
+        return [self.ctx.key, self.ctx.metadata.get(name, ""), *self.ctx.claims("role")]
 
 
 @afdg.agent("test.v1.Tally", release_while_waiting=True)

@@ -175,6 +175,8 @@ def test_a_grid_works_within_an_async_test():
             grid.set_seed(2**64 - 1)
             grid.set_caller("cert:ann", {"trace": "t1"})
             assert grid.call(Echo.at("ann").who()) == ["ann", "t1"]
+            grid.set_claims({"org": "acme", "role": ["editor", "viewer"]})
+            assert grid.call(Echo.at("ann").who()) == ["ann", "t1", "editor", "viewer"]
         await asyncio.sleep(0)
         assert asyncio.current_task() is task
 

@@ -103,7 +103,8 @@ test("the client on a development grid", { timeout: 120_000 }, async (t) => {
     const shop = Shop.at("e");
     await client.call(shop.write({ text: "one" }));
     const follower = client.follow(shop.watch({ prefix: "&é +" }));
-    assert.deepEqual([await first(follower), follower.cursor], [{ text: "&é +one" }, "0"]);
+    assert.deepEqual(await first(follower), { text: "&é +one" });
+    assert.match(follower.cursor ?? "", /^0\.list-[0-9a-f]+$/);
     await client.call(shop.write({ text: "two" }));
     const texts = [];
     for await (const { text } of follower) {

@@ -81,6 +81,13 @@ test("a turn reads its own changes", async (t) => {
   assert.deepEqual((await grid.call(probe.run())).value, [["balance", "notes", "order/2"], 0]);
 });
 
+test("a handler knows the claims of its client", async (t) => {
+  const grid = probeGrid(t, async (ctx) => ["org", "role", "team"].map((name) => ctx.claims(name)));
+  await grid.setCaller("jwt:ann");
+  await grid.setClaims({ org: "acme", role: ["editor", "viewer"] });
+  assert.deepEqual((await grid.call(probe.run())).value, [["acme"], ["editor", "viewer"], []]);
+});
+
 test("a handler knows its agent and its client", async (t) => {
   const grid = probeGrid(t, async (ctx) => [ctx.agent, ctx.caller, ctx.metadata("Shop"), ctx.random()]);
   await grid.setCaller("jwt:ann", { shop: "berlin" });

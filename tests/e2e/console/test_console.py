@@ -273,6 +273,12 @@ def keys_and_data_are_only_text(console):
     expect(console.page.locator("main img")).to_have_count(0)
 
 
+def keys_cannot_reverse_the_text_around_them(console):
+    console.message("call", "bank.v1.Account/a\u202egpj.exe", "Deposit", cents=1)
+    console.follow("Agents", "bank.v1.Account", "a\\u202egpj.exe")
+    assert "\u202e" not in console.page.locator("main").inner_text()
+
+
 def keys_that_differ_in_spaces_look_different(console):
     for key in [" ", "a  b", "a b "]:
         console.message("call", f"bank.v1.Account/{key}", "Deposit", cents=1)
@@ -475,6 +481,7 @@ STEPS = [
     long_lists_have_pages,
     forms_have_every_kind_of_field,
     keys_and_data_are_only_text,
+    keys_cannot_reverse_the_text_around_them,
     keys_that_differ_in_spaces_look_different,
     a_held_enter_key_makes_one_call,
     a_busy_group_leads_to_its_page,

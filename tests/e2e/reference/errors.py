@@ -94,7 +94,7 @@ OF_HANDLERS = [
     ("PROMISE_UNREADABLE", "agent/src/promise.rs", "The promise's value can't be decoded."),
     (
         "TOO_MANY_WAITING",
-        "region-node/leader/src/leadership/steps.rs",
+        "region-node/leader/src/suspensions.rs",
         "The region has [no room](limits.md#actions-and-promises) for another suspended message.",
     ),
     (
@@ -108,7 +108,8 @@ OF_HANDLERS = [
     (
         "CURSOR_OUT_OF_RANGE",
         "agent/src/stream/updates.rs",
-        "The stream's list or output no longer has the cursor's item. Start again without a cursor.",
+        "The stream's list or output no longer has the cursor's item, or the list was created again. Start "
+        "again without a cursor.",
     ),
     ("CURSOR_INVALID", "agent/src/stream/run.rs", "A streaming handler has returned a forbidden cursor."),
     (
@@ -121,6 +122,7 @@ HTTP_CODES = "extension/src/web/failure.rs"
 HTTP_NOTES = """
 Five statuses are more specific: 404 for an unknown type or method, 405 for another HTTP method, 408 for a \
 body that arrives too slowly, 413 for one that is too large, and 415 for another content type or encoding. \
+Connect's clients get 501 for another encoding, as their protocol demands. \
 An attach whose message has not ended in time gets 409, with the reason `DEADLINE_EXCEEDED`. `Retry-After` \
 has the delay before a retry. A Connect stream reports its error in its last frame, and `EventSource` gets \
 the event `failure`.

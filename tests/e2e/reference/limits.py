@@ -106,7 +106,8 @@ SECTIONS = [
             AGENT_MAILBOX_MESSAGES_MAX="Messages that wait for one agent. Default of `mailbox_messages_max`.",
         ),
         "Further messages get `OVERLOADED`. The sizes count requests only. A message's identity and "
-        "metadata need up to 2.2 KiB more.",
+        "metadata need up to 2.2 KiB more. With access rules, each caller gets only a "
+        "[share](../operate/security.md#shares) of these and other limits.",
     ),
     Section(
         "Memory of an extension",
@@ -162,6 +163,7 @@ SECTIONS = [
             "STREAMS_MAX",
             TYPE_RUNS_MAX="Runs of one type's streaming methods that an extension has in progress.",
         )
+        + of("extension/src/streams/permits.rs", "RUNS_PER_MESSAGE")
         + of("extension/src/streams/run.rs", AGENT_RUNS_MAX="The same for one agent.")
         + of("extension/src/streams/subscription.rs", "OPEN_TIME_MAX ACCESS_CHECK_EVERY")
         + of(
@@ -189,7 +191,13 @@ SECTIONS = [
         ),
         "The limits of [requests](#requests) apply to the converted message. Requests may be compressed "
         "with gzip; responses never are. The port accepts up to 18,000 connections, and at most 9/16 of the "
-        "open files. Further ones get `OVERLOADED`. There is no limit of open streams per identity.",
+        "open files. Further ones get `OVERLOADED`.",
+    ),
+    Section(
+        "HTTP methods",
+        of(LIMITS, "HTTP_BODY_BYTES_DEFAULT HTTP_BODY_BYTES_MAX HTTP_WAIT_MS_DEFAULT")
+        + of("extension/src/access.rs", "ROUTE_PER_SECOND_DEFAULT"),
+        "See [webhooks](../agents/webhooks.md#options-and-limits).",
     ),
     Section(
         "Topics",

@@ -1,5 +1,7 @@
 """Changes the seats of a show, and knows what its watchers must get."""
 
+import dataclasses
+import re
 from typing import Any
 
 import grpc
@@ -12,6 +14,16 @@ SEATS = 60
 CALL_SECONDS = 5
 # With an idempotency key, a call can be repeated after these errors.
 TRANSIENT = {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNKNOWN}
+
+
+@dataclasses.dataclass(eq=False)
+class CursorOf:
+    """Equals the cursor of a list's item, whatever the list's generation is."""
+
+    index: int
+
+    def __eq__(self, cursor: object) -> bool:
+        return re.fullmatch(rf"{self.index}\.list-[0-9a-f]+", str(cursor)) is not None
 
 
 class Show:
@@ -27,7 +39,8 @@ class Show:
             number = len(self.changes)
             seat, holds = number % SEATS + 1, number // SEATS % 2 == 0
             self._call(self._stub.Hold if holds else self._stub.Release, seat, f"change-{number}")
-            self.changes.append({"seat": seat, "state": "held" if holds else "free", "cursor": str(number)})
+            state = "held" if holds else "free"
+            self.changes.append({"seat": seat, "state": state, "cursor": CursorOf(number)})
 
     def _call(self, method: Any, seat: int, idempotency_key: str) -> None:
         request = tickets_pb2.SeatRequest(show=self.key, seat=seat, booking="own")

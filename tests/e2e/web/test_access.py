@@ -9,6 +9,8 @@ from web.show import Show
 from web.watchers import Curl, Node, path_of
 
 DENIED = (403, "permission_denied", "ACCESS_DENIED")
+UNKNOWN = (401, "unauthenticated", "NOT_AUTHENTICATED")
+INVALID_TOKEN = 'Bearer error="invalid_token"'
 TOKEN_SECONDS = 3_600
 # The rules are numbered from 1.
 RULES = ["cert:admin admin", f"jwt:* call {SHOW}/{{subject}}", f"token:* call {SHOW}/{{subject}}"]
@@ -25,7 +27,7 @@ def test_users_reach_only_their_own_agents(afdg: Path) -> None:
         for rule in RULES:
             grid.output("rule", "add", *rule.split(), REASON)
         grid.wait("the last rule applies", lambda: probe(grid, BOB, bearer(BOB)).status != 403)
-        grid.wait("the first rule applies", lambda: probe(grid, BOB).status == 403)
+        grid.wait("the first rule applies", lambda: probe(grid, BOB).status == 401)
         ann = jwt(TOKEN_SECONDS, "ann")
         check_calls(grid, ann)
         check_streams(grid, ann)
@@ -39,7 +41,7 @@ def check_calls(grid: Grid, ann: str) -> None:
         reached = probe(grid, key, *options)
         assert (reached.version, reached.refusal()[2]) == ("HTTP/2", "NOT_HELD"), reached
     assert probe(grid, "ann", bearer(ann), "--http1.1").refusal()[2] == "NOT_HELD"
-    for key, options in [(BOB, [bearer(ann)]), ("anna", [bearer(ann)]), ("ann", [bearer(BOB)]), ("ann", [])]:
+    for key, options in [(BOB, [bearer(ann)]), ("anna", [bearer(ann)]), ("ann", [bearer(BOB)])]:
         assert probe(grid, key, *options).refusal() == DENIED, (key, options)
     assert post(grid, f"/send/{SHOW}/Hold", {"show": BOB, "seat": 1}, bearer(ann)).refusal() == DENIED
     attach = {"key": BOB, "idempotencyKey": "change-0"}
@@ -48,7 +50,10 @@ def check_calls(grid: Grid, ann: str) -> None:
     assert post(grid, f"/find/{SHOW}", search, bearer(ann)).refusal() == DENIED
     assert post(grid, f"/find/{SHOW}", search, *certificate).result()["keys"] == []
     for invalid in ["unknown", jwt(-TOKEN_SECONDS, "ann")]:
-        assert probe(grid, "ann", bearer(invalid)).refusal() == (401, "unauthenticated", "NOT_AUTHENTICATED")
+        refused = probe(grid, "ann", bearer(invalid))
+        assert (refused.refusal(), refused.headers["www-authenticate"]) == (UNKNOWN, INVALID_TOKEN)
+    missing = probe(grid, "ann")
+    assert (missing.refusal(), missing.headers["www-authenticate"]) == (UNKNOWN, "Bearer")
 
     def described_types(*options: str) -> set[str]:
         paths = fetch(grid, "/openapi.json", *options).result()["paths"]
@@ -60,12 +65,9 @@ def check_calls(grid: Grid, ann: str) -> None:
 
 def check_streams(grid: Grid, ann: str) -> None:
     anns, bobs = Show(grid, "ann"), Show(grid, BOB)
-    for path, options in [
-        (path_of(bobs), [bearer(ann)]),
-        (f"{path_of(bobs)}&access_token={ann}", []),
-        (path_of(anns), []),
-    ]:
-        assert fetch(grid, path, *options).refusal() == DENIED, (path, options)
+    assert fetch(grid, path_of(bobs), bearer(ann)).refusal() == DENIED
+    assert fetch(grid, f"{path_of(bobs)}&access_token={ann}").refusal() == DENIED
+    assert fetch(grid, path_of(anns)).refusal() == UNKNOWN
     of_ann = [
         Node(grid, "event-source", "event-source", url_of(grid, f"{path_of(anns)}&access_token={ann}")),
         Node(grid, "connect", "connect", url_of(grid), anns.key, ann),

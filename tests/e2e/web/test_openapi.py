@@ -20,7 +20,7 @@ EXAMPLES = 10
 # A call that waits beyond its timeout rightly gets the status 504. So `Book`, which waits for a payment, is
 # only sent. And sends come last, because a call with the idempotency key of a delayed send waits for it.
 RUNS = [
-    ["--include-operation-id-regex=^(call|attach|complete|reject)_", f"--exclude-path=/{BOOKING}/Book"],
+    ["--include-operation-id-regex=^(call|get|attach|complete|reject)_", f"--exclude-path=/{BOOKING}/Book"],
     # Without a timeout, a stream would not end.
     ["--include-tag=streams", "--header=Connect-Timeout-Ms: 2000"],
     ["--include-operation-id-regex=^send_"],

@@ -10,7 +10,7 @@ import pytest
 from support.grid import REASON, Grid
 from support.waiting import SECONDS_MAX
 from web.grid import SHOW, create_grid, open_channel, running, tickets_pb2, tickets_pb2_grpc
-from web.show import Show
+from web.show import CursorOf, Show
 from web.watchers import Curl, Grpcio, parse_events, path_of, take
 
 # The old changes exceed the buffers of both connections. After a multiple of 120, `Show` expects free seats.
@@ -61,7 +61,7 @@ def import_show(grid: Grid) -> Show:
     items = OLD_CHANGES * [{"number": 1, "state": state, "booking": ""}]
     file.write_text(json.dumps({"agent": f"{SHOW}/{show.key}", "entities": {"changes": items}}) + "\n")
     grid.output("agent", "import", file, "--line-mib-max=64", REASON)
-    show.changes = [{"seat": 1, "state": state, "cursor": str(number)} for number in range(OLD_CHANGES)]
+    show.changes = [{"seat": 1, "state": state, "cursor": CursorOf(number)} for number in range(OLD_CHANGES)]
     return show
 
 

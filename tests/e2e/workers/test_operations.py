@@ -107,4 +107,4 @@ def check_access(grid: Grid, client: Client) -> None:
     for name in TYPES:
         assert client.call(f"{name}/ann", "GetCaller", ann).value == "token:ann"
         assert client.failure(f"{name}/bob", "Buy", ann, cents=1).reason == "ACCESS_DENIED"
-        assert client.failure(f"{name}/ann", "Buy", cents=1).reason == "ACCESS_DENIED"
+        assert client.failure(f"{name}/ann", "Buy", cents=1).reason == "NOT_AUTHENTICATED"

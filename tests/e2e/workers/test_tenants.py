@@ -1,4 +1,4 @@
-"""Users who don't trust each other see no internal texts, reach their own agents, and can't crowd others out."""
+"""Users see no internal texts, reach their own agents, and can't crowd each other out."""
 
 import contextlib
 import json

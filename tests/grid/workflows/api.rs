@@ -51,7 +51,8 @@ pub struct Sent {
 /// A plain gRPC stream, which does not reconnect.
 pub struct Notes {
     stream: Streaming<Note>,
-    received: u64,
+    /// Those of the notes so far.
+    pub cursors: Vec<String>,
 }
 
 impl Api {
@@ -105,7 +106,7 @@ impl Api {
         grpc.ready().await?;
         let (path, codec) = (format!("/{}/Watch", flow.agent_type), tonic_prost::ProstCodec::default());
         let stream = grpc.server_streaming(request, path.parse()?, codec).boxed().await?.into_inner();
-        Ok(Notes { stream, received: 0 })
+        Ok(Notes { stream, cursors: Vec::new() })
     }
 
     /// Describes a message by its id. `agent` may be empty.
@@ -216,8 +217,9 @@ impl Notes {
     pub async fn next(&mut self) -> Result<String> {
         let note = tokio::time::timeout(STREAM_PATIENCE, self.stream.message()).await;
         let note = note.context("no note has arrived")??.context("the stream has ended")?;
-        ensure!(note.cursor == self.received.to_string(), "{note:?} follows {} notes", self.received);
-        self.received += 1;
+        let received = self.cursors.len();
+        ensure!(note.cursor.starts_with(&format!("{received}.")), "{note:?} follows {received} notes");
+        self.cursors.push(note.cursor);
         Ok(note.text)
     }
 }

@@ -55,8 +55,14 @@ async fn waits_and_streams_continue_after_a_failover_a_split_and_a_restore() -> 
     }
     // A cursor of the first cluster is valid in the second one.
     let watch = afdg_client::Call::<flow::Note>::new(RELEASING, &waiters[0].sent.flow.key, "Watch", &false);
-    let next = api.client.follow(StreamCall::new(watch).after("1")).next().boxed_local().await?;
-    assert_eq!(next, Some(flow::Note { text: "after".into(), cursor: "2".into() }));
+    let next = api
+        .client
+        .follow(StreamCall::new(watch).after(&waiters[0].notes.cursors[1]))
+        .next()
+        .boxed_local()
+        .await?;
+    let next = next.expect("the stream has not ended");
+    assert!(next.text == "after" && next.cursor.starts_with("2."), "{next:?}");
     grid.stop().await;
     Ok(())
 }

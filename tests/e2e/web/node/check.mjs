@@ -9,6 +9,7 @@ import { compressionGzip } from "@connectrpc/connect-node";
 import { clientsOf, ErrorInfo } from "./services.mjs";
 
 const baseUrl = process.argv[2];
+const cursorOf = (index) => new RegExp(`^${index}\\.list-[0-9a-f]+$`);
 
 async function post(path, request, status = 200) {
   const headers = { "content-type": "application/json" };
@@ -35,10 +36,8 @@ async function checkEventSource() {
   for (const [index, seat] of [5, 6].entries()) {
     await post("/tickets.v1.Show/Hold", { show: "events", seat, booking: "own" });
     const [{ data, lastEventId }] = (await events.next()).value;
-    assert.deepEqual(
-      [JSON.parse(data), lastEventId],
-      [{ seat, state: "held", cursor: `${index}` }, `${index}`],
-    );
+    assert.deepEqual(JSON.parse(data), { seat, state: "held", cursor: lastEventId });
+    assert.match(lastEventId, cursorOf(index));
   }
   source.close();
 
@@ -66,6 +65,10 @@ async function checkConnectCalls({ accounts }, account) {
   options.onHeader = (headers) => (id = headers.get("afdg-message-id"));
   for (const _ of [1, 2]) assert.equal((await accounts.deposit({ account, cents: 5n }, options)).cents, 5n);
   assert.ok(id);
+  let caching;
+  const onHeader = (headers) => (caching = headers.get("cache-control"));
+  const { cents } = await accounts.getBalance({ account }, { onHeader });
+  assert.deepEqual([cents, caching], [5n, "no-store"], "the call is a GET");
   const withdrawal = accounts.withdraw({ account, cents: 7n });
   const info = await refusal(withdrawal, Code.FailedPrecondition, "BALANCE_SHORT");
   assert.equal(info.metadata.short_by_cents, "2");
@@ -78,7 +81,8 @@ async function checkConnectStreams({ shows, bookings }, key) {
   const live = watch("");
   for (const seat of [1, 2]) {
     const [{ value }] = await Promise.all([live.next(), shows.hold({ show: key, seat, booking: "own" })]);
-    assert.deepEqual([value.seat, value.state, value.cursor], [seat, "held", `${seat - 1}`]);
+    assert.deepEqual([value.seat, value.state], [seat, "held"]);
+    assert.match(value.cursor, cursorOf(seat - 1));
   }
   assert.equal((await watch("0").next()).value.seat, 2);
   await refusal(watch("9").next(), Code.OutOfRange, "CURSOR_OUT_OF_RANGE");

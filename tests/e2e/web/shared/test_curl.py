@@ -1,5 +1,9 @@
 """curl calls, sends, attaches, completes a promise and reads events."""
 
+import base64
+import gzip
+from urllib.parse import urlencode
+
 from support.grid import Grid
 from web.grid import ACCOUNT, BOOKING, SHOW, fetch, post
 from web.show import Show
@@ -17,6 +21,22 @@ def test_curl_calls_over_both_versions_of_http(grid: Grid) -> None:
     assert first.result() == again.result() == {"cents": "15"}
     assert first.headers["afdg-message-id"] == again.headers["afdg-message-id"]
     assert grid.json("call", f"{ACCOUNT}/curl ü", "GetBalance") == {"cents": "15"}
+
+
+def test_read_only_methods_take_get_and_head(grid: Grid) -> None:
+    post(grid, f"/{ACCOUNT}/Deposit", {"account": "get +&ü", "cents": 5})
+    balance, request = f"/{ACCOUNT}/GetBalance", '{"account":"get +&ü"}'.encode()
+    compressed = base64.urlsafe_b64encode(gzip.compress(request)).decode()
+    for query in [
+        {"account": "get +&ü"},
+        {"connect": "v1", "encoding": "json", "message": request, "unknown": ""},
+        {"encoding": "json", "message": compressed, "base64": 1, "compression": "gzip"},
+    ]:
+        read = fetch(grid, f"{balance}?{urlencode(query)}")
+        assert (read.result(), read.headers["cache-control"]) == ({"cents": "5"}, "no-store"), query
+    assert fetch(grid, f"{balance}?account=get", "--head").status == 200
+    unknown = fetch(grid, f"{balance}?connect=v1&encoding=json&message=&compression=br")
+    assert unknown.refusal()[:2] == (501, "unimplemented")
 
 
 def test_errors_have_a_status_a_code_and_a_reason(grid: Grid) -> None:
