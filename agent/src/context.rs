@@ -521,7 +521,9 @@ impl Context {
         matches!(self.failure, Some(TurnFailure::ReadOnly(_) | TurnFailure::ReadOnlyCalls { .. }))
     }
 
-    pub(crate) fn check_writable(&mut self) -> Result<(), AgentError> {
+    /// Fails the turn if it is read-only.
+    #[doc(hidden)] // For workers.
+    pub fn check_writable(&mut self) -> Result<(), AgentError> {
         match self.read_only {
             true => Err(self.fail(TurnFailure::ReadOnly(self.method.clone()))),
             false => Ok(()),

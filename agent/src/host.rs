@@ -332,6 +332,12 @@ pub trait TurnView: Send + Sync + 'static {
         None
     }
 
+    /// Returns `false` while the cluster may have nodes that can't read the generation in a list's cursor.
+    #[doc(hidden)] // For region nodes.
+    fn has_list_cursors(&self) -> bool {
+        true
+    }
+
     /// Returns the place for the chunks of the agent's actions, or `None` if nobody can watch them.
     #[doc(hidden)] // For region nodes.
     fn outputs(&self) -> Option<AgentOutputs> {

@@ -63,7 +63,10 @@ pub(crate) struct Verified {
 impl Verified {
     pub(crate) fn new(name: String, claims: Claims) -> Arc<Self> {
         let escaped = |(prefix, subject): (&str, &str)| format!("{prefix}:{}", subject.escape_debug());
-        let former_name = name.split_once(':').filter(|(prefix, _)| *prefix != "token").map(escaped);
+        // The former name of a subject with a tab would be the name of one with a backslash.
+        let had_escapes =
+            |(prefix, subject): &(&str, &str)| *prefix != "token" && !subject.contains(char::is_control);
+        let former_name = name.split_once(':').filter(had_escapes).map(escaped);
         Arc::new(Self {
             former_name: former_name.filter(|former| *former != name),
             name: name.into(),

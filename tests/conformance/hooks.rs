@@ -41,6 +41,12 @@ impl HooksAgent for Hooks {
             Some("count") => {}
             Some("act") => count += ctx.run("ten", async { Ok(10) }).await.expect("the action succeeds"),
             Some("sleep") => ctx.sleep(Duration::from_millis(50)).await?,
+            Some("later") => {
+                ctx.entity("count").set_value(&(count + 1)).await?;
+                return Err(
+                    AgentError::new(Code::FailedPrecondition, "LATER", "it is too early").into_final()
+                );
+            }
             _ => {
                 let HttpRequest { method, path, query, headers, body, time_ms } = request;
                 let seen = json!([

@@ -15,7 +15,7 @@ use afdg_agent::{
     host::{Reentrancy, Turn, TurnFailure, TurnOutput, TurnView, TypeDescription},
     native::{Handlers, Reply},
 };
-use afdg_types::{Origin, access::CLAIM_PREFIX};
+use afdg_types::{Origin, access::CLAIM_PREFIX, http::REQUEST_MESSAGE};
 use afdg_worker_api::{
     Api, BoundMethod, HostedType,
     wire::{Reader, Writer},
@@ -213,13 +213,13 @@ impl Handler {
         let operations = input.value()?;
         input.list()?;
         let outcome = input.text()?;
-        if matches!(outcome, "ok" | "updates") {
+        if matches!(outcome, "ok" | "updates") || method.request.full_name() == REQUEST_MESSAGE {
             rounds.apply_last(context, operations).await?;
         }
         Ok(match (outcome, stream) {
             ("ok", None) => Ok(response(method, input.bytes()?)?),
             ("updates", Some(stream)) => {
-                stream.finish(context, Ok(updates(method, input, cursor.as_ref())?))?
+                stream.finish(context, Ok(updates(method, input, &rounds, cursor.as_ref())?))?
             }
             ("refused", _) => Err(read_error(input)?),
             ("exception", _) => {
@@ -296,6 +296,7 @@ fn response(method: &BoundMethod, payload: &[u8]) -> Result<Bytes, TurnFailure> 
 fn updates(
     method: &BoundMethod,
     mut input: Reader<'_>,
+    rounds: &Rounds<'_>,
     after: Option<&Cursor>,
 ) -> Result<Updates<Encoded>, Stop> {
     let mut updates = Updates::new();
@@ -304,7 +305,7 @@ fn updates(
         entry.list()?;
         let (cursor, message) = (entry.optional(Reader::text)?, Encoded(response(method, entry.bytes()?)?));
         match cursor {
-            Some(cursor) => updates.push(cursor, &message),
+            Some(cursor) => updates.push(rounds.whole_cursor(cursor), &message),
             None => updates.push_latest(after, &message),
         }
     }

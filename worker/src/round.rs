@@ -30,6 +30,8 @@ pub(crate) struct Rounds<'a> {
     api: &'a Api,
     shape: &'a TypeShape,
     cursor: Option<Cursor>,
+    /// For each list that the handler has followed: the indexes of its items, and the suffix of their cursors.
+    followed: Vec<(std::ops::Range<u64>, String)>,
     sends: Vec<MessageId>,
     /// By handle.
     promises: Vec<Source>,
@@ -49,7 +51,17 @@ struct Deferred<'r> {
 impl<'a> Rounds<'a> {
     pub fn new(api: &'a Api, shape: &'a TypeShape, cursor: Option<Cursor>, overlaps: bool) -> Self {
         let overlap = overlaps.then(Default::default);
-        Self { api, shape, cursor, sends: Vec::new(), promises: Vec::new(), actions: 0, overlap }
+        let (followed, sends, promises) = Default::default();
+        Self { api, shape, cursor, followed, sends, promises, actions: 0, overlap }
+    }
+
+    /// Returns a handler's cursor as clients get it: the index of a followed item has the generation of its list.
+    pub fn whole_cursor(&self, cursor: &str) -> String {
+        let suffix = match (&self.followed[..], cursor.parse()) {
+            ([(indexes, suffix)], Ok(index)) if indexes.contains(&index) => suffix,
+            _ => "",
+        };
+        [cursor, suffix].concat()
     }
 
     /// Executes a round, and returns the elements of `results` after the run's number.

@@ -61,6 +61,8 @@ pub enum Feature {
     NamedLimits,
     /// The marks by which unchanged agents expire.
     Expiry,
+    /// The generation of a list in the cursors of its items.
+    ListCursors,
 }
 
 impl Feature {
@@ -86,7 +88,7 @@ impl Feature {
             Self::CarriedEntries | Self::Cancellations => 14,
             Self::ChosenTombstones | Self::Replays | Self::LastingPauses | Self::TopicProperties => 15,
             Self::Overlap | Self::WorkflowHistory => 16,
-            Self::NamedLimits | Self::Expiry => 17,
+            Self::NamedLimits | Self::Expiry | Self::ListCursors => 17,
         }
     }
 

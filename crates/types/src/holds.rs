@@ -49,7 +49,10 @@ impl Scope {
     pub fn covers(&self, agent: &AgentRef, method: &str) -> bool {
         match self {
             Self::Type(agent_type) => agent.agent_type() == agent_type,
-            Self::Method { agent_type, method: own } => agent.agent_type() == agent_type && method == own,
+            Self::Method { agent_type, method: own } => {
+                agent.agent_type() == agent_type
+                    && (method == own || crate::http::method_of_route(method) == Some(own))
+            }
             Self::Agent(own) => agent == own,
         }
     }

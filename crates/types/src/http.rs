@@ -14,6 +14,10 @@ pub const REQUEST_MESSAGE: &str = "afdg.HttpRequest";
 /// unknown field 127, which no handler can return.
 pub const WOULD_CHANGE: &[u8] = &[0xf8, 0x07, 1];
 
+/// Precedes the response of a trial that has begun while its agent had unfinished messages. It is the unknown field
+/// 126. The handler may have found nothing to change only because it has not seen their changes.
+pub const HAS_OVERTAKEN: &[u8] = &[0xf0, 0x07, 1];
+
 /// Returns the name of a method's route.
 pub fn route_of(method: &str) -> String {
     [ROUTE_PREFIX, method].concat()

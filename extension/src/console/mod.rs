@@ -75,8 +75,8 @@ impl Console {
         }
         guard::check_sender(&head)?;
         // Before the body is read, so that strangers can't fill the pool.
-        gateway.check_console(&head.headers).await.map_err(|error| of_grid_error(&error))?;
-        let account = &Arc::clone(gateway.account());
+        let who = gateway.check_console(&head.headers).await.map_err(|error| of_grid_error(&error))?;
+        let account = &gateway.account().of(who.holder());
         let body = tokio::time::timeout(RECEIVE_TIME_MAX, receive(account, body)).await;
         let body =
             body.map_err(|_| error(Reason::DeadlineExceeded, "the request was not received in time"))??;

@@ -223,12 +223,13 @@ impl Gateway {
         &self.0.account
     }
 
-    /// Checks whether the client that sends `headers` may use the console.
-    pub(crate) async fn check_console(&self, headers: &http::HeaderMap) -> Result<(), GridError> {
+    /// Returns the client that sends `headers`, if it may use the console.
+    pub(crate) async fn check_console(&self, headers: &http::HeaderMap) -> Result<Who, GridError> {
         let access = &self.0.main.access;
         access.ready().await?;
         access.fetch_key(headers).await?;
-        access.check_console(&access.identify(&self.0.who, headers)?)
+        let who = access.identify(&self.0.who, headers)?;
+        access.check_console(&who).map(|()| who)
     }
 
     /// Returns an agent type, if the client that sends `headers` may know it.

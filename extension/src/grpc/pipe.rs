@@ -161,7 +161,9 @@ impl Pipe {
         request: PipeRequest,
         permit: OwnedSemaphorePermit,
     ) -> impl Future<Output = Queued> + Send + 'static {
-        let (caller, deadline, account) = (self.caller.clone(), self.deadline, Arc::clone(&self.account));
+        // A pipe can outlast the rules with which it has begun.
+        let caller = self.caller.for_client(self.caller.who.clone().judged_by(&self.caller.access.rules()));
+        let (deadline, account) = (self.deadline, Arc::clone(&self.account));
         let running = account.reserve(Purpose::Running, request.encoded_len() + CALL_OVERHEAD_BYTES);
         async move {
             let result = match request.message {

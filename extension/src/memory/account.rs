@@ -156,7 +156,8 @@ impl Account {
             (Purpose::Unread | Purpose::ReceivingStream, true) => 8,
         };
         let level = bytes_max / 8 * eighths;
-        if is_heavy { open_part(level) } else { level }
+        // Its responses must leave room for the large requests of others too.
+        if is_heavy { open_part(level).min(bytes_max / 16 * 7) } else { level }
     }
 
     fn count(&self, bytes: usize) {

@@ -150,6 +150,9 @@ fn one_client_leaves_room_for_the_large_requests_of_others() {
     assert_eq!(pool.budget().used(), 24 * MIB);
     assert!(on_new_connection(&eve).full().message.starts_with("'jwt:eve' has used up its share"));
     assert!(on_new_connection(&ann).reserve(Purpose::Running, 8 * MIB).is_some());
-    drop(held);
+    let unread: Vec<_> =
+        std::iter::from_fn(|| on_new_connection(&eve).reserve(Purpose::Unread, 4_096)).collect();
+    assert!(!unread.is_empty() && on_new_connection(&ann).reserve(Purpose::Running, 4 * MIB).is_some());
+    drop((held, unread));
     assert!(on_new_connection(&eve).reserve(Purpose::Running, 8 * MIB).is_some());
 }

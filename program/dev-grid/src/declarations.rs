@@ -39,7 +39,11 @@ pub(crate) async fn wait_for_declarations(channel: &Channel, wanted: Wanted) {
         why = match checked {
             Ok(()) => return,
             // Access rules from an earlier run must not keep the grid from starting.
-            Err(Waiting::Failed(status)) if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) => return,
+            Err(Waiting::Failed(status))
+                if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) =>
+            {
+                return;
+            }
             Err(Waiting::Failed(status)) => status.message().to_owned(),
             Err(Waiting::For(what)) => format!("{what} is missing"),
         };

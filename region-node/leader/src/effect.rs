@@ -158,6 +158,8 @@ pub struct StartRead<R> {
     pub handlers: RunningHandlers,
     /// Always empty, unless a bug is planted.
     pub overlay: Overlay,
+    /// The response has to begin with [`HAS_OVERTAKEN`](afdg_types::http::HAS_OVERTAKEN).
+    pub is_overtaking_trial: bool,
 }
 
 /// The arguments of [`afdg_agent::host::AgentHost::check_promise`].

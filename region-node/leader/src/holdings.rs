@@ -4,7 +4,8 @@ use crate::quota::Amount;
 use afdg_types::{
     GridError, Origin,
     access::{ANONYMOUS, AccessRules},
-    shares::{ByCaller, beyond_share, is_within_share},
+    shares::{ByCaller, beyond_share, is_within_share, open_part},
+    subscriptions::TOPIC_METADATA,
 };
 use std::sync::{
     Arc,
@@ -14,7 +15,7 @@ use std::sync::{
 #[derive(Debug, Default)]
 pub(crate) struct Holdings {
     identified: ByCaller<Counts>,
-    /// Also has the messages that no client has caused.
+    /// Also has the messages that neither a client nor a record has caused.
     anonymous: Arc<Counts>,
 }
 
@@ -41,7 +42,7 @@ pub(crate) struct Holder<'a> {
 
 impl Holdings {
     pub fn add(&mut self, origin: &Origin, bytes: usize) -> Held {
-        let counts = match origin.caller() {
+        let counts = match caller_of(origin) {
             Some(caller) => self.identified.get_or_insert_with(caller, Counts::default),
             None => Arc::clone(&self.anonymous),
         };
@@ -66,12 +67,17 @@ impl Holdings {
             return None;
         }
         let amount = |counts: &Counts| Amount::new(counts.messages.load(Relaxed), counts.bytes.load(Relaxed));
-        let held = match origin.caller() {
+        let held = match caller_of(origin) {
             Some(caller) => self.identified.get(caller).as_deref().map(amount).unwrap_or_default(),
             None => amount(&self.anonymous),
         };
-        Some(Holder { name: origin.caller().unwrap_or(ANONYMOUS), held, rules })
+        Some(Holder { name: caller_of(origin).unwrap_or(ANONYMOUS), held, rules })
     }
+}
+
+/// The records of all subscriptions count as one caller.
+fn caller_of(origin: &Origin) -> Option<&str> {
+    origin.caller().or_else(|| origin.metadata().contains_key(TOPIC_METADATA).then_some("subscriptions"))
 }
 
 impl Held {
@@ -110,9 +116,52 @@ impl Holder<'_> {
     pub fn check(&self, used: Amount, max: Amount, what: impl FnOnce() -> String) -> Result<(), GridError> {
         let is_within = is_within_share(self.held.messages(), used.messages(), max.messages())
             && is_within_share(self.held.bytes(), used.bytes(), max.bytes());
+        self.refuse_unless(is_within, what)
+    }
+
+    /// Like [`Holder::check`], for a limit on messages in flight. Stored sends get turns only while less than half of it is
+    /// used, so no caller may reach that half alone.
+    pub fn check_in_flight(
+        &self,
+        used: Amount,
+        max: Amount,
+        what: impl Fn() -> String,
+    ) -> Result<(), GridError> {
+        let alone_max =
+            Amount::new(open_part(max.messages().div_ceil(2)), open_part(max.bytes().div_ceil(2)));
+        let own = Amount::new(used.messages().min(self.held.messages()), used.bytes().min(self.held.bytes()));
+        self.refuse_unless(own.is_within(alone_max), &what)?;
+        self.check(used, max, what)
+    }
+
+    fn refuse_unless(&self, is_within: bool, what: impl FnOnce() -> String) -> Result<(), GridError> {
         if is_within || self.rules.may_administer(self.name) {
             return Ok(());
         }
         Err(beyond_share(self.name, &what()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use afdg_types::access::{AccessRule, Permission};
+
+    #[test]
+    fn no_caller_alone_takes_the_half_that_stored_sends_wait_for() {
+        let rules: AccessRules =
+            [(1, AccessRule { who: "*".into(), allows: Permission::Observe })].into_iter().collect();
+        let [eve, ann] =
+            ["jwt:eve", "jwt:ann"].map(|name| Origin::new(Some(name.into()), [].into()).unwrap());
+        let (mut holdings, mut held) = (Holdings::default(), Vec::new());
+        let fits = |holdings: &Holdings, origin, used: usize| {
+            let holder = holdings.holder(origin, &rules).unwrap();
+            holder.check_in_flight(Amount::new(used + 1, 0), Amount::new(800, 1), String::new).is_ok()
+        };
+        while fits(&holdings, &eve, held.len()) {
+            held.push(holdings.add(&eve, 0));
+        }
+        assert_eq!(held.len(), 301);
+        assert!(fits(&holdings, &ann, held.len()));
     }
 }

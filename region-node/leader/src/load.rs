@@ -283,7 +283,7 @@ impl Load {
             Amount::new(self.messages + 1, self.bytes + bytes),
             Amount::new(self.messages_max(), self.bytes_max()),
         );
-        client.check(of_region.0, of_region.1, || "the region's messages in flight".to_owned())?;
+        client.check_in_flight(of_region.0, of_region.1, || "the region's messages in flight".to_owned())?;
         let of_node = [self.node.0.bytes.load(Relaxed) + bytes, limits::NODE_IN_FLIGHT_BYTES_MAX];
         let [used, max] = of_node.map(|bytes| Amount::new(0, bytes));
         client.check(used, max, || "the node's messages in flight".to_owned())?;
@@ -291,7 +291,7 @@ impl Load {
         let what = || format!("the messages of {agent_type} in flight in this region");
         let scaled = |limit| load.limits.scaled(limit, self.scale);
         let max = Amount::new(scaled(TypeLimit::InFlightMessages), scaled(TypeLimit::InFlightBytes));
-        client.check(Amount::new(load.messages + 1, load.bytes + bytes), max, what)?;
+        client.check_in_flight(Amount::new(load.messages + 1, load.bytes + bytes), max, what)?;
         if let Some((waiting, max)) = load.pace.use_of_limit(load.messages) {
             client.check(Amount::new(waiting + 1, 0), Amount::new(max, 0), what)?;
         }

@@ -412,6 +412,10 @@ impl TurnView for View {
         self.calls.has_notes().then_some(self)
     }
 
+    fn has_list_cursors(&self) -> bool {
+        self.calls.has_feature(afdg_types::Feature::ListCursors)
+    }
+
     fn outputs(&self) -> Option<AgentOutputs> {
         self.calls.outputs()
     }

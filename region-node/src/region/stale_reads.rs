@@ -190,6 +190,7 @@ impl StaleReads {
             turn_ms_max: limits.get(TypeLimit::TurnMs),
             handlers: self.handlers.clone(),
             overlay: Overlay::default(),
+            is_overtaking_trial: false,
         };
         let events = self.events.clone();
         self.running.push(RunningRead::start(

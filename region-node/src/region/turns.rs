@@ -340,6 +340,7 @@ pub struct RunningRead {
     /// The message until somebody replies, and the time at which its handler started.
     message: Arc<Mutex<(Option<Arrival<ReplyTo>>, Instant)>>,
     limit_ms: u64,
+    is_overtaking_trial: bool,
 }
 
 impl RunningRead {
@@ -351,10 +352,13 @@ impl RunningRead {
         start: StartRead<ReplyTo>,
         on_end: impl FnOnce(Duration, Option<Arrival<ReplyTo>>, Option<Box<CallError>>) + Send + 'static,
     ) -> Self {
-        let StartRead { message, turn, turn_ms_max, handlers, overlay, .. } = start;
+        let StartRead { message, turn, turn_ms_max, handlers, overlay, is_overtaking_trial, .. } = start;
         let (chain, reentries, digest) = (message.chain.clone(), message.reentries.clone(), message.digest);
-        let read =
-            Self { message: Arc::new(Mutex::new((Some(message), Instant::now()))), limit_ms: turn_ms_max };
+        let read = Self {
+            message: Arc::new(Mutex::new((Some(message), Instant::now()))),
+            limit_ms: turn_ms_max,
+            is_overtaking_trial,
+        };
         let (running, here, thread_wait) = (read.clone(), Arc::clone(here), ThreadWait::new(handlers));
         // Boxed for the same reason as a turn.
         tokio::spawn(Box::pin(async move {
@@ -435,7 +439,11 @@ impl RunningRead {
                 Ok(false) => continue,
                 Err(failure) => Err(RunFailure::Turn(failure)),
             };
-            return (None, self.reply(response_of(result)));
+            let response = response_of(result).map(|response| match self.is_overtaking_trial {
+                true => [afdg_types::http::HAS_OVERTAKEN, &response].concat().into(),
+                false => response,
+            });
+            return (None, self.reply(response));
         }
         (self.message.lock().0.take(), None)
     }

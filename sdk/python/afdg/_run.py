@@ -103,8 +103,11 @@ class Run(Loop):
             if isinstance(error, RuntimeError) and any(text in summary for text in _OTHER_LOOP):
                 summary = f"{summary}; {ADVICE}"
             outcome = ["exception", summary, _traces.trace(error)]
-        # Other clients must not share a refusal that depends on the caller.
-        self.operations = [_PERSONAL] if self._is_personal else []
+        if self.method.options.http:
+            self.operations = [["discarded", [*{operation[0] for operation in self.operations}]]]
+        else:
+            # Other clients must not share a refusal that depends on the caller.
+            self.operations = [_PERSONAL] if self._is_personal else []
         self.end(outcome)
 
     def end(self, outcome: list[Any]) -> None:

@@ -58,12 +58,12 @@ class Updates(Generic[M]):
         """Returns a message for each item or chunk after the cursor. Handlers must only append to a list."""
         if isinstance(entity, Output):
             return await _follow_output(entity, convert)
-        first, payloads, has_more, suffix = await entity._active().ask(["follow", entity._key])
+        first, payloads, has_more = await entity._active().ask(["follow", entity._key])
         updates = Updates[Any]()
         updates._has_more = has_more
         for index, payload in enumerate(payloads, first):
             item = entity._decode(payload, index)
-            updates.push(f"{index}{suffix}", convert(item) if convert else item)
+            updates.push(index, convert(item) if convert else item)
         return updates
 
     def _outcome(self, response: Message) -> list[Any]:

@@ -509,10 +509,10 @@ export class Context {
   ): Promise<Updates<Message>> {
     return this.#run.ask(
       ["follow", keyOf(list, "list")],
-      ([first, items, hasMore, suffix]: [number, Uint8Array[], boolean, string]) => {
+      ([first, items, hasMore]: [number, Uint8Array[], boolean]) => {
         const updates = new Updates<Message>();
         let index = first;
-        for (const item of items) updates.push(index + suffix, convert(itemOf(list, index, item), index++));
+        for (const item of items) updates.push(index, convert(itemOf(list, index, item), index++));
         updates.hasMore = hasMore;
         return updates;
       },

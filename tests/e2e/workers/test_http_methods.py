@@ -2,6 +2,7 @@
 
 import importlib.util
 import json
+import re
 import shutil
 import time
 from collections.abc import Iterator
@@ -45,7 +46,7 @@ def test_http_methods_in_all_languages(hooks: PublicGrid) -> None:
     assert reason_of(admin.post("/http/python.v1.Hooks/Take/a")) == (403, "ACCESS_DENIED"), "without rules"
     rules = [rule("*", f"{language}.v1.Hooks/a*", "Take") for language in LANGUAGES]
     rules += [rule("anonymous", f"{language}.v1.Repository/acme", "Github") for language in LANGUAGES]
-    hooks.add_rules(*rules, rule("anonymous", "python.v1.Gate/*", "Enter"))
+    hooks.add_rules(*rules, rule("*", "python.v1.Gate/*", "Enter"), rule("*", "python.v1.Switch/*", "Turn"))
     for language in LANGUAGES:
         check_request(hooks, f"/http/{language}.v1.Hooks/Take")
         check_changes(hooks, anyone, f"/http/{language}.v1.Hooks/Take")
@@ -53,9 +54,11 @@ def test_http_methods_in_all_languages(hooks: PublicGrid) -> None:
         assert reason_of(anyone.post(f"/http/{language}.v1.Hooks/Take/b")) == (401, "NOT_AUTHENTICATED")
         direct = anyone.post(f"/{language}.v1.Hooks/Take", json={}, headers={"afdg-key": "a"})
         assert reason_of(direct) == (401, "NOT_AUTHENTICATED")
+    check_overtaking(hooks, anyone)
     check_failing_handler(hooks, anyone)
     check_rate(hooks)
     assert not hooks.grid.lines("dead-letter", "list")
+    check_refusal_after_change(hooks, anyone)
     for block in manual.blocks(PAGE, "rust"):
         assert "".join(block.split()) in "".join((ROOT / "tests/conformance/hooks.rs").read_text().split())
 
@@ -112,6 +115,31 @@ def check_guide(anyone: httpx.Client, route: str) -> None:
     assert reason_of(post("wrong", "1")) == (403, "BAD_SIGNATURE")
     assert [post(secret, delivery).text for delivery in "121"] == ["event 1", "event 2", "event 1"]
     assert reason_of(post("wrong", "1")) == reason_of(anyone.post(route)) == (403, "BAD_SIGNATURE")
+
+
+def check_overtaking(hooks: PublicGrid, anyone: httpx.Client) -> None:
+    """The second request would change nothing if it ran before the first one has ended."""
+    route, grid = "/http/python.v1.Switch/Turn/a", hooks.grid
+    statuses = [
+        anyone.post(f"{route}?switch", content="on"),
+        anyone.post(route, content="off"),
+        anyone.get(route),
+    ]
+    assert [response.status_code for response in statuses] == [202, 202, 200]
+    grid.output("call", "python.v1.Gate/switch", "Open")
+    grid.lines("message", "list", until=lambda messages: not messages)
+    assert anyone.get(route).text == "off"
+    grid.output("type", "pause", "python.v1.Switch", "--method=Turn", "--reason=test")
+    grid.wait("the pause stops trials", lambda: anyone.get(route).status_code == 503)
+
+
+def check_refusal_after_change(hooks: PublicGrid, anyone: httpx.Client) -> None:
+    """The request is stored, although workers send a handler's changes only with its response."""
+    for language in LANGUAGES:
+        refused = anyone.post(f"/http/{language}.v1.Hooks/Take/a/later")
+        assert reason_of(refused) == (400, "LATER")
+        history = hooks.grid.output("agent", "history", f"{language}.v1.Hooks/a")
+        assert re.search(rf"Take \(send\).*{refused.headers['afdg-message-id']}", history), history
 
 
 def check_failing_handler(hooks: PublicGrid, anyone: httpx.Client) -> None:

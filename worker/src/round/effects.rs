@@ -7,6 +7,12 @@ use afdg_worker_api::wire::Reader;
 use bytes::Bytes;
 use std::time::{Duration, UNIX_EPOCH};
 
+/// The operations of [`Rounds::apply`] that a read-only turn refuses.
+#[rustfmt::skip]
+const CHANGES: [&str; 12] = [
+    "replace", "push", "set", "truncate", "clear", "delete_self", "send", "schedule", "cancel_schedule", "publish", "emit", "reset",
+];
+
 impl Rounds<'_> {
     /// Executes an effect. Returns `false`, and reads nothing, if the operation is none.
     pub(super) async fn apply(
@@ -37,6 +43,13 @@ impl Rounds<'_> {
             "abandon" => {
                 let number = input.number()?;
                 self.overlap.iter_mut().for_each(|operations| operations.abandon(context, number));
+            }
+            "discarded" => {
+                for _ in 0..input.list()? {
+                    if CHANGES.contains(&input.text()?) {
+                        context.check_writable()?;
+                    }
+                }
             }
             "personal" => _ = context.caller(),
             _ => return Ok(false),

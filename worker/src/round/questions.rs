@@ -53,7 +53,8 @@ impl Rounds<'_> {
             "follow" => {
                 let (first, items, has_more, suffix) =
                     context.follow_encoded(input.text()?, self.cursor.as_ref()).await?;
-                write_list(out.list(4).unsigned(first), &items, write_item).bool(has_more).text(&suffix)
+                self.followed.push((first..first + items.len() as u64, suffix));
+                write_list(out.list(3).unsigned(first), &items, write_item).bool(has_more)
             }
             "follow_output" => {
                 let (chunks, has_more) = context.chunks_encoded(input.text()?, self.cursor.as_ref())?;

@@ -31,13 +31,21 @@ impl<'a> Principal<'a> {
     pub fn is_meant_by(self, pattern: &str) -> bool {
         match claim_of(pattern) {
             Some((name, wanted)) => self.claim(name).iter().any(|value| fits(wanted, value)),
-            None => fits(pattern, self.name) || self.former_name.is_some_and(|name| fits(pattern, name)),
+            None => {
+                fits(pattern, self.name) || self.former_name.is_some_and(|name| fits_escaped(pattern, name))
+            }
         }
     }
 
     pub(super) fn claim(self, name: &str) -> &'a [String] {
         self.claims.get(name).map_or(&[], Vec::as_slice)
     }
+}
+
+/// A pattern such as `CORP\*` ends within an escape, and must not admit `CORP'x`.
+fn fits_escaped(pattern: &str, former_name: &str) -> bool {
+    let backslashes = pattern.trim_end_matches('*').chars().rev().take_while(|last| *last == '\\').count();
+    backslashes.is_multiple_of(2) && fits(pattern, former_name)
 }
 
 /// Splits `claim:NAME=VALUE`.

@@ -16,9 +16,9 @@ use afdg_proto::status::to_call_error;
 use afdg_router::OutgoingMessage;
 use afdg_types::{
     AgentRef, CallError, Control, GridError, MessageId, Purpose, Reason, Retry, Sending,
-    http::{WOULD_CHANGE, route_of},
+    http::{HAS_OVERTAKEN, WOULD_CHANGE, route_of},
 };
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use http::{Response, StatusCode};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -44,14 +44,21 @@ pub(super) async fn respond(
         return Err(GridError::new(Reason::NotReady, "the method is new to this extension; try again").into());
     };
     let route = method.route.as_ref().ok_or_else(|| no_route(name))?;
+    let may_change = !method.is_read_only && !received.is_get();
     let content = body.receive_unchanged(exchange, route.body_bytes_max).await?;
     let (request, delivery) = received.with_body(exchange, route, content).await?;
 
     let (trial, trial_id) = (route_of(&method.name), caller.router.new_message_id());
     let trial = OutgoingMessage::call(agent.clone(), trial, request.clone(), trial_id, *deadline);
-    let tried = caller.deliver(trial).await?;
+    let mut tried = caller.deliver(trial).await?;
+    let has_overtaken = tried.starts_with(HAS_OVERTAKEN);
+    tried.advance(if has_overtaken { HAS_OVERTAKEN.len() } else { 0 });
     if tried != WOULD_CHANGE {
-        return response::of_handler(exchange, tried, trial_id);
+        let response = response::of_handler(exchange, tried, trial_id)?;
+        // A sender does not repeat what has succeeded, so that must be decided after the earlier messages.
+        if !(has_overtaken && may_change && response.status().is_success()) {
+            return Ok(response);
+        }
     }
 
     let id = match delivery {

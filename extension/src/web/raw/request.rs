@@ -16,10 +16,9 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Uri, header};
 use prost::Message;
 use serde::{
-    Deserialize, Deserializer,
-    de::{DeserializeSeed, IgnoredAny, MapAccess, Visitor},
+    Deserializer,
+    de::{DeserializeSeed, Error, IgnoredAny, MapAccess, Visitor},
 };
-use serde_json::Value;
 use std::{collections::BTreeMap, fmt};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -69,6 +68,10 @@ pub(in crate::web) fn take_headers(
 }
 
 impl Received {
+    pub(super) fn is_get(&self) -> bool {
+        matches!(self.request.method.as_str(), "GET" | "HEAD")
+    }
+
     /// Returns the encoded request, and its id if it has one.
     pub(super) async fn with_body(
         self,
@@ -103,35 +106,43 @@ fn id_of(request: &HttpRequest, source: &DeliveryId) -> Option<String> {
 
 /// Returns a text or an integer. Other numbers may have been rounded, so that different ids would become one.
 fn json_field(json: &[u8], path: &str) -> Option<String> {
-    match Field(Some(path)).deserialize(&mut serde_json::Deserializer::from_slice(json)).ok()? {
-        Value::String(text) => Some(text),
-        Value::Number(number) if !number.is_f64() => Some(number.to_string()),
-        _ => None,
-    }
+    Field(Some(path)).deserialize(&mut serde_json::Deserializer::from_slice(json)).ok()?
 }
 
-/// Reads the value at a path, and skips all others. `None` is the value itself.
+/// Reads the id at a path, and builds no other value, because the body is not verified yet. `None` is the id itself.
 struct Field<'a>(Option<&'a str>);
 
 impl<'de> DeserializeSeed<'de> for Field<'_> {
-    type Value = Value;
+    type Value = Option<String>;
 
-    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Value, D::Error> {
-        if self.0.is_some() { input.deserialize_map(self) } else { Value::deserialize(input) }
+    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Self::Value, D::Error> {
+        if self.0.is_some() { input.deserialize_map(self) } else { input.deserialize_any(self) }
     }
 }
 
 impl<'de> Visitor<'de> for Field<'_> {
-    type Value = Value;
+    type Value = Option<String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
+        f.write_str("an object, a text or an integer")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
-        let path = self.0.unwrap_or_default();
+    fn visit_str<E>(self, id: &str) -> Result<Self::Value, E> {
+        Ok(Some(id.to_owned()))
+    }
+
+    fn visit_i64<E>(self, id: i64) -> Result<Self::Value, E> {
+        Ok(Some(id.to_string()))
+    }
+
+    fn visit_u64<E>(self, id: u64) -> Result<Self::Value, E> {
+        Ok(Some(id.to_string()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
+        let path = self.0.ok_or_else(|| A::Error::custom("the id is an object"))?;
         let (wanted, rest) = path.split_once('.').map_or((path, None), |(first, rest)| (first, Some(rest)));
-        let mut found = Value::Null;
+        let mut found = None;
         while let Some(name) = members.next_key::<String>()? {
             match name == wanted {
                 true => found = members.next_value_seed(Field(rest))?,

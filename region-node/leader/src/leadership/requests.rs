@@ -23,7 +23,9 @@ use afdg_region_machine::{
     table::replies::{self, Reply, TurnReply},
 };
 use afdg_types::{
-    CallError, GridError, MessageId, MessageIdKind, MessageKind, Reason, Slot, TypeLimit, TypeLimits, limits,
+    CallError, GridError, MessageId, MessageIdKind, MessageKind, Reason, Slot, TypeLimit, TypeLimits,
+    http::is_route,
+    limits,
     planted::{Bug, planted},
     streams::split_cursor,
 };
@@ -97,6 +99,8 @@ impl<R> Leadership<R> {
             if planted(Bug::ReadUncommitted) { self.agents.overlay(&agent) } else { Overlay::default() };
         let turn_ms_max = limits.get(TypeLimit::TurnMs);
         let handled = Box::new(self.history.describe_arrival(&call));
+        let is_overtaking_trial =
+            is_route(&call.method) && (self.agents.view(&agent).is_some() || self.inbox.is_parked(&agent));
         self.reads
             .start(number, RunningRead { agent, bytes, started: self.now.elapsed(), handled, _held: held });
         self.effects.push(Effect::StartRead(StartRead {
@@ -106,6 +110,7 @@ impl<R> Leadership<R> {
             turn_ms_max,
             handlers,
             overlay,
+            is_overtaking_trial,
         }));
     }
 

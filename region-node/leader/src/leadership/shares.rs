@@ -4,7 +4,9 @@
 
 use super::Leadership;
 use crate::{holdings::Holder, input::Arrival, quota::Amount};
-use afdg_types::{GridError, MessageKind, TypeLimit, access::ANONYMOUS, shares::open_part};
+use afdg_types::{
+    GridError, MessageKind, TypeLimit, access::ANONYMOUS, shares::open_part, streams::split_cursor,
+};
 
 impl<R> Leadership<R> {
     /// Returns the client that has sent the message itself.
@@ -24,7 +26,9 @@ impl<R> Leadership<R> {
         arrival: &Arrival<R>,
         kind: MessageKind,
     ) -> Result<(), GridError> {
-        let Some(client) = self.client_of(arrival, kind) else { return Ok(()) };
+        // One run of a stream can serve many callers. Extensions give each of them a share of the runs.
+        let is_run = || split_cursor(&arrival.request).is_some() && self.admission.is_read(arrival);
+        let Some(client) = self.client_of(arrival, kind).filter(|_| !is_run()) else { return Ok(()) };
         self.load.check_share(arrival.agent.agent_type(), arrival.request.len(), client)
     }
 

@@ -19,7 +19,11 @@ use bytes::Bytes;
 impl Calls {
     /// Returns `true` if the cluster has [`Feature::Overlap`]. The leader may know that before this node's router.
     pub fn has_notes(&self) -> bool {
-        self.inner.overlaps || self.inner.router.routes().has(Feature::Overlap)
+        self.inner.overlaps || self.has_feature(Feature::Overlap)
+    }
+
+    pub fn has_feature(&self, feature: Feature) -> bool {
+        self.inner.router.routes().has(feature)
     }
 
     pub fn overlaps(&self) -> bool {

@@ -366,7 +366,10 @@ export class Run implements Observer {
       ? outcomeOf(thrown)
       : ["exception", summaryOf(thrown), framesOf(thrown).join("\n")];
     // Streams share a run among clients, and that includes its refusal.
-    this.host.send(["end", this.number, this.isPersonal ? [["personal"]] : [], outcome]);
+    const operations: unknown[] = this.isPersonal ? [["personal"]] : [];
+    if (this.method.options.http)
+      operations.push(["discarded", [...new Set(this.operations.map(([name]) => name))]]);
+    this.host.send(["end", this.number, operations, outcome]);
     this.drop(isRefusal ? undefined : failure);
   }
 

@@ -21,6 +21,9 @@ class Hooks(afdg.Agent):
                 count += await self.ctx.run("ten", lambda: 10)
             case "sleep":
                 await self.ctx.sleep(0.05)
+            case "later":
+                self.count.set(count + 1)
+                raise afdg.Refused("LATER", "it is too early", final=True)
             case _:
                 seen = [request.method, request.path, request.query, request.headers, request.body.hex()]
                 body = json.dumps([*seen, request.time_ms, self.ctx.claims("role")]).encode()
@@ -49,7 +52,26 @@ class Gate(afdg.Agent):
     async def open(self) -> None:
         self.is_open.set(True)
 
+    @afdg.method(read_only=True)
+    async def get_is_open(self) -> bool:
+        return await self.is_open.get()
+
     @afdg.method
     async def count(self) -> int:
         self.passed.set(await self.passed.get() + 1)
         return await self.passed.get()
+
+
+@afdg.agent("python.v1.Switch")
+class Switch(afdg.Agent):
+    """Ignores a request for the state that it has. A change waits for the gate in its query."""
+
+    state = afdg.Value(bytes, default=b"off")
+
+    @afdg.method(http=afdg.Http(wait_ms=100))
+    async def turn(self, request: afdg.HttpRequest) -> afdg.HttpResponse:
+        if request.body and request.body != await self.state.get():
+            self.state.set(request.body)
+            while request.query and not await self.ctx.call(Gate.at(request.query).get_is_open()):
+                await self.ctx.sleep(0.1)
+        return afdg.HttpResponse(body=await self.state.get())

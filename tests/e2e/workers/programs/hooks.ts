@@ -1,6 +1,6 @@
 // An HTTP method that does what the end of its path says, or else echoes its request.
 
-import { agent, value } from "afdg";
+import { agent, Refused, value } from "afdg";
 import { z } from "zod";
 
 const stored = value("count", z.int().default(0));
@@ -17,7 +17,10 @@ export default Hooks.implement(
       const wanted = path.split("/").at(-1);
       if (wanted === "act") count += await ctx.run("ten", () => 10);
       else if (wanted === "sleep") await ctx.sleep(50);
-      else if (wanted !== "count") {
+      else if (wanted === "later") {
+        ctx.set(stored, count + 1);
+        throw new Refused("LATER", "it is too early", { final: true });
+      } else if (wanted !== "count") {
         const seen = [
           method,
           path,
