@@ -8,9 +8,10 @@ import httpx
 
 from support.grid import PEER_TOKEN, REASON, Grid
 from support.tokens import accept_jwts, jwt
+from support.updates import UPGRADE
 from support.waiting import SECONDS_MAX
 from workers.flows import RUST_PROTO
-from workers.grid import metric
+from workers.grid import metric, wait_until_ready
 from workers.project import Project
 
 TOKEN_SECONDS = 3_600
@@ -40,11 +41,25 @@ class PublicGrid:
             grid.commands[node] = ["env", *variables, project.afdg.with_name("afdg-conformance"), *flags]
 
     @contextlib.contextmanager
-    def running(self) -> Iterator["PublicGrid"]:
+    def running(self, format_version: int | None = None) -> Iterator["PublicGrid"]:
+        """With `format_version`, the nodes know no later one until `update`."""
+        for node in self.grid.nodes if format_version else []:
+            self.grid.commands[node].insert(1, f"AFDG_TEST_FORMAT_VERSION={format_version}")
         with self.grid, self._clients:
-            self.grid.wait_for_newest_format()
+            if format_version:
+                self.grid.answer("status", until=lambda status: status["format_version"] == format_version)
+            else:
+                self.grid.wait_for_newest_format()
             yield self
             assert "panicked" not in self.grid.log("extension")
+
+    def update(self) -> None:
+        for node in self.grid.nodes:
+            self.grid.kill(node)
+            del self.grid.commands[node][1]
+            self.grid.start(node)
+            wait_until_ready(self.grid, node)
+        self.grid.repeat(*UPGRADE)
 
     def add_rules(self, *rules: Sequence[str]) -> None:
         """Returns once the extension applies them."""

@@ -27,6 +27,12 @@ class Tenant(afdg.Agent):
         self.ctx.log.info("noted %s", text)
         self.notes.push(text)
 
+    @afdg.method(http=afdg.Http(id_header="x-id", wait_ms=100))
+    async def hook(self, request: afdg.HttpRequest) -> afdg.HttpResponse:
+        await self.ctx.run("hold", lambda: wait_for_file(request.body.decode()), timeout=600)
+        self.notes.push("hook")
+        return afdg.HttpResponse(body=" ".join([*self.ctx.claims("org"), *await self.notes.range()]).encode())
+
     @afdg.method
     async def forget(self) -> None:
         self.notes.clear()
