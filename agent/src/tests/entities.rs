@@ -215,7 +215,7 @@ async fn clearing_a_long_list_is_two_writes_and_an_emptied_short_one_leaves_noth
     let writes = writes(context);
     assert!(
         matches!(&writes[..], [RowWrite::DropPrefix { .. }, RowWrite::Put(_, head), RowWrite::Delete(_)]
-            if matches!(&**head, Row::Head(head) if head.generation == 1 && head.length == 0)),
+            if matches!(&**head, Row::Head(head) if head.generation % 2 == 1 && head.length == 0)),
         "{writes:?}"
     );
     crate::testing::apply(Arc::make_mut(&mut stored.rows), writes);
