@@ -68,7 +68,7 @@ struct JwtFile {
     issuer: Option<String>,
     /// Required value of a token's claim `aud`.
     audience: Option<String>,
-    /// The [claims](../operate/security.md#claims) that rules and handlers get, each as `NAME` or `NAME=PATH`.
+    /// The [claims](../operate/public.md#claims) that rules and handlers get, each as `NAME` or `NAME=PATH`.
     claims: Option<Vec<String>>,
 }
 

@@ -107,7 +107,7 @@ SECTIONS = [
         ),
         "Further messages get `OVERLOADED`. The sizes count requests only. A message's identity and "
         "metadata need up to 2.2 KiB more. With access rules, each caller gets only a "
-        "[share](../operate/security.md#shares) of these and other limits.",
+        "[share](../operate/public.md#shares) of these and other limits.",
     ),
     Section(
         "Memory of an extension",
