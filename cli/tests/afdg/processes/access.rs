@@ -158,9 +158,8 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
         ensure!(done, "{line:?}: {told}");
     }
 
-    for (who, client) in [("a stranger", &stranger), ("nobody", &anonymous)] {
-        refuse_everything(who, client).await?;
-    }
+    refuse_everything("a stranger", &stranger, Reason::AccessDenied).await?;
+    refuse_everything("nobody", &anonymous, Reason::NotAuthenticated).await?;
     // An extension that does not know the newest rules may pass on a change of a former administrator.
     let catalog =
         connect(&listen(&grid, "catalog-1")?, &certificates.join("extension"), CATALOG_NAME).await?;
@@ -217,16 +216,15 @@ async fn callers_may_only_do_what_a_rule_allows() -> Result<()> {
     // There are metrics of errors only after an error.
     run(&mut grid, &admin, &["call", "bank.v1.Account/poor", "Withdraw", r#"{"cents":5}"#]).await?;
     let probe = &started.probes["extension-1"];
-    for (reason, at_least) in [("ACCESS_DENIED", 32), ("NOT_AUTHENTICATED", 4), ("TLS_HANDSHAKE", 1)] {
+    for (reason, at_least) in [("ACCESS_DENIED", 19), ("NOT_AUTHENTICATED", 17), ("TLS_HANDSHAKE", 1)] {
         metrics::check_refusals(probe, reason, at_least).await?;
     }
     metrics::check(started.probes.values()).await?;
     grid.finish()
 }
 
-async fn refuse_everything(who: &str, client: &Client) -> Result<()> {
+async fn refuse_everything(who: &str, client: &Client, denied: Reason) -> Result<()> {
     let what = |what: &str| format!("{who}: {what}");
-    let denied = Reason::AccessDenied;
     refused(&what("call"), client.call(OWN, "Get").await, denied)?;
     refused(&what("unknown type"), client.call("x.Y/z", "Get").await, denied)?;
     refused(&what("unknown method"), client.call(OWN, "Nothing").await, denied)?;
@@ -340,7 +338,7 @@ async fn the_rust_client_identifies_itself(extension: &str, certificates: &Path)
     ensure!(by_token.call(get("evil-1")).await?.value == 1);
     for (client, reason) in [
         (by_certificate, "ACCESS_DENIED"),
-        (with(".").build()?, "ACCESS_DENIED"),
+        (with(".").build()?, "NOT_AUTHENTICATED"),
         (with(".").token("third").build()?, "NOT_AUTHENTICATED"),
     ] {
         let result = client.call(get("evil-1")).await;
