@@ -4,10 +4,10 @@
 //! the page why. So:
 //!
 //! - After a transient error, the stream just closes. The browser continues at its last cursor.
-//! - A final error is the event `failure`, and the end of the stream is the event `end`. Both keep the last cursor as their
-//!   id, so that a page can continue there.
-//! - The event `closed` follows, with the id [`LAST_ID`]. A request with that id gets the status 204, which stops a page
-//!   that has not closed its `EventSource`.
+//! - The end of the stream is the event `end`, with the id [`LAST_ID`]. A request with that id gets the status 204, which
+//!   stops a page that has not closed its `EventSource`.
+//! - A final error is the event `failure`. It keeps the last cursor as its id, so that a page can continue there. So an
+//!   `EventSource` gets [`LAST_ID`] with a further event, `closed`. Other readers may take any event for a message.
 
 use super::{
     failure::Failure,
@@ -54,13 +54,12 @@ impl Framing {
 
     /// Returns `true` if the client expects a failure at the start inside a stream. `curl` prefers an HTTP status.
     pub(super) fn carries(self, failure: &Failure, headers: &HeaderMap) -> bool {
-        let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        !failure.is_of_protocol() && (self != Self::Events || accept.contains(EVENT_STREAM))
+        !failure.is_of_protocol() && (self != Self::Events || is_event_source(headers))
     }
 
     /// Returns a stream that ends at once.
     pub(super) fn refusal(self, failure: &Failure) -> Response<Body> {
-        self.response(Body::new(Full::new(self.end(Some(failure)))))
+        self.response(Body::new(Full::new(self.end(Some(failure), true))))
     }
 
     pub(super) fn response(self, body: Body) -> Response<Body> {
@@ -102,25 +101,33 @@ impl Framing {
     }
 
     /// Returns the last bytes of a stream.
-    pub(super) fn end(self, failure: Option<&Failure>) -> Bytes {
+    pub(super) fn end(self, failure: Option<&Failure>, is_event_source: bool) -> Bytes {
         match (self, failure) {
             (Self::Connect(_), _) => {
                 let error = failure.map(|failure| format!(r#""error":{}"#, failure.to_json()));
                 let json = format!("{{{}}}", error.unwrap_or_default());
                 [&prefix(END_OF_STREAM, json.len())[..], json.as_bytes()].concat().into()
             }
-            (Self::Events, None) => last_event("end", "{}"),
+            (Self::Events, None) => last_event("end").into(),
             (Self::Events, Some(failure)) if failure.is_transient() => {
                 let wait_ms = failure.retry_after().unwrap_or_default().as_millis().max(retry_ms().into());
                 format!(": {}\nretry: {wait_ms}\n\n", failure.to_json()).into()
             }
-            (Self::Events, Some(failure)) => last_event("failure", &failure.to_json()),
+            (Self::Events, Some(failure)) => {
+                let closed = if is_event_source { last_event("closed") } else { String::new() };
+                format!("event: failure\ndata: {}\n\n{closed}", failure.to_json()).into()
+            }
         }
     }
 }
 
-fn last_event(name: &str, json: &str) -> Bytes {
-    format!("event: {name}\ndata: {json}\n\nevent: closed\nid: {LAST_ID}\ndata: {{}}\n\n").into()
+fn last_event(name: &str) -> String {
+    format!("event: {name}\nid: {LAST_ID}\ndata: {{}}\n\n")
+}
+
+pub(super) fn is_event_source(headers: &HeaderMap) -> bool {
+    let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    accept.is_some_and(|accept| accept.contains(EVENT_STREAM))
 }
 
 pub(super) fn is_after_last_event(headers: &HeaderMap) -> bool {
@@ -164,12 +171,13 @@ mod tests {
 
     #[test]
     fn only_a_final_error_is_an_event() {
-        let end = |reason| {
-            let bytes =
-                Framing::Events.end(Some(&GridError::new(reason, "a\nb").retry_after_ms(9_000).into()));
+        let end = |reason, is_event_source| {
+            let bytes = Framing::Events
+                .end(Some(&GridError::new(reason, "a\nb").retry_after_ms(9_000).into()), is_event_source);
             String::from_utf8(bytes.to_vec()).unwrap()
         };
-        let (transient, last) = (end(Reason::Draining), end(Reason::AccessDenied));
+        let (transient, last) = (end(Reason::Draining, true), end(Reason::AccessDenied, true));
+        assert_eq!(end(Reason::AccessDenied, false).lines().count(), 3);
         assert!(transient.starts_with(": {") && transient.ends_with("}\nretry: 9000\n\n"), "{transient}");
         assert!(last.starts_with("event: failure\ndata: {"), "{last}");
         assert!(last.ends_with("}\n\nevent: closed\nid: the end\ndata: {}\n\n"), "{last}");

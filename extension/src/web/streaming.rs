@@ -38,6 +38,7 @@ struct Watcher {
     who: Who,
     method: Arc<AgentMethod>,
     framing: Framing,
+    is_event_source: bool,
     dialect: Dialect,
     subscription: Subscription,
     /// `None` unless the client has set a timeout.
@@ -69,6 +70,7 @@ pub(super) async fn open(
         account: Arc::clone(account),
         who: caller.who.clone(),
         framing,
+        is_event_source: super::framing::is_event_source(exchange.headers),
         // Watchers share the JSON of a message, if they can.
         dialect: if method.response.has_plain_parts() { exchange.dialect } else { Dialect::Protobuf },
         method,
@@ -121,7 +123,7 @@ impl Watcher {
                 ControlFlow::Continue(chunks) => (chunks, Some(watcher)),
                 ControlFlow::Break(failure) => {
                     let failure = failure.map(|failure| failure.screened_for(&watcher.who));
-                    (vec![watcher.framing.end(failure.as_ref())], None)
+                    (vec![watcher.framing.end(failure.as_ref(), watcher.is_event_source)], None)
                 }
             })
         });

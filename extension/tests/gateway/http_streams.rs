@@ -19,7 +19,7 @@ const WATCH: &str = "GET /shop.v1.Cart/Watch?cartId=ann";
 const CONNECT: &str = "POST /shop.v1.Cart/Watch";
 const EVENT_SOURCE: (&str, &str) = ("accept", "text/event-stream");
 const CONNECT_JSON: (&str, &str) = ("content-type", "application/connect+json");
-const END: &str = "event: end\ndata: {}\n\nevent: closed\nid: the end\ndata: {}\n\n";
+const END: &str = "event: end\nid: the end\ndata: {}\n\n";
 
 /// Returns a grid whose carts have the notes `a` and `b`, with the cursors 1 and 2, and never change.
 async fn with_notes(is_end: bool) -> Grid {

@@ -239,7 +239,9 @@ def watch(agent, mode, cursor=None, unit=None):
             elif field == "data" and name == "failure":
                 yield json.loads(value)["details"][0]["debug"]["reason"]
             elif field == "data":
-                yield json.loads(value)["cursor"], json.loads(value)["text"]
+                index, _, generation = json.loads(value)["cursor"].partition(".list-")
+                assert bool(generation) == (mode == "follow")
+                yield index, json.loads(value)["text"]
 
     url, query = f"/conformance.v1.{agent.type}/Watch", {"key": agent.key, "mode": mode}
     headers = {name: value for name, value in [("afdg-cursor", cursor), ("afdg-meta-unit", unit)] if value}
