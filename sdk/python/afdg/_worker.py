@@ -39,7 +39,8 @@ class _NodeLog(logging.Handler):
             if record.exc_info and (error := record.exc_info[1]):
                 text, trace = f"{text}: {_traces.summary(error)}", _traces.trace(error)
             # At once, so that a handler that hangs or crashes loses no line.
-            self._link.send(["log", number, level, encodable(text[:_LOG_CHARACTERS_MAX]), encodable(trace)])
+            message = ["log", number, level, encodable(text[:_LOG_CHARACTERS_MAX])]
+            self._link.send([*message, encodable(trace)] if trace else message)
         except Exception:
             self.handleError(record)
 

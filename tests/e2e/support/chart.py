@@ -87,7 +87,12 @@ EVERYTHING = {
             "log_format": "json",
             "drain_delay_ms": 9000,
             "tokens": "/run/identities/tokens",
-            "jwt": {"keys": "/run/identities/keys.json", "issuer": "login", "audience": "grid"},
+            "jwt": {
+                "keys": "/run/identities/keys.json",
+                "issuer": "login",
+                "audience": "grid",
+                "claims": ["org", "role=realm.roles"],
+            },
             "traces": {"endpoint": "http://collector:4317", "sample_ratio": 0.5},
         },
         "console": {"enabled": True, "hosts": ["console.example.com"]},
