@@ -34,13 +34,13 @@ pub async fn take(world: World, endpoints: Vec<String>, board: Board) {
     let (grid, repository) = (connect(&world, &endpoints[1]), Arc::new(Repository::in_memory()));
     while matches!(board.stage(), Stage::Open | Stage::Load) {
         sleep(Duration::from_millis(world.entropy.random_u64() % 1_000)).await;
-        let (kept, alarms, published, followed) = {
+        let (kept, alarms, published, (followed, cursors)) = {
             let shared = board.lock();
             (
                 shared.kept.clone(),
                 shared.alarms.clone(),
                 shared.published.clone(),
-                shared.trips.followed.clone(),
+                (shared.trips.followed.clone(), shared.trips.cursors.clone()),
             )
         };
         if board.stage() == Stage::Load
@@ -49,7 +49,7 @@ pub async fn take(world: World, endpoints: Vec<String>, board: Board) {
         {
             board.events.count("backups");
             let mut shared = board.lock();
-            let trips = Trips { planned: shared.trips.planned.clone(), ended: Vec::new(), followed };
+            let trips = Trips { planned: shared.trips.planned.clone(), ended: Vec::new(), followed, cursors };
             shared.backup = Some(Backup {
                 repository: Arc::clone(&repository),
                 manifest,

@@ -66,8 +66,7 @@ impl Client {
     }
 
     fn last_cursor(&self, desk: &str) -> Option<String> {
-        let count = self.board.lock().trips.followed.get(desk)?.len();
-        Some(count.checked_sub(1)?.to_string())
+        self.board.lock().trips.cursors.get(desk).cloned()
     }
 
     fn take_change(&self, desk: &'static str, Change { note, cursor }: Change) -> Result<()> {
@@ -76,8 +75,10 @@ impl Client {
         let mut shared = self.board.lock();
         let notes = shared.trips.followed.entry(desk).or_default();
         let next = notes.len().to_string();
-        ensure!(cursor == next, "change {cursor} has arrived instead of change {next}");
+        let index = cursor.split_once(".list-").map_or(&*cursor, |(index, _)| index);
+        ensure!(index == next, "change {cursor} has arrived instead of change {next}");
         notes.push(note.context("a change has no note")?);
+        shared.trips.cursors.insert(desk, cursor);
         Ok(())
     }
 }

@@ -43,6 +43,8 @@ pub(super) struct Trips {
     pub ended: Vec<u64>,
     /// The notes that the stream of each desk has delivered.
     pub followed: BTreeMap<&'static str, Vec<Note>>,
+    /// The cursor of each desk's last note.
+    pub cursors: BTreeMap<&'static str, String>,
 }
 
 #[derive(Clone, Debug)]
