@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 /// Entities that are listed at once to be cleared.
 const ENTITIES_AT_ONCE: usize = 256;
-/// A new list gets an even generation from this number up to its double.
+/// Lowest generation of a new list. New generations are even, and less than twice this number.
 const NEW_GENERATION_MIN: u32 = 1 << 30;
 
 /// Returns the generation of the lists that a turn creates. It is random, so that a cursor can tell a list from a deleted

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-/// Cheap to clone.
+/// Counts the use of one limit, in total and for each client. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Shares(Arc<Limit>);
 
@@ -27,7 +27,7 @@ struct Limit {
 #[derive(Default)]
 struct Used {
     total: usize,
-    /// Has no zeros.
+    /// A client's entry is removed when it has released everything.
     by_holder: BTreeMap<Holder, usize>,
 }
 

@@ -50,7 +50,7 @@ pub struct JwtSettings {
     pub claims: Vec<ChosenClaim>,
 }
 
-/// What a token or a certificate proves.
+/// An identity that a token or a certificate has proved, with the token's claims.
 #[derive(Debug)]
 pub(crate) struct Verified {
     /// The identity, such as `jwt:alice`.
@@ -63,7 +63,7 @@ pub(crate) struct Verified {
 impl Verified {
     pub(crate) fn new(name: String, claims: Claims) -> Arc<Self> {
         let escaped = |(prefix, subject): (&str, &str)| format!("{prefix}:{}", subject.escape_debug());
-        // The former name of a subject with a tab would be the name of one with a backslash.
+        // Escaping would turn a tab into `\t`, and so give one subject the name of another.
         let had_escapes =
             |(prefix, subject): &(&str, &str)| *prefix != "token" && !subject.contains(char::is_control);
         let former_name = name.split_once(':').filter(had_escapes).map(escaped);

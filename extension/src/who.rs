@@ -1,4 +1,4 @@
-//! A client, as far as its connection or its token proves who it is.
+//! The verified identity of a client, from its certificate or its token.
 
 use crate::{
     outsiders,
@@ -72,7 +72,7 @@ impl Who {
         NOBODY.clone()
     }
 
-    /// Returns the holder of a token on the same connection.
+    /// Returns the client with the token's identity in place of the connection's.
     pub(crate) fn with_token(self, token: HeaderValue, verified: Arc<Verified>) -> Self {
         Self { token: Some(token), verified, ..self }
     }

@@ -88,7 +88,8 @@ impl<M: Message> Updates<M> {
     }
 
     /// Returns a message for each item of an entity after `cursor`, or from the first item on. The cursor of a message has
-    /// the index of its item and the generation of the list. An index alone is accepted too. One run returns at most 256 messages of about 256 KiB together, and the next run continues.
+    /// the index of its item and the generation of the list. An index alone is accepted too. One run returns at most 256
+    /// messages of about 256 KiB together, and the next run continues.
     ///
     /// A client gets each item once, provided that handlers only [append](crate::Entity::push) to the entity. It does not
     /// get an item again that was [replaced](crate::Entity::set). If the list is [truncated](crate::Entity::truncate)

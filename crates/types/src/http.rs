@@ -1,8 +1,8 @@
-//! What an extension and a region node exchange for a request to an HTTP method. See
+//! The names and response markers by which an extension and a region node run an HTTP method. See
 //! docs/internals/adr/0067-http-methods.md.
 //!
-//! The handler first gets a *trial*: a read-only turn, which stores nothing. Only if it tries to change something does the
-//! extension send the request as a message.
+//! The handler first gets a *trial*: a read-only turn, which stores nothing. The extension sends the request as a message
+//! if the handler tries to change something, or if the trial succeeds while the agent has unfinished messages.
 
 /// Followed by a method's name, this names the method's route in access rules, and its trial in messages.
 const ROUTE_PREFIX: &str = "$http:";

@@ -8,7 +8,7 @@
 //! | response | 3/4 | all |
 //!
 //! So requests are refused before responses have to be dropped, and large messages leave room for small ones. A client that
-//! [holds much](holds_much) has three quarters of the levels for large messages, and leaves room for those of others.
+//! [holds much](holds_much) gets lower levels, so that the large requests of others still fit.
 
 use super::{Pool, holding, pool::BufferId};
 use crate::who::Holder;
@@ -156,7 +156,7 @@ impl Account {
             (Purpose::Unread | Purpose::ReceivingStream, true) => 8,
         };
         let level = bytes_max / 8 * eighths;
-        // Its responses must leave room for the large requests of others too.
+        // Large requests need the pool's use below one half, so a heavy client's responses must stay below that too.
         if is_heavy { open_part(level).min(bytes_max / 16 * 7) } else { level }
     }
 

@@ -75,11 +75,11 @@ pub(crate) struct StreamRequest {
 
 /// The client of a stream.
 pub(crate) struct Client<'a> {
-    /// What handlers see.
+    /// The identity, claims and metadata that the handler gets.
     pub(crate) origin: &'a Origin,
     /// Set if the client has only a share of the limits.
     pub(crate) holder: Option<&'a Holder>,
-    /// The limit of the client's rule.
+    /// The `--per-second` of the client's access rule when the stream was opened.
     pub(crate) per_second_max: Option<u32>,
     pub(crate) check_access: CheckAccess,
 }

@@ -66,7 +66,7 @@ impl Permits {
         Self { all: Semaphore::new(max), max, of_holders: Mutex::default() }
     }
 
-    /// Returns the permits of one client. A run takes one of them before it takes one of all.
+    /// Returns the permits of one client. A run needs one of them before it calls `acquire`.
     pub(super) fn share_of(&self, payer: &Payer) -> Arc<Semaphore> {
         self.of_holders.lock().get_or_insert_with(&payer.holder, || Semaphore::new(open_part(self.max)))
     }

@@ -75,7 +75,7 @@ impl Methods {
         current.as_deref().unwrap_or(method).response.clone()
     }
 
-    /// Returns a method of the routing table, whoever asks.
+    /// Returns a method from the current routing table, without checking access rules.
     pub(super) fn current(&self, name: MethodName<'_>) -> Option<Arc<AgentMethod>> {
         self.of_type(self.router.routes().types.get(name.agent_type)?).ok()?.get(name.method).cloned()
     }

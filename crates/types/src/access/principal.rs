@@ -1,9 +1,9 @@
-//! What access rules know of a caller.
+//! The identity and the claims of a caller, which access rules match.
 
 use super::fits;
 use std::collections::BTreeMap;
 
-/// Begins the callers of a rule that applies by a claim, as in `claim:role=editor`.
+/// Prefix of a rule's `who` that selects callers by a claim, as in `claim:role=editor`.
 pub const CLAIM_PREFIX: &str = "claim:";
 
 /// The chosen claims of a JSON web token, each with its values. No value is empty or has control characters.
@@ -42,7 +42,7 @@ impl<'a> Principal<'a> {
     }
 }
 
-/// A pattern such as `CORP\*` ends within an escape, and must not admit `CORP'x`.
+/// Matches an escaped name. `CORP\*` must not match `CORP\'x`, which is the escaped form of `CORP'x`.
 fn fits_escaped(pattern: &str, former_name: &str) -> bool {
     let backslashes = pattern.trim_end_matches('*').chars().rev().take_while(|last| *last == '\\').count();
     backslashes.is_multiple_of(2) && fits(pattern, former_name)

@@ -26,7 +26,7 @@ use tonic::{Status, body::Body};
 
 /// Runs the handler without storing anything. If it tries to change something, sends the request, and waits for its result.
 ///
-/// `method` is the one for which `received` has its headers.
+/// `method` was looked up before the headers of `received` were selected. It is `None` if the method was unknown then.
 pub(super) async fn respond(
     exchange: &Exchange<'_>,
     name: RawName<'_>,
@@ -55,7 +55,8 @@ pub(super) async fn respond(
     tried.advance(if has_overtaken { HAS_OVERTAKEN.len() } else { 0 });
     if tried != WOULD_CHANGE {
         let response = response::of_handler(exchange, tried, trial_id)?;
-        // A sender does not repeat what has succeeded, so that must be decided after the earlier messages.
+        // The trial has not seen the changes of earlier messages. The sender would not repeat a request that got a
+        // 2xx, so store the request and run it after them.
         if !(has_overtaken && may_change && response.status().is_success()) {
             return Ok(response);
         }
@@ -66,7 +67,7 @@ pub(super) async fn respond(
         None => caller.router.new_message_id(),
     };
     let send = OutgoingMessage::call(agent.clone(), method.name.clone(), request, id, *deadline);
-    // A repeat has another time, and often another signature.
+    // A repeat differs from the first request in its time of arrival, so the leader refuses it with `ID_REUSED`.
     let is_repeat =
         match caller.deliver(OutgoingMessage { purpose: Purpose::Send(Sending::default()), ..send }).await {
             Err(status) if reason_of(&status) == Some(Reason::IdReused) => true,

@@ -387,7 +387,8 @@ impl<R> Leadership<R> {
         if arrival.method == COMPLETE_METHOD {
             self.note_refused(&arrival, &error);
         }
-        // The repeats of an HTTP request differ from it. The extension answers them with its result.
+        // `ID_REUSED` is the normal result for a repeated webhook, so it is not listed as an error. The extension answers
+        // with the result of the first request.
         let is_http_repeat = error.reason == Reason::IdReused
             && self.admission.program().is_http_method(arrival.agent.agent_type(), &arrival.method);
         if !is_http_repeat {
