@@ -30,6 +30,12 @@ pub const fn is_within_share(held: usize, used: usize, max: usize) -> bool {
     used <= open_part(max) || !holds_much(held, max.saturating_sub(used))
 }
 
+/// The same for work that was admitted earlier, such as a send that falls due. It gets more than new work, so that it can
+/// end. The last eighth of the limit is for callers that hold little.
+pub const fn is_backlog_within_share(held: usize, used: usize, max: usize) -> bool {
+    used <= max - max / 8 || !holds_much(held, max / 8)
+}
+
 /// Returns the error for a caller that has used up its share of the limit `what`.
 pub fn beyond_share(caller: &str, what: &str) -> GridError {
     let text = format!("'{caller}' has used up its share of {what}, and the rest is kept for other callers");

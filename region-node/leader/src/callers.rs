@@ -122,6 +122,10 @@ impl<R> Callers<R> {
         }
     }
 
+    pub fn held(&self, id: MessageId) -> Option<&Held> {
+        self.messages.get(&id).map(|message| &message.held)
+    }
+
     /// Adds the first caller of a new message.
     pub fn add_caller(&mut self, id: MessageId, caller: Caller<R>) {
         if let Some(message) = self.messages.get_mut(&id) {

@@ -30,6 +30,7 @@ struct Counts {
 pub(crate) struct Held {
     counts: Arc<Counts>,
     bytes: usize,
+    is_of_record: bool,
 }
 
 /// A caller that asks for room, with all that it holds already.
@@ -48,7 +49,7 @@ impl Holdings {
         };
         counts.messages.fetch_add(1, Relaxed);
         counts.bytes.fetch_add(bytes, Relaxed);
-        Held { counts, bytes }
+        Held { counts, bytes, is_of_record: is_of_record(origin) }
     }
 
     /// Returns the bytes of the caller that has the most, apart from `holder`. Visits all callers.
@@ -66,10 +67,9 @@ impl Holdings {
         if rules.is_empty() {
             return None;
         }
-        let amount = |counts: &Counts| Amount::new(counts.messages.load(Relaxed), counts.bytes.load(Relaxed));
         let held = match caller_of(origin) {
-            Some(caller) => self.identified.get(caller).as_deref().map(amount).unwrap_or_default(),
-            None => amount(&self.anonymous),
+            Some(caller) => self.identified.get(caller).as_deref().map(Counts::amount).unwrap_or_default(),
+            None => self.anonymous.amount(),
         };
         Some(Holder { name: caller_of(origin).unwrap_or(ANONYMOUS), held, rules })
     }
@@ -77,10 +77,31 @@ impl Holdings {
 
 /// The records of all subscriptions count as one caller.
 fn caller_of(origin: &Origin) -> Option<&str> {
-    origin.caller().or_else(|| origin.metadata().contains_key(TOPIC_METADATA).then_some("subscriptions"))
+    origin.caller().or_else(|| is_of_record(origin).then_some("subscriptions"))
+}
+
+pub(crate) fn is_of_record(origin: &Origin) -> bool {
+    origin.metadata().contains_key(TOPIC_METADATA)
+}
+
+impl Counts {
+    fn amount(&self) -> Amount {
+        Amount::new(self.messages.load(Relaxed), self.bytes.load(Relaxed))
+    }
 }
 
 impl Held {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the other messages of the same caller. Records have no share of the backlog, because their subscription
+    /// takes all the room that it finds.
+    pub fn others(&self) -> Option<Amount> {
+        let all = Some(self.counts.amount()).filter(|_| !self.is_of_record)?;
+        Some(Amount::new(all.messages() - 1, all.bytes() - self.bytes))
+    }
+
     pub fn set_bytes(&mut self, bytes: usize) {
         self.counts.bytes.fetch_add(bytes, Relaxed);
         self.counts.bytes.fetch_sub(std::mem::replace(&mut self.bytes, bytes), Relaxed);
@@ -97,6 +118,10 @@ impl Drop for Held {
 impl Holder<'_> {
     pub fn name(&self) -> &str {
         self.name
+    }
+
+    pub fn held(&self) -> Amount {
+        self.held
     }
 
     /// Returns the same caller for a limit of which it holds `held`.
@@ -134,7 +159,7 @@ impl Holder<'_> {
         self.check(used, max, what)
     }
 
-    fn refuse_unless(&self, is_within: bool, what: impl FnOnce() -> String) -> Result<(), GridError> {
+    pub fn refuse_unless(&self, is_within: bool, what: impl FnOnce() -> String) -> Result<(), GridError> {
         if is_within || self.rules.may_administer(self.name) {
             return Ok(());
         }

@@ -13,6 +13,7 @@ use crate::{
 use afdg_types::{
     AgentRef, GridError, PER_SECOND, RateLimiter, Reason, TypeLimit, TypeLimits,
     limits::{self, LimitScale},
+    shares::is_backlog_within_share,
 };
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -94,6 +95,12 @@ impl TypeLoad {
     fn counts(&self) -> Counts {
         let &Self { messages, bytes, running_turns, .. } = self;
         Counts { messages, bytes, running_turns, waiting_turns: self.waiting.len() }
+    }
+
+    /// Returns the number of permits if callers get shares of them. An operator who lowers it wants messages to wait.
+    fn shared_permits(&self, scale: LimitScale) -> Option<usize> {
+        let limit = TypeLimit::TurnsConcurrent;
+        (self.limits.get(limit) >= TypeLimits::default().get(limit)).then(|| self.limits.scaled(limit, scale))
     }
 
     fn is_unused(&self) -> bool {
@@ -295,14 +302,35 @@ impl Load {
         if let Some((waiting, max)) = load.pace.use_of_limit(load.messages) {
             client.check(Amount::new(waiting + 1, 0), Amount::new(max, 0), what)?;
         }
-        // An operator who lowers this limit wants messages to wait.
-        if load.limits.get(TypeLimit::TurnsConcurrent) < TypeLimits::default().get(TypeLimit::TurnsConcurrent)
-        {
-            return Ok(());
-        }
-        let [used, max] =
-            [load.running_turns + 1, scaled(TypeLimit::TurnsConcurrent)].map(|turns| Amount::new(turns, 0));
+        self.check_share_of_turns(agent_type, client)
+    }
+
+    /// Checks whether a client may start a further turn.
+    pub fn check_share_of_turns(&self, agent_type: &str, client: Holder<'_>) -> Result<(), GridError> {
+        let Some(load) = self.types.get(agent_type) else { return Ok(()) };
+        let Some(permits) = load.shared_permits(self.scale) else { return Ok(()) };
+        let [used, max] = [load.running_turns + 1, permits].map(|turns| Amount::new(turns, 0));
         client.check(used, max, || format!("the running turns of {agent_type} in this region"))
+    }
+
+    /// Returns `true` if a caller that holds `held` may add sends to the queues, within its share of the running turns
+    /// and of the room for stored sends.
+    pub fn is_backlog_within_share(&self, agent_type: &str, added: Amount, held: Amount) -> bool {
+        let fits = |used: Amount, max: Amount| {
+            let used = used.plus(added);
+            is_backlog_within_share(held.messages(), used.messages(), max.messages().div_ceil(2))
+                && is_backlog_within_share(held.bytes(), used.bytes(), max.bytes().div_ceil(2))
+        };
+        let fits_type = |load: &TypeLoad| {
+            let scaled = |limit| load.limits.scaled(limit, self.scale);
+            let max = Amount::new(scaled(TypeLimit::InFlightMessages), scaled(TypeLimit::InFlightBytes));
+            let has_turn =
+                |permits| is_backlog_within_share(held.messages(), load.running_turns + 1, permits);
+            fits(Amount::new(load.messages, load.bytes), max)
+                && load.shared_permits(self.scale).is_none_or(has_turn)
+        };
+        fits(Amount::new(self.messages, self.bytes), Amount::new(self.messages_max(), self.bytes_max()))
+            && self.types.get(agent_type).is_none_or(fits_type)
     }
 
     /// Checks that messages of the type do not wait for the region for too long.

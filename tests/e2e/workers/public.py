@@ -33,7 +33,7 @@ class PublicGrid:
             is_ready=lambda grid: last_type in grid.execute("type", "list").stdout,
             pause_seconds=0.05,
         )
-        accept_jwts(grid, claims=["org", "role=realm.roles"])
+        accept_jwts(grid, claims=["org", "role=realm.roles", "plan=https://example.com/app.plan"])
         grid.configure("extension", memory_bytes=512 << 20)
         variables = [f"{name}={value}" for name, value in (SECRETS | {"AFDG_PEER_TOKEN": PEER_TOKEN}).items()]
         for node in grid.nodes:

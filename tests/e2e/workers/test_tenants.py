@@ -65,7 +65,11 @@ def check_claims(tenants: PublicGrid) -> None:
     tenants.add_rules(
         ["jwt:*", "call", f"{TENANT}/org:{{claim.org}}", "--method=Who"],
         ["claim:role=editor", "call", f"{TENANT}/org:{{claim.org}}", "--method=Note"],
+        ["claim:plan=pro", "call", f"{TENANT}/pro", "--method=Who"],
     )
+    for plan, status in [("pro", 200), (["free", "pro"], 200), ("professional", 403), ({"pro": "pro"}, 403)]:
+        client = tenants.client("ann", **{"https://example.com/app.plan": plan})
+        assert post(client, "Who", "pro").status_code == status
     editor = tenants.client("ann", org=["acme", 7], realm={"roles": ["editor"]}, email="secret")
     viewer = tenants.client("bob", org="acme", role="editor", realm={"roles": ["viewer"]})
     assert post(editor, "Who", "org:7").json()["value"] == ["jwt:ann", "acme", "7", "editor"]

@@ -7,7 +7,7 @@ use crate::{
     miscount::{Miscount, Underflow},
     now::Now,
 };
-use afdg_types::{AgentRef, MessageId};
+use afdg_types::{AgentRef, MessageId, shares::open_part};
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::Bound,
@@ -18,10 +18,17 @@ const ROUND_SENDS_MAX: usize = 256;
 const ROUND_AGENTS_MAX: usize = 1_024;
 /// Agents of one type that have one of their sends in their queue although there was no room.
 const WITHOUT_ROOM_MAX: usize = 64;
+/// Largest send of which many may exceed their caller's share at the same time.
+const SMALL_BYTES_MAX: usize = 16 * 1024;
 /// Pause after a round that has used all room.
 const PAUSE_MS: u64 = 20;
 /// The pause is one millisecond longer for each of this many agents that a round checks.
 const AGENTS_PER_MS: u64 = 256;
+
+/// Returns the number of agents without room up to which one gets a send of `bytes` that is beyond its caller's share.
+pub(crate) fn without_share_max(bytes: usize) -> usize {
+    if bytes <= SMALL_BYTES_MAX { open_part(WITHOUT_ROOM_MAX) } else { 1 }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Parked {
@@ -51,6 +58,11 @@ impl Parked {
     pub fn sends(&self, agent: &AgentRef) -> usize {
         let sends = self.agents.get(agent);
         sends.map_or(0, |sends| sends.waiting.len() + sends.reading)
+    }
+
+    /// Returns the send that the agent gets next.
+    pub fn first(&self, agent: &AgentRef) -> Option<MessageId> {
+        self.agents.get(agent)?.waiting.front().copied()
     }
 
     /// Returns `true` if this send of the agent waits for a round.

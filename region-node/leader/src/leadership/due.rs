@@ -1,10 +1,10 @@
 //! What happens at a set time: delayed sends and retries get their turns, deliveries are repeated, schedules fire.
 
-use super::{Leadership, turns::lane};
+use super::{Leadership, shares::is_beyond_share, turns::lane};
 use crate::{
     effect::{Effect, ReadRows},
     entries::Then,
-    inbox::parked::Room,
+    inbox::parked::{Room, without_share_max},
     input::Delivery,
     lane::LaneKey,
     message::Message,
@@ -55,12 +55,18 @@ impl<R> Leadership<R> {
         self.type_has_room(agent_type) && self.agents.has_room(agent, || self.load.limits_of(agent_type))
     }
 
+    /// The same for one send, whose caller may have used up its share.
+    fn send_has_room(&self, agent: &AgentRef, id: MessageId) -> bool {
+        let rules = &self.admission.cluster().rules;
+        self.agent_has_room(agent) && !is_beyond_share((agent, id), rules, &self.callers, &self.load)
+    }
+
     // --- sends ---
 
     /// Adds a send from the inbox to its agent's queue, or parks it if there is no room.
     pub(super) fn enqueue_due(&mut self, agent: AgentRef, send: AcceptedSend) {
         let is_first = self.goes_first(&agent, &send);
-        if (is_first || !self.must_park(&agent)) && self.agent_has_room(&agent) {
+        if (is_first || !self.must_park(&agent)) && self.send_has_room(&agent, send.message_id) {
             return self.enqueue_stored(&agent, send);
         }
         self.inbox.parked().park(self.now, agent, send.message_id, is_first);
@@ -92,7 +98,7 @@ impl<R> Leadership<R> {
             return;
         }
         let (agents, callers, load) = (&self.agents, &self.callers, &self.load);
-        let parked = self.inbox.parked();
+        let (rules, parked) = (&self.admission.cluster().rules, self.inbox.parked());
         // A send has ended if it is committed, or has failed and waits for its next attempt.
         parked.remove_ended(|agent, id| {
             callers.contains(id) && (agents.has_uncommitted(agent) || agents.has_send(agent))
@@ -105,8 +111,10 @@ impl<R> Leadership<R> {
                 return Room::For(0);
             }
             let limits = load.limits_of(agent.agent_type());
-            if has_region_room && !load.is_half_used(agent.agent_type()) && agents.has_room(agent, || limits)
-            {
+            let without_share =
+                parked.first(agent).filter(|id| is_beyond_share((agent, *id), rules, callers, load));
+            let has_type_room = has_region_room && !load.is_half_used(agent.agent_type());
+            if has_type_room && without_share.is_none() && agents.has_room(agent, || limits) {
                 return Room::For(if is_held {
                     1
                 } else {
@@ -114,7 +122,9 @@ impl<R> Leadership<R> {
                 });
             }
             let quarter = limits.size(TypeLimit::InFlightMessages).div_ceil(4);
-            let may_exceed = parked.may_exceed(agent, quarter) && !agents.has_send(agent);
+            let held = without_share.and_then(|id| callers.held(id));
+            let type_max = held.map_or(quarter, |held| quarter.min(without_share_max(held.bytes())));
+            let may_exceed = parked.may_exceed(agent, type_max) && !agents.has_send(agent);
             if may_exceed { Room::Exceeded } else { Room::For(0) }
         });
         if !round.is_empty() {
@@ -141,8 +151,8 @@ impl<R> Leadership<R> {
             };
             // Earlier sends of this round may have used up the room.
             let is_first = without_room.iter().all(|(other, _)| *other != agent);
-            let has_room =
-                self.agent_has_room(&agent) || self.inbox.parked().exceeds(&agent, send.message_id);
+            let has_room = self.send_has_room(&agent, send.message_id)
+                || self.inbox.parked().exceeds(&agent, send.message_id);
             match is_first && has_room {
                 true => self.enqueue_stored(&agent, send),
                 false => without_room.push((agent, send.message_id)),

@@ -15,6 +15,7 @@ mod scale;
 mod schedules;
 mod script;
 mod sends;
+mod shares;
 mod subscriptions;
 mod topics;
 mod waits;

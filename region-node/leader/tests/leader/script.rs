@@ -23,6 +23,7 @@
 //! | `signals` | all probes and cancellations arrive |
 //! | `check`, `house` | the regular checks of waiting turns, and of old rows |
 //! | `limit NAME VALUE` | changes a limit of the type |
+//! | `as NAME` | the cluster has access rules, and this identity causes the following messages |
 //! | `units N` | the region has this many units |
 //! | `slots none\|sealed\|arriving` | the region serves no slot |
 //! | `topic here\|away\|gone [compact] [delete] [LIMIT:VALUE]...` | the place and the options of the topic's only partition |
@@ -69,6 +70,7 @@ use afdg_region_machine::{
 use afdg_types::{
     AgentError, AgentRef, Cancel, DELETE_METHOD, EXPIRE_METHOD, GridError, MessageId, Missed, NodeId, Origin,
     Reason, RegionId, Sending, SlotSet, Timing, TypeLimit, TypeLimits, When,
+    access::{AccessRule, Permission},
     holds::{Pause, Scope},
     named_limits::LIMIT_TYPE,
     segments::DELETE_RECORDS_METHOD,
@@ -122,6 +124,7 @@ struct Region {
     term: u64,
     leader: Leadership<Client>,
     cluster: Cluster,
+    origin: Origin,
     ms: u64,
     is_disk_full: bool,
     /// Rows that were read and not handed over.
@@ -206,6 +209,7 @@ impl Region {
             term: 0,
             leader: Leadership::start(start, now, &mut Vec::new()),
             cluster: Cluster { ownership: Ownership::of(SlotSet::all()).into(), ..Cluster::default() },
+            origin: Origin::EMPTY,
             ms: 0,
             is_disk_full: false,
             slow_rows: None,
@@ -293,6 +297,12 @@ impl Region {
                     *TypeLimit::ALL.iter().find(|limit| limit.to_string() == *name).expect("no such limit");
                 let limits = TypeLimits::of(&[(limit, value.parse().unwrap())].into());
                 self.cluster.limits.insert("t.T".to_owned(), limits);
+                self.handle(Input::ClusterChanged(self.cluster.clone()));
+            }
+            ["as", name] => {
+                self.origin = Origin::new(Some((*name).into()), [].into()).unwrap();
+                let rule = AccessRule { who: "*".into(), allows: Permission::Observe };
+                self.cluster.rules = Arc::new([(1, rule)].into_iter().collect());
                 self.handle(Input::ClusterChanged(self.cluster.clone()));
             }
             ["units", units] => {
@@ -446,7 +456,7 @@ impl Region {
             max_staleness: None,
             caller: self.caller(client, None),
             arrived: self.now().elapsed(),
-            origin: Origin::EMPTY,
+            origin: self.origin.clone(),
         }
     }
 

@@ -1,5 +1,6 @@
 """Agents of users who don't trust each other. Some methods fail with a secret."""
 
+import asyncio
 import os
 import time
 
@@ -10,6 +11,10 @@ SECRET = "https://provider.example/?key=sk_secret"
 
 def ask_provider() -> str:
     raise OSError(f"403 for {SECRET}")
+
+
+async def ask_slow_provider() -> None:
+    await asyncio.sleep(3_600)
 
 
 def wait_for_file(path: str) -> None:
@@ -59,6 +64,18 @@ class Tenant(afdg.Agent):
     @afdg.method
     async def hold(self, until: str) -> None:
         await self.ctx.run("hold", lambda: wait_for_file(until), timeout=600)
+
+    @afdg.method
+    async def linger(self) -> None:
+        await self.ctx.run("linger", ask_slow_provider, timeout=600)
+
+    @afdg.method
+    async def pass_on(self) -> None:
+        self.ctx.send(Tenant.at(f"{self.ctx.key}:next").linger())
+
+    @afdg.method(http=afdg.Http())
+    async def ping(self, request: afdg.HttpRequest) -> afdg.HttpResponse:
+        return afdg.HttpResponse(body=b"pong")
 
     @afdg.method(read_only=True)
     async def who(self) -> list[str]:
