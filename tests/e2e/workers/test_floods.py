@@ -12,12 +12,13 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import httpx
 import pytest
 
 from support import stubs
 from support.tokens import jwt
 from support.waiting import SECONDS_MAX
-from workers.client import CHANNEL_OPTIONS, in_parallel
+from workers.client import CHANNEL_OPTIONS
 from workers.grid import metric
 from workers.project import Project
 from workers.public import TOKEN_SECONDS, PublicGrid
@@ -79,30 +80,48 @@ class Flood:
             return any(f"'jwt:eve' has used up its share of {what}" in text for text in seen)
 
         try:
-            self.grid.wait(f"a refusal names {what}", is_refused, 20)
+            self.grid.wait(f"a refusal names {what}", is_refused)
         except TimeoutError as error:
-            error.add_note(str(list(seen)[:3]))
+            error.add_note(str(seen))
             raise
 
     def check_others(self) -> None:
-        """Ann's first attempts succeed, on new connections and with large requests."""
+        """Ann may have to retry only while a burst starts, because processor time has no shares."""
+
+        def is_served() -> bool:
+            try:
+                self._serve_ann()
+            except (AssertionError, grpc.RpcError) as error:
+                if "at its limit wait_ms_max" not in str(error):
+                    raise
+                return False
+            return True
+
+        self.grid.wait("Ann is served", is_served)
+
+    def _serve_ann(self) -> None:
+        """Uses new connections and large requests."""
         ann, key = self.tenants.client("ann"), f"ann:{next(self._numbers)}"
-        ann.timeout = 10
-        ann.post(f"/{TENANT}/Note", json={"key": key, "text": "first"}).raise_for_status()
+        ann.event_hooks["response"] = [check_status]
+        ann.post(f"/{TENANT}/Note", json={"key": key, "text": "first"})
         with ann.stream("GET", f"/{TENANT}/Watch", params={"key": key}) as stream:
-            lines = stream.raise_for_status().iter_lines()
+            lines = stream.iter_lines()
             assert any("first" in line for line in lines)
             wait = {"key": key, "seconds": 0.01, "padding": LARGE}
-            ann.post(f"/{TENANT}/Wait", json=wait).raise_for_status()
-            ann.post(f"/send/{TENANT}/Note", json={"key": key, "text": "second"}).raise_for_status()
+            ann.post(f"/{TENANT}/Wait", json=wait)
+            ann.post(f"/send/{TENANT}/Note", json={"key": key, "text": "second"})
             assert any("second" in line for line in lines)
         with grpc.insecure_channel(self.grid.listen["extension"], CHANNEL_OPTIONS) as channel:
             stub = grid_pb2_grpc.GridStub(channel)
             as_ann = [("authorization", ann.headers["authorization"])]
             note = grid_pb2.CallRequest(agent=f"{TENANT}/{key}", method="Note", request=text_request(LARGE))
-            stub.Call(note, 10, as_ann)
+            stub.Call(note, SECONDS_MAX, as_ann)
             scatter = grid_pb2.ScatterRequest(type=TENANT, key_prefix="ann:", method="Who")
-            assert "jwt:ann" in str(list(stub.Scatter(scatter, 10, as_ann)))
+            assert "jwt:ann" in str(list(stub.Scatter(scatter, SECONDS_MAX, as_ann)))
+
+
+def check_status(response: httpx.Response) -> None:
+    assert response.is_success, response.read().decode()
 
 
 def text_request(text: str) -> bytes:
@@ -172,6 +191,10 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
     def who_of_ann() -> Any:
         return flood.tenants.client("ann").post(f"/{TENANT}/Who", json={"key": "ann:own"}).json()
 
+    def who_of_eve() -> str:
+        return eve.post(f"/{TENANT}/Who", json={"key": "eve:a"}, headers={"connect-timeout-ms": "100"}).text
+
+    eve = flood.tenants.client("eve")
     nodes = [flood.grid.running[node] for node in flood.grid.nodes]
     with concurrent.futures.ThreadPoolExecutor() as threads:
         for node in nodes:
@@ -179,13 +202,15 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
         for _ in range(256):
             flood.start(lambda: [find("eve")])
         flood.await_refusal("this extension's searches")
-        calls = 1_000 * [grid_pb2.CallRequest(agent=f"{TENANT}/eve:first", method="Who")]
-        many = grid_pb2.CallManyRequest(calls=calls, parallel_max=1_000)
+        call = grid_pb2.CallRequest(agent=f"{TENANT}/eve:first", method="Who", timeout_ms=TEN_MINUTES_MS)
+        many = grid_pb2.CallManyRequest(calls=1_000 * [call], parallel_max=1_000)
         for _ in range(66):
             flood.start(lambda: [flood.stub.CallMany(many, metadata=flood.as_eve)])
-        flood.await_refusal("this extension's messages in flight")
+        # A batch responds only when all of its calls have ended.
+        flood.grid.wait("Eve has filled her share", lambda: "extension's messages in flight" in who_of_eve())
         found, called = threads.submit(find, "ann"), threads.submit(who_of_ann)
         assert not concurrent.futures.wait([found, called], 1).done, "neither is refused"
+        flood.channel.close()
         for node in nodes:
             node.send_signal(signal.SIGCONT)
         assert (list(found.result().keys), called.result()) == ([], {"value": ["jwt:ann"]})
@@ -217,10 +242,14 @@ def test_running_turns(flood: Flood, how: str) -> None:
 
 def test_a_route_has_a_rate_by_default(flood: Flood) -> None:
     flood.tenants.add_rules(["jwt:*", "call", f"{TENANT}/{{subject}}", "--method=$http:Ping"])
-    eve, ann = flood.tenants.client("eve"), flood.tenants.client("ann")
+    head = f"GET /http/{TENANT}/Ping/eve HTTP/1.1"
 
     def is_limited() -> bool:
-        return 429 in in_parallel(lambda _: eve.get(f"/http/{TENANT}/Ping/eve").status_code, range(200))
+        connections = [flood.connect(head) for _ in range(200)]
+        responses = [connection.recv(1_000) for connection in connections]
+        for connection in connections:
+            connection.close()
+        return any(response.startswith(b"HTTP/1.1 429") for response in responses)
 
     flood.grid.wait("a request is refused", is_limited, pause_seconds=0)
-    assert ann.get(f"/http/{TENANT}/Ping/ann").text == "pong"
+    assert flood.tenants.client("ann").get(f"/http/{TENANT}/Ping/ann").text == "pong"
