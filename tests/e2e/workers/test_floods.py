@@ -186,7 +186,8 @@ def test_connections(flood: Flood) -> None:
 def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
     def find(who: str) -> Any:
         request = grid_pb2.FindRequest(type=TENANT, key_prefix=f"{who}:", conditions=["refusal = a"])
-        return flood.stub.Find(request, SECONDS_MAX, [("authorization", f"Bearer {jwt(60, who)}")])
+        stub = flood.stub if who == "eve" else grid_pb2_grpc.GridStub(channel)
+        return stub.Find(request, SECONDS_MAX, [("authorization", f"Bearer {jwt(TOKEN_SECONDS, who)}")])
 
     def who_of_ann() -> Any:
         return flood.tenants.client("ann").post(f"/{TENANT}/Who", json={"key": "ann:own"}).json()
@@ -196,7 +197,8 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
 
     eve = flood.tenants.client("eve")
     nodes = [flood.grid.running[node] for node in flood.grid.nodes]
-    with concurrent.futures.ThreadPoolExecutor() as threads:
+    channel = grpc.insecure_channel(flood.grid.listen["extension"], CHANNEL_OPTIONS)
+    with concurrent.futures.ThreadPoolExecutor() as threads, channel:
         for node in nodes:
             node.send_signal(signal.SIGSTOP)
         for _ in range(256):
