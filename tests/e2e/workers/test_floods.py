@@ -71,10 +71,12 @@ class Flood:
             connection.sendall("\r\n".join(lines).encode() + body)
         return connection
 
-    def await_refusal(self, what: str) -> None:
+    def await_refusal(self, what: str, further: Callable[[], Any] = list) -> None:
+        """Starts the request `further` again and again meanwhile."""
         seen = set()
 
         def is_refused() -> bool:
+            self.start(further)
             while not self._texts.empty():
                 seen.add(self._texts.get().replace("\\'", "'")[:600])
             return any(f"'jwt:eve' has used up its share of {what}" in text for text in seen)
@@ -192,10 +194,6 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
     def who_of_ann() -> Any:
         return flood.tenants.client("ann").post(f"/{TENANT}/Who", json={"key": "ann:own"}).json()
 
-    def who_of_eve() -> str:
-        return eve.post(f"/{TENANT}/Who", json={"key": "eve:a"}, headers={"connect-timeout-ms": "100"}).text
-
-    eve = flood.tenants.client("eve")
     nodes = [flood.grid.running[node] for node in flood.grid.nodes]
     channel = grpc.insecure_channel(flood.grid.listen["extension"], CHANNEL_OPTIONS)
     with concurrent.futures.ThreadPoolExecutor() as threads, channel:
@@ -208,8 +206,10 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
         many = grid_pb2.CallManyRequest(calls=1_000 * [call], parallel_max=1_000)
         for _ in range(66):
             flood.start(lambda: [flood.stub.CallMany(many, metadata=flood.as_eve)])
-        # A batch responds only when all of its calls have ended.
-        flood.grid.wait("Eve has filled her share", lambda: "extension's messages in flight" in who_of_eve())
+        # A batch responds only when all of its calls have ended. A call that gave up would free its place.
+        flood.await_refusal(
+            "this extension's messages in flight", lambda: [flood.stub.Call(call, metadata=flood.as_eve)]
+        )
         found, called = threads.submit(find, "ann"), threads.submit(who_of_ann)
         assert not concurrent.futures.wait([found, called], 1).done, "neither is refused"
         flood.channel.close()

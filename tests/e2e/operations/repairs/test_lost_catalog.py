@@ -24,7 +24,7 @@ def as_anyone(grid: Grid, extension: str, *arguments: str) -> subprocess.Complet
 
 def anyone_has_access(grid: Grid) -> bool:
     done = as_anyone(grid, "extension", "agent", "inspect", COUNTERS[0])
-    assert done.returncode == 0 or "ACCESS_DENIED" in done.stderr, done.stderr
+    assert done.returncode == 0 or "NOT_AUTHENTICATED" in done.stderr, done.stderr
     return done.returncode == 0
 
 
@@ -71,7 +71,7 @@ def test_a_lost_catalog_is_rebuilt_and_admits_only_its_administrator(afdg: Path)
         # The extension has kept running.
         grid.repeat("topic", "describe", TOPIC)
         wait_until("callers are refused", lambda: not anyone_has_access(grid))
-        wait_until("by both", lambda: "ACCESS_DENIED" in as_anyone(grid, LATE, "node", "list").stderr)
+        wait_until("by both", lambda: "NOT_AUTHENTICATED" in as_anyone(grid, LATE, "node", "list").stderr)
         assert "anonymous may call *" in grid.output("audit", "list", "-ojson")
 
         grid.start("node-3")
