@@ -30,8 +30,8 @@ pub const fn is_within_share(held: usize, used: usize, max: usize) -> bool {
     used <= open_part(max) || !holds_much(held, max.saturating_sub(used))
 }
 
-/// The same for work that was admitted earlier, such as a send that falls due. It gets more than new work, so that it can
-/// end. The last eighth of the limit is for callers that hold little.
+/// Like [`is_within_share`], for a caller's *backlog*: work that was admitted earlier, such as a send that falls due. Seven
+/// eighths of the limit are open to it, so that new work can't starve it. The rest is for callers that hold little.
 pub const fn is_backlog_within_share(held: usize, used: usize, max: usize) -> bool {
     used <= max - max / 8 || !holds_much(held, max / 8)
 }

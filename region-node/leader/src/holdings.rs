@@ -95,8 +95,8 @@ impl Held {
         self.bytes
     }
 
-    /// Returns the other messages of the same caller. Records have no share of the backlog, because their subscription
-    /// takes all the room that it finds.
+    /// Returns what the caller holds besides this message, or `None` if a record has caused it. Records are never held back
+    /// for a share: their subscription would fill the room with later records, and starve them.
     pub fn others(&self) -> Option<Amount> {
         let all = Some(self.counts.amount()).filter(|_| !self.is_of_record)?;
         Some(Amount::new(all.messages() - 1, all.bytes() - self.bytes))

@@ -97,7 +97,8 @@ impl TypeLoad {
         Counts { messages, bytes, running_turns, waiting_turns: self.waiting.len() }
     }
 
-    /// Returns the number of permits if callers get shares of them. An operator who lowers it wants messages to wait.
+    /// Returns the number of permits if callers get shares of them. They get none if an operator has lowered the
+    /// limit, because that operator wants messages to wait, and not to be refused.
     fn shared_permits(&self, scale: LimitScale) -> Option<usize> {
         let limit = TypeLimit::TurnsConcurrent;
         (self.limits.get(limit) >= TypeLimits::default().get(limit)).then(|| self.limits.scaled(limit, scale))
@@ -314,7 +315,7 @@ impl Load {
     }
 
     /// Returns `true` if a caller that holds `held` may add sends to the queues, within its share of the running turns
-    /// and of the room for stored sends.
+    /// and of the room for stored sends, which is half of the limits on messages in flight.
     pub fn is_backlog_within_share(&self, agent_type: &str, added: Amount, held: Amount) -> bool {
         let fits = |used: Amount, max: Amount| {
             let used = used.plus(added);

@@ -18,14 +18,15 @@ const ROUND_SENDS_MAX: usize = 256;
 const ROUND_AGENTS_MAX: usize = 1_024;
 /// Agents of one type that have one of their sends in their queue although there was no room.
 const WITHOUT_ROOM_MAX: usize = 64;
-/// Largest send of which many may exceed their caller's share at the same time.
+/// Larger sends get turns beyond their caller's share only one at a time, or they would use up the bytes in flight.
 const SMALL_BYTES_MAX: usize = 16 * 1024;
 /// Pause after a round that has used all room.
 const PAUSE_MS: u64 = 20;
 /// The pause is one millisecond longer for each of this many agents that a round checks.
 const AGENTS_PER_MS: u64 = 256;
 
-/// Returns the number of agents without room up to which one gets a send of `bytes` that is beyond its caller's share.
+/// Returns the limit that replaces [`WITHOUT_ROOM_MAX`] for a send of `bytes` whose caller has used up its share. It is
+/// lower, so that places remain for the sends of other callers.
 pub(crate) fn without_share_max(bytes: usize) -> usize {
     if bytes <= SMALL_BYTES_MAX { open_part(WITHOUT_ROOM_MAX) } else { 1 }
 }

@@ -1,4 +1,7 @@
 //! One caller's backlog leaves turns to other callers.
+//!
+//! A type has 1,024 permits. One caller's new messages get three quarters of them (768), and its backlog seven eighths
+//! (896). Beyond that, 48 of its small parked sends start, or one large one.
 
 use crate::script::effects_of;
 
