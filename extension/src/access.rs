@@ -7,11 +7,10 @@ pub(crate) use crate::who::Who;
 use crate::{
     admin::{page_tokens::PageTokens, permissions::Permission},
     metrics::Metrics,
-    shares::Shares,
     tokens::{Tokens, Verified},
     who::bearer,
 };
-use afdg_router::Router;
+use afdg_router::{Router, Shares};
 use afdg_runtime::LogLimiter;
 use afdg_types::{
     GridError, RateLimiter, Reason,

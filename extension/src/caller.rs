@@ -3,7 +3,6 @@
 use crate::{
     access::{Access, Who},
     grpc::{find::Finds, headers, key_field},
-    shares::Shares,
     streams::{Client, StreamRequest, Streams, Subscription, cursor_fields},
 };
 use afdg_catalog_client::TypeInfo;
@@ -15,7 +14,7 @@ use afdg_router::{Found, OutgoingMessage, Router, unknown_method};
 use afdg_runtime::{Span, Tracer};
 use afdg_types::{
     AgentRef, CallError, ClientTrace, Control, Feature, GridError, MessageId, MessageIdKind, Origin, Purpose,
-    Reason, RegionId, access::Target, limits::ROUTER_IN_FLIGHT_MESSAGES_MAX,
+    Reason, RegionId, access::Target,
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
@@ -25,19 +24,17 @@ use tonic::Status;
 /// Domain of an agent's error if the agent's type is unknown, because the request contained
 /// only a message id.
 const UNKNOWN_AGENT_DOMAIN: &str = "agent";
-const FULL_RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// Passes messages to the router and converts the results to gRPC.
 #[derive(Clone)]
 pub(crate) struct Caller {
+    /// Counts its messages against the shares of the client.
     pub(crate) router: Router,
     pub(crate) access: Arc<Access>,
     pub(crate) who: Who,
     pub(crate) finds: Arc<Finds>,
     tracer: Tracer,
     streams: Streams,
-    /// Shares of the router's limits: those on messages, and on their bytes.
-    in_flight: Arc<[Shares; 2]>,
     /// The client's identity and metadata, without a trace.
     origin: Origin,
     trace: ClientTrace,
@@ -55,17 +52,8 @@ pub(crate) struct Call<'a> {
 
 impl Caller {
     /// Returns a caller for an anonymous client.
-    pub(crate) fn new(
-        router: Router,
-        access: Arc<Access>,
-        tracer: Tracer,
-        streams: Streams,
-        in_flight_bytes_max: usize,
-    ) -> Self {
-        let limits =
-            [("messages in flight", ROUTER_IN_FLIGHT_MESSAGES_MAX), ("bytes in flight", in_flight_bytes_max)];
+    pub(crate) fn new(router: Router, access: Arc<Access>, tracer: Tracer, streams: Streams) -> Self {
         Self {
-            in_flight: Arc::new(limits.map(|(what, max)| Shares::new(what, max, FULL_RETRY_AFTER))),
             router,
             access,
             tracer,
@@ -85,13 +73,12 @@ impl Caller {
     /// Returns a caller for `who`.
     pub(crate) fn for_client(&self, who: Who) -> Self {
         Self {
-            router: self.router.clone(),
+            router: self.router.for_holder(who.holder()),
             access: Arc::clone(&self.access),
             who,
             finds: Arc::clone(&self.finds),
             tracer: self.tracer.clone(),
             streams: self.streams.clone(),
-            in_flight: Arc::clone(&self.in_flight),
             origin: self.origin.clone(),
             trace: self.trace,
         }
@@ -148,7 +135,6 @@ impl Caller {
     pub(crate) async fn deliver(&self, mut message: OutgoingMessage) -> Result<Bytes, Status> {
         let refused = |error: GridError| of_grid_error(&error);
         let (agent, id) = (message.agent.clone(), message.id);
-        let _shares = self.take_shares(message.request.len()).map_err(refused)?;
         let (span, origin) = self.start_span(agent.agent_type(), &message.method).map_err(refused)?;
         let span = span.with_agent(&agent).with_message_id(id);
         message.origin = origin;
@@ -157,12 +143,6 @@ impl Caller {
         span.end(&result);
         self.access.metrics.called(agent.agent_type(), began.elapsed(), result.as_ref().err());
         result.map_err(|error| failure_of(&error, agent.agent_type(), id))
-    }
-
-    /// Counts a message in flight, if the client has only a share. The router counts the messages of all clients.
-    fn take_shares(&self, bytes: usize) -> Result<Option<impl Sized + use<>>, GridError> {
-        let ([messages, of_bytes], holder) = (&*self.in_flight, self.who.holder());
-        holder.map(|_| Ok((messages.take(holder, 1)?, of_bytes.take(holder, bytes)?))).transpose()
     }
 
     /// Returns `true` for a server-streaming method.
@@ -259,7 +239,7 @@ impl Caller {
         let allowed = self.access.check_attach(&self.who, agent.as_str(), &attach.method);
         let counted =
             allowed.and_then(|()| self.access.count_read(&self.who, agent.as_str(), &attach.method));
-        let _shares = counted.and_then(|()| self.take_shares(0)).map_err(|error| of_grid_error(&error))?;
+        counted.map_err(|error| of_grid_error(&error))?;
         // The id of a message with an idempotency key can be computed from the names of its agent and key. So someone
         // could read the result of another agent's message.
         if matches!(attach.message, Some(attach_request::Message::MessageId(_)))

@@ -39,7 +39,6 @@ mod request_rest;
 mod response_json;
 mod scatter;
 mod server;
-mod shares;
 mod streams;
 mod subscriptions;
 mod tokens;

@@ -265,8 +265,7 @@ impl Running {
         let streams =
             Streams::new(self.router.clone(), self.serving.clone(), metrics.clone(), &self.sizes.streams());
         let mut pools = vec![self.measured(PoolName::Streams, streams.clone(), Streams::used_bytes)];
-        let caller =
-            Caller::new(self.router.clone(), access, world.tracer.clone(), streams, self.sizes.in_flight());
+        let caller = Caller::new(self.router.clone(), access, world.tracer.clone(), streams);
         if let Some(((listener, config), address)) = listeners.kafka.zip(self.kafka_address) {
             let (brokers, threads) = (Brokers::new(&config, address), Arc::clone(&world.threads));
             brokers.spawn_probes(&self.serving);

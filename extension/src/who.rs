@@ -2,9 +2,9 @@
 
 use crate::{
     outsiders,
-    shares::Taken,
     tokens::{Verified, time_left},
 };
+use afdg_router::Taken;
 use afdg_types::{
     GridError, Identity, Reason, Remote, Standing,
     access::{ANONYMOUS, AccessRules, Claims, Principal},
@@ -29,8 +29,7 @@ static NOBODY: LazyLock<Who> = LazyLock::new(|| Who {
     is_outsider: false,
 });
 
-/// The name under which a client's use of shared limits is counted.
-pub(crate) type Holder = Arc<str>;
+pub(crate) use afdg_types::shares::Holder;
 
 /// A client. Cheap to clone.
 #[derive(Clone)]

@@ -14,6 +14,7 @@ use afdg_types::{
     CallError, Control, FailedAttempts, GridError, MessageIdKind, Purpose, Reason, RequestDigest, Retry,
     Slot,
     planted::{Bug, planted},
+    shares::Holder,
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
@@ -31,6 +32,8 @@ pub(crate) struct Journey<'a> {
     /// Number that identifies this caller in the region, so that its wait can be cancelled. 0 if a disconnect
     /// is not reported.
     caller: u64,
+    /// The client whose share of a node's queue the attempts use.
+    holder: Option<&'a Holder>,
     course: Course,
     /// When the message is abandoned. If the caller has no deadline, this is the time until which the
     /// receiver remembers the message.
@@ -76,6 +79,7 @@ impl<'a> Journey<'a> {
             message,
             request_digest,
             caller,
+            holder: None,
             course: Course::to_slot(table, Slot::of(&message.agent)),
             deadline,
             attempts: Attempts::default(),
@@ -86,6 +90,10 @@ impl<'a> Journey<'a> {
             maybe_delivered: false,
             failed: FailedAttempts::default(),
         }
+    }
+
+    pub(crate) fn of(self, holder: Option<&'a Holder>) -> Self {
+        Self { holder, ..self }
     }
 
     /// Forwards the message until there is a final result.
@@ -147,7 +155,7 @@ impl<'a> Journey<'a> {
         let mut forwarded = self.message.forwarded(region.id, table.routes.epoch, self.caller);
         forwarded.request_digest = self.request_digest.map(|digest| digest.0);
         let now = Instant::now();
-        match replica.client.start(forwarded) {
+        match replica.client.start_for(self.holder, forwarded) {
             Err(error) => Next::Result(stop, Err(error)),
             Ok(in_flight) => match self.attempts.open(stop, in_flight, now) {
                 Some((stop, given_up)) => Next::Result(stop, given_up),

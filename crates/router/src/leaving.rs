@@ -44,7 +44,8 @@ impl Drop for Leaving<'_> {
         let Some((agent, id, caller)) = self.message.take() else { return };
         let permit = Arc::clone(self.router.leaving()).try_acquire_owned();
         let (Ok(permit), Ok(runtime)) = (permit, tokio::runtime::Handle::try_current()) else { return };
-        let router = self.router.clone();
+        // The report makes room, so a used-up share must not stop it.
+        let router = self.router.for_holder(None);
         runtime.spawn(async move {
             let message = OutgoingMessage::control(
                 agent,

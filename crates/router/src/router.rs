@@ -1,7 +1,7 @@
 //! The router, which delivers every message to an agent.
 
 use crate::{
-    OutgoingMessage,
+    OutgoingMessage, Shares, Taken,
     admission::{Admission, Admitted},
     backoff::{Pauses, RetryBudget},
     find::SEARCHES_MAX,
@@ -18,6 +18,7 @@ use afdg_types::{
     is_built_in,
     limits::{MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
     named_limits::LIMIT_TYPE,
+    shares::Holder,
     topics::{check_format_version, is_system_type},
 };
 use bytes::Bytes;
@@ -33,11 +34,15 @@ use tokio::{
 const READY_WAIT_MS_MAX: u64 = 10_000;
 /// Retry hint for callers before the first routing table has arrived.
 const NOT_READY_RETRY_AFTER_MS: u64 = 500;
+/// Retry hint for a client that has used up its share of the messages in flight.
+const SHARE_RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// Resolves, forwards and replies. Cheap to clone. Each process has one router.
 #[derive(Clone)]
 pub struct Router {
     inner: Arc<Inner>,
+    /// The client whose shares the messages of this clone use.
+    holder: Option<Holder>,
 }
 
 pub(crate) struct Inner {
@@ -48,6 +53,8 @@ pub(crate) struct Inner {
     clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     admission: Admission,
+    /// The clients' shares of the admission's limits: those on messages, and on their bytes.
+    shares: [Shares; 2],
     pub(crate) budget: RetryBudget,
     pub(crate) rates: Rates,
     searches: Semaphore,
@@ -76,12 +83,23 @@ impl Router {
             clock: Arc::clone(&world.clock),
             entropy: Arc::clone(&world.entropy),
             admission: Admission::new(ROUTER_IN_FLIGHT_MESSAGES_MAX, in_flight_bytes_max),
+            shares: [
+                ("messages in flight", ROUTER_IN_FLIGHT_MESSAGES_MAX),
+                ("bytes in flight", in_flight_bytes_max),
+            ]
+            .map(|(what, max)| Shares::new(what, max, SHARE_RETRY_AFTER)),
             budget: RetryBudget::default(),
             rates: Rates::default(),
             searches: Semaphore::new(SEARCHES_MAX),
             leaving: Arc::new(Semaphore::new(LEAVING_MAX)),
         };
-        Self { inner: Arc::new(inner) }
+        Self { inner: Arc::new(inner), holder: None }
+    }
+
+    /// Returns a clone whose messages get only the [shares](afdg_types::shares) of `holder`: of the messages in flight, and of
+    /// the queue for each node. Without a holder, they can use all of these limits.
+    pub fn for_holder(&self, holder: Option<&Holder>) -> Self {
+        Self { inner: Arc::clone(&self.inner), holder: holder.cloned() }
     }
 
     /// Delivers a message and returns the agent's response or refusal, or an error of the grid. For a send,
@@ -104,6 +122,7 @@ impl Router {
             let deadline = message.deadline.unwrap_or_else(repeats_end);
             // Calls that wait for a named limit can fill the router, and only the messages to that limit let them go on.
             let is_counted = message.agent.agent_type() != LIMIT_TYPE;
+            let _shares = self.take_shares(bytes)?;
             let _admitted = if is_counted { Some(inner.admit(&message, deadline).await?) } else { None };
             let until = if message.deadline.is_some() { deadline.min(ready_wait_end()) } else { deadline };
             let table = inner.table_with_type(message.agent.agent_type(), until).await?;
@@ -112,11 +131,19 @@ impl Router {
                 check_method(info, &message.method, &message.purpose)?;
             }
             let leaving = Leaving::of(self, &message);
-            let result = Journey::new(inner, &message, leaving.caller(), table, deadline).forward().await;
+            let result = Journey::new(inner, &message, leaving.caller(), table, deadline)
+                .of(self.holder.as_ref())
+                .forward()
+                .await;
             leaving.stays();
             result
         }
         .boxed()
+    }
+
+    fn take_shares(&self, bytes: usize) -> Result<Option<(Taken, Taken)>, GridError> {
+        let ([messages, of_bytes], holder) = (&self.inner.shares, self.holder.as_ref());
+        holder.map(|_| Ok((messages.take(holder, 1)?, of_bytes.take(holder, bytes)?))).transpose()
     }
 
     /// Returns the digest that distinguishes a request from others with the same message id. Equal requests

@@ -15,6 +15,9 @@ const RETRY_AFTER_MS: u64 = 200;
 /// Unused entries are not removed from a smaller map.
 const SWEPT_ENTRIES_MIN: usize = 64;
 
+/// The name under which a client's use of shared limits is counted.
+pub type Holder = Arc<str>;
+
 /// Returns the part of a limit that one caller can use alone.
 pub const fn open_part(max: usize) -> usize {
     max - max / 4

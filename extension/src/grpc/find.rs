@@ -4,12 +4,12 @@ use crate::{
     admin::{region_questions::Position, search},
     caller::Caller,
     scatter::check_prefix,
-    shares::Shares,
 };
 use afdg_proto::pb::{
     admin::SearchAgentsRequest,
     v1::{FindRequest, FindResponse},
 };
+use afdg_router::Shares;
 use afdg_types::{CallError, GridError, Reason, definitions::check_definitions_version};
 use std::time::Duration;
 use tokio::time::Instant;

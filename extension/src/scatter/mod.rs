@@ -23,12 +23,12 @@ use crate::{
     caller::Caller,
     config::SCATTERS_MAX,
     memory::{Account, Reservation},
-    shares::Shares,
 };
 use afdg_proto::{
     pb::v1::{ScatterRequest, ScatterResponse},
     status::{of_grid_error, to_call_error},
 };
+use afdg_router::Shares;
 use afdg_runtime::{OnEnd, Tasks};
 use afdg_types::{CallError, GridError, Reason, access::Target};
 use drive::Drive;

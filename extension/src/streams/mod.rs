@@ -31,8 +31,8 @@ pub(crate) use metrics::StreamMetrics;
 pub(crate) use pages::Pushed;
 pub(crate) use subscription::{CheckAccess, Subscription};
 
-use crate::{memory::StreamSizes, metrics::Metrics, shares::Shares, who::Holder};
-use afdg_router::Router;
+use crate::{memory::StreamSizes, metrics::Metrics, who::Holder};
+use afdg_router::{Router, Shares};
 use afdg_runtime::{OnEnd, Tasks};
 use afdg_types::{
     AgentRef, CallError, GridError, Origin,

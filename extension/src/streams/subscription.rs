@@ -7,8 +7,8 @@ use super::{
     pages::{Page, Pushed},
     permits::Payer,
 };
-use crate::shares::Taken;
 use afdg_proto::status::of_call_error;
+use afdg_router::Taken;
 use afdg_types::{AgentRef, CallError, GridError, Reason};
 use futures::{FutureExt, Stream};
 use std::{

@@ -51,6 +51,11 @@ impl TopicDirectory {
         Groups::new(self.router.clone(), self.catalog.clone())
     }
 
+    /// Like [`TopicDirectory::groups`], with messages that count against the shares of `who`.
+    pub(super) fn groups_for(&self, who: &Who) -> Groups {
+        Groups::new(self.router.for_holder(who.holder()), self.catalog.clone())
+    }
+
     /// Returns a topic, even one that was just created through another extension. Does not check access.
     pub(crate) async fn find(&self, name: &str, until: Instant) -> Result<Topic, GridError> {
         if let Some(topic) = self.router.routes().topics.by_name.get(name) {

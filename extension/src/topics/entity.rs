@@ -46,7 +46,7 @@ impl<'a> EntitySource<'a> {
 }
 
 impl Source for EntitySource<'_> {
-    const WAIT_PERMITS: u32 = 32;
+    const WAIT_PERMITS: usize = 32;
 
     fn slot(&self) -> Slot {
         Slot::of(&self.agent)

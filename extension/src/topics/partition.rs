@@ -117,7 +117,7 @@ impl<'a> PartitionSource<'a> {
 }
 
 impl Source for PartitionSource<'_> {
-    const WAIT_PERMITS: u32 = 1;
+    const WAIT_PERMITS: usize = 1;
 
     fn slot(&self) -> Slot {
         self.partition.slot
@@ -127,7 +127,7 @@ impl Source for PartitionSource<'_> {
         self.directory.access.check_topic(self.who, &self.topic.name, TopicUse::Read)?;
         let Some(group) = &self.group else { return Ok(()) };
         self.directory.access.check_group(self.who, group)?;
-        let groups = self.directory.groups().until(deadline);
+        let groups = self.directory.groups_for(self.who).until(deadline);
         let position = groups.position(group, self.partition).await?;
         (self.start, self.is_paused) =
             (position.offset.map_or(Start::Beginning, Start::Offset), position.is_paused);

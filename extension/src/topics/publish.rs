@@ -17,7 +17,8 @@ pub(super) async fn publish(
     request: PublishRequest,
     deadline: Instant,
 ) -> Result<PublishResponse, GridError> {
-    let (PublishRequest { topic, partition, records, producer }, router) = (request, &directory.router);
+    let (PublishRequest { topic, partition, records, producer }, router) =
+        (request, directory.router.for_holder(who.holder()));
     directory.access.check_topic(who, &topic, TopicUse::Publish)?;
     let producer = producer.map(check_producer).transpose()?;
     let hashes: Vec<_> = records.iter().filter_map(|record| record.key.as_deref()).map(key_hash).collect();

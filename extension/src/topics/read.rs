@@ -15,7 +15,7 @@ use afdg_proto::pb::v1::{
     Edge, ReadRequest, ReadResponse,
     read_request::{self, From},
 };
-use afdg_router::Start;
+use afdg_router::{Shares, Start};
 use afdg_runtime::Blocking;
 use afdg_types::{GridError, Reason, RegionId, Slot, limits::MESSAGE_BYTES_MAX, topics::READ_WAIT_MS_MAX};
 use parking_lot::Mutex;
@@ -47,7 +47,7 @@ const FULL_RETRY_AFTER_MS: u64 = 500;
 /// A partition or an entity, and the position from which one request reads it.
 pub(super) trait Source {
     /// The permits that a waiting read takes, by the work that it causes.
-    const WAIT_PERMITS: u32;
+    const WAIT_PERMITS: usize;
 
     fn slot(&self) -> Slot;
     /// Checks the caller's access, which can end during a wait, and finds the position. Runs without a permit, because it
@@ -66,7 +66,7 @@ pub(super) struct Readers {
     /// The semaphores are never closed.
     loading: Semaphore,
     loading_by_region: Mutex<BTreeMap<Option<RegionId>, Share>>,
-    waiting: Semaphore,
+    waiting: Shares,
     draining: CancellationToken,
 }
 
@@ -92,7 +92,7 @@ impl Readers {
             ahead: ReadAhead::new(),
             loading: Semaphore::new(LOADING_MAX),
             loading_by_region: Mutex::default(),
-            waiting: Semaphore::new(WAITING_MAX),
+            waiting: Shares::new("waiting reads", WAITING_MAX, Duration::from_millis(FULL_RETRY_AFTER_MS)),
             draining,
         }
     }
@@ -122,16 +122,23 @@ impl Readers {
                     partition,
                     from,
                 );
-                self.read_from(source, limits).await
+                self.read_from(who, source, limits).await
             }
             Some(read_request::Source::Entity(wanted)) => {
-                self.read_from(EntitySource::new(&self.directory, who, wanted, from)?, limits).await
+                self.read_from(who, EntitySource::new(&self.directory, who, wanted, from)?, limits).await
             }
             None => Err(GridError::malformed("source", "the source is missing; set 'partition' or 'entity'")),
         }
     }
 
-    async fn read_from<S: Source>(&self, mut source: S, limits: Limits) -> Result<ReadResponse, GridError> {
+    async fn read_from<S: Source>(
+        &self,
+        who: &Who,
+        mut source: S,
+        limits: Limits,
+    ) -> Result<ReadResponse, GridError> {
+        // Kept during the further loads, or slow loads would make room for ever more readers.
+        let mut waiting = None;
         loop {
             let page = self.load(&mut source, &limits).await?;
             if page.is_enough(limits.bytes_min)
@@ -143,7 +150,9 @@ impl Readers {
             let mut last = page.into_response();
             let pause = RELOAD_PAUSE + RELOAD_PAUSE_PER_BYTE * last.encoded_len() as u32;
             let had_records = !std::mem::take(&mut last.records).is_empty();
-            let _waiting = self.waiting.try_acquire_many(S::WAIT_PERMITS).map_err(|_| overloaded())?;
+            if waiting.is_none() {
+                waiting = Some(self.waiting.take(who.holder(), S::WAIT_PERMITS)?);
+            }
             let changed = async {
                 if had_records {
                     sleep(pause).await;

@@ -94,7 +94,7 @@ impl TopicsService {
             offsets.insert((id.topic, id.index), Committed::at(position.offset));
         }
         let commit = afdg_groups::CommitRequest::without_membership(offsets);
-        let committed = self.directory.groups().until(deadline).commit(&request.group, commit).await;
+        let committed = self.directory.groups_for(who).until(deadline).commit(&request.group, commit).await;
         committed.inspect_err(|error| access.metrics.refused_commits.report(&request.group, error))?;
         Ok(CommitResponse {})
     }

@@ -30,7 +30,7 @@ use afdg_proto::{
     status::to_call_error,
 };
 use afdg_runtime::{Net, Tasks, channel_to};
-use afdg_types::{CallError, GridError, Reason, Role};
+use afdg_types::{CallError, GridError, Reason, Role, shares::Holder};
 use futures::{FutureExt, future::BoxFuture};
 use parking_lot::RwLock;
 use std::{
@@ -203,7 +203,12 @@ impl RegionClient {
 
     /// Enqueues the message and returns a future for its outcome. Sets the message's `request_id`.
     pub fn start(&self, message: Forwarded) -> Result<InFlight, ForwardError> {
-        self.handle.link.start(message)
+        self.start_for(None, message)
+    }
+
+    /// Like [`RegionClient::start`], but `holder` gets only a [share](afdg_types::shares) of the node's queue.
+    pub fn start_for(&self, holder: Option<&Holder>, message: Forwarded) -> Result<InFlight, ForwardError> {
+        self.handle.link.start(holder, message)
     }
 
     /// Forwards the message and waits for the outcome until `until`.

@@ -13,6 +13,7 @@ mod clients;
 mod frames;
 mod in_flight;
 mod link;
+mod room;
 mod scatter;
 #[doc(hidden)] // For the tests of this crate and its dependents.
 pub mod testing;

@@ -10,7 +10,7 @@ use afdg_proto::{
     peer_auth::{PeerToken, ShowToken},
 };
 use afdg_runtime::{OnEnd, Tasks};
-use afdg_types::{Backoff, limits::FRAME_BYTES_MAX};
+use afdg_types::{Backoff, limits::FRAME_BYTES_MAX, shares::Holder};
 use parking_lot::{Mutex, MutexGuard};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -51,7 +51,11 @@ impl Link {
     }
 
     /// Enqueues the message for the current connection. Starts a connection if there is none.
-    pub(crate) fn start(self: &Arc<Self>, message: Forwarded) -> Result<InFlight, ForwardError> {
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        holder: Option<&Holder>,
+        message: Forwarded,
+    ) -> Result<InFlight, ForwardError> {
         let mut traffic = self.traffic();
         if traffic.closed {
             return Err(ForwardError::NotSent(format!("{} has left the routing table", self.address)));
@@ -63,7 +67,7 @@ impl Link {
             }
             Connection::Down { .. } => true,
         };
-        let (request_id, reply) = traffic.enqueue(message)?;
+        let (request_id, reply) = traffic.enqueue(holder, message)?;
         let writer = traffic.writer.take();
         if connect {
             traffic.connection = Connection::Up;

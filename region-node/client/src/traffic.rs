@@ -3,11 +3,15 @@
 //! This is plain data behind the link's lock, which is held for a few map operations and never across an
 //! await.
 
-use crate::{ForwardError, ForwardResult};
+use crate::{
+    ForwardError, ForwardResult,
+    room::{Place, QUEUED_BYTES_MAX, QUEUED_MESSAGES_MAX, Queued, Room},
+};
 use afdg_proto::pb::internal::{Forwarded, OutcomeFrame, forwarded};
 use afdg_types::{
     FairQueue, GridError, Reason,
     limits::{FRAME_BYTES_TARGET, MESSAGE_BYTES_MAX, ROUTER_IN_FLIGHT_MESSAGES_MAX},
+    shares::Holder,
 };
 use std::{
     collections::HashMap,
@@ -16,17 +20,9 @@ use std::{
 };
 use tokio::{sync::oneshot, time::Instant};
 
-/// Maximum number of messages that wait for the transport to one node.
-pub(crate) const QUEUED_MESSAGES_MAX: usize = 16_384;
-/// A watch is refused if this many messages wait for the transport, so that watches leave room for other messages.
-const QUEUED_BEFORE_WATCH_MAX: usize = QUEUED_MESSAGES_MAX / 2;
-/// Maximum size of the messages that wait for the transport to one node.
-pub(crate) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Largest message including its address and call chain. A frame may exceed its target size by one message
 /// and must still fit into `FRAME_BYTES_MAX`: a larger frame would end the whole connection.
 pub(crate) const FORWARDED_BYTES_MAX: usize = MESSAGE_BYTES_MAX + 256 * 1024;
-/// Suggested backoff for a sender if the queue is full.
-pub(crate) const FULL_RETRY_AFTER_MS: u64 = 50;
 /// Upper bound for a message's fixed fields, tags and lengths.
 const FIXED_FIELDS_BYTES: usize = 96;
 
@@ -34,7 +30,8 @@ pub(crate) struct Traffic {
     /// Messages that are not sent yet, by agent type. May contain abandoned messages, which are not in
     /// `waiting` and are skipped when a frame is built.
     queue: FairQueue<Forwarded>,
-    queued_bytes: usize,
+    room: Room,
+    abandoned: Queued,
     waiting: HashMap<u64, Waiting, BuildHasherDefault<RequestIdHasher>>,
     /// Number of watches in `waiting`. They don't count towards its limit, because the limit on streams bounds them.
     watches: usize,
@@ -68,7 +65,8 @@ impl Default for Traffic {
     fn default() -> Self {
         Self {
             queue: FairQueue::new(|message| &message.r#type, bytes_of),
-            queued_bytes: 0,
+            room: Room::default(),
+            abandoned: Queued::default(),
             waiting: HashMap::default(),
             watches: 0,
             last_request_id: 0,
@@ -83,7 +81,8 @@ impl Default for Traffic {
 
 struct Waiting {
     reply: oneshot::Sender<ForwardResult>,
-    sent: bool,
+    /// `None` once the message was sent.
+    place: Option<Place>,
     is_watch: bool,
 }
 
@@ -91,6 +90,7 @@ impl Traffic {
     /// Assigns a request id to the message and enqueues it.
     pub(crate) fn enqueue(
         &mut self,
+        holder: Option<&Holder>,
         mut message: Forwarded,
     ) -> Result<(u64, oneshot::Receiver<ForwardResult>), ForwardError> {
         let bytes = bytes_of(&message);
@@ -101,46 +101,18 @@ impl Traffic {
             )));
         }
         let is_watch = matches!(message.purpose, Some(forwarded::Purpose::Watch(_)));
-        let is_refused_watch = is_watch && self.queue.len() >= QUEUED_BEFORE_WATCH_MAX;
-        if is_refused_watch || self.is_full(bytes) {
-            if !is_watch {
-                self.drop_abandoned();
-            }
-            if is_refused_watch || self.is_full(bytes) {
-                return Err(ForwardError::Refused(
-                    GridError::new(
-                        Reason::Overloaded,
-                        format!(
-                            "{} messages with {} bytes wait for the node's connection; try again later",
-                            self.queue.len(),
-                            self.queued_bytes
-                        ),
-                    )
-                    .retry_after_ms(FULL_RETRY_AFTER_MS),
-                ));
-            }
+        if self.waiting.len() - self.watches >= ROUTER_IN_FLIGHT_MESSAGES_MAX {
+            return Err(ForwardError::Refused(self.room.full()));
         }
+        let place = Some(self.room.take(holder, bytes, is_watch).map_err(ForwardError::Refused)?);
         self.last_request_id += 1;
         let request_id = self.last_request_id;
         message.request_id = request_id;
         let (reply, receiver) = oneshot::channel();
-        self.waiting.insert(request_id, Waiting { reply, sent: false, is_watch });
+        self.waiting.insert(request_id, Waiting { reply, place, is_watch });
         self.watches += usize::from(is_watch);
-        self.queued_bytes += bytes;
         self.queue.push(message);
         Ok((request_id, receiver))
-    }
-
-    fn is_full(&self, bytes: usize) -> bool {
-        self.queue.len() >= QUEUED_MESSAGES_MAX
-            || self.queued_bytes + bytes > QUEUED_BYTES_MAX
-            || self.waiting.len() - self.watches >= ROUTER_IN_FLIGHT_MESSAGES_MAX
-    }
-
-    fn drop_abandoned(&mut self) {
-        let waiting = &self.waiting;
-        self.queue.retain(|message| waiting.contains_key(&message.request_id));
-        self.queued_bytes = self.queue.iter().map(bytes_of).sum();
     }
 
     /// Waits until messages are queued. Returns `None` if the connection `generation` gets no more.
@@ -166,13 +138,15 @@ impl Traffic {
         let mut frame_bytes = 0;
         while frame_bytes < FRAME_BYTES_TARGET {
             let Some(message) = self.queue.pop() else { break };
-            let bytes = bytes_of(&message);
-            self.queued_bytes = self.queued_bytes.saturating_sub(bytes);
-            if let Some(waiting) = self.waiting.get_mut(&message.request_id) {
-                waiting.sent = true;
-                frame_bytes += bytes;
-                messages.push(message);
-            }
+            let Some(place) =
+                self.waiting.get_mut(&message.request_id).and_then(|waiting| waiting.place.take())
+            else {
+                self.abandoned = self.abandoned.without(bytes_of(&message));
+                continue;
+            };
+            frame_bytes += place.bytes;
+            self.room.release(place);
+            messages.push(message);
         }
         messages
     }
@@ -183,8 +157,8 @@ impl Traffic {
             .outcomes
             .into_iter()
             .filter_map(|outcome| {
-                let waiting = self.remove(outcome.request_id)?;
-                Some(Settled { reply: waiting.reply, result: crate::answer::result_of(outcome) })
+                let (reply, _) = self.remove(outcome.request_id)?;
+                Some(Settled { reply, result: crate::answer::result_of(outcome) })
             })
             .collect()
     }
@@ -192,23 +166,42 @@ impl Traffic {
     /// Fails all messages, because the connection has ended. Removes and returns their waiters.
     pub(crate) fn fail_all(&mut self, why: &str) -> Vec<Settled> {
         self.queue.clear();
-        self.queued_bytes = 0;
+        (self.room, self.abandoned) = Default::default();
         self.watches = 0;
         std::mem::take(&mut self.waiting)
             .into_values()
-            .map(|waiting| Settled { result: Err(without_answer(waiting.sent, why)), reply: waiting.reply })
+            .map(|waiting| Settled {
+                result: Err(without_answer(waiting.place.is_none(), why)),
+                reply: waiting.reply,
+            })
             .collect()
     }
 
     /// Removes a waiter and returns whether its message was sent. `None` if there is no such waiter.
     pub(crate) fn forget(&mut self, request_id: u64) -> Option<bool> {
-        self.remove(request_id).map(|waiting| waiting.sent)
+        self.remove(request_id).map(|(_, sent)| sent)
     }
 
-    fn remove(&mut self, request_id: u64) -> Option<Waiting> {
-        let waiting = self.waiting.remove(&request_id)?;
-        self.watches -= usize::from(waiting.is_watch);
-        Some(waiting)
+    /// Removes a waiter. Returns it, and whether its message was sent.
+    fn remove(&mut self, request_id: u64) -> Option<(oneshot::Sender<ForwardResult>, bool)> {
+        let Waiting { reply, place, is_watch } = self.waiting.remove(&request_id)?;
+        self.watches -= usize::from(is_watch);
+        let sent = place.is_none();
+        if let Some(place) = place {
+            self.abandon(place);
+        }
+        Some((reply, sent))
+    }
+
+    /// Removing abandoned messages visits the whole queue, so it waits until they take an eighth of a limit.
+    fn abandon(&mut self, place: Place) {
+        self.abandoned = self.abandoned.with(place.bytes);
+        self.room.release(place);
+        if self.abandoned.messages > QUEUED_MESSAGES_MAX / 8 || self.abandoned.bytes > QUEUED_BYTES_MAX / 8 {
+            let waiting = &self.waiting;
+            self.queue.retain(|message| waiting.contains_key(&message.request_id));
+            self.abandoned = Queued::default();
+        }
     }
 }
 
@@ -269,23 +262,27 @@ mod tests {
         Forwarded { request: vec![0; bytes].into(), ..Forwarded::default() }
     }
 
+    fn watch() -> Forwarded {
+        Forwarded { purpose: Some(forwarded::Purpose::Watch(Default::default())), ..message(0) }
+    }
+
     #[test]
     fn what_waits_goes_into_one_frame_up_to_the_target() {
         let mut traffic = Traffic::default();
-        let kept: Vec<_> = (0..5).map(|_| traffic.enqueue(message(400 * 1024)).unwrap()).collect();
+        let kept: Vec<_> = (0..5).map(|_| traffic.enqueue(None, message(400 * 1024)).unwrap()).collect();
         assert_eq!(traffic.next_frame().len(), 3);
         assert_eq!(traffic.next_frame().len(), 2);
         assert!(traffic.next_frame().is_empty());
-        assert_eq!((traffic.queued_bytes, kept.len()), (0, 5));
+        assert!(traffic.room.is_empty() && kept.len() == 5);
     }
 
     #[test]
     fn a_types_backlog_does_not_stand_ahead_of_other_types() {
         let mut traffic = Traffic::default();
         let flood = || Forwarded { r#type: "t.Flood".to_owned(), ..message(400 * 1024) };
-        let kept: Vec<_> = (0..20).map(|_| traffic.enqueue(flood()).unwrap()).collect();
+        let kept: Vec<_> = (0..20).map(|_| traffic.enqueue(None, flood()).unwrap()).collect();
         let other = Forwarded { r#type: "t.Other".to_owned(), ..message(10) };
-        let (other, _kept) = traffic.enqueue(other).unwrap();
+        let (other, _kept) = traffic.enqueue(None, other).unwrap();
         let frame: Vec<_> = traffic.next_frame().iter().map(|message| message.request_id).collect();
         assert!(frame.contains(&other), "{frame:?}");
         assert!(frame.contains(&kept[0].0) && frame.len() == 4, "{frame:?}");
@@ -296,7 +293,7 @@ mod tests {
         let mut traffic = Traffic::default();
         let mut kept = Vec::new();
         let error = loop {
-            match traffic.enqueue(message(MESSAGE_BYTES_MAX)) {
+            match traffic.enqueue(None, message(MESSAGE_BYTES_MAX)) {
                 Ok(one) => kept.push(one),
                 Err(error) => break error,
             }
@@ -305,28 +302,61 @@ mod tests {
         assert_eq!(error.reason, Reason::Overloaded);
         assert!(error.retry_after_ms.is_some());
         assert_eq!(traffic.forget(kept[0].0), Some(false));
-        assert!(traffic.enqueue(message(MESSAGE_BYTES_MAX)).is_ok());
+        assert!(traffic.enqueue(None, message(MESSAGE_BYTES_MAX)).is_ok());
         assert_eq!(traffic.next_frame()[0].request_id, kept[1].0);
     }
 
     #[test]
     fn watches_leave_room_for_other_messages() {
         let mut traffic = Traffic::default();
-        let watch =
-            || Forwarded { purpose: Some(forwarded::Purpose::Watch(Default::default())), ..message(0) };
         while traffic.waiting.len() < ROUTER_IN_FLIGHT_MESSAGES_MAX {
-            while traffic.enqueue(watch()).is_ok() {}
-            assert!(traffic.enqueue(message(0)).is_ok());
+            while traffic.enqueue(None, watch()).is_ok() {}
+            assert!(traffic.enqueue(None, message(0)).is_ok());
             while !traffic.next_frame().is_empty() {}
         }
-        assert!(traffic.enqueue(message(0)).is_ok());
+        assert!(traffic.enqueue(None, message(0)).is_ok());
         let watches = traffic.watches;
         assert_eq!((traffic.forget(1), traffic.watches), (Some(true), watches - 1));
     }
 
     #[test]
+    fn one_client_leaves_room_for_other_clients_and_their_watches() {
+        let [eve, ann] = ["jwt:eve", "jwt:ann"].map(Holder::from);
+        for (bytes, fitting) in [(0, 6_144), (1_000_000, 50)] {
+            let mut traffic = Traffic::default();
+            let kept: Vec<_> =
+                std::iter::from_fn(|| traffic.enqueue(Some(&eve), message(bytes)).ok()).collect();
+            assert_eq!(kept.len(), fitting);
+            let error = traffic.enqueue(Some(&eve), message(bytes)).unwrap_err().to_string();
+            assert!(
+                error.contains("'jwt:eve' has used up its share of this extension's queue for a node"),
+                "{error}"
+            );
+            assert!(traffic.enqueue(Some(&ann), message(MESSAGE_BYTES_MAX)).is_ok());
+            assert!(traffic.enqueue(None, watch()).is_ok());
+            assert_eq!(traffic.forget(kept[0].0), Some(false));
+            assert!(traffic.enqueue(Some(&eve), message(bytes)).is_ok());
+            while !traffic.next_frame().is_empty() {}
+            assert!(traffic.room.is_empty() && traffic.abandoned == Queued::default());
+        }
+    }
+
+    #[test]
+    fn abandoned_messages_do_not_pile_up_while_the_node_hangs() {
+        for (bytes, queued_max) in [(0, QUEUED_MESSAGES_MAX / 8), (1_000_000, 8)] {
+            let (mut traffic, message) = (Traffic::default(), message(bytes));
+            for _ in 0..2 * QUEUED_MESSAGES_MAX {
+                let (request_id, _) = traffic.enqueue(None, message.clone()).unwrap();
+                traffic.forget(request_id);
+                assert!(traffic.queue.len() <= queued_max);
+            }
+            assert!(traffic.next_frame().is_empty() && traffic.room.is_empty());
+        }
+    }
+
+    #[test]
     fn a_message_that_no_frame_can_hold_is_refused() {
-        let result = Traffic::default().enqueue(message(FORWARDED_BYTES_MAX));
+        let result = Traffic::default().enqueue(None, message(FORWARDED_BYTES_MAX));
         let Err(ForwardError::Refused(error)) = result else { panic!() };
         assert_eq!(error.reason, Reason::MessageTooLarge);
     }

@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import itertools
 import queue
+import re
 import signal
 import socket
 import threading
@@ -30,6 +31,7 @@ OPEN_FILES = 512
 LARGE = 1_000_000 * "x"
 TEN_MINUTES_MS = 600_000
 grid_pb2, grid_pb2_grpc = stubs.load("afdg/v1/grid.proto")
+topics_pb2, topics_pb2_grpc = stubs.load("afdg/v1/topics.proto")
 
 
 class Flood:
@@ -72,14 +74,14 @@ class Flood:
         return connection
 
     def await_refusal(self, what: str, further: Callable[[], Any] = list) -> None:
-        """Starts the request `further` again and again meanwhile."""
+        """`what` is a pattern. Starts the request `further` again and again meanwhile."""
         seen = set()
 
         def is_refused() -> bool:
             self.start(further)
             while not self._texts.empty():
                 seen.add(self._texts.get().replace("\\'", "'")[:600])
-            return any(f"'jwt:eve' has used up its share of {what}" in text for text in seen)
+            return any(re.search(f"'jwt:eve' has used up its share of {what}", text) for text in seen)
 
         try:
             self.grid.wait(f"a refusal names {what}", is_refused)
@@ -185,6 +187,21 @@ def test_connections(flood: Flood) -> None:
         assert any("after" in line for line in stream.iter_lines()), "Ann's connection was not evicted"
 
 
+def test_waiting_reads(flood: Flood) -> None:
+    def read(who: str, wait_ms: int) -> Any:
+        notes = {"agent": f"{TENANT}/{who}:first", "entity": "notes"}
+        request = topics_pb2.ReadRequest(entity=notes, offset=1, wait_ms=wait_ms)
+        return stub.Read(request, None, [("authorization", f"Bearer {jwt(TOKEN_SECONDS, who)}")])
+
+    stub = topics_pb2_grpc.TopicsStub(flood.channel)
+    for _ in range(600):
+        flood.start(lambda: [read("eve", 60_000)])
+    flood.await_refusal("this extension's waiting reads")
+    note = {"key": "ann:first", "text": "first"}
+    flood.tenants.client("ann").post(f"/{TENANT}/Note", json=note).raise_for_status()
+    assert read("ann", 100).next_offset == 1
+
+
 def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
     def find(who: str) -> Any:
         request = grid_pb2.FindRequest(type=TENANT, key_prefix=f"{who}:", conditions=["refusal = a"])
@@ -206,9 +223,11 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
         many = grid_pb2.CallManyRequest(calls=1_000 * [call], parallel_max=1_000)
         for _ in range(66):
             flood.start(lambda: [flood.stub.CallMany(many, metadata=flood.as_eve)])
-        # A batch responds only when all of its calls have ended. A call that gave up would free its place.
+        # A batch responds only when all of its calls have ended, so single calls look for the refusal. Which
+        # limit they meet depends on how much the kernel buffers for the nodes.
         flood.await_refusal(
-            "this extension's messages in flight", lambda: [flood.stub.Call(call, metadata=flood.as_eve)]
+            "this extension's (queue for a node|messages in flight)",
+            lambda: [flood.stub.Call(call, metadata=flood.as_eve)],
         )
         found, called = threads.submit(find, "ann"), threads.submit(who_of_ann)
         assert not concurrent.futures.wait([found, called], 1).done, "neither is refused"

@@ -1,9 +1,8 @@
-//! A limit of which each client gets only a share, by the rule of [`afdg_types::shares`].
+//! A limit of an extension, of which each client gets only a share, by the rule of [`afdg_types::shares`].
 
-use crate::who::Holder;
 use afdg_types::{
     GridError, Reason,
-    shares::{beyond_share, is_within_share},
+    shares::{Holder, beyond_share, is_within_share},
 };
 use parking_lot::Mutex;
 use std::{
@@ -14,7 +13,7 @@ use std::{
 
 /// Counts the use of one limit, in total and for each client. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Shares(Arc<Limit>);
+pub struct Shares(Arc<Limit>);
 
 struct Limit {
     /// Names the limit in errors, such as `open streams`.
@@ -32,23 +31,23 @@ struct Used {
 }
 
 /// A part of a limit. Released when dropped.
-pub(crate) struct Taken {
+pub struct Taken {
     limit: Arc<Limit>,
     holder: Option<Holder>,
     amount: usize,
 }
 
 impl Shares {
-    pub(crate) fn new(what: &'static str, max: usize, retry_after: Duration) -> Self {
+    pub fn new(what: &'static str, max: usize, retry_after: Duration) -> Self {
         Self(Arc::new(Limit { what, max, retry_after, used: Mutex::default() }))
     }
 
-    pub(crate) fn used(&self) -> usize {
+    pub fn used(&self) -> usize {
         self.0.used.lock().total
     }
 
     /// Fails if the limit is reached, or the share of `holder`. A client without a holder can use all of the limit.
-    pub(crate) fn take(&self, holder: Option<&Holder>, amount: usize) -> Result<Taken, GridError> {
+    pub fn take(&self, holder: Option<&Holder>, amount: usize) -> Result<Taken, GridError> {
         let Limit { what, max, retry_after, .. } = *self.0;
         let refused = |error: GridError| Err(error.retry_after_ms(retry_after.as_millis() as u64));
         let mut used = self.0.used.lock();
