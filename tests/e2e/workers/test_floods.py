@@ -17,6 +17,7 @@ import httpx
 import pytest
 
 from support import stubs
+from support.grid import REASON
 from support.tokens import jwt
 from support.waiting import SECONDS_MAX
 from workers.client import CHANNEL_OPTIONS
@@ -211,6 +212,14 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
     def who_of_ann() -> Any:
         return flood.tenants.client("ann").post(f"/{TENANT}/Who", json={"key": "ann:own"}).json()
 
+    def is_publish_refused() -> bool:
+        request = topics_pb2.PublishRequest(topic="eves", records=[{"value": b"a"}])
+        with pytest.raises(grpc.RpcError) as failed:
+            topics_pb2_grpc.TopicsStub(flood.channel).Publish(request, 1, flood.as_eve)
+        return "'jwt:eve' has used up its share" in str(failed.value.details())
+
+    flood.grid.output("topic", "create", "eves", "--partitions=1", REASON)
+    flood.tenants.add_rules(["jwt:eve", "publish", "eves"])
     nodes = [flood.grid.running[node] for node in flood.grid.nodes]
     channel = grpc.insecure_channel(flood.grid.listen["extension"], CHANNEL_OPTIONS)
     with concurrent.futures.ThreadPoolExecutor() as threads, channel:
@@ -229,6 +238,7 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
             "this extension's (queue for a node|messages in flight)",
             lambda: [flood.stub.Call(call, metadata=flood.as_eve)],
         )
+        flood.grid.wait("records count against the same shares", is_publish_refused)
         found, called = threads.submit(find, "ann"), threads.submit(who_of_ann)
         assert not concurrent.futures.wait([found, called], 1).done, "neither is refused"
         flood.channel.close()

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import queue
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -10,10 +11,11 @@ import httpx
 import pytest
 
 from support import stubs
+from support.tokens import jwt
 from workers.client import CHANNEL_OPTIONS, Client
 from workers.grid import metric
 from workers.project import Project
-from workers.public import PublicGrid, reason_of
+from workers.public import TOKEN_SECONDS, PublicGrid, reason_of
 
 TENANT = "python.v1.Tenant"
 OWN = ["jwt:*", "call", f"{TENANT}/{{subject}}"]
@@ -129,6 +131,28 @@ def check_errors_of_many(tenants: PublicGrid, as_ann: dict[str, str]) -> None:
         ]:
             shown = b"".join(response.SerializeToString() for response in responses)
             assert b"ACTION_FAILED" in shown and b"sk_secret" not in shown, shown
+
+
+@pytest.mark.release
+def test_an_open_pipe_follows_the_first_rules(afdg: Path, scratch: Path, as_administrator: None) -> None:
+    def fail() -> bytes:
+        # This is the request {"how": "action"}.
+        call = grid_pb2.CallRequest(agent=f"{TENANT}/ann", method="Fail", request=b"\x12\x06action")
+        requests.put(grid_pb2.PipeRequest(call=call))
+        return next(responses).SerializeToString()
+
+    requests = queue.SimpleQueue()
+    with (
+        PublicGrid(Project(afdg, scratch / "project", "tenants.py"), TENANT).running() as tenants,
+        grpc.insecure_channel(tenants.grid.listen["extension"], CHANNEL_OPTIONS) as channel,
+    ):
+        as_ann = [("authorization", f"Bearer {jwt(TOKEN_SECONDS, 'ann')}")]
+        responses = grid_pb2_grpc.GridStub(channel).Pipe(iter(requests.get, None), metadata=as_ann)
+        assert b"sk_secret" in fail()
+        tenants.add_rules(OWN)
+        shown = fail()
+        requests.put(None)
+        assert b"ACTION_FAILED" in shown and b"sk_secret" not in shown, shown
 
 
 def check_recreated_list(tenants: PublicGrid) -> None:
