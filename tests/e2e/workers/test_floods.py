@@ -209,8 +209,18 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
         stub = flood.stub if who == "eve" else grid_pb2_grpc.GridStub(channel)
         return stub.Find(request, SECONDS_MAX, [("authorization", f"Bearer {jwt(TOKEN_SECONDS, who)}")])
 
+    def is_found_by_ann() -> bool:
+        """A search waits only a few seconds for a region. A refusal has another code."""
+        try:
+            return not find("ann").keys
+        except grpc.RpcError as error:
+            if error.code() not in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE):
+                raise
+            return False
+
     def who_of_ann() -> Any:
-        return flood.tenants.client("ann").post(f"/{TENANT}/Who", json={"key": "ann:own"}).json()
+        patient = {"connect-timeout-ms": str(1_000 * SECONDS_MAX)}
+        return flood.tenants.client("ann").post(f"/{TENANT}/Who", json={"key": "ann:own"}, headers=patient)
 
     def is_publish_refused() -> bool:
         request = topics_pb2.PublishRequest(topic="eves", records=[{"value": b"a"}])
@@ -239,12 +249,14 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
             lambda: [flood.stub.Call(call, metadata=flood.as_eve)],
         )
         flood.grid.wait("records count against the same shares", is_publish_refused)
-        found, called = threads.submit(find, "ann"), threads.submit(who_of_ann)
+        found = threads.submit(flood.grid.wait, "Ann's search has a result", is_found_by_ann)
+        called = threads.submit(who_of_ann)
         assert not concurrent.futures.wait([found, called], 1).done, "neither is refused"
         flood.channel.close()
         for node in nodes:
             node.send_signal(signal.SIGCONT)
-        assert (list(found.result().keys), called.result()) == ([], {"value": ["jwt:ann"]})
+        found.result()
+        assert called.result().json() == {"value": ["jwt:ann"]}
 
 
 @pytest.mark.parametrize("how", ["calls", "sends", "delayed sends", "sends of agents"])
