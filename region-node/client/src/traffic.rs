@@ -332,10 +332,10 @@ mod tests {
                 error.contains("'jwt:eve' has used up its share of this extension's queue for a node"),
                 "{error}"
             );
-            assert!(traffic.enqueue(Some(&ann), message(MESSAGE_BYTES_MAX)).is_ok());
-            assert!(traffic.enqueue(None, watch()).is_ok());
             assert_eq!(traffic.forget(kept[0].0), Some(false));
             assert!(traffic.enqueue(Some(&eve), message(bytes)).is_ok());
+            assert!(traffic.enqueue(Some(&ann), message(MESSAGE_BYTES_MAX)).is_ok());
+            assert!(traffic.enqueue(None, watch()).is_ok());
             while !traffic.next_frame().is_empty() {}
             assert!(traffic.room.is_empty() && traffic.abandoned == Queued::default());
         }
