@@ -282,7 +282,7 @@ impl Referee {
         let mut shared = self.lock();
         shared.events.note(host, format_args!("appends to group {group}: {at:?}"));
         shared.append(host, group, at, entry);
-        shared.survivors.iter_mut().for_each(|survivors| survivors.appended(host, group, at.index));
+        shared.survivors.iter_mut().for_each(|survivors| survivors.appended(host, group, at, entry));
     }
 
     pub fn truncated(&self, host: &str, group: u64, from: u64) {

@@ -2,8 +2,11 @@
 
 use crate::invariants::second_machine::SecondMachine;
 use afdg_agent::{item, row::Row};
-use afdg_region_machine::table::entities;
-use afdg_types::{AgentRef, Slot};
+use afdg_region_machine::{Command, Op, op::ShiftStep, table::entities};
+use afdg_replication::Position;
+use afdg_types::{AgentRef, Slot, SlotSet, encoding};
+use bytes::Bytes;
+use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// Enough that each shift moves some.
@@ -24,8 +27,8 @@ pub struct Survivors {
     counts: BTreeMap<(u64, u64), Counts>,
     /// The last applied index, by host and group.
     reached: BTreeMap<(String, u64), u64>,
-    /// The same for the last appended one.
-    appended: BTreeMap<(String, u64), u64>,
+    /// The log of each host and group, by index. An entry that sets the region's slots has them.
+    logs: BTreeMap<(String, u64), BTreeMap<u64, Option<SlotSet>>>,
 }
 
 impl Survivors {
@@ -39,8 +42,10 @@ impl Survivors {
         }
     }
 
-    pub fn appended(&mut self, host: &str, group: u64, index: u64) {
-        self.appended.insert((host.to_owned(), group), index);
+    pub fn appended(&mut self, host: &str, group: u64, at: Position, entry: &Bytes) {
+        let log = self.logs.entry((host.to_owned(), group)).or_default();
+        log.split_off(&at.index);
+        log.insert(at.index, (group != 0).then(|| listed_slots(at, entry)).flatten());
     }
 
     pub fn deleted(&mut self, host: &str, group: u64) {
@@ -52,14 +57,37 @@ impl Survivors {
     pub fn holdings(&self, host: &str) -> Holdings {
         let own = self.reached.iter().filter(|((owner, _), _)| owner == host);
         own.filter_map(|(&(_, group), &index)| {
-            let end = self.appended.get(&(host.to_owned(), group)).map_or(index, |end| index.max(*end));
-            let (_, last) = self.counts.range((group, index)..=(group, end)).next_back()?;
+            let log = self.logs.get(&(host.to_owned(), group));
+            let end = log.and_then(BTreeMap::last_key_value).map_or(index, |(end, _)| index.max(*end));
+            let (&(_, known), last) = self.counts.range((group, index)..=(group, end)).next_back()?;
             let mut counts = self.counts.get(&(group, index))?.clone();
             counts.retain(|number, _| last.contains_key(number));
+            // A merged region can be removed before any replica has applied its release.
+            let unapplied = log.into_iter().flat_map(|log| log.range(known + 1..));
+            for slots in unapplied.filter_map(|(_, slots)| slots.as_ref()) {
+                counts.retain(|number, _| slots.contains(Slot::of(&counter(*number))));
+            }
             Some((group, (index, counts)))
         })
         .collect()
     }
+}
+
+/// Returns the slots that a region keeps after this stored entry, if the entry makes it follow the catalog's list.
+fn listed_slots(at: Position, entry: &Bytes) -> Option<SlotSet> {
+    /// The first variants of a stored entry's payload.
+    #[derive(Deserialize)]
+    enum Payload {
+        Blank,
+        Command(Bytes),
+    }
+    let (_position, payload): ((u64, u64), Payload) = encoding::decode(1, "an entry", entry).ok()?;
+    let Payload::Command(command) = payload else { return None };
+    let command = Command::decode(&command).ok().filter(|command| command.term == at.term)?;
+    command.ops.into_iter().find_map(|op| match op {
+        Op::Shift(ShiftStep::Follow { slots, .. }) => Some(slots),
+        _ => None,
+    })
 }
 
 fn read_counts(machine: &SecondMachine) -> Option<Counts> {
