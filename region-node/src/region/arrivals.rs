@@ -3,13 +3,18 @@
 //! Searches for deadlocks and cancellations by turns come first, so a flood of data can't delay them. Everything else is in a
 //! fair queue between agent types, in which a message keeps its place before later requests about it. The number of calls
 //! and sends is limited per type. The limits are per unit of the region, because it receives the bursts of all its slots.
+//! Each has a [`Reserve`].
 
-use super::ReplyTo;
+use super::{ReplyTo, reserve::Reserve};
 use afdg_region_leader::{Input, Signal};
 use afdg_types::{Cancel, FairQueue, GridError, Reason, limits::LimitScale};
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
+use parking_lot::Mutex;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 use tokio::sync::{Semaphore, mpsc};
 
@@ -28,12 +33,16 @@ pub struct ArrivalSender {
     inputs: mpsc::Sender<Input<ReplyTo>>,
     urgent: mpsc::Sender<Input<ReplyTo>>,
     channel_max: Arc<AtomicUsize>,
+    reserve: Arc<Mutex<Reserve>>,
 }
 
 pub struct Arrivals {
     inputs: mpsc::Receiver<Input<ReplyTo>>,
     urgent: mpsc::Receiver<Input<ReplyTo>>,
     waiting: FairQueue<Input<ReplyTo>>,
+    reserve: Reserve,
+    /// Has the types that have reached their limit since `waiting` was last empty.
+    type_reserves: BTreeMap<String, Reserve>,
     next_urgent: Option<Input<ReplyTo>>,
     scale: LimitScale,
     /// The limit of each channel. A channel's own capacity can't change.
@@ -47,7 +56,8 @@ impl ArrivalSender {
         let is_urgent =
             matches!(&input, Input::Signal { signal: Signal::Probe(_) | Signal::Cancel(Cancel::Turn), .. });
         let queue = if is_urgent { &self.urgent } else { &self.inputs };
-        let sent = match queue.max_capacity() - queue.capacity() < self.channel_max.load(Relaxed) {
+        let (used, max) = (queue.max_capacity() - queue.capacity(), self.channel_max.load(Relaxed));
+        let sent = match used < max || self.reserve.lock().admits(&input, 1, used, max) {
             true => queue.try_send(input),
             false => Err(mpsc::error::TrySendError::Full(input)),
         };
@@ -87,8 +97,22 @@ impl Arrivals {
             _ => 0,
         });
         (
-            ArrivalSender { inputs: sender, urgent: urgent_sender, channel_max: Arc::clone(&channel_max) },
-            Self { inputs, urgent, waiting, next_urgent: None, scale: LimitScale::default(), channel_max },
+            ArrivalSender {
+                inputs: sender,
+                urgent: urgent_sender,
+                channel_max: Arc::clone(&channel_max),
+                reserve: Arc::default(),
+            },
+            Self {
+                inputs,
+                urgent,
+                waiting,
+                reserve: Reserve::default(),
+                type_reserves: BTreeMap::new(),
+                next_urgent: None,
+                scale: LimitScale::default(),
+                channel_max,
+            },
         )
     }
 
@@ -133,8 +157,14 @@ impl Arrivals {
     fn enqueue(&mut self, input: Input<ReplyTo>) {
         let times = if matches!(input, Input::Message(_)) { 1 } else { CONTROLS_TIMES };
         let agent_type = agent_type(&input);
-        if self.waiting.len() >= times * self.scale.of(MESSAGES_MAX)
-            || self.waiting.len_of(agent_type) >= times * self.scale.of(TYPE_MESSAGES_MAX)
+        if self.waiting.is_empty() {
+            self.type_reserves.clear();
+        }
+        let (used, max) = (self.waiting.len_of(agent_type), times * self.scale.of(TYPE_MESSAGES_MAX));
+        let has_type_room = used < max
+            || self.type_reserves.entry(agent_type.to_owned()).or_default().admits(&input, 1, used, max);
+        if !has_type_room
+            || !self.reserve.admits(&input, 1, self.waiting.len(), times * self.scale.of(MESSAGES_MAX))
         {
             let error = full(&format!("too many messages for agents of {agent_type} arrive in the region"));
             return refuse(input, error);
@@ -149,8 +179,13 @@ mod tests {
     use crate::region::Outgoing;
     use afdg_proto::pb::internal::outcome;
     use afdg_region_leader::{Arrival, Caller};
-    use afdg_types::{AgentRef, MessageId};
+    use afdg_types::{AgentRef, MessageId, Origin};
     use std::time::Duration;
+
+    /// Returns the number of messages that one caller can add to an empty queue with the limit `max`.
+    fn with_reserve(max: usize) -> usize {
+        max + (max / 4).div_ceil(5)
+    }
 
     struct Client {
         arrivals: ArrivalSender,
@@ -169,6 +204,10 @@ mod tests {
         }
 
         fn send(&self, agent_type: &str, number: u64) {
+            self.send_as("jwt:eve", agent_type, number);
+        }
+
+        fn send_as(&self, identity: &str, agent_type: &str, number: u64) {
             self.arrivals.send(Input::Message(Arrival {
                 agent: AgentRef::new(agent_type, &number.to_string()).unwrap(),
                 method: "Add".to_owned(),
@@ -181,7 +220,7 @@ mod tests {
                 max_staleness: None,
                 caller: self.caller(number),
                 arrived: Duration::ZERO,
-                origin: Default::default(),
+                origin: Origin::new(Some(identity.into()), Default::default()).unwrap(),
             }));
         }
     }
@@ -192,10 +231,27 @@ mod tests {
         let (outcomes, refused) = mpsc::unbounded_channel();
         let client = Client { arrivals: sender, outcomes, permits: Arc::new(Semaphore::new(100_000)) };
         arrivals.set_scale(LimitScale::new(512, 64));
-        (0..=2 * CHANNEL_MESSAGES_MAX as u64).for_each(|number| client.send("t.Flood", number));
+        (0..=with_reserve(2 * CHANNEL_MESSAGES_MAX) as u64).for_each(|number| client.send("t.Flood", number));
         assert_eq!(refused.len(), 1);
-        arrivals.gather();
-        assert_eq!((refused.len(), arrivals.waiting.len()), (1, 2 * TYPE_MESSAGES_MAX));
+        (0..2).for_each(|_| arrivals.gather());
+        assert_eq!((refused.len(), arrivals.waiting.len()), (1, with_reserve(2 * TYPE_MESSAGES_MAX)));
+    }
+
+    #[tokio::test]
+    async fn a_caller_that_floods_leaves_room_to_other_callers_of_the_type() {
+        let (sender, mut arrivals) = Arrivals::new();
+        let (outcomes, mut refused) = mpsc::unbounded_channel();
+        let client = Client { arrivals: sender, outcomes, permits: Arc::new(Semaphore::new(100_000)) };
+        const OF_ANN: u64 = 0;
+        for _ in 0..3 {
+            (1..=2 * CHANNEL_MESSAGES_MAX as u64).for_each(|number| client.send("t.Flood", number));
+            client.send_as("jwt:ann", "t.Flood", OF_ANN);
+            (0..2).for_each(|_| arrivals.gather());
+        }
+        let refused: Vec<_> =
+            std::iter::from_fn(|| refused.try_recv().ok()).map(|one| one.outcome.request_id).collect();
+        assert!(!refused.is_empty() && !refused.contains(&OF_ANN));
+        assert_eq!(arrivals.waiting.len(), with_reserve(TYPE_MESSAGES_MAX) + 3);
     }
 
     #[tokio::test]
@@ -203,7 +259,7 @@ mod tests {
         let (sender, mut arrivals) = Arrivals::new();
         let (outcomes, mut refused) = mpsc::unbounded_channel();
         let client = Client { arrivals: sender, outcomes, permits: Arc::new(Semaphore::new(100_000)) };
-        for number in 1..=TYPE_MESSAGES_MAX as u64 + 1 {
+        for number in 1..=with_reserve(TYPE_MESSAGES_MAX) as u64 + 1 {
             client.send("t.Flood", number);
             arrivals.gather();
         }
@@ -228,7 +284,7 @@ mod tests {
         let agents: Vec<&AgentRef> = agents.filter_map(Input::agent).collect();
         let ahead = agents.iter().position(|agent| agent.agent_type() == "t.Other").unwrap();
         assert!(ahead < 100, "{ahead} messages of the flood come first");
-        assert_eq!(agents.last().unwrap().key(), TYPE_MESSAGES_MAX.to_string());
+        assert_eq!(agents.last().unwrap().key(), with_reserve(TYPE_MESSAGES_MAX).to_string());
         drop(client);
         assert!(!arrivals.arrived().await);
     }

@@ -34,6 +34,7 @@ mod offer;
 mod owner;
 pub mod regions;
 mod reply_to;
+mod reserve;
 mod retention;
 mod rows;
 mod stale_reads;

@@ -1,6 +1,6 @@
 //! A leadership that has not begun yet, with the messages that wait for it.
 
-use super::ReplyTo;
+use super::{ReplyTo, reserve::Reserve};
 use afdg_region_leader::Input;
 use afdg_types::{
     GridError, NodeId, Reason,
@@ -12,19 +12,29 @@ pub struct Starting {
     pub leadership: u64,
     pub early: Vec<Input<ReplyTo>>,
     early_bytes: usize,
+    message_reserve: Reserve,
+    byte_reserve: Reserve,
 }
 
 impl Starting {
     pub fn new(term: u64, leadership: u64, early: Vec<Input<ReplyTo>>) -> Self {
-        Self { term, leadership, early_bytes: early.iter().map(bytes_of).sum(), early }
+        Self {
+            term,
+            leadership,
+            early_bytes: early.iter().map(bytes_of).sum(),
+            early,
+            message_reserve: Reserve::default(),
+            byte_reserve: Reserve::default(),
+        }
     }
 
     /// Keeps a message until the leadership has begun.
     pub fn keep(&mut self, input: Input<ReplyTo>, scale: LimitScale) {
         let bytes = bytes_of(&input);
         let bytes_max = scale.of(limits::REGION_IN_FLIGHT_BYTES_MAX).min(limits::NODE_IN_FLIGHT_BYTES_MAX);
-        if self.early.len() >= scale.of(limits::REGION_IN_FLIGHT_MESSAGES_MAX)
-            || self.early_bytes + bytes > bytes_max
+        let messages_max = scale.of(limits::REGION_IN_FLIGHT_MESSAGES_MAX);
+        if !self.message_reserve.admits(&input, 1, self.early.len(), messages_max)
+            || !self.byte_reserve.admits(&input, bytes, self.early_bytes, bytes_max)
         {
             let text = "the region's new leader is not ready; try again later";
             let error = GridError::new(Reason::Overloaded, text).retry_after_ms(50);

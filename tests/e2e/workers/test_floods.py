@@ -256,7 +256,7 @@ def test_searches_and_calls_while_the_nodes_hang(flood: Flood) -> None:
         for node in nodes:
             node.send_signal(signal.SIGCONT)
         found.result()
-        assert called.result().json() == {"value": ["jwt:ann"]}
+        assert called.result().json() == {"value": ["jwt:ann"]}, called.result().text
 
 
 @pytest.mark.parametrize("how", ["calls", "sends", "delayed sends", "sends of agents"])
