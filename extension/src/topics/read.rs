@@ -137,7 +137,7 @@ impl Readers {
         mut source: S,
         limits: Limits,
     ) -> Result<ReadResponse, GridError> {
-        // Kept during the further loads, or slow loads would make room for ever more readers.
+        // The permits are held until the read ends. If each load released them, slow loads would let in unlimited readers.
         let mut waiting = None;
         loop {
             let page = self.load(&mut source, &limits).await?;

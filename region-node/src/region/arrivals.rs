@@ -3,7 +3,7 @@
 //! Searches for deadlocks and cancellations by turns come first, so a flood of data can't delay them. Everything else is in a
 //! fair queue between agent types, in which a message keeps its place before later requests about it. The number of calls
 //! and sends is limited per type. The limits are per unit of the region, because it receives the bursts of all its slots.
-//! Each has a [`Reserve`].
+//! Beyond each limit, a [`Reserve`] keeps room for callers that have not caused the flood.
 
 use super::{ReplyTo, reserve::Reserve};
 use afdg_region_leader::{Input, Signal};
@@ -41,7 +41,7 @@ pub struct Arrivals {
     urgent: mpsc::Receiver<Input<ReplyTo>>,
     waiting: FairQueue<Input<ReplyTo>>,
     reserve: Reserve,
-    /// Has the types that have reached their limit since `waiting` was last empty.
+    /// One for each agent type that has reached its limit. Cleared when an input finds `waiting` empty.
     type_reserves: BTreeMap<String, Reserve>,
     next_urgent: Option<Input<ReplyTo>>,
     scale: LimitScale,

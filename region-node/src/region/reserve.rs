@@ -7,13 +7,13 @@ use afdg_region_leader::Input;
 use afdg_types::{access::ANONYMOUS, shares::holds_much};
 use std::collections::BTreeMap;
 
-/// Callers that are counted at a time.
+/// The counts also restart at this many callers, so that they stay small while a queue is always beyond its limit.
 const CALLERS_MAX: usize = 1_024;
 
-/// A quarter of a limit, of which one caller gets a fifth.
+/// Lets a full queue grow by a quarter of its limit. One caller can use a fifth of this extra room.
 #[derive(Default)]
 pub struct Reserve {
-    /// What each caller has added since the reserve was last empty.
+    /// The messages or bytes that each caller has queued beyond the limit. The counts restart when the queue next reaches it.
     taken: BTreeMap<String, usize>,
 }
 

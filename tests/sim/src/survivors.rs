@@ -27,7 +27,7 @@ pub struct Survivors {
     counts: BTreeMap<(u64, u64), Counts>,
     /// The last applied index, by host and group.
     reached: BTreeMap<(String, u64), u64>,
-    /// The log of each host and group, by index. An entry that sets the region's slots has them.
+    /// By host, group and index: the slots that the region keeps after that log entry, or `None` if it sets no slots.
     logs: BTreeMap<(String, u64), BTreeMap<u64, Option<SlotSet>>>,
 }
 
@@ -75,7 +75,7 @@ impl Survivors {
 
 /// Returns the slots that a region keeps after this stored entry, if the entry makes it follow the catalog's list.
 fn listed_slots(at: Position, entry: &Bytes) -> Option<SlotSet> {
-    /// The first variants of a stored entry's payload.
+    /// Mirrors the stored format of `afdg_replication`, whose decoder is private. Other payloads fail to decode.
     #[derive(Deserialize)]
     enum Payload {
         Blank,
