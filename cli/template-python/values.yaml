@@ -16,6 +16,11 @@ regionNode:
     # Refuses an upgrade whose code would break callers or can't read the stored data.
     checkTypes: true
 
+# The HTTP port, for the clients of the Python and TypeScript SDKs, browsers and webhooks.
+extension:
+  http:
+    enabled: true
+
 # The call that `helm test` makes.
 test:
   call: ["{{package}}.Cart/test", Get]

@@ -10,6 +10,11 @@ regionNode:
     repository: "{{name}}"
     tag: "0.1.0"
 
+# The HTTP port, for the clients of the Python and TypeScript SDKs, browsers and webhooks.
+extension:
+  http:
+    enabled: true
+
 # The call that `helm test` makes.
 test:
   call: ["{{package}}.Cart/test", Get]

@@ -6,10 +6,21 @@
 nameOverride: ""
 fullnameOverride: ""
 
+# Labels of all objects and pods, but not of volume claims. A change restarts the pods.
+commonLabels: {}
+
+# The DNS domain of the Kubernetes cluster, for the names in the extensions' certificate.
+clusterDomain: cluster.local
+
+# The service account of servers, exports and Connect workers.
+serviceAccount:
+  # Example: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/agents"}
+  annotations: {}
+
 # The image of all servers, built from deploy/Dockerfile.
 image:
   repository: afdg
-  # Default: the chart's appVersion.
+  # Default: the chart's appVersion. Put quotes around a tag such as "1.0" or "007", which YAML would read as 1 or 7.
   tag: ""
   # For example sha256:... It takes precedence over the tag.
   digest: ""
@@ -91,6 +102,8 @@ catalog:
     size: 10Gi
     # Default: the cluster's default storage class.
     className: ""
+    # Annotations of the volume claims. To change them later, see "Changing the grid" in the README.
+    annotations: {}
   resources:
     requests: {cpu: 250m, memory: 512Mi}
     limits: {cpu: "1", memory: 512Mi}
@@ -136,6 +149,7 @@ regionNode:
   storage:
     size: 50Gi
     className: ""
+    annotations: {}
   resources:
     requests: {cpu: "1", memory: 4Gi}
     limits: {cpu: "2", memory: 4Gi}
@@ -153,6 +167,10 @@ extension:
     annotations: {}
     # For load balancers: networks that may connect, such as 10.0.0.0/8.
     loadBalancerSourceRanges: []
+    # For load balancers: the controller that provides it, such as service.k8s.aws/nlb. It can't be changed later.
+    loadBalancerClass: ""
+    # For load balancers and node ports: `Local` keeps the addresses of clients. Default: `Cluster`.
+    externalTrafficPolicy: ""
   # The web console, on port 7480 of a service inside the cluster: see docs/operate/tools.md.
   console:
     enabled: false

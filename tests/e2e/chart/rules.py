@@ -5,6 +5,7 @@ from itertools import filterfalse
 
 import kubernetes_validate
 
+from support.chart import NAMESPACE
 from support.manifests import pod_labels, pod_spec, role_of
 
 # 1.28 is the oldest version that the chart supports.
@@ -212,10 +213,12 @@ def an_uninstall_keeps_the_data(manifests):
 
 
 @rule
-def no_document_names_a_namespace(manifests):
+def every_object_names_the_namespace_of_its_release(manifests):
     for document in manifests.documents:
-        if "namespace" in document["metadata"]:
-            yield f"{document['kind']} {document['metadata']['name']} has a fixed namespace"
+        expected = None if document["kind"].startswith("ClusterRole") else NAMESPACE
+        found = document["metadata"].get("namespace")
+        if found != expected:
+            yield f"{document['kind']} {document['metadata']['name']} is in {found}, not in {expected}"
 
 
 @rule

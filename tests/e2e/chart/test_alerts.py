@@ -5,8 +5,10 @@ the pod monitor.
 """
 
 import json
+import re
 import subprocess
 import time
+import urllib.parse
 import urllib.request
 
 import pytest
@@ -15,6 +17,7 @@ import yaml
 from support.chart import render
 from support.ports import free_address
 from support.servers import QuietHandler, serve
+from support.tools import ROOT
 from support.waiting import wait_until
 
 VALUES = {
@@ -41,13 +44,21 @@ SUBSCRIPTIONS = {
 }
 # By job: the cause for which two workers end in each second, and the alert.
 WORKERS = {"crashing": ("exit", "AfdgWorkersEndOften"), "replaced": ("retired", None)}
+# By job: the namespace and the pod of a node with stuck turns, and the alert.
+NEIGHBOURS = {
+    "own": ("grid", "new-afdg-region-node-0", "AfdgStuckTurns"),
+    "staging": ("staging", "new-afdg-region-node-0", None),
+    "other": ("grid", "other-afdg-region-node-0", None),
+}
 
 
 class Metrics(QuietHandler):
     started = 0.0
 
     def do_GET(self):
-        lines = ['afdg_damaged_segments{pod="intact"} 0', 'afdg_damaged_segments{pod="damaged"} 1']
+        lines = [f'afdg_damaged_segments{{pod="new-afdg-region-node-{count}"}} {count}' for count in [0, 1]]
+        for job, (namespace, pod, _) in NEIGHBOURS.items():
+            lines.append(f'afdg_region_stuck_turns{{job="{job}",namespace="{namespace}",pod="{pod}"}} 1')
         for release, (created, succeeded, _) in CASES.items():
             labels = f'{{namespace="grid",cronjob="{release}-afdg-backup"}}'
             for name, hours in [("created", created), ("status_last_successful_time", succeeded)]:
@@ -97,6 +108,28 @@ def active_alerts(address):
     }
 
 
+def query(address, expression):
+    url = f"http://{address}/api/v1/query?{urllib.parse.urlencode({'query': expression})}"
+    with urllib.request.urlopen(url, timeout=10) as response:
+        return json.load(response)["data"]["result"]
+
+
+def dashboard_targets():
+    documents = render(values={"tls": {"mode": "off"}, "podMonitor": {"dashboard": True}})
+    [text] = [one["data"]["afdg.json"] for one in documents if one["metadata"]["name"] == "afdg-dashboard"]
+    return [target for panel in json.loads(text)["panels"] for target in panel["targets"]]
+
+
+def test_the_dashboard_names_pods_and_uses_documented_metrics(helm):
+    reference = (ROOT / "docs/reference/metrics.md").read_text()
+    targets = dashboard_targets()
+    legends = {target["legendFormat"] for target in targets}
+    assert "{{pod}}" in legends and "instance" not in str(targets)
+    used = {re.sub("_(bucket|count)$", "", name) for name in re.findall(r"afdg_\w+", str(targets))}
+    assert {"afdg_worker_ends_total", "afdg_kafka_errors_total"} <= used
+    assert used <= set(re.findall(r"afdg_\w+", reference))
+
+
 @pytest.fixture
 def exporter():
     """The address of the prepared metrics."""
@@ -120,15 +153,20 @@ def test_old_backups_damaged_files_and_missing_pods_cause_alerts(helm, prometheu
     (scratch / "prometheus.yml").write_text(yaml.safe_dump(config))
     (scratch / "alerts.yaml").write_text(yaml.safe_dump({"groups": [{"name": "all", "rules": rules()}]}))
     expected = {(alert, f"{release}-afdg-backup") for release, (*_, alert) in CASES.items() if alert}
-    expected.add(("AfdgDamagedSegments", "damaged"))
+    expected.add(("AfdgDamagedSegments", "new-afdg-region-node-1"))
     expected |= {("AfdgCatalogServerDown", "old"), ("AfdgCatalogServerDown", "never")}
-    expected |= {(alert, job) for job, (*_, alert) in (SUBSCRIPTIONS | WORKERS).items() if alert}
+    expected |= {(alert, job) for job, (*_, alert) in (SUBSCRIPTIONS | WORKERS | NEIGHBOURS).items() if alert}
     address = free_address()
     with subprocess.Popen([prometheus, f"--web.listen-address={address}"], cwd=scratch) as server:
         try:
             wait_until(
                 f"exactly these alerts are active: {expected}", lambda: active_alerts(address) == expected
             )
+            stuck = 'ALERTS{alertname="AfdgStuckTurns", namespace="grid"}'
+            wait_until("an aggregated alert names its namespace", lambda: query(address, stuck))
+            # Prometheus refuses a query that it can't parse.
+            for target in dashboard_targets():
+                query(address, target["expr"].replace("$__rate_interval", "1m"))
         finally:
             print("active:", active_alerts(address))
             server.kill()

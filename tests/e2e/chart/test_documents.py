@@ -72,6 +72,19 @@ REFUSED = {
         {"tls": {"clients": False, "clientSecret": "public"}},
         "clients connect without TLS",
     ),
+    "a tag that YAML has shortened": ({"image": {"tag": 1.10}}, "at '/image/tag': got number"),
+    "a label of the chart": (
+        {"commonLabels": {"app.kubernetes.io/name": "shop"}},
+        "commonLabels has app.kubernetes.io/name, which the chart sets itself",
+    ),
+    "a class without a load balancer": (
+        {"extension": {"service": {"loadBalancerClass": "example.com/balancer"}}},
+        "loadBalancerClass needs extension.service.type: LoadBalancer",
+    ),
+    "a policy for outside traffic without any": (
+        {"extension": {"service": {"externalTrafficPolicy": "Local"}}},
+        "externalTrafficPolicy needs extension.service.type",
+    ),
     "a long name": ({"fullnameOverride": "a" * 41}, "set fullnameOverride to a shorter one"),
 }
 

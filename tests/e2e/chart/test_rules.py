@@ -88,6 +88,7 @@ SPOILED = {
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "afdg"}}
     ),
     "a fixed namespace": lambda d: find(d, "Service", "catalog")["metadata"].update(namespace="afdg"),
+    "no namespace": lambda d: find(d, "Service", "catalog")["metadata"].pop("namespace"),
     "volumes that are not retained": lambda d: workload(d, "catalog")["spec"].pop(
         "persistentVolumeClaimRetentionPolicy"
     ),

@@ -95,3 +95,51 @@ def test_old_backups_are_deleted_only_after_a_new_one_is_verified():
     pod = pod_spec(of_kind({"backup": BACKUPS | {"keep": 7}}, "CronJob")["afdg-backup"])
     assert [container["args"][1] for container in pod["initContainers"]] == ["create", "verify"]
     assert [container["args"][1:] for container in pod["containers"]] == [["prune", "--keep", "7"]]
+
+
+@pytest.mark.parametrize("tag", [7, 1234567, 20270103120000, "007"])
+def test_a_tag_may_have_only_digits(tag):
+    values = {"image": {"tag": tag}, "regionNode": {"image": {"repository": "shop", "tag": tag}}}
+    pods = map(pod_spec, of_kind(values, "StatefulSet", "Deployment", "Job", "Pod").values())
+    assert {pod["containers"][0]["image"] for pod in pods} == {f"afdg:{tag}", f"shop:{tag}"}
+
+
+def test_common_labels_are_on_all_objects_and_pods_but_select_nothing():
+    [(name, value)] = EVERYTHING["commonLabels"].items()
+    manifests = Manifests(render(values=EVERYTHING | {"extraObjects": []}))
+    pods = [pod_template(document) for _, document in manifests.pods()]
+    assert {one["metadata"]["labels"].get(name) for one in manifests.documents + pods} == {value}
+    # Kubernetes refuses changes of these.
+    for workload in manifests.workloads:
+        assert name not in str([workload["spec"]["selector"], workload["spec"].get("volumeClaimTemplates")])
+
+
+def test_the_service_its_account_and_the_claims_get_their_values():
+    service = of_kind(EVERYTHING, "Service")["afdg-extension"]["spec"]
+    assert service["loadBalancerClass"] == "example.com/balancer"
+    assert service["externalTrafficPolicy"] == "Local"
+    documents = of_kind(EVERYTHING, "ServiceAccount", "StatefulSet")
+    assert documents["afdg"]["metadata"]["annotations"] == {"example.com/role": "agents"}
+    claims = {name: one["spec"]["volumeClaimTemplates"] for name, one in documents.items() if "spec" in one}
+    assert claims["afdg-region-node"][0]["metadata"]["annotations"] == {"example.com/copies": "none"}
+    assert claims["afdg-catalog"][0]["metadata"] == {"name": "data"}
+
+
+def test_the_certificate_of_extensions_names_each_of_their_services():
+    documents = of_kind(EVERYTHING, "Certificate")
+    names = set(documents["afdg-tls-extension"]["spec"]["dnsNames"])
+    for service in ["afdg-extension", "afdg-extension-headless", "afdg-console"]:
+        assert {service, f"{service}.grid.svc", f"{service}.grid.svc.north.internal"} <= names
+    assert not any(name.endswith("cluster.local") for name in names)
+
+
+@pytest.mark.parametrize(
+    ("tls", "scheme"),
+    [({"mode": "secrets"}, "https"), ({"mode": "secrets", "clients": False}, "http"), ({"mode": "off"}, "http")],
+)
+def test_commands_in_every_pod_find_the_grid(tls, scheme):
+    for document in of_kind({"tls": tls}, "StatefulSet", "Deployment", "Job", "Pod").values():
+        variables = {one["name"]: one.get("value") for one in pod_spec(document)["containers"][0]["env"]}
+        assert variables["AFDG_ENDPOINT"] == f"{scheme}://afdg-extension:7400"
+        # With this variable, a command uses TLS whatever the scheme.
+        assert ("AFDG_TLS" in variables) == (scheme == "https")

@@ -67,6 +67,8 @@ def check_dashboard(monitor):
     """Checks that every query has a result, and returns their number."""
     panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
     queries = [target["expr"] for panel in panels for target in panel.get("targets", [])]
+    # This grid has neither workers nor Kafka clients. chart/test_alerts.py checks their queries.
+    queries = [query for query in queries if not re.search("afdg_(worker|kafka)_", query)]
     for query in queries:
         filled = query.replace("$job", "afdg").replace("$__rate_interval", "1m")
         wait_until(f"a result of {query}", lambda filled=filled: monitor.ask("query", query=filled)["result"])

@@ -8,11 +8,15 @@ import yaml
 from support import tools
 
 CHART = tools.ROOT / "deploy/helm/afdg"
+NAMESPACE = "grid"
 
 # Every option of the chart, with other values than the defaults.
 EVERYTHING = {
     "image": {"repository": "mirror/afdg", "digest": f"sha256:{'0' * 64}", "pullPolicy": "Always"},
     "imagePullSecrets": ["mirror"],
+    "commonLabels": {"example.com/team": "grid"},
+    "clusterDomain": "north.internal",
+    "serviceAccount": {"annotations": {"example.com/role": "agents"}},
     "peerToken": {"existingSecret": "shared"},
     "metricsToken": {"existingSecret": "metrics"},
     "operatorToken": {"existingSecret": "operator"},
@@ -65,7 +69,7 @@ EVERYTHING = {
             "timing": {"heartbeat_ms": 200, "election_min_ms": 900, "election_max_ms": 1500},
             "checkpoints": {"region_dirty_bytes": 2**26, "wal_bytes": 2**29, "memory_bytes": 2**28},
         },
-        "storage": {"size": "1Ti", "className": "local"},
+        "storage": {"size": "1Ti", "className": "local", "annotations": {"example.com/copies": "none"}},
         "podTemplate": {
             "spec": {
                 "affinity": None,
@@ -102,6 +106,8 @@ EVERYTHING = {
             "type": "LoadBalancer",
             "annotations": {"example.com/internal": "true"},
             "loadBalancerSourceRanges": ["10.0.0.0/8"],
+            "loadBalancerClass": "example.com/balancer",
+            "externalTrafficPolicy": "Local",
         },
         "ingress": {
             "enabled": True,
@@ -153,7 +159,7 @@ EVERYTHING = {
         {
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": {"name": "{{ .Release.Name }}-extra"},
+            "metadata": {"name": "{{ .Release.Name }}-extra", "namespace": "{{ .Release.Namespace }}"},
             "data": {"endpoint": '{{ include "afdg.endpoint" . }}'},
         }
     ],
@@ -188,7 +194,7 @@ class Refused(Exception):
 
 def render(release="afdg", values=None):
     """Returns the documents that `helm install` would create, including its hooks."""
-    command = [tools.helm(), "template", release, str(CHART), "--namespace", "grid", "--values", "-"]
+    command = [tools.helm(), "template", release, str(CHART), "--namespace", NAMESPACE, "--values", "-"]
     done = subprocess.run(
         command, input=json.dumps(values or {}), capture_output=True, text=True, check=False
     )

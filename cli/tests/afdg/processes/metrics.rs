@@ -27,9 +27,9 @@ pub async fn check(addresses: impl Iterator<Item = &String>) -> Result<()> {
         let text = std::fs::read_to_string(root.join(file))?;
         // The reference ends with metrics that need limited topics and Kafka clients, which this grid lacks.
         let used = names(text.split("## Partitions").next().unwrap_or_default());
-        // It has no subscriptions or workers either. The checks in tests/e2e cover their metrics.
-        let is_lacking =
-            |name: &str| name.starts_with("afdg_subscription_") || name.starts_with("afdg_worker_");
+        // It has no subscriptions or workers either. The checks in tests/e2e cover all these metrics.
+        let lacking = ["afdg_subscription_", "afdg_worker_", "afdg_kafka_"];
+        let is_lacking = |name: &str| lacking.iter().any(|start| name.starts_with(start));
         let is_needed = |name: &&String| !name.ends_with('_') && !is_lacking(name);
         let missing: Vec<_> = used.difference(&exported).filter(is_needed).collect();
         ensure!(used.len() > 10 && missing.is_empty(), "{file} uses metrics that no server has: {missing:?}");

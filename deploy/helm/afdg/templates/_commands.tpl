@@ -29,7 +29,7 @@ containers are not among them: a sidecar would keep a job from ending. */}}
 {{- define "afdg.pod.command" -}}
 metadata:
   labels:
-    {{- include "afdg.selector" . | nindent 4 }}
+    {{- include "afdg.podLabels" . | nindent 4 }}
 spec:
   restartPolicy: Never
   {{- include "afdg.podSecurity" .root | nindent 2 }}
@@ -40,8 +40,8 @@ spec:
       args: {{ toJson .arguments }}
       {{- $tls := include "afdg.clientsUseTls" .root }}
       {{- $token := .root.Values.operatorToken.existingSecret }}
-      {{- if or $tls $token }}
       env:
+        {{- include "afdg.endpointVariable" .root | nindent 8 }}
         {{- if $tls }}
         - name: AFDG_TLS
           value: /run/afdg-tls
@@ -53,7 +53,6 @@ spec:
               name: {{ . }}
               key: token
         {{- end }}
-      {{- end }}
       {{- if $tls }}
       volumeMounts:
         {{- include "afdg.tlsMounts" (dict "root" .root "role" "client") | nindent 8 }}

@@ -19,9 +19,17 @@ app.kubernetes.io/component: {{ . }}
 {{- end }}
 {{- end }}
 
-{{/* Labels of all objects. Pods don't have the versions, because a new chart would restart them. */}}
-{{- define "afdg.labels" -}}
+{{/* Labels of pods. They don't have the versions, because a new chart would restart them. */}}
+{{- define "afdg.podLabels" -}}
 {{ include "afdg.selector" . }}
+{{- with .root.Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{/* Labels of all other objects. */}}
+{{- define "afdg.labels" -}}
+{{ include "afdg.podLabels" . }}
 app.kubernetes.io/part-of: afdg
 app.kubernetes.io/version: {{ .root.Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .root.Release.Service }}
@@ -32,8 +40,11 @@ helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version | replace "+" "_" }
 {{- define "afdg.image" -}}
 {{- if .image.digest -}}
 {{ .image.repository }}@{{ .image.digest }}
-{{- else -}}
+{{- else if or (kindIs "string" .image.tag) (kindIs "invalid" .image.tag) -}}
 {{ .image.repository }}:{{ .image.tag | default .tag }}
+{{- else -}}
+{{- /* Helm would print a large number with an exponent. */ -}}
+{{ .image.repository }}:{{ int64 .image.tag }}
 {{- end }}
 {{- end }}
 

@@ -4,6 +4,10 @@
 {{- define "afdg.volumeClaim" -}}
 - metadata:
     name: data
+    {{- with .annotations }}
+    annotations:
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
   spec:
     accessModes: [ReadWriteOnce]
     {{- with .className }}
@@ -20,6 +24,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "afdg.fullname" .root }}-{{ .role }}
+  namespace: {{ quote .root.Release.Namespace }}
   labels:
     {{- include "afdg.labels" . | nindent 4 }}
 spec:

@@ -53,7 +53,7 @@ values are replaced, and null removes a field. Returns JSON: {"merged": ...} */}
 {{/* Metadata of a server's pod. A changed configuration restarts the pod. */}}
 {{- define "afdg.podMetadata" -}}
 labels:
-  {{- include "afdg.selector" . | nindent 2 }}
+  {{- include "afdg.podLabels" . | nindent 2 }}
 annotations:
   checksum/config: {{ include (printf "afdg.config.%s" .role) .root | sha256sum }}
 {{- end }}
@@ -117,6 +117,12 @@ affinity:
   labelSelector:
     matchLabels:
       {{- include "afdg.selector" . | nindent 6 }}
+{{- end }}
+
+{{/* For `kubectl exec POD -- afdg status`. Servers don't read it. */}}
+{{- define "afdg.endpointVariable" -}}
+- name: AFDG_ENDPOINT
+  value: {{ include "afdg.endpoint" . }}
 {{- end }}
 
 {{- define "afdg.tokenVariables" -}}

@@ -17,11 +17,15 @@
 {{- $names = append $names (printf "%s.%s.afdg.internal" .role (include "afdg.tlsCluster" .root)) }}
 {{- end }}
 {{- if eq .role "extension" }}
-{{- range $service := list "extension" "extension-headless" }}
+{{- $services := list "extension" "extension-headless" }}
+{{- if (.root.Values.extension.console).enabled }}
+{{- $services = append $services "console" }}
+{{- end }}
+{{- range $service := $services }}
 {{- $name := printf "%s-%s" (include "afdg.fullname" $.root) $service }}
 {{- $namespace := $.root.Release.Namespace }}
 {{- $names = concat $names (list $name (printf "%s.%s" $name $namespace) (printf "%s.%s.svc" $name $namespace)
-  (printf "%s.%s.svc.cluster.local" $name $namespace)) }}
+  (printf "%s.%s.svc.%s" $name $namespace ($.root.Values.clusterDomain | default "cluster.local"))) }}
 {{- end }}
 {{- /* For `kubectl port-forward`. */}}
 {{- $names = concat $names (list "localhost") .root.Values.tls.hosts }}
@@ -32,7 +36,7 @@
 {{/* Variables of a server: (dict "root" . "role" "catalog") */}}
 {{- define "afdg.tlsVariables" -}}
 {{- $tls := .root.Values.tls }}
-{{- if ne $tls.mode "off" }}
+{{- if include "afdg.clientsUseTls" .root }}
 - name: AFDG_TLS
   value: /run/afdg-tls
 {{- end }}
@@ -45,6 +49,13 @@
 {{- if or (eq $tls.mode "off") (and (eq .role "extension") (not $tls.clients)) }}
 - name: AFDG_PLAINTEXT
   value: "true"
+{{- end }}
+{{- end }}
+
+{{/* Replaces the variable AFDG_TLS if clients use no TLS, because commands in the pod would read the variable too. */}}
+{{- define "afdg.tlsSetting" -}}
+{{- if and (ne .Values.tls.mode "off") (not .Values.tls.clients) }}
+tls = "/run/afdg-tls"
 {{- end }}
 {{- end }}
 

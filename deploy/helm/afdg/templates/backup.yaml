@@ -19,6 +19,7 @@ apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: {{ include "afdg.fullname" . }}-backup
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" . "role" "backup") | nindent 4 }}
 spec:

@@ -6,6 +6,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
 spec:
@@ -23,6 +24,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
 data:
@@ -33,6 +35,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
   annotations:
@@ -63,6 +66,7 @@ spec:
 listen = "{{ include "afdg.anyAddress" . }}:7100"
 health_listen = "{{ include "afdg.anyAddress" . }}:7500"
 data = "/var/lib/afdg"
+{{- include "afdg.tlsSetting" . }}
 {{- include "afdg.settings" .Values.catalog.settings }}
 
 # The servers that create the cluster: id = address. Others join it.
@@ -112,6 +116,7 @@ spec:
           value: $(POD_NAME).{{ include "afdg.fullname" . }}-catalog:7100
         {{- include "afdg.tokenVariables" . | nindent 8 }}
         {{- include "afdg.tlsVariables" $role | nindent 8 }}
+        {{- include "afdg.endpointVariable" . | nindent 8 }}
       ports:
         - name: grpc
           containerPort: 7100

@@ -17,6 +17,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $authorityName }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" .) | nindent 4 }}
   annotations:
@@ -34,6 +35,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" $) | nindent 4 }}
   annotations:
@@ -58,6 +60,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ include "afdg.tlsSecret" (dict "root" $ "role" $role) }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" $) | nindent 4 }}
 spec:

@@ -7,6 +7,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "afdg.fullname" . }}-type-check
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" . "role" "type-check") | nindent 4 }}
   annotations:

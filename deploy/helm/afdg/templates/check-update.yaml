@@ -11,6 +11,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "afdg.fullname" . }}-update-check
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" . "role" "update-check") | nindent 4 }}
   annotations:

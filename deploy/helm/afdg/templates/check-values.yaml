@@ -8,6 +8,18 @@
 {{- if and .Values.tls.clientSecret (not .Values.tls.clients) }}
 {{- fail "tls.clientSecret has a certificate for clients, but with tls.clients: false, clients connect without TLS" }}
 {{- end }}
+{{- $service := .Values.extension.service }}
+{{- if and $service.loadBalancerClass (ne $service.type "LoadBalancer") }}
+{{- fail "extension.service.loadBalancerClass needs extension.service.type: LoadBalancer" }}
+{{- end }}
+{{- if and $service.externalTrafficPolicy (eq $service.type "ClusterIP") }}
+{{- fail "extension.service.externalTrafficPolicy needs extension.service.type: LoadBalancer or NodePort" }}
+{{- end }}
+{{- range $name, $_ := .Values.commonLabels }}
+{{- if regexMatch `^(app\.kubernetes\.io/(name|instance|component|part-of|version|managed-by)|helm\.sh/chart)$` $name }}
+{{- fail (printf "commonLabels has %s, which the chart sets itself" $name) }}
+{{- end }}
+{{- end }}
 {{- $issuer := .Values.tls.issuer }}
 {{- $isBuiltIn := eq ($issuer.group | default "cert-manager.io") "cert-manager.io" }}
 {{- if and $isBuiltIn (not (has $issuer.kind (list "Issuer" "ClusterIssuer"))) }}

@@ -24,6 +24,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "afdg.fullname" $ }}-{{ $role.role }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
 spec:

@@ -5,6 +5,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
   {{- with .Values.extension.service.annotations }}
@@ -13,6 +14,12 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.extension.service.type }}
+  {{- with .Values.extension.service.loadBalancerClass }}
+  loadBalancerClass: {{ quote . }}
+  {{- end }}
+  {{- with .Values.extension.service.externalTrafficPolicy }}
+  externalTrafficPolicy: {{ . }}
+  {{- end }}
   {{- with .Values.extension.service.loadBalancerSourceRanges }}
   loadBalancerSourceRanges:
     {{- toYaml . | nindent 4 }}
@@ -42,6 +49,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-headless
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
 spec:
@@ -60,6 +68,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "afdg.fullname" . }}-console
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
 spec:
@@ -76,6 +85,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
 data:
@@ -86,6 +96,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
 spec:
@@ -111,6 +122,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
   {{- with .annotations }}
@@ -163,6 +175,7 @@ kafka_create_topics = {{ .Values.extension.kafka.createTopics | default false }}
 catalog = [
 {{- include "afdg.catalogAddresses" . }}
 ]
+{{- include "afdg.tlsSetting" . }}
 {{- include "afdg.settings" .Values.extension.settings }}
 {{- end }}
 
@@ -204,6 +217,7 @@ spec:
               fieldPath: metadata.name
         {{- include "afdg.tokenVariables" . | nindent 8 }}
         {{- include "afdg.tlsVariables" $role | nindent 8 }}
+        {{- include "afdg.endpointVariable" . | nindent 8 }}
         {{- with include "afdg.extensionMemory" . }}
         # The container's limit. A variable, because earlier programs refuse unknown keys in their file.
         - name: AFDG_MEMORY_BYTES

@@ -7,6 +7,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}-internal
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" .) | nindent 4 }}
 spec:
@@ -37,6 +38,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}-clients
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" $) | nindent 4 }}
 spec:

@@ -4,6 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "afdg.fullname" . }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" .) | nindent 4 }}
     {{- with .Values.podMonitor.labels }}
@@ -28,6 +29,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "afdg.fullname" . }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" .) | nindent 4 }}
     {{- with .Values.podMonitor.labels }}
@@ -37,8 +39,9 @@ spec:
   {{- $groups := (.Files.Get "monitoring/alerts.yaml" | fromYaml).groups }}
   {{- /* A pod that is pending or has a new address is no known target, so the chart also counts the servers. */}}
   {{- $pods := printf "{namespace=%q, pod=~\"%s-catalog-[0-9]+\"}" .Release.Namespace (include "afdg.fullname" .) }}
-  {{- $missing := printf "%d - count by (job) (afdg_catalog_leads%s) > 0" (int .Values.catalog.replicas) $pods }}
+  {{- $missing := printf "%d - count by (namespace, job) (afdg_catalog_leads%s) > 0" (int .Values.catalog.replicas) $pods }}
   {{- range (first $groups).rules }}
+  {{- $_ := set . "expr" (include "afdg.ofOwnServers" (dict "root" $ "query" .expr)) }}
   {{- if eq .alert "AfdgCatalogServerDown" }}
   {{- $_ := set . "expr" (printf "%s or %s" $missing .expr) }}
   {{- end }}
@@ -56,13 +59,26 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "afdg.fullname" . }}-dashboard
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" .) | nindent 4 }}
     grafana_dashboard: "1"
 data:
   {{- $name := include "afdg.fullname" . }}
-  {{- $dashboard := .Files.Get "monitoring/dashboard.json" | fromJson }}
+  {{- $dashboard := .Files.Get "monitoring/dashboard.json" | replace "instance" "pod" | fromJson }}
   {{- /* Grafana needs a unique id and title for the dashboard of each grid. */}}
-  {{- $own := dict "uid" (printf "%s-%s" $name .Release.Namespace | trunc 40) "title" (printf "AFDG %s" $name) }}
+  {{- $own := dict "uid" (printf "%s-%s" $name .Release.Namespace | trunc 40)
+    "title" (printf "AFDG %s in %s" $name .Release.Namespace) }}
   {{ $name }}.json: {{ merge $own $dashboard | toPrettyJson | quote }}
+{{- end }}
+
+{{/* Restricts all metrics of a query to the servers of this release: (dict "root" . "query" "up == 0")
+
+Series without these labels match too. Otherwise, a scrape configuration that names them differently would silence all
+alerts. */}}
+{{- define "afdg.ofOwnServers" -}}
+{{- $own := printf `namespace=~"%s|",pod=~"%s-(catalog|region-node|extension)-.+|"` .root.Release.Namespace
+  (include "afdg.fullname" .root) }}
+{{- $query := regexReplaceAll `\b(afdg_\w+|up)\{` .query "${1}{OWN," }}
+{{- regexReplaceAll `\b(afdg_\w+|up)([^\w{]|$)` $query "${1}{OWN}${2}" | replace "{OWN" (print "{" $own) }}
 {{- end }}

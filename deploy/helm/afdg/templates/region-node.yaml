@@ -6,6 +6,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
 spec:
@@ -23,6 +24,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
 data:
@@ -35,6 +37,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" $role | nindent 4 }}
   annotations:
@@ -68,6 +71,7 @@ data = "/var/lib/afdg"
 catalog = [
 {{- include "afdg.catalogAddresses" . }}
 ]
+{{- include "afdg.tlsSetting" . }}
 {{- include "afdg.settings" .Values.regionNode.settings }}
 {{- end }}
 
@@ -131,6 +135,7 @@ spec:
         {{- end }}
         {{- include "afdg.tokenVariables" . | nindent 8 }}
         {{- include "afdg.tlsVariables" $role | nindent 8 }}
+        {{- include "afdg.endpointVariable" . | nindent 8 }}
       ports:
         - name: grpc
           containerPort: 7300

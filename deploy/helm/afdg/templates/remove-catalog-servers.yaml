@@ -9,6 +9,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $set }}-remove
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "afdg.labels" (dict "root" . "role" "drain") | nindent 4 }}
   annotations:

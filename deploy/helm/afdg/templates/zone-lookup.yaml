@@ -26,7 +26,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: {{ include "afdg.fullname" . }}
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ quote .Release.Namespace }}
 {{- end }}
 
 {{/* Writes the zone of the pod's machine to /run/afdg/zone. Only this container gets the service account's

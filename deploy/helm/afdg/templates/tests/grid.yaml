@@ -16,6 +16,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ include "afdg.fullname" $ }}-test-{{ $name }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- merge $pod.metadata.labels (include "afdg.labels" $role | fromYaml) | toYaml | nindent 4 }}
   annotations:
