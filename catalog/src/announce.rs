@@ -202,6 +202,7 @@ impl Announcer {
             running_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
             instance: self.instance,
             cluster_id: cluster_id.unwrap_or_default(),
+            program_version: afdg_types::PROGRAM_VERSION.to_owned(),
         };
         let answer =
             timeout(ANSWER_LIMIT, stub.announce(request)).await.map_err(|_| "no answer".to_owned())?;

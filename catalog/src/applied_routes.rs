@@ -35,6 +35,7 @@ struct Report {
     at: Instant,
     epoch: u64,
     rules: Vec<u64>,
+    program_version: String,
     /// The first epoch that the server was found to lack, and the time of that.
     lacks: Option<(u64, Instant)>,
 }
@@ -54,7 +55,9 @@ impl AppliedRoutes {
         from: Option<IpAddr>,
         state: &CatalogState,
     ) {
-        let ReportRoutesRequest { instance, name, extension_port, epoch, rules, is_last } = request;
+        let ReportRoutesRequest { instance, name, extension_port, epoch, rules, is_last, program_version } =
+            request;
+        let program_version = program_version.chars().take(NAME_BYTES_MAX).collect();
         let name: String = name.escape_debug().take(NAME_BYTES_MAX).collect();
         let server = match extension_port.map(|port| u16::try_from(port).unwrap_or(0)) {
             Some(port) => {
@@ -73,7 +76,7 @@ impl AppliedRoutes {
         let at = Instant::now();
         let still_lacks = before.and_then(|before| before.lacks).filter(|(lacked, _)| epoch < *lacked);
         let lacks = still_lacks.or((epoch < state.epoch.0).then_some((state.epoch.0, at)));
-        reports.by_instance.insert(instance, Report { server, at, epoch, rules, lacks });
+        reports.by_instance.insert(instance, Report { server, at, epoch, rules, program_version, lacks });
     }
 
     /// Returns the last report of each server, and descriptions of the problems.
@@ -151,6 +154,7 @@ impl Report {
             epoch: self.epoch,
             reported_ms_ago: u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX),
             lags: is_behind || self.epoch > state.epoch.0,
+            program_version: self.program_version.clone(),
         }
     }
 }

@@ -15,6 +15,7 @@
 //! - the reconciler (`reconcile`): runs on the leader only, compares the replicated state with the soft
 //!   state, and proposes the next change, including moves of replicas (`moves`) and of slots (`shifts`). It
 //!   gives up those that make no progress (`hindrances`);
+//! - the permission for a node to stop, and the check of new code during a rollout (`rollout`);
 //! - the rebuild of a lost catalog (`rebuild`), from the copies of its state that region nodes store (`copy`).
 
 mod announce;
@@ -40,6 +41,7 @@ mod reconcile;
 mod refusal;
 mod relay;
 mod repairs;
+mod rollout;
 mod server;
 mod services;
 mod shared_machine;

@@ -13,6 +13,7 @@ use afdg_catalog_machine::{
     CatalogState, Command, Conditions, EndMove, EndRecovery, Fit, Move, MoveCause, NodeState, PlannedMove,
     RegionReport, StartMove,
 };
+use afdg_proto::pb::internal::FollowerReport;
 use afdg_types::{
     NodeId, RegionId,
     planted::{Bug, planted},
@@ -155,7 +156,7 @@ fn find_completed(state: &CatalogState, view: &View, now: Instant, lease: Durati
 }
 
 /// Returns `true` if this leader of the catalog may not have had a heartbeat of each node yet.
-fn is_new_leader(view: &View, now: Instant, lease: Duration) -> bool {
+pub(crate) fn is_new_leader(view: &View, now: Instant, lease: Duration) -> bool {
     now.saturating_duration_since(view.since) <= lease
 }
 
@@ -205,9 +206,12 @@ pub(crate) fn conditions(
     let recent = || view.nodes.iter().filter(|(_, seen)| is_recent(seen.at));
     let restores = |seen: &Seen| seen.replicas.values().any(|report| report.is_restoring);
     let is_closed = |id: &NodeId| {
-        view.nodes
-            .get(id)
-            .is_none_or(|seen| !is_recent(seen.at) || seen.disk.is_short || seen.old_replicas.is_none())
+        view.nodes.get(id).is_none_or(|seen| {
+            !is_recent(seen.at)
+                || seen.disk.is_short
+                || seen.old_replicas.is_none()
+                || seen.process.wants_to_stop
+        })
     };
     let old_replicas = view
         .nodes
@@ -225,6 +229,7 @@ pub(crate) fn conditions(
         reports: reports.collect(),
         lagging: lagging.map(|(region, _)| *region).collect(),
         is_restoring: recent().any(|(_, seen)| restores(seen)),
+        is_stop_waiting: recent().any(|(id, seen)| seen.process.wants_to_stop && !view.stopping.contains(id)),
         now_ms: at_ms,
     }
 }
@@ -233,9 +238,11 @@ pub(crate) fn conditions(
 fn all_follow(state: &CatalogState, region: RegionId, leader: &Report) -> bool {
     let is_listed =
         |node: u64| state.regions.get(&region).is_some_and(|held| held.replicas.contains(&NodeId(node)));
-    leader.followers.iter().filter(|follower| is_listed(follower.node)).all(|follower| {
-        follower.problem.is_empty()
-            && follower.lag_entries <= FOLLOWER_LAG_ENTRIES_MAX
-            && follower.silent_ms.is_some_and(|silent_ms| silent_ms <= FOLLOWER_SILENT_MS_MAX)
-    })
+    leader.followers.iter().filter(|follower| is_listed(follower.node)).all(follows_closely)
+}
+
+pub(crate) fn follows_closely(follower: &FollowerReport) -> bool {
+    follower.problem.is_empty()
+        && follower.lag_entries <= FOLLOWER_LAG_ENTRIES_MAX
+        && follower.silent_ms.is_some_and(|silent_ms| silent_ms <= FOLLOWER_SILENT_MS_MAX)
 }

@@ -105,6 +105,7 @@ pub(crate) struct Seen {
     pub(crate) old_replicas: Option<BTreeSet<RegionId>>,
     /// Reported regions that only a lost catalog knew, each with the number of its last shift.
     pub(crate) unknown_regions: BTreeMap<RegionId, u64>,
+    pub(crate) process: Arc<internal::ProcessReport>,
 }
 
 impl Seen {
@@ -125,6 +126,7 @@ pub(crate) struct SeenServer {
     pub(crate) disk: internal::DiskReport,
     /// Newest version of the replicated formats that the server can read.
     pub(crate) format_version: u32,
+    pub(crate) program_version: String,
     /// Cluster time at which the server was started. `None` while cluster time is unknown.
     pub(crate) started_ms: Option<u64>,
     /// How far the server's wall clock was ahead of cluster time, for each recent announcement. Each value is
@@ -193,12 +195,14 @@ pub(crate) struct View {
     pub(crate) reached: BTreeMap<String, Reached>,
     pub(crate) busy: BTreeMap<RegionId, Busy>,
     pub(crate) hindrances: Hindrances,
+    /// The nodes that stop, or have the permission to.
+    pub(crate) stopping: BTreeSet<NodeId>,
 }
 
 impl View {
     pub(crate) fn new(since: Instant) -> Self {
-        let (nodes, log_records, servers, reached, busy, hindrances) = Default::default();
-        Self { since, nodes, log_records, servers, reached, busy, hindrances }
+        let (nodes, log_records, servers, reached, busy, hindrances, stopping) = Default::default();
+        Self { since, nodes, log_records, servers, reached, busy, hindrances, stopping }
     }
 
     /// Returns `true` if the server with the data name `data` is reachable at `address`.
@@ -281,6 +285,7 @@ impl Soft {
             unlisted: BTreeMap::new(),
             old_replicas: None,
             unknown_regions: BTreeMap::new(),
+            process: Arc::default(),
         };
         self.heard(term, node, seen);
     }
@@ -312,7 +317,13 @@ impl Soft {
                 samples.pop_front();
             }
             let internal::AnnounceRequest {
-                address, applied_index, disk, format_version, running_ms, ..
+                address,
+                applied_index,
+                disk,
+                format_version,
+                running_ms,
+                program_version,
+                ..
             } = announced;
             let disk = disk.unwrap_or_default();
             let started_ms = cluster_ms.map(|now_ms| now_ms.saturating_sub(running_ms));
@@ -322,6 +333,7 @@ impl Soft {
                 applied_index,
                 disk,
                 format_version,
+                program_version,
                 started_ms,
                 clock_ahead_ms: samples,
             };
@@ -367,9 +379,19 @@ impl Soft {
                     .or_insert_with(|| Busy::new(seen.at))
                     .record(report.busy_percent, seen.at);
             }
+            if seen.process.is_stopping {
+                view.stopping.insert(node);
+            } else if !seen.process.wants_to_stop {
+                view.stopping.remove(&node);
+            }
             view.nodes.insert(node, seen);
         }
         self.changed.notify_one();
+    }
+
+    /// Runs `change` under the lock, so that it sees the decisions of all earlier ones. Returns `None` if `term` is over.
+    pub(crate) fn decide<T>(&self, term: u64, change: impl FnOnce(&mut View) -> T) -> Option<T> {
+        self.lead.lock().as_mut().filter(|(held, _)| *held == term).map(|(_, view)| change(view))
     }
 
     /// Stores the length of a node's write-ahead log, in records. Returns the greatest length known before. The

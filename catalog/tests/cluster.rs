@@ -239,6 +239,7 @@ fn report(node: NodeId, routes: &Routes) -> NodeReport {
         log_records,
         accept_older_data,
         versions: Default::default(),
+        process: Default::default(),
     }
 }
 

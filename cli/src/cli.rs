@@ -2,7 +2,7 @@
 
 use crate::{
     admin, arguments::Format, bench, call, completion, context, demo, dev, doctor, failure, failure::Usage,
-    migrate, new, output::Output, server, sql, tls, token, topic,
+    help, migrate, new, output::Output, server, sql, tls, token, topic,
 };
 use afdg_runtime::process;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -26,7 +26,7 @@ enum Command {
     Dev(Box<dev::DevArgs>),
     /// Create a project for your own agents
     New(new::NewArgs),
-    /// Write or check the .proto files of agents in Python or TypeScript
+    /// Write or check the .proto files of Python or TypeScript agents
     Proto(crate::proto::ProtoArgs),
     /// Declare the agents of .proto files for Python or TypeScript
     Generate(crate::generate::GenerateArgs),
@@ -56,7 +56,7 @@ enum Command {
     Errors(admin::history::ErrorsArgs),
     /// Check DNS, connections, certificates, clocks, lag and disks
     Doctor(doctor::DoctorArgs),
-    /// Show or change cluster settings, or finish an upgrade
+    /// List all servers, change cluster settings, or finish an upgrade
     Cluster(admin::cluster::ClusterArgs),
     /// Show or remove catalog servers
     Catalog(admin::catalog::CatalogArgs),
@@ -86,7 +86,7 @@ enum Command {
     Backup(admin::backup::BackupArgs),
     /// Restore a backup into a new cluster
     Restore(admin::restore::RestoreArgs),
-    /// Convert a data folder of format version 0, while no server uses it
+    /// Convert a data folder of format version 0 that no server uses
     Migrate(migrate::MigrateArgs),
     /// Record purchases with thousands of agents and check every total
     Demo(demo::DemoArgs),
@@ -151,7 +151,7 @@ pub fn main() -> ExitCode {
 }
 
 fn read(line: impl Iterator<Item = OsString>) -> Result<(Format, Cli), clap::Error> {
-    let matches = Cli::command().try_get_matches_from(line)?;
+    let matches = help::grouped(Cli::command()).try_get_matches_from(line)?;
     Ok((format(&matches), Cli::from_arg_matches(&matches)?))
 }
 
@@ -229,6 +229,17 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_help_lists_each_command_once_within_80_columns() {
+        let help = help::grouped(Cli::command()).render_help().to_string();
+        let commands = help.split("Options:").next().unwrap();
+        for command in Cli::command().get_subcommands() {
+            let listed = commands.matches(&format!("\n  {} ", command.get_name())).count();
+            assert_eq!(listed, usize::from(!command.is_hide_set()), "{}", command.get_name());
+        }
+        assert!(commands.lines().all(|line| line.len() <= 80), "{commands}");
     }
 
     fn with_descendants(command: &clap::Command) -> Vec<&clap::Command> {

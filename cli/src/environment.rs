@@ -13,6 +13,8 @@ pub const HOME: &str = "HOME";
 pub const TOKEN: &str = "AFDG_TOKEN";
 /// The actor, for the audit log.
 pub const ACTOR: &str = "AFDG_ACTOR";
+/// `true` stands for `afdg status --ignore-handlers`. Unlike the flag, it does not disturb earlier programs.
+pub const IGNORE_HANDLERS: &str = "AFDG_IGNORE_HANDLERS";
 /// The user name, set by the system. Used as the actor if [`ACTOR`] is not set.
 pub const USER: &str = "USER";
 /// The user name if [`USER`] is not set, as in some containers and cron jobs.

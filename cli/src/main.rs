@@ -14,6 +14,7 @@ mod doctor;
 mod environment;
 mod failure;
 mod generate;
+mod help;
 mod migrate;
 mod new;
 mod output;

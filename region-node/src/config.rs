@@ -4,7 +4,7 @@ use crate::fail_points::FailPoints;
 use afdg_proto::peer_auth::PeerToken;
 use afdg_replication::{CheckpointPolicy, Substitutes, Timing};
 use afdg_types::{InvalidAdvertised, check_advertised};
-use std::{net::SocketAddr, path::PathBuf};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 /// Default size of the cache of decoded rows.
 pub const CACHE_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
@@ -34,6 +34,10 @@ pub struct RegionNodeConfig {
     pub accept_older_data: bool,
     /// Start even if a new version of an agent type would break callers or can't read stored data.
     pub accept_incompatible_types: bool,
+    /// Longest wait after a signal until the catalog confirms that the node's regions can do without it.
+    pub stop_wait: Duration,
+    /// Identifies the node's code in a rollout. May be empty.
+    pub revision: String,
     pub timing: Timing,
     pub checkpoints: CheckpointPolicy,
     pub substitutes: Substitutes,

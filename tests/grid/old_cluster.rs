@@ -94,6 +94,8 @@ impl Servers<'_> {
             disk_reserve_bytes: None,
             accept_older_data: false,
             accept_incompatible_types: false,
+            stop_wait: Duration::ZERO,
+            revision: String::new(),
             timing: Default::default(),
             checkpoints: Default::default(),
             substitutes: Default::default(),

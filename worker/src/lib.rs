@@ -17,6 +17,7 @@ mod attached;
 mod checks;
 mod dotenv;
 mod errors;
+mod family;
 mod handler;
 mod items;
 mod link;

@@ -298,7 +298,7 @@ pub(crate) async fn start_within_limit(
     file: &std::path::Path,
     options: &WorkerOptions,
 ) -> Result<Started, WorkerError> {
-    let started = process::start(file, options.runs_hooks).await?;
+    let mut started = process::start(file, options.runs_hooks).await?;
     let (mib, limit) = (started.process.memory_bytes() >> 20, options.memory_mib);
     if mib >= limit {
         let why =

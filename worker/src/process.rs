@@ -1,8 +1,9 @@
 //! Starts and ends the process of one worker.
 
-use crate::{dotenv, errors::WorkerError, link::Frames, log};
+use crate::{dotenv, errors::WorkerError, family::Family, link::Frames, log};
 use afdg_process::environment;
 use afdg_worker_api::Hello;
+use futures::FutureExt;
 use rustix::process::{Pid, Signal, WaitOptions};
 use std::{
     ffi::OsString,
@@ -19,6 +20,7 @@ use tokio::{
     },
     process::{Child, Command},
     task::JoinHandle,
+    time::Instant,
 };
 
 /// Time in which a worker must have loaded its program.
@@ -27,6 +29,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time in which a worker must have run its stop hooks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval at which the processes that a worker has started are found and measured.
+const SURVEY_EVERY: Duration = Duration::from_millis(250);
 /// Sets have the same order in all workers, output is not delayed, and numerical libraries don't take all cores.
 const DEFAULT_VARIABLES: [(&str, &str); 3] =
     [("PYTHONHASHSEED", "0"), ("PYTHONUNBUFFERED", "1"), ("OMP_NUM_THREADS", "1")];
@@ -147,6 +151,12 @@ pub(crate) struct Process {
     pid: u32,
     /// `None` once the group is killed.
     group: Option<Pid>,
+    family: Family,
+    /// Returns the updated family with its memory.
+    survey: Option<JoinHandle<(Family, u64)>>,
+    surveyed_at: Instant,
+    /// The results of the last two surveys. A child that is about to start its program seems to have all memory of its parent.
+    family_bytes: [u64; 2],
     /// Logs the output, and returns its last lines.
     output: JoinHandle<String>,
 }
@@ -171,21 +181,34 @@ impl Process {
         let pid = child.id().unwrap_or(0);
         let output = tokio::spawn(log::output(pid, lines));
         let group = Pid::from_raw(leader.unwrap_or(pid) as i32);
-        Ok((Self { child, watchdog, pid, group, output }, socket))
+        let (family, surveyed_at) = (Family::new(pid, leader.unwrap_or(pid)), Instant::now());
+        let (survey, family_bytes) = Default::default();
+        Ok((Self { child, watchdog, pid, group, family, survey, surveyed_at, family_bytes, output }, socket))
     }
 
     pub fn pid(&self) -> u32 {
         self.pid
     }
 
-    /// Returns the worker's resident memory, without that of its children. Returns 0 on systems without `/proc`.
-    pub fn memory_bytes(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
-        // Pages of files, such as a model that all workers map, can be shared and reclaimed.
-        let own = status
-            .lines()
-            .filter_map(|line| line.strip_prefix("RssAnon:").or(line.strip_prefix("RssShmem:")));
-        own.filter_map(|size| size.trim_end_matches("kB").trim().parse::<u64>().ok()).sum::<u64>() << 10
+    /// Returns the memory of the worker and of the processes that it has started, or 0 on systems without `/proc`. Regular calls
+    /// also reap its orphans.
+    pub fn memory_bytes(&mut self) -> u64 {
+        if let Some(surveyed) = self.survey.as_mut().and_then(FutureExt::now_or_never) {
+            self.survey = None;
+            if let Ok((family, bytes)) = surveyed {
+                (self.family, self.family_bytes) = (family, [self.family_bytes[1], bytes]);
+            }
+        }
+        if self.survey.is_none() && self.surveyed_at.elapsed() >= SURVEY_EVERY {
+            let mut family = self.family.clone();
+            self.surveyed_at = Instant::now();
+            self.survey = Some(tokio::task::spawn_blocking(move || {
+                family.update();
+                let bytes = family.memory_bytes();
+                (family, bytes)
+            }));
+        }
+        self.family.worker_bytes().max(self.family_bytes[0].min(self.family_bytes[1]))
     }
 
     /// Waits until the worker exits, and describes how.
@@ -220,6 +243,9 @@ impl Process {
         if rustix::process::getpid().is_init() {
             tokio::time::sleep(EXIT_TIMEOUT).await;
             while let Ok(Some(_)) = rustix::process::waitpgid(group, WaitOptions::NOHANG) {}
+            if self.family.has_members() {
+                self.family.update();
+            }
         }
     }
 
@@ -228,6 +254,7 @@ impl Process {
         let _ = rustix::process::kill_process_group(group, Signal::KILL);
         // The worker may have left its group.
         let _ = self.child.start_kill();
+        self.family.kill();
         Some(group)
     }
 

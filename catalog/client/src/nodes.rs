@@ -44,7 +44,7 @@ pub struct Registered {
 }
 
 /// A heartbeat.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct NodeReport {
     pub node: NodeId,
     pub replicas: Vec<ReplicaReport>,
@@ -62,6 +62,7 @@ pub struct NodeReport {
     /// Accept a log with fewer records than the catalog knows of.
     pub accept_older_data: bool,
     pub versions: Arc<ProgramVersions>,
+    pub process: internal::ProcessReport,
 }
 
 /// The answer to a heartbeat.
@@ -79,6 +80,10 @@ pub struct Heartbeat {
     pub epoch: Epoch,
     /// This node has replaced one that has lost its data, and the replicas of that node are not all replaced yet.
     pub replaces_lost: bool,
+    /// Why a node that wants to stop has to wait. Empty if it may stop.
+    pub obstacle_to_stop: String,
+    /// A handler is broken on this node, but on no node with another revision. `None` if that is not known.
+    pub holds_rollout: Option<bool>,
 }
 
 /// Space on the disk with the node's data. The sizes are 0 if the disk does not report them.
@@ -224,6 +229,7 @@ impl CatalogClient {
                 log_records: report.log_records,
                 accept_older_data: report.accept_older_data,
                 versions: versions_to_wire(&report.versions),
+                process: Some(report.process),
             };
             let response = self
                 .ask_leader(within, HEARTBEAT_LIMIT, Repeat::Always, |channel| {
@@ -238,6 +244,8 @@ impl CatalogClient {
                 removed_regions: response.removed_regions.into_iter().map(RegionId).collect(),
                 epoch: Epoch(response.epoch),
                 replaces_lost: response.replaces_lost,
+                obstacle_to_stop: response.obstacle_to_stop,
+                holds_rollout: response.holds_rollout,
             })
         }
         .boxed()

@@ -68,6 +68,7 @@ impl RoutesReporter {
             epoch: routes.epoch.0,
             rules: enforced.map(|(number, _)| number).collect(),
             is_last: false,
+            program_version: afdg_types::PROGRAM_VERSION.to_owned(),
         }
     }
 }

@@ -196,6 +196,7 @@ fn report() -> NodeReport {
         log_records: 1,
         accept_older_data: false,
         versions: Default::default(),
+        process: Default::default(),
     }
 }
 

@@ -45,6 +45,8 @@ pub struct Conditions {
     pub lagging: BTreeSet<RegionId>,
     /// A backup is being restored into some region.
     pub is_restoring: bool,
+    /// A node waits to stop, for a limited time. So dead nodes are replaced without the usual delay.
+    pub is_stop_waiting: bool,
     pub now_ms: u64,
 }
 
@@ -305,7 +307,8 @@ impl<'a> Plan<'a> {
     fn is_lost(&self, node: &Node) -> bool {
         let replace_after_s = ClusterSettings::of(&self.state.settings).get(ClusterSetting::ReplaceAfter);
         let dead_ms = self.conditions.now_ms.saturating_sub(node.changed_ms);
-        node.state == NodeState::Dead && (node.replaced_by.is_some() || dead_ms >= replace_after_s * 1_000)
+        let is_due = self.conditions.is_stop_waiting || dead_ms >= replace_after_s * 1_000;
+        node.state == NodeState::Dead && (node.replaced_by.is_some() || is_due)
     }
 
     /// Returns what a repair of the region replaces, if it needs one.

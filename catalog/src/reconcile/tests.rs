@@ -69,6 +69,7 @@ impl Catalog {
                 unlisted: Default::default(),
                 old_replicas: Some(BTreeSet::new()),
                 unknown_regions: Default::default(),
+                process: Default::default(),
             },
         );
     }

@@ -6,6 +6,7 @@ use super::{Core, problems::ServerState, regions::slots_to_wire};
 use crate::{
     hindrances::Hindrance,
     node_names::{name_in_record, name_nodes, name_peers},
+    rollout::Known,
     soft::{Report, SeenServer, View},
 };
 use afdg_catalog_machine::{
@@ -81,6 +82,10 @@ impl ClusterView {
         reports.filter(|(_, report)| report.is_restoring).count()
     }
 
+    pub(super) fn known(&self) -> Known<'_> {
+        Known { state: &self.state, view: &self.soft, now: self.now, lease: self.lease }
+    }
+
     /// Returns the time that has passed since `at`.
     pub(super) fn since(&self, at: Instant) -> Duration {
         self.now.saturating_duration_since(at)
@@ -145,7 +150,16 @@ impl ClusterService {
             let (leader, state) = (true, "leader".to_owned());
             let applied_index = self.core.log.applied_index();
             let clock_ahead_ms = self.core.clock.ahead_ms().unwrap_or(0);
-            return admin::CatalogServer { id, address, leader, applied_index, state, clock_ahead_ms };
+            let program_version = afdg_types::PROGRAM_VERSION.to_owned();
+            return admin::CatalogServer {
+                id,
+                address,
+                leader,
+                applied_index,
+                state,
+                clock_ahead_ms,
+                program_version,
+            };
         }
         let is_member = self.core.log.members().contains(&id);
         let state = match cluster.state_of(id) {
@@ -163,6 +177,7 @@ impl ClusterService {
             applied_index: seen.map_or(0, |seen| seen.applied_index),
             state: state.to_owned(),
             clock_ahead_ms: seen.map_or(0, SeenServer::clock_ahead_ms),
+            program_version: seen.map(|seen| seen.program_version.clone()).unwrap_or_default(),
         }
     }
 }
@@ -179,6 +194,7 @@ fn nodes(cluster: &ClusterView) -> Vec<admin::Node> {
         let seen = cluster.soft.nodes.get(id);
         let disk = seen.map(|seen| seen.disk).unwrap_or_default();
         let ago = seen.map(|seen| cluster.now.saturating_duration_since(seen.at).as_millis());
+        let process = seen.map(|seen| Arc::clone(&seen.process)).unwrap_or_default();
         admin::Node {
             id: id.0,
             name: node.name.clone(),
@@ -198,6 +214,11 @@ fn nodes(cluster: &ClusterView) -> Vec<admin::Node> {
             clock_ahead_ms: seen.map_or(0, |seen| seen.clock_ahead_ms),
             is_drained: state.drains.contains_key(id),
             has_left: state.has_left(*id, node),
+            program_version: process.program_version.clone(),
+            workers: process.workers,
+            worker_memory_bytes: process.worker_memory_bytes,
+            obstacle_to_stop: Some(cluster.known().obstacle_to_stop(*id).unwrap_or_default()),
+            recent_schemas: process.recent_schemas.clone(),
         }
     });
     nodes.collect()

@@ -3,6 +3,7 @@
 use super::Core;
 use crate::{
     hints::Hint,
+    rollout::Known,
     shifts::is_unknown,
     soft::{Report, Seen},
     table::Published,
@@ -14,8 +15,8 @@ use afdg_proto::{
     pb::internal::{
         AnnounceRequest, AnnounceResponse, ChangeDefinitionsRequest, ChangeDefinitionsResponse,
         ChangeTopicsRequest, ChangeTopicsResponse, DeclareRequest, DeclareResponse, HeartbeatRequest,
-        HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ReadClockRequest, ReadClockResponse,
-        ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
+        HeartbeatResponse, NoteCrashRequest, NoteCrashResponse, ProcessReport, ReadClockRequest,
+        ReadClockResponse, ReadTopicsRequest, ReadTopicsResponse, RecordActionRequest, RecordActionResponse,
         RegisterNodeRequest, RegisterNodeResponse, ReportRoutesRequest, ReportRoutesResponse, RoutingTable,
         TypeDescriptor, WatchRequest, catalog_server::Catalog,
     },
@@ -128,7 +129,8 @@ impl NodesService {
             .hints
             .merge(leads.map(|(region, report)| (*region, Hint { term: report.term, leader: id })));
         let (wal_bytes, clock_ahead_ms) = (request.wal_bytes, request.clock_ahead_ms);
-        let disk = request.disk.unwrap_or_default();
+        let (disk, process) =
+            (request.disk.unwrap_or_default(), Arc::new(request.process.unwrap_or_default()));
         self.core.soft.heard(
             term,
             id,
@@ -150,6 +152,7 @@ impl NodesService {
                 unlisted: unlisted.into_iter().take(REGIONS_MAX.into()).collect(),
                 old_replicas: Some(old_replicas),
                 unknown_regions: unknown_regions.collect(),
+                process: Arc::clone(&process),
             },
         );
         let log_records = if request.accept_older_data {
@@ -161,6 +164,7 @@ impl NodesService {
         };
         self.store_versions(id, versions_from_wire(request.versions)).await;
         let lease_ms = u64::try_from(self.core.lease.as_millis()).unwrap_or(u64::MAX);
+        let (obstacle_to_stop, holds_rollout) = self.decide_rollout(term, id, &process);
         let mut replaced = state.nodes.iter().filter(|(_, node)| node.replaced_by == Some(id));
         Ok(HeartbeatResponse {
             lease_ms,
@@ -169,7 +173,25 @@ impl NodesService {
             removed_regions,
             epoch: state.epoch.0,
             replaces_lost: replaced.any(|(node, _)| state.has_replicas(*node)),
+            obstacle_to_stop,
+            holds_rollout,
         })
+    }
+
+    /// Returns the fields `obstacle_to_stop` and `holds_rollout` of the answer to a heartbeat.
+    fn decide_rollout(&self, term: u64, node: NodeId, process: &ProcessReport) -> (String, Option<bool>) {
+        let state = self.core.state();
+        let decided = self.core.soft.decide(term, |view| {
+            let known = Known { state: &state, view, now: Instant::now(), lease: self.core.lease };
+            let holds =
+                if process.broken_handlers.is_empty() { Some(false) } else { known.holds_rollout(node) };
+            let obstacle = process.wants_to_stop.then(|| known.obstacle_to_stop(node)).flatten();
+            if process.wants_to_stop && obstacle.is_none() {
+                view.stopping.insert(node);
+            }
+            (obstacle.unwrap_or_default(), holds)
+        });
+        decided.unwrap_or_else(|| ("the catalog's leader has changed".to_owned(), None))
     }
 
     /// Stores the versions that a node has reported, if they have changed. After a failure, the next heartbeat tries again.

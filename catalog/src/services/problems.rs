@@ -94,6 +94,7 @@ impl Core {
             .chain(own_disk)
             .chain(lags)
             .chain(node_problems)
+            .chain(cluster.known().handler_problems())
             .chain(replica_problems)
             .chain(problems_of_room(cluster, conditions))
             .chain(super::holds::problems(&cluster.state));

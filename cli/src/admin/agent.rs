@@ -1,7 +1,7 @@
 //! `afdg agent`: agents, their data and their activity.
 
 use super::{
-    activity, bulk_command, check_names,
+    activity, bulk_command, check_names, count,
     deletion::Selection,
     events, export,
     gaps::{Gaps, tell_more},
@@ -41,7 +41,7 @@ enum AgentCommand {
     /// List agents that have data: all, by value, or the largest
     #[command(after_help = "Examples:
   afdg agent list --type bank.v1.Account
-  afdg agent list --limit 0 | wc -l
+  afdg agent list --limit 0 > agents.txt
   afdg agent list --largest
   afdg agent list --type bank.v1.Account --where 'balance >= 10000'
   afdg agent list --where 'order.state = paid' --where 'order.total > 99'
@@ -66,6 +66,8 @@ With -o json, prints one JSON string per line; with --where or --largest, one ob
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// Count the agents that have data, by type
+    Count(count::CountArgs),
     /// Show an agent's region, activity and number of items
     #[command(after_help = inspect::DESCRIBE_HELP)]
     Describe(inspect::InspectArgs),
@@ -175,6 +177,7 @@ struct DeleteArgs {
 
 pub async fn run(args: AgentArgs, output: &mut Output) -> anyhow::Result<u8> {
     match args.command {
+        AgentCommand::Count(args) => return count::run(args, output).await,
         AgentCommand::Export(args) => return export::export(args).await,
         AgentCommand::Import(args) => return export::import(args, output).await,
         AgentCommand::History(args) => return history::history(args, output).await,

@@ -1,7 +1,7 @@
 //! `afdg catalog`: the servers that store the cluster's nodes, regions and settings.
 
 use super::{
-    members::{Progress, WaitArgs, wait},
+    members::{Progress, UnlessDownArgs, WaitArgs, wait},
     topology,
 };
 use crate::{
@@ -48,6 +48,8 @@ struct RemoveArgs {
     #[arg(long, value_name = "ID", conflicts_with = "server")]
     above: Option<u64>,
     #[command(flatten)]
+    unless_down: UnlessDownArgs,
+    #[command(flatten)]
     wait: WaitArgs,
     #[command(flatten)]
     actor: ActorArgs,
@@ -71,8 +73,11 @@ pub async fn run(args: CatalogArgs, output: &mut Output) -> anyhow::Result<u8> {
 
 async fn remove(args: RemoveArgs, output: &mut Output) -> anyhow::Result<()> {
     let (actor, reason) = args.actor.checked()?;
-    let client = Client::connect(&args.endpoint).await?;
-    let known = topology::status(&client).await?.catalog;
+    let asking = async {
+        let client = Client::connect(&args.endpoint).await?;
+        Ok((topology::status(&client).await?.catalog, client))
+    };
+    let Some((known, client)) = args.unless_down.tolerate(asking.await)? else { return Ok(()) };
     let removed: Vec<u64> = match (args.server, args.above) {
         (Some(server), _) => vec![server],
         (None, above) => known.iter().map(|server| server.id).filter(|id| Some(*id) > above).collect(),

@@ -1,6 +1,7 @@
-//! `afdg cluster`: cluster settings and the format version.
+//! `afdg cluster`: the servers, cluster settings and the format version.
 
 use super::{
+    servers,
     settings::{Change, changed, print_settings, sorted_changes},
     shifts, topology,
 };
@@ -23,6 +24,13 @@ pub struct ClusterArgs {
 
 #[derive(Subcommand, Debug)]
 enum ClusterCommand {
+    /// List all servers with their versions and workers
+    Servers {
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// List all cluster settings with their meanings
     Settings {
         #[command(flatten)]
@@ -78,6 +86,10 @@ pub async fn run(args: ClusterArgs, output: &mut Output) -> anyhow::Result<u8> {
             let client = Client::connect(&endpoint).await?;
             let listed = client.cluster().list_settings(ListSettingsRequest {}).await;
             (response_of_read(listed, &client, "list the cluster settings")?.settings, format)
+        }
+        ClusterCommand::Servers { endpoint, output: format } => {
+            servers::run(&Client::connect(&endpoint).await?, format.output, output).await?;
+            return Ok(process::EXIT_OK);
         }
         ClusterCommand::Upgrade(args) => return upgrade(args, output).await,
         ClusterCommand::Set(args) => {

@@ -47,6 +47,26 @@ impl WaitArgs {
 }
 
 #[derive(Args, Debug)]
+pub struct UnlessDownArgs {
+    /// Do nothing and succeed if the grid can't be asked, as a rollback needs
+    #[arg(long)]
+    unless_down: bool,
+}
+
+impl UnlessDownArgs {
+    /// Returns the result of a command's first request, or `None` if the command should end with success.
+    pub fn tolerate<T>(&self, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+        match result {
+            Err(error) if self.unless_down => {
+                warn(Some(format!("nothing is changed: {error:#}")));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+}
+
+#[derive(Args, Debug)]
 pub struct DrainArgs {
     /// Names of the nodes
     #[arg(value_name = "NODE", required_unless_present = "above")]
@@ -54,6 +74,8 @@ pub struct DrainArgs {
     /// Drain the nodes whose names end with a higher number than this one, if there are any
     #[arg(long, value_name = "NODE", conflicts_with = "nodes")]
     above: Option<String>,
+    #[command(flatten)]
+    unless_down: UnlessDownArgs,
     #[command(flatten)]
     wait: WaitArgs,
     #[command(flatten)]
@@ -156,8 +178,11 @@ pub async fn wait<F: Future<Output = anyhow::Result<Progress>>>(
 pub async fn drain(args: DrainArgs, output: &mut Output) -> anyhow::Result<()> {
     let dry_run = args.change.dry_run;
     let (actor, reason) = args.change.checked()?;
-    let client = Client::connect(&args.endpoint).await?;
-    let known = topology::nodes(&client).await?;
+    let asking = async {
+        let client = Client::connect(&args.endpoint).await?;
+        Ok((topology::nodes(&client).await?, client))
+    };
+    let Some((known, client)) = args.unless_down.tolerate(asking.await)? else { return Ok(()) };
     let drained: Vec<&Node> = match &args.above {
         Some(name) => above(&known, name)?,
         None => args.nodes.iter().map(|name| find(&known, name)).collect::<anyhow::Result<_>>()?,

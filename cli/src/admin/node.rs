@@ -24,7 +24,10 @@ pub struct NodeArgs {
 #[derive(Subcommand, Debug)]
 enum NodeCommand {
     /// List region nodes with their states, memory and free disk space
-    #[command(after_help = "Example:\n  afdg node list -o json | jq '.[] | select(.state != \"live\")'")]
+    #[command(after_help = "The table omits nodes that have left. In JSON, they have \"has_left\": true.
+
+Example:
+  afdg node list -o json | jq '.[] | select(.state != \"live\")'")]
     List {
         #[command(flatten)]
         endpoint: EndpointArgs,
@@ -34,6 +37,20 @@ enum NodeCommand {
     /// Show a region node
     #[command(after_help = "Example:\n  afdg node describe node-1")]
     Describe {
+        /// Name of the node, or id:N for an id from a log
+        node: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Tell whether a region node can stop or restart now. The exit code is 1 if not
+    #[command(after_help = "The answer holds for one node at a time. With the setting 'stop_wait_ms', nodes
+ask by themselves, and take turns.
+
+Example:
+  afdg node may-stop node-1 && systemctl restart shop")]
+    MayStop {
         /// Name of the node, or id:N for an id from a log
         node: String,
         #[command(flatten)]
@@ -74,11 +91,34 @@ pub async fn run(args: NodeArgs, output: &mut Output) -> anyhow::Result<u8> {
                 Format::Table => output.table(&fields(found))?,
             }
         }
+        NodeCommand::MayStop { node, endpoint, output: OutputArgs { output: format } } => {
+            return may_stop(&Client::connect(&endpoint).await?, &node, format, output).await;
+        }
         NodeCommand::Drain(args) => members::drain(args, output).await?,
         NodeCommand::Undrain(args) => members::undrain(args, output).await?,
         NodeCommand::Forget(args) => members::forget(args, output).await?,
     }
     Ok(process::EXIT_OK)
+}
+
+async fn may_stop(client: &Client, name: &str, format: Format, output: &mut Output) -> anyhow::Result<u8> {
+    let (nodes, regions) = tokio::try_join!(topology::nodes(client), topology::regions(client))?;
+    let node = find(&nodes, name)?;
+    let Some(obstacle) = node.obstacle_to_stop.clone() else {
+        anyhow::bail!("the catalog's servers need a newer version of AFDG to tell that");
+    };
+    // The catalog lets such a node stop, because no wait would help.
+    let alone = regions.iter().find(|region| region.replicas == [node.id]);
+    let alone = alone.map(|region| format!("it has the only replica of region {}", region.id));
+    let obstacle = Some(obstacle).filter(|why| !why.is_empty()).or(alone);
+    match (format, &obstacle) {
+        (Format::Json, _) => output.json(&json!({"may_stop": obstacle.is_none(), "obstacle": obstacle}))?,
+        (Format::Table, None) => {
+            output.prose(format_args!("yes: no region needs {} for its majority", node.name))?
+        }
+        (Format::Table, Some(why)) => output.prose(format_args!("no: {why}"))?,
+    }
+    Ok(if obstacle.is_none() { process::EXIT_OK } else { process::EXIT_FAILED })
 }
 
 fn seen(node: &Node) -> String {
@@ -116,7 +156,7 @@ fn table(nodes: &[Node]) -> Table {
         "#DISK FREE",
         "#SEEN?",
     ]);
-    for node in nodes {
+    for node in nodes.iter().filter(|node| !node.has_left) {
         table.row([
             label(nodes, node.id),
             state(node),

@@ -1,5 +1,6 @@
 //! `afdg rule`: access rules.
 
+use super::rule_file;
 use crate::{
     arguments::{ActorArgs, EndpointArgs, Format, OutputArgs},
     client::{CallFailure, Client, response_of, response_of_read},
@@ -20,6 +21,7 @@ use afdg_types::{
     http::is_route,
 };
 use clap::{Args, Subcommand, ValueEnum};
+use serde::Deserialize;
 use serde_json::json;
 
 #[derive(Args, Debug)]
@@ -62,6 +64,8 @@ enum RuleCommand {
     },
     /// Add a rule, which allows some callers something
     Add(AddArgs),
+    /// Replace all rules by those of a file
+    Apply(rule_file::ApplyArgs),
     /// Remove a rule
     Remove {
         /// Number of the rule
@@ -93,20 +97,8 @@ enum RuleCommand {
 
 #[derive(Args, Debug)]
 struct AddArgs {
-    /// Identity of the callers; a final '*' stands for any text
-    who: String,
-    /// Permission that the rule grants
-    #[arg(value_enum)]
-    allow: Allow,
-    /// The agents as TYPE/KEY, or the topics or consumer groups; a final '*' stands for any text
-    #[arg(required_if_eq_any(["call", "publish", "read", "join"].map(|word| ("allow", word))), default_value = "", hide_default_value = true)]
-    names: String,
-    /// With 'call': a method that the callers may use; can be repeated. '$list' allows listings and scatters, and '$http:METHOD' opens an HTTP method's route [default: all]
-    #[arg(long = "method", value_name = "METHOD")]
-    methods: Vec<String>,
-    /// With 'call': messages per second, for each caller and extension [default: unlimited]
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    per_second: Option<u32>,
+    #[command(flatten)]
+    rule: Draft,
     #[command(flatten)]
     actor: ActorArgs,
     #[command(flatten)]
@@ -115,8 +107,63 @@ struct AddArgs {
     output: OutputArgs,
 }
 
-#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-enum Allow {
+// A rule that is not checked yet.
+#[derive(Args, Debug)]
+pub(super) struct Draft {
+    /// Identity of the callers; a final '*' stands for any text
+    pub who: String,
+    /// Permission that the rule grants
+    #[arg(value_enum)]
+    pub allow: Allow,
+    /// The agents as TYPE/KEY, or the topics or consumer groups; a final '*' stands for any text
+    #[arg(required_if_eq_any(["call", "publish", "read", "join"].map(|word| ("allow", word))), default_value = "", hide_default_value = true)]
+    pub names: String,
+    /// With 'call': a method that the callers may use; can be repeated. '$list' allows listings and scatters, and '$http:METHOD' opens an HTTP method's route [default: all]
+    #[arg(long = "method", value_name = "METHOD")]
+    pub methods: Vec<String>,
+    /// With 'call': messages per second, for each caller and extension [default: unlimited]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub per_second: Option<u32>,
+}
+
+impl Draft {
+    pub fn into_wire(self) -> anyhow::Result<Rule> {
+        let allows = match self.allow {
+            Allow::Admin => Permission::Administer,
+            Allow::Observe => Permission::Observe,
+            Allow::Call => Permission::Call,
+            Allow::Publish => Permission::Publish,
+            Allow::Read => Permission::Read,
+            Allow::Join => Permission::Join,
+        };
+        let is_call = allows == Permission::Call;
+        if matches!(self.allow, Allow::Admin | Allow::Observe) && !self.names.is_empty() {
+            return usage(format!("'{}' applies to the whole cluster, and takes no names", word(allows)));
+        }
+        if !is_call && (!self.methods.is_empty() || self.per_second.is_some()) {
+            return usage("--method and --per-second belong to 'call'");
+        }
+        let (agents, names) = if is_call { (self.names, String::new()) } else { (String::new(), self.names) };
+        let rule = Rule {
+            number: 0,
+            has_subject: has_placeholder(&agents),
+            who: self.who,
+            allows: allows.into(),
+            agents,
+            names,
+            methods: self.methods,
+            per_second_max: self.per_second.unwrap_or(0),
+        };
+        if let Err(error) = rule_from_wire(rule.clone())?.check_new() {
+            return usage(error.to_string());
+        }
+        Ok(rule)
+    }
+}
+
+#[derive(ValueEnum, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Allow {
     /// Everything
     Admin,
     /// Read the state of the cluster, all agents and all topics
@@ -147,38 +194,10 @@ pub async fn run(args: RuleArgs, output: &mut Output) -> anyhow::Result<u8> {
             }
         }
         RuleCommand::Add(args) => {
-            let allows = match args.allow {
-                Allow::Admin => Permission::Administer,
-                Allow::Observe => Permission::Observe,
-                Allow::Call => Permission::Call,
-                Allow::Publish => Permission::Publish,
-                Allow::Read => Permission::Read,
-                Allow::Join => Permission::Join,
-            };
-            let is_call = allows == Permission::Call;
-            if matches!(args.allow, Allow::Admin | Allow::Observe) && !args.names.is_empty() {
-                return usage(format!("'{}' applies to the whole cluster, and takes no names", word(allows)));
-            }
-            if !is_call && (!args.methods.is_empty() || args.per_second.is_some()) {
-                return usage("--method and --per-second belong to 'call'");
-            }
-            let (agents, names) =
-                if is_call { (args.names, String::new()) } else { (String::new(), args.names) };
-            let rule = Rule {
-                number: 0,
-                has_subject: has_placeholder(&agents),
-                who: args.who,
-                allows: allows.into(),
-                agents,
-                names,
-                methods: args.methods,
-                per_second_max: args.per_second.unwrap_or(0),
-            };
-            if let Err(error) = rule_from_wire(rule.clone())?.check_new() {
-                return usage(error.to_string());
-            }
+            let rule = args.rule.into_wire()?;
             change(Change::Add(rule), args.actor, &args.endpoint, args.output, output).await?;
         }
+        RuleCommand::Apply(args) => rule_file::run(args, output).await?,
         RuleCommand::Remove { number, actor, endpoint, output: format } => {
             change(Change::Remove(number), actor, &endpoint, format, output).await?;
         }
@@ -223,7 +242,7 @@ fn parse_claim(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-async fn list(client: &Client) -> anyhow::Result<ListRulesResponse> {
+pub(super) async fn list(client: &Client) -> anyhow::Result<ListRulesResponse> {
     let listed = client.cluster().list_rules(ListRulesRequest {}).await;
     response_of_read(listed, client, "list the access rules")
 }
@@ -235,12 +254,20 @@ async fn change(
     format: OutputArgs,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let (actor, reason) = actor.checked()?;
-    let client = Client::connect(endpoint).await?;
+    let actor = actor.checked()?;
+    print(&send(&Client::connect(endpoint).await?, change, actor).await?, format.output, output)
+}
+
+/// Returns the rules after the change.
+pub(super) async fn send(
+    client: &Client,
+    change: Change,
+    (actor, reason): (String, String),
+) -> anyhow::Result<Vec<Rule>> {
     let request = ChangeRulesRequest { change: Some(change), actor, reason, identity: String::new() };
     let changed =
         client.cluster().change_rules(request).await.map_err(|status| CallFailure::of_change(&status));
-    print(&response_of(changed, &client, "change the access rules")?.rules, format.output, output)
+    Ok(response_of(changed, client, "change the access rules")?.rules)
 }
 
 fn print(rules: &[Rule], format: Format, output: &mut Output) -> anyhow::Result<()> {

@@ -2,8 +2,10 @@
 
 use super::{catalog, dead_letter::Kind, pause, shifts, subscription, topology};
 use crate::{
-    arguments::{EndpointArgs, Format, OutputArgs},
+    arguments::{EndpointArgs, Format, OutputArgs, duration},
     client::Client,
+    environment,
+    failure::{exit_code, tell_prose},
     output::{Output, Table, Tone, bytes, grouped},
 };
 use afdg_client::internal::Pages;
@@ -13,7 +15,7 @@ use afdg_proto::{
 };
 use afdg_runtime::process;
 use afdg_types::{CallError, Reason, limits::LIST_DEAD_LETTERS_MAX};
-use clap::Args;
+use clap::{Args, builder::FalseyValueParser};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -22,15 +24,68 @@ use std::time::{Duration, Instant};
 
 Examples:
   afdg status
-  afdg status -o json | jq .healthy")]
+  afdg status -o json | jq .healthy
+  afdg status --wait --timeout 10m")]
 pub struct StatusArgs {
+    /// Wait until the grid can be reached and has no problem
+    #[arg(long)]
+    wait: bool,
+    /// With --wait: longest wait
+    #[arg(long, value_parser = duration, default_value = "5m", requires = "wait")]
+    timeout: Duration,
+    /// Omit the problems that new code may repair: broken handlers, stuck turns and stopped subscriptions
+    #[arg(long, env = environment::IGNORE_HANDLERS, value_parser = FalseyValueParser::new())]
+    ignore_handlers: bool,
     #[command(flatten)]
     endpoint: EndpointArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
 
+/// Interval between the attempts of `--wait`.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The beginning of the catalog's descriptions of broken handlers.
+const BROKEN_HANDLER: &str = "the handler of ";
+
 pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
+    let (status, wrong, waiting) =
+        if args.wait { look_until_healthy(&args).await } else { look(&args).await }?;
+    match args.output.output {
+        Format::Json => output.json(&as_json(&status, &wrong, waiting))?,
+        Format::Table => print(&status, &wrong, waiting, output)?,
+    }
+    Ok(if wrong.is_empty() { process::EXIT_OK } else { process::EXIT_FAILED })
+}
+
+/// The status, the descriptions of all problems, and what waits for an operator.
+type Findings = (GetStatusResponse, Vec<String>, Waiting);
+
+/// Returns the first findings without a problem, or the last ones before the timeout.
+async fn look_until_healthy(args: &StatusArgs) -> anyhow::Result<Findings> {
+    let mut last = Err(anyhow::anyhow!("the grid has not answered in time"));
+    let looking = async {
+        let mut told = String::new();
+        loop {
+            last = Box::pin(look(args)).await;
+            let problem = match &last {
+                Ok((_, wrong, _)) => wrong.first().cloned(),
+                Err(error) => (exit_code(error) != process::EXIT_USAGE).then(|| format!("{error:#}")),
+            };
+            let Some(problem) = problem else { return };
+            // Many descriptions contain times and counts.
+            let kind = problem.replace(|letter: char| letter.is_ascii_digit(), "");
+            if kind != told && args.output.output == Format::Table {
+                tell_prose(format_args!("waiting: {problem}"));
+                told = kind;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    let _ = tokio::time::timeout(args.timeout, looking).await;
+    last
+}
+
+async fn look(args: &StatusArgs) -> anyhow::Result<Findings> {
     let client = Client::connect(&args.endpoint).await?;
     let status = topology::status(&client).await?;
     let mut wrong = troubles(&status);
@@ -47,14 +102,13 @@ pub async fn run(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
         wrong.push(format!("a region is not ready: {error}"));
     }
     let (dead_letters, stuck_turns) = (dead_letters.ok(), stuck_turns.ok());
-    wrong.extend(stuck_turns.and_then(trouble_of_stuck));
-    wrong.extend(stopped);
-    let waiting = Waiting { dead_letters, stuck_turns };
-    match args.output.output {
-        Format::Json => output.json(&as_json(&status, &wrong, waiting))?,
-        Format::Table => print(&status, &wrong, waiting, output)?,
+    if args.ignore_handlers {
+        wrong.retain(|problem| !problem.starts_with(BROKEN_HANDLER));
+    } else {
+        wrong.extend(stuck_turns.and_then(trouble_of_stuck));
+        wrong.extend(stopped);
     }
-    Ok(if wrong.is_empty() { process::EXIT_OK } else { process::EXIT_FAILED })
+    Ok((status, wrong, Waiting { dead_letters, stuck_turns }))
 }
 
 /// Numbers of dead letters and stuck turns, which wait for an operator. `None` if unknown.
@@ -234,7 +288,7 @@ fn lag(AppliedRoutes { name, address, epoch, reported_ms_ago, .. }: &AppliedRout
 fn as_json(status: &GetStatusResponse, wrong: &[String], waiting: Waiting) -> serde_json::Value {
     let catalog: Vec<_> = status.catalog.iter().map(catalog::as_json).collect();
     let applied_routes = status.applied_routes.iter().map(|server| {
-        let AppliedRoutes { role, name, address, epoch, reported_ms_ago, lags } = server;
+        let AppliedRoutes { role, name, address, epoch, reported_ms_ago, lags, .. } = server;
         json!({"role": role, "name": name, "address": address, "epoch": epoch,
                "reported_ms_ago": reported_ms_ago, "lags": lags})
     });

@@ -1,5 +1,6 @@
 //! `afdg type check`: compares a new program with the grid.
 
+use super::topology;
 use crate::{
     arguments::{EndpointArgs, Format, OutputArgs},
     call::fetch_types,
@@ -31,7 +32,8 @@ const PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
 program read a sample of the stored data, and replay a sample of the waiting
 workflows. Also checks the declared topics, subscriptions and indexes. Changes
 nothing. Exits with 1 if a change would break callers, stored data or waiting
-workflows, or if a declaration is invalid.
+workflows, or if a declaration is invalid. A rollback to .proto files that the
+nodes have recently run gets only warnings.
 
 With --worker, checks the agents of files in Python or TypeScript. Their .proto
 files must be up to date: see `afdg proto`. Pass the same files and examples as
@@ -66,6 +68,9 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
     let known = fetch_types(&client).await?;
     args.types.iter().try_for_each(|name| known.named(name).map(drop))?;
     let (mut input, mut existing) = (Vec::new(), existing(&client).await?);
+    // Types are also known while the catalog can't be reached.
+    let nodes = topology::nodes(&client).await.unwrap_or_default();
+    let mut recent_schemas: Vec<u64> = nodes.into_iter().flat_map(|node| node.recent_schemas).collect();
     for found in known.all().iter().filter(|found| args.types.is_empty() || args.types.contains(&found.name))
     {
         let inspected = client
@@ -75,7 +80,8 @@ pub async fn run(args: CheckArgs, output: &mut Output) -> anyhow::Result<u8> {
         let inspected = response_of_read(inspected, &client, format_args!("read data of {}", found.name))?;
         let InspectTypeResponse { r#type: deployed, items, workflows, workflows_too_large } = inspected;
         let (existing, is_of_all_types) = (existing.take(), args.types.is_empty());
-        Input { deployed, items, workflows, workflows_too_large, existing, is_of_all_types }
+        let recent_schemas = std::mem::take(&mut recent_schemas);
+        Input { deployed, items, workflows, workflows_too_large, existing, is_of_all_types, recent_schemas }
             .encode_length_delimited(&mut input)?;
     }
     let reports: Vec<Report> = match &args.program {

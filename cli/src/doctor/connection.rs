@@ -8,6 +8,7 @@ use crate::{
     client::{is_local, transport_for},
     context::Target,
 };
+use afdg_tls::TLS_REQUIRED;
 use anyhow::Context;
 use futures::future::join_all;
 use std::{io, net::SocketAddr, time::Duration};
@@ -119,6 +120,14 @@ async fn greet(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<[u
     let _ = stream.write_all(PREFACE).await;
     let mut start = [0; 4];
     stream.read_exact(&mut start).await?;
+    // An extension says in HTTP/2 what other servers say with an alert.
+    if TLS_REQUIRED.starts_with(&start) {
+        let mut rest = [0; TLS_REQUIRED.len() - 4];
+        stream.read_exact(&mut rest).await?;
+        if TLS_REQUIRED.ends_with(&rest) {
+            return Ok([TLS_ALERT, 0, 0, 0]);
+        }
+    }
     Ok(start)
 }
 

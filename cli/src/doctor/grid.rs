@@ -21,6 +21,7 @@ const START_SERVER: &str =
     "Start the server, or read its log. Other servers must be able to resolve and reach its address.";
 const FIX_RELOAD: &str =
     "Correct the file or its source. The server reloads it without a restart, and might not start with it.";
+const FIX_HANDLER: &str = "Deploy the previous code or a correction. 'afdg errors' shows the whole error.";
 const SET_CLOCK: &str = "Turn on time synchronization (NTP) on that machine.";
 const CATCH_UP: &str = "Check that the node runs and that its disk and network keep up. Otherwise, move its replicas with 'afdg node drain'.";
 const REACH_CATALOG: &str = "Check that this server can reach all catalog servers, and read its log. An extension \
@@ -139,6 +140,7 @@ fn check_troubles(status: &GetStatusResponse, regions: &[Region], report: &mut R
     for trouble in &status.troubles {
         let (check, advice) = match trouble.split(" of ").next() {
             Some("the reload") => (Check::Servers, FIX_RELOAD),
+            Some("the handler") => (Check::Servers, FIX_HANDLER),
             Some("the clock") => (Check::Clocks, SET_CLOCK),
             Some("the replica") => (Check::Lag, CATCH_UP),
             Some("the routing table") => (Check::Lag, REACH_CATALOG),

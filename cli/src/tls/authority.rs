@@ -3,6 +3,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `ca.crt`, `ca.key` | the authority |
+//! | `.gitignore` | keeps the keys out of Git |
 //! | `crl.pem` | revoked certificates, if there are any |
 //! | `catalog/`, `region-node/`, `extension/` | certificates of the servers, one folder per role |
 //! | `clients/NAME/` | certificates of clients |
@@ -54,6 +55,10 @@ impl Authority {
     pub(super) fn create(folder: &Path, cluster: &str) -> anyhow::Result<Self> {
         fs::create_dir_all(folder)
             .with_context(|| format!("can't create the folder {}", folder.display()))?;
+        // In a folder with other files, this would hide those too.
+        if fs::read_dir(folder).is_ok_and(|mut files| files.next().is_none()) {
+            write(&folder.join(".gitignore"), "# This folder has private keys.\n*\n")?;
+        }
         let key = KeyPair::generate()?;
         let mut params = validity(CA_DAYS);
         // Lists of revoked certificates are found by the authority's name, so a cluster's next authority needs another one.

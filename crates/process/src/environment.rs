@@ -57,6 +57,11 @@ pub const ZONE_FILE: &str = "AFDG_ZONE_FILE";
 pub const ACCEPT_OLDER_DATA: &str = "AFDG_ACCEPT_OLDER_DATA";
 /// Lets a region node start although a new version of an agent type is incompatible with the grid.
 pub const ACCEPT_INCOMPATIBLE_TYPES: &str = "AFDG_ACCEPT_INCOMPATIBLE_TYPES";
+/// Longest time for which a region node continues after a signal, while a region would lose its majority without it.
+pub const STOP_WAIT_MS: &str = "AFDG_STOP_WAIT_MS";
+/// Identifies a region node's code. A node is not ready while one of its handlers is broken, unless that is also the case on a
+/// node with another revision, or all nodes have the same one.
+pub const REVISION: &str = "AFDG_REVISION";
 /// URL of the schema registry with which subscriptions decode records. It may contain a user and a password.
 pub const SCHEMA_REGISTRY: &str = "AFDG_SCHEMA_REGISTRY";
 /// Number of worker processes for each file with agents in Python or TypeScript.
@@ -80,7 +85,7 @@ pub const SECRETS: [&str; 5] = [PEER_TOKEN, PEER_TOKEN_ACCEPTED, METRICS_TOKEN, 
 const PREFIX: &str = "AFDG_";
 /// The variables above, those that commands read (`cli/src/environment.rs`), and those that name programs for workers and
 /// for the SDKs' tests.
-const KNOWN: [&str; 42] = [
+const KNOWN: [&str; 45] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
@@ -109,6 +114,8 @@ const KNOWN: [&str; 42] = [
     ACCEPT_OLDER_DATA,
     FAIL_POINTS,
     ACCEPT_INCOMPATIBLE_TYPES,
+    STOP_WAIT_MS,
+    REVISION,
     TEST_FORMAT_VERSION,
     SCHEMA_REGISTRY,
     WORKERS,
@@ -120,6 +127,7 @@ const KNOWN: [&str; 42] = [
     "AFDG_ENDPOINT",
     "AFDG_TOKEN",
     "AFDG_ACTOR",
+    "AFDG_IGNORE_HANDLERS",
     "AFDG_PYTHON",
     "AFDG_NODE",
     "AFDG_PROGRAM",

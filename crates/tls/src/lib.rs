@@ -31,9 +31,11 @@ mod folder;
 mod listener;
 mod material;
 mod net;
+mod plaintext;
 mod trust;
 
 pub use certificate::{Certificate, certificate_of_key, revoked, server_name};
 pub use download::{Download, DownloadError, is_protected};
 pub use folder::{CA, CERTIFICATE, KEY, REVOKED, TlsError};
 pub use net::{Clients, Folders, TlsNet};
+pub use plaintext::TLS_REQUIRED;

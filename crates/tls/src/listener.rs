@@ -1,12 +1,13 @@
 //! Accepts TLS connections.
 
-use crate::{certificate::Certificate, net::Certificates, trust::while_trusted};
+use crate::{certificate::Certificate, net::Certificates, plaintext, trust::while_trusted};
 use afdg_runtime::{Audience, BoxIo, Listener, Refusals};
 use afdg_types::{Identity, Remote, Standing};
 use async_trait::async_trait;
 use rustls::{pki_types::CertificateDer, server::Acceptor};
 use std::{collections::VecDeque, io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
+    io::AsyncReadExt,
     sync::watch,
     task::{AbortHandle, JoinSet},
     time::timeout,
@@ -84,7 +85,7 @@ impl Listener for TlsListener {
 
 /// Returns `None` if the handshake fails. Records the reason.
 async fn shake_hands(
-    connection: BoxIo,
+    mut connection: BoxIo,
     audience: Audience,
     mut watched: watch::Receiver<Arc<Certificates>>,
     refusals: Refusals,
@@ -92,7 +93,14 @@ async fn shake_hands(
     let Remote { address, standing, .. } = connection.remote().clone();
     let certificates = Arc::clone(&watched.borrow_and_update());
     let handshake = async {
-        let started = LazyConfigAcceptor::new(Acceptor::default(), connection).await?;
+        let (first, mut acceptor) = (connection.read_u8().await?, Acceptor::default());
+        if audience == Audience::Clients && plaintext::is_http(first) {
+            // Whether the client reads the answer does not change the reason of the refusal.
+            let _ = timeout(HANDSHAKE_TIME_MAX / 2, plaintext::refuse(first, connection)).await;
+            return Err(io::Error::other("the client uses no TLS"));
+        }
+        acceptor.read_tls(&mut [first].as_slice())?;
+        let started = LazyConfigAcceptor::new(acceptor, connection).await?;
         let name = started.client_hello().server_name().map(str::to_owned);
         let stream = started.into_stream(certificates.accepting(audience, name.as_deref())).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();

@@ -82,3 +82,6 @@ pub use standing::Standing;
 pub use trace_context::{ClientTrace, TraceContext};
 pub use type_limits::{LimitFacts, LimitOutOfRange, TypeLimit, TypeLimits, UnknownLimit};
 pub use versions::{HostedVersions, ProgramVersions, RegionPrograms, TurnVersions};
+
+/// The version of AFDG in this program.
+pub const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -464,6 +464,8 @@ impl DevGrid {
             disk_reserve_bytes: self.options.disk_reserve_bytes,
             accept_older_data: false,
             accept_incompatible_types: self.options.accept_incompatible_types,
+            stop_wait: Duration::ZERO,
+            revision: String::new(),
             timing: self.options.timing,
             checkpoints: self.options.checkpoints,
             substitutes: Default::default(),

@@ -25,10 +25,14 @@ pub async fn serve(
         return Ok(());
     };
     let workers = started?;
-    let (failing, measured) = (workers.clone(), workers.clone());
+    let (failing, measured, counted) = (workers.clone(), workers.clone(), workers.clone());
     let watch = HostWatch {
         failed: Box::pin(async move { failing.failed().await }),
         metrics: Arc::new(move |registry| metrics::put(registry, &measured.stats())),
+        workers: Arc::new(move || {
+            let stats = counted.stats();
+            (u32::try_from(stats.running).unwrap_or(u32::MAX), stats.memory_bytes)
+        }),
     };
     let ended = region_node::serve_watched(end, config, process, Arc::new(workers.clone()), watch).await;
     workers.stop().await;

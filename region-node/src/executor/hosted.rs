@@ -1,6 +1,6 @@
 //! The agent types of this node's program: what runs them, and their description for the catalog.
 
-use super::system_types::WithSystemTypes;
+use super::{broken_handlers::BrokenHandlers, system_types::WithSystemTypes};
 use crate::{executor::threads::HandlerThreads, server::declared::Declared};
 use afdg_agent::host::{AgentHost, TypeDescription};
 use afdg_catalog_client::{MethodInfo, TypeInfo};
@@ -23,6 +23,7 @@ pub struct Hosted {
     pub registry: Arc<Registry>,
     pub handler_threads: HandlerThreads,
     pub handler_log: HandlerLog,
+    pub broken_handlers: Arc<BrokenHandlers>,
 }
 
 impl Hosted {
@@ -39,7 +40,16 @@ impl Hosted {
             HandlerThreads::new(Arc::clone(&world.serving), Arc::clone(&world.threads), names);
         let handler_log = HandlerLog::new(Arc::clone(&world.clock));
         let program = Arc::new(Program::new(&types));
-        Self { host, program, versions, declared, registry, handler_threads, handler_log }
+        Self {
+            host,
+            program,
+            versions,
+            declared,
+            registry,
+            handler_threads,
+            handler_log,
+            broken_handlers: Arc::default(),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Runs turns: the author's code over the agent's view, to its output or its failure.
 
 pub mod action_services;
+pub mod broken_handlers;
 pub mod calls;
 pub mod crashes;
 pub mod handler_log;

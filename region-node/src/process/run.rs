@@ -1,7 +1,11 @@
 //! The life of the process: settings, start, run until a signal or a failure, drain.
 
 use super::{command_line::config_file, resolve};
-use crate::{RegionNodeConfig, RegionNodeServer, server::metrics::HostMetrics, type_check};
+use crate::{
+    RegionNodeConfig, RegionNodeServer,
+    server::metrics::{HostMetrics, HostWorkers},
+    type_check,
+};
 use afdg_agent::host::AgentHost;
 use afdg_process::{End, ProcessError, ProcessSettings, Settings, SettingsError, TraceExport, read_file};
 use afdg_runtime::{World, process};
@@ -58,11 +62,16 @@ pub struct HostWatch {
     pub failed: BoxFuture<'static, String>,
     /// Adds the host's metrics to those of the node.
     pub metrics: HostMetrics,
+    pub workers: HostWorkers,
 }
 
 impl Default for HostWatch {
     fn default() -> Self {
-        Self { failed: Box::pin(std::future::pending()), metrics: Arc::new(|_| ()) }
+        Self {
+            failed: Box::pin(std::future::pending()),
+            metrics: Arc::new(|_| ()),
+            workers: Arc::new(|| (0, 0)),
+        }
     }
 }
 
@@ -77,15 +86,23 @@ pub async fn serve_watched(
     let world = process.world(Role::RegionNode)?;
     let traces = TraceExport::start(&process.traces, Role::RegionNode.name(), &config.name)?;
     let world = World { tracer: traces.tracer(), ..world };
-    let starting = RegionNodeServer::start_measured(config, world, agents, watch.metrics);
+    let stop_wait = config.stop_wait;
+    let starting = RegionNodeServer::start_measured(config, world, agents, (watch.metrics, watch.workers));
     let node = starting.await.map_err(ProcessError::server)?;
-    let failed = async {
+    let mut host_failed = watch.failed;
+    let mut failed = async || {
         tokio::select! {
             why = node.failed() => why,
-            why = watch.failed => why,
+            why = &mut host_failed => why,
         }
     };
-    let end = end.wait(failed).await;
+    let end = end.wait(failed()).await;
+    if end.is_ok() {
+        tokio::select! {
+            () = node.await_permission_to_stop(stop_wait) => {}
+            why = failed() => tracing::error!(why, "the node can't continue until it may stop"),
+        }
+    }
     // Transfers leadership, but does not change the regions' membership: the node may come back.
     node.drain().await;
     traces.finish().await;

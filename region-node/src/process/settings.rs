@@ -11,7 +11,7 @@ use afdg_process::{
 use afdg_replication::CheckpointPolicy;
 use afdg_types::{Role, check_advertised, limits::NODE_NAME_BYTES_MAX};
 use serde::Deserialize;
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 /// Content of the settings file.
 #[derive(Debug, Default, Deserialize)]
@@ -41,6 +41,8 @@ pub struct File {
     disk_reserve_bytes: Option<u64>,
     accept_older_data: Option<bool>,
     accept_incompatible_types: Option<bool>,
+    stop_wait_ms: Option<u64>,
+    revision: Option<String>,
     schema_registry: Option<String>,
     timing: TimingFile,
     checkpoints: CheckpointsFile,
@@ -100,6 +102,18 @@ pub fn resolve(
             file.accept_incompatible_types,
             Some(environment::ACCEPT_INCOMPATIBLE_TYPES),
             Some(false),
+        )?,
+        stop_wait: Duration::from_millis(settings.value(
+            "stop_wait_ms",
+            file.stop_wait_ms,
+            Some(environment::STOP_WAIT_MS),
+            Some(0),
+        )?),
+        revision: settings.value(
+            "revision",
+            file.revision,
+            Some(environment::REVISION),
+            Some(String::new()),
         )?,
         timing: file.timing.resolve(settings)?,
         checkpoints: checkpoints(file.checkpoints, settings)?,

@@ -4,6 +4,7 @@ use super::{NodeContext, ReplyTo};
 use crate::{
     executor::{
         self,
+        broken_handlers::BrokenHandlers,
         calls::{Caller, Calls},
         crashes::Gate,
         reentry::Reentry,
@@ -153,6 +154,7 @@ impl RunningTask {
             threads: here.hosted.handler_threads.clone(),
             gate: here.gate.clone(),
             log: here.hosted.handler_log.clone(),
+            broken_handlers: Arc::clone(&here.hosted.broken_handlers),
             handle,
             turn,
             view: View::of_turn(rows, overlay, calls.clone()).with_reentry(reentry.clone()),
@@ -249,6 +251,7 @@ struct TurnTask {
     threads: HandlerThreads,
     gate: Gate,
     log: HandlerLog,
+    broken_handlers: Arc<BrokenHandlers>,
     handle: TurnHandle,
     turn: Turn,
     view: View,
@@ -268,6 +271,7 @@ async fn run_turn(task: TurnTask) {
         threads,
         gate,
         log,
+        broken_handlers,
         handle,
         turn,
         view,
@@ -322,6 +326,7 @@ async fn run_turn(task: TurnTask) {
         let result = result.and_then(|output| view.check_steps().map(|()| output).map_err(RunFailure::Turn));
         // The handler may have ended without a response that it can't get.
         let result = calls.check(result);
+        broken_handlers.note(&turn, &result);
         match calls.pause_after(&result).filter(|_| !is_send) {
             Some(pause) => tokio::time::sleep(pause).await,
             None => break result,
@@ -439,6 +444,7 @@ impl RunningRead {
                 Ok(false) => continue,
                 Err(failure) => Err(RunFailure::Turn(failure)),
             };
+            here.hosted.broken_handlers.note(&turn, &result);
             let response = response_of(result).map(|response| match self.is_overtaking_trial {
                 true => [afdg_types::http::HAS_OVERTAKEN, &response].concat().into(),
                 false => response,

@@ -19,6 +19,7 @@ pub struct Enrollment {
     registered: Registered,
     registration: Registration,
     is_current: bool,
+    recent_schemas: Vec<u64>,
 }
 
 impl Enrollment {
@@ -38,7 +39,7 @@ impl Enrollment {
         let catalog =
             CatalogClient::new(Arc::clone(&world.net), config.catalog.clone(), config.peer_token.clone())?;
         // Before the registration, which replaces the grid's descriptors.
-        type_check::at_startup(config, world, tasks, &catalog, host).await?;
+        let recent_schemas = type_check::at_startup(config, world, tasks, &catalog, host).await?;
         let registration = Registration {
             name: config.name.clone(),
             incarnation: folder.node_file().incarnation().to_owned(),
@@ -61,7 +62,7 @@ impl Enrollment {
             (Err(error), _) => return Err(RegionNodeError::Register(error)),
         };
         folder.join(world.disk.as_ref(), &registered).await?;
-        Ok(Self { catalog, registered, registration, is_current })
+        Ok(Self { catalog, registered, registration, is_current, recent_schemas })
     }
 
     pub fn node(&self) -> NodeId {
@@ -70,6 +71,11 @@ impl Enrollment {
 
     pub fn registered(&self) -> &Registered {
         &self.registered
+    }
+
+    /// Returns the hashes of the programs that have recently run on this node's data.
+    pub fn recent_schemas(&self) -> &[u64] {
+        &self.recent_schemas
     }
 
     pub fn catalog(&self) -> &CatalogClient {

@@ -1,7 +1,7 @@
 //! Health checks with `grpc.health.v1`. A node is alive from its start, and ready while each of its replicas
 //! leads or follows a leader.
 
-use super::metrics::Measured;
+use super::{metrics::Measured, rollout::Rollout};
 use crate::{
     RegionNodeConfig,
     executor::action_services::ActionServices,
@@ -45,10 +45,11 @@ pub async fn start(
     config: &RegionNodeConfig,
     tasks: &Tasks,
     measured: Measured,
+    rollout: Arc<Rollout>,
 ) -> Result<Health<impl HealthCheck>, RegionNodeError> {
     let (reporter, service) = tonic_health::server::health_reporter();
     begin(&reporter).await;
-    tasks.spawn("health", OnEnd::StopServer, follow(reporter, measured.regions.clone()));
+    tasks.spawn("health", OnEnd::StopServer, follow(reporter, measured.regions.clone(), rollout));
     let actions = Arc::clone(&measured.actions);
     let (replica_host, node_router) = (Arc::clone(&measured.replica_host), Arc::clone(&measured.router));
     let address = match &config.health_listen {
@@ -90,14 +91,14 @@ async fn begin(reporter: &HealthReporter) {
 /// leader closely.
 ///
 /// A rolling update must wait until a restarted node is ready. Otherwise a region could lose its quorum when
-/// the next node stops.
-async fn follow(reporter: HealthReporter, regions: Regions) {
+/// the next node stops. It must also end at a node whose new code is broken.
+async fn follow(reporter: HealthReporter, regions: Regions, rollout: Arc<Rollout>) {
     let mut look = interval(LOOK_EVERY);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut was_ready = false;
     loop {
         look.tick().await;
-        let is_ready = regions.are_ready();
+        let is_ready = regions.are_ready() && !rollout.is_held();
         if is_ready != was_ready {
             was_ready = is_ready;
             set(&reporter, is_ready).await;

@@ -1,11 +1,12 @@
 //! The node's reports to the catalog, whose answers carry orders and reveal an old copy of the data folder.
 
-use super::enrollment::Enrollment;
+use super::{enrollment::Enrollment, metrics::HostWorkers, rollout::Rollout};
 use crate::{
     region::regions::{CatalogHeard, Orders, Regions},
     store::{disk_space, replica::RegionReplica},
 };
 use afdg_catalog_client::{FollowerReport, Heartbeat, NodeReport, ReplicaReport};
+use afdg_proto::pb::internal::ProcessReport;
 use afdg_replication::{Follower, ReplicaHost};
 use afdg_runtime::ClusterClock;
 use afdg_types::{NodeId, ProgramVersions, RegionId, Retry, Term};
@@ -32,6 +33,9 @@ pub struct Reporter {
     pub replica_host: ReplicaHost,
     pub versions: Arc<ProgramVersions>,
     pub accept_older_data: bool,
+    pub rollout: Arc<Rollout>,
+    pub workers: HostWorkers,
+    pub recent_schemas: Vec<u64>,
 }
 
 impl Reporter {
@@ -90,12 +94,13 @@ impl Reporter {
                 clock_ahead_ms: clock.ahead_ms().unwrap_or(0),
                 ..self.report(enrollment.node())
             };
-            let log_records = report.log_records;
+            let (log_records, has_asked) = (report.log_records, report.process.wants_to_stop);
             match enrollment.catalog().heartbeat(report, HEARTBEAT_TIMEOUT).await {
                 Ok(answer) if answer.register_again => enrollment.expire(),
                 Ok(answer) => {
                     heard.note();
                     is_refused = false;
+                    self.rollout.note(has_asked, &answer);
                     self.regions.note_orders(Orders {
                         removed: answer.removed_regions.clone(),
                         epoch: answer.epoch,
@@ -117,6 +122,7 @@ impl Reporter {
 
     /// Returns a report without the node's memory and clock.
     fn report(&self, node: NodeId) -> NodeReport {
+        let (workers, worker_memory_bytes) = (self.workers)();
         NodeReport {
             node,
             replicas: replica_reports(&self.regions, &self.replica_host),
@@ -128,6 +134,13 @@ impl Reporter {
             disk: disk_space::report(self.replica_host.disk_space()),
             log_records: self.replica_host.log_records(),
             accept_older_data: self.accept_older_data,
+            process: ProcessReport {
+                program_version: afdg_types::PROGRAM_VERSION.to_owned(),
+                recent_schemas: self.recent_schemas.clone(),
+                workers,
+                worker_memory_bytes,
+                ..self.rollout.report()
+            },
         }
     }
 }

@@ -74,6 +74,9 @@ const OF_REGIONS: [(&str, &str, Value); 11] = [
 /// Adds the metrics of a node's host to a registry.
 pub type HostMetrics = Arc<dyn Fn(&mut Registry) + Send + Sync>;
 
+/// Returns the number of a host's worker processes, and their memory in bytes.
+pub type HostWorkers = Arc<dyn Fn() -> (u32, u64) + Send + Sync>;
+
 /// The parts of a node that its metrics describe.
 #[derive(Clone)]
 pub struct Measured {

@@ -8,6 +8,7 @@ pub mod health;
 mod heartbeats;
 pub mod metrics;
 pub mod node_file;
+mod rollout;
 pub mod service;
 
 use crate::{
@@ -20,7 +21,7 @@ use crate::{
     },
     server::{
         declared::Declared,
-        metrics::{HostMetrics, Measured},
+        metrics::{HostMetrics, HostWorkers, Measured},
         service::RegionService,
     },
     store::storage::Storage,
@@ -48,6 +49,7 @@ use data_folder::DataFolder;
 use enrollment::Enrollment;
 use futures::future::BoxFuture;
 use heartbeats::{OldData, Reporter};
+use rollout::Rollout;
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -89,6 +91,7 @@ pub struct RunningRegionNode {
     node_context: NodeContext,
     regions: Regions,
     replica_host: ReplicaHost,
+    rollout: Arc<Rollout>,
     /// Closes the connections of other servers.
     cut: CancellationToken,
     _folder: Arc<dyn FolderLock>,
@@ -106,11 +109,17 @@ impl RunningRegionNode {
         all.into_iter().filter(|(_, handle)| handle.status().lead.is_mine).map(|(region, _)| region).collect()
     }
 
+    /// Waits at most `limit` until the catalog confirms that all regions keep their majority without this node.
+    pub(crate) async fn await_permission_to_stop(&self, limit: Duration) {
+        self.rollout.await_permission(limit).await;
+    }
+
     /// Transfers leadership of the node's regions to other replicas, then stops the node. The node stays a
     /// member of its regions, because it may start again.
     pub fn drain(self) -> BoxFuture<'static, ()> {
         // Boxed, so that programs which start a server don't compile its code again.
         Box::pin(async move {
+            self.rollout.begin_stop();
             regions::finish_actions(&self.regions, &self.node_context).await;
             regions::give_up_leads(&self.regions, &self.node_context, Instant::now() + TRANSFER_LIMIT).await;
             self.stop().await;
@@ -155,7 +164,7 @@ impl RegionNodeServer {
         world: World,
         host: Arc<dyn AgentHost>,
     ) -> BoxFuture<'static, Result<RunningRegionNode, RegionNodeError>> {
-        Self::start_measured(config, world, host, Arc::new(|_| ()))
+        Self::start_measured(config, world, host, (Arc::new(|_| ()), Arc::new(|| (0, 0))))
     }
 
     /// Like [`Self::start`], for a host that has metrics of its own.
@@ -163,11 +172,11 @@ impl RegionNodeServer {
         config: RegionNodeConfig,
         world: World,
         host: Arc<dyn AgentHost>,
-        host_metrics: HostMetrics,
+        of_host: (HostMetrics, HostWorkers),
     ) -> BoxFuture<'static, Result<RunningRegionNode, RegionNodeError>> {
         Box::pin(async move {
             let tasks = Tasks::new();
-            let started = start(config, world, host, host_metrics, &tasks).await;
+            let started = start(config, world, host, of_host, &tasks).await;
             if started.is_err() {
                 tasks.drain(TASKS_LIMIT).await;
             }
@@ -180,7 +189,7 @@ async fn start(
     config: RegionNodeConfig,
     world: World,
     host: Arc<dyn AgentHost>,
-    host_metrics: HostMetrics,
+    (host_metrics, workers): (HostMetrics, HostWorkers),
     tasks: &Tasks,
 ) -> Result<RunningRegionNode, RegionNodeError> {
     let declared =
@@ -198,7 +207,8 @@ async fn start(
     let storage = Storage::start(&config, &world, tasks);
     let measured = Measured::new(&world, &storage, host_metrics);
     let Measured { regions, hops, readers, .. } = measured.clone();
-    let health = health::start(&config, tasks, measured).await?;
+    let rollout = Arc::new(Rollout::new(config.revision.clone(), Arc::clone(&hosted.broken_handlers)));
+    let health = health::start(&config, tasks, measured, Arc::clone(&rollout)).await?;
     let host_config =
         host_config(&config, node, folder.node_file().incarnation(), storage.disk_space.clone());
     let replica_host = ReplicaHost::open(&world, tasks, host_config).await?;
@@ -208,6 +218,9 @@ async fn start(
         replica_host: replica_host.clone(),
         versions: Arc::clone(&hosted.versions),
         accept_older_data: config.accept_older_data,
+        rollout: Arc::clone(&rollout),
+        workers,
+        recent_schemas: enrollment.recent_schemas().to_vec(),
     };
     reporter.check_data(&enrollment).await?;
 
@@ -272,6 +285,7 @@ async fn start(
         node_context: here,
         regions,
         replica_host,
+        rollout,
         cut,
         _folder: folder.lock(),
     })

@@ -11,17 +11,23 @@ use bytes::Bytes;
 use prost::Message;
 use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
 use std::collections::BTreeSet;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The file in a node's data folder that has the [`Schemas`] of its last start.
 pub const SCHEMAS_FILE: &str = "types.bin";
 /// An error shows this many contradictions.
 const SHOWN_MAX: usize = 4;
+/// Number of earlier programs that a node remembers.
+const EARLIER_MAX: usize = 10;
 
 /// The newest version of each of some agent types.
 #[derive(Clone, PartialEq, Message)]
 pub struct Schemas {
     #[prost(message, repeated, tag = "1")]
     pub(super) types: Vec<Schema>,
+    /// The hashes of the programs before this one, oldest first.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub(super) earlier: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -42,7 +48,26 @@ impl Schemas {
             version: *version,
             descriptors: descriptors.clone(),
         };
-        Self { types: hosted::newest(&host.types()).into_values().map(schema).collect() }
+        Self { types: hosted::newest(&host.types()).into_values().map(schema).collect(), earlier: Vec::new() }
+    }
+
+    /// Returns a hash of the names and descriptors.
+    pub(super) fn hash(&self) -> u64 {
+        let hash = |one: &Schema| xxh3_64_with_seed(&one.descriptors, xxh3_64(one.name.as_bytes()));
+        self.types.iter().map(hash).fold(0, u64::wrapping_add)
+    }
+
+    /// Returns the hashes of the earlier programs, and of this one.
+    pub(super) fn recent(&self) -> Vec<u64> {
+        self.earlier.iter().copied().chain((!self.types.is_empty()).then(|| self.hash())).collect()
+    }
+
+    /// Makes this the successor of `before`.
+    pub(super) fn after(self, before: &Self) -> Self {
+        let (mut earlier, own) = (before.recent(), self.hash());
+        earlier.retain(|hash| *hash != own);
+        earlier.drain(..earlier.len().saturating_sub(EARLIER_MAX));
+        Self { earlier, ..self }
     }
 
     /// Returns the content of a [`SCHEMAS_FILE`]. A damaged file has none.

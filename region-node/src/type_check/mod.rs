@@ -50,6 +50,9 @@ pub struct Input {
     /// The inputs cover all types of the grid, so the program's other types are new.
     #[prost(bool, tag = "101")]
     pub is_of_all_types: bool,
+    /// The hashes of the programs that the grid's nodes have recently run.
+    #[prost(fixed64, repeated, tag = "102")]
+    pub recent_schemas: Vec<u64>,
 }
 
 /// The result for one agent type.
@@ -64,6 +67,16 @@ pub struct Report {
     /// Changes that break callers, stored data or waiting messages.
     pub errors: Vec<String>,
     pub warnings: Vec<String>,
+}
+
+impl Report {
+    /// Turns the errors into warnings. The way back must stay open, even though it removes what the newer program has added.
+    fn accept_rollback(&mut self) {
+        if !self.errors.is_empty() {
+            self.warnings.push("this is a rollback to .proto files that the grid has had before".to_owned());
+            self.warnings.append(&mut self.errors);
+        }
+    }
 }
 
 /// Checks the newest version that `host` has of one of the grid's types. Blocks while the host asks another process.
@@ -99,9 +112,14 @@ pub fn serve(host: &dyn AgentHost, mut input: impl io::Read, mut output: impl io
     input.read_to_end(&mut all)?;
     let (mut rest, mut reports) = (Bytes::from(all), Vec::<Report>::new());
     let (types, mut existing, mut is_of_all_types) = (host.types(), None::<Existing>, true);
+    let (own, mut has_run, mut differs) = (Schemas::of(host), false, false);
     while !rest.is_empty() {
         let one = Input::decode_length_delimited(&mut rest)?;
-        let mut report = check(host, &one.deployed.unwrap_or_default(), &one.items);
+        let deployed = one.deployed.unwrap_or_default();
+        has_run |= one.recent_schemas.contains(&own.hash());
+        differs |=
+            !own.types.iter().any(|new| new.name == deployed.name && new.descriptors == deployed.descriptors);
+        let mut report = check(host, &deployed, &one.items);
         let is_hosted = types.iter().any(|hosted| hosted.name == report.agent_type);
         if is_hosted && (!one.workflows.is_empty() || one.workflows_too_large > 0) {
             futures::executor::block_on(workflows::check(
@@ -113,6 +131,9 @@ pub fn serve(host: &dyn AgentHost, mut input: impl io::Read, mut output: impl io
         }
         reports.push(report);
         (existing, is_of_all_types) = (existing.or(one.existing), one.is_of_all_types);
+    }
+    if has_run && differs {
+        reports.iter_mut().for_each(Report::accept_rollback);
     }
     let deployed: BTreeSet<_> = reports.iter().map(|report| report.agent_type.clone()).collect();
     for (name, new) in hosted::newest(&types) {

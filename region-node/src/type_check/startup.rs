@@ -43,15 +43,17 @@ impl Incompatible {
     }
 }
 
+/// Returns the hashes of the programs that have recently run on this data folder, including this one.
 pub(crate) async fn at_startup(
     config: &RegionNodeConfig,
     world: &World,
     tasks: &Tasks,
     catalog: &CatalogClient,
     host: &dyn AgentHost,
-) -> Result<(), Incompatible> {
-    let (file, own) = (config.folder.join(SCHEMAS_FILE), Schemas::of(host));
+) -> Result<Vec<u64>, Incompatible> {
+    let file = config.folder.join(SCHEMAS_FILE);
     let earlier = world.disk.read(&file).await.map(|content| Schemas::read(&content)).unwrap_or_default();
+    let own = Schemas::of(host).after(&earlier);
     let routes = catalog.read_routes(&config.name, ROUTES_TIMEOUT).await;
     if !config.accept_incompatible_types {
         routes.as_ref().map_or_else(|| earlier.clone(), schemas_of).check(&own)?;
@@ -66,7 +68,7 @@ pub(crate) async fn at_startup(
     {
         tracing::warn!(%error, "the node can't store its agent types for the check of its next start");
     }
-    Ok(())
+    Ok(own.recent())
 }
 
 fn schemas_of(routes: &Routes) -> Schemas {
@@ -75,7 +77,7 @@ fn schemas_of(routes: &Routes) -> Schemas {
         version: routes.versions_of(&known.name).last().map_or(0, |version| version.number),
         descriptors: known.descriptors.clone(),
     };
-    Schemas { types: routes.types.values().map(schema).collect() }
+    Schemas { types: routes.types.values().map(schema).collect(), earlier: Vec::new() }
 }
 
 async fn compare_with_grid(

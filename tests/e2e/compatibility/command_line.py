@@ -35,7 +35,7 @@ def of_command(afdg: Path, words: list[str]) -> Iterator[str]:
     command, text = " ".join(["afdg", *words]), output(afdg, *words, "--help")
     yield f"command {command}"
     yield from of_arguments(command, text)
-    for section in re.findall(r"^Commands:\n((?:  .*\n)+)", text, re.MULTILINE):
+    for section in re.findall(r"^Commands(?: for .*)?:\n((?:  .*\n)+)", text, re.MULTILINE):
         for name in re.findall(r"^  (\S+)", section, re.MULTILINE) + listed("alias(?:es)?", section):
             if name != "help":
                 yield from of_command(afdg, [*words, name])

@@ -257,11 +257,19 @@ def cluster(c: Collector) -> None:
         c.run("limit", "list")
         c.run("limit", "describe", "model")
         c.run("limit", "delete", "model", REASON)
+    if "afdg cluster servers" in c.commands:
+        c.run("cluster", "servers")
+        c.run("agent", "count")
+        c.run_until_accepted("node", "may-stop", "node-1")
 
 
 def access(c: Collector) -> None:
     c.run("rule", "add", "cert:other", "call", "bank.v1.Account/*", "--per-second=5", REASON)
     c.run("rule", "test", "cert:other", "bank.v1.Account/any", "Deposit")
+    if "afdg rule apply" in c.commands:
+        file = c.grid.folder / "rules.json"
+        file.write_text(json.dumps([{"who": "*", "may": "admin"}]))
+        c.run("rule", "apply", str(file), "--dry-run")
     c.run("rule", "remove", str(c.run("rule", "list")[-1]["rule"]), REASON)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from reference.markdown import code, escape, link, page, sentence, table
 from reference.sources import SourceError, require, run
 
-SECTION = re.compile(r"^(Commands|Arguments|Options|Connection):\n((?:\n*  .*\n)+)", re.MULTILINE)
+SECTION = re.compile(r"^(Commands|Arguments|Options|Connection)(?: for .*)?:\n((?:\n*  .*\n)+)", re.MULTILINE)
 # The first line of an entry. In the long form of the help, descriptions are indented further.
 ENTRY = re.compile(r"^(?:  (?=\S)|      (?=--))(\S+(?: \S+)*)", re.MULTILINE)
 
@@ -48,7 +48,9 @@ def walk(afdg: Path, words: list[str]) -> Iterator[Command]:
     if done.returncode != 0 or not found:
         raise SourceError(f"`{name} --help` lacks a description or the usage: {done.stdout}{done.stderr}")
     about, usage, rest = found.groups()
-    sections = {title: list(entries(name, text)) for title, text in SECTION.findall(rest)}
+    sections: dict[str, list[tuple[str, str]]] = {}
+    for title, text in SECTION.findall(rest):
+        sections.setdefault(title, []).extend(entries(name, text))
     epilogue = SECTION.sub("", rest).strip()
     require("Options" in sections, f"can't parse the options of `{name}`")
     require(not re.search(r"^\w+:\n +-", epilogue, re.MULTILINE), f"`{name}` has an unknown kind of options")

@@ -198,6 +198,8 @@ fn region_node(
             disk_reserve_bytes: None,
             accept_older_data: settings.accepts_older_data(),
             accept_incompatible_types: false,
+            stop_wait: Default::default(),
+            revision: String::new(),
             timing: Timing::default(),
             checkpoints: CheckpointPolicy {
                 group_dirty_bytes: plan.checkpoint_bytes,
