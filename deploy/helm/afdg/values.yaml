@@ -37,6 +37,13 @@ peerToken:
   # Create a secret there.
   existingSecret: ""
 
+# Who may do what: see "Access rules" in the README. Each installation, upgrade and rollback removes all other rules. An
+# empty list leaves the grid's rules as they are.
+# - {who: "cert:alice", may: admin}
+# - {who: "jwt:*", may: call, agents: "shop.v1.Cart/{subject}", methods: [Add, Get], perSecond: 10}
+# - {who: "token:billing", may: read, names: "orders*"}
+accessRules: []
+
 # With access rules, the chart's jobs, tests and exports need the permission `admin`. Their identity is cert:afdg-client, or that of
 # a token in an existing secret with the key `token`.
 operatorToken:
@@ -86,7 +93,7 @@ ipv6: false
 # How an upgrade replaces catalog servers and region nodes: see "Updates and repairs" in the README.
 # `checked`: one at a time. The upgrade is refused if it would stop a pod while another one is not ready.
 # `manual`: not at all. A pod gets the changes when you delete it. For repairs.
-# `forced`: one at a time, without the check. The grid may lose its majority for a while.
+# `forced`: one at a time, without the check, and even if handlers are broken. The grid may lose its majority for a while.
 updatePolicy: checked
 
 # Catalog servers: one Raft group that knows the nodes and regions.
@@ -138,9 +145,13 @@ regionNode:
     # Before an upgrade, a job runs `afdg type check` in the new image, which needs `afdg` on its PATH. Leave this off
     # if the image also has agents in Rust.
     checkTypes: false
-  # Before an upgrade removes region nodes, a job moves their replicas to the others.
+  # A rollout waits this long at each new pod, and stops if a handler fails only there, for ten messages in a row.
+  minReadySeconds: 20
+  # A pod that is told to stop continues for at most this time while a region would lose its majority without it.
+  stopWaitSeconds: 600
+  # Before an upgrade or a rollback removes region nodes, a job moves their replicas to the others.
   drain:
-    # If false, no job runs before an upgrade.
+    # If false, no job runs before an upgrade, or before a rollback to this revision.
     enabled: true
     # Time limit. When it is over, the upgrade fails and removes no node. The next upgrade continues the
     # drain. For more than 4 minutes, also raise `helm upgrade --timeout`, which is 5 minutes by default.
@@ -223,6 +234,18 @@ backup:
   timeoutHours: 12
   # With podMonitor.alerts: time without a successful job until the alert, which needs kube-state-metrics.
   alertAfterHours: 36
+  # Merged after jobs.podTemplate.
+  podTemplate: {}
+
+# A job that restores a backup into a new grid, once: see "Backups" in the README. It runs if one of the places is set.
+restore:
+  # These four are like those of `backup`.
+  location: ""
+  existingClaim: ""
+  environmentSecret: ""
+  keySecret: ""
+  # Id of the backup, from `afdg backup list`. Default: the newest.
+  backup: ""
   # Merged after jobs.podTemplate.
   podTemplate: {}
 

@@ -26,7 +26,7 @@ SECRETS_MADE_BY_HAND = {
 } | {f"behind-a-proxy-afdg-tls-{role}": CERTIFICATE for role in ROLES}
 CONFIG_MAPS_OF_KUBERNETES = {"kube-root-ca.crt"}
 # Labels that Kubernetes adds to pods.
-LABELS_GIVEN = {"apps.kubernetes.io/pod-index", "topology.kubernetes.io/zone"}
+LABELS_GIVEN = {"apps.kubernetes.io/pod-index", "controller-revision-hash", "topology.kubernetes.io/zone"}
 
 
 def is_export(workload):

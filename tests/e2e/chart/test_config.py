@@ -14,6 +14,7 @@ from support.manifests import Manifests, pod_spec, role_of
 
 # Values of the fields that a pod's variables refer to.
 FIELDS = {
+    "metadata.labels['controller-revision-hash']": "afdg-region-node-5d8f",
     "metadata.name": "afdg-server-0",
     "metadata.labels['apps.kubernetes.io/pod-index']": "0",
     "metadata.labels['topology.kubernetes.io/zone']": "",

@@ -85,6 +85,18 @@ REFUSED = {
         {"extension": {"service": {"externalTrafficPolicy": "Local"}}},
         "externalTrafficPolicy needs extension.service.type",
     ),
+    "rules that the jobs can't apply": (
+        {"tls": {"mode": "off"}, "accessRules": [{"who": "token:a", "may": "admin"}]},
+        "set operatorToken.existingSecret",
+    ),
+    "a misspelt field of a rule": (
+        {"accessRules": [{"who": "token:a", "may": "call", "agents": "a.B/*", "method": ["Get"]}]},
+        "additional properties 'method' not allowed",
+    ),
+    "a restore from two places": (
+        {"restore": {"location": "s3://bucket", "existingClaim": "backups"}},
+        "either restore.location or restore.existingClaim",
+    ),
     "a long name": ({"fullnameOverride": "a" * 41}, "set fullnameOverride to a shorter one"),
 }
 

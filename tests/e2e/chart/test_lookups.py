@@ -15,6 +15,7 @@ NODE = "afdg-region-node"
 KINDS = {
     "v1": ["ConfigMap", "PersistentVolumeClaim", "Pod", "Secret", "Service", "ServiceAccount"],
     "apps/v1": ["Deployment", "StatefulSet"],
+    "batch/v1": ["Job"],
     "policy/v1": ["PodDisruptionBudget"],
 }
 # These need no further kinds, and no time to generate certificates.
@@ -80,6 +81,7 @@ def cluster(helm, scratch, monkeypatch):
     monkeypatch.setenv("KUBECACHEDIR", str(scratch))
     with Cluster() as server:
         threading.Thread(target=server.serve_forever, args=[0.05]).start()
+        server.put("Deployment", "afdg-extension", status={"readyReplicas": 1})
         yield server
         server.shutdown()
 
@@ -129,3 +131,33 @@ def test_only_a_grid_without_volumes_needs_its_initial_servers(cluster):
     cluster.put("PersistentVolumeClaim", "data-afdg-catalog-0")
     done = cluster.render("--set=bootstrap.nodes=5")
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("ready_extensions", [0, 1])
+def test_the_upgrade_of_a_grid_that_is_down_needs_no_grid(cluster, ready_extensions):
+    cluster.put("Deployment", "afdg-extension", status={"readyReplicas": ready_extensions})
+    cluster.put_pods(NODE, "ready ready ready" if ready_extensions else "ready unready ready")
+    done = cluster.render(
+        "--is-upgrade", "--set=regionNode.workers.files={a.py},regionNode.workers.checkTypes=true"
+    )
+    assert done.returncode == 0, done.stderr
+    assert ("afdg-type-check" in done.stdout) == bool(ready_extensions)
+    assert done.stdout.count("partition: 0") == (0 if ready_extensions else 2)
+
+
+@pytest.mark.parametrize(
+    ("day", "succeeded", "is_repeated"),
+    [(2, 1, False), (2, 0, True), (1, 1, True)],
+    ids=["done", "failed", "old"],
+)
+def test_upgrades_repeat_a_restore_until_it_has_succeeded(cluster, day, succeeded, is_repeated):
+    cluster.put("StatefulSet", "afdg-catalog", {"creationTimestamp": "2026-01-02T00:00:00Z"})
+    cluster.put(
+        "Job",
+        "afdg-restore",
+        {"creationTimestamp": f"2026-01-0{day}T00:01:00Z"},
+        status={"succeeded": succeeded},
+    )
+    done = cluster.render("--is-upgrade", "--set=restore.existingClaim=backups")
+    assert done.returncode == 0, done.stderr
+    assert ("name: afdg-restore" in done.stdout) == is_repeated

@@ -1,5 +1,6 @@
 """What the chart's values change in its documents, rendered without a cluster as Argo CD does."""
 
+import json
 import tomllib
 
 import pytest
@@ -21,7 +22,7 @@ def of_kind(values, *kinds):
 def commands(values):
     """Returns the pod templates of all hooks, tests and backups."""
     documents = of_kind({"backup": BACKUPS} | values, "Job", "Pod", "CronJob")
-    assert len(documents) == 6
+    assert len(documents) == 7
     return [pod_template(document) for document in documents.values()]
 
 
@@ -135,7 +136,11 @@ def test_the_certificate_of_extensions_names_each_of_their_services():
 
 @pytest.mark.parametrize(
     ("tls", "scheme"),
-    [({"mode": "secrets"}, "https"), ({"mode": "secrets", "clients": False}, "http"), ({"mode": "off"}, "http")],
+    [
+        ({"mode": "secrets"}, "https"),
+        ({"mode": "secrets", "clients": False}, "http"),
+        ({"mode": "off"}, "http"),
+    ],
 )
 def test_commands_in_every_pod_find_the_grid(tls, scheme):
     for document in of_kind({"tls": tls}, "StatefulSet", "Deployment", "Job", "Pod").values():
@@ -143,3 +148,51 @@ def test_commands_in_every_pod_find_the_grid(tls, scheme):
         assert variables["AFDG_ENDPOINT"] == f"{scheme}://afdg-extension:7400"
         # With this variable, a command uses TLS whatever the scheme.
         assert ("AFDG_TLS" in variables) == (scheme == "https")
+
+
+def hooks(values, event):
+    """Returns the arguments of each command that runs at an event, in their order."""
+    jobs = [(job["metadata"]["annotations"], pod_spec(job)) for job in of_kind(values, "Job").values()]
+    jobs.sort(key=lambda job: int(job[0]["helm.sh/hook-weight"]))
+    pods = [pod for annotations, pod in jobs if event in annotations["helm.sh/hook"].split(",")]
+    return [
+        " ".join(one["args"]) for pod in pods for one in pod.get("initContainers", []) + pod["containers"]
+    ]
+
+
+def test_a_rollback_first_removes_the_servers_that_its_target_lacks():
+    drain, remove = hooks({"regionNode": {"replicas": 4}}, "pre-rollback")
+    assert drain.startswith("node drain --above afdg-region-node-3 ") and "--unless-down" in drain
+    assert remove.startswith("catalog remove --above 3 ") and "--unless-down" in remove
+    assert hooks({"regionNode": {"drain": {"enabled": False}}}, "pre-rollback") == []
+
+
+def test_declared_rules_are_in_place_before_a_restore():
+    assert hooks({}, "post-install") == []
+    wait, rules, restore = hooks(EVERYTHING, "post-install")
+    assert wait.startswith("status --wait") and rules.startswith("rule apply")
+    assert restore.startswith("restore") and restore.endswith("--backup the-id --skip-rules")
+    assert hooks(EVERYTHING, "post-rollback") == [rules]
+    assert "--skip-rules" not in hooks(EVERYTHING | {"accessRules": []}, "post-install")[-1]
+
+
+def test_declared_rules_include_those_of_the_charts_own_pods():
+    rules = json.loads(of_kind(EVERYTHING, "ConfigMap")["afdg-access-rules"]["data"]["rules.json"])
+    assert {rule["who"]: rule["may"] for rule in rules} == {
+        "cert:afdg-client": "admin",
+        "cert:afdg-connect": "admin",
+        **{
+            f"cert:{role}.afdg-grid.afdg.internal": "observe"
+            for role in ["catalog", "region-node", "extension"]
+        },
+        **{rule["who"]: rule["may"] for rule in EVERYTHING["accessRules"]},
+    }
+    assert repr(rules[-2]["per_second_max"]) == "2000000"
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(None, 600), (0, 0), (86_400, 86_400)])
+def test_a_node_has_time_to_hand_over_after_its_wait(seconds, expected):
+    # Null removes the default, as `--reuse-values` does.
+    pod = pod_spec(of_kind({"regionNode": {"stopWaitSeconds": seconds}}, "StatefulSet")["afdg-region-node"])
+    assert {"name": "AFDG_STOP_WAIT_MS", "value": str(expected * 1000)} in pod["containers"][0]["env"]
+    assert pod["terminationGracePeriodSeconds"] == expected + 60

@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import itertools
 import json
 import subprocess
 from collections.abc import Iterator
@@ -41,8 +42,15 @@ class HelmRelease:
         self.set_values(one_machine() | {"image": {"repository": images.AFDG_REPOSITORY}})
         cluster.load_image(functools.partial(images.write_afdg, program=program, tag=TAG))
         (cluster.work / "afdg").symlink_to(program)
-        cluster.run("kubectl", "create", "namespace", NAMESPACE)
-        self.kubectl("label", "namespace", NAMESPACE, "pod-security.kubernetes.io/enforce=restricted")
+        # For the names of clients.
+        self.numbers = itertools.count()
+        self.move_to(NAMESPACE)
+
+    def move_to(self, namespace: str) -> None:
+        """Creates a namespace, in which all further commands run."""
+        self.namespace = namespace
+        self.cluster.run("kubectl", "create", "namespace", namespace)
+        self.kubectl("label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
 
     def set_values(self, changes: dict[str, Any]) -> None:
         self._values = _merged(self._values, changes)
@@ -57,13 +65,13 @@ class HelmRelease:
 
     def attempt_upgrade(self, *options: str) -> subprocess.CompletedProcess[str]:
         arguments = ["upgrade", NAME, CHART, "--values=values.yaml", *options]
-        return self.cluster.attempt("helm", f"--namespace={NAMESPACE}", *arguments)
+        return self.cluster.attempt("helm", f"--namespace={self.namespace}", *arguments)
 
     def helm(self, *arguments: str) -> str:
-        return self.cluster.run("helm", f"--namespace={NAMESPACE}", *arguments)
+        return self.cluster.run("helm", f"--namespace={self.namespace}", *arguments)
 
     def kubectl(self, *arguments: str, stdin: str = "") -> str:
-        return self.cluster.run("kubectl", f"--namespace={NAMESPACE}", *arguments, stdin=stdin)
+        return self.cluster.run("kubectl", f"--namespace={self.namespace}", *arguments, stdin=stdin)
 
     def get(self, *arguments: str) -> Any:
         return json.loads(self.kubectl("get", *arguments, "--output=json"))
@@ -82,7 +90,7 @@ class HelmRelease:
             "command": ["sleep", "infinity"],
             "env": [
                 {"name": "AFDG_TLS", "value": CLIENT_TLS},
-                {"name": "AFDG_ENDPOINT", "value": f"https://afdg-extension.{NAMESPACE}:7400"},
+                {"name": "AFDG_ENDPOINT", "value": f"https://afdg-extension.{self.namespace}:7400"},
             ],
             "volumeMounts": [{"name": "tls", "mountPath": CLIENT_TLS}],
             "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
@@ -95,7 +103,7 @@ class HelmRelease:
             "enableServiceLinks": False,
             "terminationGracePeriodSeconds": 0,
         }
-        metadata = {"name": name, "namespace": NAMESPACE}
+        metadata = {"name": name, "namespace": self.namespace}
         self.cluster.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
         self.kubectl("wait", f"pod/{name}", "--for=condition=Ready", f"--timeout={WAIT_SECONDS_MAX}s")
 
@@ -141,7 +149,7 @@ class HelmRelease:
     def _client(self) -> list[str]:
         """Returns the command line of `afdg` in the client's pod, which it starts if necessary."""
         self.start_client("operator", IMAGE)
-        return ["kubectl", f"--namespace={NAMESPACE}", "exec", "operator", "--", "afdg"]
+        return ["kubectl", f"--namespace={self.namespace}", "exec", "operator", "--", "afdg"]
 
 
 def _merged(base: Any, changes: Any) -> Any:

@@ -6,6 +6,8 @@ import platform
 import re
 import shutil
 import subprocess
+import sys
+import sysconfig
 import tarfile
 import tempfile
 from pathlib import Path
@@ -32,6 +34,37 @@ def write_afdg(archive: Path, program: Path, tag: str) -> None:
         subprocess.run(["strip", "-o", stripped, program], check=True)
         programs = {"usr/local/bin/afdg": stripped} | _of_machine("sh", "sleep", "date")
         _write(archive, f"{AFDG_REPOSITORY}:{tag}", programs, ["/usr/local/bin/afdg"])
+
+
+def write_project(archive: Path, program: Path, project: Path, name: str) -> None:
+    """Writes an image like that of a Python project's Dockerfile, from this Python and the checkout's SDK."""
+    standard = Path(sysconfig.get_path("stdlib"))
+    home = f"usr/local/lib/{standard.name}"
+    folders = {
+        home: standard,
+        f"{home}/site-packages/afdg": tools.ROOT / "sdk/python/afdg",
+        f"{home}/site-packages/msgspec": Path(sysconfig.get_path("platlib"), "msgspec"),
+        "project": project,
+    }
+    omitted = {"site-packages", "test", "idlelib", "vendor"}
+    data = {
+        f"{target}/{file.relative_to(folder)}": file
+        for target, folder in folders.items()
+        for part in folder.iterdir()
+        if part.name not in omitted and not part.name.startswith("config-")
+        for file in [part, *part.rglob("*")]
+        if file.is_file() and ".opt-" not in file.name
+    }
+    for module in [file for file in data.values() if file.suffix == ".so"]:
+        data |= _libraries_of(module, "")
+    with tempfile.TemporaryDirectory() as work:
+        stripped = Path(work, "afdg")
+        subprocess.run(["strip", "-o", stripped, program], check=True)
+        programs = {"usr/local/bin/afdg": stripped, "usr/local/bin/python3": Path(sys.executable).resolve()}
+        entry_point = re.findall(r"^ENTRYPOINT (.*)", (project / "Dockerfile").read_text(), re.MULTILINE)[-1]
+        _write(
+            archive, name, programs | _of_machine("sh"), json.loads(entry_point), data=data, start="/project"
+        )
 
 
 def write_kcat(archive: Path) -> None:
@@ -65,6 +98,7 @@ def _write(
     entry_point: list[str],
     libraries: str = "",
     data: dict[str, Path] | None = None,
+    start: str = "/var/lib/afdg",
 ) -> None:
     """Writes an image with one layer. `programs` and `data` are by their paths in the image."""
     files = programs | (data or {})
@@ -86,7 +120,7 @@ def _write(
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
             "config": {
                 "User": f"{USER}:{USER}",
-                "WorkingDir": f"/{folder.name}",
+                "WorkingDir": start,
                 "Env": ["PATH=/usr/local/bin:/bin"],
                 "Entrypoint": entry_point,
             },

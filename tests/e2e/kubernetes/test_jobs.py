@@ -70,9 +70,8 @@ def test_the_cron_job_makes_backups_that_restore_a_lost_grid(grid: HelmRelease) 
     grid.kubectl("delete", "pod", "operator")
     grid.helm("uninstall", NAME, "--wait")
     grid.kubectl("delete", "persistentvolumeclaims", f"--selector=app.kubernetes.io/instance={NAME}")
+    grid.set_values({"restore": {"existingClaim": "backups", "keySecret": "backup-key"}})
     grid.install()
-    grid.cluster.shell(documents.code(documents.CHART_README, "create job restore"))
-    assert grid.job_succeeds("restore")
     assert json.loads(grid.afdg("call", COUNTER, "Get")) == {"value": "7"}
     # The alert about old backups relies on this time.
     assert "lastSuccessfulTime" not in grid.get("cronjob/afdg-backup")["status"]

@@ -8,7 +8,7 @@ import pytest
 from support import tools
 from support.release import FIRST, RELEASES
 
-from . import documents
+from . import documents, load
 from .grid import CHART, NAME, HelmRelease
 
 pytestmark = pytest.mark.kubernetes
@@ -26,8 +26,10 @@ def test_a_released_chart_is_upgraded_with_its_values(grid: HelmRelease, commit:
     grid.helm("install", NAME, "./released", "--values=values.yaml", "--wait")
     grid.afdg("call", COUNTER, "Add", '{"delta":7}')
 
-    grid.helm("upgrade", NAME, CHART, "--reuse-values", "--wait")
-    grid.wait_until_healthy()
+    with load.calls(grid, "counter.v1.Counter", "Add", '{"delta":1}') as outcomes:
+        grid.helm("upgrade", NAME, CHART, "--reuse-values", "--wait")
+        grid.wait_until_healthy()
+    assert outcomes.errors == []
     grid.helm("test", NAME)
     assert '"7"' in grid.afdg("call", COUNTER, "Get")
 
@@ -76,7 +78,8 @@ def test_an_upgrade_is_refused_until_pod_0_has_refilled_a_new_volume(grid: HelmR
 
 
 def test_a_forced_upgrade_stops_pod_2_although_pod_0_is_down(grid: HelmRelease) -> None:
-    """Shows that Kubernetes itself does not wait, which is the reason for the chart's check."""
+    """Shows that Kubernetes itself does not wait, which is the reason for both safeguards."""
+    grid.set_values({"regionNode": {"stopWaitSeconds": 0}})
     grid.install()
     _break_pod_0(grid, "regionNode")
     before = grid.servers()

@@ -19,6 +19,18 @@ EVERYTHING = {
     "serviceAccount": {"annotations": {"example.com/role": "agents"}},
     "peerToken": {"existingSecret": "shared"},
     "metricsToken": {"existingSecret": "metrics"},
+    "accessRules": [
+        {"who": "token:operator", "may": "admin"},
+        {
+            "who": "jwt:*",
+            "may": "call",
+            "agents": "a.B/{subject}",
+            "methods": ["Get"],
+            "perSecond": 2_000_000,
+        },
+        {"who": "token:billing", "may": "read", "names": "orders*"},
+    ],
+    "restore": {"location": "s3://bucket/old", "keySecret": "backup-key", "backup": "the-id"},
     "operatorToken": {"existingSecret": "operator"},
     "tls": {
         "mode": "cert-manager",
@@ -56,6 +68,8 @@ EVERYTHING = {
             "temporarySize": "5Gi",
             "checkTypes": True,
         },
+        "minReadySeconds": 0,
+        "stopWaitSeconds": 3_600,
         "drain": {"timeout": "1h"},
         "settings": {
             "log": "debug",

@@ -68,3 +68,27 @@ spec:
     {{- include "afdg.tlsVolumes" (dict "root" .root "role" "client") | nindent 4 }}
   {{- end }}
 {{- end }}
+
+{{/* A job that Helm runs at some events: (dict "root" . "name" "restore" "events" "post-install" "pod" TEMPLATE)
+
+The optional `role` defaults to `name`. Jobs with a lower `weight` run first. Without `isKept`, Helm deletes a job that has
+succeeded. */}}
+{{- define "afdg.hook" -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "afdg.fullname" .root }}-{{ .name }}
+  namespace: {{ quote .root.Release.Namespace }}
+  labels:
+    {{- include "afdg.labels" (dict "root" .root "role" (.role | default .name)) | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ .events }}
+    helm.sh/hook-weight: {{ .weight | default 0 | quote }}
+    helm.sh/hook-delete-policy: before-hook-creation{{ if not .isKept }},hook-succeeded{{ end }}
+    # Helm prints the reason.
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: {{ .retries | default 0 }}
+  template:
+    {{- .pod | nindent 4 }}
+{{- end }}

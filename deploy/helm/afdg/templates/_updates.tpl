@@ -9,6 +9,23 @@
 {{ eq (include "afdg.updatePolicy" .) "manual" | ternary "OnDelete" "RollingUpdate" }}
 {{- end }}
 
+{{/* `true` if the chart sees that no extension is ready, as after a failed installation. Such a grid can't be asked anything,
+and an upgrade can't make a call fail. */}}
+{{- define "afdg.isDown" -}}
+{{- $extensions := lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-extension" (include "afdg.fullname" .)) }}
+{{- if and (include "afdg.seesCluster" .) (not (dig "status" "readyReplicas" 0 $extensions)) }}true{{ end }}
+{{- end }}
+
+{{/* The field `updateStrategy` of a StatefulSet. */}}
+{{- define "afdg.updateStrategyField" -}}
+{{- $type := include "afdg.updateStrategy" . -}}
+type: {{ $type }}
+{{- if and (eq $type "RollingUpdate") .Release.IsUpgrade (include "afdg.isDown" .) }}
+# Otherwise, a deleted pod returns with the old revision until the update has reached it. That protects a grid that runs.
+rollingUpdate: {partition: 0}
+{{- end }}
+{{- end }}
+
 {{/* Checksum of all that makes Kubernetes replace a role's pods: (dict "root" . "role" "catalog" "values" ...) */}}
 {{- define "afdg.rollout" -}}
 {{ print (include "afdg.updateStrategy" .root) (include "afdg.podTemplate" .) | sha256sum }}

@@ -47,7 +47,7 @@ spec:
   # replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
-    type: {{ include "afdg.updateStrategy" . }}
+    {{- include "afdg.updateStrategyField" . | nindent 4 }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain

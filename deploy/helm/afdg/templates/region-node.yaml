@@ -48,8 +48,10 @@ spec:
   # Starts all pods at once, because a single node has no majority after a full stop. Updates still replace
   # one pod at a time.
   podManagementPolicy: Parallel
+  # In this time, a node with new code takes over its regions, and ceases to be ready if its handlers are broken.
+  minReadySeconds: {{ int (include "afdg.regionNodeValue" (list . "minReadySeconds" 20)) }}
   updateStrategy:
-    type: {{ include "afdg.updateStrategy" . }}
+    {{- include "afdg.updateStrategyField" . | nindent 4 }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -62,6 +64,11 @@ spec:
     {{- include "afdg.volumeClaim" .Values.regionNode.storage | nindent 4 }}
 ---
 {{ include "afdg.disruptionBudget" $role }}
+
+{{/* A value of `regionNode` that may be 0, or be missing after `--reuse-values`: (list . "NAME" DEFAULT) */}}
+{{- define "afdg.regionNodeValue" -}}
+{{ dig (index . 1) (index . 2) (first .).Values.regionNode | int }}
+{{- end }}
 
 {{- define "afdg.config.region-node" -}}
 # A region node. AFDG_NAME, AFDG_ADVERTISE, AFDG_PEER_TOKEN and the zone come from the pod.
@@ -92,7 +99,8 @@ metadata:
 spec:
   serviceAccountName: {{ include "afdg.fullname" . }}
   {{- include "afdg.podSecurity" . | nindent 2 }}
-  terminationGracePeriodSeconds: 60
+  {{- $stopWait := int (include "afdg.regionNodeValue" (list . "stopWaitSeconds" 600)) }}
+  terminationGracePeriodSeconds: {{ add $stopWait 60 }}
   {{- include "afdg.separateMachines" $role | nindent 2 }}
   topologySpreadConstraints:
     {{- include "afdg.spread" (merge (dict "over" "topology.kubernetes.io/zone") $role) | nindent 4 }}
@@ -123,6 +131,15 @@ spec:
               fieldPath: metadata.name
         - name: AFDG_ADVERTISE
           value: $(AFDG_NAME).{{ include "afdg.fullname" . }}-region-node:7300
+        # Variables, because earlier programs refuse unknown keys in their file.
+        - name: AFDG_STOP_WAIT_MS
+          value: {{ mul $stopWait 1000 | quote }}
+        {{- if ne (include "afdg.updatePolicy" .) "forced" }}
+        - name: AFDG_REVISION
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.labels['controller-revision-hash']
+        {{- end }}
         {{- if .Values.zones.lookup.enabled }}
         - name: AFDG_ZONE_FILE
           value: /run/afdg/zone

@@ -5,22 +5,9 @@
 {{- $surplus := or (not $running) (gt (int (dig "spec" "replicas" 0 $running)) $replicas) }}
 {{- if and .Values.regionNode.drain.enabled $surplus }}
 # Removes the catalog servers that the upgrade is about to stop. If this fails, no server is stopped.
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ $set }}-remove
-  namespace: {{ quote $.Release.Namespace }}
-  labels:
-    {{- include "afdg.labels" (dict "root" . "role" "drain") | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
-spec:
-  backoffLimit: 0
-  template:
-    {{- /* The id of a catalog server is its pod's index plus 1. */}}
-    {{- $command := list "catalog" "remove" "--above" (printf "%d" $replicas) "--wait"
-      "--timeout" "2m" "--reason" "helm upgrade" "--endpoint" (include "afdg.endpoint" .) }}
-    {{- include "afdg.commandTemplate" (dict "root" . "role" "drain" "arguments" $command) | nindent 4 }}
+{{- /* The id of a catalog server is its pod's index plus 1. */}}
+{{- $command := list "catalog" "remove" "--above" (printf "%d" $replicas) "--wait"
+  "--timeout" "2m" "--reason" "helm upgrade" "--endpoint" (include "afdg.endpoint" .) }}
+{{- $pod := include "afdg.commandTemplate" (dict "root" . "role" "drain" "arguments" $command) }}
+{{ include "afdg.hook" (dict "root" . "name" "catalog-remove" "role" "drain" "events" "pre-upgrade" "pod" $pod) }}
 {{- end }}
