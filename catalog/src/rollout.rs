@@ -11,7 +11,7 @@ use afdg_types::{NodeId, RegionId};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What the catalog's leader knows at one moment.
+/// The inputs of these decisions: the replicated state, the nodes' last heartbeats, and the current time.
 #[derive(Clone, Copy)]
 pub(crate) struct Known<'a> {
     pub(crate) state: &'a CatalogState,

@@ -107,7 +107,7 @@ struct AddArgs {
     output: OutputArgs,
 }
 
-// A rule that is not checked yet.
+// A rule as the user has written it. Not a doc comment, which clap would show as the command's description.
 #[derive(Args, Debug)]
 pub(super) struct Draft {
     /// Identity of the callers; a final '*' stands for any text
