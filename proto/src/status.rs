@@ -266,7 +266,8 @@ fn grid_error_of_code(status: &Status) -> GridError {
         tonic::Code::ResourceExhausted | tonic::Code::OutOfRange => Reason::MessageTooLarge,
         tonic::Code::Unimplemented => Reason::UnknownMethod,
         tonic::Code::InvalidArgument => Reason::RequestMalformed,
-        tonic::Code::PermissionDenied | tonic::Code::Unauthenticated => Reason::NotAPeer,
+        tonic::Code::PermissionDenied => Reason::NotAPeer,
+        tonic::Code::Unauthenticated => Reason::NotAuthenticated,
         _ => Reason::OutcomeUnknown,
     };
     GridError::new(reason, format!("{:?}: {}", status.code(), status.message()))

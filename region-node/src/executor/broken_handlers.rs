@@ -142,6 +142,14 @@ mod tests {
         assert_eq!(handlers.report(true), []);
     }
 
+    #[tokio::test]
+    async fn the_table_and_the_report_are_bounded() {
+        let handlers = BrokenHandlers::default();
+        (0..2 * METHODS_MAX).for_each(|number| fail(&handlers, &number.to_string(), 0..MESSAGES_MIN));
+        assert_eq!(handlers.report(false).len(), REPORTED_MAX);
+        assert_eq!(handlers.failures.lock().len(), METHODS_MAX);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn old_failures_count_only_while_they_hold_a_rollout() {
         let handlers = BrokenHandlers::default();

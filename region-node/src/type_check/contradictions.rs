@@ -232,3 +232,27 @@ fn type_of(field: &FieldDescriptor) -> String {
 fn message_of(field: &FieldDescriptor) -> Option<MessageDescriptor> {
     field.kind().as_message().cloned()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn program(number: usize) -> Schemas {
+        let only = Schema { name: "a.B".to_owned(), version: 0, descriptors: number.to_string().into() };
+        Schemas { types: vec![only], earlier: Vec::new() }
+    }
+
+    #[test]
+    fn a_node_remembers_its_last_distinct_programs() {
+        let recent_after = |numbers: Vec<usize>| {
+            numbers
+                .into_iter()
+                .map(program)
+                .fold(Schemas::default(), |before, next| next.after(&before))
+                .recent()
+        };
+        assert_eq!(recent_after(vec![1, 2, 2, 2, 1]), [2, 1].map(|number| program(number).hash()));
+        let kept: Vec<_> = (20 - EARLIER_MAX..=20).map(|number| program(number).hash()).collect();
+        assert_eq!(recent_after((1..=20).collect()), kept);
+    }
+}

@@ -47,6 +47,7 @@ def check_plaintext(grid):
     ]:
         done = subprocess.run(command, capture_output=True, text=True)
         assert done.returncode != 0 and "requires TLS" in " ".join((done.stdout + done.stderr).split()), done
+        assert "NOT_A_PEER" not in done.stderr, done
     channel = grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)])
     with channel, pytest.raises(grpc.RpcError) as refused:
         channel.unary_unary("/counter.v1.Counter/Get")(b"", timeout=60)

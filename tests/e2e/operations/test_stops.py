@@ -24,13 +24,12 @@ def test_nodes_that_all_get_a_signal_take_turns(afdg):
         grid.may_exit = set(NODES)
         for node in NODES:
             grid.running[node].terminate()
+        grid.wait("two nodes wait", lambda: sum(WAITS in grid.log(node) for node in NODES) >= 2)
         waiting, calls = set(NODES), 0
         while waiting:
             grid.wait("one node has stopped", lambda: exited(grid))
             [stopped] = exited(grid)
             waiting.remove(stopped)
-            for node in waiting:
-                grid.wait(f"{node} waits", lambda node=node: WAITS in grid.log(node))
             for key in range(10):
                 calls += 1
                 grid.output("call", f"counter.v1.Counter/{key}", "Add", '{"delta":1}')

@@ -51,17 +51,17 @@ def some_leader(grid: Grid) -> str:
     return str(random.choice(regions)["leader_name"])
 
 
+def is_ready(grid: Grid, node: str) -> bool:
+    channel = grpc.insecure_channel(grid.health[node], CHANNEL_OPTIONS)
+    with channel, contextlib.suppress(grpc.RpcError):
+        probe = channel.unary_unary("/grpc.health.v1.Health/Check")
+        return bool(probe(field(1, b"readiness"), SECONDS_MAX) == SERVING)
+    return False
+
+
 def wait_until_ready(grid: Grid, node: str) -> None:
     """Waits for the node's readiness probe, and then for the whole grid."""
-
-    def is_ready() -> bool:
-        channel = grpc.insecure_channel(grid.health[node], CHANNEL_OPTIONS)
-        with channel, contextlib.suppress(grpc.RpcError):
-            probe = channel.unary_unary("/grpc.health.v1.Health/Check")
-            return bool(probe(field(1, b"readiness"), SECONDS_MAX) == SERVING)
-        return False
-
-    grid.wait(f"{node} is ready", is_ready)
+    grid.wait(f"{node} is ready", lambda: is_ready(grid, node))
     grid.answer("status", until=lambda status: status["healthy"])
 
 

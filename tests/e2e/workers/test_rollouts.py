@@ -5,15 +5,13 @@ import os
 import shutil
 from pathlib import Path
 
-import grpc
 import psutil
 import pytest
 
 from support.grid import NODES, Grid
 from support.waiting import SECONDS_MAX
-from support.wire import field
-from workers.client import CHANNEL_OPTIONS, CallError, Client
-from workers.grid import SERVING, create_grid, descendants, metric, wait_for_exits, wait_until_ready
+from workers.client import CallError, Client
+from workers.grid import create_grid, descendants, is_ready, metric, wait_for_exits, wait_until_ready
 from workers.project import Project
 
 pytestmark = pytest.mark.release
@@ -37,12 +35,6 @@ def replace(grid: Grid, node: str, project: Project) -> None:
     grid.commands[node][-1:] = project.flags
     grid.configure(node, revision=project.folder.name)
     grid.start(node)
-
-
-def is_ready(grid: Grid, node: str) -> bool:
-    with grpc.insecure_channel(grid.health[node], CHANNEL_OPTIONS) as channel:
-        probe = channel.unary_unary("/grpc.health.v1.Health/Check")
-        return bool(probe(field(1, b"readiness"), SECONDS_MAX) == SERVING)
 
 
 def test_broken_handlers_hold_a_rollout_and_the_revert_is_accepted(afdg: Path, scratch: Path) -> None:
