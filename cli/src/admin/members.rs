@@ -10,6 +10,7 @@ use super::{
 use crate::{
     arguments::{DryRunArgs, EndpointArgs, duration},
     client::{CallFailure, Client, response_of},
+    environment,
     failure::{tell_prose, usage},
     output::{Output, Table},
 };
@@ -17,7 +18,7 @@ use afdg_proto::pb::admin::{
     DrainNodesRequest, ForgetNodeRequest, MoveReplicaRequest, Node, PlannedMove, Region,
 };
 use anyhow::bail;
-use clap::Args;
+use clap::{Args, builder::FalseyValueParser};
 use std::{fmt, future::Future, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -49,7 +50,7 @@ impl WaitArgs {
 #[derive(Args, Debug)]
 pub struct UnlessDownArgs {
     /// Do nothing and succeed if the grid can't be asked, as a rollback needs
-    #[arg(long)]
+    #[arg(long, env = environment::UNLESS_DOWN, value_parser = FalseyValueParser::new())]
     unless_down: bool,
 }
 

@@ -85,7 +85,7 @@ pub const SECRETS: [&str; 5] = [PEER_TOKEN, PEER_TOKEN_ACCEPTED, METRICS_TOKEN, 
 const PREFIX: &str = "AFDG_";
 /// The variables above, those that commands read (`cli/src/environment.rs`), and those that name programs for workers and
 /// for the SDKs' tests.
-const KNOWN: [&str; 45] = [
+const KNOWN: [&str; 46] = [
     LOG,
     LOG_FORMAT,
     LISTEN,
@@ -128,6 +128,7 @@ const KNOWN: [&str; 45] = [
     "AFDG_TOKEN",
     "AFDG_ACTOR",
     "AFDG_IGNORE_HANDLERS",
+    "AFDG_UNLESS_DOWN",
     "AFDG_PYTHON",
     "AFDG_NODE",
     "AFDG_PROGRAM",

@@ -162,8 +162,11 @@ def hooks(values, event):
 
 def test_a_rollback_first_removes_the_servers_that_its_target_lacks():
     drain, remove = hooks({"regionNode": {"replicas": 4}}, "pre-rollback")
-    assert drain.startswith("node drain --above afdg-region-node-3 ") and "--unless-down" in drain
-    assert remove.startswith("catalog remove --above 3 ") and "--unless-down" in remove
+    assert drain.startswith("node drain --above afdg-region-node-3 ")
+    assert remove.startswith("catalog remove --above 3 ")
+    pod = pod_spec(of_kind({}, "Job")["afdg-rollback"])
+    for container in pod["initContainers"] + pod["containers"]:
+        assert {"name": "AFDG_UNLESS_DOWN", "value": "true"} in container["env"]
     assert hooks({"regionNode": {"drain": {"enabled": False}}}, "pre-rollback") == []
 
 
