@@ -6,7 +6,7 @@ import json
 import queue
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Self
 
@@ -137,14 +137,15 @@ class Writer:
         grid.repeat("message", "describe", message["message_id"], until=lambda text: LIMIT in text)
 
     def watch(self, cursor: str = "") -> "Watcher":
-        return Watcher(self._all.client.stream(self.name, "Watch", cursor=cursor))
+        return Watcher(lambda: self._all.client.stream(self.name, "Watch", cursor=cursor))
 
 
 class Watcher:
     """Reads a stream in a thread."""
 
-    def __init__(self, stream: Any) -> None:
-        self.cursor, self._stream, self._tokens = "", stream, queue.SimpleQueue[Any]()
+    def __init__(self, open_stream: Callable[[], Any]) -> None:
+        self.cursor, self._tokens = "", queue.SimpleQueue[Any]()
+        self._open, self._stream = open_stream, open_stream()
         threading.Thread(target=self._read, daemon=True).start()
 
     def take(self, count: int) -> str:
@@ -161,8 +162,14 @@ class Watcher:
         self._stream.cancel()
 
     def _read(self) -> None:
-        try:
-            for token in self._stream:
-                self._tokens.put(token)
-        except grpc.RpcError as error:
-            self._tokens.put(error)
+        while True:
+            try:
+                for token in self._stream:
+                    self._tokens.put(token)
+                return
+            except grpc.RpcError as error:
+                # On a busy machine, a first page of many chunks can take longer than the extension waits.
+                if "the stream has not begun" not in str(error):
+                    self._tokens.put(error)
+                    return
+                self._stream = self._open()
