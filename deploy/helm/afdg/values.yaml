@@ -185,7 +185,7 @@ extension:
   # The web console, on port 7480 of a service inside the cluster: see docs/operate/tools.md.
   console:
     enabled: false
-    # Host names under which browsers may open it, besides localhost and IP addresses.
+    # Host names under which browsers may open it, besides localhost, IP addresses and NAME-console.NAMESPACE.svc.
     hosts: []
   # The agents' methods as JSON, for browsers and webhooks, on port 7470 of the service for clients.
   http:

@@ -132,6 +132,9 @@ def test_the_certificate_of_extensions_names_each_of_their_services():
     for service in ["afdg-extension", "afdg-extension-headless", "afdg-console"]:
         assert {service, f"{service}.grid.svc", f"{service}.grid.svc.north.internal"} <= names
     assert not any(name.endswith("cluster.local") for name in names)
+    [config] = of_kind(EVERYTHING, "ConfigMap")["afdg-extension"]["data"].values()
+    own = ["afdg-console.grid.svc", "afdg-console.grid.svc.north.internal"]
+    assert tomllib.loads(config)["console_hosts"][:2] == own
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,17 @@ CART = "shop.v1.Cart"
 ADD = '{"product":"pad","units":1}'
 CHECK = "        if units < 1:\n"
 NEW_METHOD = "\n    @afdg.method\n    async def share(self) -> None:\n        pass\n"
+# Leaves an orphan, and a child that takes 200 MiB per second without end.
+SPAWNING_METHOD = """
+    @afdg.method
+    async def spawn(self) -> None:
+        import subprocess, sys
+
+        subprocess.run(["sh", "-c", "true &"], check=True)
+        name = "open('/proc/self/comm', 'w').write('greedy'); print(flush=True)"
+        grow = "import time; held = []\\nwhile True: held.append(b'x' * (20 << 20)); time.sleep(0.1)"
+        subprocess.Popen([sys.executable, "-c", f"{name}; {grow}"], stdout=subprocess.PIPE).stdout.readline()
+"""
 
 
 @pytest.fixture
@@ -112,6 +123,30 @@ def test_a_project_keeps_its_data_through_a_reinstallation_and_a_restore(
     grid.afdg("call", f"{CART}/0", "Add", ADD)
     grid.upgrade()
     assert _units(grid) == outcomes.successes + 1
+
+
+def test_the_children_of_a_handler_dont_harm_its_pod(afdg: Path, grid: HelmRelease, project: Path) -> None:
+    with (project / "cart.py").open("a") as file:
+        file.write(SPAWNING_METHOD)
+    subprocess.run([afdg, "proto", project / "cart.py"], check=True)
+    _configure(afdg, grid, project)
+    grid.install()
+    before = grid.servers()
+    with load.calls(grid, CART, "Add", ADD) as outcomes:
+        for key in range(6):
+            grid.afdg("call", f"{CART}/parent-{key}", "Spawn")
+            grid.cluster.wait_until(
+                "no child and no zombie is left", lambda: not any(_children(grid, node) for node in range(3))
+            )
+    assert outcomes.errors == [] and grid.servers() == before
+    assert _units(grid) == outcomes.successes
+
+
+def _children(grid: HelmRelease, node: int) -> list[str]:
+    """Returns the processes of a node's pod that are zombies, or that `Spawn` has started."""
+    script = 'for file in /proc/[0-9]*/stat; do read -r line < "$file" && echo "$line"; done; true'
+    lines = grid.kubectl("exec", f"afdg-region-node-{node}", "--", "sh", "-c", script).splitlines()
+    return [line for line in lines if "(greedy)" in line or ") Z " in line]
 
 
 def _configure(afdg: Path, grid: HelmRelease, project: Path) -> None:

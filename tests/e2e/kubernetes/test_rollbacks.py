@@ -1,4 +1,4 @@
-"""The routes that remove or replace region nodes without an upgrade."""
+"""The routes that remove or replace servers without an upgrade."""
 
 import json
 
@@ -30,6 +30,55 @@ def test_no_route_that_stops_several_nodes_fails_a_call(grid: HelmRelease) -> No
         )
         grid.afdg("node", "drain", "--above=afdg-region-node-2", "--wait", "--reason=scaled")
         _await_nodes(grid, 3)
+    _check_totals(grid, outcomes)
+
+
+def test_a_missing_image_and_changes_of_the_catalog_are_undone(grid: HelmRelease) -> None:
+    grid.install()
+    with load.calls(grid, COUNTER, "Add", '{"delta":1}') as outcomes:
+        failed = grid.attempt_upgrade("--set=image.tag=typo", "--wait", "--timeout=30s")
+        assert failed.returncode != 0 and not grid.is_healthy()
+        grid.helm("rollback", NAME, "1", "--wait")
+        grid.wait_until_healthy()
+
+        grid.upgrade("--set=catalog.replicas=5", "--wait")
+        grid.cluster.wait_until("the catalog has five servers", lambda: _catalog_servers(grid) == 5)
+        grid.helm("rollback", NAME, "1", "--wait")
+        grid.wait_until_healthy()
+        assert _catalog_servers(grid) == 3
+
+        # Catalog servers don't wait for each other, because calls don't need them.
+        grid.kubectl("scale", "statefulset/afdg-catalog", "--replicas=1")
+        grid.kubectl("wait", "pod/afdg-catalog-1", "pod/afdg-catalog-2", "--for=delete", "--timeout=120s")
+        assert not grid.is_healthy()
+        grid.kubectl("scale", "statefulset/afdg-catalog", "--replicas=3")
+        grid.wait_until_healthy()
+    _check_totals(grid, outcomes)
+
+
+def test_an_operator_ends_the_wait_of_a_node(grid: HelmRelease) -> None:
+    grid.install()
+    grid.kubectl("scale", "statefulset/afdg-region-node", "--replicas=2")
+    grid.kubectl("wait", "pod/afdg-region-node-2", "--for=delete", "--timeout=120s")
+    before = grid.servers()["afdg-region-node-1"]
+    grid.kubectl("delete", "pod", "afdg-region-node-1", "--wait=false")
+    grid.cluster.wait_until(
+        "the node waits", lambda: "until it can stop safely" in grid.kubectl("logs", "afdg-region-node-1")
+    )
+    grid.afdg("call", f"{COUNTER}/0", "Add", '{"delta":7}')
+    grid.kubectl("delete", "pod", "afdg-region-node-1", "--grace-period=1", "--timeout=120s")
+    assert grid.servers().get("afdg-region-node-1") != before
+    grid.kubectl("scale", "statefulset/afdg-region-node", "--replicas=3")
+    grid.wait_until_healthy()
+    assert '"7"' in grid.afdg("call", f"{COUNTER}/0", "Get")
+
+
+def _catalog_servers(grid: HelmRelease) -> int:
+    servers = json.loads(grid.afdg("catalog", "list", "-o", "json"))
+    return sum(server["state"] in {"leader", "follower"} for server in servers)
+
+
+def _check_totals(grid: HelmRelease, outcomes: load.Outcomes) -> None:
     assert outcomes.errors == []
     totals = [json.loads(grid.afdg("call", f"{COUNTER}/{key}", "Get"))["value"] for key in range(load.KEYS)]
     assert sum(map(int, totals)) == outcomes.successes

@@ -159,7 +159,10 @@ listen = "{{ include "afdg.anyAddress" . }}:7400"
 health_listen = "{{ include "afdg.anyAddress" . }}:7500"
 {{- if (.Values.extension.console).enabled }}
 console_listen = "{{ include "afdg.anyAddress" . }}:7480"
-console_hosts = {{ toJson (.Values.extension.console.hosts | default list) }}
+{{- /* Not the name without `.svc`: in a namespace such as `dev`, anyone could register it for DNS rebinding. */}}
+{{- $console := printf "%s-console.%s.svc" (include "afdg.fullname" .) .Release.Namespace }}
+{{- $own := list $console (printf "%s.%s" $console (.Values.clusterDomain | default "cluster.local")) }}
+console_hosts = {{ toJson (concat $own (.Values.extension.console.hosts | default list)) }}
 {{- end }}
 {{- if (.Values.extension.http).enabled }}
 http_listen = "{{ include "afdg.anyAddress" . }}:7470"
