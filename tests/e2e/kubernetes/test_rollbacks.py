@@ -66,8 +66,11 @@ def test_an_operator_ends_the_wait_of_a_node(grid: HelmRelease) -> None:
         "the node waits", lambda: "until it can stop safely" in grid.kubectl("logs", "afdg-region-node-1")
     )
     grid.afdg("call", f"{COUNTER}/0", "Add", '{"delta":7}')
-    grid.kubectl("delete", "pod", "afdg-region-node-1", "--grace-period=1", "--timeout=120s")
-    assert grid.servers().get("afdg-region-node-1") != before
+    # The command may end with its container.
+    grid.cluster.attempt(
+        "kubectl", f"--namespace={grid.namespace}", "exec", "afdg-region-node-1", "--", "sh", "-c", "kill 1"
+    )
+    grid.cluster.wait_until("the pod is replaced", lambda: grid.servers().get("afdg-region-node-1") != before)
     grid.kubectl("scale", "statefulset/afdg-region-node", "--replicas=3")
     grid.wait_until_healthy()
     assert '"7"' in grid.afdg("call", f"{COUNTER}/0", "Get")
