@@ -80,7 +80,8 @@ impl<'a> Known<'a> {
         self.view.nodes.get(&node).filter(|seen| self.now.saturating_duration_since(seen.at) <= self.lease)
     }
 
-    /// Returns `true` if a handler is broken on `node`, but on no node with another revision. `None` if that is not known yet.
+    /// Returns `true` if a handler is broken or suspected on `node`, but on no node with another revision. `None` if that is
+    /// not known yet.
     pub(crate) fn holds_rollout(self, node: NodeId) -> Option<bool> {
         if is_new_leader(self.view, self.now, self.lease) {
             return None;
@@ -93,7 +94,10 @@ impl<'a> Known<'a> {
         let others: Vec<_> = others.filter(|other| other.revision != own.revision).collect();
         let is_new = |broken: &BrokenHandler| {
             let mut elsewhere = others.iter().flat_map(|other| &other.broken_handlers);
-            !elsewhere.any(|other| other.agent_type == broken.agent_type && other.method == broken.method)
+            !elsewhere.any(|other| {
+                (&other.agent_type, &other.method) == (&broken.agent_type, &broken.method)
+                    && (broken.is_only_suspected || !other.is_only_suspected)
+            })
         };
         Some(!own.revision.is_empty() && !others.is_empty() && own.broken_handlers.iter().any(is_new))
     }
@@ -105,11 +109,12 @@ impl<'a> Known<'a> {
             let holds = !seen.process.broken_handlers.is_empty() && self.holds_rollout(node) == Some(true);
             let effect = if holds { ", which stops the rollout" } else { "" };
             let name = label(self.state, node);
-            problems.extend(seen.process.broken_handlers.iter().map(|broken| {
-                let BrokenHandler { agent_type, method, failures, error } = broken;
-                format!(
-                    "the handler of {agent_type}/{method} has failed {failures} times in a row on {name}{effect}: {error}"
-                )
+            let shown =
+                seen.process.broken_handlers.iter().filter(|broken| holds || !broken.is_only_suspected);
+            problems.extend(shown.map(|BrokenHandler { agent_type, method, failures, error, .. }| {
+                let times =
+                    if *failures == 1 { "once".to_owned() } else { format!("{failures} times in a row") };
+                format!("the handler of {agent_type}/{method} has failed {times} on {name}{effect}: {error}")
             }));
         }
         problems

@@ -61,9 +61,14 @@ impl Grid {
         self.seen(node).at -= LEASE + LEASE / 2;
     }
 
+    /// A method that ends with `?` is only suspected.
     fn run(&mut self, node: u64, revision: &str, broken: &[&str]) {
-        let handler =
-            |method: &&str| BrokenHandler { method: (*method).to_owned(), ..BrokenHandler::default() };
+        let handler = |method: &&str| BrokenHandler {
+            method: method.trim_end_matches('?').to_owned(),
+            is_only_suspected: method.ends_with('?'),
+            failures: 1,
+            ..BrokenHandler::default()
+        };
         let (revision, broken_handlers) = (revision.to_owned(), broken.iter().map(handler).collect());
         self.seen(node).process = Arc::new(ProcessReport { revision, broken_handlers, ..Default::default() });
     }
@@ -133,4 +138,21 @@ fn only_a_defect_that_the_other_revision_lacks_holds_a_rollout() {
     assert_eq!(grid.holds(3), Some(true));
     grid.view.since = grid.now;
     assert_eq!(grid.holds(3), None);
+}
+
+#[test]
+fn a_suspicion_holds_a_rollout_but_is_no_problem_otherwise() {
+    let mut grid = Grid::new(3);
+    (1..=3).for_each(|node| grid.run(node, "old", &[]));
+    grid.run(3, "old", &["Add?"]);
+    assert_eq!((grid.holds(3), grid.known().handler_problems().len()), (Some(false), 0));
+    grid.run(3, "new", &["Add?"]);
+    assert_eq!(
+        grid.known().handler_problems(),
+        ["the handler of /Add has failed once on n3, which stops the rollout: "]
+    );
+    grid.run(1, "old", &["Add?"]);
+    assert_eq!(grid.holds(3), Some(false));
+    grid.run(3, "new", &["Add"]);
+    assert_eq!([1, 3].map(|node| grid.holds(node)), [Some(false), Some(true)]);
 }

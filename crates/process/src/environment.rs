@@ -59,7 +59,7 @@ pub const ACCEPT_OLDER_DATA: &str = "AFDG_ACCEPT_OLDER_DATA";
 pub const ACCEPT_INCOMPATIBLE_TYPES: &str = "AFDG_ACCEPT_INCOMPATIBLE_TYPES";
 /// Longest time for which a region node continues after a signal, while a region would lose its majority without it.
 pub const STOP_WAIT_MS: &str = "AFDG_STOP_WAIT_MS";
-/// Identifies a region node's code. A node is not ready while one of its handlers is broken, unless that is also the case on a
+/// Identifies a region node's code. A node is not ready while one of its handlers fails, unless that is also the case on a
 /// node with another revision, or all nodes have the same one.
 pub const REVISION: &str = "AFDG_REVISION";
 /// URL of the schema registry with which subscriptions decode records. It may contain a user and a password.

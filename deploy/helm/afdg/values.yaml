@@ -145,7 +145,7 @@ regionNode:
     # Before an upgrade, a job runs `afdg type check` in the new image, which needs `afdg` on its PATH. Leave this off
     # if the image also has agents in Rust.
     checkTypes: false
-  # A rollout waits this long at each new pod, and stops if a handler fails only there, for ten messages in a row.
+  # A rollout waits this long at each new pod, and stops if a handler fails only there.
   minReadySeconds: 20
   # A pod that is told to stop continues for at most this time while a region would lose its majority without it.
   stopWaitSeconds: 600

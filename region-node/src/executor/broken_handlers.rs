@@ -6,13 +6,14 @@ use afdg_proto::pb::internal::BrokenHandler;
 use afdg_types::{MessageId, MessageKind};
 use parking_lot::Mutex;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 use tokio::time::Instant;
 
-/// A handler is broken once this many messages have failed in a row. The retries of one message count once.
+/// A handler is broken once this many messages have failed in a row. The retries of one message count once. Before that, it
+/// is suspected, because a rollout would not wait for so many messages to a rare method.
 const MESSAGES_MIN: usize = 10;
 /// Failures are forgotten after this time without another one.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
@@ -27,8 +28,18 @@ const ERROR_CHARS_MAX: usize = 200;
 pub struct BrokenHandlers {
     /// Spares successful turns the lock.
     has_failures: AtomicBool,
-    /// By agent type and method.
-    failures: Mutex<BTreeMap<(String, String), Failures>>,
+    methods: Mutex<Methods>,
+}
+
+/// An agent type, and one of its methods.
+type Method = (String, String);
+
+#[derive(Default)]
+struct Methods {
+    failing: BTreeMap<Method, Failures>,
+    /// The methods that have succeeded after a failure. They are never suspected again, or occasional errors would delay
+    /// every rollout.
+    recovered: BTreeSet<Method>,
 }
 
 struct Failures {
@@ -58,13 +69,18 @@ impl BrokenHandlers {
     }
 
     fn note_success(&self, agent_type: &str, method: &str) {
-        let mut all = self.failures.lock();
-        all.retain(|failed, _| failed.0 != agent_type || failed.1 != method);
-        self.has_failures.store(!all.is_empty(), Relaxed);
+        let Methods { failing, recovered } = &mut *self.methods.lock();
+        if let Some(own) = failing.keys().find(|one| one.0 == agent_type && one.1 == method).cloned() {
+            failing.remove(&own);
+            if recovered.len() < METHODS_MAX {
+                recovered.insert(own);
+            }
+        }
+        self.has_failures.store(!failing.is_empty(), Relaxed);
     }
 
-    fn note_failure(&self, method: (String, String), message: MessageId, error: &str) {
-        let mut all = self.failures.lock();
+    fn note_failure(&self, method: Method, message: MessageId, error: &str) {
+        let all = &mut self.methods.lock().failing;
         if all.len() >= METHODS_MAX && !all.contains_key(&method) {
             return;
         }
@@ -81,21 +97,25 @@ impl BrokenHandlers {
         self.has_failures.store(true, Relaxed);
     }
 
-    /// Returns the broken handlers. While they hold a rollout, they stay broken without further messages, or the rollout would
-    /// continue at night.
+    /// Returns the broken handlers, and then the suspected ones. While they hold a rollout, the broken ones stay so without
+    /// further messages, or the rollout would continue at night.
     pub fn report(&self, holds_rollout: bool) -> Vec<BrokenHandler> {
-        let mut all = self.failures.lock();
+        let Methods { failing, recovered } = &mut *self.methods.lock();
         let is_broken = |failures: &Failures| failures.messages.len() >= MESSAGES_MIN;
-        all.retain(|_, one| one.last_at.elapsed() < FORGET_AFTER || (holds_rollout && is_broken(one)));
-        self.has_failures.store(!all.is_empty(), Relaxed);
-        let broken = all.iter().filter(|(_, failures)| is_broken(failures)).take(REPORTED_MAX);
-        let broken = broken.map(|((agent_type, method), failures)| BrokenHandler {
+        failing.retain(|_, one| one.last_at.elapsed() < FORGET_AFTER || (holds_rollout && is_broken(one)));
+        self.has_failures.store(!failing.is_empty(), Relaxed);
+        let broken = failing.iter().filter(|(_, one)| is_broken(one));
+        let suspected =
+            failing.iter().filter(|(method, one)| !is_broken(one) && !recovered.contains(*method));
+        let reported = broken.chain(suspected).take(REPORTED_MAX);
+        let reported = reported.map(|((agent_type, method), failures)| BrokenHandler {
             agent_type: agent_type.clone(),
             method: method.clone(),
             failures: failures.count,
             error: failures.last_error.clone(),
+            is_only_suspected: !is_broken(failures),
         });
-        broken.collect()
+        reported.collect()
     }
 }
 
@@ -133,13 +153,17 @@ mod tests {
         fail(&handlers, "Sometimes", [MESSAGES_MIN]);
         fail(&handlers, "Always", 0..12);
         handlers.note_success("a.C", "Always");
-        let [broken] = &handlers.report(false)[..] else { panic!("{:?}", handlers.report(false)) };
+        let [broken, retried] = &handlers.report(false)[..] else { panic!("{:?}", handlers.report(false)) };
         assert_eq!(
             (broken.method.as_str(), broken.failures, broken.error.as_str()),
             ("Always", 12, "no module")
         );
+        assert!(!broken.is_only_suspected && retried.is_only_suspected && retried.method == "Retried");
         handlers.note_success("a.B", "Always");
+        handlers.note_success("a.B", "Retried");
         assert_eq!(handlers.report(true), []);
+        fail(&handlers, "Always", 0..MESSAGES_MIN);
+        assert_eq!(handlers.report(false).len(), 1, "a handler can break after a recovery");
     }
 
     #[tokio::test]
@@ -147,13 +171,20 @@ mod tests {
         let handlers = BrokenHandlers::default();
         (0..2 * METHODS_MAX).for_each(|number| fail(&handlers, &number.to_string(), 0..MESSAGES_MIN));
         assert_eq!(handlers.report(false).len(), REPORTED_MAX);
-        assert_eq!(handlers.failures.lock().len(), METHODS_MAX);
+        assert_eq!(handlers.methods.lock().failing.len(), METHODS_MAX);
+        for method in (0..2 * METHODS_MAX).map(|number| number.to_string()) {
+            fail(&handlers, &method, [0]);
+            handlers.note_success("a.B", &method);
+        }
+        assert_eq!(handlers.methods.lock().recovered.len(), METHODS_MAX);
     }
 
     #[tokio::test(start_paused = true)]
     async fn old_failures_count_only_while_they_hold_a_rollout() {
         let handlers = BrokenHandlers::default();
         fail(&handlers, "Always", 0..MESSAGES_MIN);
+        fail(&handlers, "Once", [0]);
+        assert_eq!(handlers.report(true).len(), 2);
         tokio::time::advance(FORGET_AFTER).await;
         assert_eq!(handlers.report(true).len(), 1);
         assert_eq!(handlers.report(false), []);

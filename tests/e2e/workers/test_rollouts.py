@@ -52,14 +52,23 @@ def test_broken_handlers_hold_a_rollout_and_the_revert_is_accepted(afdg: Path, s
                 with contextlib.suppress(CallError):
                     client.call(f"{TALLY}/{key}", "Add")
 
+        def has_failed_once() -> bool:
+            try:
+                for key in range(30):
+                    client.call(f"{TALLY}/{key}", "Add")
+            except CallError as error:
+                return error.reason == "HANDLER_PANICKED"
+            return False
+
         replace(grid, "node-3", broken)
         wait_until_ready(grid, "node-3")
-        grid.wait(
-            "the node with the broken code is not ready",
-            lambda: add_to_many() or not is_ready(grid, "node-3"),
-        )
+        grid.wait("one call has failed", has_failed_once)
+        grid.wait("the node with the broken code is not ready", lambda: not is_ready(grid, "node-3"))
         [problem] = grid.status()["troubles"]
-        assert problem.startswith(f"the handler of {TALLY}/Add has failed"), problem
+        assert problem.startswith(f"the handler of {TALLY}/Add has failed once"), problem
+        # With more failures, the hold lasts.
+        add_to_many()
+        add_to_many()
         assert "on node-3, which stops the rollout" in problem and "No module named 'absent'" in problem, (
             problem
         )
