@@ -66,7 +66,7 @@ def test_broken_handlers_hold_a_rollout_and_the_revert_is_accepted(afdg: Path, s
         grid.wait("the node with the broken code is not ready", lambda: not is_ready(grid, "node-3"))
         [problem] = grid.status()["troubles"]
         assert problem.startswith(f"the handler of {TALLY}/Add has failed once"), problem
-        # With more failures, the hold lasts.
+        # A single failure is forgotten after a minute, which the checks below may take.
         add_to_many()
         add_to_many()
         assert "on node-3, which stops the rollout" in problem and "No module named 'absent'" in problem, (
