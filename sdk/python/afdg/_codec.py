@@ -14,9 +14,10 @@ from typing import Any, Generic, Literal, TypeVar
 import msgspec
 
 from ._annotations import form_of
+from ._defaults import with_defaults
 from ._differences import Difference, differences, is_equal, is_same
 from ._forms import Box, Checked, Form, Items, Leaf, Structure, is_union
-from ._plain import encode, pack
+from ._plain import encode, pack, pack_as_given
 from ._reading import Reader, forget_unset
 from ._writing import UNSET_KEY, Writer
 
@@ -151,7 +152,13 @@ class Codec(Generic[T]):
     @cached_property
     def _pack(self) -> Callable[[Any], bytes]:
         # msgspec would write an extension type for a datetime.
-        return pack if self.form.has(_may_be_time) else encode
+        may_have_time = self.form.has(_may_be_time)
+        if self._usage == "request":
+            # The receiver has its own defaults. Journals have digests of requests, so these must not change.
+            return pack_as_given if may_have_time else encode
+        if may_have_time:
+            return pack
+        return (lambda value: encode(with_defaults(value))) if self.form.has(_has_class_default) else encode
 
 
 def codec_of(annotation: Any, place: str) -> Codec[Any]:
@@ -177,6 +184,12 @@ def _needs_form_in_message(form: Form) -> bool:
     if isinstance(form, Structure) and form.flavor == "struct":
         return form.tag is not None or form.cls.__struct_config__.array_like
     return is_union(form) or (isinstance(form, Structure) and form.flavor == "tuple")
+
+
+def _has_class_default(form: Form) -> bool:
+    if not isinstance(form, Structure) or form.flavor != "dataclass":
+        return False
+    return any(field.default is not msgspec.NODEFAULT for field in form.fields)
 
 
 def _may_be_time(form: Form) -> bool:

@@ -2,12 +2,14 @@
 
 import math
 from collections import deque
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
 
 from . import _pydantic
+from ._defaults import with_defaults
 
 PLAIN_TYPES = frozenset([type(None), bool, int, float, str, bytes])
 
@@ -41,12 +43,20 @@ def expected(wanted: str, found: object) -> Misfit:
 def to_data(value: object, *, reveals_secrets: bool = False) -> Any:
     if type(value) in PLAIN_TYPES:
         return value
-    hook = _revealed if reveals_secrets else _converted
+    return _to_builtins(with_defaults(value), _revealed if reveals_secrets else _converted)
+
+
+def _to_builtins(value: object, hook: Callable[[Any], Any]) -> Any:
     return _with_times_as_text(msgspec.to_builtins(value, builtin_types=_KEPT_TYPES, enc_hook=hook))
 
 
 def pack(value: object) -> bytes:
     return encode(to_data(value))
+
+
+def pack_as_given(value: object) -> bytes:
+    """Like `pack`, but omits the fields whose defaults are only in their class."""
+    return encode(_to_builtins(value, _converted))
 
 
 def to_json(value: object) -> bytes:
