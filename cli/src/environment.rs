@@ -15,7 +15,7 @@ pub const TOKEN: &str = "AFDG_TOKEN";
 pub const ACTOR: &str = "AFDG_ACTOR";
 /// `true` stands for `afdg status --ignore-handlers`. Unlike the flag, it does not disturb earlier programs.
 pub const IGNORE_HANDLERS: &str = "AFDG_IGNORE_HANDLERS";
-/// `true` stands for `--unless-down`, for the same reason.
+/// `true` stands for `--unless-down`. Earlier programs refuse the flag, but ignore the variable.
 pub const UNLESS_DOWN: &str = "AFDG_UNLESS_DOWN";
 /// The user name, set by the system. Used as the actor if [`ACTOR`] is not set.
 pub const USER: &str = "USER";

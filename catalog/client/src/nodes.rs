@@ -82,7 +82,7 @@ pub struct Heartbeat {
     pub replaces_lost: bool,
     /// Why a node that wants to stop has to wait. Empty if it may stop.
     pub obstacle_to_stop: String,
-    /// A handler is broken on this node, but on no node with another revision. `None` if that is not known.
+    /// A handler is broken or suspected on this node, but on no node with another revision. `None` if that is not known.
     pub holds_rollout: Option<bool>,
 }
 

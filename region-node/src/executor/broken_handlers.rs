@@ -1,4 +1,5 @@
-//! Finds the methods whose handlers fail for every message, as they do after a deployment of defective code.
+//! Finds the methods whose handlers fail for every message, as they do after a deployment of defective code. A handler is
+//! suspected from its first failure, and broken after many.
 
 use super::{RunFailure, RunResult};
 use afdg_agent::host::{Turn, TurnFailure};

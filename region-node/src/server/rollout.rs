@@ -33,7 +33,7 @@ impl Rollout {
         Self { revision, broken_handlers, wants_to_stop, is_stopping, is_held, obstacle }
     }
 
-    /// Returns `true` while a handler is broken here, but not on the nodes with another revision.
+    /// Returns `true` while a handler is broken or suspected here, but not on the nodes with another revision.
     pub fn is_held(&self) -> bool {
         self.is_held.load(Relaxed)
     }
