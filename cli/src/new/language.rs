@@ -1,6 +1,11 @@
 //! The files of a project whose agents run in workers.
 
-use super::{name::Name, packages::Packages, source::VERSION, template::fill};
+use super::{
+    name::Name,
+    packages::Packages,
+    source::VERSION,
+    template::{COMPOSE_FILE, fill},
+};
 use std::fmt;
 
 /// The copy that `afdg proto` writes for other protobuf tools.
@@ -16,6 +21,7 @@ const PYTHON_FILES: &[(&str, &str)] = &[
     ("Dockerfile", include_str!("../../template-python/Dockerfile.in")),
     ("README.md", include_str!("../../template-python/README.md")),
     ("cart.py", include_str!("../../template-python/cart.py")),
+    ("compose.yaml", COMPOSE_FILE),
     ("proto/afdg/options.proto", OPTIONS_PROTO),
     ("{{proto_file}}", include_str!("../../template-python/cart.proto.in")),
     ("requirements-dev.txt", include_str!("../../template-python/requirements-dev.txt")),
@@ -31,6 +37,7 @@ const TYPESCRIPT_FILES: &[(&str, &str)] = &[
     ("README.md", include_str!("../../template-typescript/README.md")),
     ("cart.test.ts", include_str!("../../template-typescript/cart.test.ts")),
     ("cart.ts", include_str!("../../template-typescript/cart.ts")),
+    ("compose.yaml", COMPOSE_FILE),
     ("package.json", include_str!("../../template-typescript/package.json.in")),
     ("proto/afdg/options.proto", OPTIONS_PROTO),
     ("{{proto_file}}", include_str!("../../template-typescript/cart.proto.in")),
@@ -52,6 +59,7 @@ impl Language {
             ("{{package}}", name.package()),
             ("{{proto_file}}", name.proto_file()),
             ("{{version}}", VERSION.to_owned()),
+            ("{{node_build}}", ".".to_owned()),
             ("{{packages}}", packages.dependencies().to_owned()),
         ];
         let templates = match self {

@@ -24,13 +24,14 @@ const RUST_COMMANDS: &[&str] = &[
 
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("language").conflicts_with_all(["path", "git", "rev"]))]
-#[command(after_help = "The project contains an agent with its .proto and tests, a Dockerfile and values
-for the Helm chart. It is in Rust unless you choose another language.
+#[command(after_help = "The project contains an agent with its .proto and tests, a Dockerfile, a Compose
+file and values for the Helm chart. It is in Rust unless you choose another
+language.
 
 Examples:
   afdg new shop
   afdg new . --name shop                # in the current folder
-  afdg new shop --git URL --rev v0.1.0  # builds on other machines too
+  afdg new shop --git URL --rev v0.1.3  # builds on other machines too
   afdg new --python shop
   afdg new --typescript shop --packages ~/Downloads")]
 pub struct NewArgs {

@@ -9,8 +9,11 @@ use super::{
 /// The workspace's lock file. Cargo keeps its versions, and removes the crates that the project doesn't use.
 pub(super) const LOCK_FILE: &str = include_str!("../../template/Cargo.lock.in");
 
+/// The same cluster runs the images of all languages.
+pub(super) const COMPOSE_FILE: &str = include_str!("../../template/compose.yaml.in");
+
 /// Some templates have other names, so that cargo and git don't treat them as their own files.
-const FILES: [(&str, &str); 17] = [
+const FILES: [(&str, &str); 18] = [
     (".dockerignore", include_str!("../../template/dockerignore")),
     (".gitignore", include_str!("../../template/gitignore")),
     ("Cargo.lock", LOCK_FILE),
@@ -19,6 +22,7 @@ const FILES: [(&str, &str); 17] = [
     ("README.md", include_str!("../../template/README.md")),
     ("build.rs", include_str!("../../template/build.rs")),
     ("client.py", include_str!("../../template/client.py")),
+    ("compose.yaml", COMPOSE_FILE),
     ("proto/afdg/options.proto", include_str!("../../template/proto/afdg/options.proto")),
     ("proto/cart.proto", include_str!("../../template/proto/cart.proto")),
     ("requirements.txt", include_str!("../../template/requirements.txt")),
@@ -46,6 +50,7 @@ pub(super) fn render(name: &Name, source: &Source) -> Vec<(&'static str, String)
         ("{{agent}}", source.dependency("agent")),
         ("{{agent_build}}", source.dependency("agent/build")),
         ("{{program}}", source.dependency("program")),
+        ("{{node_build}}", node_build(source)),
     ];
     values.extend(deployment(source));
     FILES.iter().map(|(path, text)| (*path, fill(text, &values))).collect()
@@ -54,6 +59,14 @@ pub(super) fn render(name: &Name, source: &Source) -> Vec<(&'static str, String)
 /// Replaces each placeholder with its value.
 pub(super) fn fill(text: &str, values: &[(&str, String)]) -> String {
     values.iter().fold(text.to_owned(), |text, (key, value)| text.replace(key, value))
+}
+
+/// Returns the value of `build` for the region nodes of the Compose file.
+fn node_build(source: &Source) -> String {
+    match source {
+        Source::Path(root) => format!(r#"{{ context: ., additional_contexts: {{ afdg: "{root}" }} }}"#),
+        Source::Git { .. } | Source::Registry => ".".to_owned(),
+    }
 }
 
 /// Returns the parts of the Dockerfile and the README that give a build access to AFDG's source.

@@ -85,6 +85,11 @@ impl Protection {
     pub fn world(&self, role: Role) -> Result<World, SettingsError> {
         let world = World::real();
         OpenFiles::of_process().log(role);
+        if cfg!(debug_assertions) {
+            tracing::warn!(
+                "this is a development build, which is slow; for production, build with --release"
+            );
+        }
         match self {
             Self::Tls(folders) => {
                 let net = TlsNet::open(&world, folders.clone(), role);

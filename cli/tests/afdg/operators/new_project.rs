@@ -73,7 +73,8 @@ fn an_empty_repository_is_filled_and_never_overwritten() {
     assert_eq!(manifest["package"]["name"].as_str(), Some("shop"));
     let program = &manifest["workspace"]["dependencies"]["afdg-program"];
     assert_eq!((program["git"].as_str(), program["rev"].as_str()), (Some(url), Some("v1")));
-    for file in ["Dockerfile", "README.md", "server/Cargo.toml", "src/lib.rs", "values.yaml"] {
+    for file in ["Dockerfile", "README.md", "compose.yaml", "server/Cargo.toml", "src/lib.rs", "values.yaml"]
+    {
         assert!(!fs::read_to_string(project.join(file)).unwrap().contains("{{"), "{file}");
     }
 }
