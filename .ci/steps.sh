@@ -15,7 +15,8 @@ source .ci/tools.sh
 # Builds the programs that tests/e2e and the stress tools run. After `cargo test`, there is nothing to do. Runs cargo
 # once at most, because a build in the background would block it.
 build_debug() {
-  [ -e "$work/built" ] || cargo build --quiet --locked -p afdg-test-features -p afdg-cli -p afdg-tests --bins
+  [ -e "$work/built" ] || cargo build --quiet --locked -p afdg-test-features -p afdg-cli -p afdg-tests \
+    -p afdg-example-manual --bins
   touch "$work/built"
 }
 
@@ -37,8 +38,8 @@ step_format() {
 step change scripts 50 "shellcheck, actionlint, ruff, mypy, biome"
 step_scripts() {
   local scripts typescript options=(--no-cache --line-length=110)
-  local folders=(.ci cli/template cli/template-python deploy/connect examples sdk/package sdk/python tests/conformance tests/e2e
-    tests/stress)
+  local folders=(.ci cli/template cli/template-python deploy/connect examples sdk/package sdk/start sdk/python
+    tests/conformance tests/e2e tests/stress)
   mapfile -t scripts < <(git ls-files '*.sh' '*.bash')
   run_python_tool shellcheck --external-sources .ci/run deploy/connect/run tests/e2e/run "${scripts[@]}"
   run_conda_tool actionlint -shellcheck "$cache/python-lint/bin/shellcheck" .github/workflows/*.yml
@@ -46,6 +47,7 @@ step_scripts() {
   run_python_tool ruff format --quiet "${options[@]}" --check "${folders[@]}"
   # The excluded file is older than this check.
   run_python_tool mypy --strict --cache-dir=/dev/null --exclude check_packages.py .ci deploy/connect sdk/package
+  run_python_tool mypy --strict --cache-dir=/dev/null sdk/start
   (cd extension/console && run_npm_tool biome ci --error-on-warnings --colors=off)
   (cd examples/tickets && run_npm_tool biome ci --error-on-warnings --colors=off)
   (cd sdk/typescript && run_npm_tool biome ci --error-on-warnings --colors=off)
@@ -113,10 +115,15 @@ step_clippy() {
 # The libraries come from the installation for tests/e2e, which runs beside the earlier steps.
 step change sdk-types 40 "strict mypy and tsc on the SDKs and their users"
 step_sdk_types() {
-  local python modules files copy=$work/typescript
+  local python modules files folder copy=$work/typescript
   python=$(tests/e2e/run --python -c 'import sys; print(sys.executable)')
   mapfile -t files < <(git ls-files {cli/template-python,examples/{chat,counter,webhooks},tests/conformance}'/*.py' ':!*/test_*')
   run_python_tool mypy --strict --cache-dir="$cache/mypy" --python-executable="$python" sdk/python/afdg "${files[@]}"
+  # The second versions have the same names as the first.
+  for folder in examples/manual/python{,/v2}; do
+    mapfile -t files < <(git ls-files ":(glob)$folder/*.py" | grep -v /test_)
+    MYPYPATH=sdk/python run_python_tool mypy --strict --cache-dir="$cache/mypy" --python-executable="$python" "${files[@]}"
+  done
 
   modules=$(tests/e2e/run --python -m support.sdks)
   mkdir "$copy"

@@ -1,6 +1,6 @@
 # The image for all servers. It contains one binary, started as `afdg server catalog|region-node|extension`.
 #
-#   docker build --file deploy/Dockerfile --tag afdg:0.1.0 .
+#   docker build --file deploy/Dockerfile --tag afdg:0.1.3 .
 #
 # Both base images are build arguments, so that you can use your own copies, pinned by digest:
 #   --build-arg BUILD_IMAGE=rust@sha256:... --build-arg RUNTIME_IMAGE=debian@sha256:...

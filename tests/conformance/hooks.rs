@@ -1,4 +1,4 @@
-//! The agents of `docs/agents/webhooks.md` and of `tests/e2e/workers/programs/hooks.py`, in Rust.
+//! The agents of `examples/manual/python/repository.py` and of `tests/e2e/workers/programs/hooks.py`, in Rust.
 
 use crate::rust_v1::*;
 use afdg_agent::{AgentError, AgentType, Code, Context, HttpRequest, HttpResponse, async_trait};

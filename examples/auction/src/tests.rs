@@ -52,21 +52,14 @@ fn the_page_shows_the_tested_code() {
     let sources = [
         include_str!("../build.rs"),
         include_str!("../proto/auction.proto"),
-        include_str!("invoice.rs"),
         include_str!("lib.rs"),
-        include_str!("tests.rs"),
         include_str!("../../../cli/template/server/src/main.rs"),
     ];
     let sources = compact(&sources.concat());
-    let blocks = concat!(
-        include_str!("../../../docs/agents/writing.md"),
-        include_str!("../../../docs/agents/testing.md"),
-        include_str!("../../../docs/agents/publishing.md"),
-    )
-    .split("```");
+    let blocks = include_str!("../../../docs/agents/writing.md").split("```");
     let blocks: Vec<_> =
         blocks.filter_map(|block| block.strip_prefix("rust").or(block.strip_prefix("proto"))).collect();
-    assert!(blocks.len() >= 7);
+    assert!(blocks.len() >= 6);
     for part in blocks.iter().flat_map(|block| block.split("\n\n")) {
         assert!(sources.contains(&compact(part)), "no source contains: {part}");
     }

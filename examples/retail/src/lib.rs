@@ -1,4 +1,4 @@
-//! Example agents: a shop that needs no other database. The guide is `docs/topics/shop.md`.
+//! Example agents: a shop that needs no other database. The guide is `docs/guides/shop.md`.
 //!
 //! | file | shows |
 //! | --- | --- |

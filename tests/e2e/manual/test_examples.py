@@ -1,6 +1,6 @@
 """The commands and programs of the README, the tour and the pages for clients, against `afdg dev`.
 
-Also checks that the guides quote the tickets example correctly.
+Also checks that the page on HTTP quotes the tickets example correctly.
 """
 
 import os
@@ -88,6 +88,9 @@ def follow(terminal, page):
     for command in commands:
         if command.text in RUN_BY_STEPS:
             check_step(*RUN_BY_STEPS[command.text])
+        elif command.text.startswith("sdk/start "):
+            # authors/test_start.py runs the commands of this page.
+            assert command in manual.commands("docs/start/install.md")
         elif command.text.startswith(manual.START_GRID):
             terminal.start_grid(*command.text.removeprefix(manual.START_GRID).split())
         elif command.text.startswith(PIP_INSTALL):
@@ -175,12 +178,6 @@ def test_the_page_for_http(terminal):
     terminal.save("fetch.mjs", fetch)
     check_claim(terminal, "node fetch.mjs", Claim("cents: '600'"))
     check_quotes([events], "page/main.js")
-
-
-@pytest.mark.parametrize("name", ["logging", "outside", "streams", "workflows"])
-def test_a_guide_quotes_the_tickets_example(name):
-    page = f"docs/agents/{name}.md"
-    check_quotes(manual.blocks(page, "rust") + manual.blocks(page, "proto"), "src/*.rs", "proto/**/*.proto")
 
 
 def check_quotes(blocks, *patterns):

@@ -12,7 +12,7 @@ import pytest
 from support import cdnow, manual, tools
 from support.waiting import wait_until
 
-GUIDE = "docs/topics/shop.md"
+GUIDE = "docs/guides/shop.md"
 START_GRID = "afdg dev --example retail"
 WAIT_SECONDS_MAX = 90
 # The guide shows this customer, and searches for those who have spent more than this.

@@ -197,7 +197,7 @@ SECTIONS = [
         "HTTP methods",
         of(LIMITS, "HTTP_BODY_BYTES_DEFAULT HTTP_BODY_BYTES_MAX HTTP_WAIT_MS_DEFAULT")
         + of("extension/src/access.rs", "ROUTE_PER_SECOND_DEFAULT"),
-        "See [webhooks](../agents/webhooks.md#options-and-limits).",
+        "See [webhooks](../agents/webhooks.md#details-and-limits).",
     ),
     Section(
         "Topics",

@@ -48,6 +48,11 @@ def grpcurl() -> Path:
     return INSTALLER.conda_program("grpcurl", "grpcurl=1.9.3")
 
 
+def docker_compose() -> Path:
+    """Returns Compose as a program of its own. One on PATH could be too old."""
+    return INSTALLER.conda_packages("docker-compose-5.5.1", "docker-compose=5.5.1") / "docker-compose"
+
+
 def duckdb() -> Path:
     """Returns DuckDB's program. One on PATH could be too old."""
     return INSTALLER.conda_packages(f"duckdb-cli-{DUCKDB_VERSION}", f"duckdb-cli={DUCKDB_VERSION}") / "duckdb"
@@ -166,6 +171,6 @@ def npm_packages(name: str, *packages: str) -> Path:
 
 
 if __name__ == "__main__":
-    programs = [helm, buf, duckdb, grpcurl, jest, prometheus, weed, chromium, nginx, postgres]
+    programs = [helm, buf, docker_compose, duckdb, grpcurl, jest, prometheus, weed, chromium, nginx, postgres]
     for install in [*programs, node_connect, node_grpc, kafka_3]:
         install()

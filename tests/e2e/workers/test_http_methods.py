@@ -36,7 +36,9 @@ def hooks(afdg: Path, scratch: Path, as_administrator: None) -> Iterator[PublicG
     project = Project(afdg, scratch / "project", "hooks.py", "hooks.ts")
     for file, language, package in [("guide.py", "python", "python"), ("guide.ts", "ts", "typescript")]:
         project.files.append(project.folder / file)
-        project.files[-1].write_text(manual.blocks(PAGE, language)[0].replace("docs.v1", f"{package}.v1"))
+        project.files[-1].write_text(
+            manual.blocks(PAGE, language)[0].replace("repository.v1", f"{package}.v1")
+        )
     with PublicGrid(project, "typescript.v1.Repository").running() as running:
         yield running
 
@@ -59,8 +61,6 @@ def test_http_methods_in_all_languages(hooks: PublicGrid) -> None:
     check_rate(hooks)
     assert not hooks.grid.lines("dead-letter", "list")
     check_refusal_after_change(hooks, anyone)
-    for block in manual.blocks(PAGE, "rust"):
-        assert "".join(block.split()) in "".join((ROOT / "tests/conformance/hooks.rs").read_text().split())
 
 
 def check_request(hooks: PublicGrid, route: str) -> None:

@@ -1,4 +1,4 @@
-"""The programs of the guides on races, outputs, named limits and expiry do what they say."""
+"""The programs of the pages on races, outputs, named limits and expiry work in a `TestGrid` too."""
 
 import os
 import subprocess
@@ -9,13 +9,10 @@ from typing import NamedTuple
 import pytest
 
 from support import manual, sdks
-from support.tools import ROOT
 
 
 class Guide(NamedTuple):
     agent: str
-    # The unit test that has the program in Rust.
-    rust: str | None
     expected: str
     python: str
     typescript: str
@@ -24,7 +21,6 @@ class Guide(NamedTuple):
 GUIDES = {
     "parallel": Guide(
         "Review",
-        "review",
         "score 7, approved by ann and bob",
         """
         review = grid.start(agent.run())
@@ -40,7 +36,6 @@ GUIDES = {
     ),
     "outputs": Guide(
         "Poet",
-        "outputs",
         "Ode to joy\n*Ode to joy",
         """
         watcher = grid.follow(agent.watch())
@@ -55,20 +50,18 @@ GUIDES = {
     ),
     "named-limits": Guide(
         "Translator",
-        "named_limits",
         "HELLO",
         """
-        grid.set_limit("openai/acme", at_once=1)
+        grid.set_limit("model/acme", at_once=1)
         print(grid.call(agent.translate("acme", "hello")))
         """,
         """
-        await grid.setLimit("openai/acme", { atOnce: 1 });
+        await grid.setLimit("model/acme", { atOnce: 1 });
         console.log((await grid.call(agent.translate({ customer: "acme", text: "hello" }))).value);
         """,
     ),
     "expiry": Guide(
-        "Cart",
-        None,
+        "Basket",
         "1\n2\n3\n1",
         """
         for days in [0, 29, 29, 30]:
@@ -109,7 +102,3 @@ def test_the_programs_of_a_guide(name: str, afdg: Path, scratch: Path, python_sd
     for command in [[python_sdk, "guide.py"], ["node", "--import=tsx", "main.ts"]]:
         output = subprocess.check_output(command, cwd=scratch, env=variables, text=True)
         assert output.strip() == guide.expected
-    for rust in manual.blocks(page, "rust"):
-        assert "".join(rust.split()) in "".join(
-            (ROOT / f"agent/src/tests/{guide.rust}.rs").read_text().split()
-        )

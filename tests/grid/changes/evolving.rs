@@ -1,4 +1,4 @@
-//! The examples of docs/agents/evolving.md, on data that an earlier version has stored.
+//! The changes of docs/agents/migrations.md, on data that an earlier version has stored.
 
 use crate::changes::{
     club::{Description, MemberAgent, MigrateRequest, member_agent},
@@ -154,12 +154,11 @@ async fn data_is_migrated_lazily_and_with_a_scatter() -> Result<()> {
 #[test]
 fn the_page_shows_the_tested_code() {
     let compact = |code: &str| code.split_whitespace().collect::<String>();
-    let blocks = include_str!("../../../docs/agents/evolving.md").split("```rust").skip(1);
-    let blocks: Vec<_> = blocks.filter_map(|rest| rest.split("```").next()).collect();
-    assert!(blocks.len() >= 5);
-    let doc_test = include_str!("../../../agent/src/context/patches.rs").replace("///", "");
-    let tested = compact(include_str!("evolving.rs")) + &compact(&doc_test);
-    for block in blocks {
-        assert!(tested.contains(&compact(block)), "{block}");
-    }
+    let page = include_str!("../../../docs/agents/migrations.md");
+    // The page's other blocks are files of `examples/manual`.
+    let block = page.rsplit("```rust").next().and_then(|rest| rest.split("```").next()).unwrap_or_default();
+    assert!(
+        block.contains("StoredFee") && compact(include_str!("evolving.rs")).contains(&compact(block)),
+        "{block}"
+    );
 }

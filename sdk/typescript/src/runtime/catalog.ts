@@ -19,7 +19,7 @@ import { millisecondsOf } from "./payloads.js";
 import { storedShapes } from "./stored.js";
 
 const PROTOCOL = 1;
-export const SDK = "typescript 0.1.0";
+export const SDK = "typescript 0.1.3";
 
 /** One version of a type that this worker runs. */
 export interface Hosted extends Implemented {

@@ -1,0 +1,37 @@
+from datetime import timedelta
+
+import afdg
+
+
+async def send_welcome() -> None:
+    print("welcome")  # In place of a request to a mail service.
+
+
+@afdg.agent("trial.v1.Trial", release_while_waiting=True, version=2)
+class Trial(afdg.Agent):
+    plan = afdg.Value(str, default="none")
+    upgraded = afdg.NamedPromise(str)
+
+    @afdg.method
+    async def start(self) -> str:
+        if await self.plan.get() != "none":
+            raise afdg.Refused("STARTED", "there is one trial per customer", final=True)
+        self.plan.set("trial")
+        if await self.ctx.patched("welcome-mail"):
+            await self.ctx.run("welcome", send_welcome)
+        self.ctx.send_named("reminder", Trial.at(self.ctx.key).remind(), delay=timedelta(days=11))
+        await self.upgraded.wait(timedelta(days=14))
+        # `upgrade` may also have run just after the timeout.
+        plan = await self.upgraded.peek() or "expired"
+        self.ctx.cancel_send("reminder")
+        self.plan.set(plan)
+        return plan
+
+    @afdg.method
+    async def upgrade(self, plan: str) -> None:
+        if await self.plan.get() != "trial" or not await self.upgraded.complete(plan):
+            raise afdg.Refused("NO_TRIAL", "no trial is running", final=True)
+
+    @afdg.method
+    async def remind(self) -> None:
+        self.ctx.log.info("the trial ends in three days")

@@ -1,0 +1,106 @@
+"""A new project runs on three nodes as the manual says: with its Compose file, and as plain processes."""
+
+import pytest
+import yaml
+from connect_cases.commands import run
+
+from manual.compose import Compose, read_model
+from manual.reader import ENDINGS, Reader, Step
+from support import manual
+from support.manifests import region_node_container
+
+PAYMENT = "docs/guides/payment.md"
+IMPORTS = {"python": "import payment", "typescript": 'export * from "./payment.js";'}
+# Per change, one language is enough: the clusters differ only in the file that the nodes start.
+each_language = pytest.mark.parametrize(
+    "language", ["python", pytest.param("typescript", marks=pytest.mark.release)]
+)
+
+
+def new_project(afdg, scratch, language):
+    """Returns a project that also hosts the payment. It uses the checkout's SDK instead of its packages."""
+    version = run(afdg, "--version").split()[1]
+    packages = scratch / "packages"
+    packages.mkdir()
+    for cpu, node_cpu in [("x86_64", "x64"), ("aarch64", "arm64")]:
+        (packages / f"afdg-{version}-py3-none-manylinux_2_28_{cpu}.whl").touch()
+        (packages / f"afdg-linux-{node_cpu}-{version}.tgz").touch()
+    (packages / f"afdg-{version}.tgz").touch()
+    run(afdg, "new", f"--{language}", scratch / "shop", "--packages", packages)
+    reader = Reader(afdg, scratch / "shop", language)
+    assert f"`{IMPORTS[language]}`" in (manual.ROOT / PAYMENT).read_text()
+    with (reader.folder / f"cart{ENDINGS[language]}").open("a") as file:
+        print(IMPORTS[language], file=file)
+    reader.take(Step("afdg proto cart.py", "..."))
+    reader.take(Step("export PROVIDER_URL=http://127.0.0.1:8100 WEBHOOK_SECRET=test", ""))
+    reader.take(Step("python3 provider.py &", ""))
+    return reader
+
+
+def start_payment(reader):
+    reader.take(Step("""afdg send payment.v1.Order/17 Pay '{"cents":990}' --idempotency-key pay""", "..."))
+    reader.take(Step("afdg call payment.v1.Order/17 Get", '{"state": "waiting", ...'))
+
+
+def finish_payment(reader):
+    [route] = [command.text for command in manual.commands(PAYMENT) if "$http:" in command.text]
+    reader.take(Step("afdg rule add anonymous admin --reason local", "..."))
+    reader.take(Step(route, "..."))
+    # The extension applies a rule within seconds, and the provider repeats its webhook.
+    reader.take(
+        Step("curl -sf --retry 15 --retry-delay 1 --retry-all-errors -X POST 127.0.0.1:8100/pay/17", "")
+    )
+    reader.take(Step("afdg attach payment.v1.Order/17 Pay --idempotency-key pay", '{"state": "paid", ...'))
+
+
+@each_language
+def test_the_compose_file(afdg, scratch, language):
+    reader = new_project(afdg, scratch, language)
+    (reader.folder / ".env").write_text("PROVIDER_URL=http://127.0.0.1:8100\r\nWEBHOOK_SECRET=test\r\n")
+    with pytest.raises(Exception, match="the servers need a secret"):
+        read_model(reader.folder)
+    compose = Compose(reader.folder, reader.host, reader.path)
+    for line in manual.commands("docs/operate/compose.md"):
+        for command in line.text.split(" && "):
+            if command.startswith("docker compose kill"):
+                start_payment(reader)
+            if command.startswith("docker compose "):
+                compose.run(command.removeprefix("docker compose "))
+            else:
+                reader.take(Step(command, "..."))
+    compose.run("up --wait")
+    reader.take(
+        Step("afdg call shop.v1.Cart/alice Get", '{"items": [{"product": "pad", ..."pen", "units": "2"}]}')
+    )
+    finish_payment(reader)
+    reader.take(Step("curl -sf -o /dev/null 127.0.0.1:7480", ""))
+    reader.take(
+        Step(
+            "curl -s -o /dev/null -w %{http_code} -H 'Host: example.com' 127.0.0.1:7470/openapi.json", "4..."
+        )
+    )
+
+
+def test_the_compose_file_of_a_project_in_rust(afdg, scratch):
+    run(afdg, "new", scratch / "shop", "--path", manual.ROOT)
+    (scratch / "shop/.env").write_text("AFDG_PEER_TOKEN=test\n")
+    services = read_model(scratch / "shop")["services"]
+    assert services["node-1"]["build"]["additional_contexts"] == {"afdg": str(manual.ROOT)}
+    assert f" AS {services['extension']['build']['target']}\n" in (scratch / "shop/Dockerfile").read_text()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("language", list(IMPORTS))
+def test_three_nodes_on_one_machine(afdg, scratch, language):
+    reader = new_project(afdg, scratch, language)
+    [script] = manual.blocks("docs/operate/machines.md", "bash")
+    reader.take(Step(f"{{ {script} }} > cluster.log 2>&1", ""))
+    start_payment(reader)
+    finish_payment(reader)
+
+
+def test_the_values_for_secrets_keep_the_charts_variables(helm):
+    [values] = manual.blocks("docs/agents/settings.md", "yaml")
+    container = region_node_container(yaml.safe_load(values))
+    assert {"AFDG_NAME", "FREE_FROM_CENTS"} <= {variable["name"] for variable in container["env"]}
+    assert container["envFrom"] == [{"secretRef": {"name": "shop"}}]
