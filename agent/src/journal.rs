@@ -303,7 +303,7 @@ impl State {
         let text = format!(
             "the handler can't continue after its wait: run again, it has {what}. If its code has changed, put the \
              change under `patched`, or deploy the version that has begun it. Otherwise, take time, random numbers \
-             and data from the Context only, and put no timeout or select! around its methods"
+             and data from the context only. In Rust, put no timeout or select! around its methods"
         );
         self.difference.get_or_insert(TurnFailure::Step(text)).clone()
     }

@@ -25,7 +25,9 @@ impl Journal {
         if self.state().is_muted {
             return live.await;
         }
-        let recorded = self.state().replay(|past| past.reads.get(&read).cloned(), "read other data")?;
+        let recorded = self
+            .state()
+            .replay(|past| past.reads.get(&read).cloned(), "read other data, or written to another entity")?;
         if let Some(rows) = recorded {
             let decode =
                 |(key, row): (Bytes, Bytes)| Ok((key, Arc::new(Row::decode(&row).map_err(step_failure)?)));

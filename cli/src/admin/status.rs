@@ -10,7 +10,7 @@ use crate::{
 };
 use afdg_client::internal::Pages;
 use afdg_proto::{
-    pb::admin::{AppliedRoutes, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest},
+    pb::admin::{AppliedRoutes, GetStatusResponse, ListDeadLettersRequest, ListSubscriptionsRequest, Node},
     status::to_call_error,
 };
 use afdg_runtime::process;
@@ -44,6 +44,8 @@ pub struct StatusArgs {
 
 /// Interval between the attempts of `--wait`.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A running node has normally sent a heartbeat after this time.
+const HEARTBEAT_AWAITED: Duration = Duration::from_millis(750);
 /// The beginning of the catalog's descriptions of broken handlers.
 const BROKEN_HANDLER: &str = "the handler of ";
 
@@ -64,9 +66,9 @@ type Findings = (GetStatusResponse, Vec<String>, Waiting);
 async fn look_until_healthy(args: &StatusArgs) -> anyhow::Result<Findings> {
     let mut last = Err(anyhow::anyhow!("the grid has not answered in time"));
     let looking = async {
-        let mut told = String::new();
+        let (began, mut told) = (Instant::now(), String::new());
         loop {
-            last = Box::pin(look(args)).await;
+            last = Box::pin(look_since(args, began)).await;
             let problem = match &last {
                 Ok((_, wrong, _)) => wrong.first().cloned(),
                 Err(error) => (exit_code(error) != process::EXIT_USAGE).then(|| format!("{error:#}")),
@@ -83,6 +85,25 @@ async fn look_until_healthy(args: &StatusArgs) -> anyhow::Result<Findings> {
     };
     let _ = tokio::time::timeout(args.timeout, looking).await;
     last
+}
+
+/// Like [`look`], but only heartbeats after `began` count. The catalog lists a node that has just stopped as live until
+/// its lease ends.
+async fn look_since(args: &StatusArgs, began: Instant) -> anyhow::Result<Findings> {
+    let (status, mut wrong, waiting) = look(args).await?;
+    if wrong.is_empty() {
+        let client = Client::connect(&args.endpoint).await?;
+        tokio::time::sleep(HEARTBEAT_AWAITED.saturating_sub(began.elapsed())).await;
+        let waited = began.elapsed();
+        let is_silent = |node: &&Node| {
+            node.state != "dead" && node.last_seen_ms.is_none_or(|ms| Duration::from_millis(ms) > waited)
+        };
+        let nodes = topology::nodes(&client).await?;
+        wrong.extend(
+            nodes.iter().filter(is_silent).map(|node| format!("{} has sent no heartbeat", node.name)),
+        );
+    }
+    Ok((status, wrong, waiting))
 }
 
 async fn look(args: &StatusArgs) -> anyhow::Result<Findings> {

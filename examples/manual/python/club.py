@@ -11,7 +11,7 @@ class Profile:
 @afdg.agent("club.v1.Member")
 class Member(afdg.Agent):
     profile = afdg.Value(Profile, default=Profile("nobody"))
-    cents = afdg.Value(int, default=0)
+    cents = afdg.Value(int)
 
     @afdg.method
     async def join(self, name: str, cents: int) -> None:
@@ -21,4 +21,4 @@ class Member(afdg.Agent):
     @afdg.method(read_only=True)
     async def get(self) -> str:
         profile = await self.profile.get()
-        return f"{profile.name} pays {await self.cents.get()}"
+        return f"{profile.name} pays {await self.cents.get() or 0}"

@@ -25,6 +25,7 @@ class Status:
 class Order(afdg.Agent):
     status = afdg.Value(Status, default=Status("new", 0))
     paid = afdg.NamedPromise(str)
+    seen = afdg.Value(bool, key="seen/*")  # One entity for each payment.
 
     @afdg.method
     async def pay(self, cents: int) -> Status:
@@ -40,17 +41,22 @@ class Order(afdg.Agent):
             self.status.set(Status("waiting", cents))
             await self.paid.wait(timedelta(hours=1))
             # `confirm` may also have run just after the timeout.
-            state = "paid" if await self.paid.peek() else "expired"
+            state = "paid" if await self.paid.peek() is not None else "expired"
         self.status.set(Status(state, cents))
         return Status(state, cents)
 
     @afdg.method
     async def confirm(self, payment: str) -> None:
         """Ends the wait, or refunds a payment for which nobody waits."""
-        if (await self.status.get()).state == "waiting":
-            await self.paid.complete(payment)
-        if await self.paid.peek() != payment:
-            await self.ctx.run("refund", lambda: post("/refunds", {"payment": payment}, f"refund-{payment}"))
+        if await self.seen.at(payment).get():
+            return
+        self.seen.at(payment).set(True)
+        if (await self.status.get()).state != "waiting" or not await self.paid.complete(payment):
+            self.ctx.send(Order.at(self.ctx.key).refund(payment))
+
+    @afdg.method
+    async def refund(self, payment: str) -> None:
+        await self.ctx.run("refund", lambda key: post("/refunds", {"payment": payment}, key))
 
     @afdg.method(read_only=True)
     async def get(self) -> Status:

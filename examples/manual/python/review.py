@@ -18,7 +18,7 @@ class Review(afdg.Agent):
         score = asyncio.create_task(self.ctx.run("score", fetch_score))
         timer = asyncio.create_task(self.ctx.sleep(30))
         await asyncio.wait([score, timer], return_when=asyncio.FIRST_COMPLETED)
-        known = score.result() if score.done() else "unknown"
+        known = score.result() if score.done() and not score.exception() else "unknown"
         score.cancel()
         timer.cancel()
 

@@ -37,14 +37,17 @@ def test_only_a_signed_webhook_pays(post):
         assert [call.args[0] for call in post.call_args_list] == ["/charges"]
 
 
-def test_a_late_payment_is_refunded(post):
+def test_a_late_payment_is_refunded_once(post):
     with afdg.TestGrid(Order, Webhook, twice=True) as grid:
         workflow = grid.start(ORDER.pay(990))
         grid.advance(timedelta(hours=1))
         assert workflow.result().state == "expired"
 
         grid.call(webhook(b"test"))
-        post.assert_called_with("/refunds", {"payment": "p-1"}, "refund-p-1")
+        grid.call(webhook(b"test"))
+        assert [call.args[0] for call in post.call_args_list] == ["/charges", "/refunds"]
+        # `call` succeeds even if a send of its handler fails.
+        assert grid.take_failed_sends() == []
 
 
 def test_an_order_fails_while_the_provider_is_down(post):

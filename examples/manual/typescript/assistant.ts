@@ -10,10 +10,19 @@ const ADD_TASK = {
   parameters: z.toJSONSchema(AddTask),
 };
 
-type ToolCall = { id: string; function: { name: string; arguments: string } };
-type Reply = { content: string | null; tool_calls?: ToolCall[] };
+const ToolCall = z.object({
+  id: z.string(),
+  type: z.string().default("function"),
+  function: z.object({ name: z.string(), arguments: z.string() }),
+});
+const Reply = z.object({
+  role: z.string(),
+  content: z.string().nullish(),
+  tool_calls: z.array(ToolCall).nullish(),
+});
+const Completion = z.object({ choices: z.array(z.object({ message: Reply })).min(1) });
 
-async function askModel(messages: object[], signal: AbortSignal): Promise<Reply> {
+async function askModel(messages: object[], signal: AbortSignal): Promise<z.infer<typeof Reply>> {
   const tools = [{ type: "function", function: ADD_TASK }];
   const response = await fetch(`${process.env.MODEL_URL}/chat/completions`, {
     method: "POST",
@@ -22,20 +31,20 @@ async function askModel(messages: object[], signal: AbortSignal): Promise<Reply>
     signal,
   });
   if (!response.ok) throw new Error(`the model has answered ${response.status}`);
-  return ((await response.json()) as { choices: { message: Reply }[] }).choices[0].message;
+  return Completion.parse(await response.json()).choices[0].message;
 }
 
 const history = list("history", z.object({ role: z.string(), content: z.string() }));
 const tasks = list("tasks", z.string());
 
 /** The model's mistakes are returned to the model, which can correct them. */
-function useTool(ctx: Context, call: ToolCall): string {
-  let task: string | undefined;
+function useTool(ctx: Context, call: z.infer<typeof ToolCall>): string {
+  if (call.function.name !== "add_task") return "error: there is no such tool";
+  let task: string;
   try {
     task = AddTask.parse(JSON.parse(call.function.arguments)).task;
-  } catch {}
-  if (call.function.name !== "add_task" || task === undefined) {
-    return "error: call add_task with a text in the argument task";
+  } catch {
+    return "error: the argument task must be a text";
   }
   ctx.push(tasks, task);
   return "added";

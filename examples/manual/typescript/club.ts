@@ -5,7 +5,7 @@ const Profile = z.object({
   name: z.string(),
 });
 const profile = value("profile", Profile);
-const cents = value("cents", z.int().default(0));
+const cents = value("cents", z.int());
 
 export const Member = agent("club.v1.Member", {
   join: { request: z.object({ name: z.string(), cents: z.int() }) },
@@ -21,7 +21,7 @@ export default Member.implement(
     },
     async get(ctx) {
       const { name } = (await ctx.get(profile)) ?? Profile.parse({ name: "nobody" });
-      return { value: `${name} pays ${await ctx.get(cents)}` };
+      return { value: `${name} pays ${(await ctx.get(cents)) ?? 0}` };
     },
   },
   { version: 1 },

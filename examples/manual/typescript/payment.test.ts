@@ -26,7 +26,7 @@ test("only a signed webhook pays", async (t) => {
   assert.equal(post.mock.callCount(), 1);
 });
 
-test("a late payment is refunded", async (t) => {
+test("a late payment is refunded once", async (t) => {
   const post = t.mock.method(provider, "post", async () => {});
   const grid = testGrid(t, order, webhook, { twice: true });
   const workflow = await grid.start(pay);
@@ -34,7 +34,11 @@ test("a late payment is refunded", async (t) => {
   assert.equal((await workflow.result())?.state, "expired");
 
   await grid.call(signed("test"));
-  assert.deepEqual(post.mock.calls[1].arguments, ["/refunds", { payment: "p-1" }, "refund-p-1"]);
+  await grid.call(signed("test"));
+  const paths = post.mock.calls.map((call) => call.arguments[0]);
+  assert.deepEqual(paths, ["/charges", "/refunds"]);
+  // `call` succeeds even if a send of its handler fails.
+  assert.deepEqual(await grid.takeFailedSends(), []);
 });
 
 test("an order fails while the provider is down", async (t) => {

@@ -20,15 +20,17 @@ export const provider = {
 const Status = z.object({ state: z.string(), cents: z.int() });
 const status = value("status", Status.default({ state: "new", cents: 0 }));
 const paid = namedPromise("paid", z.string());
+const seen = value("seen/*", z.boolean()); // One entity for each payment.
 
 export const Order = agent("payment.v1.Order", {
   pay: { request: z.object({ cents: z.int() }), response: Status },
   confirm: { request: z.object({ payment: z.string() }) },
+  refund: { request: z.object({ payment: z.string() }) },
   get: { response: Status, readOnly: true },
 });
 
 export const order = Order.implement(
-  [status, paid],
+  [status, paid, seen],
   {
     /** The workflow: asks for the payment, and waits an hour for it. */
     async pay(ctx, { cents }) {
@@ -49,14 +51,18 @@ export const order = Order.implement(
       ctx.set(status, { state: "waiting", cents });
       await ctx.waitFor(paid, HOUR_MS);
       // `confirm` may also have run just after the timeout.
-      return end((await ctx.peek(paid)) ? "paid" : "expired");
+      return end((await ctx.peek(paid)) !== undefined ? "paid" : "expired");
     },
     /** Ends the wait, or refunds a payment for which nobody waits. */
     async confirm(ctx, { payment }) {
-      if ((await ctx.get(status)).state === "waiting") await ctx.complete(paid, payment);
-      if ((await ctx.peek(paid)) !== payment) {
-        await ctx.run("refund", () => provider.post("/refunds", { payment }, `refund-${payment}`));
+      if (await ctx.get(seen.at(payment))) return;
+      ctx.set(seen.at(payment), true);
+      if ((await ctx.get(status)).state !== "waiting" || !(await ctx.complete(paid, payment))) {
+        ctx.send(Order.at(ctx.key).refund({ payment }));
       }
+    },
+    async refund(ctx, { payment }) {
+      await ctx.run("refund", (key) => provider.post("/refunds", { payment }, key));
     },
     get: (ctx) => ctx.get(status),
   },

@@ -14,7 +14,8 @@ export default Review.implement(
   [approvals],
   {
     async run(ctx) {
-      const known = await Promise.race([ctx.run("score", fetchScore), ctx.sleep(30_000)]);
+      const score = ctx.run("score", fetchScore).catch(() => undefined);
+      const known = await Promise.race([score, ctx.sleep(30_000)]);
 
       const names = [];
       while (names.length < 2) names.push((await ctx.waitFor(approvals, DAY_MS)) ?? "nobody");

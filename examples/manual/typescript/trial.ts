@@ -2,7 +2,7 @@ import { agent, namedPromise, Refused, value } from "afdg";
 import { z } from "zod";
 
 const DAY_MS = 86_400_000;
-const plan = value("plan", z.string().default("none"));
+const plan = value("plan", z.string());
 const upgraded = namedPromise("upgraded", z.string());
 
 export const Trial = agent("trial.v1.Trial", {
@@ -15,7 +15,7 @@ export default Trial.implement(
   [plan, upgraded],
   {
     async start(ctx) {
-      if ((await ctx.get(plan)) !== "none") {
+      if ((await ctx.get(plan)) !== undefined) {
         throw new Refused("STARTED", "there is one trial per customer", { final: true });
       }
       ctx.set(plan, "trial");

@@ -97,7 +97,9 @@ async fn compare_with_grid(
     for region in routes.regions.values_mut() {
         region.replicas.retain(|id| routes.nodes.get(id).is_some_and(|node| node.name != config.name));
     }
+    let has_regions = !routes.regions.is_empty();
     routes.regions.retain(|_, region| !region.replicas.is_empty());
+    let is_alone = has_regions && routes.regions.is_empty();
     let clients = RegionClients::new(Arc::clone(&world.net), config.peer_token.clone(), tasks.clone());
     let router = Router::new(watch::channel(Arc::new(routes)).1, clients, world);
 
@@ -121,7 +123,13 @@ async fn compare_with_grid(
             items.inspect_err(|error| tracing::warn!(agent_type, %error, "stored data can't be checked"));
         let is_answered = items.is_ok();
         let mut report = check_async(host, &deployed, &items.unwrap_or_default()).await;
-        if is_new && is_answered {
+        if is_new && is_alone {
+            tracing::warn!(
+                agent_type,
+                "stored data and waiting workflows are not checked against the new version, because no other node \
+                 has them; run 'afdg type check' before a change"
+            );
+        } else if is_new && is_answered {
             let began = Instant::now();
             match router.sample_workflows(agent_type, began + SAMPLE_TIMEOUT).await {
                 Ok((saved, too_large)) => workflows::check(host, &saved, too_large, &mut report).await,

@@ -17,7 +17,7 @@ _FINAL_TYPES = frozenset([type(None), bool, int, float, str, bytes])
 
 def with_defaults(value: Any) -> Any:
     """Returns a value for msgspec's encoders, in which dataclasses have become dicts. Changes nothing."""
-    cls = type(value)
+    cls: type = type(value)
     if cls in _FINAL_TYPES:
         return value
     if (names := _dataclass_fields(cls)) is not None:
@@ -29,7 +29,7 @@ def with_defaults(value: Any) -> Any:
         return [with_defaults(item) for item in value]
     if isinstance(value, msgspec.Struct):
         value = copy.copy(value)
-        for name in cls.__struct_fields__:
+        for name in value.__struct_fields__:
             msgspec.structs.force_setattr(value, name, with_defaults(getattr(value, name)))
     elif attributes := getattr(cls, "__attrs_attrs__", None):
         value = copy.copy(value)

@@ -72,7 +72,8 @@ class Compose:
 
         root.mkdir(parents=True, exist_ok=True)
         for config in service["configs"]:
-            (root / config["source"]).write_text(local(model["configs"][config["source"]]["content"]))
+            assert config["mode"] == "0444", "the server's user might not be able to read it"
+            Path(local(config["target"])).write_text(local(model["configs"][config["source"]]["content"]))
         stage = stage_of(self._project, service["build"].get("target"))
         for volume in service.get("volumes", []):
             assert f"--owner=65532 --group=65532 {volume['target']}\n" in stage, "it would belong to root"

@@ -43,9 +43,8 @@ def start_payment(reader):
 
 
 def finish_payment(reader):
-    [route] = [command.text for command in manual.commands(PAYMENT) if "$http:" in command.text]
-    reader.take(Step("afdg rule add anonymous admin --reason local", "..."))
-    reader.take(Step(route, "..."))
+    for rule in manual.commands(PAYMENT)[:2]:
+        reader.take(Step(rule.text, "..."))
     # The extension applies a rule within seconds, and the provider repeats its webhook.
     reader.take(
         Step("curl -sf --retry 15 --retry-delay 1 --retry-all-errors -X POST 127.0.0.1:8100/pay/17", "")
@@ -56,7 +55,10 @@ def finish_payment(reader):
 @each_language
 def test_the_compose_file(afdg, scratch, language):
     reader = new_project(afdg, scratch, language)
-    (reader.folder / ".env").write_text("PROVIDER_URL=http://127.0.0.1:8100\r\nWEBHOOK_SECRET=test\r\n")
+    # As an editor on Windows saves it, without a last line end.
+    (reader.folder / ".env").write_text(
+        "\ufeffPROVIDER_URL=http://127.0.0.1:8100\r\n\r\nWEBHOOK_SECRET='test'"
+    )
     with pytest.raises(Exception, match="the servers need a secret"):
         read_model(reader.folder)
     compose = Compose(reader.folder, reader.host, reader.path)
@@ -68,6 +70,9 @@ def test_the_compose_file(afdg, scratch, language):
                 compose.run(command.removeprefix("docker compose "))
             else:
                 reader.take(Step(command, "..."))
+            if command.startswith("docker compose kill"):
+                # The catalog does not miss the node yet.
+                reader.take(Step("! afdg status --wait --timeout 4s", "..."))
     compose.run("up --wait")
     reader.take(
         Step("afdg call shop.v1.Cart/alice Get", '{"items": [{"product": "pad", ..."pen", "units": "2"}]}')
@@ -93,7 +98,7 @@ def test_the_compose_file_of_a_project_in_rust(afdg, scratch):
 @pytest.mark.parametrize("language", list(IMPORTS))
 def test_three_nodes_on_one_machine(afdg, scratch, language):
     reader = new_project(afdg, scratch, language)
-    [script] = manual.blocks("docs/operate/machines.md", "bash")
+    script = "".join(manual.blocks("docs/operate/machines.md", "bash"))
     reader.take(Step(f"{{ {script} }} > cluster.log 2>&1", ""))
     start_payment(reader)
     finish_payment(reader)

@@ -79,22 +79,22 @@ def test_the_live_page(afdg, scratch, chromium, language):
 
 
 class Model(BaseHTTPRequestHandler):
-    """Fails once, and makes one mistake in its use of the tool."""
+    """Answers nonsense once, and makes one mistake in its use of the tool."""
 
     def do_POST(self):
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.server.requests.append(request["messages"])
-        if len(self.server.requests) == 1:
-            return self.send_error(503)
         last = request["messages"][-1]["content"]
         message = {"role": "assistant", "content": "I have added it to your list."}
         if last != "added":
             arguments = '{"task": "buy milk"}' if last.startswith("error") else '{"task": '
             call = {"id": "1", "type": "function", "function": {"name": "add_task", "arguments": arguments}}
-            message |= {"content": None, "tool_calls": [call]}
+            message = {"role": "assistant", "tool_calls": [call]}
+        if len(self.server.requests) == 1:
+            message["tool_calls"] = [{}]
         self.send_response(200)
         self.end_headers()
-        return self.wfile.write(json.dumps({"choices": [{"message": message}]}).encode())
+        self.wfile.write(json.dumps({"choices": [{"message": message}]}).encode())
 
 
 @pytest.mark.parametrize("language", languages_of(ASSISTANT))

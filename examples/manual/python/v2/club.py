@@ -18,7 +18,7 @@ class Fee:
 @afdg.agent("club.v1.Member", version=2)
 class Member(afdg.Agent):
     profile = afdg.Value(Profile, default=Profile("nobody"))
-    cents = afdg.Value(int, default=0)
+    cents = afdg.Value(int)
     fee = afdg.Value(Fee)
 
     @afdg.method
@@ -37,7 +37,9 @@ class Member(afdg.Agent):
         self.write_fee(await self.read_fee())
 
     async def read_fee(self) -> Fee:
-        return await self.fee.get() or Fee(await self.cents.get(), "EUR")
+        if (cents := await self.cents.get()) is not None:
+            return Fee(cents, "EUR")
+        return await self.fee.get() or Fee(0, "EUR")
 
     def write_fee(self, fee: Fee) -> None:
         self.fee.set(fee)

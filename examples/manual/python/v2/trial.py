@@ -9,12 +9,12 @@ async def send_welcome() -> None:
 
 @afdg.agent("trial.v1.Trial", release_while_waiting=True, version=2)
 class Trial(afdg.Agent):
-    plan = afdg.Value(str, default="none")
+    plan = afdg.Value(str)
     upgraded = afdg.NamedPromise(str)
 
     @afdg.method
     async def start(self) -> str:
-        if await self.plan.get() != "none":
+        if await self.plan.get() is not None:
             raise afdg.Refused("STARTED", "there is one trial per customer", final=True)
         self.plan.set("trial")
         if await self.ctx.patched("welcome-mail"):
@@ -22,7 +22,8 @@ class Trial(afdg.Agent):
         self.ctx.send_named("reminder", Trial.at(self.ctx.key).remind(), delay=timedelta(days=11))
         await self.upgraded.wait(timedelta(days=14))
         # `upgrade` may also have run just after the timeout.
-        plan = await self.upgraded.peek() or "expired"
+        chosen = await self.upgraded.peek()
+        plan = "expired" if chosen is None else chosen
         self.ctx.cancel_send("reminder")
         self.plan.set(plan)
         return plan

@@ -1,4 +1,5 @@
 use afdg_agent::{AgentError, AgentType, Context, async_trait};
+use std::collections::BTreeSet;
 use v1::*;
 
 pub mod v1 {
@@ -20,16 +21,17 @@ impl BookAgent for Book {
         ctx.entity("holder").set_value(&reader.member).await
     }
 
-    async fn release(&self, ctx: &mut Context, reader: Reader) -> Result<(), AgentError> {
-        if ctx.entity("holder").value().await? == Some(reader.member) {
-            ctx.entity("holder").clear().await?;
-        }
-        Ok(())
+    async fn release(&self, ctx: &mut Context, _: ()) -> Result<(), AgentError> {
+        ctx.entity("holder").clear().await
     }
 
     async fn get_holder(&self, ctx: &mut Context, _: ()) -> Result<Holder, AgentError> {
         Ok(Holder { value: ctx.entity("holder").value().await?.unwrap_or("nobody".to_owned()) })
     }
+}
+
+async fn titles(ctx: &mut Context) -> Result<BTreeSet<String>, AgentError> {
+    Ok(ctx.entity("titles").value().await?.unwrap_or_default())
 }
 
 struct Member;
@@ -39,12 +41,17 @@ impl MemberAgent for Member {
     async fn borrow(&self, ctx: &mut Context, request: Title) -> Result<(), AgentError> {
         // If the book refuses, `?` ends this handler with the same refusal.
         ctx.call(BookCalls::lend(&request.title, Reader { member: ctx.key().to_owned() })).await?;
-        ctx.entity("history").push(&request.title).await?;
-        Ok(())
+        let mut titles = titles(ctx).await?;
+        titles.insert(request.title);
+        ctx.entity("titles").set_value(&titles).await
     }
 
     async fn give_back(&self, ctx: &mut Context, request: Title) -> Result<(), AgentError> {
-        ctx.send(BookCalls::release(&request.title, Reader { member: ctx.key().to_owned() }))?;
+        let mut titles = titles(ctx).await?;
+        if titles.remove(&request.title) {
+            ctx.entity("titles").set_value(&titles).await?;
+            ctx.send(BookCalls::release(&request.title, ()))?;
+        }
         Ok(())
     }
 }

@@ -23,9 +23,9 @@ struct Review;
 impl ReviewAgent for Review {
     async fn run(&self, ctx: &mut Context, _: ()) -> Result<Verdict, AgentError> {
         let mut tasks = Tasks::new();
-        tasks.run_action(Action::new("score", |_| fetch_score()), Some);
+        tasks.run_action(Action::new("score", |_| fetch_score()), Result::ok);
         tasks.sleep(Duration::from_secs(30), None);
-        let score = tasks.join_next(ctx).await?.flatten().transpose()?;
+        let score = tasks.join_next(ctx).await?.flatten();
         let known = score.map_or("unknown".to_owned(), |score| score.to_string());
         drop(tasks);
 

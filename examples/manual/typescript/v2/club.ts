@@ -6,12 +6,14 @@ const Profile = z.object({
   language: z.string().default("en"),
 });
 const profile = value("profile", Profile);
-const cents = value("cents", z.int().default(0));
+const cents = value("cents", z.int());
 const Fee = z.object({ cents: z.int(), currency: z.string() });
 const fee = value("fee", Fee);
 
 async function readFee(ctx: Context): Promise<z.infer<typeof Fee>> {
-  return (await ctx.get(fee)) ?? { cents: await ctx.get(cents), currency: "EUR" };
+  const old = await ctx.get(cents);
+  if (old !== undefined) return { cents: old, currency: "EUR" };
+  return (await ctx.get(fee)) ?? { cents: 0, currency: "EUR" };
 }
 
 function writeFee(ctx: Context, content: z.infer<typeof Fee>): void {

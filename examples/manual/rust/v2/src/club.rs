@@ -35,10 +35,11 @@ struct Fee {
 }
 
 async fn read_fee(ctx: &mut Context) -> Result<Fee, AgentError> {
-    if let Some(fee) = ctx.entity("fee").value().await? {
-        return Ok(fee);
+    let euros = |cents| Fee { cents, currency: "EUR".to_owned() };
+    if let Some(cents) = ctx.entity("cents").value().await? {
+        return Ok(euros(cents));
     }
-    Ok(Fee { cents: ctx.entity("cents").value().await?.unwrap_or(0), currency: "EUR".to_owned() })
+    Ok(ctx.entity("fee").value().await?.unwrap_or(euros(0)))
 }
 
 async fn write_fee(ctx: &mut Context, fee: Fee) -> Result<(), AgentError> {
