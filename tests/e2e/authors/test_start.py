@@ -6,7 +6,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 from connect_cases.commands import run
@@ -76,7 +75,6 @@ def test_the_first_hour(language, afdg, scratch):
     interrupted = start(language, project)
     begun = project / (".venv" if language is PYTHON else "vendor")
     wait_until("the installation begins", begun.exists, START_SECONDS_MAX, pause_seconds=0.05)
-    time.sleep(1)
     os.killpg(interrupted.pid, signal.SIGINT)
     interrupted.wait(SECONDS_MAX)
 
@@ -109,10 +107,15 @@ def replace_packages(language, afdg, shell):
     program = shell.folder / ".venv/bin/afdg"
     if language is TYPESCRIPT:
         [program] = shell.folder.glob("node_modules/afdg-linux-*/bin/afdg")
-    assert b"planted7PLANTED" in program.read_bytes(), "only the development build has this switch"
+    run("strip", "-o", shell.folder / "wanted", afdg)
+
+    def is_replaced():
+        return program.read_bytes() == (shell.folder / "wanted").read_bytes()
+
+    assert not is_replaced(), "the program under test must not be the development build"
     shell(commands[-2 if language is PYTHON else -1])
-    assert b"planted7PLANTED" not in program.read_bytes()
+    assert is_replaced()
     # An image installs from the project's files alone.
     shutil.rmtree(shell.folder / (".venv" if language is PYTHON else "node_modules"))
     shell(language.install_project if language is PYTHON else "npm ci")
-    assert b"planted7PLANTED" not in program.read_bytes()
+    assert is_replaced()
