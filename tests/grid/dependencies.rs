@@ -43,14 +43,14 @@ const PURE_MAY_NAME: [&str; 15] = [
 
 const SERVERS: [&str; 3] = ["afdg-catalog", "afdg-region-node", "afdg-extension"];
 /// Crates that may depend on servers, because they start servers.
-const STARTS_SERVERS: [&str; 5] =
-    ["afdg-dev-grid", "afdg-program", "afdg-cli", "afdg-example-node", "afdg-tests"];
+const STARTS_SERVERS: [&str; 6] =
+    ["afdg-dev-grid", "afdg-program", "afdg-cli", "afdg-example-manual", "afdg-example-node", "afdg-tests"];
 
 /// Development tools, which may use any crate.
 const TOOLS: [&str; 4] = ["afdg-sim", "afdg-region-sim", "afdg-test-features", "afdg-test-waiting"];
 
 /// No crate may depend on these.
-const TOP: [&str; 3] = ["afdg-cli", "afdg-tests", "afdg-example-node"];
+const TOP: [&str; 4] = ["afdg-cli", "afdg-tests", "afdg-example-manual", "afdg-example-node"];
 
 /// External crates that only some crates may use: the log and the store are internal to `afdg-replication`,
 /// except that tests damage stores. Untyped errors are for programs and tests.
@@ -62,10 +62,11 @@ const OWNED: [(&str, &[&str]); 4] = [
 ];
 
 /// Crates with code like that of the framework's users. They may depend on the agent framework only.
-const AUTHORS: [&str; 7] = [
+const AUTHORS: [&str; 8] = [
     "afdg-example-auction",
     "afdg-example-bank",
     "afdg-example-counter",
+    "afdg-example-manual-v2",
     "afdg-example-order",
     "afdg-example-retail",
     "afdg-example-shop",
