@@ -298,7 +298,14 @@ step release release-e2e 480 "checks that need speed"
 step_release_e2e() {
   # Only the development build has fail points.
   build_debug
-  optimized_part 1 release . 'not authors'
+  optimized_part 1 release . 'not authors and not manual'
+}
+
+# With the development build, which readers have, and which includes the program of the Rust examples.
+step release manual 720 "examples in TypeScript and Rust; Compose; Go"
+step_manual() {
+  build_debug
+  AFDG_PROGRAM=$debug/afdg tests/e2e/run tests/e2e/manual -m release
 }
 
 step release new-project 720 "a new project in each language"

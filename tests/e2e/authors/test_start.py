@@ -10,7 +10,7 @@ import sys
 import pytest
 from connect_cases.commands import run
 
-from authors.test_packages import PYTHON, TYPESCRIPT, Shell, each_language
+from authors.languages import PYTHON, TYPESCRIPT, Shell, each_language
 from support import manual
 from support.tools import ROOT
 from support.waiting import SECONDS_MAX, wait_for_ready_file, wait_until

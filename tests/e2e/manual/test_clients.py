@@ -7,13 +7,13 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from connect_cases.commands import curl, run
 
 from manual import client_tools
 from support import manual
-from support.grid import REASON
+from support.grid import REASON, Grid
 from support.tokens import accept_tokens
 from support.tools import CACHE, ROOT
-from web.grid import create_grid, fetch, running, url_of
 
 pytestmark = pytest.mark.release
 
@@ -235,18 +235,25 @@ def test_mcp(terminal, fastmcp):
 def test_a_rule_limits_the_tools(afdg, scratch, fastmcp):
     """`afdg dev` accepts no tokens, so this test has a grid of separate servers."""
     [rule] = manual.blocks(MCP, "text")
-    grid = create_grid(afdg, tls=True)
+    grid = Grid(afdg, tls=True, regions=1, http_origins=["https://shop.example"])
     accept_tokens(grid, "assistant")
-    with running(grid):
+    url = f"https://{grid.http['extension']}"
+
+    def status_for(account):
+        options = ["--cacert", grid.admin / "ca.crt", "--header", "authorization: Bearer assistant"]
+        options += ["--output", os.devnull, "--write-out", "%{http_code}"]
+        return run(*curl(*options, f"{url}/bank.v1.Account/GetBalance?account={account}"))
+
+    with grid:
+        grid.wait_for_newest_format()
         grid.output("rule", "add", "cert:admin", "admin", REASON)
         grid.output(*shlex.split(rule.replace("\\\n", ""))[1:])
-        token, path = ["--header", "authorization: Bearer assistant"], "/bank.v1.Account/GetBalance?account="
-        grid.wait("the first rule applies", lambda: fetch(grid, f"{path}max", *token).status == 403)
-        grid.wait("the second rule applies", lambda: fetch(grid, f"{path}mia", *token).status == 200)
+        grid.wait("the first rule applies", lambda: status_for("max") == "403")
+        grid.wait("the second rule applies", lambda: status_for("mia") == "200")
 
         server = scratch / "bank_tools.py"
         program = program_of(MCP, "python", server.name)
-        server.write_text(replaced(program, {f"http://{manual.HTTP_ADDRESS}": url_of(grid)}))
+        server.write_text(replaced(program, {f"http://{manual.HTTP_ADDRESS}": url}))
         calls = [
             keyed("deposit", "1", account="mia", cents="5"),
             keyed("deposit", "2", account="max", cents="5"),

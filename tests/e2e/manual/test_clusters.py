@@ -11,10 +11,7 @@ from support.manifests import region_node_container
 
 PAYMENT = "docs/guides/payment.md"
 IMPORTS = {"python": "import payment", "typescript": 'export * from "./payment.js";'}
-# Per change, one language is enough: the clusters differ only in the file that the nodes start.
-each_language = pytest.mark.parametrize(
-    "language", ["python", pytest.param("typescript", marks=pytest.mark.release)]
-)
+each_language = pytest.mark.parametrize("language", list(IMPORTS))
 
 
 def new_project(afdg, scratch, language):
@@ -52,6 +49,7 @@ def finish_payment(reader):
     reader.take(Step("afdg attach payment.v1.Order/17 Pay --idempotency-key pay", '{"state": "paid", ...'))
 
 
+@pytest.mark.release
 @each_language
 def test_the_compose_file(afdg, scratch, language):
     reader = new_project(afdg, scratch, language)
@@ -95,7 +93,7 @@ def test_the_compose_file_of_a_project_in_rust(afdg, scratch):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("language", list(IMPORTS))
+@each_language
 def test_three_nodes_on_one_machine(afdg, scratch, language):
     reader = new_project(afdg, scratch, language)
     script = "".join(manual.blocks("docs/operate/machines.md", "bash"))

@@ -28,6 +28,12 @@ def languages_of(page):
     return [one for one, ending in ENDINGS.items() if any(name.endswith(ending) for name in quoted(page))]
 
 
+def case(language, *values, name=None):
+    """Each case starts a grid, so every change runs only Python's. The compilers check the others."""
+    marks = [] if language == "python" else [pytest.mark.release]
+    return pytest.param(*values, language, id=f"{name}-{language}" if name else language, marks=marks)
+
+
 def test_the_pages_quote_each_example_as_it_is():
     stale = [page.name for page in quotes.pages() if page.read_text() != quotes.updated(page)]
     assert not stale, "run `tests/e2e/run --python -m manual.quotes`"
@@ -54,7 +60,7 @@ def test_a_wrong_output_is_noticed():
 @pytest.mark.parametrize(
     ("page", "language"),
     [
-        pytest.param(page, language, id=f"{page.stem}-{language}")
+        case(language, page, name=page.stem)
         for page in quotes.pages()
         if "```console" in page.read_text() and page not in [LIVE_PAGE, ASSISTANT]
         for language in languages_of(page)
@@ -64,7 +70,7 @@ def test_a_page(afdg, scratch, page, language):
     Reader(afdg, scratch, language).follow(page)
 
 
-@pytest.mark.parametrize("language", languages_of(LIVE_PAGE))
+@pytest.mark.parametrize("language", [case(language) for language in languages_of(LIVE_PAGE)])
 def test_the_live_page(afdg, scratch, chromium, language):
     reader = Reader(afdg, scratch / "project", language)
     reader.follow(LIVE_PAGE)
@@ -97,7 +103,7 @@ class Model(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps({"choices": [{"message": message}]}).encode())
 
 
-@pytest.mark.parametrize("language", languages_of(ASSISTANT))
+@pytest.mark.parametrize("language", [case(language) for language in languages_of(ASSISTANT)])
 def test_the_assistant(afdg, scratch, language):
     reader = Reader(afdg, scratch, language)
     with HTTPServer((reader.host, 8080), Model) as model:
