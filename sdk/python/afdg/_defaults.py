@@ -12,13 +12,13 @@ from typing import Any
 
 import msgspec
 
-_FINAL_TYPES = frozenset([type(None), bool, int, float, str, bytes])
+PLAIN_TYPES = frozenset([type(None), bool, int, float, str, bytes])
 
 
 def with_defaults(value: Any) -> Any:
     """Returns a value for msgspec's encoders, in which dataclasses have become dicts. Changes nothing."""
     cls: type = type(value)
-    if cls in _FINAL_TYPES:
+    if cls in PLAIN_TYPES:
         return value
     if (names := _dataclass_fields(cls)) is not None:
         items = ((name, getattr(value, name, msgspec.UNSET)) for name in names)

@@ -9,9 +9,8 @@ from typing import Any
 import msgspec
 
 from . import _pydantic
+from ._defaults import PLAIN_TYPES as PLAIN_TYPES
 from ._defaults import with_defaults
-
-PLAIN_TYPES = frozenset([type(None), bool, int, float, str, bytes])
 
 _KEPT_TYPES = (bytes, bytearray, memoryview, datetime)
 

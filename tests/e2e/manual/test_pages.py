@@ -64,6 +64,8 @@ def test_a_wrong_output_is_noticed():
         for page in quotes.pages()
         if "```console" in page.read_text() and page not in [LIVE_PAGE, ASSISTANT]
         for language in languages_of(page)
+        # Its only command for Rust is `cargo test`, which `cargo test --workspace` covers.
+        if (page.stem, language) != ("testing", "rust")
     ],
 )
 def test_a_page(afdg, scratch, page, language):
