@@ -117,7 +117,7 @@ impl WorkflowView for Ending {
         pending().await
     }
 
-    async fn check_wait(&self, _: &FirstWait) -> Result<CheckedWait, TurnFailure> {
+    async fn check_wait(&self, _: &FirstWait, _: u64) -> Result<CheckedWait, TurnFailure> {
         pending().await
     }
 

@@ -48,7 +48,12 @@ async fn run(ctx: &mut Context, RunRequest { flow, text, number, .. }: RunReques
         "ask" => return Ok(vec![ctx.run_action(ask(url, "call")).await?]),
         "complete" => drop(ctx.complete(&READY, &number).await?),
         "send" => ctx.signal(&NUMBERS, &number).await?,
-        "sleeps" => (1..=3).rev().for_each(|factor| tasks.sleep(time * factor, Ok(factor.to_string()))),
+        "sleeps" | "sleeps-and-action" => {
+            (1..=3).rev().for_each(|factor| tasks.sleep(time * factor, Ok(factor.to_string())));
+            if flow == "sleeps-and-action" {
+                tasks.run_action(ask(url, "action"), |name| name);
+            }
+        }
         "first" | "action-or-timer" | "call-or-timer" => {
             match flow.as_str() {
                 "first" => tasks.sleep(LONG, Ok("long".to_owned())),

@@ -181,7 +181,7 @@ impl Context {
             overlap.record_order(&**view, workflows).await?;
         }
         jobs.into_iter().for_each(|handle| overlap.jobs().start(handle, view));
-        self.check_waits(&**view, workflows, waits).await
+        self.check_waits(&**view, workflows, waits, clock_ms).await
     }
 
     async fn check_waits(
@@ -189,14 +189,14 @@ impl Context {
         view: &dyn TurnView,
         workflows: &dyn WorkflowView,
         handles: Vec<u32>,
+        clock_ms: u64,
     ) -> Result<(), TurnFailure> {
         let (journal, mut checks) = (self.steps.journal(), Vec::with_capacity(handles.len()));
         let places = self.overlap().places_in_queues();
         for handle in handles {
             let Some(wait) = self.overlap().wait(handle) else { continue };
             let (sources, is_resumed, resets) = (wait.sources.clone(), wait.is_resumed, wait.resets.clone());
-            let is_due =
-                wait.until_ms.map_or(wait.first.timeout_ms == 0, |until_ms| until_ms <= workflows.clock_ms());
+            let is_due = wait.until_ms.map_or(wait.first.timeout_ms == 0, |until_ms| until_ms <= clock_ms);
             // A replay gets the wait's end instead of these reads.
             journal.iter().for_each(|journal| journal.set_muted(true));
             let promises = async {
@@ -217,7 +217,9 @@ impl Context {
             let Some(wait) = self.overlap().wait(handle) else { continue };
             wait.first.promises = promises?;
             let first = wait.first.clone();
-            checks.push(async move { workflows.check_wait(&first).await.map(|checked| (handle, checked)) });
+            checks.push(async move {
+                workflows.check_wait(&first, clock_ms).await.map(|checked| (handle, checked))
+            });
         }
         let overlap = self.overlap();
         let checked = overlap.alongside(view, false, try_join_all(checks)).await?;

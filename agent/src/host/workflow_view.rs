@@ -35,7 +35,10 @@ pub trait WorkflowView: Send + Sync {
     fn report_attempt(&self, _action: &str) {}
 
     /// Begins a wait unless it has begun, and records its end if it has one. Does not wait for that end.
-    async fn check_wait(&self, wait: &FirstWait) -> Result<CheckedWait, TurnFailure>;
+    ///
+    /// A new wait begins at `clock_ms`, and only a deadline up to that time has passed. Waits that are checked together get
+    /// the same time, so that their order does not depend on how long each check takes.
+    async fn check_wait(&self, wait: &FirstWait, clock_ms: u64) -> Result<CheckedWait, TurnFailure>;
 
     /// Holds the agent until one of the waits may have ended.
     async fn await_waits(&self, waits: &OpenWaits<'_>, beside: Beside);
@@ -69,7 +72,7 @@ pub enum Reached<'a> {
 pub struct CheckedWait {
     /// Whether the wait has ended, and how.
     pub state: WaitState,
-    /// The deadline in milliseconds since the Unix epoch. 0 if an earlier check has found the end.
+    /// The deadline in milliseconds since the Unix epoch. 0 if an earlier check has stored the end without it.
     pub until_ms: u64,
 }
 

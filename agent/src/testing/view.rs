@@ -200,11 +200,11 @@ impl WorkflowView for Caller {
         Ok(notes.entry(self.message_id).or_default().entry(name.to_owned()).or_insert(value).clone())
     }
 
-    async fn check_wait(&self, wait: &FirstWait) -> Result<CheckedWait, TurnFailure> {
+    async fn check_wait(&self, wait: &FirstWait, clock_ms: u64) -> Result<CheckedWait, TurnFailure> {
         if self.is_inner {
             return Err(TurnFailure::Step(INNER_TURN.to_owned()));
         }
-        Ok(self.grid.state().check_wait(&self.agent, self.message_id, wait))
+        Ok(self.grid.state().check_wait(&self.agent, self.message_id, wait, clock_ms))
     }
 
     async fn await_waits(&self, waits: &OpenWaits<'_>, beside: Beside) {

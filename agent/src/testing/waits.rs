@@ -90,7 +90,8 @@ impl TestGrid {
         wait: &FirstWait,
     ) -> WaitState {
         loop {
-            let CheckedWait { state, until_ms } = self.state().check_wait(agent, message_id, wait);
+            let clock_ms = self.state().clock_ms(message_id);
+            let CheckedWait { state, until_ms } = self.state().check_wait(agent, message_id, wait, clock_ms);
             let until_ms = if state == WaitState::Open { until_ms } else { 0 };
             self.state()
                 .waits
@@ -139,6 +140,7 @@ impl State {
         agent: &AgentRef,
         message_id: MessageId,
         wait: &FirstWait,
+        clock_ms: u64,
     ) -> CheckedWait {
         let first = (0..).zip(&wait.promises).find_map(|(index, promise)| {
             let result = match promise {
@@ -149,7 +151,6 @@ impl State {
             };
             Some(WaitEnd::First { index, result: result? })
         });
-        let clock_ms = self.clock_ms(message_id);
         let new = || OfMessage {
             agent: agent.clone(),
             begun: BTreeMap::new(),

@@ -63,6 +63,8 @@ pub enum Feature {
     Expiry,
     /// The generation of a list in the cursors of its items.
     ListCursors,
+    /// A wait that has timed out keeps its [deadline](crate::waits::PassedDeadline).
+    PassedDeadlines,
 }
 
 impl Feature {
@@ -89,6 +91,7 @@ impl Feature {
             Self::ChosenTombstones | Self::Replays | Self::LastingPauses | Self::TopicProperties => 15,
             Self::Overlap | Self::WorkflowHistory => 16,
             Self::NamedLimits | Self::Expiry | Self::ListCursors => 17,
+            Self::PassedDeadlines => 18,
         }
     }
 

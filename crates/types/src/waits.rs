@@ -20,6 +20,7 @@ pub const WAIT_BIT: u16 = 1 << 15;
 pub(crate) const WAIT_PREFIX: &str = "$wait ";
 const SIGNAL_LIST_PREFIX: &str = "afdg.signal.";
 const END_VERSION: u8 = 1;
+const END_VERSION_WITH_DEADLINE: u8 = 2;
 
 /// Returns the name of a wait's step. Waits are numbered from 0 for each message.
 pub fn wait_step(number: u16) -> String {
@@ -72,6 +73,32 @@ impl WaitEnd {
     /// Decodes the result of a wait's step.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         encoding::decode(END_VERSION, "the end of a wait", bytes)
+    }
+}
+
+/// The stored form of [`WaitEnd::TimedOut`] with [`Feature::PassedDeadlines`](crate::Feature::PassedDeadlines).
+///
+/// A later run of the handler may find several timeouts at once, and needs their deadlines to order them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PassedDeadline {
+    /// Milliseconds since the Unix epoch.
+    pub until_ms: u64,
+}
+
+impl PassedDeadline {
+    /// Returns `true` if the result of a wait's step has this form.
+    pub fn is_in(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&END_VERSION_WITH_DEADLINE)
+    }
+
+    /// Returns the result of the wait's step.
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
+        encoding::encode(END_VERSION_WITH_DEADLINE, self)
+    }
+
+    /// Decodes the result of a wait's step.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        encoding::decode(END_VERSION_WITH_DEADLINE, "the deadline of a wait", bytes)
     }
 }
 

@@ -184,13 +184,16 @@ class Agent:
         command = ["message", "list", "--agent", self.name, "--state", "waiting"]
         return self._flows.grid.lines(*command, until=lambda messages: len(messages) == count)
 
-    def open_promise(self) -> str:
+    def until_described(self, condition: Callable[[dict], object]) -> dict:
+        """Waits until the description of the agent's only message meets the condition, and returns it."""
         grid = self._flows.grid
         [message] = grid.lines(
             "message", "list", "--agent", self.name, until=lambda messages: len(messages) == 1
         )
-        described = grid.answer("message", "describe", message["message_id"], until=lambda it: it["promises"])
-        return str(described["promises"][0]["id"])
+        return grid.answer("message", "describe", message["message_id"], until=condition)
+
+    def open_promise(self) -> str:
+        return str(self.until_described(lambda message: message["promises"])["promises"][0]["id"])
 
     def complete_promise(self, value: str) -> None:
         self._flows.grid.repeat("complete", self.open_promise(), value)

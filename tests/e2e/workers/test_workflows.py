@@ -13,7 +13,9 @@ STEPS_MAX = 25_000
 
 
 def sleeps_end_at_their_own_times(agent: Agent) -> None:
-    assert agent.run("sleeps", 300) == "1 2 3"
+    # The short ones are over before their deadlines are committed.
+    for milliseconds in [1, 3, 10, 30, 300]:
+        assert agent.run("sleeps", milliseconds) == "1 2 3", milliseconds
     assert agent.run("first", 50) == "timer"
 
 
@@ -155,6 +157,21 @@ def test_the_order_of_results_survives_a_fault_after_each(flows: Flows, fault) -
     assert [result.result(SECONDS_MAX) for result in results] == [" ".join(ended)] * len(agents)
     for agent in agents:
         assert len(set(agent.keys("a"))) == 1 and agent.notes() == " ".join(ended)
+
+
+def test_sleeps_that_have_ended_keep_their_order_under_the_next_leader(flows: Flows) -> None:
+    def have_ended(message: dict) -> bool:
+        return sum(event["kind"] == "sleep" and bool(event["ended_ms"]) for event in message["events"]) >= 3
+
+    agents = flows.agents()
+    results = [agent.start("sleeps-and-action", 100) for agent in agents]
+    for agent in agents:
+        agent.until_described(have_ended)
+    flows.kill_leader()
+    for agent in agents:
+        agent.until_described(have_ended)
+        agent.allow("action")
+    assert [result.result(SECONDS_MAX) for result in results] == ["1 2 3 action"] * len(agents)
 
 
 def test_loops_polls_and_signals_survive_faults_on_their_way(flows: Flows) -> None:

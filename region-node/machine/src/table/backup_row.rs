@@ -19,7 +19,7 @@ use super::{
     replies::{self, Reply},
     restore::Gap,
     schedules::{self, Progress, Schedule},
-    steps::{self, StepKey, StoredStep},
+    steps::{self, StepKey, StepState, StoredStep},
     take_numbered,
 };
 use crate::Suspended;
@@ -30,6 +30,7 @@ use afdg_types::{
     segments::{self, CHUNKS, Extent, SEGMENTS, SegmentId},
     timeline::{EventKind, Timeline},
     topics::PartitionId,
+    waits::{PassedDeadline, is_wait},
 };
 use bytes::Bytes;
 
@@ -105,6 +106,12 @@ pub fn is_of_expiry_or_limit(key: &Bytes, value: &Bytes) -> bool {
         }
         _ => false,
     }
+}
+
+/// Returns `true` if the row is that of a wait which has ended with a [`PassedDeadline`].
+pub fn has_passed_deadline(row: &BackupRow) -> bool {
+    let BackupRow::Step { key, step } = row else { return false };
+    is_wait(&key.name) && matches!(&step.state, StepState::Done(Ok(end)) if PassedDeadline::is_in(end))
 }
 
 /// Returns `true` if the row contains a wait, a promise with a label, or a timeline.

@@ -11,7 +11,7 @@ use afdg_region_machine::{
         SuspendTurn, WakeMessages,
     },
     table::{
-        backup_row::is_backed_up,
+        backup_row::{BackupRow, has_passed_deadline, is_backed_up},
         fence, inbox,
         restore::Gap,
         steps::{self, StepKey, StepState, StoredStep},
@@ -21,7 +21,7 @@ use afdg_types::{
     AgentRef,
     steps::{promise_step, timed_out},
     timeline::{Event, EventEnd, EventKind, Timeline},
-    waits::{Awaiting, WAIT_BIT, WaitEnd, wait_step},
+    waits::{Awaiting, PassedDeadline, WAIT_BIT, WaitEnd, wait_step},
 };
 
 const ALICE: &str = "1562616e6b2e76312e4163636f756e742f616c696365";
@@ -234,6 +234,18 @@ fn a_wait_keeps_its_first_end_and_leaves_its_promises_open() {
     let region = after(vec![end_wait(&WaitEnd::TimedOut), end_wait(&first), begin_wait()]);
     assert_eq!(state(&region, wait_step(0)), StepState::Done(Ok(WaitEnd::TimedOut.encode().unwrap())));
     assert!(state(&region, promise_step(0)).is_open());
+}
+
+#[test]
+fn a_passed_deadline_has_frozen_bytes_and_is_recognized_in_a_backup() {
+    let passed = PassedDeadline { until_ms: 300 };
+    assert_eq!(hex(&passed.encode().unwrap()), "02ac02");
+    assert_eq!(PassedDeadline::decode(&unhex("02ac02")).unwrap(), passed);
+    for (end, count) in [(passed.encode(), 1), (WaitEnd::TimedOut.encode(), 0)] {
+        let rows = after(vec![step(wait_step(0), StepState::Done(Ok(end.unwrap())))]).rows;
+        let rows = rows.iter().filter_map(|(key, value)| BackupRow::decode(key, value).ok());
+        assert_eq!(rows.filter(has_passed_deadline).count(), count);
+    }
 }
 
 #[test]

@@ -84,13 +84,13 @@ impl Calls {
         &self,
         rows: &(dyn Rows + Sync),
         wait: &FirstWait,
+        clock_ms: u64,
     ) -> Result<CheckedWait, TurnFailure> {
         let (inner, step) =
             (&self.inner, RunningStep::new(self, self.turn_for_steps()?, rows, wait_step(wait.number)));
         let _in_progress = inner.start_waiting();
-        let (state, until_ms, is_resumed) = step.check_once(wait).await?;
-        let started_ms =
-            until_ms.map_or(self.clock_ms(), |until_ms| until_ms.saturating_sub(wait.timeout_ms));
+        let (state, until_ms, is_resumed) = step.check_once(wait, clock_ms).await?;
+        let started_ms = until_ms.map_or(clock_ms, |until_ms| until_ms.saturating_sub(wait.timeout_ms));
         let event = Event { until_ms, ..Event::new(EventKind::Wait, name_of_waits(&[wait]), started_ms) };
         if let Some(end) = step.end_of_wait(wait, &state) {
             inner.note(|notes| match notes.wait_end {

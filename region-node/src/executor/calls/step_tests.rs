@@ -217,6 +217,23 @@ async fn a_releasing_wait_keeps_its_deadline_and_its_end_in_later_turns() {
 }
 
 #[tokio::test]
+async fn a_timeout_follows_the_time_of_its_check_and_keeps_its_deadline_after_the_upgrade() {
+    let sleep = FirstWait { number: 0, promises: Vec::new(), timeout_ms: 300, holds_agent: false };
+    for (format_version, kept_ms) in [(17, 0), (18, 1_300)] {
+        let region = Region::new();
+        let check = async |seed, clock_ms| {
+            let checked =
+                region.run(seed, format_version).check_wait(&*region, &sleep, clock_ms).await.unwrap();
+            (checked.state, checked.until_ms)
+        };
+        assert_eq!(check(0, 1_000).await, (WaitState::Open, 1_300));
+        assert_eq!(check(1, 1_299).await, (WaitState::Open, 1_300));
+        assert_eq!(check(2, 1_300).await, (WaitState::Ended(WaitEnd::TimedOut), 1_300));
+        assert_eq!(check(3, 2_000).await, (WaitState::Ended(WaitEnd::TimedOut), kept_ms));
+    }
+}
+
+#[tokio::test]
 async fn a_retried_turn_finds_a_name_that_was_completed_during_its_backoff() {
     let (region, calls) = with_promise().await;
     assert_eq!(calls.wait_for_first(&*region, &wait(0, 3_600_000, false, None)).await, Ok(WaitState::Open));

@@ -16,7 +16,7 @@ use afdg_types::{
     Feature, RequestDigest, Rows,
     steps::{StepResult, promise_step, timed_out},
     timeline::{EVENT_RESULT_BYTES_MAX, Event, EventEnd, EventKind},
-    waits::{Awaiting, WaitEnd, wait_step},
+    waits::{Awaiting, PassedDeadline, WaitEnd, wait_step},
 };
 use bytes::Bytes;
 
@@ -44,7 +44,7 @@ impl RunningStep<'_> {
     async fn hold(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
         let inner = &self.calls.inner;
         let event = inner.event(EventKind::Wait, name_of_waits(&[wait]));
-        let mut state = self.begin_wait(wait).await?;
+        let mut state = self.begin_wait(wait, self.calls.clock_ms()).await?;
         // An earlier run may have begun the wait.
         let until_ms = state.until_ms();
         let started_ms =
@@ -53,23 +53,24 @@ impl RunningStep<'_> {
         let _shown =
             self.turn.start_call(inner.step_ordinal(), self.id, self.key.agent.clone(), &self.key.name);
         while let Some(until_ms) = state.until_ms() {
-            match self.find_end(wait, until_ms)? {
+            match self.find_end(wait, until_ms, self.calls.clock_ms())? {
                 Some(ended) => state = self.record(ended).await?,
                 None => inner.await_completion(until_ms).await,
             }
         }
-        let state = wait_state(wait, self.end(state))?;
+        let (state, _) = wait_state(wait, self.end(state))?;
         if let Some(end) = self.end_of_wait(wait, &state) {
             inner.end_event(|event| event.kind == EventKind::Wait, end);
         }
         Ok(state)
     }
 
-    /// Begins the wait, or checks it. Returns its state, its deadline unless it had ended before, and whether an earlier
-    /// turn or attempt has begun it.
+    /// Begins the wait, or checks it, at the time `clock_ms`. Returns its state, its deadline if that is stored, and whether
+    /// an earlier turn or attempt has begun it.
     pub(super) async fn check_once(
         &self,
         wait: &FirstWait,
+        clock_ms: u64,
     ) -> Result<(WaitState, Option<u64>, bool), TurnFailure> {
         let inner = &self.calls.inner;
         // Each turn of a message has its own course.
@@ -82,22 +83,23 @@ impl RunningStep<'_> {
         // A resumed turn is not recorded for this. If it is lost, the next one finds the same end.
         let mut state = match earlier {
             Some(step) => step.state,
-            None => self.begin_wait(wait).await?,
+            None => self.begin_wait(wait, clock_ms).await?,
         };
         let until_ms = state.until_ms();
         // Also if the turn is retried, because nothing wakes a message whose name is completed during its backoff.
         if let Some(until_ms) = until_ms
-            && let Some(ended) = self.find_end(wait, until_ms)?
+            && let Some(ended) = self.find_end(wait, until_ms, clock_ms)?
         {
             state = self.record(ended).await?;
         }
-        Ok((wait_state(wait, self.end(state))?, until_ms, is_resumed))
+        let (state, passed_ms) = wait_state(wait, self.end(state))?;
+        Ok((state, until_ms.or(passed_ms), is_resumed))
     }
 
     /// Begins the wait, or checks it in a later turn. Notes what a suspension would be for.
     async fn release(&self, wait: &FirstWait) -> Result<WaitState, TurnFailure> {
         let inner = &self.calls.inner;
-        let (state, until_ms, is_resumed) = self.check_once(wait).await?;
+        let (state, until_ms, is_resumed) = self.check_once(wait, self.calls.clock_ms()).await?;
         let (event, end) =
             (inner.event(EventKind::Wait, name_of_waits(&[wait])), self.end_of_wait(wait, &state));
         inner.note(|notes| {
@@ -114,24 +116,29 @@ impl RunningStep<'_> {
     }
 
     /// Records the wait with its deadline or its end, unless an earlier run has. Returns its state.
-    async fn begin_wait(&self, wait: &FirstWait) -> Result<StepState, TurnFailure> {
-        let inner = &self.calls.inner;
-        inner.await_format(Feature::Workflows).await?;
+    async fn begin_wait(&self, wait: &FirstWait, clock_ms: u64) -> Result<StepState, TurnFailure> {
+        self.calls.inner.await_format(Feature::Workflows).await?;
         if let Some(state) = self.begin().await? {
             return Ok(state);
         }
-        let until_ms = inner.router.now_ms().saturating_add(wait.timeout_ms);
-        let state = self.find_end(wait, until_ms)?.unwrap_or(StepState::Open { until_ms: Some(until_ms) });
+        let until_ms = clock_ms.saturating_add(wait.timeout_ms);
+        let state =
+            self.find_end(wait, until_ms, clock_ms)?.unwrap_or(StepState::Open { until_ms: Some(until_ms) });
         // The room for a suspension was checked when the promise was created. Its id may be with a third party by now.
         let has_promise = wait.promises.iter().any(|promise| matches!(promise, AwaitedPromise::Own { .. }));
         self.propose(state, !wait.holds_agent && !has_promise).await
     }
 
     /// Returns the wait's final state if a promise has a result, or else if the deadline has passed.
-    fn find_end(&self, wait: &FirstWait, until_ms: u64) -> Result<Option<StepState>, TurnFailure> {
-        // Read before the promises, so that no result from before the deadline is missed.
-        let is_late = until_ms <= self.calls.inner.router.now_ms();
-        let mut end = is_late.then_some(WaitEnd::TimedOut);
+    ///
+    /// `clock_ms` is read before the promises, so no result from before the deadline is missed.
+    fn find_end(
+        &self,
+        wait: &FirstWait,
+        until_ms: u64,
+        clock_ms: u64,
+    ) -> Result<Option<StepState>, TurnFailure> {
+        let mut end = (until_ms <= clock_ms).then_some(WaitEnd::TimedOut);
         for (index, promise) in (0..).zip(&wait.promises) {
             let result = match promise {
                 AwaitedPromise::Named { result, .. } => result.clone(),
@@ -144,7 +151,8 @@ impl RunningStep<'_> {
                 break;
             }
         }
-        end.map(|end| Ok(StepState::Done(Ok(stored_end(wait, &end)?)))).transpose()
+        let kept_ms = self.calls.has_feature(Feature::PassedDeadlines).then_some(until_ms);
+        end.map(|end| Ok(StepState::Done(Ok(stored_end(wait, &end, kept_ms)?)))).transpose()
     }
 
     /// Returns the end of the wait's event, or `None` while the wait is open.
@@ -172,8 +180,13 @@ impl RunningStep<'_> {
 }
 
 /// Returns the result of the wait's step: the end, followed by the digest of the promises to which its index refers.
-fn stored_end(wait: &FirstWait, end: &WaitEnd) -> Result<Bytes, TurnFailure> {
-    let end = end.encode().map_err(|error| TurnFailure::Step(error.to_string()))?;
+/// `until_ms` is the deadline, if the cluster can store it with a timeout.
+fn stored_end(wait: &FirstWait, end: &WaitEnd, until_ms: Option<u64>) -> Result<Bytes, TurnFailure> {
+    let end = match (end, until_ms) {
+        (WaitEnd::TimedOut, Some(until_ms)) => PassedDeadline { until_ms }.encode(),
+        _ => end.encode(),
+    };
+    let end = end.map_err(|error| TurnFailure::Step(error.to_string()))?;
     Ok([&end[..], &digest_of(wait)].concat().into())
 }
 
@@ -186,10 +199,11 @@ fn digest_of(wait: &FirstWait) -> [u8; 8] {
     RequestDigest::of(promises.collect::<String>().as_bytes()).0.to_le_bytes()
 }
 
-fn wait_state(wait: &FirstWait, result: Option<StepResult>) -> Result<WaitState, TurnFailure> {
+/// Returns the wait's state, and the deadline that is stored with a timeout.
+fn wait_state(wait: &FirstWait, result: Option<StepResult>) -> Result<(WaitState, Option<u64>), TurnFailure> {
     match result {
-        None => Ok(WaitState::Open),
-        Some(Err(error)) => Ok(WaitState::Refused(error)),
+        None => Ok((WaitState::Open, None)),
+        Some(Err(error)) => Ok((WaitState::Refused(error), None)),
         Some(Ok(stored)) => {
             let Some(end) = stored.strip_suffix(&digest_of(wait)) else {
                 return Err(TurnFailure::Step(format!(
@@ -198,7 +212,12 @@ fn wait_state(wait: &FirstWait, result: Option<StepResult>) -> Result<WaitState,
                     wait.number
                 )));
             };
-            WaitEnd::decode(end).map(WaitState::Ended).map_err(|error| TurnFailure::Step(error.to_string()))
+            let decoded = match PassedDeadline::is_in(end) {
+                true => PassedDeadline::decode(end).map(|passed| (WaitEnd::TimedOut, Some(passed.until_ms))),
+                false => WaitEnd::decode(end).map(|end| (end, None)),
+            };
+            let (end, until_ms) = decoded.map_err(|error| TurnFailure::Step(error.to_string()))?;
+            Ok((WaitState::Ended(end), until_ms))
         }
     }
 }
@@ -257,9 +276,9 @@ mod tests {
             holds_agent: true,
         };
         let end = WaitEnd::First { index: 0, result: Ok("1".into()) };
-        let stored = stored_end(&wait(&[&own, &named]), &end).unwrap();
+        let stored = stored_end(&wait(&[&own, &named]), &end, Some(1)).unwrap();
         let state = |wait| wait_state(&wait, Some(Ok(stored.clone())));
-        assert_eq!(state(wait(&[&own, &named])), Ok(WaitState::Ended(end)));
+        assert_eq!(state(wait(&[&own, &named])), Ok((WaitState::Ended(end), None)));
         for other in [wait(&[&named, &own]), wait(&[&own]), wait(&[])] {
             assert!(state(other).unwrap_err().to_string().contains("waits for other promises"));
         }

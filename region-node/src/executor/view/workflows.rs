@@ -41,8 +41,8 @@ impl WorkflowView for View {
         self.calls.report_attempt(action);
     }
 
-    async fn check_wait(&self, wait: &FirstWait) -> Result<CheckedWait, TurnFailure> {
-        self.calls.check_wait(self.rows.rows.as_ref(), wait).await
+    async fn check_wait(&self, wait: &FirstWait, clock_ms: u64) -> Result<CheckedWait, TurnFailure> {
+        self.calls.check_wait(self.rows.rows.as_ref(), wait, clock_ms).await
     }
 
     async fn await_waits(&self, waits: &OpenWaits<'_>, _: Beside) {

@@ -67,6 +67,10 @@ class Flows(afdg.Agent):
         await asyncio.gather(sleep(3), sleep(2), sleep(1))
         return ended
 
+    async def flow_sleeps_and_action(self, url, milliseconds):
+        ended, name = await asyncio.gather(self.flow_sleeps(url, milliseconds), self.ask(url, "action"))
+        return [*ended, name]
+
     async def flow_rounds(self, *_):
         promise, before = await self.answer.create(), await self.flow_sleeps("", 100)
         await self.helper("note", "slept")

@@ -65,6 +65,8 @@ const flows: Record<string, (ctx: Context, text: string, number: number) => unkn
   complete: async (ctx, _, number) => void (await ctx.complete(ready, number)),
   send: (ctx, _, number) => ctx.signal(numbers, number),
   sleeps: (ctx, _, ms) => sleeps(ctx, ms),
+  "sleeps-and-action": async (ctx, url, ms) =>
+    (await Promise.all([sleeps(ctx, ms), ask(ctx, url, "action")])).flat(),
   async rounds(ctx) {
     const [open, before] = [await ctx.promise(answer), await sleeps(ctx, 100)];
     await helper(ctx, "note", "slept");
