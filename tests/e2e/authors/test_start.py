@@ -49,6 +49,7 @@ def start(language, project, **options):
     ports = [f"--{name}=127.0.0.1:0" for name in ["listen", "http-listen", "console-listen", "kafka-listen"]]
     command = [START, language.name, project, *ports, "--ready-file=ready.json"]
     env = {name: value for name, value in os.environ.items() if not name.startswith("AFDG_")}
+    env |= {"PIP_USER": "1", "NODE_ENV": "production"}
     return subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, start_new_session=True, **options)
 
 
@@ -85,6 +86,7 @@ def test_the_first_hour(language, afdg, scratch):
     ]
     call = next(command.text for command in manual.commands(INSTALL) if command.text.startswith("afdg call"))
     assert '"pad"' in shell(call)
+    assert language is PYTHON or (project / "node_modules/.bin/tsc").exists()
 
     add_method(language, project)
     wait_until(
