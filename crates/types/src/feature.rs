@@ -65,6 +65,8 @@ pub enum Feature {
     ListCursors,
     /// A wait that has timed out keeps its [deadline](crate::waits::PassedDeadline).
     PassedDeadlines,
+    /// Each [use](crate::MessageId::of_use) of an idempotency key has its own calls and sends.
+    UsesOfKeys,
 }
 
 impl Feature {
@@ -91,7 +93,7 @@ impl Feature {
             Self::ChosenTombstones | Self::Replays | Self::LastingPauses | Self::TopicProperties => 15,
             Self::Overlap | Self::WorkflowHistory => 16,
             Self::NamedLimits | Self::Expiry | Self::ListCursors => 17,
-            Self::PassedDeadlines => 18,
+            Self::PassedDeadlines | Self::UsesOfKeys => 18,
         }
     }
 

@@ -64,6 +64,19 @@ impl MessageId {
         Self::hashed(hasher.digest128(), 0)
     }
 
+    /// Returns the parent of the calls and sends of a message whose id is `keyed`, and which has arrived at `time_ms`.
+    ///
+    /// A key can be used again once it has expired, while receivers still know the messages of its last use. Two uses are
+    /// more than `kept_ms` apart, so they fall into different periods of that length, and get different parents. A turn
+    /// that is repeated after a loss of data usually falls into the same period.
+    pub fn of_use(keyed: MessageId, time_ms: u64, kept_ms: u64) -> Self {
+        let mut input = [0; 32];
+        input[..16].copy_from_slice(&keyed.0);
+        input[16..24].copy_from_slice(&(time_ms / kept_ms.max(1)).to_be_bytes());
+        input[24..].copy_from_slice(&kept_ms.to_be_bytes());
+        Self::hashed(xxh3_128(&input), DERIVED_BIT)
+    }
+
     /// Returns the id of the call number `ordinal` of the turn of message `parent`.
     pub fn derived(parent: MessageId, ordinal: u32) -> Self {
         let mut input = [0; 20];

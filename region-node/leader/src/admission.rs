@@ -123,6 +123,12 @@ impl Admission {
         Feature::Overlap.is_in(self.cluster.format_version)
     }
 
+    /// Returns how long idempotency keys are kept, if the cluster tells their [uses](Feature::UsesOfKeys) apart.
+    pub fn period_of_keys_ms(&self) -> Option<u64> {
+        let kept_ms = self.cluster.settings.id_kept_ms(MessageIdKind::Keyed);
+        Feature::UsesOfKeys.is_in(self.cluster.format_version).then_some(kept_ms)
+    }
+
     pub fn has_workflow_history(&self) -> bool {
         Feature::WorkflowHistory.is_in(self.cluster.format_version)
     }

@@ -9,7 +9,7 @@ use afdg_region_machine::{
         replies::TurnReply,
     },
 };
-use afdg_types::{AgentRef, MessageId, MessageKind, Origin, Reason, steps::Resumed};
+use afdg_types::{AgentRef, MessageId, MessageIdKind, MessageKind, Origin, Reason, steps::Resumed};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -37,12 +37,16 @@ pub(crate) struct Message {
     pub version: Option<u32>,
     /// The decoded request, if an earlier turn of the message has ended with a suspension.
     pub suspended: Option<Box<Suspended>>,
+    /// See [`RecordedTurn::parent`]. Set when a turn begins.
+    pub parent_of_use: Option<MessageId>,
 }
 
 /// The earlier attempts of a send.
 #[derive(Clone, Debug)]
 pub(crate) struct SendState {
     pub sender: Option<AgentRef>,
+    /// See [`AcceptedSend::accepted_ms`].
+    pub accepted_ms: u64,
     /// See [`AcceptedSend::ready_ms`].
     pub ready_ms: u64,
     /// Failed attempts.
@@ -70,6 +74,7 @@ impl Message {
             origin: arrival.origin.clone(),
             version: None,
             suspended: None,
+            parent_of_use: None,
         }
     }
 
@@ -98,6 +103,7 @@ impl Message {
             reentries,
             suspended,
             origin: send.origin,
+            parent_of_use: None,
         }
     }
 
@@ -116,6 +122,7 @@ impl Message {
             send,
             origin,
             version: turn.version,
+            parent_of_use: turn.parent,
         }
     }
 
@@ -159,10 +166,26 @@ impl Message {
     /// After a failure, the next attempt has to make the same calls, so they get the same ids. After a refusal, which
     /// the handler based on the responses to its calls, the next attempt makes new calls.
     pub fn parent(&self) -> MessageId {
+        match (self.parent_of_use, &self.send) {
+            (Some(parent), _) => parent,
+            (None, Some(SendState { run: Some(run), .. })) => run.parent,
+            (None, _) => self.first_parent(self.id),
+        }
+    }
+
+    /// Returns the parent of a turn that begins at `now_ms` without calls to repeat, if the message has an idempotency key.
+    /// Keys are kept for `kept_ms`.
+    pub fn new_parent_of_use(&self, now_ms: u64, kept_ms: u64) -> Option<MessageId> {
+        // All attempts of a send belong to the period in which it was accepted.
+        let time_ms = self.send.as_ref().map_or(now_ms, |send| send.accepted_ms);
+        (self.id.kind() == MessageIdKind::Keyed)
+            .then(|| self.first_parent(MessageId::of_use(self.id, time_ms, kept_ms)))
+    }
+
+    fn first_parent(&self, id: MessageId) -> MessageId {
         match &self.send {
-            Some(SendState { run: Some(run), .. }) => run.parent,
-            Some(SendState { refusals, .. }) if *refusals > 0 => parent_after(self.id, *refusals),
-            _ => self.id,
+            Some(SendState { refusals, .. }) if *refusals > 0 => parent_after(id, *refusals),
+            _ => id,
         }
     }
 }
@@ -174,9 +197,10 @@ pub(crate) fn parent_after(id: MessageId, refusals: u32) -> MessageId {
 
 impl SendState {
     pub fn new(send: &AcceptedSend) -> Self {
-        let AcceptedSend { sender, ready_ms, attempts, refusals, run, last_failure, .. } = send;
-        let (sender, run, last_failure) = (sender.clone(), run.clone(), last_failure.clone().map(Box::new));
-        Self { sender, ready_ms: *ready_ms, attempts: *attempts, refusals: *refusals, run, last_failure }
+        let AcceptedSend { accepted_ms, ready_ms, attempts, refusals, .. } = *send;
+        let (sender, run) = (send.sender.clone(), send.run.clone());
+        let last_failure = send.last_failure.clone().map(Box::new);
+        Self { sender, accepted_ms, ready_ms, attempts, refusals, run, last_failure }
     }
 
     /// Adds the error of the send's last turn to the reason for which it gets no further one. A dead letter has only one error.
@@ -206,8 +230,15 @@ mod tests {
     fn a_send_that_expires_again_repeats_only_the_handlers_error() {
         let expire = |reason, message: &str| {
             let last_failure = Some(Box::new(TurnReply::Failed { reason, message: message.to_owned() }));
-            let send =
-                SendState { sender: None, ready_ms: 0, attempts: 0, refusals: 0, run: None, last_failure };
+            let send = SendState {
+                sender: None,
+                accepted_ms: 0,
+                ready_ms: 0,
+                attempts: 0,
+                refusals: 0,
+                run: None,
+                last_failure,
+            };
             send.with_last_error("too old".to_owned())
         };
         let first = expire(Reason::HandlerPanicked, "oh");

@@ -14,7 +14,7 @@ use crate::{
     op::{Op, Publication},
 };
 use afdg_types::{
-    Origin,
+    MessageId, Origin,
     encoding::{self, DecodeError, EncodeError},
 };
 use bytes::Bytes;
@@ -33,7 +33,7 @@ const VERSION_WITH_PUBLICATIONS: u8 = 4;
 const VERSION_WITH_EXTENSIONS: u8 = 5;
 
 /// The fields that follow those of version 4, in ascending order of their tags. A tag is never reused.
-const EXTENSIONS: &[Extension<Command>] = &[OVERLAPS];
+const EXTENSIONS: &[Extension<Command>] = &[OVERLAPS, PARENTS];
 
 /// The positions of the operations whose turns [overlap](Op::overlaps).
 const OVERLAPS: Extension<Command> = Extension {
@@ -49,6 +49,26 @@ const OVERLAPS: Extension<Command> = Extension {
             let field = command.ops.get_mut(position as usize).and_then(Op::overlaps_mut);
             *field.ok_or_else(|| DecodeError::malformed(what, "it names an operation without a turn"))? =
                 true;
+        }
+        Ok(())
+    },
+};
+
+/// The [parents](crate::table::recorded_turns::RecordedTurn::parent) of recorded turns, with their operations' positions.
+const PARENTS: Extension<Command> = Extension {
+    tag: 2,
+    write: |command| {
+        let parents: Vec<(u32, MessageId)> =
+            (0..).zip(&command.ops).filter_map(|(position, op)| Some((position, op.parent()?))).collect();
+        (!parents.is_empty()).then(|| encoding::encode(1, &parents)).transpose()
+    },
+    read: |command, bytes| {
+        let what = "the list of turns' parents";
+        for (position, parent) in encoding::decode::<Vec<(u32, MessageId)>>(1, what, bytes)? {
+            let Some(Op::RecordTurn(op)) = command.ops.get_mut(position as usize) else {
+                return Err(DecodeError::malformed(what, "it names an operation that records no turn"));
+            };
+            op.turn.parent = Some(parent);
         }
         Ok(())
     },

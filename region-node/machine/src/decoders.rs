@@ -115,6 +115,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         origin: Origin::EMPTY,
         version: None,
         overlaps: false,
+        parent: None,
     };
     let record = RecordTurn { agent: turn.agent.clone(), turn: recorded };
     let stuck = Stuck {

@@ -17,8 +17,8 @@ use afdg_region_machine::{
     op::{Restore, RestoreStep},
     table::{
         backup_row::{
-            BackupRow, has_passed_deadline, is_of_compaction, is_of_expiry_or_limit, is_of_workflow,
-            is_overlapping,
+            BackupRow, has_parent, has_passed_deadline, is_of_compaction, is_of_expiry_or_limit,
+            is_of_workflow, is_overlapping,
         },
         ownership,
         restore::{self, Gap},
@@ -153,6 +153,7 @@ fn check_row(
     if !routes.has(Feature::Workflows) && is_of_workflow(&row.key, &row.value)
         || !routes.has(Feature::Overlap) && is_overlapping(&row.key, &row.value)
         || !routes.has(Feature::PassedDeadlines) && has_passed_deadline(&decoded)
+        || !routes.has(Feature::UsesOfKeys) && has_parent(&decoded)
     {
         let text = "a backup with waiting messages needs a newer format version; run 'afdg cluster upgrade'";
         return Err(GridError::new(Reason::NotReady, text));

@@ -208,6 +208,7 @@ impl From<RecordedTurn> for recorded_turns::RecordedTurn {
             origin: Origin::EMPTY,
             version: None,
             overlaps: false,
+            parent: None,
         }
     }
 }

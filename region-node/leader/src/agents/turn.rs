@@ -69,6 +69,7 @@ impl RunningTurn {
             origin: message.origin.clone(),
             version: message.version,
             overlaps: self.overlaps,
+            parent: message.parent_of_use,
         };
         RecordTurn { agent: agent.clone(), turn }
     }
@@ -84,7 +85,7 @@ impl RunningTurn {
         let (parent, calls) = match inherited {
             Some(calls) => {
                 let refusals = self.message.send.as_ref().map_or(0, |send| send.refusals) + 1;
-                (parent_after(self.message.id, refusals), calls)
+                (parent_after(self.message.parent(), refusals), calls)
             }
             None => (self.message.parent(), calls.made.clone()),
         };

@@ -121,8 +121,11 @@ impl<R> Leadership<R> {
         }
     }
 
-    fn start_message(&mut self, agent: &AgentRef, message: Message) {
-        let run = match message.send.as_ref().and_then(|send| send.run.clone()) {
+    fn start_message(&mut self, agent: &AgentRef, mut message: Message) {
+        let past = message.send.as_ref().and_then(|send| send.run.clone());
+        let period_ms = self.admission.period_of_keys_ms().filter(|_| past.is_none());
+        message.parent_of_use = period_ms.and_then(|ms| message.new_parent_of_use(self.now.wall_ms(), ms));
+        let run = match past {
             Some(past) => Run {
                 number: self.agents.next_turn(),
                 now_ms: past.now_ms,

@@ -6,6 +6,7 @@ mod calls;
 mod compaction;
 mod endings;
 mod history;
+mod keys;
 mod limits;
 mod named_sends;
 mod operators;

@@ -116,6 +116,13 @@ pub fn effects_of(script: &str) -> Vec<String> {
     script.lines().map(str::trim).filter(|line| !line.is_empty()).flat_map(|line| region.run(line)).collect()
 }
 
+/// Runs lines of a script. Returns the parent of the turn that `a` then has for the message `1`.
+pub fn parent_after(script: &str) -> MessageId {
+    let mut region = Region::new();
+    script.lines().for_each(|line| drop(region.run(line)));
+    region.turn("a", "1").1.turn.parent
+}
+
 type Client = String;
 
 struct Region {

@@ -135,6 +135,7 @@ impl Op {
     /// Returns the format version that the cluster needs before this operation may be proposed.
     pub fn format_version(&self) -> u32 {
         match self {
+            op if op.parent().is_some() => Feature::UsesOfKeys.version(),
             Self::MarkIdle(_) => Feature::Expiry.version(),
             Self::RecordFinished(_) | Self::ForgetFinished(_) | Self::NoteCompletion(_) => {
                 Feature::WorkflowHistory.version()
@@ -284,6 +285,11 @@ impl Op {
             Self::FailAttempt(op) => Some(&mut op.run.as_mut()?.overlaps),
             _ => None,
         }
+    }
+
+    /// See [`RecordedTurn::parent`](crate::table::recorded_turns::RecordedTurn::parent).
+    pub(crate) fn parent(&self) -> Option<MessageId> {
+        if let Self::RecordTurn(op) = self { op.turn.parent } else { None }
     }
 
     /// Returns the operation's field for the version of an agent type, if it has one.

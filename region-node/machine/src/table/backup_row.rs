@@ -114,6 +114,11 @@ pub fn has_passed_deadline(row: &BackupRow) -> bool {
     is_wait(&key.name) && matches!(&step.state, StepState::Done(Ok(end)) if PassedDeadline::is_in(end))
 }
 
+/// Returns `true` if the row needs [`Feature::UsesOfKeys`](afdg_types::Feature::UsesOfKeys).
+pub fn has_parent(row: &BackupRow) -> bool {
+    matches!(row, BackupRow::RecordedTurn { turn, .. } if turn.parent.is_some())
+}
+
 /// Returns `true` if the row contains a wait, a promise with a label, or a timeline.
 pub fn is_of_workflow(key: &Bytes, value: &Bytes) -> bool {
     if !matches!(key.first().copied(), Some(STEPS | RECORDED_TURNS | INBOX | DEAD_LETTERS)) {

@@ -97,6 +97,9 @@ const VALUE_VERSION_WITH_FRONT: u8 = 4;
 /// First byte of a value whose turn [overlaps](recorded_turns::RecordedTurn::overlaps). An [`Origin`] and the optional
 /// version of an agent type follow the value.
 const VALUE_VERSION_OVERLAPPING: u8 = 5;
+/// First byte of a recorded turn that has a [parent](recorded_turns::RecordedTurn::parent). All fields that are encoded
+/// separately follow the value.
+const VALUE_VERSION_WITH_PARENT: u8 = 6;
 
 /// Appends the key prefix of an agent: `table, slot (u16 BE), type length (u8), type, key length (u16 BE),
 /// key`. No agent's prefix is the beginning of another agent's prefix.

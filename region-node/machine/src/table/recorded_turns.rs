@@ -6,11 +6,12 @@
 //! one turn at a time, so it has at most one row. A stuck turn keeps its row, which then contains the reason.
 
 use super::{
-    Begun, RECORDED_TURNS, decode_with_version, encode_value, encode_with_version, put_agent, take_agent,
+    Begun, RECORDED_TURNS, VALUE_VERSION_WITH_PARENT, decode_with_version, encode_value, encode_with_version,
+    put_agent, take_agent,
 };
 use crate::CallsMade;
 use afdg_types::{
-    AgentRef, MessageId, Origin, Reason, Rows, RowsError, RowsMut, limits::STUCK_ERROR_BYTES_MAX,
+    AgentRef, MessageId, Origin, Reason, Rows, RowsError, RowsMut, encoding, limits::STUCK_ERROR_BYTES_MAX,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,10 @@ pub struct RecordedTurn {
     /// results in rounds, and would make its calls in another order if that changed. Encoded separately too.
     #[serde(skip)]
     pub overlaps: bool,
+    /// The id from which the ids of the turn's calls and sends are derived, if it depends on the
+    /// [use](MessageId::of_use) of an idempotency key. Encoded separately too.
+    #[serde(skip)]
+    pub parent: Option<MessageId>,
 }
 
 /// The reason why a turn is stuck, and the calls that it has made.
@@ -89,13 +94,26 @@ pub(crate) fn contains(rows: &dyn Rows, agent: &AgentRef, id: MessageId) -> Resu
 }
 
 fn decode(value: &[u8]) -> Result<RecordedTurn, RowsError> {
+    if value.first() == Some(&VALUE_VERSION_WITH_PARENT) {
+        let (turn, origin, version, overlaps, parent) =
+            encoding::decode(VALUE_VERSION_WITH_PARENT, "a stored recorded turn", value)
+                .map_err(|error| RowsError(error.to_string()))?;
+        return Ok(RecordedTurn { origin, version, overlaps, parent: Some(parent), ..turn });
+    }
     let (turn, origin, Begun { version, overlaps }) = decode_with_version("recorded turn", value)?;
     Ok(RecordedTurn { origin, version, overlaps, ..turn })
 }
 
 pub(crate) fn put(rows: &mut dyn RowsMut, agent: &AgentRef, turn: &RecordedTurn) -> Result<(), RowsError> {
-    let begun = Begun { version: turn.version, overlaps: turn.overlaps };
-    rows.put(key(agent).into(), encode_with_version(turn, &turn.origin, begun)?);
+    let RecordedTurn { ref origin, version, overlaps, parent, .. } = *turn;
+    let value = match parent {
+        Some(parent) => {
+            encoding::encode(VALUE_VERSION_WITH_PARENT, &(turn, origin, version, overlaps, parent))
+                .map_err(|error| RowsError(error.to_string()))?
+        }
+        None => encode_with_version(turn, origin, Begun { version, overlaps })?,
+    };
+    rows.put(key(agent).into(), value);
     Ok(())
 }
 

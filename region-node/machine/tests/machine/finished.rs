@@ -18,6 +18,8 @@ use afdg_types::{
 };
 
 const OVERLAPPING_TURN: &str = "0503ac0201011562616e6b2e76312e4163636f756e742f616c696365018bcfe5680070018203040506070809074465706f7369740372657105011362616e6b2e76312e4163636f756e742f626f6280d095ffbc31ffffffffffffffffff0101a53817a38c298a5d935dc454a3c69ce9000100010000010103010100";
+const TURN_WITH_PARENT: &str = "0503ac0201011562616e6b2e76312e4163636f756e742f616c696365018bcfe5680070018203040506070809074465706f7369740372657105011362616e6b2e76312e4163636f756e742f626f6280d095ffbc31ffffffffffffffffff0101a53817a38c298a5d935dc454a3c69ce9000100010107000201030101000213010100f5d860d848298a9fab5ef1d9dcc3743e";
+const ROW_WITH_PARENT: &str = "06018bcfe5680070018203040506070809074465706f7369740372657105011362616e6b2e76312e4163636f756e742f626f6280d095ffbc31ffffffffffffffffff0101a53817a38c298a5d935dc454a3c69ce90000010701f5d860d848298a9fab5ef1d9dcc3743e";
 const KEEP_RESULT: &str =
     "0103ac02011d1562616e6b2e76312e4163636f756e742f616c69636501018bcfe5680070018203040506070809016e000131";
 const RECORD_FINISHED: &str = "0103ac02011e1562616e6b2e76312e4163636f756e742f616c69636509018bcfe568007001820304050607080904426f6f6b01000103616e6e01037265710001024e4f026e6f01070370617900050000000000";
@@ -70,6 +72,18 @@ fn frozen_operations_and_rows() {
     op_is(finish(id(), 9), RECORD_FINISHED);
     op_is(complete(), NOTE_COMPLETION);
     op_is(forget(3, 4), FORGET_FINISHED);
+}
+
+#[test]
+fn a_turn_keeps_the_parent_of_its_use_of_a_key() {
+    let parent = MessageId::of_use(id(), 1_700_000_000_000, 86_400_000);
+    let turn = RecordedTurn { overlaps: true, version: Some(7), parent: Some(parent), ..recorded() };
+    let mut region = Region::default();
+    region.apply_ops(1, 1, vec![record(turn.clone())]);
+    assert_eq!(recorded_turns::get(&region.rows, &alice()).unwrap(), Some(turn.clone()));
+    assert_eq!(hex(&region.rows.scan(&[0x20], None, 1).unwrap()[0].1), ROW_WITH_PARENT);
+    assert_eq!(record(turn.clone()).format_version(), 18);
+    op_is(record(turn), TURN_WITH_PARENT);
 }
 
 #[test]

@@ -95,6 +95,7 @@ pub fn recorded() -> RecordedTurn {
         origin: Origin::EMPTY,
         version: None,
         overlaps: false,
+        parent: None,
     }
 }
 

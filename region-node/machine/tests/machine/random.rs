@@ -126,6 +126,7 @@ fn recorded_turn(number: u64, seed: u64) -> RecordedTurn {
         origin: Origin::EMPTY,
         version: None,
         overlaps: false,
+        parent: None,
     }
 }
 

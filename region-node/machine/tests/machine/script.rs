@@ -135,6 +135,7 @@ fn parse_op(text: &str) -> Op {
                 origin: Origin::EMPTY,
                 version: None,
                 overlaps: false,
+                parent: None,
             };
             Op::RecordTurn(RecordTurn { agent, turn })
         }

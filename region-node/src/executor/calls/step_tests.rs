@@ -56,6 +56,7 @@ impl Region {
             origin: Origin::EMPTY,
             version: None,
             overlaps: false,
+            parent: None,
         };
         let region = Arc::<Self>::default();
         region.apply(Op::RecordTurn(RecordTurn { agent: agent("a"), turn }));

@@ -75,6 +75,7 @@ impl Region {
             origin,
             version: None,
             overlaps: false,
+            parent: None,
         };
         self.apply(Op::RecordTurn(RecordTurn { agent: agent("t.T/a"), turn }));
     }
