@@ -231,6 +231,12 @@ step_ratios() {
   timeout 300 "$release/afdg" bench --baseline tests/performance.jsonl --seconds 3
 }
 
+step release counts 360 "the work of a call against recorded counts"
+step_counts() {
+  build_release
+  tests/e2e/run --python -m measure.counts --afdg "$release/afdg" --baseline tests/counts.json
+}
+
 step release chaos 180 "faults of processes; default settings"
 step_chaos() {
   build_release

@@ -128,6 +128,11 @@ def chromium() -> None:
     INSTALLER.debian_packages(lambda: shutil.which("chromium"), "chromium", "fonts-dejavu-core")
 
 
+def valgrind() -> None:
+    """Makes sure that `valgrind` is on PATH. Its package has the headers too."""
+    INSTALLER.debian_packages(lambda: shutil.which("valgrind"), "valgrind")
+
+
 def postgres() -> Path:
     """Returns a root folder with PostgreSQL."""
     return software.postgres(INSTALLER)

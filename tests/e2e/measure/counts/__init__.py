@@ -1,0 +1,1 @@
+"""Counts the work of one call. See docs/internals/benchmarking.md."""
