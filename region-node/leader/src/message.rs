@@ -182,6 +182,7 @@ impl Message {
             .then(|| self.first_parent(MessageId::of_use(self.id, time_ms, kept_ms)))
     }
 
+    /// Returns the parent of an attempt without calls to repeat. `id` is the parent before any refusal.
     fn first_parent(&self, id: MessageId) -> MessageId {
         match &self.send {
             Some(SendState { refusals, .. }) if *refusals > 0 => parent_after(id, *refusals),

@@ -11,7 +11,8 @@ from workers.grid import create_grid
 from workers.project import Project
 
 IDS_KEPT_SECONDS = 60
-# Ids are kept for longer, because clocks differ. An earlier repeat would renew the key.
+# The test can't poll for the expiry, because each repeat renews the key. The margin covers the time that
+# the grid adds for differing clocks.
 PAUSE_SECONDS = IDS_KEPT_SECONDS + 35
 KEY = {"afdg-idempotency-key": "payout"}
 

@@ -1,6 +1,6 @@
-//! The uses of an idempotency key. All ids of scripts are those of keys.
+//! The uses of an idempotency key. A script derives each message id from such a key.
 
-use crate::script::parent_after;
+use crate::script::parent_at_end;
 
 const DAY: &str = "wait 86400000";
 
@@ -9,7 +9,7 @@ fn a_key_that_has_expired_gives_its_calls_and_sends_new_ids() {
     let parents = |format: u32| {
         let first = format!("format {format}\ncall a 1 c1");
         let second = format!("{first}\nend a 1\ncommit\n{DAY}\nwait 7200000\nhouse\ncommit\ncall a 1 c2");
-        [first, second].map(|script| parent_after(&script))
+        [first, second].map(|script| parent_at_end(&script))
     };
     let [first, second] = parents(18);
     assert_ne!(first, second);
@@ -23,8 +23,8 @@ fn a_recorded_turn_keeps_its_ids_in_the_next_period_and_after_an_upgrade() {
     for format in [17, 18] {
         let recorded = format!("format {format}\ncall a 1 c1\nrecord a 1\ncommit");
         assert_eq!(
-            parent_after(&format!("{recorded}\nformat 18\n{DAY}\nlead\ncommit")),
-            parent_after(&recorded)
+            parent_at_end(&format!("{recorded}\nformat 18\n{DAY}\nlead\ncommit")),
+            parent_at_end(&recorded)
         );
     }
 }
@@ -33,12 +33,12 @@ fn a_recorded_turn_keeps_its_ids_in_the_next_period_and_after_an_upgrade() {
 fn a_send_keeps_its_ids_in_all_attempts() {
     let first = "format 18\nsend a 1 c1 from:b\ncommit";
     let second = format!("{first}\nend a 1 panic\ncommit\nwait 50");
-    assert_eq!(parent_after(&second), parent_after(first));
-    assert_eq!(parent_after(&format!("{first}\n{DAY}\nlead\ncommit")), parent_after(first));
+    assert_eq!(parent_at_end(&second), parent_at_end(first));
+    assert_eq!(parent_at_end(&format!("{first}\n{DAY}\nlead\ncommit")), parent_at_end(first));
 }
 
 #[test]
 fn a_call_that_is_repeated_soon_after_a_loss_of_data_has_the_same_ids() {
-    let repeated = parent_after("format 18\nwait 60000\ncall a 1 c1");
-    assert_eq!(repeated, parent_after("format 18\ncall a 1 c1"));
+    let repeated = parent_at_end("format 18\nwait 60000\ncall a 1 c1");
+    assert_eq!(repeated, parent_at_end("format 18\ncall a 1 c1"));
 }

@@ -117,7 +117,7 @@ pub fn effects_of(script: &str) -> Vec<String> {
 }
 
 /// Runs lines of a script. Returns the parent of the turn that `a` then has for the message `1`.
-pub fn parent_after(script: &str) -> MessageId {
+pub fn parent_at_end(script: &str) -> MessageId {
     let mut region = Region::new();
     script.lines().for_each(|line| drop(region.run(line)));
     region.turn("a", "1").1.turn.parent

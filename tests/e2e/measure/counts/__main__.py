@@ -34,6 +34,16 @@ def print_tables(results: Results) -> None:
             print(f"{count:<18}" + "".join(f"{counts[count]:>14,.2f}" for counts in roles.values()))
 
 
+def compare(baseline: Results, results: Results) -> None:
+    """Exits if a count has grown, and says what it can't compare."""
+    if missing := [name for name in results if name not in baseline]:
+        print(f"warning: the baseline lacks these loads: {', '.join(missing)}", file=sys.stderr)
+    if is_preempted := not may_forbid_preemption():
+        print("warning: without root, only instructions and allocations are compared", file=sys.stderr)
+    if grown := find_growth(baseline, results, is_preempted):
+        sys.exit("\n".join(["error: these counts have grown:", *grown]))
+
+
 def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--load", action="append", choices=LOADS, help="can be repeated (default: all)")
@@ -50,8 +60,8 @@ def main() -> None:
     print_tables(results)
     if arguments.record:
         arguments.record.write_text(json.dumps(results, indent=2) + "\n")
-    if grown := find_growth(baseline, results, is_preempted=not may_forbid_preemption()):
-        sys.exit("\n".join(["error: these counts have grown:", *grown]))
+    if arguments.baseline:
+        compare(baseline, results)
 
 
 if __name__ == "__main__":

@@ -5,8 +5,9 @@ from measure.counts.runs import Results
 
 # System calls and clock reads depend on how often threads sleep, and vary by up to 10 %.
 GROWTH_MAX = dict.fromkeys(COUNTS, 0.05) | dict.fromkeys(["system calls", "clock reads"], 0.2)
-# Less is ignored, because small counts vary more: as a share of the three roles' sum, and for one operation.
+# Small counts vary more, so growth must also exceed this share of the three roles' sum.
 SHARE_MIN = 0.01
+# It must exceed this amount per operation too.
 AMOUNT_MIN = 1
 COUNTS_DESPITE_PREEMPTION = ["instructions", "allocations"]
 

@@ -20,11 +20,11 @@ from support.grid import NODES
 
 # Heartbeats and other regular work repeat within this time, so each run has the same amount of them.
 RUN_MS = 1_000
-# In the rest of a run, the followers learn the last commit, and apply its entries.
+# The part of a run with calls. In the rest, the followers learn the last commit, and apply its entries.
 BURSTS_MS = 750
 SETTLING_PASSES = 2
 WARM_UP_BURSTS = 5
-# A free run is short, and needs more bursts for a stable mean.
+# Without lockstep, batches vary, so a stable mean needs this many times as many bursts.
 FREE_RUN_REPEATS = 10
 SWITCHES = "context switches"
 
