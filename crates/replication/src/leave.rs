@@ -94,16 +94,19 @@ impl ReplicaHost {
 
 /// Returns `true` if a peer that has applied the entry `applied` with these `members` confirms the removal of `server`.
 ///
-/// A new leader can overwrite the entry that has added a learner, and then never contacts it. So for a learner, it suffices
-/// that the peer has passed this entry. A voter waits for a newer change, because the peer may have started from an old copy.
+/// A new leader can overwrite the entry that has added a learner, begun its promotion or removed it, and then never contacts
+/// it. So it suffices that the peer has passed this entry. A server that has voted before this entry and still does waits for
+/// a newer change, because the peer may have started from an old copy.
 fn is_removed(
     server: u64,
     last_change: &StoredMembership,
     applied: Option<LogId>,
     members: &StoredMembership,
 ) -> bool {
-    let is_learner = last_change.membership().learner_ids().any(|learner| learner == server);
-    let known = if is_learner { applied } else { *members.log_id() };
+    // During a change of the voters, the earlier ones come first.
+    let voters = last_change.membership().get_joint_config().first();
+    let is_voter = voters.is_some_and(|voters| voters.contains(&server));
+    let known = if is_voter { *members.log_id() } else { applied };
     members.membership().get_node(&server).is_none() && known >= *last_change.log_id()
 }
 
@@ -131,5 +134,15 @@ mod tests {
         let promoted = members(id(2, 27), &[1, 2, 4], &[]);
         assert!(!is_removed(4, &promoted, id(3, 30), &first));
         assert!(is_removed(4, &promoted, id(3, 30), &members(id(3, 30), &[1, 2, 3], &[])));
+    }
+
+    #[test]
+    fn a_learner_whose_promotion_or_removal_was_overwritten_is_removed() {
+        let without = members(id(1, 25), &[1, 2, 3], &[]);
+        let joint = Membership::new_with_defaults(vec![[1, 2, 3].into(), [1, 2, 4].into()], []);
+        for overwritten in [StoredMembership::new(id(2, 26), joint), members(id(2, 26), &[1, 2, 3], &[])] {
+            assert!(!is_removed(4, &overwritten, id(1, 25), &without), "the peer may only lag");
+            assert!(is_removed(4, &overwritten, id(3, 26), &without));
+        }
     }
 }
