@@ -69,6 +69,21 @@ impl ReplicaHost {
         self.logs().keeps_promise_only(group) && (self.storage().lacks(group) || is_empty())
     }
 
+    /// Deletes what is left of a group if the server has stopped while it left the group. Returns `true` in that case.
+    ///
+    /// Rows that end before the promise can never start a replica, and the group may no longer exist to replace them. A log
+    /// with later entries is kept, because the server has been added again.
+    pub async fn finish_leaving(&self, group: u64) -> Result<bool, StartError> {
+        let promised = self.logs().promised(group)?;
+        let is_interrupted = promised.is_some()
+            && self.logs().last_entry(group)? <= promised
+            && self.stored_rows(group)?.1 < promised;
+        if is_interrupted {
+            self.discard(group).await?;
+        }
+        Ok(is_interrupted)
+    }
+
     /// Deletes a group whose replica was not started. Does nothing if there is no such group.
     pub fn discard(&self, group: u64) -> BoxFuture<'_, Result<(), StartError>> {
         async move {

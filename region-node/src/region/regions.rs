@@ -351,7 +351,13 @@ async fn start_all(
         }
         let (regions, replica_host, node_context) =
             (regions.clone(), replica_host.clone(), node_context.clone());
-        starting.spawn(async move { start(&regions, &replica_host, &node_context, region).await });
+        starting.spawn(async move {
+            match replica_host.finish_leaving(region.0).await {
+                Ok(true) => {}
+                Ok(false) => start(&regions, &replica_host, &node_context, region).await,
+                Err(error) => node_context.tasks.fail(error.to_string()),
+            }
+        });
     }
     while !starting.is_empty() {
         check(starting.join_next().await);

@@ -121,6 +121,18 @@ impl GroupLogs {
         self.recovered.lock().get(&group).and_then(purged_by)
     }
 
+    /// Returns the last entry of the group's log, which may be purged.
+    pub fn last_entry(&self, group: u64) -> Result<Option<LogId>, StartError> {
+        let recovered = self.recovered.lock();
+        let Some(recovered) = recovered.get(&group) else { return Ok(None) };
+        let last = match (recovered.entries.last(), &recovered.purged) {
+            (Some((_, entry)), _) => codec::decode_entry(entry).map(|entry| Some(entry.log_id)),
+            (None, Some((_, mark))) => codec::decode_log_id(mark),
+            (None, None) => Ok(None),
+        };
+        last.map_err(StartError::of_group(group))
+    }
+
     /// Returns the last change of the members that the server knows. If that is purged, returns a later entry without members.
     pub fn last_change(&self, group: u64) -> StoredMembership {
         let recovered = self.recovered.lock();

@@ -4,8 +4,9 @@ use super::group::{
     DOWN, GROUP, Group, Keeping, LIMIT, Nobody, Server, config, config_alone, large_command, write_to,
 };
 use crate::{
-    Observer, Position, Removal, Replica, ReplicaHost,
+    Observer, Position, Removal, Replica, ReplicaHost, codec,
     row_store::{CheckpointStore, MemoryStore},
+    wal::{Wal, WalOptions},
 };
 use afdg_runtime::{Tasks, World};
 use std::{
@@ -100,6 +101,43 @@ async fn a_replica_that_is_deleted_before_its_first_entry_is_gone_also_after_a_r
     let server = Server::start_with(config_alone(folder.path())).await.unwrap();
     assert_eq!(server.host.stored_groups(), [GROUP].into());
     assert!(server.host.has_left(GROUP + 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_that_has_stopped_after_the_promise_is_finished() {
+    let (interrupted, added_again, member) = (GROUP + 1, GROUP + 2, GROUP + 3);
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start_alone(folder.path()).await;
+    for group in [interrupted, added_again, member] {
+        let replica = Replica::start(&server.host, group, Keeping, Box::new(Nobody)).await.unwrap();
+        replica.initialize([1].into()).await.unwrap();
+        // Too small for a checkpoint, so the rows end before the log does.
+        write_to([&replica].into_iter(), large_command(10)).await;
+        replica.shutdown().await;
+    }
+    server.stop().await;
+
+    let wal = Wal::open(World::real().disk, folder.path().join("wal"), WalOptions::default());
+    let (wal, logs) = wal.await.unwrap();
+    for (group, later_entries) in [(interrupted, 0), (added_again, 1)] {
+        let vote = codec::decode_vote(logs[&group].vote.as_ref().unwrap()).unwrap();
+        let (_, entry) = logs[&group].entries.iter().nth_back(later_entries).unwrap();
+        let last = codec::decode_entry(entry).unwrap().log_id;
+        wal.save_vote(group, codec::encode_promise(&vote, Some(&last)), Box::new(|_| {}));
+    }
+    wal.close().await;
+    drop(wal);
+
+    let server = Server::start_alone(folder.path()).await;
+    let host = &server.host;
+    let promised = host.logs().promised(interrupted).unwrap();
+    assert!(host.lacks_rows(interrupted).unwrap() && !host.has_left(interrupted));
+    for group in [interrupted, added_again, member] {
+        assert_eq!(host.finish_leaving(group).await.unwrap(), group == interrupted, "group {group}");
+    }
+    assert!(host.has_left(interrupted));
+    assert_eq!(host.logs().promised(interrupted).unwrap(), promised);
+    assert_eq!(host.stored_groups(), [GROUP, added_again, member].into());
 }
 
 #[tokio::test(flavor = "multi_thread")]
