@@ -246,7 +246,7 @@ impl ReplicaHost {
         &self.shared.config.disk_space
     }
 
-    /// Lets replicas that start from now on stand for election only if no voter has a newer log.
+    /// Lets replicas that start from now on stand for election only if no voter has a newer log, and only in a new term.
     pub fn expect_old_copies(&self) {
         self.shared.expects_old_copies.store(true, Relaxed);
     }

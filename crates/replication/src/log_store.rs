@@ -179,6 +179,11 @@ impl LogStore {
         log.entries.back().map(|entry| entry.log_id).or(log.purged)
     }
 
+    /// Returns the last vote, or one of term 0 if there is none.
+    pub fn vote(&self) -> Vote {
+        self.read().vote.unwrap_or_else(|| Vote::new(0, 0))
+    }
+
     /// Records that the leader of `term`, which is this server, has requested a purge up to the entry `upto`.
     pub fn purge_requested(&self, term: u64, upto: u64) {
         let mut log = self.write();

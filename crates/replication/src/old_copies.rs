@@ -2,8 +2,14 @@
 //!
 //! Raft lets a majority elect a leader, because a majority has all committed entries. Old copies break that rule: two of
 //! them could elect a leader that overwrites what the third one has applied.
+//!
+//! They also lack votes, so they could elect a second leader for a term in which the third one has followed another. Neither
+//! vote is greater: the third copy would refuse this leader, and the leader would not step down.
 
-use crate::{AnyReplica, codec};
+use crate::{
+    AnyReplica, codec,
+    raft_types::{Vote, VoteRequest},
+};
 use afdg_proto::pb::internal::PeerKind;
 use bytes::Bytes;
 use std::time::Duration;
@@ -15,7 +21,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 const REPORT_AFTER: Duration = Duration::from_secs(10);
 
 impl AnyReplica {
-    /// Waits until this replica follows a leader, or knows that no other voter has a newer log.
+    /// Waits until this replica follows a leader, or knows that no other voter has a newer log or a later term.
     pub(crate) async fn await_newest(&self) {
         let mut report_at = Some(Instant::now() + REPORT_AFTER);
         while !self.has_followed() {
@@ -42,6 +48,18 @@ impl AnyReplica {
     async fn is_as_new_as(&self, peer: u64) -> bool {
         let request = self.host().peers().links.request(peer, self.group(), PeerKind::LogEnd, Bytes::new());
         let Ok(Ok(answer)) = timeout(ANSWER_MAX, request).await else { return false };
-        codec::decode_log_id(&answer).is_ok_and(|other| other <= self.log().last_id())
+        let Ok(other) = codec::decode_vote_response(&answer) else { return false };
+        other.last_log_id <= self.log().last_id() && self.reach_term(other.vote.leader_id.term, peer).await
+    }
+
+    /// Raises this replica's term to `term`, that of `peer`, so that it stands for election only in later ones. Returns
+    /// `false` if its term is still earlier, for example during a leader's lease.
+    async fn reach_term(&self, term: u64, peer: u64) -> bool {
+        if self.log().vote().leader_id.term >= term {
+            return true;
+        }
+        // openraft takes a term only with a vote. This one elects nobody, because the peer does not get the response.
+        let request = VoteRequest::new(Vote::new(term, peer), self.log().last_id());
+        self.raft().vote(request).await.is_ok_and(|response| response.vote.leader_id.term >= term)
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     install::{Copying, Install},
     log_store::{LogEnd, LogStore},
     peers::GroupHandler,
-    raft_types::AppendResponse,
+    raft_types::{AppendResponse, VoteResponse},
     row_store::RowStore,
     standing::Followed,
 };
@@ -85,7 +85,10 @@ impl GroupHandler for Handler {
             let metrics = metrics.borrow_watched();
             metrics.membership_config.membership().voter_ids().eq([metrics.id])
         };
-        let last_id = (kind == PeerKind::LogEnd).then(|| self.log.last_id()).flatten();
+        let log_end = (kind == PeerKind::LogEnd).then(|| {
+            let last_log_id = self.log.last_id();
+            VoteResponse { vote: self.log.vote(), vote_granted: false, last_log_id }
+        });
         let disk_level = self.host.disk_space().level();
         async move {
             let text = |error: &dyn std::fmt::Display| error.to_string();
@@ -125,7 +128,7 @@ impl GroupHandler for Handler {
                     Ok(codec::encode_read_index(index))
                 }
                 PeerKind::Members => Ok(rows.mark().unwrap_or_default()),
-                PeerKind::LogEnd => Ok(codec::encode_log_id(last_id.as_ref())),
+                PeerKind::LogEnd => Ok(log_end.as_ref().map(codec::encode_vote_response).unwrap_or_default()),
                 PeerKind::PreVote => {
                     let request = codec::decode_vote_request(&body).map_err(|error| text(&error))?;
                     let response = raft.pre_vote(request).await.map_err(|error| text(&error))?;

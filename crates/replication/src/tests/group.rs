@@ -113,8 +113,13 @@ impl Server {
     }
 
     pub async fn start_with(config: HostConfig) -> Result<Server, StartError> {
+        Self::start_prepared(config, |_| {}).await
+    }
+
+    /// Calls `prepare` before the replica starts.
+    pub async fn start_prepared(config: HostConfig, prepare: fn(&ReplicaHost)) -> Result<Server, StartError> {
         let tasks = Tasks::new();
-        let started = Self::start_in(&tasks, config).await;
+        let started = Self::start_in(&tasks, config, prepare).await;
         if started.is_err() {
             tasks.drain(LIMIT).await;
         }
@@ -126,10 +131,15 @@ impl Server {
         Self::start_with(config_alone(folder)).await.unwrap()
     }
 
-    async fn start_in(tasks: &Tasks, config: HostConfig) -> Result<Server, StartError> {
+    async fn start_in(
+        tasks: &Tasks,
+        config: HostConfig,
+        prepare: fn(&ReplicaHost),
+    ) -> Result<Server, StartError> {
         let (id, addresses) = (config.server_id, config.configured_addresses.clone());
         let disk_space = config.disk_space.clone();
         let host = ReplicaHost::open(&World::real(), tasks, config).await?;
+        prepare(&host);
         let mut peers: BTreeSet<u64> = addresses.keys().copied().collect();
         peers.remove(&id);
         if !peers.is_empty() && host.lacks_rows(GROUP)? {

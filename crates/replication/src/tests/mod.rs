@@ -6,6 +6,7 @@ mod damage;
 mod group;
 mod leaving;
 mod log_store;
+mod old_copies;
 mod openraft_suite;
 mod order;
 mod random;
