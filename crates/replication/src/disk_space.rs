@@ -19,7 +19,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU8, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -59,6 +59,7 @@ struct Measured {
     free_bytes: AtomicU64,
     total_bytes: AtomicU64,
     level: AtomicU8,
+    is_tight: AtomicBool,
     dirty_bytes: OnceLock<DirtyBytes>,
 }
 
@@ -133,6 +134,12 @@ impl DiskSpace {
         self.level() != DiskLevel::Enough
     }
 
+    /// Returns `true` if the disk is short, or has too little space to stop being so. The catalog stops shifts to such a
+    /// disk, and the rows that they leave behind must not make it short.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.0.is_tight.load(Relaxed)
+    }
+
     /// Adds the metrics of the disk.
     pub fn put(&self, registry: &mut Registry) {
         put_gauge(
@@ -177,9 +184,11 @@ impl DiskSpace {
             bytes < threshold.saturating_add(back)
         };
         let needed = self.0.dirty_bytes.get().map_or(0, |dirty| CHECKPOINT_FACTOR * dirty.0());
+        let available = free_bytes.saturating_sub(needed);
+        self.0.is_tight.store(available < reserved.saturating_add(reserved / BACK_PART), Relaxed);
         let level = if is_below(free_bytes, self.exhausted_bytes(), DiskLevel::Exhausted) {
             DiskLevel::Exhausted
-        } else if is_below(free_bytes.saturating_sub(needed), reserved, DiskLevel::Short) {
+        } else if is_below(available, reserved, DiskLevel::Short) {
             DiskLevel::Short
         } else {
             DiskLevel::Enough

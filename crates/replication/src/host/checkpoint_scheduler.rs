@@ -32,8 +32,8 @@ const LOG_IDLE_GROWTH_MAX: u64 = 1 << 20;
 const STORED_BYTES_MIN: u64 = 64 << 10;
 /// A few bytes in memory can delete many on disk. So changes of any size wait for at most this many idle times.
 const IDLE_TIMES_MAX: u32 = 4;
-/// While the disk is short of space, they wait for the idle time divided by this.
-const SHORT_IDLE_PART: u32 = 12;
+/// While the disk is [tight](DiskSpace::is_tight), they wait for the idle time divided by this.
+const TIGHT_IDLE_PART: u32 = 12;
 
 /// A replica as seen by the scheduler.
 pub(crate) trait Checkpointed: Send + Sync + 'static {
@@ -193,8 +193,8 @@ impl CheckpointScheduler {
     /// Returns a group whose checkpoint may free disk space, in its rows or in the log.
     fn due_for_disk(&self, wal: &Wal, log_idle_time: Duration) -> Option<u64> {
         let idle = Duration::from_millis(self.policy.idle_ms);
-        let is_short = self.disk.is_short();
-        let wait_max = if is_short { idle / SHORT_IDLE_PART } else { idle.saturating_mul(IDLE_TIMES_MAX) };
+        let is_tight = self.disk.is_tight();
+        let wait_max = if is_tight { idle / TIGHT_IDLE_PART } else { idle.saturating_mul(IDLE_TIMES_MAX) };
         let keep_log =
             if self.shortens_log(wal, log_idle_time) { groups_that_keep_log(wal) } else { Vec::new() };
         let groups = self.groups.lock();
@@ -430,6 +430,21 @@ mod tests {
         assert_eq!(scheduler.due_for_disk(&wal, IDLE), None);
         scheduler.disk.measured(DiskUse { free_bytes: 1, total_bytes: 1 << 30 });
         assert_eq!(scheduler.due_for_disk(&wal, IDLE), Some(2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deletions_free_their_space_before_the_disk_is_short() {
+        let (wal, _) =
+            Wal::open(Arc::new(TestDisk::default()), "log".into(), WalOptions::default()).await.unwrap();
+        let scheduler = scheduler(&[]);
+        scheduler.add(1, Arc::new(Unchanging { dirty_bytes: 1, result: Ok(Some(7)) }));
+        tokio::time::advance(IDLE / 10).await;
+        // The reserve is 100 MiB.
+        for (free_mib, due) in [(125, None), (124, Some(1)), (101, Some(1)), (125, None)] {
+            scheduler.disk.measured(DiskUse { free_bytes: free_mib << 20, total_bytes: 500 << 20 });
+            assert!(!scheduler.disk.is_short());
+            assert_eq!(scheduler.due_for_disk(&wal, IDLE), due, "{free_mib} MiB are free");
+        }
     }
 
     #[tokio::test(start_paused = true)]
