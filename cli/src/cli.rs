@@ -132,7 +132,7 @@ pub fn main() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
-    let runtime = match process::runtime(cli.command.hosts_agents()) {
+    let runtime = match afdg_process::runtime(cli.command.hosts_agents()) {
         Ok(runtime) => runtime,
         Err(error) => {
             failure::tell(format_args!("error: can't start threads: {error}"));

@@ -7,7 +7,6 @@ use crate::{
 use afdg_agent::host::AgentHost;
 use afdg_process::ProcessError;
 use afdg_region_node::process as region_node;
-use afdg_runtime::process;
 use futures::future::LocalBoxFuture;
 use std::{process::ExitCode, sync::Arc};
 
@@ -17,7 +16,7 @@ use std::{process::ExitCode, sync::Arc};
 ///
 /// Panics inside of a tokio runtime, because it creates its own. Use [`serve`] there.
 pub fn run(agents: impl AgentHost) -> ExitCode {
-    let runtime = match process::runtime(true) {
+    let runtime = match afdg_process::runtime(true) {
         Ok(runtime) => runtime,
         Err(error) => return ProcessError::Server(format!("can't start threads: {error}")).report(),
     };

@@ -25,3 +25,12 @@ pub use settings::{Settings, Shown, Value, read_file};
 pub use substitutes::substitutes;
 pub use timing::TimingFile;
 pub use traces::{Collector, TraceExport, TraceSettings, TracesFile};
+
+/// Creates [the runtime of a process](afdg_runtime::process::runtime), and prepares the allocator for its threads.
+#[doc(hidden)] // For AFDG's programs.
+pub fn runtime(hosts_agents: bool) -> std::io::Result<tokio::runtime::Runtime> {
+    let builder = &mut afdg_runtime::process::runtime_builder(hosts_agents);
+    #[cfg(feature = "mimalloc")]
+    allocator::keep_spare_blocks(builder);
+    builder.build()
+}

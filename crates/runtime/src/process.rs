@@ -29,6 +29,12 @@ pub fn init_tracing(filter: &str, json: bool) -> Result<(), String> {
 /// The runtime has one worker thread for each CPU. If the process `hosts_agents`, it has one thread more, since one is never lent to
 /// agents' code, which may block it. The environment variable `TOKIO_WORKER_THREADS` overrides the number.
 pub fn runtime(hosts_agents: bool) -> std::io::Result<tokio::runtime::Runtime> {
+    runtime_builder(hosts_agents).build()
+}
+
+/// Like [`runtime`], but leaves the last step to the caller.
+#[doc(hidden)] // For `afdg-process`.
+pub fn runtime_builder(hosts_agents: bool) -> tokio::runtime::Builder {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "transparent huge pages can't be disabled");
@@ -38,7 +44,8 @@ pub fn runtime(hosts_agents: bool) -> std::io::Result<tokio::runtime::Runtime> {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         builder.worker_threads(cpus + usize::from(hosts_agents));
     }
-    builder.enable_all().build()
+    builder.enable_all();
+    builder
 }
 
 /// Waits for the first SIGTERM, SIGINT or SIGHUP (sent when the terminal closes). From then on, another

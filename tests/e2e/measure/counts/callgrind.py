@@ -6,7 +6,7 @@ from pathlib import Path
 
 from support.grid import Word
 
-ALLOCATIONS = {"mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"}
+ALLOCATIONS = {"__rustc::__rust_alloc", "__rustc::__rust_alloc_zeroed", "__rustc::__rust_realloc"}
 TASK_POLL = "tokio::runtime::task::raw::poll"
 # callgrind would count each byte of `rep movsb` and `rep stosb` as an instruction.
 NO_REP = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ["movsb", "stosb"])

@@ -10,7 +10,7 @@ summary: 1234
 ob=/bin/afdg
 fn=turn
 0 100
-cfn=mi_malloc_aligned
+cfn=__rustc::__rust_alloc
 calls=3 0
 0 60
 cfn=tokio::runtime::task::raw::poll'2
