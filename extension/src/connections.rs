@@ -135,7 +135,9 @@ type Http2Connection = auto::Connection<'static, TokioIo<GatheredWrites<Greeted>
 
 fn http2(io: Greeted, port: Port) -> Pin<Box<Http2Connection>> {
     let mut builder = auto::Builder::new(TokioExecutor::new()).http2_only();
-    Http2Limits::CLIENTS.apply(builder.http2().timer(TokioTimer::new()));
+    // gRPC has no use for a date.
+    Http2Limits::CLIENTS
+        .apply(builder.http2().timer(TokioTimer::new()).auto_date_header(port.serves_http1()));
     Box::pin(builder.serve_connection(TokioIo::new(GatheredWrites::new(io)), Service::new(port)).into_owned())
 }
 

@@ -1,6 +1,9 @@
 //! The address of an agent.
 
-use crate::limits::{AGENT_KEY_BYTES_MAX, AGENT_TYPE_BYTES_MAX};
+use crate::{
+    Slot,
+    limits::{AGENT_KEY_BYTES_MAX, AGENT_TYPE_BYTES_MAX},
+};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{self, Visitor},
@@ -14,6 +17,8 @@ use std::{fmt, str::FromStr, sync::Arc};
 pub struct AgentRef {
     text: Arc<str>,
     type_bytes: u16,
+    /// See [`Slot::of`]. A message needs it many times.
+    pub(crate) slot: Slot,
 }
 
 impl AgentRef {
@@ -21,15 +26,22 @@ impl AgentRef {
     pub fn new(agent_type: &str, key: &str) -> Result<Self, AgentRefError> {
         check_type(agent_type)?;
         check_key(key)?;
-        Ok(Self { text: [agent_type, "/", key].concat().into(), type_bytes: agent_type.len() as u16 })
+        let mut text = String::with_capacity(agent_type.len() + 1 + key.len());
+        text.extend([agent_type, "/", key]);
+        Ok(Self::of_valid(&text, agent_type.len()))
+    }
+
+    fn of_valid(text: &str, type_bytes: usize) -> Self {
+        Self { text: text.into(), type_bytes: type_bytes as u16, slot: Slot::of_address(text, type_bytes) }
     }
 
     /// Returns a value that sorts before all agents, for the start of a range. It is not an agent.
     pub fn before_all() -> Self {
-        Self { text: "/".into(), type_bytes: 0 }
+        Self::of_valid("/", 0)
     }
 
     /// Returns the type, `bank.v1.Account`.
+    #[inline]
     pub fn agent_type(&self) -> &str {
         &self.text[..usize::from(self.type_bytes)]
     }
@@ -49,11 +61,13 @@ fn check_type(agent_type: &str) -> Result<(), AgentRefError> {
     if agent_type.is_empty() || agent_type.len() > AGENT_TYPE_BYTES_MAX {
         return Err(AgentRefError::TypeLength { bytes: agent_type.len() });
     }
-    let is_part = |part: &str| {
-        part.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-            && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    // Each part between dots begins with a letter or `_`.
+    let mut is_first = true;
+    let fits = |byte: u8| {
+        let was_first = std::mem::replace(&mut is_first, byte == b'.');
+        byte.is_ascii_alphabetic() || byte == b'_' || (!was_first && (byte.is_ascii_digit() || byte == b'.'))
     };
-    if !agent_type.split('.').all(is_part) {
+    if !agent_type.bytes().all(fits) || is_first {
         return Err(AgentRefError::TypeText { text: agent_type.escape_debug().to_string() });
     }
     Ok(())
@@ -97,7 +111,7 @@ impl FromStr for AgentRef {
             Some((agent_type, key)) => {
                 check_type(agent_type)?;
                 check_key(key)?;
-                Ok(Self { text: text.into(), type_bytes: agent_type.len() as u16 })
+                Ok(Self::of_valid(text, agent_type.len()))
             }
             None => Err(AgentRefError::NoSlash {
                 text: text.chars().take(80).collect::<String>().escape_debug().to_string(),
@@ -163,6 +177,10 @@ mod tests {
         for text in ["", "a.B", "/k", "a.B/", "a b/k", "a..B/k", "1a/k", "a.B/x\ny", "a.B/\0"] {
             assert!(text.parse::<AgentRef>().is_err(), "{text:?} was taken");
         }
+        for agent_type in [".", ".a", "a.", "a.1b", "a-b", "ä", "a/b"] {
+            assert!(AgentRef::new(agent_type, "k").is_err(), "{agent_type:?} was taken");
+        }
+        assert!(AgentRef::new("_a1._.B_2", "k").is_ok());
         assert!(AgentRef::new("a.B", &"k".repeat(AGENT_KEY_BYTES_MAX)).is_ok());
         assert!(AgentRef::new("a.B", &"k".repeat(AGENT_KEY_BYTES_MAX + 1)).is_err());
         assert!(AgentRef::new(&"a".repeat(AGENT_TYPE_BYTES_MAX + 1), "k").is_err());

@@ -16,9 +16,14 @@ pub struct Slot(pub u16);
 impl Slot {
     /// Returns the agent's slot: `xxh3_64(type "/" tag(key)) mod 16384`.
     pub fn of(agent: &AgentRef) -> Self {
-        let (text, key) = (agent.as_str(), agent.key());
+        agent.slot
+    }
+
+    /// Computes the slot of the address `text`, whose type has `type_bytes`.
+    pub(crate) fn of_address(text: &str, type_bytes: usize) -> Self {
+        let key = &text[type_bytes + 1..];
         let tag = tag(key);
-        if tag.len() == key.len() { Self::of_text(text) } else { Self::of_tag(agent.agent_type(), tag) }
+        if tag.len() == key.len() { Self::of_text(text) } else { Self::of_tag(&text[..type_bytes], tag) }
     }
 
     pub(crate) fn of_tag(agent_type: &str, tag: &str) -> Self {

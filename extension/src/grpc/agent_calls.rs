@@ -52,8 +52,7 @@ pub(crate) fn serve(caller: Caller, closing: Closing, request: http::Request<Bod
 
 fn respond(message: &[u8], id: MessageId) -> Result<http::Response<Body>, Status> {
     let mut response = http::Response::new(one_message::write_uncompressed(message)?);
-    // hyper adds the date.
-    *response.headers_mut() = HeaderMap::with_capacity(3);
+    *response.headers_mut() = HeaderMap::with_capacity(2);
     headers::put_message_id(response.headers_mut(), id);
     response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     Ok(response)

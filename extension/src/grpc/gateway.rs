@@ -328,12 +328,12 @@ impl MainServices {
         account: &Arc<Account>,
         mut request: http::Request<Body>,
     ) -> Answer {
-        let (service, _) = service_and_method(&request);
+        let path = request.uri().path().trim_start_matches('/');
         // Most requests end here, without the allocations for the request's extensions.
-        if !BUILT_IN_PREFIXES.iter().any(|prefix| service.starts_with(prefix)) {
+        if !BUILT_IN_PREFIXES.iter().any(|prefix| path.starts_with(prefix)) {
             return self.call_agent(who, closing, request);
         }
-        let service = service.to_owned();
+        let service = service_and_method(&request).0.to_owned();
         request.extensions_mut().insert(who.clone());
         request.extensions_mut().insert(Arc::clone(account));
         match service.as_str() {

@@ -242,7 +242,9 @@ pub(crate) fn check_idempotency_key(key: &str) -> Result<&str, GridError> {
 
 /// Adds the id of a message to the metadata of its response.
 pub(crate) fn put_message_id(headers: &mut HeaderMap, id: MessageId) {
-    if let Ok(value) = HeaderValue::try_from(id.to_string()) {
+    if let Ok(mut value) = HeaderValue::from_bytes(&id.to_ascii()) {
+        // Keeps it out of HPACK's table, where each later id would be compared with it.
+        value.set_sensitive(true);
         headers.insert(MESSAGE_ID, value);
     }
 }

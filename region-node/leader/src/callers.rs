@@ -20,7 +20,8 @@ const METHOD_CHARS_MAX: usize = 80;
 
 #[derive(Debug)]
 pub(crate) struct Callers<R> {
-    messages: BTreeMap<MessageId, InFlight<R>>,
+    /// Boxed, because the map moves its values whenever one is added or removed.
+    messages: BTreeMap<MessageId, Box<InFlight<R>>>,
     /// Contains each message that has callers at least once. Most delayed sends have none, and there may be millions.
     called: Vec<MessageId>,
 }
@@ -112,7 +113,7 @@ impl<R> Callers<R> {
             failures: 0,
             held,
         };
-        self.messages.insert(id, message);
+        self.messages.insert(id, Box::new(message));
     }
 
     /// The message is suspended, and its request has this size from now on.
@@ -147,7 +148,7 @@ impl<R> Callers<R> {
     }
 
     /// Lets a repeated message wait for the original, which must be in flight.
-    pub fn join(&mut self, arrival: Arrival<R>, now: Duration, effects: &mut Vec<Effect<R>>) {
+    pub fn join(&mut self, arrival: Box<Arrival<R>>, now: Duration, effects: &mut Vec<Effect<R>>) {
         let Some(message) = self.messages.get_mut(&arrival.message_id) else { return };
         if !arrival.repeats(message.known.digest) {
             let error = id_reused(&arrival, message.known.digest);

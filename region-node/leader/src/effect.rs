@@ -20,16 +20,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// An action outside of the leader. Effects must be carried out in order.
-#[allow(clippy::large_enum_variant)]
 #[derive(Debug)]
 pub enum Effect<R> {
     Reply {
         to: R,
         result: Result<Bytes, CallError>,
     },
-    StartTurn(StartTurn),
+    StartTurn(Box<StartTurn>),
     /// Starts a read-only turn on committed rows. The region's task replies, and reports [`crate::Input::ReadEnded`].
-    StartRead(StartRead<R>),
+    StartRead(Box<StartRead<R>>),
     /// A promise of the turn has its result.
     PromiseCompleted {
         turn: TurnNumber,
@@ -152,7 +151,7 @@ pub enum Role {
 #[derive(Debug)]
 pub struct StartRead<R> {
     pub number: TurnNumber,
-    pub message: Arrival<R>,
+    pub message: Box<Arrival<R>>,
     pub turn: Turn,
     pub turn_ms_max: u64,
     pub handlers: RunningHandlers,

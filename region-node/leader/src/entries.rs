@@ -245,14 +245,16 @@ impl Entries {
         // The last operation may exceed the target. The entry still fits into a frame.
         while ops.len() < room && bytes < limits::ENTRY_BYTES_TARGET {
             let Some(Waiting { op, then, attached }) = self.waiting.pop() else { break };
-            for (op, then) in std::iter::once((op, then)).chain(attached) {
+            let mut add = |op: Op, then: Then| {
                 self.waiting_keep_ids -= usize::from(matches!(op, Op::KeepId(_)));
                 if is_needed(&op) {
                     bytes += bytes_of(&op, &then);
                     ops.push(op);
                     follow_ups.push(then);
                 }
-            }
+            };
+            add(op, then);
+            attached.into_iter().for_each(|(op, then)| add(op, then));
         }
         if ops.is_empty() {
             return None;

@@ -34,12 +34,10 @@ use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// An event. `R` identifies the recipient of a reply; the leader only stores it and hands it back.
-// An input is handled immediately and never stored, so a large variant costs nothing.
-#[allow(clippy::large_enum_variant)]
 #[derive(Debug)]
 pub enum Input<R> {
     /// A call or a send.
-    Message(Arrival<R>),
+    Message(Box<Arrival<R>>),
     /// A request for the outcome of an earlier message.
     Attach(Attach<R>),
     /// A request for what the region knows of a message, of which only the id is known.
@@ -100,7 +98,7 @@ pub enum Input<R> {
     ReadEnded {
         read: TurnNumber,
         waited: Duration,
-        again: Option<Arrival<R>>,
+        again: Option<Box<Arrival<R>>>,
         /// The error that the caller got.
         error: Option<Box<CallError>>,
     },

@@ -25,7 +25,7 @@ pub(crate) struct Lookup<R> {
 
 #[derive(Debug)]
 pub(crate) enum Request<R> {
-    Message(Arrival<R>, MessageKind),
+    Message(Box<Arrival<R>>, MessageKind),
     /// `is_confirmed` tells whether a quorum has confirmed the leader since the request arrived.
     Attach {
         attach: Attach<R>,
@@ -76,7 +76,7 @@ impl<R> Lookups<R> {
     }
 
     /// Removes the calls of the caller with this number.
-    pub fn remove_caller(&mut self, id: MessageId, number: u64) -> Vec<Arrival<R>> {
+    pub fn remove_caller(&mut self, id: MessageId, number: u64) -> Vec<Box<Arrival<R>>> {
         let Some(lookup) = self.messages.get_mut(&id) else { return Vec::new() };
         let is_it = |request: &mut Request<R>| matches!(request, Request::Message(call, _) if call.send.is_none() && call.caller.number == number);
         let removed = lookup.requests.extract_if(.., is_it);

@@ -8,6 +8,7 @@ use afdg_types::{
     limits::CALL_CHAIN_AGENTS_MAX,
     planted::{Bug, planted},
 };
+use foldhash::HashMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -17,16 +18,16 @@ use std::{
 #[derive(Clone, Debug, Default)]
 pub struct Program {
     /// The version of each type that handles new messages.
-    types: BTreeMap<String, Arc<HostedType>>,
+    types: HashMap<String, Arc<HostedType>>,
     /// All versions of each type, oldest first.
-    versions: Arc<BTreeMap<String, Vec<Arc<HostedType>>>>,
+    versions: Arc<HashMap<String, Vec<Arc<HostedType>>>>,
 }
 
 #[derive(Debug)]
 struct HostedType {
     version: u32,
     /// Whether each method is read-only.
-    methods: BTreeMap<String, bool>,
+    methods: HashMap<String, bool>,
     http_methods: BTreeSet<String>,
     send_retry: SendRetry,
     reentrancy: Reentrancy,
@@ -35,7 +36,7 @@ struct HostedType {
 impl Program {
     /// Creates a program in which the newest version of each type handles new messages.
     pub fn new(types: &[TypeDescription]) -> Self {
-        let mut versions: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        let mut versions: HashMap<String, Vec<_>> = HashMap::default();
         for description in types {
             let methods = description.methods.iter().map(|method| (method.name.clone(), method.read_only));
             let methods = methods.collect();
@@ -46,7 +47,7 @@ impl Program {
             hosted.push(Arc::new(HostedType { version, methods, http_methods, send_retry, reentrancy }));
             hosted.sort_by_key(|hosted| hosted.version);
         }
-        Self { types: BTreeMap::new(), versions: Arc::new(versions) }.with_current(&BTreeMap::new())
+        Self { types: HashMap::default(), versions: Arc::new(versions) }.with_current(&BTreeMap::new())
     }
 
     /// Returns the program in which the versions `current` handle new messages. Where it lacks one of them, it uses the
@@ -86,8 +87,8 @@ impl Program {
             let error = GridError::new(Reason::UnknownType, text).with("resource_type", "agent type");
             return Err(error.with("resource_name", agent_type));
         };
-        let tried = method_of_route(method).and_then(|method| hosted.methods.get(method)).map(|_| true);
-        hosted.methods.get(method).copied().or(tried).ok_or_else(|| {
+        let tried = || method_of_route(method).and_then(|method| hosted.methods.get(method)).map(|_| true);
+        hosted.methods.get(method).copied().or_else(tried).ok_or_else(|| {
             let text = format!("{agent_type} has no method {method}");
             let error = GridError::new(Reason::UnknownMethod, text).with("resource_type", "method");
             error.with("resource_name", format!("{agent_type}/{method}"))

@@ -18,13 +18,13 @@ pub(crate) struct PromiseChecks<R> {
 pub(crate) struct Check<R> {
     pub completion: PendingCompletion<R>,
     /// Messages with the same id, oldest first.
-    pub later: Vec<Arrival<R>>,
+    pub later: Vec<Box<Arrival<R>>>,
 }
 
 /// A completion that is admitted and not proposed.
 #[derive(Debug)]
 pub(crate) struct PendingCompletion<R> {
-    pub arrival: Arrival<R>,
+    pub arrival: Box<Arrival<R>>,
     pub promise: PromiseId,
     pub op: CompletePromise,
 }
@@ -43,7 +43,7 @@ impl<R> PromiseChecks<R> {
     }
 
     /// Stores a message if its id is being checked. Otherwise returns it.
-    pub fn hold(&mut self, arrival: Arrival<R>) -> Option<Arrival<R>> {
+    pub fn hold(&mut self, arrival: Box<Arrival<R>>) -> Option<Box<Arrival<R>>> {
         let Some(check) = self.checks.get_mut(&arrival.message_id) else { return Some(arrival) };
         check.later.push(arrival);
         None

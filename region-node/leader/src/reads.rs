@@ -18,7 +18,7 @@ pub(crate) struct Reads<R> {
     /// Requests that wait for the confirmation in flight.
     confirming: Option<Vec<Read<R>>>,
     /// Confirmed calls that wait for a permit of their type, by number.
-    without_permit: BTreeMap<u64, (Arrival<R>, Held)>,
+    without_permit: BTreeMap<u64, (Box<Arrival<R>>, Held)>,
     last_number: u64,
     running: BTreeMap<TurnNumber, RunningRead>,
 }
@@ -38,7 +38,7 @@ pub(crate) struct RunningRead {
 /// A request that needs a confirmed leader.
 #[derive(Debug)]
 pub(crate) enum Read<R> {
-    Call(Arrival<R>),
+    Call(Box<Arrival<R>>),
     /// Only a confirmed leader can tell that a message does not exist.
     Attach(Attach<R>),
 }
@@ -73,13 +73,13 @@ impl<R> Reads<R> {
     }
 
     /// Stores a call until there is a permit for it. Returns its number.
-    pub fn wait_for_permit(&mut self, call: Arrival<R>, held: Held) -> u64 {
+    pub fn wait_for_permit(&mut self, call: Box<Arrival<R>>, held: Held) -> u64 {
         self.last_number += 1;
         self.without_permit.insert(self.last_number, (call, held));
         self.last_number
     }
 
-    pub fn take_with_permit(&mut self, number: u64) -> Option<Arrival<R>> {
+    pub fn take_with_permit(&mut self, number: u64) -> Option<Box<Arrival<R>>> {
         self.without_permit.remove(&number).map(|(call, _)| call)
     }
 

@@ -49,7 +49,7 @@ pub async fn run(
     let handler = Box::pin(async move {
         let running = begins();
         view.calls().count_queueing_in(running.handlers());
-        let handled = async {
+        let handled = std::pin::pin!(async {
             match MessageKind::of(&turn.agent, &turn.method) {
                 MessageKind::Import => import_as_declared(host.as_ref(), turn, view).await,
                 MessageKind::Delete => delete_agent(turn, view).await,
@@ -58,7 +58,7 @@ pub async fn run(
                     scope.run(host.run(turn, view)).await
                 }
             }
-        };
+        });
         watch.run(AssertUnwindSafe(handled).catch_unwind()).await
     });
     let mut handler = std::pin::pin!(threads.run(agent.agent_type(), handler));

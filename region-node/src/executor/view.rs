@@ -125,7 +125,7 @@ impl View {
         Self { rows, overlay, calls, reads: None, reentry: None, version: 0, last_row: Mutex::default() }
     }
 
-    pub(super) fn calls(&self) -> &Calls {
+    pub fn calls(&self) -> &Calls {
         &self.calls
     }
 

@@ -208,7 +208,7 @@ mod tests {
         }
 
         fn send_as(&self, identity: &str, agent_type: &str, number: u64) {
-            self.arrivals.send(Input::Message(Arrival {
+            self.arrivals.send(Input::Message(Box::new(Arrival {
                 agent: AgentRef::new(agent_type, &number.to_string()).unwrap(),
                 method: "Add".to_owned(),
                 message_id: MessageId::from_router(1, u128::from(number)),
@@ -221,7 +221,7 @@ mod tests {
                 caller: self.caller(number),
                 arrived: Duration::ZERO,
                 origin: Origin::new(Some(identity.into()), Default::default()).unwrap(),
-            }));
+            })));
         }
     }
 

@@ -63,7 +63,7 @@ pub struct EffectRunner {
     here: Arc<NodeContext>,
     events: mpsc::UnboundedSender<Event>,
     turn_events: mpsc::UnboundedSender<TurnEvent>,
-    turns: BTreeMap<TurnNumber, RunningTask>,
+    turns: BTreeMap<TurnNumber, Box<RunningTask>>,
     reads: BTreeMap<TurnNumber, RunningRead>,
     /// Each waits for the end of a message to another agent.
     awaited: JoinSet<()>,
@@ -135,19 +135,19 @@ impl EffectRunner {
             Effect::StartTurn(start) => {
                 let (number, agent) = (start.number, start.turn.agent.clone());
                 let outer = match start.role {
-                    Role::Inner { outer } => self.turns.get(&outer),
+                    Role::Inner { outer } => self.turns.get(&outer).map(Box::as_ref),
                     Role::New | Role::Recorded => None,
                 };
                 let rows = self.rows_of(&agent);
-                let task = RunningTask::start(&self.here, self.handle_of(agent, number), rows, start, outer);
-                self.turns.insert(number, task);
+                let task = RunningTask::start(&self.here, self.handle_of(agent, number), rows, *start, outer);
+                self.turns.insert(number, Box::new(task));
             }
             Effect::StartRead(start) => {
                 let (number, rows) = (start.number, self.rows_of(&start.turn.agent));
                 let (leadership, events) = (self.leadership, self.events.clone());
                 let tenure = Arc::clone(&self.tenure);
                 let read =
-                    RunningRead::start(&self.here, (rows, tenure), start, move |waited, again, error| {
+                    RunningRead::start(&self.here, (rows, tenure), *start, move |waited, again, error| {
                         let input = Input::ReadEnded { read: number, waited, again, error };
                         let _ = events.send(Event::Input { leadership, input });
                     });
@@ -440,7 +440,7 @@ impl EffectRunner {
 
     /// Returns the events of a running turn: see [`RunningTask::timeline`].
     pub fn timeline(&self, turn: TurnNumber) -> Timeline {
-        self.turns.get(&turn).map(RunningTask::timeline).unwrap_or_default()
+        self.turns.get(&turn).map(|task| task.timeline()).unwrap_or_default()
     }
 
     /// Gives up turns whose handlers occupy a thread for too long. Their own time limit has no effect, because they never

@@ -27,7 +27,7 @@ use afdg_region_machine::Outcome;
 use afdg_replication::{Lead, WriteError};
 use afdg_runtime::{OnEnd, gather};
 use afdg_types::{GridError, NodeId, Reason, RegionId, Slot, TypeLimits};
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, watch},
     time::{MissedTickBehavior, interval},
@@ -65,6 +65,8 @@ struct Owner {
     holds: Vec<Hold>,
     /// `None` until the cluster's time is known.
     retention: Option<RetentionTime>,
+    /// Empty lists for effects, so that an input allocates none. Freed by each housekeeping.
+    spare: Vec<Vec<Effect<ReplyTo>>>,
 }
 
 enum Role {
@@ -142,6 +144,7 @@ pub fn start(
         busy: BusyTime::default(),
         holds: Vec::new(),
         retention: None,
+        spare: Vec::new(),
     };
     tasks.spawn("region-owner", OnEnd::PanicStopsServer, owner.run(arrivals, event_receiver, turn_receiver));
     handle
@@ -250,7 +253,7 @@ impl Owner {
         };
         match &mut self.role {
             Role::Leading(leading) => {
-                let mut effects = Vec::new();
+                let mut effects = self.spare.pop().unwrap_or_default();
                 leading.leader.handle(input, self.now, &mut effects);
                 self.carry_out(effects);
             }
@@ -270,7 +273,7 @@ impl Owner {
         }
     }
 
-    fn read_stale(&mut self, call: Arrival<ReplyTo>) {
+    fn read_stale(&mut self, call: Box<Arrival<ReplyTo>>) {
         match (self.is_draining, self.is_restoring.get()) {
             (true, _) => call.caller.reply_to.refuse(draining()),
             (false, true) => call.caller.reply_to.refuse(restore::in_progress()),
@@ -282,36 +285,37 @@ impl Owner {
     fn advance(&mut self) {
         for step in [Leadership::do_due, Leadership::propose] {
             if let Role::Leading(leading) = &mut self.role {
-                let mut effects = Vec::new();
+                let mut effects = self.spare.pop().unwrap_or_default();
                 step(&mut leading.leader, self.now, &mut effects);
                 self.carry_out(effects);
             }
         }
     }
 
-    fn carry_out(&mut self, effects: Vec<Effect<ReplyTo>>) {
+    /// Carries out `effects`, and then those that follow from their results.
+    fn carry_out(&mut self, mut effects: Vec<Effect<ReplyTo>>) {
         let leader = if effects.is_empty() { None } else { self.leader_elsewhere() };
-        let (mut effects, mut start_over) = (VecDeque::from(effects), None);
-        while let Some(effect) = effects.pop_front() {
-            let Role::Leading(leading) = &mut self.role else {
-                // The storage has failed. Callers still get their replies.
-                if let Effect::Reply { to, result } = effect {
-                    to.reply(result, leader);
+        let (mut more, mut start_over) = (self.spare.pop().unwrap_or_default(), None);
+        while !effects.is_empty() {
+            for effect in effects.drain(..) {
+                let Role::Leading(leading) = &mut self.role else {
+                    // The storage has failed. Callers still get their replies.
+                    if let Effect::Reply { to, result } = effect {
+                        to.reply(result, leader);
+                    }
+                    continue;
+                };
+                match leading.runner.carry_out(effect, leader) {
+                    After::Nothing => {}
+                    After::Handle(input) => leading.leader.handle(input, self.now, &mut more),
+                    // The remaining effects contain replies.
+                    After::StartOver(why) => start_over = Some(why),
+                    After::StorageFailed(why) => self.storage_failed(&why),
                 }
-                continue;
-            };
-            match leading.runner.carry_out(effect, leader) {
-                After::Nothing => {}
-                After::Handle(input) => {
-                    let mut more = Vec::new();
-                    leading.leader.handle(input, self.now, &mut more);
-                    effects.extend(more);
-                }
-                // The remaining effects contain replies.
-                After::StartOver(why) => start_over = Some(why),
-                After::StorageFailed(why) => self.storage_failed(&why),
             }
+            std::mem::swap(&mut effects, &mut more);
         }
+        self.spare.extend([more, effects]);
         if let Some(why) = start_over {
             self.start_over(why);
         }
@@ -472,6 +476,7 @@ impl Owner {
     }
 
     fn keep_house(&mut self) {
+        self.spare.clear();
         self.update_condition();
         self.stale_reads.keep_house();
         let (now_ms, now) = (self.now.wall_ms(), self.now.elapsed());

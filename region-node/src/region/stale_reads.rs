@@ -44,7 +44,8 @@ pub struct StaleReads {
     /// The rows contain everything that was acknowledged before this time.
     current_at: Option<Duration>,
     is_catching_up: bool,
-    waiting: Vec<Arrival<ReplyTo>>,
+    #[allow(clippy::vec_box)] // calls come and go in their boxes
+    waiting: Vec<Box<Arrival<ReplyTo>>>,
     running: Vec<RunningRead>,
 }
 
@@ -84,7 +85,7 @@ impl StaleReads {
     }
 
     /// Starts the call as soon as the rows are recent enough.
-    pub fn call(&mut self, call: Arrival<ReplyTo>, now: Now, cluster: &Cluster) {
+    pub fn call(&mut self, call: Box<Arrival<ReplyTo>>, now: Now, cluster: &Cluster) {
         match self.program.is_read_only(call.agent.agent_type(), &call.method) {
             Ok(true) => {}
             Ok(false) => {
@@ -171,7 +172,7 @@ impl StaleReads {
         }
     }
 
-    fn start(&mut self, call: Arrival<ReplyTo>, now: Now, cluster: &Cluster) {
+    fn start(&mut self, call: Box<Arrival<ReplyTo>>, now: Now, cluster: &Cluster) {
         let tenure = match self.tenure_of(Slot::of(&call.agent)) {
             Ok(tenure) => Arc::new(tenure),
             Err(error) => return call.caller.reply_to.refuse(error),
@@ -200,7 +201,7 @@ impl StaleReads {
             move |waited, again, error| {
                 // The agent changes too often. Only the leader can run the call while nothing else changes the agent.
                 if let Some(call) = again {
-                    let again = Some(Arrival { max_staleness: None, ..call });
+                    let again = Some(Box::new(Arrival { max_staleness: None, ..*call }));
                     let input = Input::ReadEnded { read: Default::default(), waited, again, error };
                     let _ = events.send(Event::Input { leadership: NO_LEADERSHIP, input });
                 }

@@ -4,24 +4,21 @@ use super::{NodeContext, ReplyTo};
 use crate::{
     executor::{
         self,
-        broken_handlers::BrokenHandlers,
         calls::{Caller, Calls},
-        crashes::Gate,
         reentry::Reentry,
         tenure::Tenure,
-        threads::HandlerThreads,
         turn_handle::{TurnHandle, TurnProgress},
         view::{AgentRows, View},
     },
     store::disk_space::needs_space,
 };
-use afdg_agent::host::{AgentHost, Turn, TurnSchedule};
+use afdg_agent::host::{Turn, TurnSchedule};
 use afdg_region_leader::{
     Arrival, Overlay, Role, RunFailure, RunningHandler, RunningHandlers, StartRead, StartTurn, TurnEnd,
     TurnNumber,
 };
 use afdg_region_machine::CallsMade;
-use afdg_runtime::{Hop, Span, handler_log::HandlerLog};
+use afdg_runtime::{Hop, Span};
 use afdg_types::{
     AgentRef, CallError, GridError, MessageId, Origin, Reason, Rows, Slot, steps::Resumed,
     timeline::Timeline, topics::PARTITION_TYPE,
@@ -98,7 +95,7 @@ impl ThreadWait {
 impl RunningTask {
     /// Starts a turn. `outer` is the outer turn of an inner one.
     pub fn start(
-        here: &NodeContext,
+        here: &Arc<NodeContext>,
         handle: TurnHandle,
         rows: AgentRows,
         start: StartTurn,
@@ -150,15 +147,10 @@ impl RunningTask {
         let reentry = is_reentrant.then(|| Arc::new(Reentry::default()));
         // Boxed, because the runtime would copy the large future several times.
         let run = Box::pin(run_turn(TurnTask {
-            host: Arc::clone(&here.hosted.host),
-            threads: here.hosted.handler_threads.clone(),
-            gate: here.gate.clone(),
-            log: here.hosted.handler_log.clone(),
-            broken_handlers: Arc::clone(&here.hosted.broken_handlers),
+            here: Arc::clone(here),
             handle,
             turn,
-            view: View::of_turn(rows, overlay, calls.clone()).with_reentry(reentry.clone()),
-            calls: calls.clone(),
+            view: Arc::new(View::of_turn(rows, overlay, calls.clone()).with_reentry(reentry.clone())),
             limit_ms: turn_ms_max,
             is_send,
             digest: start.digest,
@@ -247,15 +239,10 @@ impl RunningTask {
 
 /// Everything that the task of a turn owns.
 struct TurnTask {
-    host: Arc<dyn AgentHost>,
-    threads: HandlerThreads,
-    gate: Gate,
-    log: HandlerLog,
-    broken_handlers: Arc<BrokenHandlers>,
+    here: Arc<NodeContext>,
     handle: TurnHandle,
     turn: Turn,
-    view: View,
-    calls: Calls,
+    view: Arc<View>,
     /// The handler's time limit.
     limit_ms: u64,
     is_send: bool,
@@ -266,22 +253,9 @@ struct TurnTask {
 
 /// Runs a turn's handler, and reports its end. A call's turn runs again if its handler panics after it has called others.
 async fn run_turn(task: TurnTask) {
-    let TurnTask {
-        host,
-        threads,
-        gate,
-        log,
-        broken_handlers,
-        handle,
-        turn,
-        view,
-        calls,
-        limit_ms,
-        is_send,
-        digest,
-        thread_wait,
-    } = task;
-    let view = Arc::new(view);
+    let TurnTask { ref here, ref handle, ref turn, ref view, ref thread_wait, limit_ms, is_send, digest } =
+        task;
+    let (hosted, calls) = (&here.hosted, view.calls());
     let result = loop {
         let while_waiting = || {
             thread_wait.stop_measuring();
@@ -289,7 +263,7 @@ async fn run_turn(task: TurnTask) {
         };
         let passed = tokio::select! {
             biased;
-            passed = gate.pass(&turn, digest, while_waiting) => passed,
+            passed = here.gate.pass(turn, digest, while_waiting) => passed,
             error = calls.stopped() => Err(error),
         };
         let watch = match passed {
@@ -303,10 +277,10 @@ async fn run_turn(task: TurnTask) {
         };
         let wait = thread_wait.clone();
         let run = executor::run(
-            &threads,
-            (Arc::clone(&host), watch, &log),
+            &hosted.handler_threads,
+            (Arc::clone(&hosted.host), watch, &hosted.handler_log),
             turn.clone(),
-            Arc::clone(&view),
+            Arc::clone(view),
             limit_ms,
             move || wait.end(),
             is_limited,
@@ -326,7 +300,7 @@ async fn run_turn(task: TurnTask) {
         let result = result.and_then(|output| view.check_steps().map(|()| output).map_err(RunFailure::Turn));
         // The handler may have ended without a response that it can't get.
         let result = calls.check(result);
-        broken_handlers.note(&turn, &result);
+        hosted.broken_handlers.note(turn, &result);
         match calls.pause_after(&result).filter(|_| !is_send) {
             Some(pause) => tokio::time::sleep(pause).await,
             None => break result,
@@ -339,11 +313,13 @@ async fn run_turn(task: TurnTask) {
     });
 }
 
+type ReadCall = Box<Arrival<ReplyTo>>;
+
 /// A read-only turn. The leader does not know its caller any more: whoever takes the message replies.
 #[derive(Clone)]
 pub struct RunningRead {
     /// The message until somebody replies, and the time at which its handler started.
-    message: Arc<Mutex<(Option<Arrival<ReplyTo>>, Instant)>>,
+    message: Arc<Mutex<(Option<ReadCall>, Instant)>>,
     limit_ms: u64,
     is_overtaking_trial: bool,
 }
@@ -355,7 +331,7 @@ impl RunningRead {
         here: &Arc<NodeContext>,
         rows: (AgentRows, Arc<Tenure>),
         start: StartRead<ReplyTo>,
-        on_end: impl FnOnce(Duration, Option<Arrival<ReplyTo>>, Option<Box<CallError>>) + Send + 'static,
+        on_end: impl FnOnce(Duration, Option<ReadCall>, Option<Box<CallError>>) + Send + 'static,
     ) -> Self {
         let StartRead { message, turn, turn_ms_max, handlers, overlay, is_overtaking_trial, .. } = start;
         let (chain, reentries, digest) = (message.chain.clone(), message.reentries.clone(), message.digest);
@@ -385,7 +361,7 @@ impl RunningRead {
         (chain, reentries, digest): (Vec<AgentRef>, Vec<MessageId>, u128),
         overlay: Overlay,
         (thread_wait, queued): (&ThreadWait, &mut Duration),
-    ) -> (Option<Arrival<ReplyTo>>, Option<Box<CallError>>) {
+    ) -> (Option<ReadCall>, Option<Box<CallError>>) {
         let watch = match here.gate.pass(&turn, digest, || thread_wait.stop_measuring()).await {
             Ok(watch) => watch,
             Err(error) => return (None, self.reply(Err(error.into()))),

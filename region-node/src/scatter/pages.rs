@@ -364,7 +364,7 @@ impl Pages {
         let reply_to = ReplyTo::new(number, self.outcome_sender.clone(), permit);
         let reply_to = reply_to.observed(&self.node_context.hops, Instant::now(), Default::default());
         let deadline = Some(self.handle.elapsed_at(calls.deadline));
-        self.handle.send(Input::Message(Arrival {
+        self.handle.send(Input::Message(Box::new(Arrival {
             agent: called.agent.clone(),
             method: calls.method.clone(),
             message_id: MessageId::from_idempotency_key(&called.agent, &calls.idempotency_key),
@@ -377,7 +377,7 @@ impl Pages {
             origin: calls.origin.clone(),
             caller: Caller { reply_to, deadline, number: 0 },
             arrived: self.handle.elapsed_at(Instant::now()),
-        }));
+        })));
     }
 
     /// Calls the agents whose retry is due.

@@ -13,11 +13,12 @@
 use afdg_agent::row::Row;
 use afdg_types::RegionId;
 use bytes::Bytes;
+use foldhash::{SharedSeed, fast::SeedableRandomState};
 use parking_lot::Mutex;
 use std::{
     hash::{BuildHasher, RandomState},
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -37,12 +38,12 @@ struct Key {
 
 /// The node's cache. For a row that does not exist, it contains `None`.
 pub struct RowCache {
-    rows: moka::sync::Cache<Key, Option<Arc<Row>>>,
+    rows: moka::sync::Cache<Key, Option<Arc<Row>>, SeedableRandomState>,
     stripes: Vec<Mutex<Stripe>>,
     /// A filter: a row whose bit is not set was never cached, so neither reads nor changes have to search for
     /// it. This keeps changes cheap on replicas that have only followed.
     ever_cached: Vec<AtomicU64>,
-    hasher: RandomState,
+    hasher: SeedableRandomState,
 }
 
 /// The stripe and the filter bit of a row.
@@ -76,10 +77,10 @@ impl RowCache {
                 .max_capacity(bytes_max)
                 .weigher(weigh)
                 .support_invalidation_closures()
-                .build(),
+                .build_with_hasher(new_hasher()),
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             ever_cached: (0..FILTER_BITS / 64).map(|_| AtomicU64::new(0)).collect(),
-            hasher: RandomState::new(),
+            hasher: new_hasher(),
         }
     }
 
@@ -153,6 +154,15 @@ impl RowCache {
         let hash = self.hasher.hash_one(row) as usize;
         Place { stripe: hash % STRIPES, bit: hash / STRIPES % FILTER_BITS }
     }
+}
+
+/// Takes the seeds from the standard library, whose randomness a simulation can repeat.
+fn new_hasher() -> SeedableRandomState {
+    fn random() -> u64 {
+        RandomState::new().hash_one(())
+    }
+    static SHARED: LazyLock<SharedSeed> = LazyLock::new(|| SharedSeed::from_u64(random()));
+    SeedableRandomState::with_seed(random(), &SHARED)
 }
 
 /// Returns the index of the word that contains a filter bit, and the bit's mask.

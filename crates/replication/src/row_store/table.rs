@@ -148,6 +148,10 @@ impl<'a> Borrow<dyn Keyed + 'a> for Key {
 
 impl Ord for dyn Keyed + '_ {
     fn cmp(&self, other: &Self) -> Ordering {
+        // A search passes many smaller keys. This way, each of them takes one comparison.
+        if self.head() > other.head() {
+            return Ordering::Greater;
+        }
         self.head().cmp(&other.head()).then_with(|| self.bytes().cmp(other.bytes()))
     }
 }
@@ -168,7 +172,7 @@ impl Eq for dyn Keyed + '_ {}
 
 impl Ord for Key {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.head.cmp(&other.head).then_with(|| self.bytes.cmp(&other.bytes))
+        (self as &dyn Keyed).cmp(other)
     }
 }
 

@@ -34,6 +34,7 @@ use afdg_types::{
     AgentRef, MessageId, TypeLimit, TypeLimits, limits,
     planted::{Bug, planted},
 };
+use foldhash::HashMap;
 use queue::Queue;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -48,8 +49,8 @@ const HELD_RECORDS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Agents {
-    /// Boxed, because agents are large, and the map moves its values whenever one is added or removed.
-    agents: BTreeMap<AgentRef, Box<Agent>>,
+    /// Hashed, because a message looks up its agent a dozen times. No effect may depend on the order.
+    agents: HashMap<AgentRef, Box<Agent>>,
     /// Agents whose turn waits for a call.
     calling: BTreeSet<AgentRef>,
     /// Agents with messages that wait to enter.
@@ -366,8 +367,9 @@ impl Agents {
 
     /// Adds what an ended turn has written. Its rows stay visible here until the turn is committed.
     pub fn write(&mut self, agent: &AgentRef, number: TurnNumber, writes: &[RowWrite]) {
-        self.get_or_insert(agent).overlay.write(number, writes);
-        self.add_uncommitted(agent);
+        let agent = self.get_or_insert(agent);
+        agent.overlay.write(number, writes);
+        agent.uncommitted += 1;
     }
 
     /// Expects one more [`Agents::committed`] of the agent.
@@ -444,8 +446,7 @@ impl Agents {
 
     /// Stores a send if its sender is blocked. Otherwise returns it.
     pub fn hold_if_blocked(&mut self, agent: &AgentRef, message: Message) -> Option<Message> {
-        let blocked = self.agents.get_mut(agent).zip(message.sender());
-        let blocked = blocked.and_then(|(agent, sender)| agent.blocked.get_mut(sender));
+        let blocked = message.sender().and_then(|sender| self.agents.get_mut(agent)?.blocked.get_mut(sender));
         match blocked.filter(|blocked| blocked.by != message.id && !planted(Bug::FailedOvertaken)) {
             Some(blocked) => {
                 blocked.waiting.push_back(message);
@@ -536,6 +537,7 @@ impl Agents {
         self.agents.get(agent).map(|state| AgentView::new(state))
     }
 
+    /// Returns all agents in an unspecified order.
     pub fn views(&self) -> impl Iterator<Item = (&AgentRef, AgentView<'_>)> {
         self.agents.iter().map(|(agent, state)| (agent, AgentView::new(state)))
     }

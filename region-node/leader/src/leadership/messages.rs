@@ -28,7 +28,7 @@ use afdg_types::{
 const KEEP_IDS_MAX: usize = 1_024;
 
 impl<R> Leadership<R> {
-    pub(super) fn message_arrived(&mut self, arrival: Arrival<R>) {
+    pub(super) fn message_arrived(&mut self, arrival: Box<Arrival<R>>) {
         let (agent_type, kind) =
             (arrival.agent.agent_type(), MessageKind::of(&arrival.agent, &arrival.method));
         if arrival.chain.is_empty() {
@@ -51,7 +51,7 @@ impl<R> Leadership<R> {
     }
 
     /// Looks up the message's id, unless the message is already in flight.
-    pub(super) fn look_up(&mut self, arrival: Arrival<R>, kind: MessageKind) {
+    pub(super) fn look_up(&mut self, arrival: Box<Arrival<R>>, kind: MessageKind) {
         let Some(arrival) = self.join(arrival) else { return };
         let previous = arrival.send.as_ref().and_then(|send| send.after);
         let previous = previous.filter(|previous| !self.callers.contains(*previous));
@@ -62,7 +62,7 @@ impl<R> Leadership<R> {
     }
 
     /// Lets a repeated message wait for the original. Returns the message if its id is not in flight.
-    fn join(&mut self, arrival: Arrival<R>) -> Option<Arrival<R>> {
+    fn join(&mut self, arrival: Box<Arrival<R>>) -> Option<Box<Arrival<R>>> {
         if !self.callers.contains(arrival.message_id) {
             return self.promise_checks.hold(arrival);
         }
@@ -98,7 +98,7 @@ impl<R> Leadership<R> {
 
     fn admit(
         &mut self,
-        arrival: Arrival<R>,
+        arrival: Box<Arrival<R>>,
         kind: MessageKind,
         reply: Option<&Reply>,
         is_previous_known: bool,
@@ -119,7 +119,7 @@ impl<R> Leadership<R> {
     }
 
     /// Returns `true` if the message is in flight now.
-    fn admit_new(&mut self, arrival: Arrival<R>, kind: MessageKind, is_previous_known: bool) -> bool {
+    fn admit_new(&mut self, arrival: Box<Arrival<R>>, kind: MessageKind, is_previous_known: bool) -> bool {
         let checked = self.admission.check_new(self.now, &arrival, is_previous_known);
         let checked = checked.and_then(|()| self.check_share_of_queues(&arrival, kind));
         let admitted = match checked.and_then(|()| self.check_append(&arrival)) {
@@ -138,7 +138,7 @@ impl<R> Leadership<R> {
     }
 
     /// Answers a repeated message with the recorded reply.
-    fn repeat_reply(&mut self, arrival: Arrival<R>, reply: &Reply) {
+    fn repeat_reply(&mut self, arrival: Box<Arrival<R>>, reply: &Reply) {
         if !arrival.repeats(reply.digest) {
             let error = id_reused(&arrival, reply.digest);
             return self.refuse(arrival, error);
@@ -163,12 +163,11 @@ impl<R> Leadership<R> {
     }
 
     /// Returns the call if there is no room for it.
-    #[allow(clippy::result_large_err)] // returned once, to its only caller
     fn enqueue_call(
         &mut self,
-        arrival: Arrival<R>,
+        arrival: Box<Arrival<R>>,
         kind: MessageKind,
-    ) -> Result<(), (Arrival<R>, GridError)> {
+    ) -> Result<(), (Box<Arrival<R>>, GridError)> {
         let (agent, bytes, chain) = (arrival.agent.clone(), arrival.request.len(), arrival.chain.len());
         if let Err(error) = self.check_pause(&agent, &arrival.method, kind) {
             return Err((arrival, error));
@@ -209,7 +208,7 @@ impl<R> Leadership<R> {
     }
 
     /// Returns `true` if the send is in flight now, and `false` if it is refused or delayed.
-    fn accept_send(&mut self, arrival: Arrival<R>, kind: MessageKind) -> bool {
+    fn accept_send(&mut self, arrival: Box<Arrival<R>>, kind: MessageKind) -> bool {
         let now_ms = self.now.wall_ms();
         let Some(sending) = arrival.send.clone() else { return false };
         let is_delayed = sending.due_ms > now_ms;
@@ -218,7 +217,7 @@ impl<R> Leadership<R> {
             self.refuse(arrival, error);
             return false;
         }
-        let Arrival { agent, method, message_id, request, digest, caller, origin, .. } = arrival;
+        let Arrival { agent, method, message_id, request, digest, caller, origin, .. } = *arrival;
         let is_deferred = !is_delayed && sending.sender.is_none();
         let acceptance = if is_deferred { Acceptance::Deferred } else { Acceptance::Queued };
         self.inbox.add(agent.agent_type(), sending.sender.as_ref(), request.len());

@@ -380,7 +380,7 @@ impl<R> Leadership<R> {
         }
     }
 
-    fn refuse(&mut self, arrival: Arrival<R>, error: GridError) {
+    fn refuse(&mut self, arrival: Box<Arrival<R>>, error: GridError) {
         if error.reason == Reason::Overloaded {
             self.load.record_refused();
         }

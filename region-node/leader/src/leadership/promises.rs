@@ -31,7 +31,7 @@ enum Verdict {
 
 impl<R> Leadership<R> {
     /// Checks or proposes the completion of a promise. Returns `true` if the message is in flight now.
-    pub(super) fn complete_promise(&mut self, arrival: Arrival<R>) -> bool {
+    pub(super) fn complete_promise(&mut self, arrival: Box<Arrival<R>>) -> bool {
         let (promise, result) = match self.read_completion(&arrival) {
             Ok(completion) => completion,
             Err(error) => {
@@ -126,7 +126,7 @@ impl<R> Leadership<R> {
         // See `end_check` for the empty name.
         let late = GridError::new(Reason::NotFound, "the promise was closed, or its message had ended");
         let note = self.note_of(&arrival, op.key.name.is_empty().then_some(&late));
-        let Arrival { agent, message_id, request, digest, caller, origin, .. } = arrival;
+        let Arrival { agent, message_id, request, digest, caller, origin, .. } = *arrival;
         let held = self.holdings.add(&origin, request.len());
         self.callers.insert(message_id, &agent, digest, Acceptance::None, held);
         self.callers.add_caller(message_id, caller);

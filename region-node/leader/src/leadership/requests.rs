@@ -75,7 +75,7 @@ impl<R> Leadership<R> {
     }
 
     /// Starts a read-only turn, or lets it wait for a permit.
-    pub(super) fn start_read(&mut self, call: Arrival<R>) {
+    pub(super) fn start_read(&mut self, call: Box<Arrival<R>>) {
         let (agent, bytes) = (call.agent.clone(), call.request.len());
         let agent_type = agent.agent_type();
         if call.caller.deadline.is_some_and(|deadline| deadline <= self.now.elapsed()) {
@@ -103,7 +103,7 @@ impl<R> Leadership<R> {
             is_route(&call.method) && (self.agents.view(&agent).is_some() || self.inbox.is_parked(&agent));
         self.reads
             .start(number, RunningRead { agent, bytes, started: self.now.elapsed(), handled, _held: held });
-        self.effects.push(Effect::StartRead(StartRead {
+        self.effects.push(Effect::StartRead(Box::new(StartRead {
             number,
             message: call,
             turn,
@@ -111,14 +111,14 @@ impl<R> Leadership<R> {
             handlers,
             overlay,
             is_overtaking_trial,
-        }));
+        })));
     }
 
     pub(super) fn read_ended(
         &mut self,
         number: TurnNumber,
         waited: Duration,
-        again: Option<Arrival<R>>,
+        again: Option<Box<Arrival<R>>>,
         error: Option<Box<CallError>>,
     ) {
         if let Some(RunningRead { agent, bytes, started, handled, .. }) = self.reads.end(number) {

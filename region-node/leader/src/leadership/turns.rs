@@ -193,7 +193,7 @@ impl<R> Leadership<R> {
             bounds: bounds_of(&limits),
             version,
         };
-        self.effects.push(Effect::StartTurn(StartTurn {
+        self.effects.push(Effect::StartTurn(Box::new(StartTurn {
             number,
             turn,
             role,
@@ -210,7 +210,7 @@ impl<R> Leadership<R> {
             overlay: self.agents.overlay(agent),
             turn_ms_max: limits.get(TypeLimit::TurnMs),
             handlers,
-        }));
+        })));
         let running = RunningTurn {
             number,
             message,

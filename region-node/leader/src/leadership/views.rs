@@ -202,7 +202,7 @@ impl<R> Leadership<R> {
         let has_wanted_id = |id| !matches!(wanted, Wanted::Message(wanted) if *wanted != id);
         let agents = self.agents.views().filter(|(agent, _)| is_wanted(agent));
         let mut agents: Vec<_> = agents.map(|(agent, view)| (Slot::of(agent), agent, view)).collect();
-        agents.sort_by_key(|(slot, ..)| *slot);
+        agents.sort_unstable_by_key(|(slot, agent, _)| (*slot, *agent));
         let (mut messages, mut last_slot) = (Vec::new(), None);
         for (slot, agent, view) in agents {
             if last_slot.replace(slot) != Some(slot) && messages.len() >= LIVE_MESSAGES_TARGET {

@@ -449,9 +449,9 @@ impl Region {
         Caller { reply_to: client.to_owned(), deadline, number: number(client) }
     }
 
-    fn arrival(&mut self, key: &str, id: &str, client: &str) -> Arrival<Client> {
+    fn arrival(&mut self, key: &str, id: &str, client: &str) -> Box<Arrival<Client>> {
         let (agent, method, request) = (agent(key), "Do".to_owned(), Bytes::copy_from_slice(id.as_bytes()));
-        Arrival {
+        Box::new(Arrival {
             digest: replies::digest(&agent, &method, &request),
             agent,
             method,
@@ -464,7 +464,7 @@ impl Region {
             caller: self.caller(client, None),
             arrived: self.now().elapsed(),
             origin: self.origin.clone(),
-        }
+        })
     }
 
     fn signal(&mut self, agent: AgentRef, message_id: MessageId, signal: Signal) {

@@ -10,6 +10,7 @@ use afdg_types::{
     encoding,
     holds::{Cause, CrashEvent, HandlerRun},
 };
+use bytes::Bytes;
 use std::{
     fs::File,
     io,
@@ -41,19 +42,13 @@ const DISMISSED: u64 = 32;
 /// Position of the cause's index in [`Cause::ALL`].
 const CAUSE_SHIFT: u32 = 8;
 
-/// A note in the form in which it is copied into a slot.
-pub struct Note(Box<[u64]>);
+/// An encoded note that fits into a slot.
+pub struct Note(Bytes);
 
 impl Note {
     pub fn new(run: &HandlerRun) -> Option<Self> {
         let bytes = encoding::encode(VERSION, run).ok()?;
-        let word = |chunk: &[u8]| {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            u64::from_ne_bytes(word)
-        };
-        let words: Box<[u64]> = [bytes.len() as u64].into_iter().chain(bytes.chunks(8).map(word)).collect();
-        (words.len() < SLOT_WORDS).then_some(Self(words))
+        (bytes.len() <= (SLOT_WORDS - 2) * 8).then_some(Self(bytes))
     }
 }
 
@@ -98,8 +93,14 @@ impl Notes {
             self.state(*slot).compare_exchange(0, TAKEN, Ordering::Acquire, Ordering::Relaxed).is_ok()
         };
         let slot = (wanted..wanted + SLOTS).map(|slot| slot % SLOTS).find(take)?;
-        for (word, value) in self.slot(slot)[1..].iter().zip(&note.0) {
-            word.store(*value, Ordering::Relaxed);
+        let (words, (whole, rest)) = (&self.slot(slot)[1..], note.0.as_chunks());
+        words[0].store(note.0.len() as u64, Ordering::Relaxed);
+        for (word, bytes) in words[1..].iter().zip(whole) {
+            word.store(u64::from_ne_bytes(*bytes), Ordering::Relaxed);
+        }
+        if let Some(word) = words.get(1 + whole.len()) {
+            let padded = std::array::from_fn(|place| rest.get(place).copied().unwrap_or(0));
+            word.store(u64::from_ne_bytes(padded), Ordering::Relaxed);
         }
         self.state(slot).store(TAKEN | RUNNING, Ordering::Release);
         Some(slot)

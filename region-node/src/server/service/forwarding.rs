@@ -134,7 +134,7 @@ fn admit(
     let digest = replies::digest_of(&agent, &message.method, request);
     let span = here.world.tracer.start(Hop::Region, &origin, &agent, &message.method);
     let span = span.with_message_id(message_id).with("afdg.region", || message.region as i64);
-    handle.send(Input::Message(Arrival {
+    handle.send(Input::Message(Box::new(Arrival {
         agent,
         method: message.method,
         message_id,
@@ -147,7 +147,7 @@ fn admit(
         origin: origin.with_trace(span.context()),
         caller: caller(reply_to.observed(&here.hops, now, span)),
         arrived: handle.elapsed_at(now),
-    }));
+    })));
 }
 
 /// Returns a message's call chain, and those of its calls that allow re-entrant messages.

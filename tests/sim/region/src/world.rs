@@ -322,8 +322,8 @@ impl World {
             self.log(|| format!("  < {effect:?}"));
             match effect {
                 Effect::Reply { to, result } => self.reply(to, result),
-                Effect::StartTurn(start) => self.turns.push((start.number, Turn::new(start))),
-                Effect::StartRead(start) => self.reads.push(start),
+                Effect::StartTurn(start) => self.turns.push((start.number, Turn::new(*start))),
+                Effect::StartRead(start) => self.reads.push(*start),
                 Effect::TurnRecorded { turn } => {
                     if let Some((_, turn)) = self.turns.iter_mut().find(|(number, _)| *number == turn) {
                         turn.recorded();

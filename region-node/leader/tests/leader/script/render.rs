@@ -40,13 +40,13 @@ impl Region {
                         Role::Inner { .. } => " inside",
                     };
                     let line = format!("start {key} {id}{role}");
-                    self.turns.insert((key, id), (start.number, start));
+                    self.turns.insert((key, id), (start.number, *start));
                     line
                 }
                 Effect::StartRead(start) => {
                     let line =
                         format!("start {} for {}", start.turn.agent.key(), start.message.caller.reply_to);
-                    self.reads.insert(start.message.caller.reply_to.clone(), start);
+                    self.reads.insert(start.message.caller.reply_to.clone(), *start);
                     line
                 }
                 Effect::TurnRecorded { .. } => "recorded".to_owned(),

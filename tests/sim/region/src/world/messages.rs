@@ -93,7 +93,7 @@ impl World {
             return self.reply(message.to, Err(error.into()));
         }
         let digest = replies::digest(&message.agent, message.method, &message.request);
-        self.handle(Input::Message(Arrival {
+        self.handle(Input::Message(Box::new(Arrival {
             agent: message.agent,
             method: message.method.to_owned(),
             message_id: message.id,
@@ -106,7 +106,7 @@ impl World {
             origin: Default::default(),
             caller: Caller { reply_to: message.to, deadline: message.deadline, number: 0 },
             arrived: self.elapsed,
-        }));
+        })));
     }
 
     /// Attaches to a message whose end the leader awaits.
