@@ -227,6 +227,7 @@ pub(crate) fn conditions(
         shift_bytes_min: view.hindrances.shift_bytes_min(),
         setbacks: view.hindrances.setbacks(now),
         reports: reports.collect(),
+        cores: recent().map(|(_, seen)| seen.process.cores as usize).sum(),
         lagging: lagging.map(|(region, _)| *region).collect(),
         is_restoring: recent().any(|(_, seen)| restores(seen)),
         is_stop_waiting: recent().any(|(id, seen)| seen.process.wants_to_stop && !view.stopping.contains(id)),

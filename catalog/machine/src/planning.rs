@@ -41,6 +41,8 @@ pub struct Conditions {
     pub setbacks: BTreeMap<(NodeId, RegionId), Setback>,
     /// The regions whose leaders have reported their slots.
     pub reports: BTreeMap<RegionId, RegionReport>,
+    /// Number of processor cores of the nodes that have reported recently.
+    pub cores: usize,
     /// Regions with a replica that does not follow its leader closely.
     pub lagging: BTreeSet<RegionId>,
     /// A backup is being restored into some region.

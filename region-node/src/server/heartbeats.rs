@@ -139,6 +139,8 @@ impl Reporter {
                 recent_schemas: self.recent_schemas.clone(),
                 workers,
                 worker_memory_bytes,
+                // A node has one thread more than cores.
+                cores: tokio::runtime::Handle::current().metrics().num_workers().saturating_sub(1) as u32,
                 ..self.rollout.report()
             },
         }

@@ -19,8 +19,10 @@ const BUSY_PERCENT_MAX: u64 = 70;
 /// Time after a shift in which load causes no split, because the measurements still include the former slots.
 const MEASURE_MS: u64 = 10 * 60 * 1_000;
 /// No split helps against one busy or large agent. So load multiplies the number of regions by at most this factor,
-/// unless the average region is large too.
+/// unless the average region is large too, or the nodes have more cores than these regions can use.
 const LOAD_FACTOR_MAX: usize = 2;
+/// An owner does a third of the work for an update. So it is [`BUSY_PERCENT_MAX`] busy if its region uses this many cores.
+const CORES_PER_REGION: usize = 2;
 /// Time for which the catalog waits for further new nodes. Adding their regions together moves less data.
 const JOINING_MS: u64 = 3_000;
 
@@ -60,23 +62,27 @@ impl CatalogState {
         live.any(|(id, node)| now_ms.abs_diff(node.changed_ms) < JOINING_MS && !self.has_replicas(id))
     }
 
-    /// Returns a command that adds a region because one is too large or too busy.
+    /// Returns a command that adds a region because one is too large, or one for each region that is too busy.
     pub(super) fn next_split_for_load(&self, conditions: &Conditions) -> Option<Command> {
         if conditions.now_ms.abs_diff(self.reshaping.shifted_ms) < MEASURE_MS {
             return None;
         }
-        let regions = self.regions.len();
-        let has_room = regions < self.regions_for_all_nodes() * LOAD_FACTOR_MAX;
+        let (regions, regions_max) = (self.regions.len(), self.regions_for_all_nodes() * LOAD_FACTOR_MAX);
         let are_large =
             total(conditions, |report| report.stored_bytes) / regions as u64 > REGION_BYTES_MAX / 2;
-        let reason = conditions.reports.iter().find_map(|(id, report)| {
-            if report.stored_bytes > REGION_BYTES_MAX && (has_room || are_large) {
-                return Some(format!("region {id} has more than {} GiB", REGION_BYTES_MAX / GIB));
-            }
-            let is_busy = u64::from(report.lasting_busy_percent) >= BUSY_PERCENT_MAX;
-            (is_busy && has_room).then(|| format!("region {id} is {} % busy", report.lasting_busy_percent))
-        })?;
-        self.add_regions(1, reason, conditions)
+        let large = conditions.reports.iter().find(|(_, report)| report.stored_bytes > REGION_BYTES_MAX);
+        if let Some((id, _)) = large.filter(|_| regions < regions_max || are_large) {
+            let reason = format!("region {id} has more than {} GiB", REGION_BYTES_MAX / GIB);
+            return self.add_regions(1, reason, conditions);
+        }
+        let room = regions_max.max(conditions.cores / CORES_PER_REGION).saturating_sub(regions);
+        let reports = conditions.reports.iter();
+        let busy = reports.filter(|(_, report)| u64::from(report.lasting_busy_percent) >= BUSY_PERCENT_MAX);
+        let busy: Vec<_> = busy.take(room).collect();
+        let (id, report) = busy.first()?;
+        let reason = format!("region {id} is {} % busy", report.lasting_busy_percent);
+        // The disks may have room for only some of them.
+        (1..=busy.len()).rev().find_map(|count| self.add_regions(count, reason.clone(), conditions))
     }
 
     fn add_regions(&self, count: usize, reason: String, conditions: &Conditions) -> Option<Command> {

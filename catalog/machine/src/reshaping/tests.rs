@@ -407,6 +407,29 @@ fn load_adds_a_bounded_number_of_regions_which_stay_while_it_lasts() {
 }
 
 #[test]
+fn busy_regions_double_until_there_is_one_for_two_cores_and_merge_when_the_load_ends() {
+    fn busy(percent: u32) -> RegionReport {
+        RegionReport { stored_bytes: 0, peak_busy_percent: percent, lasting_busy_percent: percent }
+    }
+    let mut grid = Grid::new(3, 0);
+    grid.conditions.cores = 3 * 16;
+    grid.settle();
+    assert_eq!(grid.state().regions.len(), 3, "idle cores need no regions");
+
+    let reports = grid.state().regions.keys().map(|id| (*id, busy(70))).collect();
+    let conditions = Conditions { reports, now_ms: u64::MAX, ..grid.conditions.clone() };
+    let command = grid.state().next_split_for_load(&conditions);
+    assert!(matches!(command, Some(Command::AddRegions(crate::AddRegions { count: 3, .. }))), "{command:?}");
+
+    grid.load = Some(|_| busy(100));
+    grid.settle();
+    assert_eq!(grid.state().regions.len(), 24);
+    grid.load = Some(|_| busy(0));
+    grid.settle();
+    assert_eq!(grid.state().regions.len(), 3);
+}
+
+#[test]
 fn a_region_is_added_only_once_its_data_fits_on_its_nodes() {
     let mut grid = Grid::new(3, 0);
     let size = DataSize { row_bytes: 2 * GIB, segment_bytes: 0 };
