@@ -21,7 +21,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
 from support.agents import last_items
 from support.grid import Grid
-from support.ports import free_address
+from support.ports import LOOPBACK, free_address
 from support.programs import argument_parser
 from support.waiting import SECONDS_MAX, wait_until
 
@@ -159,9 +159,12 @@ def cpu_seconds(grid):
 
 
 @contextlib.contextmanager
-def etcd_cluster(etcd):
-    """Runs three members with default settings, which include fsync. Yields the leader's address."""
-    urls = [f"http://{free_address()}" for _ in range(6)]
+def etcd_cluster(etcd, hosts=(LOOPBACK,) * 3, prefixes=((),) * 3):
+    """Runs three members with default settings, which include fsync. Yields the leader's address.
+
+    Each member has an address in `hosts`, and the words before its command in `prefixes`.
+    """
+    urls = [f"http://{free_address(host)}" for host in 2 * hosts]
     clients, peers = urls[:3], urls[3:]
     cluster = ",".join(f"member-{index}={peer}" for index, peer in enumerate(peers))
     environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
@@ -169,7 +172,7 @@ def etcd_cluster(etcd):
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         log = stack.enter_context((folder / "log").open("a"))
         for index, (client, peer) in enumerate(zip(clients, peers, strict=True)):
-            command = [etcd, f"--name=member-{index}", f"--initial-cluster={cluster}"]
+            command = [*prefixes[index], etcd, f"--name=member-{index}", f"--initial-cluster={cluster}"]
             command += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
             command += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
             member = subprocess.Popen(command, cwd=folder, env=environment, stdout=log, stderr=log)
@@ -197,7 +200,7 @@ def print_table(results):
     own, *others = results
     columns = [own, *(column for other in others for column in [other, "ratio"])]
     print(f"{'':30}" + "".join(f"{column:>10}" for column in columns))
-    for row in [*RATES, WAITING]:
+    for row in results[own][0]:
         medians = {
             name: statistics.median(one[row] for one in rounds)
             for name, rounds in results.items()

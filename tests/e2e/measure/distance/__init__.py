@@ -1,0 +1,1 @@
+"""Measures a cluster whose nodes are far apart."""
