@@ -56,7 +56,8 @@ def has_preferred_leaders(grid):
     status, listed = (grid.execute("status"), grid.execute("region", "list", "-ojson"))
     if status.returncode or listed.returncode or "cluster upgrade" in status.stdout:
         return False
-    return all(region["leader"] == region["replicas"][0] for region in json.loads(listed.stdout))
+    regions = json.loads(listed.stdout)
+    return bool(regions) and all(region["leader"] == region["replicas"][0] for region in regions)
 
 
 def measure_grid(afdg, arguments, rows=RATES):
