@@ -38,6 +38,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure() -> None:
     # Like Ctrl-C, SIGTERM then runs the fixtures that clean up.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # A script's background job ignores SIGINT. The programs that tests interrupt would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     # Fail points abort nodes, and some handlers crash their workers.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
