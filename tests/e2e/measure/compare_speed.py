@@ -118,15 +118,19 @@ def measure_consumers(grid, records):
         return partitions
 
     def publish(count):
-        """Returns the CPU time for publishing this many records, and for delivering them."""
-        before = cpu_seconds(grid)
+        """Returns the CPU time for publishing one of this many records, and for delivering it.
+
+        It is the median, because the checkpoints of the earlier runs cost more than all records together.
+        """
+        costs = []
         for number in range(count):
-            next_at = time.monotonic() + RECORD_EVERY_S
+            before, next_at = cpu_seconds(grid), time.monotonic() + RECORD_EVERY_S
             producer.produce(TOPIC, bytes(200), partition=partitions[number % len(partitions)])
             assert producer.flush(SECONDS_MAX) == 0, "a record is not acknowledged"
             receive(consumers, 1)
             time.sleep(max(0, next_at - time.monotonic()))
-        return cpu_seconds(grid) - before
+            costs.append(cpu_seconds(grid) - before)
+        return statistics.median(costs)
 
     wait_until("the Kafka port knows the topic", has_partitions)
     publish(1)
@@ -138,7 +142,7 @@ def measure_consumers(grid, records):
             consumer.assign([TopicPartition(TOPIC, index, OFFSET_BEGINNING) for index in partitions])
         receive(consumers, 1 + records)
         publish(2)
-        return (publish(records) - alone) / records * 1e6
+        return (publish(records) - alone) * 1e6
 
 
 def receive(consumers, count):
