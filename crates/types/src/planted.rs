@@ -7,7 +7,7 @@
 
 use std::sync::{
     OnceLock,
-    atomic::{AtomicU8, Ordering},
+    atomic::{AtomicBool, AtomicU8, Ordering},
 };
 
 macro_rules! bugs {
@@ -200,6 +200,7 @@ pub const BUILT_IN: bool = cfg!(all(feature = "planted-bugs", debug_assertions))
 static PLANTED: AtomicU8 = AtomicU8::new(u8::MAX);
 /// Set only in a simulator. Receives the name of each mark that is reached.
 static ON_MARK: OnceLock<Box<dyn Fn(&'static str) + Send + Sync>> = OnceLock::new();
+static IS_SETTLING: AtomicBool = AtomicBool::new(false);
 
 /// Plants a bug in this process. Replaces the one planted before. Has no effect unless [`BUILT_IN`].
 pub fn plant(bug: Bug) {
@@ -221,6 +222,18 @@ pub fn begin_simulation(on_mark: impl Fn(&'static str) + Send + Sync + 'static) 
 #[inline(always)]
 pub fn simulating() -> bool {
     BUILT_IN && ON_MARK.get().is_some()
+}
+
+/// Says whether the simulator waits for an idle grid.
+#[doc(hidden)] // For `afdg-sim`.
+pub fn set_settling(is_settling: bool) {
+    IS_SETTLING.store(is_settling, Ordering::SeqCst);
+}
+
+/// Returns whether the simulator waits for an idle grid. Servers then simulate no faults, because no time limit would hold.
+#[doc(hidden)] // For `afdg-region-node`.
+pub fn settling() -> bool {
+    BUILT_IN && IS_SETTLING.load(Ordering::Relaxed)
 }
 
 /// Use [`sometimes!`](crate::sometimes), by which the simulator knows the marks that it has not reached.

@@ -18,7 +18,7 @@ use crate::{
 };
 use afdg_catalog_machine::CatalogState;
 use afdg_replication::row_store::CheckpointStore;
-use afdg_types::limits::FORMAT_VERSION;
+use afdg_types::{limits::FORMAT_VERSION, planted};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -239,6 +239,7 @@ impl Simulation {
 
     /// Waits until `find` returns no invariant that does not hold yet.
     fn await_idle(&mut self, find: fn(&Self) -> Option<(&'static str, anyhow::Error)>) {
+        planted::set_settling(true);
         if !self.until(SETTLE_LIMIT, |simulation| {
             simulation.now_ns.is_multiple_of(SECOND / 10) && find(simulation).is_none()
         }) && !self.events.has_violation()
@@ -246,6 +247,7 @@ impl Simulation {
         {
             self.events.violation(invariant, format_args!("{error:#}"));
         }
+        planted::set_settling(false);
     }
 
     /// Returns why the grid is not idle: a shift has not ended, or a node still has to write or delete something.

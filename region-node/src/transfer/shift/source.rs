@@ -15,7 +15,7 @@ use crate::{
 use afdg_region_machine::op::{Counters, ShiftStep};
 use afdg_types::{
     GridError, Reason,
-    planted::{Bug, planted, simulating},
+    planted::{Bug, planted, settling, simulating},
     shift::{Decision, Shift},
 };
 use std::time::Duration;
@@ -80,7 +80,7 @@ async fn transfer(
     let pieces = pieces.finish(SEALED_PATIENCE).await?;
     let counters = Counters::read(handle.replica.rows().as_ref()).map_err(unreadable)?;
     linger_if_simulating(here).await;
-    if simulates_one_in(here, 8) {
+    if simulates_one_in(here, 8) && !settling() {
         // As if the target had stopped waiting at the last moment.
         target.ask(&ShiftStep::Refuse { number }, SEALED_PATIENCE).await?;
     }
