@@ -224,13 +224,14 @@ pub fn simulating() -> bool {
     BUILT_IN && ON_MARK.get().is_some()
 }
 
-/// Says whether the simulator waits for an idle grid.
+/// Sets the result of [`settling`].
 #[doc(hidden)] // For `afdg-sim`.
 pub fn set_settling(is_settling: bool) {
     IS_SETTLING.store(is_settling, Ordering::SeqCst);
 }
 
-/// Returns whether the simulator waits for an idle grid. Servers then simulate no faults, because no time limit would hold.
+/// Returns whether the simulator waits for an idle grid. Servers then simulate no refusals of shifts, because the
+/// catalog's backoff after them could exceed the simulator's time limit.
 #[doc(hidden)] // For `afdg-region-node`.
 pub fn settling() -> bool {
     BUILT_IN && IS_SETTLING.load(Ordering::Relaxed)

@@ -120,7 +120,7 @@ def measure_consumers(grid, records):
     def publish(count):
         """Returns the CPU time for publishing one of this many records, and for delivering it.
 
-        It is the median, because the checkpoints of the earlier runs cost more than all records together.
+        It is the median, because other work, such as a checkpoint, can cost more than all records together.
         """
         costs = []
         for number in range(count):
