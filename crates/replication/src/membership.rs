@@ -19,8 +19,8 @@ pub struct Members {
     /// During a change of the voters, both the old and the new ones.
     pub voters: BTreeSet<u64>,
     pub learners: BTreeSet<u64>,
-    /// The voters are being changed.
-    pub is_joint: bool,
+    /// The old and the new voters, while they are being changed.
+    pub joint: Option<[BTreeSet<u64>; 2]>,
     /// The last change is committed, so no later leader can lack it.
     pub is_committed: bool,
 }
@@ -33,7 +33,7 @@ impl Members {
 
     /// Returns `true` if no change of the voters is in progress.
     pub fn is_settled(&self) -> bool {
-        self.is_committed && !self.is_joint
+        self.is_committed && self.joint.is_none()
     }
 }
 
@@ -60,16 +60,18 @@ enum Step {
 /// nearly all entries.
 fn next_step(own: u64, wanted: &BTreeSet<u64>, members: &Members, up_to_date: &BTreeSet<u64>) -> Step {
     let known = |server: &u64| members.voters.contains(server) || members.learners.contains(server);
-    let is_ready =
-        |server: &u64| *server == own || up_to_date.contains(server) || members.voters.contains(server);
+    let is_present = |server: &u64| *server == own || up_to_date.contains(server);
     // A leader that was removed steps down shortly afterwards. It must not change the members any more.
     if !members.is_committed || wanted.is_empty() || !known(&own) {
         return Step::None;
     }
-    // An earlier leader has begun this change. It must end before another one can begin.
-    if members.is_joint {
-        let known: BTreeSet<u64> = wanted.iter().copied().filter(known).collect();
-        return if known.is_empty() { Step::None } else { Step::ChangeVoters(known) };
+    // An earlier leader has begun this change. It must end before another one can begin, with the old or with the new
+    // voters: only these are known to have a majority. A leader that stays can go on towards the wanted ones.
+    if let Some([old, new]) = &members.joint {
+        let merit = |voters: &BTreeSet<u64>| {
+            (voters == wanted, voters.contains(&own), voters.intersection(wanted).count())
+        };
+        return Step::ChangeVoters(if merit(old) > merit(new) { old.clone() } else { new.clone() });
     }
     // Before a new one is added, whose copy may take long. Those of a move that was given up still receive data.
     let unwanted: BTreeSet<u64> = members.learners.difference(wanted).copied().collect();
@@ -79,7 +81,10 @@ fn next_step(own: u64, wanted: &BTreeSet<u64>, members: &Members, up_to_date: &B
     if let Some(new) = wanted.iter().find(|server| !known(server)) {
         return Step::AddLearner(*new);
     }
-    if !wanted.iter().all(is_ready) {
+    // Without a majority of the new voters, the group could commit nothing any more, not even a way back.
+    let present = wanted.iter().filter(|server| is_present(server)).count();
+    let is_ready = |server: &u64| is_present(server) || members.voters.contains(server);
+    if !wanted.iter().all(is_ready) || 2 * present <= wanted.len() {
         return Step::None;
     }
     if members.voters != *wanted {
@@ -103,7 +108,7 @@ impl AnyReplica {
         Members {
             voters: membership.voter_ids().collect(),
             learners: membership.learner_ids().collect(),
-            is_joint: membership.get_joint_config().len() > 1,
+            joint: <&[_; 2]>::try_from(membership.get_joint_config().as_slice()).ok().cloned(),
             is_committed: stored.log_id().as_ref() <= metrics.last_applied.as_ref(),
         }
     }
@@ -168,7 +173,11 @@ mod tests {
     }
 
     fn members(voters: &[u64], learners: &[u64]) -> Members {
-        Members { voters: set(voters), learners: set(learners), is_joint: false, is_committed: true }
+        Members { voters: set(voters), learners: set(learners), joint: None, is_committed: true }
+    }
+
+    fn joint(old: &[u64], new: &[u64]) -> Members {
+        Members { joint: Some([set(old), set(new)]), ..members(&[old, new].concat(), &[]) }
     }
 
     #[test]
@@ -179,12 +188,32 @@ mod tests {
         let copying = members(&[1, 2, 3], &[4]);
         assert_eq!(step(&copying, &[2, 3]), Step::None);
         assert_eq!(step(&copying, &[2, 4]), Step::ChangeVoters(wanted.clone()));
-        let joint = Members { is_joint: true, ..members(&[1, 2, 3, 4], &[]) };
+        let joint = joint(&[1, 2, 3], &[1, 2, 4]);
         assert_eq!(step(&joint, &[]), Step::ChangeVoters(wanted.clone()));
         assert_eq!(step(&Members { is_committed: false, ..joint }, &[]), Step::None);
         let done = members(&[1, 2, 4], &[]);
         assert_eq!(step(&done, &[]), Step::None);
         assert!(done.are(&wanted) && !copying.are(&wanted));
+    }
+
+    #[test]
+    fn an_interrupted_change_ends_with_its_old_or_its_new_voters() {
+        let begun = joint(&[1, 2, 3], &[1, 3, 4]);
+        let end = |own: u64, wanted: &[u64]| next_step(own, &set(wanted), &begun, &set(&[2, 3, 4]));
+        let (old, new) = (Step::ChangeVoters(set(&[1, 2, 3])), Step::ChangeVoters(set(&[1, 3, 4])));
+        assert_eq!(end(2, &[1, 3, 4]), new);
+        assert_eq!(end(4, &[1, 2, 3]), old);
+        assert_eq!(end(2, &[1, 3, 5]), old, "1 and 3 alone would be lost with either of them");
+        assert_eq!(end(3, &[2, 3, 5]), old);
+        assert_eq!(end(3, &[3, 4, 5]), new);
+        assert_eq!(next_step(3, &set(&[5]), &joint(&[3], &[4]), &set(&[4])), Step::ChangeVoters(set(&[3])));
+    }
+
+    #[test]
+    fn the_voters_change_only_if_a_majority_of_the_new_ones_answers() {
+        let (three, wanted) = (members(&[1, 2, 3], &[]), set(&[1, 3]));
+        assert_eq!(next_step(3, &wanted, &three, &set(&[2])), Step::None);
+        assert_eq!(next_step(3, &wanted, &three, &set(&[1])), Step::ChangeVoters(wanted));
     }
 
     #[test]
