@@ -60,18 +60,19 @@ enum Step {
 /// nearly all entries.
 fn next_step(own: u64, wanted: &BTreeSet<u64>, members: &Members, up_to_date: &BTreeSet<u64>) -> Step {
     let known = |server: &u64| members.voters.contains(server) || members.learners.contains(server);
-    let is_present = |server: &u64| *server == own || up_to_date.contains(server);
+    let is_up_to_date = |server: &u64| *server == own || up_to_date.contains(server);
     // A leader that was removed steps down shortly afterwards. It must not change the members any more.
     if !members.is_committed || wanted.is_empty() || !known(&own) {
         return Step::None;
     }
-    // An earlier leader has begun this change. It must end before another one can begin, with the old or with the new
-    // voters: only these are known to have a majority. A leader that stays can go on towards the wanted ones.
+    // An interrupted change must end before another one can begin. It ends with its old or its new voters, because only
+    // these two sets are known to have a quorum. Prefer the wanted set, then a set with this leader, which can make the
+    // next change, and then the set with more wanted voters.
     if let Some([old, new]) = &members.joint {
-        let merit = |voters: &BTreeSet<u64>| {
+        let rank = |voters: &BTreeSet<u64>| {
             (voters == wanted, voters.contains(&own), voters.intersection(wanted).count())
         };
-        return Step::ChangeVoters(if merit(old) > merit(new) { old.clone() } else { new.clone() });
+        return Step::ChangeVoters(if rank(old) > rank(new) { old.clone() } else { new.clone() });
     }
     // Before a new one is added, whose copy may take long. Those of a move that was given up still receive data.
     let unwanted: BTreeSet<u64> = members.learners.difference(wanted).copied().collect();
@@ -81,10 +82,10 @@ fn next_step(own: u64, wanted: &BTreeSet<u64>, members: &Members, up_to_date: &B
     if let Some(new) = wanted.iter().find(|server| !known(server)) {
         return Step::AddLearner(*new);
     }
-    // Without a majority of the new voters, the group could commit nothing any more, not even a way back.
-    let present = wanted.iter().filter(|server| is_present(server)).count();
-    let is_ready = |server: &u64| is_present(server) || members.voters.contains(server);
-    if !wanted.iter().all(is_ready) || 2 * present <= wanted.len() {
+    // Without a quorum of the new voters, the group could commit nothing, not even a change back to the old voters.
+    let up_to_date_count = wanted.iter().filter(|server| is_up_to_date(server)).count();
+    let is_ready = |server: &u64| is_up_to_date(server) || members.voters.contains(server);
+    if !wanted.iter().all(is_ready) || 2 * up_to_date_count <= wanted.len() {
         return Step::None;
     }
     if members.voters != *wanted {
@@ -203,14 +204,14 @@ mod tests {
         let (old, new) = (Step::ChangeVoters(set(&[1, 2, 3])), Step::ChangeVoters(set(&[1, 3, 4])));
         assert_eq!(end(2, &[1, 3, 4]), new);
         assert_eq!(end(4, &[1, 2, 3]), old);
-        assert_eq!(end(2, &[1, 3, 5]), old, "1 and 3 alone would be lost with either of them");
+        assert_eq!(end(2, &[1, 3, 5]), old, "with only 1 and 3, one failure would lose the quorum");
         assert_eq!(end(3, &[2, 3, 5]), old);
         assert_eq!(end(3, &[3, 4, 5]), new);
         assert_eq!(next_step(3, &set(&[5]), &joint(&[3], &[4]), &set(&[4])), Step::ChangeVoters(set(&[3])));
     }
 
     #[test]
-    fn the_voters_change_only_if_a_majority_of_the_new_ones_answers() {
+    fn the_voters_change_only_if_a_quorum_of_the_new_ones_is_up_to_date() {
         let (three, wanted) = (members(&[1, 2, 3], &[]), set(&[1, 3]));
         assert_eq!(next_step(3, &wanted, &three, &set(&[2])), Step::None);
         assert_eq!(next_step(3, &wanted, &three, &set(&[1])), Step::ChangeVoters(wanted));
