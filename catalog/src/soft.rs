@@ -187,6 +187,8 @@ pub(crate) struct View {
     /// Time from which leases count: the start of this leadership, or the end of this process's last pause.
     pub(crate) since: Instant,
     pub(crate) nodes: BTreeMap<NodeId, Seen>,
+    /// Time of the last contact with the process whose registration the catalog has, for each node.
+    registrants_heard: BTreeMap<NodeId, Instant>,
     /// Highest number of records that each node has reported for its write-ahead log.
     pub(crate) log_records: BTreeMap<NodeId, u64>,
     /// The other servers of the catalog.
@@ -201,8 +203,9 @@ pub(crate) struct View {
 
 impl View {
     pub(crate) fn new(since: Instant) -> Self {
-        let (nodes, log_records, servers, reached, busy, hindrances, stopping) = Default::default();
-        Self { since, nodes, log_records, servers, reached, busy, hindrances, stopping }
+        let (nodes, registrants_heard, log_records, servers, reached, busy, hindrances, stopping) =
+            Default::default();
+        Self { since, nodes, registrants_heard, log_records, servers, reached, busy, hindrances, stopping }
     }
 
     /// Returns `true` if the server with the data name `data` is reachable at `address`.
@@ -288,6 +291,20 @@ impl Soft {
             process: Arc::default(),
         };
         self.heard(term, node, seen);
+        self.registrant_heard(term, node, now);
+    }
+
+    /// Records a contact with the process whose registration the catalog has for `node`.
+    pub(crate) fn registrant_heard(&self, term: u64, node: NodeId, now: Instant) {
+        self.decide(term, |view| view.registrants_heard.insert(node, now));
+    }
+
+    /// Returns for how long that process has been silent. Returns `None` if `term` is over.
+    pub(crate) fn registrant_silence(&self, term: u64, node: NodeId, now: Instant) -> Option<Duration> {
+        self.decide(term, |view| {
+            let heard = view.registrants_heard.get(&node).map_or(view.since, |at| view.since.max(*at));
+            now.saturating_duration_since(heard)
+        })
     }
 
     /// Ignores which replicas the nodes have reported as old, until their next heartbeats.

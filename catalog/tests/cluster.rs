@@ -230,6 +230,7 @@ fn report(node: NodeId, routes: &Routes) -> NodeReport {
     let (log_records, accept_older_data) = (1, false);
     NodeReport {
         node,
+        registered_ms: 0,
         replicas,
         wal_bytes: 9,
         regions_filling_log: Vec::new(),
@@ -267,7 +268,7 @@ async fn three_nodes(
     let mut routes = client.watch_routes(&catalog.tasks, "nodes", &ClusterClock::new(World::real().clock));
     let mut nodes = BTreeMap::new();
     for name in ["a", "b", "c"] {
-        let registered: Registered = client.register(catalog.registration(name).await, WITHIN).await.unwrap();
+        let registered = client.register(catalog.registration(name).await, WITHIN).await.unwrap().identity;
         nodes.insert(registered.node, keep_alive(catalog, registered.node, routes.clone()));
     }
     wait_for(&mut routes, "ready", |routes| routes.ready).await;
@@ -389,7 +390,7 @@ async fn a_stopped_catalog_comes_back_with_all_it_knew() {
     assert_eq!(Some(&status.cluster_id), before.cluster_id.as_ref().map(|id| &id.0));
     assert_eq!((status.nodes_known, status.regions, status.types), (3, 4, 1));
     let again = catalog.registration("b").await;
-    assert_eq!(client.register(again, WITHIN).await.unwrap().node, NodeId(2));
+    assert_eq!(client.register(again, WITHIN).await.unwrap().identity.node, NodeId(2));
     wait_for(&mut routes, "newer routes", |r| r.epoch > before.epoch && r.nodes[&NodeId(2)].live).await;
     catalog.end().await;
 }

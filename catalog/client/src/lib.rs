@@ -20,7 +20,9 @@ mod types;
 mod watch;
 
 pub use client::{CatalogClient, InvalidAddresses};
-pub use nodes::{DiskReport, FollowerReport, Heartbeat, NodeReport, Registered, Registration, ReplicaReport};
+pub use nodes::{
+    Accepted, DiskReport, FollowerReport, Heartbeat, NodeReport, Registered, Registration, ReplicaReport,
+};
 pub use report::RoutesReporter;
 pub use routes::{RouteNode, RouteRegion, Routes, TableRefused};
 pub use types::{MethodInfo, TypeInfo};

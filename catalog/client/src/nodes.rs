@@ -43,10 +43,20 @@ pub struct Registered {
     pub node: NodeId,
 }
 
+/// The answer to a registration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Accepted {
+    pub identity: Registered,
+    /// Distinguishes this registration from the node's other ones. 0 from a catalog with an earlier program.
+    pub registered_ms: u64,
+}
+
 /// A heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeReport {
     pub node: NodeId,
+    /// From the last registration of this process.
+    pub registered_ms: u64,
     pub replicas: Vec<ReplicaReport>,
     /// Bytes in the write-ahead log that wait for a checkpoint.
     pub wal_bytes: u64,
@@ -144,7 +154,7 @@ pub struct FollowerReport {
 }
 
 impl CatalogClient {
-    /// Registers a node. Called once at each start of the node. Idempotent.
+    /// Registers a node. Called at each start of the node, and when the answer to a heartbeat asks for it. Idempotent.
     ///
     /// # Errors
     /// - `WRONG_CLUSTER`: the data belongs to another cluster or another node. The node must not start.
@@ -154,7 +164,7 @@ impl CatalogClient {
         &self,
         registration: Registration,
         within: Duration,
-    ) -> BoxFuture<'_, Result<Registered, GridError>> {
+    ) -> BoxFuture<'_, Result<Accepted, GridError>> {
         async move {
             let (cluster_id, node_id) =
                 registration.known_as.map_or_else(Default::default, |known| (known.cluster.0, known.node.0));
@@ -178,7 +188,9 @@ impl CatalogClient {
                 let message = "the catalog has answered a registration without a node or a cluster";
                 return Err(GridError::new(Reason::Internal, message));
             }
-            Ok(Registered { cluster: ClusterId(response.cluster_id), node: NodeId(response.node_id) })
+            let identity =
+                Registered { cluster: ClusterId(response.cluster_id), node: NodeId(response.node_id) };
+            Ok(Accepted { identity, registered_ms: response.registered_ms })
         }
         .boxed()
     }
@@ -215,6 +227,7 @@ impl CatalogClient {
             });
             let request = internal::HeartbeatRequest {
                 node_id: report.node.0,
+                registered_ms: report.registered_ms,
                 replicas: replicas.collect(),
                 wal_bytes: report.wal_bytes,
                 regions_filling_log: report.regions_filling_log.iter().map(|region| region.0).collect(),

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // clippy's exception for tests does not cover helpers
 
-use afdg_catalog_client::{CatalogClient, NodeReport, Registration};
+use afdg_catalog_client::{Accepted, CatalogClient, NodeReport, Registration};
 use afdg_proto::{
     pb::internal::{
         AnnounceRequest, AnnounceResponse, CatalogAddress, ChangeDefinitionsRequest,
@@ -71,7 +71,7 @@ impl Catalog for Part {
         &self,
         _: Request<RegisterNodeRequest>,
     ) -> Result<Response<RegisterNodeResponse>, Status> {
-        self.answer(RegisterNodeResponse { node_id: 7, cluster_id: "c".to_owned() })
+        self.answer(RegisterNodeResponse { node_id: 7, cluster_id: "c".to_owned(), registered_ms: 5 })
     }
 
     async fn heartbeat(&self, _: Request<HeartbeatRequest>) -> Result<Response<HeartbeatResponse>, Status> {
@@ -187,6 +187,7 @@ fn not_leader(address: &str) -> GridError {
 fn report() -> NodeReport {
     NodeReport {
         node: NodeId(7),
+        registered_ms: 5,
         replicas: Vec::new(),
         wal_bytes: 0,
         regions_filling_log: Vec::new(),
@@ -220,8 +221,8 @@ async fn the_leader_is_found_past_servers_that_are_down_or_follow() {
     let (follower_address, _) = serve(follower.clone()).await;
     // The leader is not among the configured addresses: the follower's hint is enough.
     let client = client(&[&nobody().await, &follower_address]);
-    let registered = client.register(registration(), WITHIN).await.unwrap();
-    assert_eq!((registered.node, registered.cluster.0.as_str()), (NodeId(7), "c"));
+    let Accepted { identity, registered_ms } = client.register(registration(), WITHIN).await.unwrap();
+    assert_eq!((identity.node, identity.cluster.0.as_str(), registered_ms), (NodeId(7), "c", 5));
     assert_eq!(follower.requests.load(Ordering::SeqCst), 1);
     for _ in 0..5 {
         assert_eq!(client.heartbeat(report(), WITHIN).await.unwrap().lease, Duration::from_secs(2));

@@ -25,6 +25,7 @@ use afdg_proto::{
 };
 use afdg_types::{ClusterId, Feature, GridError, NodeId, ProgramVersions, Reason, RegionId, Remote, Term};
 use futures::Stream;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::Pin,
@@ -49,6 +50,7 @@ pub(crate) struct NodesService {
     published: watch::Receiver<Arc<Published>>,
     watchers: Arc<Semaphore>,
     draining: CancellationToken,
+    last_registration_ms: Mutex<u64>,
 }
 
 impl NodesService {
@@ -57,7 +59,16 @@ impl NodesService {
         published: watch::Receiver<Arc<Published>>,
         draining: CancellationToken,
     ) -> Self {
-        Self { core, published, watchers: Arc::new(Semaphore::new(WATCHERS_MAX)), draining }
+        let watchers = Arc::new(Semaphore::new(WATCHERS_MAX));
+        Self { core, published, watchers, draining, last_registration_ms: Mutex::new(0) }
+    }
+
+    /// Returns the time of a new registration. Registrations within one millisecond get different times.
+    fn next_registration_ms(&self) -> u64 {
+        let (now_ms, mut last_ms) = (self.core.world.clock.now_ms(), self.last_registration_ms.lock());
+        // A time that is more than a second ahead comes from a clock that has since been set back.
+        *last_ms = if (now_ms..now_ms + 1_000).contains(&*last_ms) { *last_ms + 1 } else { now_ms };
+        *last_ms
     }
 
     async fn register(&self, request: RegisterNodeRequest) -> Result<RegisterNodeResponse, GridError> {
@@ -65,6 +76,7 @@ impl NodesService {
         let view = self.core.soft.view();
         let reached = view.is_some_and(|view| view.is_reached(&request.incarnation, &request.address));
         self.core.soft.try_again(&request.incarnation, Instant::now());
+        let registered_ms = self.next_registration_ms();
         let command = Command::RegisterNode(RegisterNode {
             cluster: Some(ClusterId(request.cluster_id)).filter(|id| !id.0.is_empty()),
             node: Some(NodeId(request.node_id)).filter(|id| id.0 > 0),
@@ -74,13 +86,13 @@ impl NodesService {
             zone: request.zone,
             types: request.types.into_iter().map(agent_type).collect(),
             format_version: request.format_version,
-            at_ms: self.core.world.clock.now_ms(),
+            at_ms: registered_ms,
             reached,
         });
         match self.core.propose(&command).await? {
             Reply::Registered { node, cluster } => {
                 self.core.soft.registered(term, node, Instant::now());
-                Ok(RegisterNodeResponse { node_id: node.0, cluster_id: cluster.0 })
+                Ok(RegisterNodeResponse { node_id: node.0, cluster_id: cluster.0, registered_ms })
             }
             reply => Err(GridError::new(Reason::Internal, format!("a registration ended as {reply:?}"))),
         }
@@ -101,7 +113,14 @@ impl NodesService {
                 "node id:{id} was replaced by node id:{by}, which registered as '{name}'"
             )));
         }
-        if state.has_to_register(node) {
+        let is_registrant = request.registered_ms == 0 || request.registered_ms == node.registered_ms;
+        if is_registrant {
+            self.core.soft.registrant_heard(term, id, at);
+        }
+        // The registration of a process that has ended can be the last to arrive. While the process with the
+        // registration still reports, it keeps it: two processes would otherwise take it from each other for ever.
+        let is_abandoned = || self.core.soft.registrant_silence(term, id, at) > Some(self.core.lease);
+        if state.has_to_register(node) || (!is_registrant && is_abandoned()) {
             return Ok(HeartbeatResponse { register_again: true, ..HeartbeatResponse::default() });
         }
         let holds = |region: &RegionId| state.has_replica(*region, id);

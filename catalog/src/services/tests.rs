@@ -154,6 +154,41 @@ async fn nodes_register_and_keep_their_lease() {
     assert_eq!(f.heartbeat(2, &[]).await, Ok(2_000));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_registers_again_once_the_process_that_replaced_its_registration_is_silent() {
+    let f = fixture();
+    f.form();
+    let register = async || {
+        let request = internal::RegisterNodeRequest {
+            name: "a".to_owned(),
+            incarnation: "ia".to_owned(),
+            address: "a:1".to_owned(),
+            format_version: 1,
+            ..Default::default()
+        };
+        f.nodes.register_node(Request::new(request)).await.unwrap().into_inner().registered_ms
+    };
+    let is_asked_after = async |seconds, registered_ms| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let request = internal::HeartbeatRequest { node_id: 1, registered_ms, ..Default::default() };
+        Catalog::heartbeat(&f.nodes, Request::new(request)).await.unwrap().into_inner().register_again
+    };
+    let (first, second) = (register().await, register().await);
+    for _ in 0..5 {
+        assert!(!is_asked_after(1, first).await, "the second process still reports");
+        assert!(!is_asked_after(0, second).await);
+    }
+    assert!(is_asked_after(3, first).await);
+
+    f.log.lead.send_modify(|lead| lead.term += 1);
+    assert!(!is_asked_after(0, first).await, "a new leader waits for one lease");
+    assert!(is_asked_after(3, first).await);
+
+    let third = register().await;
+    assert!(!is_asked_after(3, third).await);
+    assert!(!is_asked_after(3, 0).await, "an earlier program does not name its registration");
+}
+
 #[tokio::test]
 async fn a_node_on_an_old_copy_of_its_data_is_told_so_by_every_leader() {
     let f = fixture();

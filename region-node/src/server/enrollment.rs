@@ -3,7 +3,7 @@
 use super::{RegionNodeError, data_folder::DataFolder};
 use crate::{RegionNodeConfig, executor::hosted, type_check};
 use afdg_agent::host::AgentHost;
-use afdg_catalog_client::{CatalogClient, Registered, Registration};
+use afdg_catalog_client::{Accepted, CatalogClient, Registered, Registration};
 use afdg_runtime::{Tasks, World};
 use afdg_types::{GridError, NodeId, Retry};
 use std::{sync::Arc, time::Duration};
@@ -16,7 +16,7 @@ const KNOWN_REGISTER_WITHIN: Duration = Duration::from_secs(5);
 /// A node that has an id, and its client of the catalog.
 pub struct Enrollment {
     catalog: CatalogClient,
-    registered: Registered,
+    accepted: Accepted,
     registration: Registration,
     is_current: bool,
     recent_schemas: Vec<u64>,
@@ -51,26 +51,29 @@ impl Enrollment {
         };
         let known_as = registration.known_as.clone();
         let within = if known_as.is_some() { KNOWN_REGISTER_WITHIN } else { REGISTER_WITHIN };
-        let (registered, is_current) = match (catalog.register(registration.clone(), within).await, known_as)
-        {
-            (Ok(registered), _) => (registered, true),
+        let (accepted, is_current) = match (catalog.register(registration.clone(), within).await, known_as) {
+            (Ok(accepted), _) => (accepted, true),
             (Err(error), Some(known)) if error.retry() != Retry::Never => {
                 afdg_types::sometimes!("node: starts without the catalog");
                 tracing::warn!(%error, "the catalog can't be reached: starting as the node that the data folder says");
-                (known, false)
+                (Accepted { identity: known, registered_ms: 0 }, false)
             }
             (Err(error), _) => return Err(RegionNodeError::Register(error)),
         };
-        folder.join(world.disk.as_ref(), &registered).await?;
-        Ok(Self { catalog, registered, registration, is_current, recent_schemas })
+        folder.join(world.disk.as_ref(), &accepted.identity).await?;
+        Ok(Self { catalog, accepted, registration, is_current, recent_schemas })
     }
 
     pub fn node(&self) -> NodeId {
-        self.registered.node
+        self.accepted.identity.node
     }
 
     pub fn registered(&self) -> &Registered {
-        &self.registered
+        &self.accepted.identity
+    }
+
+    pub fn registered_ms(&self) -> u64 {
+        self.accepted.registered_ms
     }
 
     /// Returns the hashes of the programs that have recently run on this node's data.
@@ -95,7 +98,8 @@ impl Enrollment {
     /// Repeats the registration, unless it is current.
     pub async fn renew(&mut self, within: Duration) -> Result<(), GridError> {
         if !self.is_current {
-            self.catalog.register(self.registration.clone(), within).await?;
+            let accepted = self.catalog.register(self.registration.clone(), within).await?;
+            self.accepted.registered_ms = accepted.registered_ms;
             self.is_current = true;
         }
         Ok(())

@@ -53,7 +53,7 @@ impl Reporter {
         if !enrollment.is_current() {
             return Ok(());
         }
-        let report = self.report(enrollment.node());
+        let report = self.report(enrollment);
         let found = report.log_records;
         match enrollment.catalog().heartbeat(report, HEARTBEAT_TIMEOUT).await {
             Ok(answer) => compare_logs(found, answer),
@@ -92,7 +92,7 @@ impl Reporter {
             let report = NodeReport {
                 memory_bytes: memory_bytes(),
                 clock_ahead_ms: clock.ahead_ms().unwrap_or(0),
-                ..self.report(enrollment.node())
+                ..self.report(&enrollment)
             };
             let (log_records, has_asked) = (report.log_records, report.process.wants_to_stop);
             match enrollment.catalog().heartbeat(report, HEARTBEAT_TIMEOUT).await {
@@ -121,10 +121,11 @@ impl Reporter {
     }
 
     /// Returns a report without the node's memory and clock.
-    fn report(&self, node: NodeId) -> NodeReport {
+    fn report(&self, enrollment: &Enrollment) -> NodeReport {
         let (workers, worker_memory_bytes) = (self.workers)();
         NodeReport {
-            node,
+            node: enrollment.node(),
+            registered_ms: enrollment.registered_ms(),
             replicas: replica_reports(&self.regions, &self.replica_host),
             wal_bytes: self.replica_host.wal_bytes(),
             regions_filling_log: self.replica_host.groups_filling_log().into_iter().map(RegionId).collect(),
