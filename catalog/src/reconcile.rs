@@ -240,7 +240,8 @@ fn next_placement(
     at_ms: u64,
 ) -> Option<Command> {
     let nodes_min = bootstrap.nodes;
-    if state.nodes_live().count() < usize::try_from(nodes_min).unwrap_or(usize::MAX).max(1) {
+    let usable = state.nodes.iter().filter(|(id, node)| state.takes_replicas(**id, node));
+    if usable.count() < usize::try_from(nodes_min).unwrap_or(usize::MAX).max(1) {
         return None;
     }
     // Another leader may have formed the cluster with another configuration.

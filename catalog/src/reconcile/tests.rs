@@ -130,6 +130,26 @@ fn a_cluster_comes_up_step_by_step() {
 }
 
 #[test]
+fn the_first_placement_does_not_count_a_drained_node() {
+    let mut catalog = Catalog::new();
+    catalog.go(0);
+    catalog.log.apply(Command::RaiseFormat(RaiseFormat { version: 2, at_ms: 1 }));
+    catalog.register("a");
+    catalog.register("b");
+    let (actor, reason) = ("ann".to_owned(), "why".to_owned());
+    catalog.log.apply(Command::DrainNode(DrainNode {
+        node: NodeId(2),
+        drain: true,
+        actor,
+        reason,
+        at_ms: 2,
+    }));
+    assert!(catalog.go(10).is_empty());
+    catalog.register("c");
+    assert_eq!(catalog.go(20), ["place"]);
+}
+
+#[test]
 fn a_move_ends_when_the_leader_reports_the_new_voters_or_the_node_is_dead() {
     let mut catalog = Catalog::new();
     catalog.go(0);

@@ -223,8 +223,8 @@ pub fn troubles_of_regions(status: &GetStatusResponse) -> Vec<String> {
     if status.nodes_known == 0 {
         wrong.push("no region node has registered yet, so agents can't be called".to_owned());
     } else if status.regions == 0 {
-        wrong
-            .push("no regions are placed yet; the catalog waits for 'bootstrap.nodes' live nodes".to_owned());
+        let awaited = "'bootstrap.nodes' live nodes that are not drained";
+        wrong.push(format!("no regions are placed yet; the catalog waits for {awaited}"));
     }
     if status.regions_with_leader < status.regions {
         let without = status.regions - status.regions_with_leader;
