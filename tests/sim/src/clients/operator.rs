@@ -51,6 +51,12 @@ impl Operator {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         self.board.finish(Stage::Open).await;
+        // The first placement waits while a node is drained, and until then no call can succeed.
+        while self.board.stage() == Stage::Load
+            && self.regions().await.is_none_or(|regions| regions.is_empty())
+        {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
         tokio::join!(self.clone().keep_acting(), self.clone().keep_reshaping());
         self.end_drains().await;
         self.board.finish(Stage::Settle).await;
