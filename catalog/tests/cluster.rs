@@ -358,7 +358,7 @@ async fn the_catalog_outlives_its_leader_and_suspects_nobody_for_it() {
     let next = catalog.leader().await;
     assert_ne!(next, leader);
     let client = catalog.client();
-    let registered = client.register(catalog.registration("d").await, WITHIN).await.unwrap();
+    let registered = client.register(catalog.registration("d").await, WITHIN).await.unwrap().identity;
     assert_eq!(registered.node, NodeId(4));
     let node = keep_alive(&catalog, registered.node, routes.clone());
     let is_live = |r: &Arc<Routes>| r.nodes.get(&NodeId(4)).is_some_and(|node| node.live);
@@ -420,7 +420,7 @@ async fn servers_that_listen_elsewhere_are_followed() {
     }
     // Without server 3, the two moved servers are the quorum, and clients of the catalog still find them.
     catalog.stop(3).await;
-    let added = watcher.register(catalog.registration("d").await, WITHIN).await.unwrap();
+    let added = watcher.register(catalog.registration("d").await, WITHIN).await.unwrap().identity;
     wait_for(&mut routes, "the new node", |routes| routes.nodes.contains_key(&added.node)).await;
     catalog.end().await;
 }
@@ -467,7 +467,7 @@ async fn the_first_server_of_a_grown_catalog_may_lose_its_disk() {
     let refused = catalog.client().remove_catalog_server(remove(2), WITHIN).await.unwrap_err();
     assert!(refused.message.contains("server 3 does not respond"), "{refused}");
     catalog.client().remove_catalog_server(remove(3), WITHIN).await.unwrap();
-    let added = catalog.client().register(catalog.registration("e").await, WITHIN).await.unwrap();
+    let added = catalog.client().register(catalog.registration("e").await, WITHIN).await.unwrap().identity;
     wait_for(&mut routes, "the new node", |routes| routes.nodes.contains_key(&added.node)).await;
     catalog.end().await;
 }
