@@ -187,7 +187,7 @@ pub(crate) struct View {
     /// Time from which leases count: the start of this leadership, or the end of this process's last pause.
     pub(crate) since: Instant,
     pub(crate) nodes: BTreeMap<NodeId, Seen>,
-    /// Time of the last contact with the process whose registration the catalog has, for each node.
+    /// Time of the last contact with each node's registrant: the process that registered last as that node.
     registrants_heard: BTreeMap<NodeId, Instant>,
     /// Highest number of records that each node has reported for its write-ahead log.
     pub(crate) log_records: BTreeMap<NodeId, u64>,
@@ -291,15 +291,15 @@ impl Soft {
             process: Arc::default(),
         };
         self.heard(term, node, seen);
-        self.registrant_heard(term, node, now);
+        self.record_registrant_contact(term, node, now);
     }
 
-    /// Records a contact with the process whose registration the catalog has for `node`.
-    pub(crate) fn registrant_heard(&self, term: u64, node: NodeId, now: Instant) {
+    /// Records a contact with the process that registered last as `node`.
+    pub(crate) fn record_registrant_contact(&self, term: u64, node: NodeId, now: Instant) {
         self.decide(term, |view| view.registrants_heard.insert(node, now));
     }
 
-    /// Returns for how long that process has been silent. Returns `None` if `term` is over.
+    /// Returns how long the process that registered last as `node` has been silent, or `None` if `term` is over.
     pub(crate) fn registrant_silence(&self, term: u64, node: NodeId, now: Instant) -> Option<Duration> {
         self.decide(term, |view| {
             let heard = view.registrants_heard.get(&node).map_or(view.since, |at| view.since.max(*at));

@@ -9,7 +9,7 @@ use crate::{
     table::Published,
 };
 use afdg_catalog_machine::{
-    AgentType, Command, Method, Node, RegisterNode, Reply, SetNodeVersions, limits::REGIONS_MAX,
+    AgentType, Command, Method, RegisterNode, Reply, SetNodeVersions, limits::REGIONS_MAX,
 };
 use afdg_proto::{
     pb::internal::{
@@ -113,8 +113,23 @@ impl NodesService {
                 "node id:{id} was replaced by node id:{by}, which registered as '{name}'"
             )));
         }
-        if state.has_to_register(node) || self.has_abandoned_registration(term, node, &request, at) {
-            return Ok(HeartbeatResponse { register_again: true, ..HeartbeatResponse::default() });
+        let register_again =
+            || Ok(HeartbeatResponse { register_again: true, ..HeartbeatResponse::default() });
+        if state.has_to_register(node) {
+            return register_again();
+        }
+        // Another process may have registered as this node. The sender replaces that registration only after a lease
+        // without a heartbeat from the other process. Otherwise two running processes would register in turn for ever.
+        if request.registered_ms == 0 || request.registered_ms == node.registered_ms {
+            self.core.soft.record_registrant_contact(term, id, at);
+        } else if self.core.soft.registrant_silence(term, id, at) > Some(self.core.lease) {
+            tracing::warn!(
+                name = node.name,
+                address = node.address,
+                "the process that last registered as this node sends no heartbeats; asking the running process to \
+                 register again"
+            );
+            return register_again();
         }
         let holds = |region: &RegionId| state.has_replica(*region, id);
         let reported = request.replicas.iter().map(|report| RegionId(report.region));
@@ -188,33 +203,6 @@ impl NodesService {
             obstacle_to_stop,
             holds_rollout,
         })
-    }
-
-    /// Returns `true` if the catalog has the registration of another process than the sender, and that one is silent.
-    ///
-    /// While the other process reports, it keeps the registration. Otherwise both would take it in turn for ever.
-    fn has_abandoned_registration(
-        &self,
-        term: u64,
-        node: &Node,
-        request: &HeartbeatRequest,
-        at: Instant,
-    ) -> bool {
-        let id = NodeId(request.node_id);
-        if request.registered_ms == 0 || request.registered_ms == node.registered_ms {
-            self.core.soft.registrant_heard(term, id, at);
-            return false;
-        }
-        let is_abandoned = self.core.soft.registrant_silence(term, id, at) > Some(self.core.lease);
-        if is_abandoned {
-            let (name, address) = (&node.name, &node.address);
-            tracing::warn!(
-                name,
-                address,
-                "a silent process has registered as a running node, which must register again"
-            );
-        }
-        is_abandoned
     }
 
     /// Returns the fields `obstacle_to_stop` and `holds_rollout` of the answer to a heartbeat.

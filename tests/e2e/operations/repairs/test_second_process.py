@@ -20,7 +20,7 @@ def test_the_running_node_gets_its_address_and_its_zone_back(afdg):
             grid.wait("a call succeeds", grid.call)
         grid.output("status", "--wait")
 
-        # It registers before it learns that its data is old.
+        # The second process registers before it learns that its data is old.
         grid.start(SPARE_NODE)
         assert grid.running.pop(SPARE_NODE).wait(SECONDS_MAX) != 0
         assert "the data folder is an old copy" in grid.log(SPARE_NODE)
